@@ -61,7 +61,7 @@ impl Broker {
             .directory_of(self.node.id)
     }
 
-    /// The child JVMs.
+    /// The JVM processes that this server runs as its children.
     pub(crate) fn children(&self) -> impl Iterator<Item = &Supervisor> {
         self.replicas
             .remote
@@ -161,11 +161,11 @@ impl Broker {
         (z ^ (z >> 31)) as i32
     }
 
-    /// How often each limit was reached.
+    /// How often each of the broker's resource limits was reached, by the limit's name.
     pub(crate) fn limits_reached(&self) -> impl Iterator<Item = (&'static str, u64)> {
         let put_off = self.replicas.logs.shared().segments.put_off();
         self.telemetry.metrics.limits_reached().map(move |(property, count)| match property {
-            // Rolls that were put off are counted by the logs themselves.
+            // Segment rolls that were postponed by a limit are counted by the logs themselves.
             _ if property == keys::MAX_SEGMENTS.name => (property, count + put_off),
             _ => (property, count),
         })

@@ -57,7 +57,7 @@ pub(crate) fn serve(
     let (windows, pool) = (broker.memory.budgets.windows.clone(), broker.memory.window_pool.clone());
     let receiver = Receiver::new(transport, Arc::clone(&registered.state), windows, pool);
     let is_tls = broker.listener_protocol(registered.state.listener).uses_tls();
-    // The login is counted before the next connection is admitted. TLS limits its own handshakes.
+    // A SASL login is counted before the next connection is admitted. TLS handshakes have their own limit.
     let mut login = if is_tls { None } else { begin_login(&broker, &registered.state) };
     let mut connection = Connection { pipeline: Pipeline::default(), receiver, broker, registered };
     async move {
@@ -342,7 +342,7 @@ async fn serve_request(
     receiver.state.active();
     let remote_us = receiver.state.take_waited_us();
     let local_us = micros(began).saturating_sub(remote_us);
-    // Only the fetches of followers are exempt from quotas.
+    // Follower fetches are exempt from client quotas; consumer fetches are not.
     let is_follower = response.as_ref().is_some_and(|response| response.is_unmetered);
     let send_us = throttle.timed(send_response(broker, receiver, api.key, response)).await?;
     let took = RequestTimes { queue_us, local_us, remote_us, send_us };
@@ -369,7 +369,7 @@ fn micros(since: Instant) -> u32 {
     u32::try_from(since.elapsed().as_micros()).unwrap_or(u32::MAX)
 }
 
-/// The property of the limit that caused this error code.
+/// The name of the broker property whose limit causes this error code.
 fn limit_behind(api: ApiKey, code: i16) -> Option<&'static str> {
     match (api, ErrorCode(code)) {
         (ApiKey::JoinGroup, ErrorCode::GROUP_MAX_SIZE_REACHED) => Some("group.max.size"),

@@ -23,7 +23,8 @@ pub(crate) struct RequestContext {
     /// Version of the request and of its response.
     pub(crate) version: i16,
     pub(crate) correlation_id: i32,
-    /// Empty if the client sent none. Truncated to [`CLIENT_ID_BYTES`] until the whole request is under a lease.
+    /// The request's client id, empty if the client sent none. Truncated to [`CLIENT_ID_BYTES`] until memory is leased for
+    /// the whole request.
     pub(crate) client_id: String,
 }
 

@@ -25,7 +25,7 @@ impl From<ErrorCode> for Refusal {
     }
 }
 
-/// A struct with the error, its message and the fields given.
+/// Builds a response struct with the error code, the error message and the given fields.
 macro_rules! denied {
     ($why:ident, $type:ident $(, $field:ident: $value:expr)*) => {
         $type { error_code: $why.code, error_message: $why.message.clone(), $($field: $value,)* ..Default::default() }

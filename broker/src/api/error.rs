@@ -13,18 +13,18 @@ pub(crate) enum ConnectionError {
     /// The peer closed or the socket failed.
     #[error(transparent)]
     Receive(#[from] ReceiveError),
-    /// Sending failed.
+    /// Sending a response to the client failed.
     #[error(transparent)]
     Io(#[from] io::Error),
     /// The peer does not speak the Kafka protocol.
     #[error("the peer sent {0}, not the Kafka protocol; check its port and its security.protocol")]
     Foreign(&'static str),
-    /// The size prefix is out of range.
+    /// The size prefix of a request is out of range.
     #[error("request size {size} is not between 1 and {limit} bytes (socket.request.max.bytes)")]
     FrameSize {
-        /// The value of the size prefix.
+        /// The request size that the client declared, in bytes.
         size: i32,
-        /// `socket.request.max.bytes`.
+        /// The largest allowed request, in bytes (`socket.request.max.bytes`).
         limit: i32,
     },
     /// The API or its version is not supported. The text names the API, the client and the supported versions.
@@ -46,10 +46,10 @@ pub(crate) enum ConnectionError {
         api: ApiKey,
         /// The version of the malformed request.
         version: i16,
-        /// Why decoding failed.
+        /// Why the request could not be decoded.
         error: DecodeError,
     },
-    /// The header is malformed.
+    /// The header of a request is malformed.
     #[error("invalid request header: {0}")]
     Header(DecodeError),
     /// A batch sent with acks=0 was refused: the end of the connection is the client's only signal.

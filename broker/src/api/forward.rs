@@ -96,7 +96,7 @@ async fn exchange(
     if let Some(suppressed) = broker.telemetry.client_log.allow() {
         tracing::warn!(suppressed, "cannot forward {} to the controller: {error}", api.name());
     }
-    // The cause may name hosts and accounts, which must not be disclosed to the client.
+    // The cause of a forwarding failure may name hosts and accounts, which must not be disclosed to the client.
     let (code, message) = match error {
         ForwardError::Peer(error) if !error.is_permanent() => {
             (ErrorCode::REQUEST_TIMED_OUT, "The active controller did not respond in time.")
@@ -129,7 +129,7 @@ fn canonicalize(resource_type: i8, name: &str, value: &mut Option<String>) {
     }
 }
 
-/// The two APIs differ only in their types.
+/// Generates the same code for AlterConfigs and IncrementalAlterConfigs, which differ only in their types.
 macro_rules! alter_configs {
     ($name:ident, $module:ident, $request:ident, $response:ident, $result:ident, $alter_loggers:expr) => {
         pub(super) async fn $name(mut request: Request, role: Arc<MemberRole>) -> Responded {
@@ -159,7 +159,7 @@ macro_rules! alter_configs {
                     .map(|it| refused((it.resource_type, &it.resource_name), &refusal))
                     .collect()
             } else {
-                // Validation may read key stores.
+                // Validating a config change may read TLS key stores from disk.
                 let (image, config) = (request.broker.image(), request.broker.config.load_full());
                 let lease = request
                     .lease_work(local.resources.iter().map($module::work_bytes).sum::<usize>() as u64)

@@ -101,7 +101,8 @@ pub(crate) struct Request {
     held: Option<Arc<Held>>,
     /// The handler has asked for the client's access, or its API needs none.
     is_authorized: AtomicBool,
-    /// A replica fetcher sent it. Its work and its response are leased from the replication budget, like its frame.
+    /// Whether a replica fetcher sent the request. If so, its working memory and its response are leased from the
+    /// replication budget, like its frame.
     pub(super) is_replication: bool,
 }
 
@@ -180,7 +181,7 @@ impl Request {
             // topics ends with three bytes too many.
             match decode(&mut reader, self.version) {
                 Ok(value) => {
-                    // The frame is gone with this function.
+                    // The memory of the request's frame is freed when this function returns.
                     self.spare = (limit + body.len()).saturating_sub(reader.charged());
                     return Ok(value);
                 }
@@ -231,7 +232,7 @@ impl Request {
     /// that the request holds, so all of the request's memory moves to the budget of waiting requests. Returns false if no memory
     /// is free; the request must then not wait.
     pub(crate) fn may_wait_for_peers(&mut self) -> bool {
-        // Long polls can fill `waiting`, and that must not block all commits.
+        // Long polls can fill the budget for waiting requests, and that must not block all commits.
         let (waiting, markers) = (&self.broker.memory.budgets.waiting, &self.broker.memory.budgets.markers);
         if !self.broker.role.is_member()
             || [waiting.name(), markers.name()].contains(&self.lease.budget().name())

@@ -29,7 +29,7 @@ impl Request {
         Ok(lease_with_timeout(&self.broker.memory.budgets.replies, bytes, holder).await?)
     }
 
-    /// Encodes a response under a lease.
+    /// Leases memory for a response and encodes the response.
     pub(crate) async fn respond(
         &self,
         encode: impl Fn(&mut dyn Sink) -> Result<(), EncodeError>,

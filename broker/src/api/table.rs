@@ -30,16 +30,16 @@ pub(crate) const LOOK_BYTES: usize = 384;
 /// How a request's body reaches its handler.
 #[derive(Clone, Copy)]
 pub(super) enum Handler {
-    /// Streamed batch by batch.
+    /// The request body is streamed to the Produce handler batch by batch.
     Produce,
-    /// Received whole, under a lease.
+    /// The whole request body is received into leased memory before the handler runs.
     Buffered(Buffered),
 }
 
 /// The handler of a request that is received whole. Each boxes a future of its own size.
 #[derive(Clone, Copy)]
 pub(super) enum Buffered {
-    /// Every broker handles it itself.
+    /// The broker that receives the request handles it, without forwarding it to the controller.
     Broker(fn(Request) -> Handling),
     /// A standalone server's own controller handles it; a cluster member forwards it to the active controller.
     Controller {
@@ -68,7 +68,7 @@ pub(super) struct Api {
     pub(super) handler: Handler,
     /// Whether only cluster members support the API. A standalone server does not.
     is_for_members: bool,
-    /// The handler may wait for minutes, and is cancelled when the peer disconnects.
+    /// Whether the API's handler may wait for minutes. Such a handler is cancelled when the peer disconnects.
     pub(super) is_delayed: bool,
     /// Bytes leased for decoded values, per byte of the frame.
     pub(super) decode_factor: u64,
@@ -304,7 +304,7 @@ static APIS: &[Api] = &[
     Api::of_quorum(ApiKey::UnregisterController, 0, forward!(unregister_controller)),
 ];
 
-/// The row of the API with this wire code.
+/// Looks up a supported API by its numeric API key.
 pub(super) fn find(code: i16) -> Option<&'static Api> {
     APIS.iter().find(|api| api.key.code() == code)
 }

@@ -37,7 +37,8 @@ pub(super) fn split(principal: &str) -> (String, String) {
     (principal_type.to_owned(), name.to_owned())
 }
 
-/// The controller does not know the client's listener, so that check comes first.
+/// The controller does not know the client's listener, so the broker checks that the client may use tokens before it
+/// forwards the request.
 pub(super) fn forward(request: Request, role: Arc<MemberRole>) -> Handling {
     request.authorized();
     match check_allowed(&request) {

@@ -17,7 +17,7 @@ use crate::runtime::lease_with_timeout;
 const FIRST_PRODUCE_WITH_ABORTABLE: i16 = 11;
 /// From this version on, Produce adds its partitions to the transaction (KIP-890).
 const FIRST_PRODUCE_WITH_EPOCH_BUMP: i16 = 12;
-/// A longer transactional id is leased.
+/// A transactional id longer than this many bytes needs a memory lease.
 const SHORT_ID_BYTES: usize = 256;
 
 /// The transactional id of a produce request that is being streamed.
@@ -67,7 +67,7 @@ pub(super) async fn verify(
                 )
             }
             ErrorCode::CONCURRENT_TRANSACTIONS if bumps_epoch => PartitionResponse::code(code),
-            // Every producer retries this code.
+            // Every producer retries after CONCURRENT_TRANSACTIONS.
             ErrorCode::CONCURRENT_TRANSACTIONS
             | ErrorCode::COORDINATOR_LOAD_IN_PROGRESS
             | ErrorCode::COORDINATOR_NOT_AVAILABLE

@@ -59,7 +59,7 @@ pub(crate) struct BrokerMemory {
     pub(crate) budgets: Memory,
     /// This pool provides the chunks that hold requests and responses.
     pub(crate) chunk_pool: ChunkPool,
-    /// This pool provides the windows through which connections read.
+    /// The pool of the buffers through which connections read.
     pub(crate) window_pool: ChunkPool,
 }
 
@@ -104,10 +104,10 @@ pub(crate) struct Network {
 /// Invariant: ACLs and quotas are updated before the image that contains the change is published. Each field synchronizes
 /// itself.
 pub(crate) struct Security {
-    /// This is `None` without a TLS listener.
+    /// The broker's TLS state, or `None` if no listener uses TLS.
     pub(crate) tls: Option<Arc<Tls>>,
     pub(crate) sasl: Sasl,
-    /// This is `None` while delegation tokens are disabled.
+    /// The state for delegation tokens, or `None` while they are disabled.
     pub(crate) token_key: Option<TokenKey>,
     pub(crate) authorizer: Authorizer,
     pub(crate) quotas: Arc<Quotas>,
@@ -141,7 +141,7 @@ pub(crate) struct Replicas {
     pub(crate) appender: Appender,
     pub(crate) cleaner: Cleaner,
     pub(crate) lookups: TimestampLookups,
-    /// This is `None` while tiered storage is disabled.
+    /// The state of tiered storage, or `None` while it is disabled.
     pub(crate) remote: Option<Arc<RemoteLogManager>>,
 }
 

@@ -18,7 +18,7 @@ use crate::replica::follower::Followers;
 use crate::replica::leader::fetch::Leaders;
 use crate::replica::memory::ReplicaMemory;
 
-/// Fixed at startup by `process.roles`.
+/// Whether this server is standalone or a member of a cluster. `process.roles` fixes this at startup.
 #[derive(Clone)]
 pub(crate) enum Role {
     Standalone(Arc<StandaloneRole>),
@@ -31,7 +31,7 @@ pub(crate) struct StandaloneRole {
     pub(crate) controller: ControllerHandle,
     pub(crate) producer_ids: ProducerIds,
     pub(crate) broker_epoch: i64,
-    /// The epoch under which it leads the metadata log.
+    /// The epoch in which the standalone server leads the metadata log.
     pub(crate) metadata_epoch: i32,
     /// The directory id that identifies this voter in the quorum from kraft.version 1 on.
     pub(crate) voter_directory_id: Uuid,

@@ -28,12 +28,12 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// The pause after a refusal: the metadata that explains it is on its way.
 const BACKOFF: Duration = Duration::from_millis(100);
 const FAILURE_BACKOFF: Duration = Duration::from_secs(1);
-/// The longest time between two lag checks.
+/// The longest time between two checks for lagging followers.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// A refused ISR change is reported as stuck after this long. The metadata that explains a refusal normally arrives within a
 /// second.
 const STUCK_AFTER_MS: i64 = 30_000;
-/// The name of this problem in `/health`.
+/// The name under which `/health` reports ISR updates that are stuck.
 const PROBLEM: &str = "isr_update";
 /// The memory for a proposal in lists that double, excluding its followers.
 const PROPOSAL_BYTES: usize = 2 * size_of::<Sent>()
@@ -47,7 +47,7 @@ struct Sent {
     proposal: Proposal,
 }
 
-/// The background task of a cluster member.
+/// The background task that sends this broker's ISR changes to the controller.
 pub(crate) struct IsrUpdates<'a> {
     pub(crate) node_id: i32,
     pub(crate) member: &'a Member,
@@ -55,7 +55,7 @@ pub(crate) struct IsrUpdates<'a> {
     pub(crate) topics: &'a Topics,
     pub(crate) image: &'a ArcSwap<MetadataImage>,
     pub(crate) telemetry: &'a Telemetry,
-    /// Covers the proposals of one request.
+    /// The memory budget for the ISR changes of one AlterPartition request.
     pub(crate) budget: &'a Budget,
 }
 
@@ -200,7 +200,7 @@ impl IsrUpdates<'_> {
         (!is_all_accepted).then_some(BACKOFF)
     }
 
-    /// Returns whether the proposal was accepted.
+    /// Applies the controller's result for one proposed ISR change. Returns whether the change was accepted.
     fn resolve(&self, sent: &Sent, result: &AlterPartitionResponsePartitionData) -> bool {
         let Sent { partition, proposal, .. } = sent;
         let AlterPartitionResponsePartitionData { error_code, leader_epoch, partition_epoch, .. } = *result;

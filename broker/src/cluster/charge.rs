@@ -10,7 +10,8 @@ use weir_protocol::wire::Uuid;
 
 use crate::plan::PARTITION_BYTES;
 
-/// The leases for partitions and for the image. They grow while the controller decides, and settle afterwards.
+/// The memory leases for partitions and for the metadata image. They grow while the controller decides a command, and are
+/// resized to the actual need afterwards.
 #[derive(Debug)]
 pub(crate) struct MetadataCharge {
     leases: Mutex<[Lease; 2]>,
@@ -59,7 +60,8 @@ const MEMBER_BYTES: u64 = 256 * 1024;
 /// The memory for a topic in the broker's table, with its settings and counters. A topic is in the table even without a local
 /// replica.
 const TOPIC_BYTES: u64 = 1024;
-/// The image's lease stays this far ahead, so that it covers the next record before that is applied.
+/// The metadata image's lease exceeds the image by this many bytes, so that it covers the next record before that is
+/// applied.
 const HEADROOM_BYTES: u64 = 64 * 1024;
 const RETRY_EVERY: Duration = Duration::from_millis(5);
 
@@ -71,7 +73,7 @@ pub(crate) struct ImageCharge {
     /// Covers the parts of older images that the newest image no longer shares.
     copies: Lease,
     buffers: Lease,
-    /// Takes how long memory has been short, and returns whether to keep waiting.
+    /// A callback that is told how long memory has been short, and returns whether to keep waiting.
     keeps_waiting: Box<dyn Fn(Duration) -> bool + Send>,
 }
 
@@ -99,7 +101,7 @@ impl ImageCharge {
         }
     }
 
-    /// Call it before a topic of `image` changes, which copies its partitions.
+    /// Leases memory for the copy of a topic's partitions that a change makes. Call it before a topic of `image` changes.
     pub(crate) fn cover_copy_of(&mut self, image: &MetadataImage, topic_id: Uuid) -> Result<(), BudgetError> {
         let (topics, all) = (image.topics(), image.memory_bytes() as u64);
         let partitions = topics.by_id(topic_id).map_or(0, |topic| topic.partitions().len()) as u64;

@@ -66,7 +66,7 @@ pub(crate) async fn run(member: &Member, node_id: i32, queue: &Mutex<Vec<Assignm
     }
 }
 
-/// Of several assignments of one partition, the last counts.
+/// Builds an AssignReplicasToDirs request. If a partition has several assignments, the last one counts.
 fn request(
     broker_id: i32,
     broker_epoch: i64,

@@ -38,7 +38,7 @@ impl Client {
         256 + 3 * (self.principal.as_str().len() + self.client_id.len())
     }
 
-    /// Wraps the request that `body` writes.
+    /// Wraps a client's request, which `body` encodes, in an Envelope request for the controller.
     pub(crate) fn envelope(
         &self,
         (api, version): (ApiKey, i16),

@@ -28,7 +28,7 @@ struct Shared {
 }
 
 impl ControllerLink {
-    /// `dialer` is that of [`Dialer::controller`].
+    /// Creates a link to the active controller. `dialer` must come from [`Dialer::controller`].
     pub(crate) fn new(dialer: Dialer) -> Self {
         Self(Arc::new(Shared { dialer, leader: watch::Sender::new(None), versions: RwLock::default() }))
     }
@@ -51,7 +51,7 @@ impl ControllerLink {
         self.0.versions.read().iter().find(|(known, _)| *known == key).map(|(_, versions)| versions.clone())
     }
 
-    /// A connection of its own, opened on first use. `name` is part of its client id.
+    /// Creates a channel to the controller with its own connection, opened on first use. `name` is part of its client id.
     pub(crate) fn channel(&self, name: &str) -> ControllerChannel {
         ControllerChannel {
             link: self.clone(),

@@ -20,7 +20,7 @@ use crate::cluster::errors::controller_code;
 const PREFETCH_BELOW: i64 = 100;
 /// How long a request waits for a block before its client gets a retriable error.
 const BLOCK_WAIT: Duration = Duration::from_secs(2);
-/// The pause after a failed allocation.
+/// The pause after a failed request for a block of producer ids.
 const BACKOFF: Duration = Duration::from_millis(200);
 
 /// The rest of the current block, on a standalone server.

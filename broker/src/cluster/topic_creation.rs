@@ -256,7 +256,7 @@ async fn create_remotely(
     let envelope = client.envelope(api, 0, |out| request.encode(out, VERSION));
     let envelope = envelope.map_err(|error| PeerError::Protocol(error.to_string()))?;
     let mut response = forwarder.forward(api, &envelope).await?;
-    // Each topic comes with all its configs.
+    // A CreateTopics response lists all configs of each topic, which take memory when decoded.
     let decoded_bytes = 8 * response.len() + TOPIC_BYTES;
     response.lease.try_grow(decoded_bytes as u64).map_err(PeerError::from)?;
     let decoded = CreateTopicsResponse::decode(&mut Reader::new(&response, decoded_bytes), VERSION);

@@ -19,10 +19,10 @@ use weir_storage::ProducerIdQuota;
 
 use crate::runtime::now_ms;
 
-/// The lease follows the state in steps of this size.
+/// The memory lease for coordinator state grows and shrinks in steps of this many bytes.
 const STEP_BYTES: u64 = 64 * 1024;
 
-/// The lease for the state of all shards.
+/// The memory lease for the state of all shards of a coordinator.
 #[derive(Debug)]
 pub(crate) struct StateCharge {
     budget: Budget,
@@ -36,7 +36,7 @@ pub(crate) struct StateCharge {
 #[derive(Debug)]
 struct Leases {
     own: Lease,
-    /// The lease for what `own` could not cover.
+    /// A second memory lease, for shard state that the coordinator's own lease could not cover.
     failover: Lease,
 }
 
@@ -80,7 +80,7 @@ impl StateCharge {
         [Arc::clone(&groups), new("transaction state", Some(groups))]
     }
 
-    /// Resizes the lease to what the shards hold.
+    /// Resizes the memory lease to what the coordinator's shards currently use.
     pub(super) fn settle(&self, usage: &Usage) {
         let mut leases = self.leases();
         let bytes = usage.bytes() + usage.reserved_bytes();
@@ -101,7 +101,7 @@ impl StateCharge {
         self.budget.attainable().saturating_sub(first)
     }
 
-    /// Transactional ids that were used recently may keep this much, however full the pool is.
+    /// Recently used transactional ids may keep this many bytes, however full the shared memory pool is.
     pub(super) fn floor_bytes(&self) -> u64 {
         self.budget.limit() / 16
     }
@@ -112,7 +112,7 @@ impl StateCharge {
         self.floor_bytes().min(self.budget.attainable() / 8)
     }
 
-    /// The largest lease for this kind of growth.
+    /// The largest size in bytes that the coordinator's memory lease may reach for the given kind of state growth.
     fn ceiling(&self, growth: Growth) -> u64 {
         let sixteenths = match growth {
             // Half as much again is for the ids' margin, and for new ids while older ones are being evicted.

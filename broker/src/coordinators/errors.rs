@@ -28,7 +28,7 @@ pub(crate) fn group_code(error: &GroupError) -> ErrorCode {
     }
 }
 
-/// [`group_code`] for consumer groups.
+/// The Kafka error code for an error of a consumer group. See also [`group_code`].
 pub(crate) fn consumer_code(error: &ConsumerError) -> ErrorCode {
     match error {
         ConsumerError::Group(error) => group_code(error),
@@ -37,7 +37,7 @@ pub(crate) fn consumer_code(error: &ConsumerError) -> ErrorCode {
     }
 }
 
-/// [`group_code`] of an optional error.
+/// The Kafka error code for an optional group error, as [`group_code`] maps it.
 pub(crate) fn group_result(error: Option<&GroupError>) -> ErrorCode {
     error.map_or(ErrorCode::NONE, group_code)
 }

@@ -22,7 +22,7 @@ const SAMPLES: usize = 8192;
 const SAMPLES_PER_PARTITION: (usize, usize) = (128, 4096);
 const HOLDER: Holder = Holder::new("failover estimate", 0);
 
-/// A partition that this broker follows.
+/// A partition of a coordinator's internal topic for which this broker is a follower.
 struct Followed {
     partition: Weak<Partition>,
     next_offset: i64,
@@ -32,7 +32,7 @@ struct Followed {
 
 /// Why a read has ended before the log end.
 enum Stop {
-    /// The high watermark or the deadline is reached, or memory is short.
+    /// Reading stopped because it reached the high watermark or its deadline, or because memory is short.
     Later,
     Failed(ReplayError),
 }
@@ -43,7 +43,7 @@ impl From<ReplayError> for Stop {
     }
 }
 
-/// The estimates of all followed partitions of both topics.
+/// The state size estimates of all followed partitions of the offsets topic and the transaction state topic.
 #[derive(Default)]
 pub(crate) struct Forecast {
     followed: BTreeMap<(&'static str, i32), Followed>,

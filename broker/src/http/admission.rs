@@ -13,7 +13,7 @@ const GRACE: Duration = Duration::from_millis(100);
 /// How often a waiting connection looks for a silent one.
 const RETRY: Duration = Duration::from_millis(10);
 
-/// The slot of one connection.
+/// The slot that one HTTP connection occupies, out of a fixed number.
 pub(super) struct Slot {
     opened: Instant,
     has_request: AtomicBool,
@@ -27,7 +27,7 @@ impl Slot {
         self.has_request.store(true, Ordering::Relaxed);
     }
 
-    /// Returns when the connection must give way.
+    /// Returns when this HTTP connection must close to free its slot for another.
     pub(super) async fn evicted(&self) {
         self.eviction.notified().await;
         if self.has_request.load(Ordering::Relaxed) {

@@ -10,7 +10,7 @@ use weir_budget::{Budget, BudgetError, Holder, Lease};
 /// The maximum size of one document. The lists in `/memory` and `/health` are limited to far less.
 pub(crate) const MAX_BYTES: usize = 64 * 1024;
 
-/// A text that is being rendered.
+/// The body of an HTTP response while it is being rendered.
 #[derive(Debug)]
 pub(crate) struct Document {
     text: Vec<u8>,
@@ -18,14 +18,15 @@ pub(crate) struct Document {
 }
 
 impl Document {
-    /// Waits for the memory of one document.
+    /// Waits for a memory lease for the body of one HTTP response.
     pub(crate) async fn lease(budget: &Budget) -> Result<Lease, BudgetError> {
         budget.lease(MAX_BYTES as u64, Holder::new("http document", 0)).await
     }
 
     /// An empty document; `lease` covers [`MAX_BYTES`].
     pub(crate) fn new(lease: Lease) -> Self {
-        // Reserved at once, so that it never moves; pages that are not written take no memory.
+        // The buffer's full capacity is reserved at once, so that it is never reallocated; pages that are not written take
+        // no memory.
         Document { text: Vec::with_capacity(MAX_BYTES), lease }
     }
 

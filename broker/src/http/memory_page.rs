@@ -33,7 +33,7 @@ use crate::broker::Broker;
 /// The number of oldest holders that are listed for each budget.
 const OLDEST: usize = 5;
 
-/// Writes the JSON document.
+/// Writes the JSON document that describes the broker's memory use.
 pub(super) fn render(broker: &Broker, document: &mut Document) -> std::fmt::Result {
     let process = process_memory().unwrap_or_default();
     let metrics = &broker.telemetry.metrics;

@@ -22,7 +22,7 @@ use crate::telemetry::times::{Times, quantile_ms};
 
 type Written = Result<(), Disconnected>;
 
-/// Writes the page.
+/// Writes the `/metrics` page.
 pub(super) async fn render(broker: Arc<Broker>, is_ready: bool, mut page: Page) -> Written {
     traffic(&mut page, &broker).await?;
     super::replication_metrics::render(&mut page, &broker).await?;
@@ -42,7 +42,7 @@ pub(super) async fn render(broker: Arc<Broker>, is_ready: bool, mut page: Page) 
     page.finish().await
 }
 
-/// A figure of a topic's traffic.
+/// A function that selects one of a topic's traffic counters.
 type OfTraffic = fn(&Traffic) -> &Counter;
 
 async fn traffic(page: &mut Page, broker: &Arc<Broker>) -> Written {
@@ -57,7 +57,7 @@ async fn traffic(page: &mut Page, broker: &Arc<Broker>) -> Written {
         ("totalfetchrequests", "Partition reads by fetch requests", |it| &it.fetches),
         ("failedfetchrequests", "Failed partition reads", |it| &it.failed_fetches),
     ];
-    // Confluent's dashboards use the first three.
+    // Confluent's dashboards use the first three of these metric families.
     let meters = families[..3].iter().map(|family| (family, Kind::Meter));
     let all: Vec<_> = families.iter().map(|family| (family, Kind::Counter)).chain(meters).collect();
     for ((name, help, figure), kind) in all {
@@ -102,7 +102,7 @@ async fn disk(page: &mut Page) -> Written {
     page.gauge("kafka_server_kafkaserver_linux_disk_write_bytes", help, written).await
 }
 
-/// The times of one kind of an API's requests.
+/// A function that selects one of the request latency statistics of a Kafka API.
 type OfApi = fn(&Api) -> &Times;
 
 async fn requests(page: &mut Page, broker: &Broker) -> Written {

@@ -80,7 +80,7 @@ pub(crate) async fn open(host: &str, port: u16) -> std::io::Result<TcpListener> 
     bind(host, port, BACKLOG).await
 }
 
-/// Serves until the task is ended.
+/// Serves HTTP connections until the task is aborted.
 async fn serve(site: Arc<Site>) {
     let mut slots = Slots::new(MAX_CONNECTIONS);
     let log = LogLimiter::new();

@@ -5,7 +5,7 @@ use super::site::{Site, Stage};
 /// The body of a response: `Ok` for 200, `Err` for 503.
 pub(super) type Verdict = Result<&'static str, &'static str>;
 
-/// Fails only when a restart is the fix.
+/// The liveness probe. It fails only when a restart would fix the problem.
 pub(super) fn liveness(site: &Site) -> Verdict {
     match site.failure.part() {
         Some(_) => Err("failed: an essential part of the server has failed; see its log\n"),

@@ -9,7 +9,7 @@ use super::text::{Disconnected, InlineString, Kind, Page};
 use crate::broker::Broker;
 use crate::replica::{Partition, Topic};
 
-/// Topics that have series of their own.
+/// The topics that get their own series on the metrics page.
 pub(super) struct Shown {
     pub(super) image: Arc<MetadataImage>,
     pub(super) most: usize,
@@ -44,7 +44,7 @@ impl Shown {
     }
 }
 
-/// A figure of a partition.
+/// A function that reads one metric value from a partition.
 pub(super) type OfPartition = fn(&Partition) -> u64;
 
 /// Writes a gauge for each of the first `max.metric.partitions` partitions on this broker.

@@ -33,11 +33,11 @@ pub(super) enum Stage {
 #[derive(Clone, Default)]
 pub(super) struct State {
     pub(super) stage: Stage,
-    /// Present while the logs are open.
+    /// The broker, present only while its logs are open.
     pub(super) broker: Option<Arc<Broker>>,
 }
 
-/// What the connections of the listener share.
+/// The state that all connections of the HTTP listener share.
 pub(super) struct Site {
     socket: Mutex<Option<TcpListener>>,
     state: watch::Sender<State>,
@@ -100,17 +100,17 @@ impl HttpServer {
         self.address
     }
 
-    /// The logs are open: all routes are served from now on.
+    /// Records that the broker's logs are open: all HTTP routes are served from now on.
     pub(crate) fn attach(&self, broker: &Arc<Broker>) {
         self.site.state.send_modify(|state| state.broker = Some(Arc::clone(broker)));
     }
 
-    /// The listeners accept clients.
+    /// Records that the Kafka listeners now accept clients.
     pub(crate) fn set_serving(&self) {
         self.site.state.send_modify(|state| state.stage = Stage::Serving);
     }
 
-    /// Shutdown has begun.
+    /// Records that the server has begun to shut down.
     pub(crate) fn set_stopping(&self) {
         self.site.state.send_modify(|state| state.stage = Stage::Stopping);
     }

@@ -23,14 +23,14 @@ pub(super) const QUANTILES: [(&str, f64); 6] =
 /// Labels of one series.
 pub(super) type Labels<'a> = &'a [(&'a str, &'a str)];
 
-/// The kind of a family of series.
+/// The type of a Prometheus metric family.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// Goes up and down.
+    /// A metric whose value can go up and down.
     Gauge,
-    /// Only grows; its name ends in `_total`.
+    /// A metric whose value only grows. Its name ends in `_total`.
     Counter,
-    /// Buckets, a sum and a count.
+    /// A metric that consists of buckets, a sum and a count.
     Histogram,
     /// A counter under the name that Confluent's JMX exporter rules give one of Kafka's meters: it ends in `persec`.
     Meter,
@@ -80,7 +80,7 @@ impl Page {
         self.out.send(piece).await.map_err(|_| Disconnected)
     }
 
-    /// Sends the rest.
+    /// Sends the part of the metrics page that is still buffered.
     pub(super) async fn finish(mut self) -> Result<(), Disconnected> {
         if self.text.is_empty() { Ok(()) } else { self.flush().await }
     }
@@ -102,7 +102,7 @@ impl Page {
         Ok(())
     }
 
-    /// Writes one line of the family.
+    /// Writes one sample line of a Prometheus metric family.
     pub(super) async fn value(
         &mut self,
         labels: Labels<'_>,

@@ -12,7 +12,7 @@ pub(crate) enum Holding {
     Control = 1,
     /// The headers of a fetch response of few partitions.
     Fetch = 2,
-    /// A produce request between its batches.
+    /// A Produce request that is being streamed and is between two of its batches.
     Stream = 3,
     /// A response that is being sent.
     Replies = 4,

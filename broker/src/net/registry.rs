@@ -38,7 +38,7 @@ pub(crate) enum Refused {
 }
 
 impl Refused {
-    /// The property that sets the limit.
+    /// The name of the broker property whose limit caused the connection to be refused.
     pub(crate) fn property(&self) -> &'static str {
         match self {
             Refused::Total(..) => "max.connections",
@@ -75,11 +75,11 @@ pub(crate) struct ConnectionLimits {
     /// `max.connections`, at most what the plan charges.
     pub(crate) total: u32,
     pub(crate) bound: Bound,
-    /// `max.connections.per.ip`.
+    /// The most connections from one IP address (`max.connections.per.ip`).
     pub(crate) per_address: u32,
-    /// `max.connections.per.ip.overrides`.
+    /// The connection limits of specific IP addresses (`max.connections.per.ip.overrides`).
     pub(crate) overrides: HashMap<IpAddr, u32>,
-    /// `max.connection.creation.rate`, per second.
+    /// The most new connections per second (`max.connection.creation.rate`).
     pub(crate) rate: u32,
 }
 
@@ -134,7 +134,7 @@ struct Open {
     entries: HashMap<u64, Entry>,
     per_address: HashMap<IpAddr, u32>,
     software: SoftwareTable,
-    /// The rates, indexed by listener.
+    /// The connection creation rates, indexed by listener.
     rates: Vec<Arc<ListenerRates>>,
     /// Set once all connections have been closed. A connection that was being accepted at that moment is closed too.
     is_closed: bool,
@@ -342,7 +342,7 @@ impl Registry {
         Some(closed)
     }
 
-    /// Ends every connection, for good.
+    /// Closes every connection and stops admitting new ones.
     pub(crate) fn close_all(&self) {
         let mut open = self.open.lock();
         open.is_closed = true;

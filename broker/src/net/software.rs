@@ -2,16 +2,16 @@
 
 /// Combinations of listener, name and version that are distinguished at one time.
 const SLOTS: usize = 64;
-/// Longer names and versions are truncated.
+/// A client software name or version longer than this many bytes is truncated.
 const TEXT_BYTES: usize = 40;
 
-/// A connection's place in the table.
+/// A connection's entry in the table of client software names and versions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Place {
     /// The connection has announced no software.
     #[default]
     Unknown,
-    /// The table was full.
+    /// The connection's client software is not recorded, because the table of names and versions was full.
     Other,
     Slot(u8),
 }

@@ -78,7 +78,7 @@ pub(crate) struct Memory {
     pub(crate) peers: Budget,
     /// Replica fetches, and other requests between brokers. No client request leases from it.
     pub(crate) replication: Budget,
-    /// Fetch sessions of followers.
+    /// The memory budget for the fetch sessions of followers.
     pub(crate) followers: Budget,
     /// Transaction markers and verifications on their way to other brokers, and requests for which `waiting` is full.
     pub(crate) markers: Budget,
@@ -96,7 +96,7 @@ pub(crate) struct Memory {
     pub(crate) controller: Budget,
     /// Idle buffers, which are dropped under pressure.
     pub(crate) cache: Budget,
-    /// Every budget of the pool.
+    /// All memory budgets that draw on the shared memory pool.
     pub(crate) uses: Vec<Budget>,
     /// The last attempt to evict producer entries and fetch sessions found too few idle ones.
     pub(crate) eviction_is_exhausted: AtomicBool,

@@ -47,30 +47,31 @@ const OTHER_THREADS: u64 = 5;
 const FRAGMENTATION_DIVISOR: u64 = 12;
 /// The smallest pool. Together with the receive reserve, it is enough to decompress a zstd batch of the default level.
 const MIN_POOL_BYTES: u64 = 3 * MIB;
-/// What a use may hold beyond its cap, for spare segments and rounding.
+/// The memory that a budget may hold beyond its configured cap, for spare segments and rounding.
 const CAP_SLACK_BYTES: u64 = MIB / 2;
 const BUDGET: &str = "memory.budget.bytes";
 
 /// The configured memory properties. `None` means that a cap is not set, so only memory limits that count.
 #[derive(Clone, Debug)]
 pub struct PlanInputs {
-    /// `memory.budget.bytes`.
+    /// The server's total memory budget (`memory.budget.bytes`).
     pub budget_bytes: u64,
-    /// `max.connections`.
+    /// The limit on open connections, if `max.connections` is set.
     pub max_connections: Option<u64>,
-    /// `max.partitions`.
+    /// The limit on partitions, if `max.partitions` is set.
     pub max_partitions: Option<u64>,
     /// `max.segments`, summed over partitions, excluding the active segments.
     pub max_segments: Option<u64>,
-    /// `max.metadata.bytes`.
+    /// The limit on the memory of cluster metadata, if `max.metadata.bytes` is set.
     pub max_metadata_bytes: Option<u64>,
-    /// `max.producer.ids`, summed over partitions.
+    /// The limit on producer ids, summed over partitions, if `max.producer.ids` is set.
     pub max_producer_ids: Option<u64>,
     /// `max.fetch.session.partitions`, summed over sessions.
     pub max_session_partitions: Option<u64>,
-    /// `max.waiting.requests`.
+    /// The limit on waiting requests, if `max.waiting.requests` is set.
     pub max_waiting_requests: Option<u64>,
-    /// `message.max.bytes`. Does not affect the plan: large batches are spooled to disk.
+    /// The largest batch (`message.max.bytes`). It does not affect the memory plan, because large batches are spooled to
+    /// disk.
     pub message_max_bytes: u64,
     /// Does not affect the plan: decompression borrows from the pool.
     pub decompression_bytes: u64,
@@ -111,20 +112,20 @@ pub struct Threads {
 /// The plan of a server and the counts that it allows.
 #[derive(Clone, Debug)]
 pub struct Layout {
-    /// Every term with its reason.
+    /// The itemized memory plan: each amount of memory with the reason for it.
     pub plan: Plan,
     /// The limits on connections, partitions and other counted state.
     pub counts: Counts,
-    /// Threads of the runtime.
+    /// The thread counts of the async runtime.
     pub threads: Threads,
-    /// Size of the shared pool.
+    /// The size of the shared memory pool, in bytes.
     pub pool_bytes: u64,
     /// Total of the kernel's socket buffers, which is outside the budget.
     pub socket_buffer_bytes: u64,
     /// The child processes, which are outside the budget too.
     pub children: Vec<ChildPlan>,
     pub(crate) thread_plan: ThreadPlan,
-    /// The part of the pool that state may borrow.
+    /// The bytes of the shared memory pool that long-lived state may borrow.
     state_bytes: u64,
     uses: BTreeMap<Use, UsePlan>,
 }
@@ -141,21 +142,21 @@ pub struct ChildPlan {
     pub bytes: u64,
     /// The JVM heap size, which is included in `bytes`.
     pub heap_bytes: u64,
-    /// The property that sets the heap.
+    /// The broker property that sets the heap size of this child JVM.
     pub property: &'static str,
 }
 
-/// What the plan allows one use of memory.
+/// The share of the memory plan for one purpose that has its own budget.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct UsePlan {
-    /// The name of the use's term in the plan, and of its budget.
+    /// The name of this memory budget, which is also the name of its line in the memory plan.
     pub name: &'static str,
-    /// How the use borrows from the pool.
+    /// How long this budget holds the memory that it borrows from the shared pool.
     pub lifetime: Lifetime,
-    /// Memory that no other use can take.
+    /// The bytes reserved for this budget, which no other budget can take.
     pub reserve_bytes: u64,
-    /// The most that the use can hold, including its reserve.
+    /// The most bytes that this memory budget can hold, including its reserve.
     pub limit_bytes: u64,
 }
 
@@ -281,7 +282,7 @@ impl Layout {
         let rows = || USES.iter().filter(|row| row.key.feature().is_none_or(|it| features.contains(&it)));
         let reserves: u64 = rows().map(|row| row.reserve_bytes(scale, features)).sum();
         let pool_bytes = plan.limit.saturating_sub(plan.sum() + reserves).max(MIN_POOL_BYTES);
-        // An eighth stays for requests, unless the operator's caps ask for more state.
+        // An eighth of the shared memory pool is kept for requests, unless the operator's caps ask for more state.
         let state_bytes =
             (pool_bytes / 8 * 7).max(capped_bytes.saturating_add(capped_bytes / 4)).min(pool_bytes);
         let (mut uses, mut counts) = (BTreeMap::new(), BTreeMap::new());
@@ -333,7 +334,7 @@ impl Layout {
         })
     }
 
-    /// The reserve and the limit of each use.
+    /// The reserved memory and the limit of each budget in the memory plan.
     pub fn uses(&self) -> impl Iterator<Item = &UsePlan> {
         self.uses.values()
     }
@@ -379,7 +380,7 @@ impl Layout {
         self.plan.limit / FRAGMENTATION_DIVISOR + BASE_BYTES / 2
     }
 
-    /// The limits by their properties' names.
+    /// The limits of the memory plan, each with the name of the property that sets it.
     pub fn limits(&self) -> [(&'static str, u64); 7] {
         let counts = &self.counts;
         [

@@ -17,11 +17,11 @@ pub(crate) struct CallLimit {
     pub(crate) total: usize,
 }
 
-/// The threads of a plan.
+/// The thread counts that the memory plan provides for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ThreadPlan {
     pub(super) runtime: Threads,
-    /// Workers that can run at the same time.
+    /// The number of worker threads that can run at the same time.
     pub(crate) cores: usize,
     /// The limit on disk calls that run on a worker.
     pub(crate) inline: CallLimit,

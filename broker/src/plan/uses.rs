@@ -1,4 +1,4 @@
-//! The table of memory uses: each one's reserve, and how much of the pool it may borrow.
+//! The table of memory budgets: each one's reserve, and how much of the shared pool it may borrow.
 
 use weir_budget::Lifetime::{self, Cache, State, Transient};
 
@@ -7,7 +7,7 @@ use super::charges::{
     WAITING_BYTES,
 };
 
-/// A use of memory that has its own budget.
+/// A purpose for which the broker uses memory, and which has its own budget.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Use {
     Connections,
@@ -47,11 +47,11 @@ pub(super) enum Use {
     Cache,
 }
 
-/// Something that the properties turn on. While it is off, its uses are not in the plan.
+/// A feature that the broker's properties turn on. While it is off, its memory budgets are not in the memory plan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Feature {
     Tls,
-    /// `process.roles=broker`.
+    /// The server is a member of a cluster (`process.roles=broker`).
     Cluster,
     Remote,
     /// The number of directories in `log.dirs`. Without this feature it is 1.
@@ -71,7 +71,7 @@ pub(super) struct Row {
     pub(super) lifetime: Lifetime,
     /// The reserve for budgets below 256 MiB. Larger budgets get a multiple.
     pub(super) reserve_kib: u64,
-    /// The most that the use may borrow, in eighths of the pool.
+    /// The most that this memory budget may borrow, in eighths of the shared pool.
     pub(super) pool_eighths: u64,
     pub(super) what: &'static str,
 }
@@ -87,7 +87,7 @@ const fn row(
     Row { key, name, lifetime, reserve_kib, pool_eighths, what }
 }
 
-/// The uses, in the order in which the plan prints them.
+/// The memory budgets, in the order in which the memory plan prints them.
 #[rustfmt::skip]
 pub(super) const USES: &[Row] = &[
     row(Use::Connections, "connections", State,      384, 6, "connections"),
@@ -140,7 +140,7 @@ impl Row {
 }
 
 impl Use {
-    /// The feature that this use requires, if any.
+    /// The feature that must be enabled for this memory budget to be needed, if any.
     pub(super) fn feature(self) -> Option<Feature> {
         match self {
             Use::Tls | Use::TlsBuffers | Use::TlsHandshakes => Some(Feature::Tls),
@@ -159,7 +159,7 @@ impl Use {
         }
     }
 
-    /// The property that can cap this use, and the bytes of one unit of that property.
+    /// The property that can cap this memory budget, and the bytes of one unit of that property.
     pub(super) fn cap(self) -> Option<(&'static str, u64)> {
         Some(match self {
             Use::Connections => ("max.connections", CONNECTION_BYTES),

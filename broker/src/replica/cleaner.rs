@@ -16,7 +16,7 @@ use crate::runtime::now_ms;
 
 /// An uncleanable log is tried again after this many times `log.cleaner.backoff.ms`.
 const RETRY_BACKOFFS: i64 = 20;
-/// Uncleanable logs whose errors are kept.
+/// The most uncleanable logs for which the cleaner keeps the error message.
 const MAX_REASONS: usize = 20;
 /// When a pass runs out of memory, it is repeated with smaller key maps down to this size.
 const MIN_MAP_BYTES: u64 = 64 << 10;
@@ -55,7 +55,7 @@ pub(crate) struct Cleaner {
     status: Mutex<CleanerStatus>,
     is_stopping: Mutex<bool>,
     stopping: Condvar,
-    /// Held during [`Self::run`].
+    /// A lock that is held while the log cleaner executes [`Self::run`].
     running: Mutex<()>,
 }
 
@@ -68,7 +68,7 @@ pub(crate) struct CleanerContext<'a> {
 }
 
 impl CleanerContext<'_> {
-    /// `None` if the log is not to be compacted.
+    /// The compaction settings of `log`, or `None` if it is not to be compacted.
     fn config_of(&self, log: &Log) -> Option<CleanerConfig> {
         let settings = self.topics.by_name(log.topic_partition().topic())?.settings.load_full();
         let (topic, broker) = (&settings.config, self.config.load());

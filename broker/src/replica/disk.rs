@@ -23,7 +23,7 @@ use crate::runtime::task::block_in_place;
 /// How often a waiting caller checks whether the directory is hung.
 const CHECK_EVERY: Duration = Duration::from_millis(100);
 
-/// The queues of each log directory.
+/// The queues in which blocking disk calls wait, for each log directory.
 #[derive(Debug)]
 pub(crate) struct Disks(Vec<Arc<DiskQueues>>);
 
@@ -75,7 +75,7 @@ pub(crate) struct DiskQueues {
     writes: Queue,
     /// Produced batches that need leased memory. Only a few of them at a time queue with the other writes.
     bulk_writes: Queue,
-    /// Lookups and sends that miss the page cache.
+    /// The queue for lookups and sends whose data is not in the page cache.
     pub(crate) reads: Queue,
     pub(crate) syncs: Queue,
     /// Copies from sockets to spools, which the kernel may throttle.
@@ -100,7 +100,7 @@ impl DiskQueues {
         &self.writes.dir
     }
 
-    /// Callers that wait to be admitted.
+    /// The number of callers that are waiting in a disk queue.
     pub(crate) fn waiting(&self) -> u64 {
         let Self {
             writes, reads, syncs, spool_writes, spooled_batches, timestamp_lookups, replication, ..
@@ -174,7 +174,7 @@ pub(crate) struct Queue {
     waiting: AtomicU64,
 }
 
-/// The right to block a thread.
+/// A permit to block a thread with one disk call.
 pub(crate) struct Permit<'a>(&'a [Arc<Semaphore>]);
 
 impl Drop for Permit<'_> {

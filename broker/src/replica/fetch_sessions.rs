@@ -37,21 +37,22 @@ const FEW: usize = 16;
 const MAX_NAME_BYTES: usize = 249;
 /// Memory of one partition in a [`Worklist`] and its inbox.
 pub(crate) const AGENDA_BYTES: usize = 2 * size_of::<u32>() + size_of::<bool>();
-/// Sessions keep the names of deleted topics alive. A tenth of the memory plan's term is for those names.
+/// Fetch sessions keep the names of deleted topics in memory. A tenth of what the memory plan allows for sessions is for
+/// those names.
 const _: () = assert!(SESSION_PARTITION_BYTES as usize >= size_of::<Cached>() * 9 / 8 + 16 + POSITION_BYTES);
 const _: () = assert!(AGENDA_BYTES <= POSITION_BYTES);
 
 /// How a request names a topic: by id from version 13 on, by name before.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum TopicKey {
-    /// Fetch v13 and newer.
+    /// A topic identified by its id, as in Fetch v13 and newer.
     Id(Uuid),
-    /// Fetch v12 and older.
+    /// A topic identified by its name, as in Fetch v12 and older.
     Name(Arc<str>),
 }
 
 impl TopicKey {
-    /// Bytes of the name, 0 for an id.
+    /// The length of the topic's name in bytes, or 0 if the topic is identified by id.
     pub(crate) fn name_bytes(&self) -> usize {
         match self {
             TopicKey::Id(_) => 0,
@@ -142,7 +143,7 @@ pub(crate) struct Session {
     start: usize,
     /// Only a follower's session has a worklist. It is dropped when the partitions change their positions.
     worklist: Option<Box<Worklist>>,
-    /// The consumer's counterpart of `worklist`.
+    /// For a consumer's session, tracks which partitions have changed. A follower's session uses `worklist` instead.
     subscription: Option<Subscription>,
 }
 
@@ -288,13 +289,13 @@ pub(crate) enum SessionError {
     NotFound,
     /// The session would grow beyond `max.fetch.session.partitions` and has been closed.
     Full,
-    /// The request's epoch is not the next one.
+    /// The request's fetch session epoch is not the one that the session expects next.
     InvalidEpoch,
     /// The request is of a version that names topics by id where the session names them by name, or the reverse.
     TopicIdMode,
 }
 
-/// How a request is to be served.
+/// How a Fetch request is to be served with respect to fetch sessions.
 #[derive(Clone, Debug)]
 pub(crate) enum Context {
     /// No session: every partition of the request is in the response; `partitions` is a throw-away session.
@@ -306,7 +307,7 @@ pub(crate) enum Context {
 }
 
 impl Context {
-    /// The partitions to serve.
+    /// The fetch session that holds the partitions to serve.
     pub(crate) fn session(&self) -> &Arc<Mutex<Session>> {
         match self {
             Context::Sessionless(session) | Context::Full(session) | Context::Incremental(session) => session,
@@ -333,7 +334,7 @@ struct Slot {
 
 #[derive(Debug)]
 struct Table {
-    /// Covers `units`.
+    /// The memory lease for the size of the fetch sessions, which is counted in `units`.
     lease: Lease,
     slots: HashMap<i32, Slot>,
     partitions: usize,
@@ -359,7 +360,7 @@ pub(crate) struct SessionRequest {
     pub(crate) forgotten: Vec<(TopicKey, i32)>,
     /// The number of names in `wanted` for which no topic exists.
     pub(crate) own_names: usize,
-    /// Identifies the principal. To any other principal, the session appears not to exist.
+    /// Identifies the principal that owns the fetch session. To any other principal, the session appears not to exist.
     pub(crate) owner: u64,
 }
 
@@ -394,7 +395,7 @@ impl FetchSessions {
         SessionStats { sessions: table.slots.len(), partitions: table.partitions, evictions: table.evictions }
     }
 
-    /// The limits on slots and on units.
+    /// The limits on the number of fetch sessions and on their total size in accounting units.
     pub(crate) fn limits(&self) -> (usize, usize) {
         (self.max_slots, self.max_units)
     }

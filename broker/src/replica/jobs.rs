@@ -27,13 +27,13 @@ pub(crate) enum JobError {
     Batch(#[from] BatchError),
     #[error(transparent)]
     Storage(#[from] StorageError),
-    /// The client should retry.
+    /// There is not enough memory for the batch now. The client should retry.
     #[error("not enough memory is available now; retry, or raise memory.budget.bytes")]
     MemoryInUse,
-    /// The client should retry.
+    /// Neither memory nor spool space is available for the batch now. The client should retry.
     #[error("neither memory nor spool space is available now; retry, or raise max.spool.bytes")]
     SpoolFull,
-    /// A retry cannot succeed.
+    /// The batch needs more memory than the broker can ever give it, so a retry cannot succeed.
     #[error("{0}; use a lower compression level, or raise memory.budget.bytes")]
     BudgetTooSmall(String),
 }
@@ -50,7 +50,7 @@ pub(super) fn larger_scratch(error: &BatchError, bytes: u64) -> Option<u64> {
         .then(|| (4 * bytes).max(FIRST_SCRATCH_BYTES))
 }
 
-/// The right to run blocking work.
+/// A permit to run blocking work on a batch.
 pub(super) struct Turn<'a> {
     _thread: Permit<'a>,
     memory: &'a Budget,
@@ -70,7 +70,7 @@ impl<'a> Turn<'a> {
         mut work: impl FnMut(&mut Scratch) -> Result<T, JobError>,
     ) -> Result<T, JobError> {
         let fixed_bytes = READ_WINDOW_BYTES as u64 + extra_bytes;
-        // The rest is left to small batches, and to the requests that wait for this job.
+        // The rest of the memory budget is left to small batches, and to the requests that wait for this job.
         let usable = |bytes: u64| (bytes / 4 * 3).saturating_sub(fixed_bytes);
         let mut bytes = 0;
         loop {

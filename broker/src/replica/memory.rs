@@ -28,13 +28,13 @@ const MARGIN_DIVISOR: u64 = 16;
 /// The limits that follow from the properties and the cluster's size.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
-    /// `max.partitions`.
+    /// The most partition logs that this broker may open (`max.partitions`).
     pub(crate) max_logs: usize,
     /// The number of replica fetchers if this broker followed all other brokers. Their memory is kept free.
     pub(crate) fetchers: usize,
 }
 
-/// Why a replica gets no log.
+/// Why the broker refuses to open a log for a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Refusal {
     #[error("max.partitions = {0} is reached; raise it or move replicas to other brokers")]
@@ -52,7 +52,7 @@ impl Refusal {
     }
 }
 
-/// The lease for a cluster member's replicas.
+/// The memory lease for the replicas of a broker in a cluster.
 #[derive(Debug)]
 pub(crate) struct ReplicaMemory {
     lease: Lease,
@@ -155,7 +155,7 @@ impl ReplicaMemory {
         self.deferred.remove(name);
     }
 
-    /// Releases what `logs` open logs do not need.
+    /// Shrinks the memory lease to what the given number of open logs needs.
     pub(crate) fn settle(&mut self, logs: usize) {
         self.followers = self.followers.min(logs);
         self.lease.shrink_to(self.lease.bytes().min(bytes_of(logs, self.followers, self.deferred.len())));

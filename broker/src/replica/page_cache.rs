@@ -11,7 +11,7 @@ use crate::runtime::machine;
 /// How long a result is reused. A fast disk reads a few tens of MiB in this time.
 const VALID_FOR: Duration = Duration::from_millis(20);
 
-/// The last result, and its time.
+/// The result of the last check of the page cache, and when it was made.
 #[derive(Debug, Default)]
 pub(crate) struct PageCache(Mutex<Option<(bool, Instant)>>);
 

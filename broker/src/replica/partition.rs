@@ -64,7 +64,7 @@ pub(crate) struct Partition {
 }
 
 impl Partition {
-    /// A partition of a standalone server.
+    /// Creates a partition for a standalone server, which has no replication.
     pub(crate) fn new(
         log: Arc<Log>,
         disk: Arc<DiskQueues>,
@@ -385,7 +385,7 @@ impl Partition {
     /// Attaches the partition's remote log, or notes that the configuration of that log has changed.
     pub(super) fn set_remote_log(&self, remote: Arc<RemoteLog>) {
         self.remote.get_or_init(|| remote);
-        // The log start may have moved.
+        // Wake the partition's waiting requests, because the log start offset may have moved.
         self.wake();
     }
 

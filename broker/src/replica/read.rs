@@ -47,13 +47,13 @@ pub(crate) struct FetchParams {
     pub(crate) reads_followers: bool,
 }
 
-/// Where a plan finds records.
+/// The places from which a fetch reads records.
 #[derive(Clone, Copy)]
 pub(crate) struct Sources<'a> {
     pub(crate) topics: &'a Topics,
     pub(crate) telemetry: &'a Telemetry,
     pub(crate) files: &'a FileHandles,
-    /// `None` while tiered storage is disabled.
+    /// The reader of remote segments, or `None` while tiered storage is disabled.
     pub(crate) remote: Option<&'a Arc<RemoteReads>>,
 }
 
@@ -465,7 +465,7 @@ impl FetchPlan {
         }
     }
 
-    /// Frees the plan and returns its lease.
+    /// Frees the planned fetch response and returns its memory lease.
     pub(crate) fn into_lease(self) -> Lease {
         self.lease
     }

@@ -13,7 +13,7 @@ const UNCHECKED_BYTES: u32 = 64 << 10;
 
 /// Where the bytes of fetched records are.
 pub(crate) enum RecordSource {
-    /// In a local segment.
+    /// The fetched records are in a local log segment.
     Local(LocalRecords),
     /// In the cache of the remote store, which is read through the queues of the partition's directory.
     Remote(Box<RemoteRecords>, Arc<DiskQueues>),
@@ -65,7 +65,7 @@ impl RecordSource {
     }
 }
 
-/// Records in a segment.
+/// Fetched records that are in a local log segment.
 pub(crate) struct LocalRecords {
     range: FileRange,
     disk: Arc<DiskQueues>,
@@ -80,7 +80,7 @@ impl LocalRecords {
     }
 }
 
-/// Records in cached files, which they pin.
+/// Fetched records from tiered storage. They are in cached files, which cannot be evicted while this value exists.
 pub(crate) struct RemoteRecords {
     pub(crate) ranges: Vec<FileRange>,
     pub(crate) turns: SendTurns,

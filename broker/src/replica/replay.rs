@@ -22,7 +22,7 @@ pub(crate) enum ReplayError {
     /// The log returned an error.
     #[error(transparent)]
     Storage(#[from] StorageError),
-    /// The file could not be read.
+    /// A file of the log being replayed could not be read.
     #[error("cannot read {what}: {error}")]
     Io {
         /// The file that could not be read.

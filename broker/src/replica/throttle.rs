@@ -42,7 +42,7 @@ impl ReplicationThrottles {
         }
     }
 
-    /// Applies the configs that `delta` changed.
+    /// Applies the replication throttle configs that the metadata change `delta` modified.
     pub(crate) fn follow(&self, delta: &MetadataDelta, image: &MetadataImage, config: &BrokerConfig) {
         let (configs, node_id) = (image.configs(), config.node_id());
         for side in [&self.leader, &self.follower] {
@@ -57,7 +57,7 @@ impl ReplicationThrottles {
     }
 }
 
-/// One side's throttle.
+/// The replication throttle of either the leader side or the follower side.
 #[derive(Debug)]
 pub(crate) struct ReplicationThrottle {
     rate_property: &'static str,
@@ -121,7 +121,7 @@ impl ReplicationThrottle {
         }
     }
 
-    /// Recorded bytes per second.
+    /// The measured rate of throttled replication traffic, in bytes per second.
     pub(crate) fn rate(&self) -> f64 {
         let mut meter = self.meter.lock();
         meter.rate(self.windows, self.now_ms())

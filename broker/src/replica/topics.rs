@@ -22,7 +22,7 @@ use crate::telemetry::metrics::Traffic;
 /// What a topic's configuration means for its requests.
 #[derive(Debug)]
 pub(crate) struct TopicSettings {
-    /// The resolved configuration.
+    /// The topic's configuration, with the broker's defaults filled in.
     pub(crate) config: TopicConfig,
     /// The settings of the topic's logs, which share it.
     pub(crate) log_config: Arc<LogConfig>,
@@ -40,9 +40,9 @@ impl TopicSettings {
 pub(crate) struct Topic {
     pub(crate) name: Arc<str>,
     pub(crate) id: Uuid,
-    /// Whether only the broker writes it.
+    /// Whether this is an internal topic, which only the broker writes to.
     pub(crate) internal: bool,
-    /// Replaced as a whole when a config changes.
+    /// The topic's settings, which are replaced as a whole when a config changes.
     pub(crate) settings: ArcSwap<TopicSettings>,
     /// The topic's traffic counters.
     pub(crate) traffic: Arc<Traffic>,
@@ -52,7 +52,7 @@ pub(crate) struct Topic {
 /// The partitions of a topic. Those that are only on other brokers take no space here.
 #[derive(Debug, Default)]
 struct Partitions {
-    /// The number of partitions on all brokers.
+    /// The number of partitions of this topic in the whole cluster.
     count: usize,
     /// This broker's replicas, ascending by index; `None` for one whose log is not open.
     local: Vec<(i32, Option<Arc<Partition>>)>,
@@ -99,7 +99,7 @@ impl Topic {
         self.partitions.read().local.iter().filter(|(_, it)| it.is_none()).map(|(index, _)| *index).collect()
     }
 
-    /// Number of partitions on all brokers.
+    /// The number of partitions of this topic in the whole cluster.
     pub(crate) fn partition_count(&self) -> usize {
         self.partitions.read().count
     }

@@ -29,11 +29,11 @@ struct Permit {
     is_marker: bool,
     /// A follower's copy of a marker revokes no guard, so a guard ends with the leadership.
     leader_epoch: i32,
-    /// Locked for the duration of the append.
+    /// Whether the transaction verification still holds. The mutex stays locked while the verified batch is appended.
     is_valid: Mutex<bool>,
 }
 
-/// The guards of one partition.
+/// The transaction verification guards (KIP-890) of one partition.
 #[derive(Debug, Default)]
 pub(super) struct Guards(Mutex<Vec<Arc<Permit>>>);
 

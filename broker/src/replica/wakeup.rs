@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 /// Tokio runs this many woken tasks in a row before it shares them with other workers.
 const CHAIN_LENGTH: usize = 3;
 
-/// A flag that a session's fetch waits for.
+/// A flag that is set to wake the waiting Fetch request of a fetch session.
 #[derive(Debug)]
 pub(super) struct Wakeup<S> {
     is_set: AtomicBool,
@@ -22,7 +22,7 @@ pub(super) struct Wakeup<S> {
     successor: Mutex<Option<Option<Arc<S>>>>,
 }
 
-/// What partitions know of a fetch session.
+/// The interface through which a partition wakes a fetch session.
 pub(super) trait Waiter: Sized {
     fn wakeup(&self) -> &Wakeup<Self>;
 }
@@ -63,7 +63,7 @@ impl<S: Waiter> Wakeup<S> {
     }
 }
 
-/// Sets the flags of all `sessions`.
+/// Wakes the waiting Fetch requests of all `sessions` by setting their flags.
 pub(super) fn wake_all<S: Waiter>(sessions: impl Iterator<Item = Arc<S>>) {
     let (mut previous, mut woken): (Option<Arc<S>>, usize) = (None, 0);
     for session in sessions {

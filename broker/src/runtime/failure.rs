@@ -40,7 +40,7 @@ pub(crate) fn message(payload: &(dyn Any + Send)) -> &str {
     }
 }
 
-/// Panics so far.
+/// The number of panics in this process so far.
 pub(crate) fn panics() -> u64 {
     PANICS.load(Ordering::Relaxed)
 }
@@ -61,7 +61,7 @@ impl Failure {
         }
     }
 
-    /// Which part has failed.
+    /// The name of the part of the server that has failed, if any.
     pub(crate) fn part(&self) -> Option<&'static str> {
         self.part.get().copied()
     }

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct MemoryLimit {
     pub(crate) bytes: u64,
-    /// Where the limit comes from.
+    /// A description of what imposes this memory limit.
     pub(crate) of: &'static str,
 }
 

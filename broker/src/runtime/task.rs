@@ -21,7 +21,7 @@ impl Task {
     /// Cancels the task and waits until it no longer runs.
     pub(crate) async fn cancel(mut self) {
         self.0.abort();
-        // The panic hook has logged a panic.
+        // The task's result is ignored: if the task panicked, the panic hook has already logged that.
         let _ = (&mut self.0).await;
     }
 }

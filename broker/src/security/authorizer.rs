@@ -120,7 +120,7 @@ impl Client {
         let telemetry = &self.policy.settings.telemetry;
         telemetry.metrics.denials.inc();
         if let Some(suppressed) = telemetry.audit_log.allow() {
-            // `?` quotes and escapes what a client chose.
+            // The `?` format quotes and escapes the strings that a client chose before they are logged.
             tracing::info!(
                 target: AUDIT,
                 principal = ?shortened(self.principal.as_str()),
@@ -143,7 +143,7 @@ impl Client {
 pub(crate) struct Access(Option<Client>);
 
 impl Access {
-    /// Whether every check passes.
+    /// Whether every authorization check passes for this client.
     pub(crate) fn is_unrestricted(&self) -> bool {
         self.0.is_none()
     }

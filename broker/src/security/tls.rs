@@ -106,7 +106,7 @@ struct Loaded {
     _lease: Lease,
 }
 
-/// The last attempt to load.
+/// The last attempt to load a listener's TLS key store and trust store.
 struct Attempt {
     source: Source,
     at: Instant,
@@ -118,7 +118,7 @@ pub(crate) struct TlsListener {
     pub(crate) listener: Listener,
     current: ArcSwap<Loaded>,
     attempt: Mutex<Attempt>,
-    /// The last reload failed.
+    /// Whether the last reload of the listener's TLS stores failed.
     pub(crate) is_stale: AtomicBool,
     pub(crate) succeeded: AtomicU64,
     pub(crate) failed: AtomicU64,
@@ -180,7 +180,7 @@ pub(crate) struct Tls {
 }
 
 impl Tls {
-    /// Loads the stores, which blocks.
+    /// Loads the TLS key stores and trust stores. This blocks the thread.
     pub(crate) fn load(config: &BrokerConfig, layout: &Layout, budgets: &TlsBudgets) -> Result<Self, String> {
         let open = |listener: &Listener| {
             check_references(config, listener)?;
@@ -278,7 +278,7 @@ impl Tls {
         };
         match outcome {
             Ok(principal) => {
-                // On SASL_SSL, SASL names the principal.
+                // On a SASL_SSL listener, the principal comes from the SASL login, not from the TLS certificate.
                 let is_named = !it.listener.security_protocol.uses_sasl();
                 if is_named && let Err(refused) = registry.authenticate(state, principal) {
                     out_of_memory(&refused);
@@ -287,7 +287,7 @@ impl Tls {
                 it.succeeded.fetch_add(1, Ordering::Relaxed);
                 return true;
             }
-            // A load balancer's health check.
+            // A peer that sends nothing is taken for a load balancer's health check, and ignored.
             Err(TlsError::Silent) => {}
             Err(error @ TlsError::Memory(_)) => out_of_memory(&error),
             Err(error) => {

@@ -29,7 +29,7 @@ const MAX_DISPLACED_PER_LOGIN: usize = 4;
 
 const RATE: Key<i32> = keys::MAX_CONNECTION_CREATION_RATE;
 
-/// Accepts until the task is ended.
+/// Accepts connections on a listener until the task is aborted.
 pub(crate) async fn accept_all(broker: Arc<Broker>, listener: TcpListener, index: usize) {
     let (mut allowance, rates) = (Allowance::new(), broker.network.registry.rates(index));
     // As in Kafka, clients of other listeners cannot keep brokers from connecting.
@@ -176,7 +176,7 @@ async fn displace_client(broker: &Broker, refused: &Refused, is_selected: impl F
 /// Closes an idle connection before its idle timeout, so that leaked connections lock out neither clients nor the operator.
 /// Returns whether the selected listeners had one.
 async fn displace_idle(broker: &Broker, refused: &Refused, is_selected: impl Fn(usize) -> bool) -> bool {
-    // A negative time means never.
+    // A negative idle timeout means that idle connections are never closed.
     let Ok(max_idle_ms) = u64::try_from(broker.config.load().get(keys::CONNECTIONS_MAX_IDLE_MS)) else {
         return false;
     };

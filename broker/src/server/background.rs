@@ -24,7 +24,7 @@ use crate::runtime::{delaying_interval, now_ms};
 /// How often idle and stalled connections are looked for.
 const REAP_EVERY: Duration = Duration::from_millis(250);
 const RECLAIM_EVERY: Duration = Duration::from_millis(500);
-/// How often idle chunks are given back.
+/// How often unused pooled buffers are freed.
 const TRIM_EVERY: Duration = Duration::from_secs(5);
 /// Quantiles of request times are of the last one to two windows.
 const METRICS_WINDOW: Duration = Duration::from_secs(60);
@@ -213,10 +213,10 @@ async fn tick_groups(broker: Arc<Broker>) {
     broker.coordinators.groups.tick().await;
 }
 
-/// When each job of the logs' thread is due.
+/// When each job of the log maintenance thread is next due.
 struct Schedule {
     checkpoint: Instant,
-    /// The number of flushes as of the last round.
+    /// The number of log flushes that had happened when log maintenance last ran.
     flushes_seen: u64,
     retention: Instant,
     urgent_retention: Instant,

@@ -11,7 +11,7 @@ use weir_storage::LogDir;
 use super::error::ServerError;
 use crate::cluster::quorum;
 
-/// The records for an empty log in `dir`.
+/// The initial records for an empty metadata log in `dir`.
 pub(super) fn records(dir: &LogDir, config: &BrokerConfig) -> Result<Vec<VersionedRecord>, ServerError> {
     let image = quorum::read_bootstrap(dir.disk(), dir.path())?;
     Ok(image.map_or_else(|| new_cluster_records(config), |image| records_of(&image)))

@@ -19,7 +19,7 @@ use crate::runtime::machine;
 
 const FILE_NAME: &str = "weir-memory-budget";
 const MAX_FILE_BYTES: u64 = 32;
-/// The kind of the problem in `/health`.
+/// The name under which `/health` reports a problem with the memory budget.
 const PROBLEM: &str = "memory_budget";
 
 fn path(config: &BrokerConfig) -> PathBuf {

@@ -14,7 +14,7 @@ use crate::telemetry::audit::{Caller, audit};
 /// A longer config value, such as a list of throttled replicas, is truncated.
 const MAX_VALUE_BYTES: usize = 256;
 
-// These are Kafka's names, starting at wire code 2.
+// Kafka's names for the ACL resource types, starting at wire code 2.
 const RESOURCE_TYPES: [&str; 6] =
     ["TOPIC", "GROUP", "CLUSTER", "TRANSACTIONAL_ID", "DELEGATION_TOKEN", "USER"];
 const PATTERN_TYPES: [&str; 3] = ["MATCH", "LITERAL", "PREFIXED"];

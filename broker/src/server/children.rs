@@ -118,7 +118,7 @@ pub(super) fn launch(
         Program::Plugin => (!config.is_combined_node(), Some("remote.log.storage.plugin.jvm.options")),
         _ => (false, None),
     };
-    // Two children cannot listen on one port.
+    // Not every child JVM inherits the Java agents in these options, because two children cannot listen on one port.
     launch.add_options(options("kafka.jvm.options"), inherits_agents);
     launch.add_options(own.map_or("", options), true);
     launch.inherits_agents = inherits_agents;

@@ -42,7 +42,7 @@ pub(super) async fn lock_directories(
 fn audit(denial: &Denial<'_>) {
     static LIMITER: LazyLock<LogLimiter> = LazyLock::new(LogLimiter::new);
     if let Some(suppressed) = LIMITER.allow() {
-        // `?` quotes and escapes what a client chose.
+        // The `?` format quotes and escapes the strings that a client chose before they are logged.
         tracing::info!(
             target: "weir::audit",
             principal = ?denial.principal,

@@ -69,7 +69,7 @@ pub(super) fn directories(config: &BrokerConfig) -> (Vec<PathBuf>, Option<PathBu
     (paths, Some(metadata))
 }
 
-/// A limit that is set in the properties.
+/// The value of a limit, if the broker's properties set it explicitly.
 pub(super) fn written<T: FromValue + Into<i64>>(config: &BrokerConfig, key: Key<T>) -> Option<u64> {
     let set = config.written().get(key.name).is_some();
     set.then(|| config.get(key).into()).and_then(|value| u64::try_from(value).ok())

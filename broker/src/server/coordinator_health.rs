@@ -14,7 +14,7 @@ const CHECK_EVERY: Duration = Duration::from_secs(1);
 const READ_FOR: Duration = Duration::from_millis(100);
 const MIB: f64 = (1 << 20) as f64;
 
-/// Runs until it is aborted.
+/// Monitors the health of the coordinator shards until the task is aborted.
 pub(super) async fn watch_shards(broker: Arc<Broker>) {
     let mut timer = delaying_interval(CHECK_EVERY);
     loop {

@@ -20,7 +20,7 @@ const FAIL_AFTER: Duration = Duration::from_secs(5);
 /// Errors with shorter gaps count as lasting: a full disk passes a log's probe and fails its next append.
 const MAX_GAP: Duration = Duration::from_secs(3);
 
-/// What is known about one directory.
+/// What is known about the health of one log directory.
 #[derive(Clone, Debug, Default)]
 struct Health {
     /// When the current run of errors was first and last seen.

@@ -10,7 +10,7 @@ use crate::cluster::quorum::{ControllerError, MetadataLogError};
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ServerError {
-    /// The memory plan does not fit.
+    /// The memory plan does not fit in the memory budget.
     #[error(transparent)]
     Plan(#[from] PlanError),
     /// The table of budgets is inconsistent. This is a bug in the broker.
@@ -48,17 +48,17 @@ pub enum ServerError {
     Limit {
         /// The kind of item that exceeds the limit.
         what: &'static str,
-        /// The amount that the metadata log has.
+        /// How many of the limited items the metadata log contains.
         count: u64,
-        /// The property to raise.
+        /// The broker property that the operator must raise.
         property: &'static str,
-        /// The property's current value.
+        /// The current value of the broker property whose limit is exceeded.
         limit: u64,
     },
     /// The process may not open enough files.
     #[error("the file descriptor limit is {limit}, but at least {least} are needed: raise it (ulimit -n)")]
     TooFewDescriptors {
-        /// The limit in force.
+        /// The process's current limit on file descriptors.
         limit: u64,
         /// The smallest limit with which the server starts.
         least: u64,
@@ -68,7 +68,7 @@ pub enum ServerError {
     Listener {
         /// The listener that could not be opened.
         listener: Listener,
-        /// The underlying error.
+        /// The I/O error from opening the listener.
         error: std::io::Error,
     },
     /// The stores or the settings of a TLS listener cannot be used.
@@ -80,17 +80,17 @@ pub enum ServerError {
          disable it"
     )]
     HttpListener {
-        /// Host and port.
+        /// The host and port of the HTTP listener that could not be opened.
         address: String,
-        /// The underlying error.
+        /// The I/O error from opening the HTTP listener.
         error: std::io::Error,
     },
-    /// Another operating system call failed.
+    /// An operating system call failed that no other variant covers.
     #[error("{what}: {error}")]
     System {
         /// The operation that failed.
         what: &'static str,
-        /// The underlying error.
+        /// The I/O error that the failed operating system call returned.
         error: std::io::Error,
     },
 }

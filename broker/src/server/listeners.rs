@@ -79,7 +79,7 @@ pub(super) async fn start_http(
 
 /// A listener during startup.
 pub(super) enum HeldListener {
-    /// Connections wait in the kernel.
+    /// The listener is bound but does not accept yet, so new connections wait in the kernel's backlog.
     Queueing(TcpListener),
     /// A task closes new connections, so that clients try another broker at once, until the sender is dropped.
     Refusing(oneshot::Sender<()>, JoinHandle<TcpListener>),

@@ -46,7 +46,7 @@ impl Drop for Membership {
     }
 }
 
-/// A member whose observer runs.
+/// A broker that is joining its cluster and is already fetching the metadata log.
 pub(super) struct Joining {
     pub(super) membership: Membership,
     pub(super) image: MetadataImage,
@@ -215,7 +215,7 @@ pub(super) async fn unfence(broker: &Broker, member: &Member) -> Result<(), Serv
     member.wait_for(|_| !member.is_fenced(&broker.image())).await.map(drop).map_err(ServerError::Cluster)
 }
 
-/// Ends the server when the membership fails.
+/// Stops the server when this broker can no longer stay in the cluster.
 pub(super) async fn watch(broker: Arc<Broker>, member: Arc<Member>) {
     if member.wait_for(|_| false).await.is_err() {
         broker.lifecycle.failure.note(PART);

@@ -33,7 +33,7 @@ pub(super) async fn run(broker: Arc<Broker>) {
             while let Some(planned) = next(&own).filter(|_| !is_stopping(&own)) {
                 move_one(&own, &planned, &quota);
             }
-            // Nobody waits during shutdown.
+            // The send may fail, because during shutdown nobody waits for the result.
             let _ = done.send(());
         });
         match spawned {
@@ -66,7 +66,7 @@ fn move_one(broker: &Broker, planned: &Arc<PlannedMove>, quota: &Quota) {
     };
     match outcome {
         Ok(()) => tracing::info!(%partition, %from, %to, "moved a replica"),
-        // The next startup resumes the move.
+        // The next startup resumes the replica's move between log directories.
         Err(_) if is_stopping(broker) => return,
         Err(MoveError::Cancelled) => tracing::info!(%partition, %to, "the move of a replica was cancelled"),
         Err(error) => tracing::error!(%partition, %from, %to, "cannot move a replica: {error}"),
@@ -107,7 +107,7 @@ fn copy<'a>(
 }
 
 fn switch(broker: &Broker, planned: &PlannedMove, copied: MovingLog<'_>) -> Result<(), MoveError> {
-    // Shutdown waits for this lock.
+    // Shutdown waits until the lock on `is_stopping` is released.
     let is_stopping = broker.lifecycle.is_stopping.read();
     if *is_stopping || planned.is_over() {
         return Err(MoveError::Cancelled);

@@ -16,7 +16,7 @@ use crate::broker::{Broker, MemberRole};
 use crate::replica::Topic;
 use crate::replica::memory::{Limits, Refusal};
 
-/// The name of this problem in `/health`.
+/// The name under which `/health` reports offline replicas.
 const PROBLEM: &str = "offline_replicas";
 
 /// Why a replica has no log.

@@ -12,7 +12,7 @@ use super::error::ServerError;
 use crate::broker::Broker;
 use crate::cluster::quorum;
 
-/// Enforced only by Kafka 3.9.
+/// The name of a topic config that limits timestamp differences and that only Kafka 3.9 enforces.
 const TOPIC_DIFFERENCE: &str = "message.timestamp.difference.max.ms";
 const BROKER_DIFFERENCE: &str = "log.message.timestamp.difference.max.ms";
 

@@ -22,13 +22,13 @@ use crate::plan::{Layout, Memory};
 use crate::replica::follower::Followers;
 use crate::replica::leader::fetch::Leaders;
 
-/// The source before the broker registers.
+/// The source of cluster metadata, in its state before the broker registers.
 pub(super) enum MetadataSource {
     Standalone(Box<MetadataLog>, MetadataCharge),
     Cluster(Box<Joining>),
 }
 
-/// The result of the registration.
+/// The result of the broker's registration with the controller.
 pub(super) struct Registered {
     pub(super) source: PendingSource,
     pub(super) role: Role,
@@ -50,7 +50,7 @@ pub(super) enum PendingSource {
     Cluster(Box<Joining>),
 }
 
-/// The source once it publishes.
+/// The source of cluster metadata, once it publishes changes to the broker.
 pub(super) enum RunningSource {
     Standalone(Arc<StandaloneRole>, std::thread::JoinHandle<()>),
     Cluster(Membership),
@@ -76,7 +76,7 @@ impl MetadataSource {
         let identity = directories::identify(logs, config)?;
         let log = standalone::open_metadata_log(logs, config, &identity, was_clean(logs))?;
         let mut charge = MetadataCharge::new(&memory.partitions, &memory.metadata);
-        // The operator's cap is exact.
+        // If the operator has set `max.metadata.bytes`, that limit applies exactly.
         if config.written().get(keys::MAX_METADATA_BYTES.name).is_none() {
             charge = charge.with_spare();
         }
@@ -103,7 +103,7 @@ impl MetadataSource {
         match self {
             Self::Standalone(mut log, charge) => {
                 let was_clean = was_clean(logs);
-                // From here on the directories are this server's.
+                // From here on, the log directories belong to this server.
                 logs.begin_writing()?;
                 standalone::lead(&mut log, logs, config)?;
                 let settled = directories::settle(logs, log.image(), identity, config)?;

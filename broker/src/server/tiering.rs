@@ -78,7 +78,7 @@ pub fn check_remote_store(config: &BrokerConfig) -> Result<(), ServerError> {
     }
 }
 
-/// What the memory plan must provide.
+/// The tiered storage features for which the memory plan must provide memory.
 pub(super) fn features(config: &BrokerConfig) -> Vec<Feature> {
     let Some(kind) = store_kind(config) else { return Vec::new() };
     let cache_bytes = cache_config(config, u64::MAX).memory_bytes() + Segments::MEMORY_BYTES;

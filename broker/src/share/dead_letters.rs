@@ -253,7 +253,7 @@ struct DeadLetterBatch<'a> {
     batch: BatchBuilder,
     size_bytes: usize,
     max_bytes: usize,
-    /// The topic is compacted.
+    /// Whether dead letters need keys, because the dead-letter topic is compacted.
     needs_keys: bool,
     /// The first and the last offset that were skipped for lack of a key.
     keyless: Option<(i64, i64)>,

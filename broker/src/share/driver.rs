@@ -20,7 +20,7 @@ use crate::runtime::now_ms;
 /// No record lock is shorter than this, so the timer need not be notified of new locks.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
-/// What Tokio adds to a future.
+/// The bytes that Tokio allocates for a task in addition to its future.
 const TASK_BYTES: usize = 512;
 
 /// Opens the share partition of a partition that this broker leads. Returns `None` if no memory is available.
@@ -143,7 +143,7 @@ async fn load(broker: &Broker, leader: &ShareLeader) -> Result<i32, ErrorCode> {
     }
 }
 
-/// Applies `share.auto.offset.reset`.
+/// The offset at which a new share partition starts, according to `share.auto.offset.reset`.
 async fn first_offset(broker: &Broker, leader: &ShareLeader) -> Result<i64, ErrorCode> {
     let partition = &leader.partition();
     let latest = partition.high_watermark().get();

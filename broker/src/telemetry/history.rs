@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 
 use super::range::Range;
 
-/// Capacity of a ring.
+/// The most points that the history keeps for one time range.
 const MAX_POINTS: usize = 360;
 /// Memory of a [`History`].
 pub(super) const HISTORY_BYTES: usize = Range::ALL.len() * MAX_POINTS * size_of::<Point>();
@@ -18,7 +18,7 @@ pub(crate) struct Point {
     pub(crate) anonymous_kib: u32,
     pub(crate) leased_kib: u32,
     pub(crate) largest_request_bytes: u32,
-    /// A request was waiting for memory.
+    /// Whether a request was waiting for memory when this point was sampled.
     pub(crate) is_waiting: bool,
 }
 
@@ -50,7 +50,7 @@ impl History {
         }
     }
 
-    /// The points of a range, oldest first.
+    /// The recorded points of one time range, oldest first.
     pub(crate) fn points(&self, range: Range) -> Vec<Point> {
         self.rings[range as usize].iter().copied().collect()
     }

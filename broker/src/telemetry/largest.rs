@@ -41,11 +41,11 @@ pub(super) const TABLE_BYTES: usize = Range::ALL.len() * 2 * (MAX_ROWS[0] + MAX_
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Outcome {
     Received,
-    /// The batch got this error.
+    /// The request's batch was rejected with this error code.
     Rejected(ErrorCode),
     /// The request exceeds `socket.request.max.bytes`.
     Oversized,
-    /// The budget could not hold the request.
+    /// The request did not fit in the memory budget.
     NoMemory,
     /// The connection closed before the request was complete.
     Interrupted,
@@ -63,13 +63,13 @@ pub(crate) struct Observation<'a> {
     /// The topic, or an empty string if there is none or it is not known.
     pub(crate) topic: &'a str,
     pub(crate) request_bytes: u32,
-    /// 0 if there is no batch.
+    /// The size of the request's batch in bytes, or 0 if it has no batch.
     pub(crate) batch_bytes: u32,
     /// The wall-clock time of the request.
     pub(crate) time_ms: i64,
 }
 
-/// The key of a row.
+/// The key of a row in the ranking of the largest requests.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Sender {
     pub(crate) api: Option<ApiKey>,
@@ -142,7 +142,7 @@ pub(crate) struct Row {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Ranking {
     pub(crate) rows: Vec<Row>,
-    /// Senders of smaller requests were left out.
+    /// Whether the ranking is incomplete, because senders of smaller requests were left out.
     pub(crate) is_truncated: bool,
 }
 
@@ -165,7 +165,7 @@ impl Ranking {
         }
     }
 
-    /// Both periods as one, largest first.
+    /// Merges the rankings of two periods into one, largest request first.
     fn merged(&self, later: &Ranking) -> Ranking {
         let mut rows = self.rows.clone();
         for row in &later.rows {
@@ -194,7 +194,7 @@ struct Table {
     largest_since_tick_bytes: u32,
 }
 
-/// What was recorded for one range.
+/// The largest requests that were recorded in one time range.
 #[derive(Debug)]
 pub(crate) struct Report {
     /// The start of the time that the report covers, in seconds since startup.

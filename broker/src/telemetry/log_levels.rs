@@ -50,7 +50,7 @@ struct Control {
     reload: Reload,
 }
 
-/// The subscriber is global, so this is too.
+/// The control of the log levels. It is global because the `tracing` subscriber is global.
 static CONTROL: Mutex<Option<Control>> = Mutex::new(None);
 
 /// Lets clients change the log levels of this process through the broker-logger config API. `directives` are those in force,

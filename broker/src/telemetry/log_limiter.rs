@@ -1,5 +1,5 @@
-//! Limits how often the log repeats itself: what a peer can cause at will is logged a few times a second and counted.
-//! Each limit of the server has a window of its own, so that one that is reached all the time hides no other.
+//! Limits repeated log lines: a line that a peer can cause at will is logged a few times a second, and otherwise counted.
+//! Each limit of the server is rate-limited separately, so that one that is reached all the time hides no other.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 
 use crate::telemetry::metrics::LIMITS;
 
-/// Lines logged in one window.
+/// The most lines of one kind that are logged in one rate-limiting interval.
 const PER_WINDOW: u32 = 5;
 const WINDOW: Duration = Duration::from_secs(1);
 
@@ -23,7 +23,7 @@ impl Default for LimitLog {
 }
 
 impl LimitLog {
-    /// As [`LogLimiter::allow`] of the limit that `property` sets.
+    /// Applies [`LogLimiter::allow`] to the log lines about reaching the limit that `property` sets.
     pub(crate) fn allow(&self, property: &str) -> Option<u64> {
         let at = LIMITS.iter().position(|limit| *limit == property)?;
         self.0.get(at)?.allow()

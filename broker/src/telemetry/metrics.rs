@@ -116,9 +116,9 @@ pub(crate) struct Metrics {
     pub(crate) controller: ControllerMetrics,
     /// Records in batches that were recompressed for their topic.
     pub(crate) converted_records: Counter,
-    /// Times that new state was refused.
+    /// How often the broker refused to create new state because of a limit.
     pub(crate) state_refusals: Counter,
-    /// The `-stray` directories, as last measured.
+    /// The number of `-stray` partition directories, as last measured.
     pub(crate) stray_partitions: AtomicU64,
     pub(crate) stray_bytes: AtomicU64,
 }
@@ -195,7 +195,7 @@ impl Metrics {
         }
     }
 
-    /// How often each limit was reached.
+    /// How often each resource limit was reached, by the limit's name.
     pub(crate) fn limits_reached(&self) -> impl Iterator<Item = (&'static str, u64)> {
         LIMITS.iter().zip(self.limits.iter()).map(|(name, count)| (*name, count.load(Ordering::Relaxed)))
     }
@@ -319,7 +319,7 @@ impl Apis {
         all
     }
 
-    /// Begins a new minute for the quantiles.
+    /// Starts a new one-minute interval for the quantiles of request times.
     pub(crate) fn turn_window(&self) {
         for row in self.rows.iter().chain(&self.fetches) {
             row.total.turn();

@@ -50,7 +50,7 @@ pub(crate) struct Telemetry {
     /// Limits the log lines about denied requests.
     pub(crate) audit_log: LogLimiter,
     limit_log: LimitLog,
-    /// When each property last refused new state.
+    /// For each property that sets a limit, when that limit last made the broker refuse new state.
     refusals: Mutex<BTreeMap<&'static str, Instant>>,
 }
 

@@ -6,7 +6,7 @@ use super::counter::Counter;
 use super::rate::Rate;
 use super::times::Times;
 
-/// The controller of a standalone server.
+/// The metrics of the controller of a standalone server.
 #[derive(Debug, Default)]
 pub(crate) struct ControllerMetrics {
     pub(crate) appended_records: Rate,

@@ -8,7 +8,8 @@ use parking_lot::Mutex;
 /// A rate is averaged over at least this time, so that the first event is no spike.
 const MIN_SPAN: Duration = Duration::from_secs(1);
 
-/// "Recent" is the current window and the one before it. Its owner calls [`Rate::turn`] to begin a window.
+/// A counter with a recent rate, which covers the current interval and the one before it. Its owner calls [`Rate::turn`] to
+/// begin an interval.
 #[derive(Debug)]
 pub(crate) struct Rate {
     total: AtomicU64,
@@ -27,7 +28,7 @@ impl Rate {
         self.total.fetch_add(more, Ordering::Relaxed);
     }
 
-    /// The total since startup.
+    /// The total that this counter has counted since startup.
     pub(crate) fn get(&self) -> u64 {
         self.total.load(Ordering::Relaxed)
     }

@@ -38,7 +38,7 @@ impl Times {
         self.sum_us.fetch_add(us, Ordering::Relaxed);
     }
 
-    /// Begins a new minute.
+    /// Starts a new one-minute interval for the quantiles of the recorded durations.
     pub(crate) fn turn(&self) {
         let next = (self.window.load(Ordering::Relaxed) + 1) & 1;
         self.buckets.iter().for_each(|bucket| bucket.recent[next].store(0, Ordering::Relaxed));

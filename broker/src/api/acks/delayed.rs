@@ -21,7 +21,8 @@ use crate::telemetry::metrics::RequestTimes;
 pub(in crate::api) const DELAYED_BYTES: u64 = 2560;
 /// Batches that [`DELAYED_BYTES`] covers.
 pub(super) const FREE_BATCHES: usize = 8;
-/// A batch's entry here, in the watch and among its partition's watchers; the last two grow by doubling.
+/// The memory for one batch: its entries in the delayed response, in the watch and among its partition's watchers. The last
+/// two lists grow by doubling.
 pub(super) const BATCH_BYTES: usize = size_of::<Batch>() + 4 * size_of::<usize>();
 /// How often a response that occupies `replies` checks whether others need that memory.
 const CHECK_MEMORY_EVERY: Duration = Duration::from_millis(250);
@@ -76,7 +77,8 @@ impl DelayedProduce {
         self.batches.len() >= self.batches.capacity().max(FREE_BATCHES)
     }
 
-    /// Doubles the list. While the request is read, the list is charged like the response that it belongs to.
+    /// Doubles the capacity of the list of batches. While the request is read, the list is charged like the response that it
+    /// belongs to.
     pub(in crate::api) async fn grow(&mut self, replies: &Budget) -> Result<(), ConnectionError> {
         let count = self.batches.len();
         let holder = Holder::new("reply", self.header.connection);
@@ -117,7 +119,7 @@ impl DelayedProduce {
         self.occupies_replies
     }
 
-    /// Writes the results that are known into the response. True once all are.
+    /// Writes the batch results that are known so far into the Produce response. Returns true once all are known.
     pub(super) fn settle(&mut self) -> bool {
         self.write_results();
         self.batches.is_empty()

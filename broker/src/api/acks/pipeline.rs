@@ -112,8 +112,8 @@ impl Pipeline {
     }
 }
 
-/// Beyond half of the budget a connection gets one response at a time, so that the producers of a stalled partition
-/// leave memory for the others.
+/// How many produce responses a connection may have outstanding. Once half of the `streams` budget is used it is one, so
+/// that the producers of a stalled partition leave memory for the others.
 fn depth(streams: &Budget) -> u16 {
     if streams.used() > streams.limit() / 2 || streams.is_contended() { 1 } else { MAX_RESPONSES }
 }

@@ -12,15 +12,17 @@ use crate::runtime::now_ms;
 
 /// The requests that an idempotent producer may have in flight on a connection.
 const IN_FLIGHT: usize = 5;
-/// How long a gap is remembered. It exceeds any usual retry backoff, so that a real gap gets its error.
+/// How long a gap in a producer's sequence numbers is remembered. It exceeds any usual retry backoff, so that a real gap
+/// gets its error.
 const GAP_MEMORY_SECONDS: u32 = 60;
 
-/// A connection's state. Partitions share the 32 bits of a set; a collision postpones or advances a sequence error.
+/// The recently refused batches of one connection. Partitions are hashed into 32-bit sets; a collision makes a sequence
+/// error come later or earlier.
 #[derive(Default)]
 pub(in crate::api) struct Refusals {
     /// The partitions that each of the latest produce requests could not append to, newest first.
     recent: [u32; IN_FLIGHT],
-    /// The partitions that had a gap since `gaps_since_seconds` of the wall clock.
+    /// The partitions that had a gap in sequence numbers since the wall-clock time `gaps_since_seconds`.
     gaps: u32,
     gaps_since_seconds: u32,
 }
@@ -37,7 +39,7 @@ impl Refusals {
         self.review_at(topic, index, response, now_ms);
     }
 
-    /// Reads the clock only for a sequence error.
+    /// Reviews the result of a batch. The clock is read only if the result is a sequence error.
     fn review_at(
         &mut self,
         topic: Uuid,

@@ -30,9 +30,9 @@ use crate::replica::append::{PartitionResponse, PendingBatch, Uncommitted};
 use crate::runtime::scheduling::yield_now;
 use crate::telemetry::metrics::Traffic;
 
-/// A placeholder. The request loop overwrites it with the quota's delay.
+/// A placeholder for the response's throttle time. The request loop overwrites it with the quota's delay.
 const THROTTLE_TIME_MS: i32 = 0;
-/// Bytes of one request after which other connections get a turn.
+/// After this many bytes of one Produce request, the task yields so that other connections can run.
 const TURN_BYTES: usize = 512 << 10;
 /// First version whose clients may send zstd (KIP-110).
 const FIRST_ZSTD: i16 = 7;

@@ -269,7 +269,7 @@ impl Body {
         if let Some(topic) = resource(image, asked).filter(|topic| !self.may_see(image, *topic)) {
             return MetadataResponseTopic {
                 error_code: ErrorCode::TOPIC_AUTHORIZATION_FAILED,
-                // A request by id must not reveal the topic's name.
+                // The response to a request by topic id must not reveal the topic's name to an unauthorized client.
                 name: asked.name.clone().filter(|_| asked.topic_id.is_zero()),
                 topic_id: asked.topic_id,
                 is_internal: self.access.allows(Operation::Describe, topic) && is_internal(topic.name()),
@@ -293,7 +293,7 @@ impl Body {
         };
         MetadataResponseTopic {
             error_code,
-            // Before version 12 the name may not be null.
+            // Before Metadata v12, a topic name in the response may not be null.
             name: if self.version < 12 { Some(name.cloned().unwrap_or_default()) } else { name.cloned() },
             topic_id: asked.topic_id,
             topic_authorized_operations: name

@@ -56,7 +56,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
 
 /// The requested partitions of one topic, independent of the request version.
 struct AskedTopic<'a> {
-    /// `None` if the id is not known.
+    /// The topic's name, or `None` if the request gave an unknown topic id.
     name: Option<&'a str>,
     id: Uuid,
     partitions: &'a [i32],
@@ -75,7 +75,7 @@ impl Body<'_> {
         ApiKey::OffsetFetch.is_flexible(self.version)
     }
 
-    /// Audits the denials once; the encoder runs several times.
+    /// Logs authorization denials here, once, because the response encoder runs several times.
     async fn audit(&self, asked: &OffsetFetchRequest) {
         if self.version < FIRST_WITH_GROUPS {
             let topics = asked.topics.iter().flatten().map(|topic| Resource::Topic(&topic.name));

@@ -172,7 +172,7 @@ struct Found<'a> {
     message: Option<&'static str>,
 }
 
-/// What Kafka's clients print for the errors above.
+/// The messages that Kafka's clients print for the error codes of FindCoordinator.
 fn text_of(code: ErrorCode) -> &'static str {
     match code {
         ErrorCode::COORDINATOR_NOT_AVAILABLE => "The coordinator is not available.",

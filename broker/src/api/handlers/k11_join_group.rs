@@ -103,7 +103,7 @@ async fn refuse(
     let response = JoinGroupResponse {
         error_code,
         generation_id: -1,
-        // Before version 7 the name may not be null.
+        // Before JoinGroup v7, the protocol name in the response may not be null.
         protocol_name: (version < 7).then(String::new),
         member_id,
         ..JoinGroupResponse::default()

@@ -49,7 +49,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
                 list([group.group_id(), group.group_type(), group.state(), group.group_type()]);
             }
             match listed {
-                // The shard's groups have another coordinator, or none for now.
+                // This shard is skipped: its groups have another coordinator, or none for now.
                 Ok(()) | Err(GroupError::NotCoordinator) => {}
                 Err(error) => code = group_code(&error),
             }

@@ -171,7 +171,7 @@ async fn create(
     };
     let place = |name: &str| indexes.iter().copied().find(|index| asked.topics[*index].name == name);
     match created {
-        // One result for each name.
+        // The controller's response has one result for each topic name.
         Ok(response) => outcomes
             .extend(response.topics.iter().filter_map(|result| Some(outcome(place(&result.name)?, result)))),
         Err(error) => {

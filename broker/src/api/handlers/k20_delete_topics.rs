@@ -68,7 +68,7 @@ fn remove_denied(request: &Request, asked: &mut DeleteTopicsRequest) -> Vec<Dele
     let mut is_permitted = |name: Option<&str>, topic_id: Uuid| {
         let known = name.or_else(|| image.topics().by_id(topic_id).map(|topic| topic.name()));
         let (name, error_code) = match known.map(Resource::Topic) {
-            // The controller refuses these as malformed.
+            // The controller refuses an entry that has both a topic name and a topic id, or neither, as malformed.
             _ if name.is_some() != topic_id.is_zero() => return true,
             None => (None, ErrorCode::UNKNOWN_TOPIC_ID),
             Some(topic) => {

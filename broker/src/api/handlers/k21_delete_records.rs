@@ -46,7 +46,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
     let timeout = Duration::from_millis(asked.timeout_ms.max(0) as u64);
     let broker = Arc::clone(&request.broker);
     let disk = first_disk(&broker, &asked);
-    // Without a permit the directory is hung, and its partitions get that error.
+    // If no disk permit is granted, the log directory is hung, and its partitions get that error.
     let permit = OptionFuture::from(disk.as_ref().map(|disk| disk.syncs.admit())).await.and_then(Result::ok);
     let (access, caller) = (request.access(), Caller::of(&request.connection));
     let mut response = request.block(move || delete(&broker, &access, &caller, &asked)).await?;

@@ -67,7 +67,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
     Ok(Some(if !is_from_client && request.broker.role.is_member() { response.unmetered() } else { response }))
 }
 
-/// All partitions are added, or none.
+/// Adds the requested partitions to a transaction: either all of them or none.
 async fn add(
     request: &Request,
     asked: &AddPartitionsToTxnTransaction,

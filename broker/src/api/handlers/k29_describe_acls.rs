@@ -17,7 +17,7 @@ type Acl = Arc<AccessControlEntryRecord>;
 /// The only pattern type that version 0 knows.
 const LITERAL: i8 = 3;
 
-/// Responds from the metadata image.
+/// Handles DescribeAcls from this broker's copy of the cluster metadata.
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, ConnectionError> {
     let asked = request.decode(DescribeAclsRequest::decode)?;
     let (version, filter) = (request.version, AclFilter::from(&asked));

@@ -34,7 +34,7 @@ const DYNAMIC_BYTES: usize = 768;
 const OVERRIDE_COPIES: usize = 8;
 /// The memory for the config values of any other resource.
 const OTHER_BYTES: usize = 48 * 1024;
-/// `DYNAMIC_BROKER_LOGGER_CONFIG`.
+/// The wire code of the config source `DYNAMIC_BROKER_LOGGER_CONFIG`.
 const LOGGER_SOURCE: i8 = 6;
 
 /// Described like configs, but only to a request that names them. `http.listener` is local by default, so this is how

@@ -28,7 +28,7 @@ pub(crate) fn work_bytes(resource: &AlterConfigsResource) -> usize {
     RESOURCE_BYTES + 4 * resource.resource_name.len() + configs.sum::<usize>()
 }
 
-/// Responds once the configs are in force.
+/// Handles AlterConfigs, and responds once the new configs are in force.
 pub(crate) async fn handle(
     mut request: Request,
     role: Arc<StandaloneRole>,

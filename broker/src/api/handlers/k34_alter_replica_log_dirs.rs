@@ -91,7 +91,7 @@ async fn alter(broker: &Broker, path: &str, name: &TopicPartition, deadline: Ins
     let Err(error) = disk.syncs.run(|| broker.replicas.logs.plan_move(&log, target, lease)).await else {
         return ErrorCode::NONE;
     };
-    // The response has no field for a message.
+    // The reason for the error is logged, because the response has no field for an error message.
     if let Some(suppressed) = broker.telemetry.client_log.allow() {
         tracing::warn!(suppressed, "cannot move {name} to {}: {error}", target.path().display());
     }

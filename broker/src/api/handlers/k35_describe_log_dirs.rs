@@ -72,13 +72,13 @@ fn list(broker: &Broker, asked: Option<&[DescribableLogDirTopic]>, most: usize) 
     Some(logs.collect())
 }
 
-/// A part of the response.
+/// One separately encoded part of a DescribeLogDirs response.
 enum Piece {
     /// The fields before the topics of a directory.
     Dir { place: usize, topics: usize },
     /// A topic, which consists of `count` logs starting at index `first`.
     Topic { first: usize, count: usize },
-    /// The fields after the topics of a directory.
+    /// The response fields that follow the topic list of a log directory.
     End { place: usize },
 }
 

@@ -11,7 +11,7 @@ use crate::api::request::Request;
 use crate::api::response::Response;
 use crate::broker::StandaloneRole;
 
-/// Responds from the metadata image.
+/// Handles ListPartitionReassignments from this broker's copy of the cluster metadata.
 pub(crate) async fn handle(
     mut request: Request,
     _: Arc<StandaloneRole>,

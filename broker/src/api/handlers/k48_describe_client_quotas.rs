@@ -20,12 +20,12 @@ const ENTITY_TYPES: [&str; 3] = [IP, USER, CLIENT_ID];
 /// The memory for one listed entity, excluding its names.
 const ENTITY_BYTES: usize = 256;
 
-/// How a component of a filter matches.
+/// The match types of a component of a DescribeClientQuotas filter.
 const EXACT: i8 = 0;
 const DEFAULT: i8 = 1;
 const SPECIFIED: i8 = 2;
 
-/// Responds from the metadata image.
+/// Handles DescribeClientQuotas from this broker's copy of the cluster metadata.
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, ConnectionError> {
     let asked = request.decode(DescribeClientQuotasRequest::decode)?;
     let version = request.version;
@@ -77,7 +77,8 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
     Ok(Some(request.respond_in_parts(count, 0, encode).await?))
 }
 
-/// As in Kafka, SPECIFIED matches the default entity too.
+/// Whether a quota entity matches the request's filter. As in Kafka, the match type SPECIFIED matches the default entity
+/// too.
 fn matches(filter: &DescribeClientQuotasRequest, entity: &QuotaEntity) -> bool {
     let has = |component: &ComponentData| {
         entity.iter().any(|(entity_type, name)| {

@@ -46,7 +46,7 @@ fn work_bytes(entry: &AlterClientQuotasRequestEntryData) -> usize {
     item.saturating_mul(1 + entry.ops.len())
 }
 
-/// The same error for every entity.
+/// Refuses an AlterClientQuotas request with the same error for every quota entity.
 pub(in crate::api) fn refused(
     entries: Vec<AlterClientQuotasRequestEntryData>,
     error_code: ErrorCode,

@@ -14,7 +14,7 @@ use crate::cluster::errors::controller_code;
 /// failed.
 const FEATURE_BYTES: usize = 768;
 
-/// Responds once the levels are in force.
+/// Handles UpdateFeatures, and responds once the new feature levels are in force.
 pub(crate) async fn handle(
     mut request: Request,
     role: Arc<StandaloneRole>,

@@ -164,7 +164,7 @@ fn work_bytes(heartbeat: &ConsumerHeartbeat) -> usize {
     names.chain(partitions).chain(strings).sum()
 }
 
-/// ShareGroupHeartbeat has the same response.
+/// Encodes a ConsumerGroupHeartbeat response, or a ShareGroupHeartbeat response, which has the same layout.
 pub(super) fn encode(w: &mut dyn Sink, response: &ConsumerHeartbeatReply) -> Result<(), EncodeError> {
     put_i32(w, 0);
     w.put_error(ErrorCode::NONE.0);

@@ -29,7 +29,7 @@ const TYPES: [i8; 5] = [
 /// From this version on a resource has its type.
 const FIRST_WITH_TYPE: i16 = 1;
 
-/// Responds from the metadata image.
+/// Handles ListConfigResources from this broker's copy of the cluster metadata.
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, ConnectionError> {
     let asked = request.decode(ListConfigResourcesRequest::decode)?;
     let version = request.version;

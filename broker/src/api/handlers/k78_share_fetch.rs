@@ -50,7 +50,7 @@ struct Fetch {
     awaits_state: bool,
     /// The request has added partitions to its session.
     has_grown: bool,
-    /// A share partition could not be opened.
+    /// Whether a share partition could not be opened for lack of memory.
     lacks_memory: AtomicBool,
 }
 

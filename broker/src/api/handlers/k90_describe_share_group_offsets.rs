@@ -26,7 +26,8 @@ use crate::share::lifecycle::lease_calls;
 const NAMED_BYTES: usize = 448;
 const PARTITION_BYTES: usize = 96;
 const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
-/// No partition of the state topic has this lane, so stalled writes do not delay the request.
+/// The connection lane for this API's requests to other brokers. No partition of the share state topic uses it, so stalled
+/// writes do not delay them.
 const LAG_LANE: u64 = u64::MAX;
 const LATEST_TIMESTAMP: i64 = -1;
 

@@ -21,7 +21,7 @@ pub(crate) struct Response {
     pub(super) parts: Option<Box<Parts>>,
     /// File ranges, each with the position in `bytes` before which it is sent; ascending.
     pub(super) files: Vec<(usize, RecordSource)>,
-    /// Bytes that were sent already.
+    /// How many bytes of the response were already sent.
     pub(super) sent: usize,
     pub(super) lease: Option<Lease>,
     pub(super) holding: Option<Holding>,
@@ -29,7 +29,7 @@ pub(crate) struct Response {
     pub(crate) first_error: Option<i16>,
     /// The delay that the handler's own quota demands.
     pub(crate) throttle_ms: u32,
-    /// Client quotas do not apply to its request.
+    /// Whether the request that this response belongs to is exempt from client quotas.
     pub(crate) is_unmetered: bool,
 }
 
@@ -131,7 +131,7 @@ impl Response {
         }
     }
 
-    /// Counts, leases and encodes a response.
+    /// Measures the size of a response, leases that much memory, and encodes the response.
     pub(crate) async fn encode(
         replies: &Budget,
         header: ResponseHeader,

@@ -70,7 +70,7 @@ impl GrowingResponse {
         }
     }
 
-    /// The response, with its size in front.
+    /// Returns the finished response, with its size prefix filled in.
     pub(crate) fn finish(self) -> Response {
         let GrowingResponse { sink: Bounded { mut bytes, first_error, .. }, lease, .. } = self;
         let size = (bytes.len() - 4) as i32;

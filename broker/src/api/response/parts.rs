@@ -1,4 +1,4 @@
-//! A response that is encoded part by part while it is sent, through a fixed window.
+//! A response that is encoded part by part while it is sent, through a buffer of fixed size.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -22,9 +22,9 @@ use crate::runtime::scheduling::yield_now;
 pub(crate) enum Part {
     /// The fields before the items, including the item count.
     Head,
-    /// The item with this index.
+    /// The element with this index in the response's list of items.
     Item(usize),
-    /// The fields after the items.
+    /// The response fields that follow the list of items.
     Tail,
 }
 
@@ -38,7 +38,7 @@ const TURN_BYTES: usize = 64 * 1024;
 /// The cost of looking up a part's content, expressed in bytes and added to its encoded size.
 const PART_BYTES: usize = 1024;
 
-/// Bytes encoded since the task last yielded.
+/// Counts the response bytes encoded since the task last yielded to the runtime.
 #[derive(Default)]
 struct Turn(usize);
 
@@ -53,7 +53,7 @@ impl Turn {
     }
 }
 
-/// How long a response may continue after its metadata image has been replaced. The memory plan has no term for the old
+/// How long a response may continue after its metadata image has been replaced. The memory plan reserves nothing for the old
 /// image that the response keeps alive.
 const OUTDATED_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often a response is checked while the client is not reading it.
@@ -96,7 +96,7 @@ pub(in crate::api) struct Parts {
     pub(in crate::api) header: ResponseHeader,
     pub(in crate::api) items: usize,
     pub(in crate::api) body_bytes: usize,
-    /// Memory of one call of `encode`.
+    /// The temporary memory needed to encode one part of the response, in bytes.
     pub(in crate::api) work_bytes: u64,
     pub(in crate::api) encode: EncodePart,
     pub(in crate::api) throttle_ms: u32,
@@ -142,7 +142,7 @@ impl Parts {
         Holder::new("reply", self.header.connection)
     }
 
-    /// Leases the memory of one call of `encode`.
+    /// Leases the temporary memory needed to encode one part of the response.
     async fn work(&self) -> Result<Option<Lease>, BudgetError> {
         match self.work_bytes {
             0 => Ok(None),
@@ -174,7 +174,8 @@ impl Parts {
         let (mut place, mut sent) = (Place { part: 0, skip: 0 }, 0);
         let mut outdated = None;
         while sent < whole {
-            // Always lease the work memory before the window. Only the window is held while waiting for the peer.
+            // Always lease the encoder's working memory before the send buffer. Only the send buffer is held while waiting
+            // for the peer.
             let work = self.work().await?;
             let bytes = (whole - sent).min(WINDOW_BYTES);
             let _lease = match bytes {

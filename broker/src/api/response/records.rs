@@ -1,4 +1,5 @@
-//! Sends the records of a fetch response: cached ones from the worker, the others in their directory's turn.
+//! Sends the records of a fetch response: those in the page cache directly from the worker thread, the others through their
+//! log directory's disk queue.
 
 use std::io;
 use std::os::fd::AsFd;
@@ -14,10 +15,10 @@ use crate::runtime::task::block_in_place;
 
 /// Bytes per check of whether a range is in the page cache.
 const WINDOW_BYTES: u64 = 1 << 20;
-/// After a longer wait for the reader, the pages may have been evicted.
+/// After a longer wait for the client to read, the records may have been evicted from the page cache.
 const CACHED_FOR: Duration = Duration::from_millis(100);
 
-/// Not cancel-safe: a cancelled send must end the connection.
+/// Sends fetched records to the client. Not cancel-safe: after a cancelled send, the connection must be closed.
 pub(super) async fn send(records: &RecordSource, receiver: &Receiver) -> io::Result<()> {
     let window_bytes = if records.is_remote() { SendTurns::TURN_BYTES } else { WINDOW_BYTES };
     for range in records.ranges() {

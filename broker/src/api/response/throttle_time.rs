@@ -2,7 +2,7 @@
 
 use weir_protocol::messages::ApiKey;
 
-/// The first version whose response starts with the field. `None` where it is elsewhere, or absent.
+/// The first version of an API whose response starts with `throttle_time_ms`. `None` if the field is elsewhere, or absent.
 fn leads_from(api: ApiKey) -> Option<i16> {
     use ApiKey::*;
     match api {
@@ -24,7 +24,8 @@ fn leads_from(api: ApiKey) -> Option<i16> {
     }
 }
 
-/// Raises the field to `throttle_ms`. `frame` starts with the size prefix; for Produce it is the whole response.
+/// Raises a response's `throttle_time_ms` to `throttle_ms`. `frame` starts with the size prefix; for Produce it is the whole
+/// response.
 pub(super) fn report(frame: &mut [u8], api: ApiKey, version: i16, throttle_ms: u32) {
     let body = 8 + usize::from(api.response_header_version(version) >= 1);
     let position = match api {
@@ -43,7 +44,7 @@ pub(super) fn report(frame: &mut [u8], api: ApiKey, version: i16, throttle_ms: u
     }
 }
 
-/// The field's value in a response that starts with it.
+/// The value of `throttle_time_ms` in a response that starts with that field.
 pub(super) fn reported(frame: &[u8], api: ApiKey, version: i16) -> Option<u32> {
     leads_from(api).filter(|first| version >= *first)?;
     let body = 8 + usize::from(api.response_header_version(version) >= 1);

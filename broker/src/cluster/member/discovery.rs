@@ -80,12 +80,12 @@ impl Discovery {
         self.configured.get(index).unwrap_or_else(|| &self.voters[index - self.configured.len()]).clone()
     }
 
-    /// The target has responded as the leader.
+    /// Records that the controller just contacted has responded as the quorum leader.
     pub(super) fn confirm(&mut self, leader: Endpoint) {
         self.presumed_leader = Some(leader);
     }
 
-    /// The target did not respond as the leader.
+    /// Records that the controller just contacted did not respond as the quorum leader.
     pub(super) fn reject(&mut self) {
         self.presumed_leader = None;
     }

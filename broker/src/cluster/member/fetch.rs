@@ -16,7 +16,7 @@ use crate::runtime::now_ms;
 
 /// The first version with the leader's endpoint in the response. Every supported Kafka has it.
 pub(super) const MIN_VERSION: i16 = 17;
-/// A larger batch is spooled.
+/// The buffer size for a fetched metadata batch. A larger batch is spooled to a file.
 pub(super) const BUFFER_BYTES: usize = 32 * 1024;
 /// The maximum size of a response, excluding its records.
 const MAX_REST_BYTES: usize = 16 * 1024;
@@ -39,7 +39,7 @@ impl From<FrameError> for FetchError {
     }
 }
 
-/// A response without its records.
+/// A Fetch response for the metadata log, without its records.
 #[derive(Debug)]
 pub(super) struct Response {
     pub(super) error: ErrorCode,

@@ -22,7 +22,7 @@ use crate::cluster::random_uuid;
 const SHORT_INTERVAL: Duration = Duration::from_millis(50);
 const REGISTRATION_BACKOFF: Duration = Duration::from_millis(250);
 
-/// What this broker registers with.
+/// The data that this broker sends to the controller when it registers.
 pub(crate) struct Registration {
     pub(crate) config: BrokerConfig,
     pub(crate) cluster_id: String,
@@ -78,7 +78,7 @@ impl Registration {
         }
     }
 
-    /// Returns the broker epoch.
+    /// Registers this broker with the controller and returns its broker epoch.
     async fn register(&self, member: &Member, channel: &ControllerChannel) -> Result<i64, String> {
         let (request, id) = (self.request(), self.config.node_id());
         let limit = millis(&self.config, keys::INITIAL_BROKER_REGISTRATION_TIMEOUT_MS);

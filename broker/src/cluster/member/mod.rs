@@ -42,7 +42,7 @@ const MAX_REMOVED_TOPICS: usize = 2048;
 /// How long the controller may take to move this broker's leaderships.
 const CONTROLLED_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// What this broker asks of the controller.
+/// The lifecycle state that this broker asks the controller for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Phase {
     /// The broker stays fenced while it catches up and opens its logs.
@@ -50,7 +50,7 @@ pub(crate) enum Phase {
     Starting,
     Running,
     ControlledShutdown,
-    /// The threads end.
+    /// The threads that maintain this broker's cluster membership must exit.
     Stopped,
 }
 
@@ -248,7 +248,7 @@ impl Member {
         self.status.send_modify(|status| status.phase = status.phase.max(phase));
     }
 
-    /// Ends the server. Only the first reason counts.
+    /// Shuts the server down because its cluster membership has failed. Only the first reason is kept.
     pub(crate) fn fail(&self, reason: String) {
         self.status.send_modify(|status| {
             status.failure.get_or_insert(reason);
@@ -314,7 +314,7 @@ impl Member {
         Ok(())
     }
 
-    /// Ends the threads and waits for them.
+    /// Stops the threads that maintain cluster membership, and waits for them to exit.
     pub(crate) fn stop(&self) {
         self.enter(Phase::Stopped);
         for thread in std::mem::take(&mut *self.threads.lock()) {

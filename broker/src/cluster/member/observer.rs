@@ -36,7 +36,7 @@ const LOG_EVERY: Duration = Duration::from_secs(30);
 
 /// Why a round of fetching made no progress.
 enum Interruption {
-    /// Another round may succeed.
+    /// The failure is temporary: the next fetch of the metadata log may succeed.
     Retry(String),
     Fatal(String),
     Stopped,
@@ -73,7 +73,7 @@ pub(crate) struct Observer {
 }
 
 impl Observer {
-    /// Opens the local copy of the log.
+    /// Opens this broker's local copy of the metadata log.
     pub(crate) fn open(
         member: &Arc<Member>,
         config: &BrokerConfig,
@@ -130,7 +130,7 @@ impl Observer {
             }
             self.discovery.set_voters(stored_voters.iter().cloned().chain(voters).collect());
             let target = self.discovery.target();
-            // The remedies for a full disk arrive as metadata.
+            // The fixes for a full disk, such as a lower retention, arrive as metadata changes.
             let reserve = self.log().log_dir().use_reserve();
             let outcome = self.round(member, &runtime, &target);
             drop(reserve);
@@ -169,7 +169,7 @@ impl Observer {
         }
     }
 
-    /// One fetch. Returns whether the leader responded; false after a newer epoch was learned.
+    /// Fetches the metadata log once. Returns whether the quorum leader responded; false after a newer epoch was learned.
     fn round(
         &mut self,
         member: &Member,
@@ -215,7 +215,7 @@ impl Observer {
             self.load_snapshot(member, runtime, SnapshotId { end_offset, epoch })?;
         } else {
             self.high_watermark = self.high_watermark.max(partition.high_watermark);
-            // Only this response confirms that the local log matches the leader's.
+            // Only a successful fetch response confirms that the local metadata log matches the quorum leader's.
             let removed = |offset, id| member.note_removed_topic(offset, id);
             self.log.apply(partition.high_watermark, &mut self.charge, removed)?;
             has_caught_up = self.log.catch_up(partition.high_watermark, &mut self.charge, now_ms())?;
@@ -258,7 +258,7 @@ impl Observer {
         millis(&self.config, keys::CONTROLLER_QUORUM_REQUEST_TIMEOUT_MS) * (1 + self.failures / 8).min(4)
     }
 
-    /// The connection is kept only after a whole response.
+    /// The connection to the controller is reused only if a whole response was read from it.
     async fn fetch(&mut self, target: &Endpoint) -> Result<fetch::Response, FetchError> {
         let is_target = |it: &Endpoint| (&it.host, it.port) == (&target.host, target.port);
         let mut connection = match self.connection.take().filter(|it| is_target(it.endpoint())) {

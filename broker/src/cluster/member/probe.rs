@@ -10,12 +10,12 @@ use weir_protocol::messages::{ApiKey, ApiVersionsRequest, DescribeClusterRequest
 use super::{check_features, discovery, millis};
 use crate::net::peer::{Dialer, Endpoint, PeerError};
 
-/// `DescribeClusterRequest::endpoint_type`.
+/// The value of `DescribeClusterRequest::endpoint_type` that asks for controllers.
 const CONTROLLERS: i8 = 2;
 const ROUND_PAUSE: Duration = Duration::from_millis(200);
 const LOG_EVERY: Duration = Duration::from_secs(10);
 
-/// What a controller has reported.
+/// What a controller reported about its cluster when it was probed.
 pub(crate) struct Probed {
     /// The controller's address, as `host:port`.
     pub(crate) controller: String,

@@ -38,7 +38,8 @@ impl ReplicaId {
         Self { node_id, asked: None, decided: None }
     }
 
-    /// For a combined node, whose id is that of its controller.
+    /// An anonymous identity for fetching the metadata log. A combined node needs it, because its node id is also its
+    /// controller's.
     pub(super) fn anonymous() -> Self {
         Self::new(ANONYMOUS)
     }

@@ -64,14 +64,14 @@ pub(crate) fn inspect(log_dir: &Path, node_id: i32) -> Result<Inspected, Metadat
     Ok(Inspected { image: replay.image().clone(), cannot_lead, cannot_observe })
 }
 
-/// The quorum that is stored in a directory.
+/// The kind of KRaft quorum that a metadata log directory holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum StoredQuorum {
     /// The directory stores no quorum: it is empty, or weir has only formatted it.
     Unknown,
     /// Kafka's storage tool formatted the directory without voters, and it has no records.
     WithoutVoters,
-    /// The directory names voters or has records.
+    /// The metadata log directory names the quorum's voters or contains records.
     Established,
 }
 

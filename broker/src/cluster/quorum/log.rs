@@ -23,7 +23,7 @@ use super::voters::{Quorum, Voter};
 use super::{snapshot, state};
 use crate::replica::replay::{ReplayError, for_each_batch};
 
-/// Name of the topic and, with `-0`, of the directory.
+/// The name of the metadata topic. With the suffix `-0`, it is also the name of the metadata log's directory.
 pub(crate) const TOPIC: &str = "__cluster_metadata";
 /// The fixed id of the metadata topic.
 pub(crate) const TOPIC_ID: Uuid = Uuid::from_halves(0, 1);
@@ -39,7 +39,7 @@ pub(crate) enum MetadataLogError {
     Io {
         /// The directory of the metadata log.
         dir: PathBuf,
-        /// The underlying error.
+        /// The I/O error from accessing the metadata log's directory.
         error: io::Error,
     },
     /// The stored data cannot be replayed.
@@ -48,7 +48,7 @@ pub(crate) enum MetadataLogError {
     /// A record is inconsistent with the records before it.
     #[error("metadata record at offset {offset}: {error}")]
     Record {
-        /// The offset of the record.
+        /// The offset of the metadata record that caused the error.
         offset: i64,
         error: MetadataError,
     },
@@ -59,7 +59,7 @@ pub(crate) enum MetadataLogError {
          process.roles=broker, and for that of a combined node, kafka.controller.enable=true"
     )]
     SharedQuorum(PathBuf),
-    /// A cluster member found the log of a voter.
+    /// This broker is not a voter, but it found a metadata log that a voter of the quorum wrote.
     #[error(
         "the metadata log in {dir} belongs to a standalone server or a controller (node {node_id} is a \
          voter of its quorum); start it with process.roles=broker,controller, or give this broker empty log \
@@ -85,7 +85,7 @@ pub(crate) enum MetadataLogError {
     )]
     NewerQuorum {
         dir: PathBuf,
-        /// The `kraft.version` that the directory has.
+        /// The `kraft.version` found in the metadata log's directory.
         version: i16,
     },
     /// A batch could not be built. This is a bug in the broker.
@@ -96,7 +96,7 @@ pub(crate) enum MetadataLogError {
     Encode(#[from] EncodeError),
 }
 
-/// The open log and what was replayed from it.
+/// The open metadata log and the state that was replayed from it.
 pub(crate) struct MetadataLog {
     log: Arc<Log>,
     dir: PathBuf,
@@ -115,7 +115,7 @@ pub(crate) struct MetadataLog {
     refused: Option<i64>,
 }
 
-/// What opening needs besides the directory.
+/// The options for opening the metadata log, apart from its directory.
 pub(crate) struct OpenOptions {
     pub(crate) node_id: i32,
     /// `metadata.log.segment.*` and retention, resolved.
@@ -277,7 +277,7 @@ impl MetadataLog {
         Ok(())
     }
 
-    /// The committed image.
+    /// The metadata image that results from all committed records.
     pub(crate) fn image(&self) -> &MetadataImage {
         self.replay.image()
     }
@@ -293,7 +293,7 @@ impl MetadataLog {
         std::mem::take(&mut self.removed_topics)
     }
 
-    /// The epoch of this leadership.
+    /// The leader epoch in which this node leads the metadata log.
     pub(crate) fn epoch(&self) -> i32 {
         self.epoch
     }

@@ -40,7 +40,7 @@ pub(crate) use voters::Voter;
 const QUEUE: usize = 64;
 const BOOTSTRAP_FILE: &str = "bootstrap.checkpoint";
 
-/// Why a command was not carried out.
+/// Why the controller did not carry out a command.
 #[derive(Clone, Debug, thiserror::Error)]
 pub(crate) enum ControllerError {
     /// The metadata log refused the records.
@@ -82,7 +82,7 @@ pub(crate) struct ControllerHandle {
 #[derive(Debug)]
 pub(crate) struct ControllerQueue(mpsc::Receiver<Job>);
 
-/// A handle and the queue behind it.
+/// Creates a handle for sending commands to the controller, and the queue that receives them.
 pub(crate) fn channel() -> (ControllerHandle, ControllerQueue) {
     let (sender, receiver) = mpsc::channel(QUEUE);
     (ControllerHandle { jobs: sender, caller: None }, ControllerQueue(receiver))
@@ -145,9 +145,9 @@ impl ControllerHandle {
 /// When the controller makes snapshots by itself.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SnapshotPolicy {
-    /// `metadata.log.max.record.bytes.between.snapshots`.
+    /// The bytes of metadata records after which a snapshot is due (`metadata.log.max.record.bytes.between.snapshots`).
     pub(crate) max_bytes: u64,
-    /// `metadata.log.max.snapshot.interval.ms`; `None` for never.
+    /// The time after which a metadata snapshot is due (`metadata.log.max.snapshot.interval.ms`); `None` for never.
     pub(crate) max_interval: Option<Duration>,
 }
 
@@ -177,7 +177,7 @@ pub(crate) trait Publisher: Send {
     fn follow_up(&mut self, image: &MetadataImage) -> Vec<VersionedRecord>;
     /// Called when a limit refused a part of a command.
     fn limit_reached(&self, limit: &LimitReached);
-    /// Where the controller's work is counted.
+    /// The metrics that count the controller's work, if there are any.
     fn metrics(&self) -> Option<&ControllerMetrics> {
         None
     }
@@ -311,7 +311,7 @@ pub(crate) fn read_bootstrap(disk: &Disk, dir: &Path) -> Result<Option<MetadataI
     Ok(file.path.exists().then(|| snapshot::read(disk, &file)).transpose()?.map(|(image, _)| image))
 }
 
-/// For [`crate::fuzz`]: a snapshot, and `quorum-state`.
+/// Entry points through which [`crate::fuzz`] tests the parsers of metadata snapshots and of the `quorum-state` file.
 pub(crate) mod untrusted {
     use std::io::IoSlice;
 
@@ -349,7 +349,7 @@ pub(crate) mod untrusted {
         data
     }
 
-    /// Reads a `quorum-state`.
+    /// Parses `data` as the content of a `quorum-state` file.
     pub(crate) fn quorum_state(data: &[u8]) {
         let _ = state::parse(data, 1);
     }

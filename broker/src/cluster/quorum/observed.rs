@@ -178,7 +178,7 @@ impl ObservedLog {
         self.replay.image()
     }
 
-    /// The first offset that has not been applied.
+    /// The first offset of the metadata log that has not been applied to the metadata image.
     pub(crate) fn applied_end(&self) -> i64 {
         self.replay.last_offset() + 1
     }
@@ -368,7 +368,7 @@ impl ObservedLog {
         let previous = std::mem::replace(&mut self.snapshot, id).end_offset;
         self.bytes_since_snapshot = 0;
         self.remove_snapshots(|file| file.end_offset < previous)?;
-        // Only whole segments are deleted.
+        // Roll the active segment, because only whole segments can be deleted.
         self.log.roll(now_ms)?;
         self.log.delete_records(previous)?;
         self.log.apply_retention(now_ms)?;

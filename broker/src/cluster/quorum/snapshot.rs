@@ -106,7 +106,7 @@ pub(super) fn is_stamped(disk: &Disk, path: &Path) -> bool {
     disk.open_read(path).is_ok_and(|file| has_stamp(&|out, at| file.read_exact_at(out, at)))
 }
 
-/// As [`is_stamped`]. Input is untrusted.
+/// Does the check of [`is_stamped`] on the bytes of a snapshot, which are untrusted.
 pub(super) fn has_stamp(source: &ReadAt<'_>) -> bool {
     const WHAT: &str = "snapshot header";
     let mut bytes = [0; HEADER_SIZE_BYTES];

@@ -7,10 +7,10 @@ use weir_protocol::wire::Uuid;
 use weir_storage::disk::Disk;
 
 pub(super) const FILE: &str = "quorum-state";
-/// Kafka ignores this field, and drops it when it writes the file.
+/// A field of the `quorum-state` file that only weir uses. Kafka ignores it, and drops it when it writes the file.
 const OBSERVER: &str = "weirObserver";
 
-/// The fields that matter to a quorum of one.
+/// The fields of the `quorum-state` file that matter to a quorum with a single voter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct QuorumState {
     /// Epoch of the last leader.

@@ -138,7 +138,7 @@ fn a_snapshot_that_was_cut_between_two_batches_is_not_taken_for_metadata_without
         let size = weir_protocol::records::BatchHeader::parse(head).unwrap().size_bytes();
         ends.push(ends.last().unwrap() + size);
     }
-    // Header, features, footer.
+    // The snapshot consists of a header, the feature levels and a footer.
     assert_eq!((ends.len(), ends.last()), (4, Some(&whole.len())));
     for end in &ends[..3] {
         std::fs::write(&newest.path, &whole[..*end]).unwrap();

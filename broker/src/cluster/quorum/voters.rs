@@ -20,10 +20,10 @@ const DECODE_BYTES: usize = 1 << 20;
 /// Why a control record cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ControlError {
-    /// The record's key is invalid.
+    /// The key of a KRaft control record is invalid.
     #[error(transparent)]
     Key(#[from] BatchError),
-    /// The record's value is invalid.
+    /// The value of a KRaft control record is invalid.
     #[error(transparent)]
     Value(#[from] DecodeError),
 }
@@ -42,7 +42,7 @@ pub(crate) struct Voter {
     pub(crate) port: u16,
 }
 
-/// The newest records of each kind.
+/// The newest KRaft control record of each kind.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Quorum {
     version: KRaftVersionRecord,
@@ -50,7 +50,7 @@ pub(super) struct Quorum {
 }
 
 impl Quorum {
-    /// A dynamic quorum of this voter alone.
+    /// The control records of a dynamic quorum whose only voter is `voter`.
     pub(super) fn of(voter: &Voter) -> Self {
         let endpoint = VotersRecordEndpoint {
             name: voter.listener.clone(),
@@ -93,7 +93,7 @@ impl Quorum {
         Ok(())
     }
 
-    /// `kraft.version`.
+    /// The quorum's level of the `kraft.version` feature.
     pub(super) fn kraft_version(&self) -> i16 {
         self.version.kraft_version
     }

@@ -100,7 +100,7 @@ const TASK_OFFSET_INTERVAL: BoundedConfig = BoundedConfig {
 pub(crate) struct GroupConfigs {
     image: Arc<ArcSwap<MetadataImage>>,
     broker: BrokerConfig,
-    /// `broker` with its dynamic configs.
+    /// The broker's configuration with its dynamic configs applied.
     current: ArcSwap<BrokerConfig>,
 }
 

@@ -79,12 +79,12 @@ impl Consumers {
         }
     }
 
-    /// `group.consumer.assignors`.
+    /// The partition assignors that `group.consumer.assignors` enables.
     pub(crate) fn assignors(&self) -> &[Assignor] {
         &self.assignors
     }
 
-    /// Why the protocol is disabled, if it is.
+    /// Why the consumer group protocol (KIP-848) is disabled, if it is.
     pub(crate) fn disabled(&self) -> Option<&'static str> {
         if !self.is_listed {
             Some(

@@ -35,7 +35,7 @@ pub(crate) type Groups = Runtime<GroupCoordinator>;
 /// One partition of the offsets topic and the groups in it.
 pub(crate) type Slot = runtime::Slot<GroupCoordinator>;
 
-/// What the group shards share.
+/// The state that all shards of the group coordinator share.
 pub(crate) struct GroupCoordinator {
     config: Arc<GroupConfig>,
     limits: Arc<Limits>,
@@ -186,7 +186,7 @@ impl Groups {
         if names_bytes > most { most } else { 3 * names_bytes }
     }
 
-    /// As [`Groups::home`], for requests that need a group with a name.
+    /// Finds a group's shard as [`Groups::home`] does, for requests in which the group id must not be empty.
     pub(crate) fn home_of_named(&self, group_id: &str) -> Result<Arc<Slot>, ErrorCode> {
         if group_id.is_empty() {
             return Err(ErrorCode::INVALID_GROUP_ID);

@@ -42,13 +42,13 @@ impl Groups {
             Ok(Reply::OffsetDelete(Err(error))) if !GroupError::is_retriable(&error) => {
                 Err(group_code(&error))
             }
-            // The log refused the marker.
+            // The log of the offsets topic refused the transaction marker.
             Err(code)
                 if !matches!(code, ErrorCode::NOT_COORDINATOR | ErrorCode::COORDINATOR_NOT_AVAILABLE) =>
             {
                 Err(code)
             }
-            // The code that Kafka's coordinators retry.
+            // Kafka's transaction coordinators resend a marker after NOT_LEADER_OR_FOLLOWER.
             _ => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
         }
     }

@@ -19,14 +19,15 @@ use crate::replica::{COMMIT_TIMEOUT, VerificationGuard};
 use crate::runtime::now_ms;
 use crate::runtime::scheduling::yield_now;
 
-/// Smaller records are covered by the fixed terms of the plan.
+/// The size from which coordinator records need a memory lease. Smaller ones are covered by the fixed part of the memory
+/// plan.
 const LARGE_RECORD_BYTES: usize = 128 * 1024;
 
 /// After one batch has waited this long for the disk, the shard's requests get a retriable error. A member's heartbeats queue
 /// after its commit, so this and a sleep of the ticker must be well within the shortest session timeout, 6 s.
 const DISK_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How an append is written.
+/// The kind of record batch in which a coordinator's records are written.
 pub(crate) enum BatchKind {
     Plain,
     /// The records are written as part of the producer's transaction.
@@ -43,11 +44,11 @@ type Refusal = (AppendError, ErrorCode);
 
 const UNAVAILABLE: Refusal = (AppendError::NotAvailable, ErrorCode::COORDINATOR_NOT_AVAILABLE);
 
-/// An append on its way to the log.
+/// Coordinator records that are queued to be appended to the shard's log.
 pub(super) struct Queued {
     id: AppendId,
     records: Vec<CoordinatorRecord>,
-    /// Set for the last append of a request.
+    /// The request that waits for this append. Set only on the last append of a request.
     request: Option<(Token, BatchKind)>,
     lease: Option<Lease>,
 }
@@ -67,7 +68,7 @@ impl Unwritten {
         self.writing_since_ms.is_some_and(|since_ms| now_ms - since_ms >= DISK_TIMEOUT.as_millis() as i64)
     }
 
-    /// Removes all but the append in progress.
+    /// Removes and returns all queued appends except the one in progress.
     pub(super) fn take_queued(&mut self) -> VecDeque<Queued> {
         std::mem::take(&mut self.queue)
     }
@@ -100,7 +101,7 @@ impl<C: Coordinator> Runtime<C> {
         slot.partition.disk.dir().is_hung() || slot.lock().unwritten.is_stalled(self.now_ms())
     }
 
-    /// Queues an append. If it is refused instead, returns what follows from that.
+    /// Queues an append to the shard's log. If the append is refused instead, returns the shard's resulting effects.
     pub(super) fn enqueue(
         &self,
         slot: &Slot<C>,
@@ -228,7 +229,7 @@ impl<C: Coordinator> Runtime<C> {
         state.unwritten.writing_since_ms = Some(self.now_ms());
         match appended {
             _ if state.load == Load::GivenUp => {}
-            // What is in the log is known only once it is read again.
+            // What the shard's log contains is uncertain now, and is known only once the log is read again.
             Ok(_) if synced.is_err() => self.unload(slot, state, Load::Wanted),
             Ok(appended) => self.appended(slot, state, queued.id, &appended),
             Err(error) => {

@@ -40,9 +40,9 @@ const READ_OVERHEAD_BYTES: u64 = 64 * 1024;
 /// The load state of a shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Load {
-    /// The log is waiting to be replayed.
+    /// The shard's log is waiting to be replayed.
     Wanted,
-    /// The log is being replayed.
+    /// The shard's log is being replayed.
     Running,
     /// The log is replayed up to the high watermark, which is below the log end.
     Paused(Pause),
@@ -77,7 +77,7 @@ enum LoadError {
     Full(ShardError),
     #[error("this broker is no longer the coordinator for the partition")]
     GivenUp,
-    /// Ends a read; never the result of a load.
+    /// Stops reading a shard's log once the last wanted offset was read. A load never returns this error.
     #[error("the last wanted offset was read")]
     End,
 }
@@ -121,7 +121,7 @@ impl<C: Coordinator> Runtime<C> {
         }
     }
 
-    /// Begins to load the new shards.
+    /// Begins to load the coordinator shards whose logs have not been replayed yet.
     pub(crate) fn start_loading(&self) {
         self.to_load.notify_one();
     }

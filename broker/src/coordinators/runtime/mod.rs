@@ -45,7 +45,7 @@ use crate::runtime::now_ms;
 use crate::runtime::task::block_in_place;
 use crate::telemetry::Telemetry;
 
-/// Longest sleep of the ticker.
+/// The longest sleep of the task that runs the coordinator's timers, in milliseconds.
 const MAX_SLEEP_MS: i64 = 1_000;
 /// A sleep that ends this much too late means that the process was paused.
 const PAUSE_MS: i64 = 2_000;
@@ -191,9 +191,9 @@ pub(crate) struct Services {
     pub(crate) image: Arc<ArcSwap<MetadataImage>>,
     pub(crate) telemetry: Arc<Telemetry>,
     pub(crate) failure: Arc<Failure>,
-    /// `skip.corrupt.coordinator.batches`.
+    /// Whether loading a shard skips corrupt batches (`skip.corrupt.coordinator.batches`).
     pub(crate) skips_corrupt_batches: bool,
-    /// Set once both coordinators exist.
+    /// A callback that frees coordinator memory. It is set once both coordinators exist.
     pub(crate) free_memory: Arc<OnceLock<FreeMemory>>,
 }
 
@@ -217,7 +217,7 @@ pub(crate) struct Runtime<C: Coordinator> {
     this: Weak<Self>,
     /// Runs the tasks that append; commands also come from other threads.
     executor: Handle,
-    /// Each append task holds a clone.
+    /// Tracks the running append tasks: each of them holds a clone of this `Arc`.
     writers: Arc<()>,
     pub(super) coordinator: C,
     pub(super) services: Services,
@@ -321,7 +321,7 @@ impl<C: Coordinator> Runtime<C> {
         }
     }
 
-    /// Changes a shard without a request.
+    /// Changes the state of a coordinator shard outside any client request.
     pub(super) fn update(&self, slot: &Slot<C>, change: impl FnOnce(&mut C::Shard, i64) -> C::Effects) {
         let mut state = slot.lock();
         let effects = change(&mut state.shard, self.now_ms());
@@ -334,7 +334,7 @@ impl<C: Coordinator> Runtime<C> {
         call(&mut slot.lock().shard)
     }
 
-    /// Looks at one shard under its lock.
+    /// Calls `look` with the state of one coordinator shard while holding the shard's lock.
     pub(crate) fn look<R>(&self, slot: &Slot<C>, look: impl FnOnce(&C::Shard) -> R) -> R {
         look(&slot.lock().shard)
     }
@@ -364,7 +364,7 @@ impl<C: Coordinator> Runtime<C> {
         counts
     }
 
-    /// Unloads every shard: the topic is gone.
+    /// Unloads every shard, because the coordinator's internal topic no longer exists.
     pub(crate) fn unload_all(&self) {
         let slots: Vec<_> = self.slots.write().drain().map(|(_, slot)| slot).collect();
         for slot in slots {
@@ -426,7 +426,7 @@ impl<C: Coordinator> Runtime<C> {
             }
             let late_ms = self.now_ms() - began_ms - rest_ms;
             if late_ms > PAUSE_MS {
-                // The clients were not silent: their requests may be waiting in the sockets.
+                // After a pause of the process, clients only seem silent: their requests may be waiting in the sockets.
                 tracing::warn!(
                     topic = C::TOPIC,
                     late_ms,
@@ -458,7 +458,7 @@ pub(crate) struct Waiting<'a, C: Coordinator> {
     receiver: oneshot::Receiver<Outcome<C>>,
     runtime: &'a Runtime<C>,
     slot: &'a Slot<C>,
-    /// `None` once the request has its response.
+    /// Identifies the waiting request to its shard. `None` once the request has its response.
     token: Option<Token>,
     /// The error code, if the request's batch was refused immediately.
     refusal: Option<ErrorCode>,

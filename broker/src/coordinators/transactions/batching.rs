@@ -32,7 +32,7 @@ pub(super) trait Item: Send + Sync + Sized + 'static {
 
     /// The key that identifies an item in a response.
     fn key(&self) -> impl Hash;
-    /// Whether an earlier attempt has failed.
+    /// Whether an earlier attempt to send this item has failed.
     fn is_retry(&self) -> bool {
         false
     }

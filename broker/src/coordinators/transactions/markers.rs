@@ -123,7 +123,7 @@ impl LocalMarkers {
             let mut failed = Vec::new();
             for index in indexes {
                 match self.write(&Mutex::new(()), topic, *index, markers.marker, coordinator_epoch).await {
-                    // An unknown topic is a deleted one.
+                    // A topic that is unknown was deleted, so it needs no transaction marker.
                     Err(code) if !is_settled(code) && code != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => {
                         failed.push(*index)
                     }

@@ -50,7 +50,7 @@ const STUCK_MARKERS_MS: i64 = 60_000;
 /// All transaction shards of the server.
 pub(crate) type Transactions = Runtime<TransactionCoordinator>;
 
-/// What the transaction shards share.
+/// The state that all shards of the transaction coordinator share.
 pub(crate) struct TransactionCoordinator {
     config: Arc<TransactionConfig>,
     usage: Arc<Usage>,
@@ -60,7 +60,7 @@ pub(crate) struct TransactionCoordinator {
     /// A replay that has asked for memory does not ask again below this many bytes of ids.
     next_replay_check_bytes: AtomicU64,
     local: LocalMarkers,
-    /// `None` on a standalone server.
+    /// The means to reach other brokers, or `None` on a standalone server.
     remote: Option<Remote>,
     has_markers: Notify,
     survey: Mutex<Survey>,
@@ -147,7 +147,7 @@ impl Coordinator for TransactionCoordinator {
         let notices = shard.reconcile(|producer_id| survey.claim(producer_id));
         let mut effects = shard.loaded(now_ms);
         effects.notices = notices;
-        // This may be the last shard that the orphans have waited for.
+        // This may be the last shard whose load was awaited before aborting the open transactions that no coordinator knows.
         effects.has_markers = true;
         vec![effects]
     }

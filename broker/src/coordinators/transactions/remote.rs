@@ -148,7 +148,7 @@ impl Remote {
                         "cannot verify transactions: this broker's principal needs ClusterAction on the cluster"
                     );
                 }
-                // As in Kafka: the producer's own permissions are not at fault.
+                // As in Kafka, the producer gets INVALID_TXN_STATE, because its own permissions are not at fault.
                 Err(ErrorCode::INVALID_TXN_STATE)
             }
             code => Err(code),
@@ -196,7 +196,7 @@ fn by_leader(image: &MetadataImage, partitions: &Partitions) -> Vec<(i32, Partit
     leaders.into_iter().map(|(leader, topics)| (leader, Partitions::of(topics))).collect()
 }
 
-/// Calls `keep` in the set's order.
+/// Returns the partitions for which `keep` is true. `keep` is called in the order of `partitions`.
 fn filter(partitions: &Partitions, mut keep: impl FnMut(&str, i32) -> bool) -> Partitions {
     let topics = partitions.by_topic().iter();
     Partitions::of(
@@ -262,7 +262,7 @@ impl Item for BrokerMarker {
     }
 }
 
-/// A partition to verify, or to add (KIP-890).
+/// A partition to add to a transaction, or to verify as part of one (KIP-890).
 struct Addition {
     id: String,
     producer: Producer,

@@ -15,7 +15,7 @@ use crate::replica::Topics;
 /// The memory for one producer id in the tree, or for one open transaction in its list.
 const ENTRY_BYTES: u64 = 128;
 
-/// The producers that no shard has claimed.
+/// The producers that no shard of the transaction coordinator has claimed as its own.
 #[derive(Default)]
 pub(super) struct Survey {
     producers: BTreeMap<i64, ProducerTraces>,

@@ -11,7 +11,7 @@ use crate::http::document::Document;
 pub(super) fn render(broker: &Broker, document: &mut Document) -> fmt::Result {
     let dirs = broker.replicas.logs.dirs();
     let rows = dirs.iter().map(|dir| {
-        // A hung directory is not asked.
+        // A log directory whose disk hangs is not queried for its capacity and free space.
         let (capacity_bytes, free_bytes) = dir.space_bytes().ok().unzip();
         json!({
             "path": dir.path().display().to_string(),

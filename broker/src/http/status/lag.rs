@@ -33,7 +33,7 @@ struct Lag {
 impl Lag {
     fn of(topic: Option<&Topic>, offsets: &[(i32, CommittedOffset)]) -> Lag {
         let mut lag = Lag::default();
-        // A negative offset means that there is none.
+        // A negative committed offset means that the group has no offset for the partition.
         for (index, committed) in offsets.iter().filter(|(_, committed)| committed.offset >= 0) {
             lag.partitions += 1;
             lag.last_commit_ms = lag.last_commit_ms.max(committed.commit_timestamp_ms);

@@ -15,7 +15,7 @@ pub(super) const ROWS_BYTES: usize = MAX_BYTES / 8 * 5;
 /// The [`MAX_ROWS`] rows with the lowest keys.
 pub(super) struct TopRows<K, V> {
     pub(super) rows: BTreeMap<K, V>,
-    /// Rows offered, kept or not.
+    /// The number of rows that were offered to the list, including those it dropped.
     pub(super) total: usize,
 }
 

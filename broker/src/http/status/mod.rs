@@ -31,7 +31,7 @@ pub(super) struct Endpoints {
     pub(super) peer: IpAddr,
 }
 
-/// Whether `path` is one for [`respond`].
+/// Whether `path` is a URL path of the status page, which [`respond`] handles.
 pub(super) fn serves(path: &str) -> bool {
     path == "/" || path.starts_with("/status/")
 }

@@ -33,7 +33,7 @@ impl Names {
     }
 }
 
-/// Whether `http.show.names=never`.
+/// Whether the status page must always hide names (`http.show.names=never`).
 pub(in crate::http) fn are_never_shown(config: &BrokerConfig) -> bool {
     config.get(keys::HTTP_SHOW_NAMES) == "never"
 }

@@ -21,7 +21,7 @@ use crate::telemetry::quorum::ChannelMetrics;
 pub(crate) struct Dialer {
     shared: Arc<Shared>,
     client_id: Arc<str>,
-    /// Requests and decoded responses are leased from this.
+    /// The memory budget from which requests to peers and their decoded responses are leased.
     messages: Budget,
     metrics: Option<Arc<ChannelMetrics>>,
 }
@@ -48,7 +48,7 @@ impl Dialer {
         let tls = memory.tls.as_ref().map(|it| (it, memory.peers.clone(), memory.replication.clone()));
         let listener = inter_broker_listener(config)?;
         let security = Security::load(config, listener, keys::SASL_MECHANISM_INTER_BROKER_PROTOCOL, tls)?;
-        // Kafka's default of 64 KiB would slow replication down.
+        // Kafka's default socket buffer of 64 KiB would slow replication down.
         let key = keys::REPLICA_SOCKET_RECEIVE_BUFFER_BYTES;
         let sockets =
             sockets.with_receive_limit(config.written().get(key.name).map_or(-1, |_| config.get(key)));
@@ -110,7 +110,7 @@ impl Dialer {
     }
 
     pub(super) fn note_response(&self, body_bytes: usize) {
-        // The size, the correlation id, and no tagged field.
+        // A response's header consists of the size, the correlation id, and no tagged field.
         const HEADER_BYTES: usize = 9;
         if let Some(metrics) = &self.metrics {
             metrics.responses.inc();

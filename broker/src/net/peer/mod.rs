@@ -20,7 +20,7 @@ pub(crate) use self::peers::{Peers, Turn};
 /// Where a broker or a controller listens.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Endpoint {
-    /// Negative for a bootstrap server, whose id is not known.
+    /// The peer's node id. Negative for a bootstrap server, whose id is not known.
     pub(crate) node_id: i32,
     /// A name or an address, without brackets.
     pub(crate) host: String,

@@ -60,14 +60,14 @@ impl<'a> PendingBatch<'a> {
         if self.target_compression().is_some() || self.partition.is_copying() {
             return None;
         }
-        // The block keeps its variables out of the future of every request.
+        // This block scope keeps its variables out of the future of every request, which makes that future smaller.
         let waiting = {
             let prepared = self.validator().map_err(Stopped::from).and_then(|mut validator| {
                 validator.update(body);
                 self.prepare(&validator, &[IoSlice::new(body)], None, None)
             });
             let header = match prepared {
-                // Without a lease, nothing is recompressed.
+                // A batch is never recompressed when no memory was leased for the work.
                 Ok((header, _)) => header,
                 Err(Stopped::Failed(error)) => return Some(Err(error)),
                 Err(Stopped::NeedsTurn | Stopped::NeedsMemory) => return None,

@@ -22,7 +22,7 @@ use crate::runtime::{lease_or_retry, lease_with_timeout, now_ms};
 pub(super) struct Appended {
     pub(super) info: AppendInfo,
     pub(super) size_bytes: usize,
-    /// From [`PendingBatch::epoch_to_commit`].
+    /// The leader epoch in which the batch must be committed, from [`PendingBatch::epoch_to_commit`].
     pub(super) leader_epoch: Option<i32>,
 }
 
@@ -32,7 +32,7 @@ pub(crate) struct PendingBatch<'a> {
     pub(super) partition: Arc<Partition>,
     pub(super) header: BatchHeader,
     pub(super) received_ms: i64,
-    /// Set for a transactional batch.
+    /// The guard from verifying the producer's transaction. Set only for a transactional batch.
     pub(super) guard: Option<VerificationGuard>,
     settings: Arc<TopicSettings>,
     /// Whether the producer waits for the in-sync replicas (acks=all in a cluster).

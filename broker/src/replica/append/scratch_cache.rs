@@ -70,7 +70,7 @@ impl ScratchCache {
         let _unused: Vec<Entry> = self.idle.lock().extract_if(.., is_unused).collect();
     }
 
-    /// Frees every idle scratch.
+    /// Frees all cached scratch buffers that are not in use.
     fn clear(&self) {
         let _all = std::mem::take(&mut *self.idle.lock());
     }

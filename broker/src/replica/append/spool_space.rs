@@ -46,7 +46,7 @@ impl Drop for Counted<'_> {
     }
 }
 
-/// The figures for `/metrics`.
+/// The statistics about spooled batches that `/metrics` reports.
 #[derive(Default)]
 pub(crate) struct SpoolUsage {
     pub(crate) limit_bytes: u64,
@@ -57,7 +57,7 @@ pub(crate) struct SpoolUsage {
     pub(crate) batches: AtomicU64,
 }
 
-/// The spool space of a broker.
+/// The disk space that a broker may use for spool files, which hold batches temporarily.
 pub(crate) struct SpoolSpace {
     pub(crate) usage: SpoolUsage,
     arriving: Part,
@@ -67,7 +67,7 @@ pub(crate) struct SpoolSpace {
     moved_files: Semaphore,
 }
 
-/// The space and the descriptor of one spool.
+/// The disk space and the file descriptor reserved for one spool file.
 pub(in crate::replica) struct Claim<'a> {
     space: &'a SpoolSpace,
     written: Counted<'a>,
@@ -93,7 +93,7 @@ impl SpoolSpace {
         self.usage.waiters.load(Relaxed) > 0
     }
 
-    /// Waits for a descriptor.
+    /// Waits until a file descriptor is available for a spool file.
     pub(in crate::replica) async fn claim(&self) -> Claim<'_> {
         self.new_claim(self.acquire(&self.files, 1).await, None, 0)
     }

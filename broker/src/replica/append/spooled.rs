@@ -113,7 +113,7 @@ impl PendingBatch<'_> {
             _ => Err(io::ErrorKind::UnexpectedEof.into()),
         };
         let body = Body::from_reader(&read, self.header.body_size_bytes());
-        // The turn also limits recompressed copies, which cannot wait for spool space.
+        // The permit for blocking work also limits the number of recompressed copies, which cannot wait for spool space.
         let turn = Turn::take(&self.partition.disk.spooled_batches, &self.appender.receive).await?;
         let summary = turn
             .run(holder, 0, |scratch| Ok(validator.try_finish(body, &self.appender.limits, scratch)?))
@@ -139,7 +139,7 @@ impl PendingBatch<'_> {
         }
         let copying = self.partition.begin_copy().await;
         let (now_ms, leader_epoch) = (now_ms(), self.epoch_to_commit());
-        // Closing a large file blocks too.
+        // Closing a large spool file blocks the thread, as appending does, so both happen in `block_in_place`.
         let (header, appended) = block_in_place(|| {
             let (header, spool) = recompressed.unwrap_or((self.stamped(&summary, now_ms), spool));
             let append =

@@ -32,7 +32,7 @@ const LOGGED_FAILURES: u8 = 8;
 /// Errors that last this long degrade `/health`. A dead leader is fenced sooner with the default session timeout.
 const STUCK_AFTER: Duration = Duration::from_secs(15);
 
-/// What a response did to a partition.
+/// The effect of a leader's Fetch response on one followed partition.
 #[derive(Debug)]
 pub(super) enum Outcome {
     /// The response was applied. The value is the replica's lag.
@@ -191,7 +191,7 @@ impl Fetcher<'_> {
         self.session.set_state(key, state);
     }
 
-    /// Returns whether the response had records.
+    /// Sends one Fetch request to the leader and processes the response. Returns whether it had records.
     async fn fetch(
         &mut self,
         connection: &mut Option<PeerConnection>,
@@ -362,7 +362,7 @@ fn follow(log: &Log, leader: &PartitionHeader) -> Result<Outcome, StorageError> 
     log.advance_high_watermark(high_watermark);
     let new_start = follower::log_start_offset(log_start, leader.log_start_offset, high_watermark);
     if new_start > log_start {
-        // As in Kafka, the periodic checkpoint makes it durable.
+        // As in Kafka, the new log start offset becomes durable with the next periodic checkpoint.
         let _ = log.move_log_start(new_start)?;
     }
     Ok(Outcome::Followed(leader.high_watermark.saturating_sub(log_end).max(0) as u64))

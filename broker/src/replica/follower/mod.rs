@@ -44,7 +44,7 @@ use crate::telemetry::Telemetry;
 
 /// The memory for a followed partition: its entries in tables that may be half empty, and in a full fetch request.
 pub(super) const FOLLOWED_BYTES: u64 = 512;
-/// The name of this problem in `/health`.
+/// The name under which `/health` reports replication problems.
 const PROBLEM: &str = "replication";
 /// The memory for a fetcher's task.
 pub(super) const FETCHER_BYTES: u64 = 12 << 10;
@@ -188,12 +188,12 @@ impl Followers {
 /// While a directory is hung, a fetcher that has not ended after this time is stuck there.
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Which fetcher has which partition.
+/// The assignment of followed partitions to replica fetchers.
 struct Table {
     context: Arc<Context>,
     per_leader: usize,
     hung_dirs: usize,
-    /// See [`Membership::prepaid_followers`].
+    /// The number of followed partitions whose memory is already reserved. See [`Membership::prepaid_followers`].
     prepaid: usize,
     /// Each partition's assignment, with the number of its fetcher.
     assigned: HashMap<Key, (Assignment, usize)>,

@@ -24,7 +24,7 @@ use crate::replica::disk::DiskQueues;
 use crate::runtime::now_ms;
 use crate::runtime::scheduling::yield_now;
 
-/// The window is small enough to stay in the CPU cache between the read and the write.
+/// The size of a follower's receive buffer, which is small enough to stay in the CPU cache between the read and the write.
 const WINDOW_BYTES: usize = 256 << 10;
 /// A larger batch is read by itself, so that little of the next one has to be moved.
 const SINGLE_BYTES: usize = WINDOW_BYTES / 2;
@@ -32,10 +32,10 @@ const SINGLE_BYTES: usize = WINDOW_BYTES / 2;
 const TURN_BYTES: usize = 1 << 20;
 const SPOOL_FILES: usize = 32;
 
-/// The windows and spool space of replication. No client request uses them.
+/// The receive buffers and the spool space of replication. No client request uses them.
 pub(crate) struct Intake {
     budget: Budget,
-    /// The window pools, smallest first.
+    /// The pools of buffers into which followers receive records, smallest buffer size first.
     windows: [ChunkPool; 2],
     spool_space: SpoolSpace,
 }
@@ -148,7 +148,7 @@ pub(super) struct RecordReader<'a> {
     pub(super) appended_bytes: usize,
     pub(super) needs_flush: bool,
     window: Option<Window>,
-    /// Bytes in the window, which begin with the next batch.
+    /// The number of bytes in the receive buffer, which begin with the next batch.
     filled: usize,
 }
 
@@ -209,7 +209,7 @@ impl<'a> RecordReader<'a> {
         Ok(self.window.as_ref().map_or(&[], |window| &window.bytes[..count]))
     }
 
-    /// Returns whether there is a window of at least `size` bytes.
+    /// Returns whether a receive buffer of at least `size` bytes is available.
     fn grow_window(&mut self, size: usize) -> bool {
         if self.window.as_ref().is_some_and(|window| window.bytes.len() >= size) {
             return true;
@@ -222,7 +222,7 @@ impl<'a> RecordReader<'a> {
         true
     }
 
-    /// Reads until the window holds `count` bytes.
+    /// Reads from the leader's response until the receive buffer holds `count` bytes.
     async fn fill(&mut self, frame: &mut Frame<'_>, count: usize) -> Result<(), FrameError> {
         let Some(window) = &mut self.window else { return Ok(()) };
         if count > self.filled + SINGLE_BYTES {
@@ -256,7 +256,7 @@ impl<'a> RecordReader<'a> {
         self.needs_flush |= appended.needs_flush;
     }
 
-    /// Appends the next batch, which is larger than the window, through a spool.
+    /// Appends the next batch, which is larger than the receive buffer, through a spool file.
     async fn spool(&mut self, frame: &mut Frame<'_>) -> Result<(), StopReason> {
         let (intake, watchdog) = (self.intake, self.watchdog);
         let (header, mut crc) = (self.peek(frame, HEADER_SIZE_BYTES).await?, Crc32c::new());
@@ -286,7 +286,7 @@ impl<'a> RecordReader<'a> {
         self.window = None;
         let _stopped = watchdog.stop();
         let (epoch, target) = (self.target.assignment.leader_epoch, &mut self.target);
-        // Closing a large file blocks too.
+        // Closing a large spool file blocks the thread, as appending does.
         let copy = move |log: &Arc<Log>| {
             log.append_replicated_spool(&header, (&spool, crc.value()), epoch, now_ms())
         };

@@ -27,7 +27,7 @@ pub(super) struct Position {
     pub(super) log_start_offset: i64,
 }
 
-/// What a request changes in its session.
+/// The changes that a follower's Fetch request makes to its fetch session.
 #[derive(Debug)]
 pub(super) struct Changes {
     pub(super) session: SessionEpoch,
@@ -88,7 +88,7 @@ impl PeerRequest for ReplicaFetch<'_> {
                 Ok(())
             },
         )?;
-        // The rack.
+        // The rack id of the Fetch request is left empty.
         put_string(out, true, "")?;
         let state = FetchRequestReplicaState {
             replica_id: settings.node_id,
@@ -104,7 +104,7 @@ impl PeerRequest for ReplicaFetch<'_> {
     }
 }
 
-/// Only adjacent partitions share a topic entry, because their order matters.
+/// Encodes partitions grouped by topic. Only adjacent partitions share a topic entry, because their order matters.
 fn put_topics<T>(
     out: &mut dyn Sink,
     partitions: &[T],

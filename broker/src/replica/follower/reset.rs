@@ -96,7 +96,7 @@ impl Resets {
         queue.repeated.take_if(|(repeated, _)| *repeated == key);
     }
 
-    /// Why a reset is being repeated, if one is.
+    /// Why the reset of a follower's log is being retried, if it is.
     pub(super) fn failure(&self) -> Option<String> {
         self.queue.lock().repeated.as_ref().map(|(_, reason)| reason.clone())
     }

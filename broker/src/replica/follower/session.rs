@@ -27,7 +27,7 @@ pub(super) struct Replica {
     pub(super) sent: Option<Position>,
     /// Records below the leader's high watermark that are missing here; `None` before the first response.
     pub(super) lag: Option<u64>,
-    /// The number of consecutive errors.
+    /// The number of consecutive fetch errors of this partition.
     pub(super) failures: u8,
     /// Whether the last error was local to this broker or in the records.
     pub(super) is_failed: bool,
@@ -176,7 +176,8 @@ impl Session {
             });
         }
         let mut changed = std::mem::take(&mut self.changed);
-        // The leader serves them in this order, and within a session moves those that it has served to the end.
+        // The leader serves partitions in the order of the request, and within a session moves those that it has served to
+        // the end.
         changed.sort_by_cached_key(|key| (self.replicas.get(key).map(|it| it.served), *key));
         let mut wanted = Vec::with_capacity(changed.len());
         for key in changed {

@@ -162,7 +162,7 @@ async fn a_divergence_truncates_to_the_common_end_and_leaves_the_high_watermark(
     follower
         .receive(&assignment, FetchResponsePartitionData { log_start_offset: 1, ..records(batches, 2) })
         .await;
-    // The last one follows an unclean election.
+    // The last test case follows an unclean leader election.
     for (epoch, end_offset, expected) in [(2, 9, [1, 2, 4]), (1, 3, [1, 2, 3]), (1, 1, [1, 1, 1])] {
         let diverging_epoch = FetchResponseEpochEndOffset { epoch, end_offset, ..Default::default() };
         let data = FetchResponsePartitionData { diverging_epoch, ..records(Vec::new(), 9) };

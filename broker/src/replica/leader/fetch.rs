@@ -36,11 +36,11 @@ pub(crate) struct Leaders {
     pub(crate) budget: Budget,
     /// The followers' fetch sessions. They are separate from the clients' sessions, and limited only by memory.
     pub(crate) sessions: FetchSessions,
-    /// `replica.lag.time.max.ms`.
+    /// How long a follower may lag before it leaves the ISR (`replica.lag.time.max.ms`).
     pub(crate) max_lag: Duration,
     /// Consumers are sent to followers in their rack.
     pub(crate) selects_by_rack: bool,
-    /// A fetch has led to an ISR proposal.
+    /// Notified when a follower's fetch has led to a proposed ISR change.
     pub(crate) proposed: Notify,
 }
 
@@ -200,7 +200,7 @@ impl FollowerFetch<'_> {
         result
     }
 
-    /// Counts a plan that is going to be sent.
+    /// Records the metrics of a planned response to a follower that is about to be sent.
     pub(crate) fn count(&self, plan: &FetchPlan) {
         let metrics = &self.sources.telemetry.metrics;
         for result in &plan.results {

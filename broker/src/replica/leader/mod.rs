@@ -44,7 +44,7 @@ struct Subscription {
 
 #[derive(Debug, Default)]
 struct State {
-    /// Set while this broker leads.
+    /// The leader's replication state, present only while this broker leads the partition.
     leader: Option<Leader>,
     /// The subscribed fetch sessions, at most one for each follower.
     subscriptions: Vec<Subscription>,
@@ -89,7 +89,7 @@ impl State {
 #[derive(Debug, Default)]
 pub(super) struct Replication(Mutex<State>);
 
-/// The monotonic clock of all leaders.
+/// The monotonic time in milliseconds that all partition leaders on this broker use.
 fn clock_ms() -> i64 {
     static START: LazyLock<Instant> = LazyLock::new(Instant::now);
     START.elapsed().as_millis() as i64
@@ -199,7 +199,7 @@ impl Partition {
         self.apply_state(image.leader, image, min_insync_replicas);
     }
 
-    /// Applies its topic's `min.insync.replicas`.
+    /// Applies the topic's `min.insync.replicas` to this partition.
     pub(crate) fn set_min_insync_replicas(&self, min_insync_replicas: i32) {
         if let Some(mut state) = self.state() {
             state.min_insync_replicas = min_insync_replicas;

@@ -58,7 +58,7 @@ impl RemoteLogManager {
         self.partition_of(remote).is_some_and(|partition| !remote.is_current(partition.leader_epoch()))
     }
 
-    /// Runs until it is dropped.
+    /// Keeps the tables of remote segments up to date with the remote log metadata topic, until the future is dropped.
     pub(super) async fn run_catch_up(self: &Arc<Self>, client: &MetadataClient) {
         let mut timer = delaying_interval(self.task_interval);
         let (mut queue, mut running) = (VecDeque::new(), JoinSet::new());

@@ -71,7 +71,8 @@ impl RemoteLogManager {
         }
         while !self.copy_quota.try_take(sealed.size_bytes) {
             if slot.is_some() {
-                // Borrowed memory must not wait: the partition queues again.
+                // A copy that runs on memory borrowed from the shared pool must not wait while it holds that memory, so the
+                // partition is queued again.
                 return Ok(true);
             }
             self.copy_quota.wait().await;
@@ -113,7 +114,7 @@ impl RemoteLogManager {
         let Some((unchecked, segment)) = found else { return Ok(false) };
         let described = remote.describe(&segment);
         let outcome = match self.verify_copy(remote, &segment).await {
-            // The next leader deletes the copy.
+            // This broker no longer leads the partition. The next leader deletes the segment's remote copy.
             _ if lead.is_deposed() => Ok(true),
             Ok(()) => self.finish_copy(remote, &described).await.map(|()| true),
             // The replacement copy gets other custom metadata, so this is the last chance to delete this one.
@@ -196,7 +197,7 @@ impl RemoteLogManager {
         self.conclude_copy(remote, &described).await
     }
 
-    /// Records a copy that has passed its check.
+    /// Records that a segment's copy to remote storage is finished, after the copy has passed its check.
     async fn finish_copy(&self, remote: &Arc<RemoteLog>, described: &Described) -> Result<(), TaskError> {
         if self.has_plugin() {
             // The record may be committed although its write fails. A repeated copy would then delete a finished one.
@@ -214,7 +215,7 @@ impl RemoteLogManager {
         let state = remote.state.lock().table.iter().rfind(|it| it.id == segment.id).map(|it| it.state);
         match state {
             Some(SegmentState::CopyFinished) => {}
-            // The next leader deletes the copy.
+            // The partition's next leader deletes the unfinished remote copy.
             Some(SegmentState::CopyStarted) => return Ok(()),
             // The next leader has deleted the copy, perhaps before the last object was written.
             _ => return self.delete_objects(remote, described).await,

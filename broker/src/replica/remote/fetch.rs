@@ -45,7 +45,7 @@ const SWEEP_EVERY: Duration = Duration::from_millis(250);
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 /// A slot is dropped if no fetch has asked for it for this long.
 const KEPT: Duration = Duration::from_secs(60);
-/// Replaces `KEPT` for a result whose cache space or memory others need.
+/// How long the unclaimed result of a remote read is kept when others need its cache space or memory. It replaces `KEPT`.
 const KEPT_WHEN_SCARCE: Duration = Duration::from_secs(2);
 /// Replaces `KEPT` for a running read. A fetch that is still waiting is woken and asks again long before this time.
 const KEPT_RUNNING: Duration = Duration::from_secs(10);
@@ -107,7 +107,7 @@ struct ReadStart {
 }
 
 struct Slot {
-    /// Identifies this slot's reader to the cache.
+    /// The id by which the cache of remote segments recognizes this reader.
     reader: u64,
     wanted: ReadStart,
     progress: Progress,
@@ -116,7 +116,7 @@ struct Slot {
     _lease: Lease,
 }
 
-/// Why a read has no records.
+/// Why a read from tiered storage returned no records.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ReadError {
     #[error(transparent)]
@@ -168,7 +168,7 @@ impl RemoteReads {
         self.slots.lock().values().filter(|slot| matches!(slot.progress, Progress::Running(_))).count()
     }
 
-    /// Ends all reads.
+    /// Stops all reads from tiered storage.
     pub(crate) fn stop(&self) {
         self.slots.lock().clear();
     }

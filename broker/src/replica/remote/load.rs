@@ -16,7 +16,7 @@ use weir_tier::store::Store;
 
 use crate::replica::replay::{ReplayError, StoredBatch, for_each_batch_in};
 
-/// Creates the segment tables for one store.
+/// Creates the per-partition tables of remote segments for one remote store.
 pub(crate) struct Tables {
     pub(super) budget: Budget,
     has_plugin: bool,
@@ -33,14 +33,15 @@ impl Tables {
     }
 }
 
-/// The content of the metadata topic.
+/// The state that was replayed from the `__remote_log_metadata` topic.
 #[derive(Default)]
 pub(crate) struct Loaded {
     /// The partitions that have segments, by topic id and index.
     pub(crate) partitions: HashMap<(Uuid, i32), LoadedPartition>,
-    /// For each metadata partition, the offset up to which the tables know its records.
+    /// For each partition of `__remote_log_metadata`, the offset up to which its records were applied to the tables of
+    /// remote segments.
     pub(super) ends: Vec<i64>,
-    /// Whether any copy was recorded by weir.
+    /// Whether weir, rather than Kafka, recorded any of the remote segment copies.
     pub(crate) has_own_copies: bool,
 }
 
@@ -52,7 +53,7 @@ pub(crate) struct LoadedPartition {
     pub(crate) has_custom_metadata: bool,
 }
 
-/// Why the metadata cannot be used.
+/// Why the remote log metadata cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LoadError {
     #[error(transparent)]

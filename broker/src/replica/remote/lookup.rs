@@ -16,7 +16,7 @@ use crate::replica::lookup::TimestampLookups;
 /// A record and the leader epoch of its batch.
 type Found = Option<(TimestampedOffset, i32)>;
 
-/// Why a lookup has no result.
+/// Why a timestamp lookup in tiered storage has no result.
 pub(crate) enum LookupError {
     Job(JobError),
     /// The store failed, which was logged. Without a code, the client should try again.
@@ -47,7 +47,8 @@ pub(crate) async fn find_timestamp(
             return Ok(found);
         }
         let local = lookups.find(partition, timestamp, connection).await.map_err(LookupError::Job)?;
-        // Otherwise retention has moved a segment from the part searched last to the one searched first.
+        // The search is valid only if retention has not meanwhile moved a segment from the part of the log searched last to
+        // the part searched first.
         if log.local_start_offset() == local_start || partition.remote_holding(local_start).is_none() {
             return Ok(latest(found, local));
         }

@@ -76,11 +76,11 @@ pub(super) struct MetadataClient {
     node_id: i32,
     /// Covers requests and the batch that is being read.
     work: Budget,
-    /// Covers the tables.
+    /// The memory budget for the tables of remote segments.
     segment_memory: Budget,
-    /// `remote.log.metadata.topic.num.partitions`.
+    /// The configured partition count of `__remote_log_metadata` (`remote.log.metadata.topic.num.partitions`).
     configured_partitions: i32,
-    /// `None` until the topic exists.
+    /// The metadata of the `__remote_log_metadata` topic, or `None` until that topic exists.
     pub(super) topic: ArcSwapOption<TopicImage>,
 }
 
@@ -188,7 +188,7 @@ impl MetadataClient {
         Ok(())
     }
 
-    /// Like [`Self::catch_up`], for one log.
+    /// Brings the table of remote segments of one log up to date, as [`Self::catch_up`] does for several.
     pub(super) async fn catch_up_one(&self, remote: &Arc<RemoteLog>) -> Result<(), TaskError> {
         let mut refusal = Ok(());
         self.catch_up(&mut vec![Arc::clone(remote)], |_, error| refusal = Err(error)).await?;

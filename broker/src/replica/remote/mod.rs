@@ -61,7 +61,7 @@ fn unavailable(reason: impl ToString) -> TaskError {
     TaskError::Metadata(reason.to_string())
 }
 
-/// The batch that records `changes`.
+/// Builds the record batch that writes `changes` to the remote log metadata topic.
 pub(super) fn batch_of(
     id: &PartitionId,
     changes: &[Change],
@@ -81,7 +81,7 @@ pub(super) fn batch_of(
     batch.build().map_err(unavailable)
 }
 
-/// Where `__remote_log_metadata` is.
+/// Where the `__remote_log_metadata` topic is stored, and so how this server reaches it.
 enum MetadataTopic {
     /// A standalone server has the whole topic, and is its only writer.
     Local(MetadataLog),
@@ -106,7 +106,7 @@ impl MetadataTopic {
         }
     }
 
-    /// Applies what other brokers have committed.
+    /// Applies the remote segment metadata that other brokers have committed for this partition.
     async fn refresh(&self, remote: &Arc<RemoteLog>) -> Result<(), TaskError> {
         match self {
             Self::Local(_) => Ok(()),
@@ -153,7 +153,7 @@ pub(crate) struct RemoteLogManager {
     topics: Arc<Topics>,
     node_id: i32,
     metadata: MetadataTopic,
-    /// Signals that a table has to catch up.
+    /// Notified when a partition's table of remote segments has to catch up with the remote log metadata topic.
     behind: Notify,
     /// The last check found that the store is the one that the metadata describes.
     is_store_verified: AtomicBool,

@@ -17,7 +17,7 @@ const STUCK_AFTER: Duration = Duration::from_secs(300);
 /// The number of partitions whose problem is shown. The rest are only counted.
 const MAX_NAMED: usize = 20;
 
-/// Events since startup.
+/// Counters of tiered storage events since startup.
 #[derive(Default)]
 pub(crate) struct RemoteCounters {
     pub(crate) fetch_requests: Counter,

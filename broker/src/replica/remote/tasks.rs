@@ -27,7 +27,7 @@ pub(super) enum Task {
     CatchUp = 2,
 }
 
-/// A moving average of how many steps run.
+/// A moving average of how many steps of tiered storage tasks run at the same time.
 #[derive(Default)]
 pub(super) struct IdleMeter(Mutex<(Option<Instant>, usize, f64)>);
 
@@ -44,7 +44,7 @@ impl IdleMeter {
 }
 
 impl RemoteLogManager {
-    /// Runs until it is dropped.
+    /// Runs the background tasks of tiered storage until the future is dropped.
     pub(crate) async fn run(self: Arc<Self>) {
         let metadata = async {
             match &self.metadata {

@@ -43,7 +43,7 @@ pub(crate) struct RemoteLog {
     pub(super) state: Mutex<State>,
     /// The partition of the metadata topic that holds this log's records, once it has any.
     pub(super) home: OnceLock<i32>,
-    /// For each task, whether this log is in its queue.
+    /// For each background task of tiered storage, whether this log is in the task's queue.
     pub(super) is_queued: [AtomicBool; 3],
     /// Whether other brokers write this log's metadata too, so that its table can be behind.
     pub(super) is_replicated: bool,
@@ -63,7 +63,7 @@ pub(super) struct State {
     pub(super) replay: Replay,
     /// Since when a closed segment has waited without any being copied.
     pub(super) waiting_since: Option<Instant>,
-    /// Why the last step of each task failed.
+    /// For each background task of tiered storage, the error of its last step on this log, if that failed.
     pub(super) errors: [Option<Box<str>>; 3],
     /// The alarm held by each task that has found a wrong store.
     pub(super) alarms: [Option<Alarm>; 3],

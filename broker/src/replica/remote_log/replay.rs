@@ -8,14 +8,14 @@ use weir_tier::metadata::{SegmentState, SegmentTable};
 
 use super::error::TaskError;
 
-/// The progress of one table.
+/// How far one partition's table of remote segments has replayed the remote log metadata topic.
 #[derive(Debug, Default)]
 pub(in crate::replica) struct Replay {
     /// The table has every record of its metadata partition below this offset.
     pub(in crate::replica) position: i64,
     /// The leader epoch in which the table was caught up and the local log was reconciled with it.
     settled_epoch: Option<i32>,
-    /// Changes whenever the table stops being settled.
+    /// A version number that changes whenever the table of remote segments stops being up to date.
     pub(in crate::replica) version: u32,
     pub(in crate::replica) failing_since: Option<Instant>,
     /// Whether the metadata has mentioned any segment of this log, even a deleted one.

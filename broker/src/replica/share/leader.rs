@@ -49,7 +49,7 @@ pub(crate) struct ShareLeader {
     is_moving: AtomicBool,
     /// The start offset, set once the share partition is closed to free memory.
     evicted_at: OnceLock<i64>,
-    /// Signals that there is state to write.
+    /// Notified when the share partition has state changes to write to the share coordinator.
     pub(crate) dirty: Notify,
     /// Signals that an update was written, or that the share partition was closed.
     pub(crate) progress: Notify,
@@ -200,7 +200,7 @@ impl ShareLeader {
 pub(crate) struct ShareLeaders {
     table: Mutex<BTreeMap<ShareKey, Arc<ShareLeader>>>,
     opened: AtomicU64,
-    /// Each share partition's task holds a clone.
+    /// Tracks the running tasks of share partitions: each of them holds a clone of this `Arc`.
     pub(crate) tasks: Arc<()>,
 }
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use weir_budget::{Budget, Holder, Lease};
 
-/// Memory is kept for one to two periods after its last use.
+/// A share group's memory stays reserved for one to two of these periods after its last use.
 pub(crate) const PERIOD: Duration = Duration::from_secs(65);
 /// The memory for an account and its entry in the table.
 const ACCOUNT_BYTES: u64 = 384;

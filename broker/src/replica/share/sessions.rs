@@ -112,7 +112,7 @@ impl Session {
         std::mem::take(&mut state.partitions)
     }
 
-    /// Checks a request's epoch.
+    /// Checks that a request has the epoch that the share session expects, and advances the epoch.
     pub(crate) fn advance(&self, epoch: i32) -> Result<(), ErrorCode> {
         let mut state = self.state.lock();
         if epoch != FINAL_EPOCH && epoch != state.next_epoch {
@@ -194,7 +194,7 @@ impl ShareSessions {
         Ok(session)
     }
 
-    /// Adds and removes partitions.
+    /// Adds partitions to a share session and removes partitions from it.
     pub(crate) fn update(
         &self,
         session: &Session,
@@ -246,7 +246,7 @@ impl ShareSessions {
         for (id, _slot) in session.clear() {
             // The member can hold locks although its slot is closed: after a failed fetch, or from its former session.
             let Some(leader) = leaders.get(&ShareKey::new(session.group_id(), id)) else { continue };
-            // A closed share partition has no locks.
+            // The error is ignored, because a closed share partition has no record locks to release.
             let _ = leader.change(settings, |records, _| records.release(session.owner, settings));
         }
     }

@@ -77,9 +77,9 @@ type MeterKey = (Kind, (u64, u64));
 #[derive(Debug)]
 struct Meters {
     by_key: HashMap<MeterKey, Meter>,
-    /// Covers `by_key`.
+    /// The memory lease for the map of quota meters, `by_key`.
     lease: Lease,
-    /// For each kind, the meter of the clients for which there is no memory at all.
+    /// For each kind of quota, one meter shared by the clients for which no other meter can be allocated.
     last_resort: [Meter; Kind::ALL.len()],
 }
 

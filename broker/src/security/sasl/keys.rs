@@ -27,7 +27,7 @@ pub(super) struct Keys {
     backoff: Range<Duration>,
     pub(super) current: ArcSwap<(KeySet, Option<Lease>)>,
     wanted: Notify,
-    /// When the last finished refresh began.
+    /// The start time of the last completed refresh of the OAuth key set.
     refreshed: watch::Sender<Instant>,
     /// The budget for a download, which may wait for the provider.
     receive: Budget,

@@ -18,7 +18,7 @@ use crate::api::table;
 const OF_ZOOKEEPER_MODE: [ApiKey; 4] =
     [ApiKey::LeaderAndIsr, ApiKey::StopReplica, ApiKey::UpdateMetadata, ApiKey::ControlledShutdown];
 
-/// `config` has the node's dynamic configs.
+/// Adds to `report` how weir will behave differently from Kafka. `config` must include the node's dynamic configs.
 pub(super) fn list(config: &BrokerConfig, image: &MetadataImage, report: &mut Report) {
     broker_configs(config, report);
     topic_configs(config, image, report);

@@ -38,29 +38,29 @@ const ATTEMPTS: usize = 3;
 /// The number of items that a finding names. The rest are only counted.
 const MAX_NAMED: usize = 5;
 
-/// Something that the check found.
+/// One finding of the check whether weir can take over a Kafka node.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Finding {
     /// The subject, for programs: `properties`, `directories`, `metadata`, `features`, `quorum`, `partitions`, `tls`, `sasl`,
     /// `listeners`, `tiered-storage`, `budget`, `topics`, `requests`, `metrics` or `zookeeper`.
     pub id: &'static str,
-    /// What was found and what to do.
+    /// The message for the operator: what the takeover check found and what to do.
     pub text: String,
 }
 
 impl Finding {
-    /// A finding about `id`.
+    /// Creates a finding of the takeover check with the identifier `id`.
     pub fn new(id: &'static str, text: impl ToString) -> Self {
         Self { id, text: text.to_string() }
     }
 }
 
-/// What the node's directories hold.
+/// A summary of the data in the directories of the Kafka node to take over.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Node {
-    /// `node.id`.
+    /// The `node.id` of the Kafka node to take over.
     pub node_id: i32,
     /// The cluster id from `meta.properties`.
     pub cluster_id: String,

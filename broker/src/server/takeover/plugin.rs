@@ -103,7 +103,7 @@ async fn read_whole(store: &Store, described: Described, found: Readable) -> Out
     let segments =
         Segments::new(Cache::open(store.clone(), &CacheConfig::new(std::env::temp_dir(), CACHE_BYTES))?);
     let reader = segments.open(&partition, found);
-    // This needs the offset index.
+    // Locating an offset makes the plug-in read the remote segment's offset index.
     reader.locate(segment.end_offset).await?;
     let mut position = 0;
     while let Some(batch) = reader.batch_at(position).await? {

@@ -17,11 +17,11 @@ const MIN_RECOMMENDED_BYTES: u64 = 64 * MIB;
 /// The connections that a recommended budget has memory for; the directories do not show how many there are.
 const CONNECTIONS: u64 = 2000;
 
-/// Values of `memory.budget.bytes`.
+/// The configured and the suggested values of `memory.budget.bytes` for the node to take over.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Budget {
-    /// The configured budget.
+    /// The `memory.budget.bytes` that the node is configured with.
     pub configured_bytes: u64,
     /// The smallest budget, in whole MiB, that holds the current state, without the transactional ids that can
     /// be evicted.

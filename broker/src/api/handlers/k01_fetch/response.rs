@@ -40,7 +40,7 @@ const ENCODED_ABORTED_BYTES: usize = 17;
 /// Ranges are copied into a response up to this total, which is cheaper than system calls and a packet for each.
 const COPY_BYTES: u64 = 64 * 1024;
 
-/// How a plan is sent.
+/// The settings for sending the planned response to a fetch.
 #[derive(Clone, Copy)]
 pub(super) struct Sending {
     pub(super) throttle_ms: i32,
@@ -56,11 +56,11 @@ struct Encoder<'a> {
     files: Vec<(usize, RecordSource)>,
     /// The remaining bytes that may be copied into the response.
     copy_bytes: u64,
-    /// Set if the response names leaders.
+    /// The cluster metadata, present only if the Fetch response names partition leaders.
     image: Option<Arc<MetadataImage>>,
 }
 
-/// Whether a range is copied; if so, it is taken from `copy_bytes`.
+/// Whether a file range is copied into the response buffer. If so, its size is deducted from the allowance `copy_bytes`.
 fn takes_copy(copy_bytes: &mut u64, size_bytes: u64) -> bool {
     let is_copied = size_bytes <= *copy_bytes;
     if is_copied {
