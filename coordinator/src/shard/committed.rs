@@ -38,8 +38,8 @@ impl Shard {
     }
 
     pub(super) fn check_offsets_readable(&self, group_id: &str) -> Result<(), GroupError> {
-        // Handle the topics that were deleted while the replay was paused: their offsets must not reach the consumers of a
-        // new topic of the same name.
+        // While the replay is paused, refuse to read a group that has offsets of a deleted topic: they must not reach the
+        // consumers of a new topic of the same name.
         if self.tail.is_some()
             && let Some(group) = self.groups.get(group_id)
             && self.deleted_topics.iter().any(|topic| group.offsets.has_topic(&topic.name))
