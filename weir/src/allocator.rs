@@ -16,7 +16,8 @@ const HAS_LARGE_PAGES: bool = match option_env!("JEMALLOC_SYS_WITH_LG_PAGE") {
 /// plan charges. Arenas are few and thread caches small, because an idle thread's cache pins whole pages.
 #[cfg(target_os = "linux")]
 const OPTIONS: &CStr = if HAS_LARGE_PAGES {
-    // Each arena keeps a slab for every size class, and a slab has up to seven pages by default.
+    // Use one jemalloc arena and small slabs, because each arena keeps a slab for every size class, and a slab has up to
+    // seven pages by default.
     c"background_thread:true,max_background_threads:2,dirty_decay_ms:1000,muzzy_decay_ms:0,\
     narenas:1,tcache_nslots_small_max:20,tcache_max:4096,slab_sizes:1-16384:1"
 } else {
@@ -38,7 +39,7 @@ static MALLOC_CONF: Option<&[u8; OPTIONS.count_bytes() + 1]> = OPTIONS.to_bytes_
 /// Disables transparent huge pages for this process. If `transparent_hugepage/enabled` is `always`, each
 /// stack and the start of each heap would take 2 MiB, which the memory plan does not count.
 pub(crate) fn hold_no_huge_pages() {
-    // A kernel without huge pages rejects this, and does not need it.
+    // Ignore a failure to disable transparent huge pages: a kernel without them rejects the call.
     #[cfg(target_os = "linux")]
     let _ = rustix::thread::disable_transparent_huge_pages(true);
 }
@@ -54,7 +55,7 @@ pub(crate) fn return_memory_immediately() {
 
 /// Returns the allocator's free pages to the kernel now, and reports the bytes that stay resident without being allocated.
 pub(crate) fn purge() -> u64 {
-    // An arena purges when its decay time is set to 0.
+    // Setting a jemalloc arena's decay time to 0 makes it return its free pages to the kernel at once.
     if let Ok(decay_ms) = "arenas.dirty_decay_ms\0".name().read() {
         set_decay_ms(0);
         set_decay_ms(decay_ms);
@@ -71,7 +72,8 @@ pub(crate) fn anonymous_bytes(status: impl AsRef<Path>) -> Option<u64> {
 
 fn set_decay_ms(decay_ms: isize) {
     for arena in 0..arenas::narenas::read().unwrap_or(0) {
-        // Unused arenas cannot be configured yet; they begin with `arenas.dirty_decay_ms`.
+        // Unused jemalloc arenas cannot be configured yet. They take their decay time from `arenas.dirty_decay_ms` when
+        // first used.
         let _ = format!("arena.{arena}.dirty_decay_ms\0").name().write(decay_ms);
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Exit codes: 0 success, 1 failure with a reason on standard error, 2 invalid arguments; plans and checks have further ones.
 
-// Without the broker, parts of the shared modules have no caller.
+// In a build without the `broker` feature, parts of the shared modules are unused.
 #![cfg_attr(not(feature = "broker"), allow(dead_code))]
 
 mod allocator;
@@ -142,7 +142,7 @@ fn main() -> ExitCode {
     match outcome {
         Ok(code) => code,
         Err(message) => {
-            // If even that cannot be written, only the exit code reports the failure.
+            // If the error message cannot be written to standard error, only the exit code reports the failure.
             let _ = writeln!(std::io::stderr(), "weir: {}", harmless(&message));
             ExitCode::FAILURE
         }

@@ -28,7 +28,8 @@ enum Provider {
 struct AllowedPaths {
     /// The value of `allowed.paths`. If it is empty, all paths are allowed.
     paths: Vec<PathBuf>,
-    /// A client must not make the server wait for a pipe or a device.
+    /// Whether the config provider may read only regular files, so that a client cannot make the server wait on a pipe or a
+    /// device.
     needs_regular_file: bool,
 }
 
@@ -164,7 +165,8 @@ fn real_path(path: &Path) -> Result<PathBuf, String> {
     path.canonicalize().map_err(|error| format!("cannot read {path:?}: {error}"))
 }
 
-/// `text` with `\uXXXX` for all but ASCII: a properties file is Latin-1, but a provider's file or a variable is UTF-8.
+/// Escapes every non-ASCII character of `text` as `\uXXXX`, because a properties file is Latin-1, whereas a provider's file
+/// or variable is UTF-8.
 pub(crate) fn escaped(text: &str) -> String {
     let mut escaped = String::new();
     for unit in text.encode_utf16() {

@@ -26,7 +26,7 @@ use crate::load::latency::Latencies;
 const ON_TERMINAL: Duration = Duration::from_millis(250);
 const ELSEWHERE: Duration = Duration::from_secs(5);
 
-/// The counters of one lane. The lane writes them, and the progress display reads them.
+/// The counters of one producer or fetch connection. It writes them, and the progress display reads them.
 #[derive(Debug, Default)]
 struct Lane {
     records: AtomicU64,
@@ -57,7 +57,7 @@ impl Lane {
     }
 }
 
-/// All lanes of a run.
+/// The counters of all producers or fetch connections of a benchmark run.
 #[derive(Clone, Debug)]
 struct Lanes {
     verb: &'static str,

@@ -113,7 +113,7 @@ fn letters(count: usize) -> impl Iterator<Item = u8> {
     (0..count).map(move |_| random.u8(b'A'..=b'Z'))
 }
 
-/// Sends this producer's share: the producers take the run's records in turns.
+/// Sends this producer's share of the benchmark's records, which are divided among the producers round-robin.
 async fn send(
     producer: &Producer,
     options: &ProduceOptions,
@@ -136,7 +136,7 @@ async fn send(
         }
         slot.send((began + due, producer.send(ProducerRecord::new(&options.topic).value(value)).await?));
     }
-    // The deliveries report any failure.
+    // Ignore the result of the flush, because each record's delivery result reports any failure.
     let _ = producer.flush().await;
     Ok(())
 }

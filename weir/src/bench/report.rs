@@ -10,7 +10,7 @@ use crate::load::latency::Latencies;
 const QUANTILES: [(&str, f64); 4] = [("p50", 0.5), ("p95", 0.95), ("p99", 0.99), ("p99.9", 0.999)];
 const MIB: f64 = (1 << 20) as f64;
 
-/// What was measured.
+/// The measurements of one benchmark run.
 #[derive(Clone, Debug)]
 pub(crate) struct Report {
     pub(super) verb: &'static str,

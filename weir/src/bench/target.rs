@@ -13,7 +13,8 @@ pub(super) struct Target {
 }
 
 impl Target {
-    /// A missing topic is created with `create` partitions, or is an error.
+    /// Looks up the benchmark's topic. A missing topic is created with `create` partitions if that is given, and is an error
+    /// otherwise.
     pub(super) async fn open(
         client: &ClientConfig,
         topic: &str,
@@ -33,7 +34,7 @@ impl Target {
         Ok(Self { admin, topic: topic.to_owned(), partitions })
     }
 
-    /// One offset for each of `partitions`, in their order. It waits until they have leaders.
+    /// Looks up one offset for each of `partitions`, in their order, waiting until they have leaders.
     pub(super) async fn offsets(&self, spec: OffsetSpec) -> Result<Vec<i64>, String> {
         let wanted: Vec<_> = self
             .partitions

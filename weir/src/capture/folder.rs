@@ -23,7 +23,7 @@ impl Folder {
         let folder = Self(openat(CWD, path, NO_LINK | OFlags::DIRECTORY, Mode::empty())?.into());
         folder.check_empty()?;
         folder.make_private()?;
-        // Check again, because the directory's previous owner could write to it until now.
+        // Check again that the directory is empty, because its previous owner could write to it until now.
         folder.check_empty()?;
         Ok(folder)
     }
@@ -84,7 +84,7 @@ impl Folder {
             fchmod(&file, PRIVATE_FILE)?;
             Ok(renameat(&inbox.0, name, &self.0, name)?)
         });
-        // This fails if the inbox still holds an incomplete dump, which is kept.
+        // Removing the subfolder for the JVM's dump fails if it still holds an incomplete dump, which is then kept.
         let _ = unlinkat(&self.0, INBOX, AtFlags::REMOVEDIR);
         moved
     }

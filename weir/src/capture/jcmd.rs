@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use super::target::Target;
 
-/// The most output that is read; no JVM prints more.
+/// The most bytes of `jcmd` output that are read. No JVM prints more.
 const MAX_OUTPUT_BYTES: u64 = 256 << 20;
 
 /// Finds `jcmd`: at the given path, or else in the process's own JDK, in `JAVA_HOME` or on `PATH`.
@@ -78,7 +78,7 @@ pub(super) fn call(
     command
         .arg(target.pid.to_string())
         .args(words)
-        // `jcmd` is a JVM too, and would apply the options in these variables.
+        // Do not pass on the environment variables with JVM options: `jcmd` is a JVM too, and would apply them.
         .env_remove("JAVA_TOOL_OPTIONS")
         .env_remove("JDK_JAVA_OPTIONS")
         .env_remove("_JAVA_OPTIONS")
@@ -88,7 +88,8 @@ pub(super) fn call(
     if rustix::process::geteuid().is_root() && target.uid != 0 {
         // A JVM responds to its own user; whether it also responds to root depends on its version.
         command.uid(target.uid).gid(target.gid).current_dir("/");
-        // That user can read the environment of its processes.
+        // Do not expose the caller's environment to `jcmd`: it runs as the JVM's user, who can read the environment of that
+        // user's processes.
         command.env_clear().envs(std::env::vars_os().filter(|(name, _)| {
             ["PATH", "LANG", "LC_ALL", "LD_LIBRARY_PATH"].iter().any(|kept| name == kept)
         }));
@@ -108,7 +109,8 @@ pub(super) fn call(
     };
     let (mut output, stderr) = (read(stdout), read(stderr));
     if !status.is_some_and(|status| status.success()) {
-        // Partial output cannot be cleaned reliably; only an exception in it explains the failure.
+        // Partial `jcmd` output cannot be reliably cleaned of secrets, so only an exception in it is used to explain the
+        // failure.
         let errors = output.lines().filter(|line| {
             line.split(':')
                 .next()

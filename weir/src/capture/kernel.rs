@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use super::target::Target;
 
 const GROUPS: &str = "/sys/fs/cgroup";
-/// The memory files of a cgroup, in both versions.
+/// The names of a cgroup's memory files, in cgroup v1 and v2.
 const FILES: [&str; 11] = [
     "memory.max",
     "memory.high",
@@ -55,7 +55,8 @@ fn group(target: &Target, groups: &str) -> String {
             _ => continue,
         };
         let inside = Path::new(path.trim_start_matches('/'));
-        // In a container the path may be that of the host, which is not mounted; then the root is the container's own.
+        // In a container, the process's cgroup path may be the host's and not be mounted. The root of the mount is then the
+        // container's own cgroup.
         let inside = if base.join(inside).is_dir() { inside } else { Path::new("") };
         folders.extend(inside.ancestors().map(|folder| (base.join(folder), base.join(folder))));
     }
@@ -108,7 +109,7 @@ mod tests {
         };
         let mut evidence = Evidence::default();
         for (name, text) in texts(&own) {
-            // A kernel may be built without one of these files.
+            // A kernel may be built without one of the files that the capture reads.
             let Ok(text) = text else { continue };
             evidence.read(Path::new(name), text.as_bytes());
         }

@@ -55,7 +55,8 @@ impl Place {
             .ancestors()
             .find(|ancestor| fs::symlink_metadata(ancestor).is_ok())
             .unwrap_or(Path::new("/"));
-        // `new/../logs` would lead into the logs once `new` is made.
+        // Guard against `..` after a missing directory: a path such as `new/../logs` would lead into Kafka's logs once `new`
+        // is created.
         let to_make = path.strip_prefix(existing).unwrap_or(&path);
         if to_make.components().any(|part| part == Component::ParentDir) {
             return Err(format!("{shown}: the path has .. after a directory that does not exist"));
@@ -159,7 +160,7 @@ fn belongs_to_kafka(existing: &Path, target: &Target) -> Option<String> {
             return Some(format!("{} is a Kafka log directory: it contains {segment}", ancestor.display()));
         }
     }
-    // The new directory may be a sibling of partition directories.
+    // The new capture directory might be created directly in a Kafka log directory, next to the partition directories.
     let entries = fs::read_dir(existing).ok()?;
     entries.take(MAX_ENTRIES).filter_map(Result::ok).find_map(|entry| {
         let name = entry.file_name().to_string_lossy().into_owned();

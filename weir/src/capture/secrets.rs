@@ -42,7 +42,7 @@ fn command_line(line: &str) -> Option<String> {
     }
 }
 
-/// String flags such as `OnOutOfMemoryError` hold whole commands.
+/// String-valued JVM flags such as `OnOutOfMemoryError` hold whole commands, which may contain secrets.
 fn flags(line: &str) -> Option<String> {
     if line.starts_with("-XX:") {
         return Some(arguments(line).replace(REDACTED, "<hidden>"));
@@ -63,7 +63,7 @@ fn flags(line: &str) -> Option<String> {
     }
 }
 
-/// Connection pools name their threads after URLs.
+/// Thread names may contain secrets, because connection pools name their threads after URLs.
 fn thread(line: &str) -> String {
     match line.strip_prefix('"').and_then(|rest| rest.rsplit_once('"')) {
         Some((name, rest)) => format!("\"{}\"{rest}", redact(name)),
@@ -113,7 +113,7 @@ fn arguments(text: &str) -> String {
 }
 
 fn properties(text: &str) -> Result<String, String> {
-    // The parser's message could quote a secret.
+    // Do not pass on the properties parser's error message, because it could quote a secret.
     let parsed = PropertySet::parse(text.as_bytes()).map_err(|_| "not valid properties syntax")?;
     let mut out = String::new();
     // A stray line of a multi-line secret parses as a name without a dot or without a value.

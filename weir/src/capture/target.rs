@@ -82,7 +82,7 @@ impl Target {
             let (mut parsed, _) =
                 text.as_ref().map_or_else(|_| Default::default(), |text| ServerProperties::parse(text));
             for setting in overrides {
-                // An override that Kafka rejects has no effect.
+                // Ignore a `--override` argument that Kafka rejects, because it has no effect on the broker.
                 let _ = parsed.settings.set_override(&setting);
             }
             target.log_dirs = log_dirs(&parsed);
@@ -92,7 +92,7 @@ impl Target {
         Ok(target)
     }
 
-    /// How this process reaches a path of the JVM.
+    /// Translates a path as the JVM sees it into one that this process can open.
     pub(crate) fn seen(&self, path: &Path) -> PathBuf {
         let pid = self.pid;
         match path.strip_prefix("/") {

@@ -199,7 +199,7 @@ impl Arguments {
             (AclPermission::Deny, &self.deny_principal, &self.deny_host),
         ];
         for (permission, principals, hosts) in sides {
-            // Brokers compare the text of an address.
+            // Normalize each IP address, because brokers compare an ACL's host with the client's address as text.
             let spelled = |host: &String| host.parse().map_or_else(|_| host.clone(), host_address);
             let hosts =
                 if hosts.is_empty() { vec!["*".to_owned()] } else { hosts.iter().map(spelled).collect() };
@@ -218,7 +218,8 @@ impl Arguments {
         acls.into_iter().collect()
     }
 
-    /// A prefix is meant for the named resources; the cluster has one name.
+    /// The pattern type for ACLs on this kind of resource. The prefixed type does not apply to the cluster resource, which
+    /// has only one name.
     fn pattern_type_of(&self, kind: AclResourceType) -> Option<AclPatternType> {
         match self.pattern_type() {
             Some(AclPatternType::Prefixed) if kind == AclResourceType::Cluster => {

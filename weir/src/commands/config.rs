@@ -197,7 +197,7 @@ async fn alter(
     report: &mut Report,
 ) -> Outcome {
     let (added, deleted): (Vec<_>, Vec<_>) = changes.keys().partition(|name| changes[*name].is_some());
-    // A broker accepts the deletion of any name, so a misspelled one would appear to succeed.
+    // A broker accepts the deletion of any config name, so deleting a misspelled one would appear to succeed.
     if !deleted.is_empty() {
         let current = admin.describe_config(resource).await?;
         let is_set =

@@ -47,7 +47,7 @@ pub(crate) struct ClientProperties {
 }
 
 impl ConnectionArgs {
-    /// See [`ClientProperties::apply`].
+    /// Passes each client property to a setter; see [`ClientProperties::apply`].
     pub(crate) fn apply(&self, set: impl FnMut(&str, &str) -> weir_client::Result<()>) -> Result<(), String> {
         self.properties.apply(self.bootstrap_server.as_deref(), set)
     }

@@ -150,7 +150,8 @@ impl Arguments {
             (None, _) => config.auto_offset_reset(OffsetReset::Earliest),
         };
         Ok(Options {
-            // The consumer's own commits would include records that are not written yet.
+            // The consumer must not commit automatically, because its commits would include records that have not been
+            // printed yet.
             config: config.enable_auto_commit(false),
             admin_config,
             topics: self

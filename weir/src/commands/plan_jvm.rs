@@ -77,7 +77,7 @@ struct FileSettings {
     heap_bytes: Option<u64>,
     direct_bytes: Option<u64>,
     problems: Vec<Problem>,
-    /// The input's name if it was not read to its end.
+    /// The name of the input file if it was not read to its end.
     truncated: Option<String>,
 }
 
@@ -171,7 +171,7 @@ mod tests {
         for text in ["", "0", "1gb", "x", "-1", "1.5g"] {
             assert!(limit(text).is_err(), "{text}");
         }
-        // `-Xmx16` is 16 bytes to a JVM, too.
+        // A JVM also reads a size without a unit, such as `-Xmx16`, as bytes.
         assert_eq!(
             limit("16").unwrap_err(),
             "16 is 16 bytes, below the minimum of 1,048,576 for a JVM; a number without a unit means bytes: did you mean 16g?"

@@ -18,11 +18,12 @@ struct Socket {
     inode: u64,
 }
 
-/// `holders` are the processes that lock the node's directories; `None` for one in another PID namespace.
+/// Reports the ports that weir needs and that other programs listen on. `holders` are the processes that lock the Kafka
+/// node's directories, with `None` for one in another PID namespace.
 pub(super) fn check(config: &BrokerConfig, holders: &[Option<Pid>], report: &mut Report) {
     let tables = ["/proc/net/tcp", "/proc/net/tcp6"].map(|path| read_to_string(path).unwrap_or_default());
     let sockets: Vec<Socket> = tables.iter().flat_map(|table| table.lines()).filter_map(listening).collect();
-    // The node's own ports are freed with it, such as that of a JMX exporter in its JVM.
+    // Ports that the Kafka node itself holds, such as that of a JMX exporter in its JVM, become free when it stops.
     let is_taken = |host: &str, port: u16| {
         let mut others = sockets.iter().filter(|it| it.port == port && overlaps(host, it.address));
         others.any(|it| !holders.iter().flatten().any(|pid| is_in_node(*pid, it.inode)))
@@ -36,7 +37,8 @@ pub(super) fn check(config: &BrokerConfig, holders: &[Option<Pid>], report: &mut
             report.warnings.push(Finding::new(ID, format!("{used}; unless this node uses it, {remedy}")));
         }
     }
-    // Only a warning: the check may be reading a copy of the directories, beside the node that listens.
+    // A port in use is only a warning here: the check may be reading a copy of the directories while the original node still
+    // listens.
     if holders.iter().all(|pid| pid.is_some_and(is_visible)) {
         for listener in config.listeners().bind.iter().filter(|it| is_taken(&it.host, it.port)) {
             let text = format!(

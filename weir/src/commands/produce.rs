@@ -158,7 +158,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), String> {
         .properties()
         .try_for_each(|(name, value)| set(name, value))
         .map_err(|error| error.to_string())?;
-    // Connecting would fence the application that owns the id.
+    // Refuse `transactional.id`, because connecting with it would fence the application that owns that id.
     if is_transactional {
         return Err("transactional.id is not supported: this command does not use transactions".to_owned());
     }

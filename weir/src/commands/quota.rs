@@ -111,7 +111,7 @@ impl Arguments {
 
     async fn alter(&self, admin: &Admin, entity: &QuotaEntity, report: &mut Report) -> Outcome {
         let deleted: Vec<_> = self.delete_config.iter().map(|name| name.trim()).collect();
-        // A broker accepts the removal of any name, so a misspelled one would appear to succeed.
+        // A broker accepts the removal of any quota name, so removing a misspelled one would appear to succeed.
         if !deleted.is_empty() {
             let current = admin.describe_quotas(entity).await?.remove(entity).unwrap_or_default();
             if let Some(name) = deleted.iter().find(|name| !current.contains_key(**name)) {

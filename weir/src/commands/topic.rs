@@ -126,7 +126,8 @@ impl<'a> Selection<'a> {
         } else {
             // Commas separate patterns too, except in a repetition such as `{1,3}`.
             let any = if text.contains('{') { text.to_owned() } else { text.replace(',', "|") };
-            // Checked alone first: `a)|(b` would become valid inside the anchors.
+            // First compile the topic pattern without anchors, because an invalid one such as `a)|(b` would become valid
+            // inside them.
             match Regex::new(&any).and_then(|_| Regex::new(&format!("^(?:{any})$"))) {
                 Ok(pattern) => Self::Pattern(pattern),
                 Err(error) => {

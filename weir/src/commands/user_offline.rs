@@ -18,7 +18,7 @@ pub(super) fn set_passwords(
     config: &BrokerConfig,
     passwords: impl Iterator<Item = ScramPassword>,
 ) -> Result<(), String> {
-    // A request may name a user only once.
+    // Build one request per SCRAM mechanism, because an AlterUserScramCredentials request may name a user only once.
     let requests: Vec<_> =
         passwords.map(|it| it.request()).collect::<Result<_, _>>().map_err(|error| error.to_string())?;
     let results = weir_broker::alter_scram_credentials_offline(config, &requests);

@@ -20,7 +20,8 @@ use crate::commands::connection::warn;
 
 /// The longest wait for records or for the printer before the other conditions are checked.
 const TICK: Duration = Duration::from_millis(100);
-/// How long a signal waits for the last write, if there is no group whose revocation does.
+/// How long `weir consume` without a group waits, after a signal, for its last write to standard output. In a group, the
+/// revocation of its partitions does that waiting.
 const LAST_WRITE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long committing and leaving the group may take after a signal.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
@@ -67,7 +68,7 @@ pub(crate) async fn run(options: Options) -> Result<(), String> {
         if member.is_none() {
             printer.wait_idle(LAST_WRITE_TIMEOUT).await;
         }
-        // This revokes the partitions, which commits them.
+        // Closing the consumer revokes its partitions, which commits their offsets.
         consumer.close().await.map_err(|error| error.to_string())
     };
     let closed = tokio::select! {
@@ -81,7 +82,8 @@ pub(crate) async fn run(options: Options) -> Result<(), String> {
     outcome.and(failure.map_or(closed, Err))
 }
 
-/// Subscribes or assigns. Without a group, the channel has the current partitions from time to time.
+/// Subscribes to the topics, or assigns their partitions. Without a group, the returned channel periodically delivers the
+/// current list of partitions.
 async fn begin(
     consumer: &mut Consumer,
     options: &Options,
@@ -181,7 +183,8 @@ async fn print(
 
 /// Fails if no records arrive because a broker is unreachable, and not because the topics are idle.
 async fn confirm_idle(consumer: &Consumer) -> Result<(), String> {
-    // A request to a host that is down may not have failed yet: first the coordinator's, then a leader's.
+    // Keep checking for a while, because requests to a host that is down may not have failed yet: first the one to the
+    // coordinator, then one to a partition leader.
     let began = Instant::now();
     loop {
         let status = consumer.status();
@@ -226,7 +229,8 @@ fn handle(consumer: &Consumer, error: &Error, skip_errors: bool) -> Result<(), S
 
 /// Completes when the reader closes the pipe. Without this, `weir consume | head -1` would wait for the next record.
 async fn output_closed() {
-    // A regular file cannot be watched, and has no reader. The checked constructor would make the pipe non-blocking.
+    // Do not watch standard output if it is a regular file, which has no reader. Tokio's checked constructor is avoided
+    // because it would make the pipe non-blocking.
     match std::io::stdout().as_fd().try_clone_to_owned().and_then(pipe::Sender::from_owned_fd_unchecked) {
         Ok(output) if output.ready(Interest::ERROR).await.is_ok() => {}
         _ => std::future::pending().await,

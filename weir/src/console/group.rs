@@ -35,7 +35,7 @@ impl Member {
         Self { options, printer, is_assigned: Arc::default(), failure: Arc::default() }
     }
 
-    /// False before the first assignment and during a rebalance.
+    /// Whether the consumer has its partitions. This is false before the first assignment and during a rebalance.
     pub(super) fn is_assigned(&self) -> bool {
         self.is_assigned.load(Ordering::Relaxed)
     }
@@ -55,7 +55,7 @@ impl Member {
             if written != committed {
                 match consumer.commit_offsets(&written).await {
                     Ok(()) => committed = written,
-                    // The revocation commits in its place.
+                    // Ignore a failed commit during a rebalance, because revoking the partitions commits their offsets.
                     Err(_) if !self.is_assigned() => {}
                     Err(error) => warn(&error.to_string()),
                 }

@@ -16,7 +16,7 @@ pub(crate) use self::group::GroupOptions;
 pub(crate) use self::parse::Parser;
 pub(crate) use self::source::{Ends, Start, Topics};
 
-/// Ctrl-C and SIGTERM. Until they are installed, either one ends the process at once.
+/// The handlers for Ctrl-C and SIGTERM. Until they are installed, either signal ends the process at once.
 struct Signals {
     interrupt: Signal,
     terminate: Signal,
@@ -63,7 +63,7 @@ pub(crate) struct Delimiter(pub(crate) Vec<u8>);
 impl std::str::FromStr for Delimiter {
     type Err = &'static str;
 
-    /// Accepts kcat's escapes.
+    /// Parses a separator given on the command line, with kcat's backslash escapes.
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         const EXPECTED: &str = r"expected text, in which \t, \n, \r, \\ and \xNN are escapes";
         let digit = |byte: &u8| char::from(*byte).to_digit(16).ok_or(EXPECTED);

@@ -193,7 +193,7 @@ fn parse_json(line: &[u8]) -> Result<Parsed<'static>, String> {
             error.column()
         )
     })?;
-    // Otherwise an unrelated JSON document would become a tombstone.
+    // Require a value field, because otherwise any unrelated JSON document would be sent as a tombstone.
     if !object.contains_key("value") && !object.contains_key("value_base64") {
         return Err("the object has no \"value\"; omit --format json to send each line as a value".to_owned());
     }
@@ -210,7 +210,7 @@ fn parse_json(line: &[u8]) -> Result<Parsed<'static>, String> {
         Some(Value::Array(headers)) => headers.into_iter().map(parse_header).collect::<Result<_, _>>()?,
         Some(_) => return Err("\"headers\" is not an array of objects with \"key\" and \"value\"".to_owned()),
     };
-    // These say where the record was, not where it goes.
+    // Ignore the fields that describe where `weir consume` read the record. They do not say where to send it.
     object.retain(|name, _| !matches!(name.as_str(), "topic" | "partition" | "offset" | "timestamp_type"));
     let (key, value) = key_and_value(object)?;
     Ok(Parsed { key, value, headers, timestamp_ms })

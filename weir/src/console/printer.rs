@@ -84,7 +84,7 @@ impl Printer {
         self.0.state.lock().remaining = 0;
     }
 
-    /// Waits until nothing is being written. Returns false on timeout.
+    /// Waits until the printer thread is not writing. Returns false on timeout.
     pub(super) async fn wait_idle(&self, timeout: Duration) -> bool {
         self.wait_until(timeout, State::is_idle).await
     }
@@ -102,7 +102,7 @@ impl Printer {
         tokio::time::timeout(timeout, wait).await.is_ok()
     }
 
-    /// Whether the limit is reached or writing has failed.
+    /// Whether the printer has reached its record limit or has failed to write.
     pub(super) fn is_finished(&self) -> bool {
         let state = self.0.state.lock();
         state.failure.is_some() || state.remaining == 0 && state.taken.is_empty()
@@ -136,7 +136,7 @@ impl Printer {
         timeout: Duration,
         rewind: impl Fn(&TopicPartition, i64),
     ) {
-        // Both queues are read backwards, so that the lowest offset is passed last.
+        // Read both queues of unwritten records backwards, so that each partition is rewound to its lowest offset last.
         {
             let mut state = self.0.state.lock();
             let is_revoked = |record: &Record| partitions.contains(record.topic_partition());

@@ -18,7 +18,7 @@ use crate::commands::connection::warn;
 const MAX_PENDING_RECORDS: usize = 1 << 16;
 const READ_BUFFER_BYTES: usize = 64 << 10;
 
-/// What to send where.
+/// The options of `weir produce`: what to send, and to which topic.
 #[derive(Debug)]
 pub(crate) struct Options {
     pub(crate) topic: String,
@@ -35,7 +35,7 @@ pub(crate) struct Options {
     pub(crate) is_synchronous: bool,
 }
 
-/// What became of a line.
+/// The outcome of sending one line of input.
 enum Sent {
     Pending(Delivery),
     Delivered,
@@ -120,7 +120,7 @@ struct Reader {
     producer: Producer,
     options: Options,
     lines: mpsc::Sender<(u64, Sent)>,
-    /// False while the reader waits for input at the start of a line.
+    /// Whether some input has been read but not sent. It is false while the reader thread waits at the start of a line.
     has_unsent_input: Arc<AtomicBool>,
 }
 
@@ -128,7 +128,7 @@ impl Reader {
     /// Reads and sends all input. It blocks the reader's thread, which is not the runtime's thread.
     async fn run(self) {
         self.read().await;
-        // The last batches need not linger. Their deliveries report any failure.
+        // Flush, so that the last batches do not wait for `linger.ms`. Each record's delivery result reports any failure.
         let _ = self.producer.flush().await;
     }
 
@@ -140,7 +140,7 @@ impl Reader {
         while records < options.max_records {
             if input.buffer().is_empty() {
                 self.has_unsent_input.store(false, Ordering::SeqCst);
-                // An error is left to the next read.
+                // Stop at the end of the input. A read error is ignored here, because the next read reports it.
                 if input.fill_buf().is_ok_and(<[u8]>::is_empty) {
                     return;
                 }

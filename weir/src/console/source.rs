@@ -68,7 +68,7 @@ pub(super) fn require_partition(topic: &str, wanted: Option<i32>, count: usize) 
 pub(crate) enum Start {
     Beginning,
     End,
-    /// At the committed offset, or by `auto.offset.reset`.
+    /// Start at the group's committed offset, or as `auto.offset.reset` says if there is none.
     Stored,
     Offset(i64),
     BeforeEnd(i64),
@@ -98,7 +98,7 @@ impl FromStr for Start {
 }
 
 impl Start {
-    /// Moves all assigned partitions here.
+    /// Moves the consumer's position in all assigned partitions to this starting point.
     pub(super) async fn seek(self, consumer: &ConsumerHandle) -> Result<(), String> {
         let partitions = consumer.assignment();
         let spec = match self {

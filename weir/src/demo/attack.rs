@@ -24,7 +24,7 @@ const BEHAVED: &str = "orders";
 /// The well-behaved producer generates new records at this interval, which is one beat.
 const PACE: Duration = Duration::from_millis(10);
 const RECORDS_A_BEAT: usize = 10;
-/// The most beats whose records go into one request.
+/// The most intervals' worth of records that the well-behaved producer puts in one request.
 const MAX_DUE: u32 = 500;
 const RECORD_BYTES: usize = 100;
 /// How long a huge request may take, from its first byte to its response.
@@ -97,7 +97,7 @@ pub(super) fn now_ms() -> i64 {
 /// The attack and its outcome.
 #[derive(Clone, Debug)]
 pub(crate) struct Attacked {
-    /// The huge requests.
+    /// The counts, errors and latencies of the demo's huge produce requests.
     pub(crate) floods: Outcome,
     /// The time from the first byte to the last response.
     pub(crate) took: Duration,
@@ -108,7 +108,7 @@ pub(crate) struct Attacked {
 /// The outcome of the well-behaved clients.
 #[derive(Clone, Debug)]
 pub(crate) struct WellBehavedOutcome {
-    /// Requests of the producer.
+    /// The counts, errors and latencies of the well-behaved producer's requests.
     pub(crate) producer: Outcome,
     /// The consumer's records. Their latency runs from when a record was due at the producer until it was
     /// consumed.
@@ -203,7 +203,8 @@ impl Attack {
                 }
                 consumer.abort();
             });
-            // The receiver is gone if the demo was interrupted.
+            // Ignore a failure to signal that the well-behaved clients have finished: the receiver is gone if the demo was
+            // interrupted.
             let _ = ended.send(());
         });
         thread.map(drop).map_err(fail)
@@ -242,7 +243,7 @@ impl Attack {
         self.producing.store(false, Ordering::Relaxed);
         let end = lock(&self.end).take();
         if let Some(end) = end {
-            // A thread that panicked leaves its figures as they are.
+            // If the thread of the well-behaved clients panicked, report the measurements that it had collected.
             let _ = end.await;
         }
         WellBehavedOutcome {
@@ -285,14 +286,14 @@ impl Attack {
         let _open = Open(&self.stalled_open);
         let mut byte = [0];
         tokio::select! {
-            // No response ever comes: this read ends when the connection closes.
+            // The broker never responds to the incomplete frame, so this read ends only when the connection closes.
             _ = stream.read(&mut byte) => {}
             () = stop.notified() => {}
         }
     }
 
-    /// Sends the records that have become due since the last request in the next one, as Kafka's producer does. One request covers
-    /// at most `MAX_DUE` beats.
+    /// Runs the well-behaved producer. Like Kafka's producer, it sends all records that have become due since its last
+    /// request in the next one, up to `MAX_DUE` intervals' worth.
     async fn produce(self: Arc<Self>) {
         let mut client = Client::connect(self.address, "orders-producer").await.ok();
         let mut next_due = Instant::now();
@@ -368,7 +369,7 @@ impl Attack {
         let client = client.as_mut().ok_or_else(|| std::io::Error::from(std::io::ErrorKind::NotConnected))?;
         self.consumer.sending();
         fetch(client, BEHAVED, 0, offset, |record| {
-            // The producer wrote when the record was due.
+            // Each record's value begins with the time at which it was due to be sent.
             let due_us =
                 record.value.and_then(|value| value.first_chunk()).map_or(0, |b| u64::from_be_bytes(*b));
             let took = self.zero.elapsed().saturating_sub(Duration::from_micros(due_us));

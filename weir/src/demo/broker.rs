@@ -31,7 +31,7 @@ const LOG: &str = "server.log";
 /// How many bytes from the end of the broker's log are shown when it fails to start.
 const LOG_TAIL_BYTES: usize = 2000;
 
-/// Old data goes quickly, so that the attack does not fill the disk: its records are not what the demo is about.
+/// The demo broker's settings. Retention is short, so that the load does not fill the disk with records that nobody needs.
 const PROPERTIES: [&str; 10] = [
     "log.segment.bytes=4194304",
     "log.retention.bytes=4194304",
@@ -42,7 +42,8 @@ const PROPERTIES: [&str; 10] = [
     "auto.create.topics.enable=false",
     "group.initial.rebalance.delay.ms=0",
     "node.id=1",
-    // All clients connect at once, and one that overflows the backlog would retry only after a second.
+    // Use a large listen backlog: all clients connect at once, and one that overflows the backlog would retry only after a
+    // second.
     "socket.listen.backlog.size=2000",
 ];
 
@@ -53,7 +54,7 @@ const TIERING: [&str; 4] = [
     "rlmm.config.remote.log.metadata.topic.num.partitions=1",
 ];
 
-/// How many ports there are to choose from.
+/// The size of the port range from which the demo broker's ports are chosen.
 const PORTS: u64 = 2_500;
 
 /// A running broker; killed when dropped.
@@ -62,10 +63,10 @@ pub(super) struct BrokerProcess {
     child: Child,
     kafka: SocketAddr,
     http: SocketAddr,
-    // Dropping this removes the directory with its content, after the process has been killed. It must be declared before `_owner`,
-    // so that the lock is held until then.
+    // The broker's temporary directory, which is removed on drop after the process has been killed. It must be declared
+    // before the lock file `_owner`, so that the lock is held until then.
     dir: tempfile::TempDir,
-    // Tells the next demo that the directory is in use.
+    // A locked file that tells other runs of the demo that this directory is in use.
     _owner: File,
 }
 
@@ -84,7 +85,7 @@ fn make_dir(root: &Path) -> io::Result<(tempfile::TempDir, File)> {
     Ok((dir, owner))
 }
 
-/// Whether a directory is one of ours whose demo has gone.
+/// Whether a directory was created by a run of `weir demo` that has ended.
 fn is_abandoned(dir: &Path) -> bool {
     let Ok(metadata) = std::fs::symlink_metadata(dir) else { return false };
     let is_ours = metadata.is_dir() && metadata.uid() == rustix::process::geteuid().as_raw();
@@ -121,7 +122,8 @@ impl BrokerProcess {
         let (kafka, http) = two_ports()?;
         let mut command = Command::new(program);
         command.args(["server", "--end-with-parent"]);
-        // The user's variables are meant for another server, and may name its directories.
+        // Do not pass the user's Kafka environment variables to the demo broker: they are meant for another server, and may
+        // name its directories.
         for (name, _) in std::env::vars_os().filter(|(name, _)| configures_server(name)) {
             command.env_remove(name);
         }
@@ -221,7 +223,7 @@ impl BrokerProcess {
 
 impl Drop for BrokerProcess {
     fn drop(&mut self) {
-        // If the broker has already stopped, both calls do nothing.
+        // Killing and waiting for the broker process do nothing if it has already stopped.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

@@ -52,7 +52,7 @@ impl LargeBatches {
         let configs =
             [("max.message.bytes", "104857600"), ("segment.bytes", "1073741824"), ("retention.bytes", "-1")];
         Client::connect(address, "weir-demo").await?.create_topic(TOPIC, 1, &configs).await?;
-        // The period is a prime, so a window that is stored at the wrong position shows.
+        // Fill the record with a pattern whose period is a prime, so that bytes stored at the wrong position are detected.
         let pattern: Vec<u8> = (0..251).collect();
         let value = pattern.repeat((((plan.batches as usize) << 20) - HEADERS_BYTES) / pattern.len());
         let mut builder = BatchBuilder::new(Codec::None);

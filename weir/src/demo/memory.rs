@@ -13,7 +13,7 @@ use tokio::net::TcpStream;
 use crate::allocator::anonymous_bytes;
 
 const SAMPLE_EVERY: Duration = Duration::from_millis(20);
-/// The largest report that is read.
+/// The size limit for the broker's `/memory` report, in bytes.
 const MAX_REPORT_BYTES: u64 = 1 << 20;
 
 /// A shared handle to the latest and the peak memory sample.
@@ -74,7 +74,7 @@ impl Sampler {
         Ok(Sampler { memory, began, thread })
     }
 
-    /// Seconds since the start.
+    /// The seconds since memory sampling started.
     pub(super) fn mark(&self) -> f64 {
         self.began.elapsed().as_secs_f64()
     }

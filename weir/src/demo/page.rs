@@ -28,7 +28,7 @@ tr:first-child td { border-top: 0 } td:first-child { font-weight: 600 }
 .verdict { font-size: 17px; font-weight: 600 } .good { color: var(--good) } .bad { color: var(--crest) }
 ";
 
-/// The largest sample of each of at most [`POINTS`] equal parts.
+/// Reduces the memory samples for the chart: splits them into at most [`POINTS`] equal parts and keeps the largest of each.
 fn downsampled(samples: &[(f64, u64)]) -> impl Iterator<Item = (f64, u64)> {
     let each = samples.len().div_ceil(POINTS).max(1);
     samples.chunks(each).filter_map(|part| part.iter().copied().max_by_key(|(_, bytes)| *bytes))

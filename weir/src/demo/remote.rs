@@ -22,7 +22,7 @@ const MAX_READERS: usize = 200;
 const MAX_BATCHES: i64 = 55;
 const SEGMENTS: i64 = 3;
 const WINDOW_BYTES: usize = 64 << 10;
-/// A batch begins with its offset. The broker also sets the leader epoch, which ends here.
+/// The position in a batch header at which the leader epoch ends. The broker sets that field and the base offset before it.
 const ASSIGNED_BYTES: usize = 16;
 const TIMEOUT: Duration = Duration::from_secs(600);
 
@@ -125,7 +125,7 @@ async fn write(address: SocketAddr, batches: i64) -> Result<Vec<u8>, LoadError> 
     ];
     let mut client = Client::connect(address, "weir-demo").await?;
     client.create_topic(TOPIC, 1, &configs).await?;
-    // The period is a prime, so a window from the wrong position shows.
+    // Fill the record with a pattern whose period is a prime, so that bytes read from the wrong position are detected.
     let value = (0..251).collect::<Vec<u8>>().repeat(((1 << 20) - 1024) / 251);
     let mut builder = BatchBuilder::new(Codec::None);
     builder.append(now_ms(), None, Some(&value), &[])?;

@@ -12,7 +12,8 @@ use super::remote::RemoteOutcome;
 use super::tally::Outcome;
 use super::{chart, page};
 
-/// Recorded with `bench/attack.py --start kafka-4.4.0 --only large-batch`; see bench/README.md.
+/// Apache Kafka's results under the large-batch load, shown for comparison. They were recorded with `bench/attack.py --start
+/// kafka-4.4.0 --only large-batch`; see bench/README.md.
 const KAFKA: [&str; 4] = [
     "Apache Kafka 4.4.0, 1 GiB heap, 80 batches of 79 MiB",
     "peak 1.5 GiB",
@@ -27,7 +28,7 @@ pub(crate) struct Report {
     pub(super) large: LargeOutcome,
     pub(super) remote: RemoteOutcome,
     pub(super) behaved: WellBehavedOutcome,
-    /// Seconds since the start, bytes of anonymous memory.
+    /// The broker's memory samples, as pairs of seconds since the start and bytes of anonymous memory.
     pub(super) memory: Vec<(f64, u64)>,
     /// Peak anonymous memory after kill -9, in bytes.
     pub(super) restart_peak: u64,
@@ -133,7 +134,7 @@ impl Report {
         }
     }
 
-    /// Rows of the table: what, how much, outcome, speed.
+    /// The rows of the demo's result table, with the columns: kind of load, amount, outcome and speed.
     pub(super) fn rows(&self) -> Vec<[String; 4]> {
         let Report { plan, attacked, large, remote, behaved, .. } = self;
         let floods = &attacked.floods;

@@ -13,7 +13,7 @@ use super::LoadError;
 const RESPONSE_MEMORY_BYTES: usize = 20 << 20;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// An open connection.
+/// An open connection to a broker, used to generate load.
 pub(crate) struct Client {
     pub(super) connection: Connection,
 }

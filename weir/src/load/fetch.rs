@@ -13,7 +13,7 @@ use weir_rpc::fetch::ResponseStream;
 use super::LoadError;
 use super::client::Client;
 
-/// The version that is sent: the last that names topics by name.
+/// The Fetch version that is sent, which is the last one that identifies topics by name.
 const VERSION: i16 = 12;
 /// Most bytes of records in one response.
 const MAX_BYTES: i32 = 1 << 20;

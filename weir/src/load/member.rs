@@ -10,7 +10,7 @@ use weir_protocol::messages::{
 use super::LoadError;
 use super::client::Client;
 
-/// The version of all four requests. It joins in one round trip.
+/// The version used for all four group requests. At this version, a member joins in one round trip.
 const VERSION: i16 = 2;
 /// How long the coordinator may take to load.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(120);
@@ -51,7 +51,7 @@ impl Member {
         };
         let began = Instant::now();
         let JoinGroupResponse { error_code, generation_id, member_id, .. } = loop {
-            // This creates the offsets topic.
+            // The first FindCoordinator request makes the broker create `__consumer_offsets`.
             client.call(&find, VERSION).await?;
             let joined = client.call(&join, VERSION).await?;
             if !LOADING.contains(&joined.error_code) || began.elapsed() > LOAD_TIMEOUT {

@@ -13,7 +13,7 @@ use weir_protocol::wire::{
 use super::LoadError;
 use super::client::Client;
 
-/// The version that is sent: flexible, topics by name.
+/// The Produce version that is sent. It uses the flexible encoding and identifies topics by name.
 const VERSION: i16 = 9;
 /// Up to this size a batch is sent in one write with what precedes it.
 const SMALL_BATCH_BYTES: usize = 16 * 1024;
@@ -22,7 +22,7 @@ const SMALL_BATCH_BYTES: usize = 16 * 1024;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Produce<'a> {
     pub(crate) topic: &'a str,
-    /// Number of partitions.
+    /// The number of partitions to which each request sends the batch.
     pub(crate) partitions: i32,
     /// The request's `acks`: -1, 0 or 1.
     pub(crate) acks: i16,
@@ -116,7 +116,7 @@ fn first_error(response: ProduceResponse) -> Result<(), LoadError> {
 /// An uncompressed batch of nearly `bytes` bytes, never more, with records of 1 KiB.
 pub(crate) fn batch_of(bytes: usize, now_ms: i64) -> Result<Vec<u8>, LoadError> {
     const VALUE: [u8; 1000] = [b'w'; 1000];
-    /// The maximum encoded size of a record with that value, including its length fields.
+    /// The maximum encoded size of one generated record, including its value and length fields.
     const RECORD_BYTES: usize = 1020;
     const HEADER_BYTES: usize = weir_protocol::records::HEADER_SIZE_BYTES;
     let mut builder = BatchBuilder::new(Codec::None);

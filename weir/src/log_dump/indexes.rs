@@ -54,7 +54,7 @@ impl<const N: usize> Entries<N> {
         Ok(Next::Entry(position, entry))
     }
 
-    /// Whether only zeros follow. It does not move the read position, so the walk can continue if they do
+    /// Whether the rest of the index file is all zeros. It does not move the read position, so reading can continue if it is
     /// not.
     fn rest_is_zeros(&mut self) -> io::Result<bool> {
         use std::os::unix::fs::FileExt;

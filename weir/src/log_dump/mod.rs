@@ -184,7 +184,7 @@ fn open(path: &Path, kind: &'static str, printer: &mut Printer<'_>) -> io::Resul
     }
 }
 
-/// Ends a file that is a list of entries.
+/// Prints the totals at the end of a file that consists of entries.
 fn end_list(entries: u64, bytes: u64, printer: &mut Printer<'_>) -> io::Result<()> {
     printer.end(&[("entries", Number(entries as i64)), ("bytes", Number(bytes as i64))])
 }

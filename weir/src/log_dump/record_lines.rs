@@ -13,7 +13,7 @@ use super::records::{self, Content};
 
 /// The initial decompression memory. It doubles for a batch whose matches reach back further.
 const FIRST_SCRATCH_BYTES: usize = 9 << 20;
-/// Enough for the largest zstd window that Kafka reads, 128 MiB.
+/// The most decompression memory for one batch. It is enough for the largest zstd window that Kafka reads, 128 MiB.
 const MAX_SCRATCH_BYTES: usize = 144 << 20;
 /// What is kept of the key, the value and the headers of a record above [`MAX_RECORD_BYTES`].
 const TRUNCATED_BYTES: usize = 1 << 20;
@@ -27,7 +27,7 @@ const LIMITS: InflateLimits = InflateLimits {
 /// The position of a batch in its file, and the bytes after it.
 type Place = (u64, u64);
 
-/// The state for the batches of one file.
+/// The state for printing records, reused across the batches of one file.
 pub(super) struct RecordLines {
     content: Content,
     scratch: Scratch,

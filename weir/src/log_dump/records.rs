@@ -64,7 +64,8 @@ pub(super) fn describe(
                 VersionedRecord::decode(value, decode_bytes(value)).map_err(|error| error.to_string())?;
             hide_secrets(&mut decoded.record);
             let text = format!("{:?}", decoded.record);
-            // Debug of the enum is Name(Struct { .. }): the name is a field of its own already.
+            // The record enum's `Debug` output has the form `Name(Struct { .. })`. Drop the outer name, which is already
+            // printed as a separate field.
             let text = text.split_once('(').and_then(|(_, rest)| rest.strip_suffix(')')).unwrap_or(&text);
             Ok(Some((format!("{} v{}", decoded.record.name(), decoded.version), without_empty_tags(text))))
         }

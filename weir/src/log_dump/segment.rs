@@ -75,14 +75,14 @@ struct Walk {
     /// The file's length when it was opened. What a running broker appends later is ignored.
     length: u64,
     position: u64,
-    /// `None` if only batches are shown.
+    /// The state for printing records, or `None` if only batches are shown.
     lines: Option<RecordLines>,
     next_offset: i64,
     batches: i64,
     records: i64,
 }
 
-/// Why the walk cannot go on.
+/// Why the dump of a segment cannot continue.
 enum Stop {
     /// Reading the file failed at this position.
     Unreadable(io::Error),

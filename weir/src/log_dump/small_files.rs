@@ -196,7 +196,8 @@ fn lines(
         };
         if let Some(reason) = fault {
             printer.corruption(position, after, &reason)?;
-            // Nothing after an invalid frame can be interpreted.
+            // Stop at an invalid version or count line of the checkpoint, or at an overlong line, because nothing after it
+            // can be interpreted.
             if number < 2 || cut {
                 break;
             }

@@ -72,7 +72,7 @@ pub(super) fn row(property: &str) -> Option<&'static Property> {
     lookup(Scope::Broker, property)
 }
 
-/// The name under which `written` sets `property`: its own, or a synonym such as `log.retention.hours` for
+/// The name under which the property set `written` sets `property`: its own, or a synonym such as `log.retention.hours` for
 /// `log.retention.ms`.
 pub(super) fn written_as<'a>(written: &PropertySet, property: &'a str) -> Option<&'a str> {
     let pairs = [LOG_DIRS, [keys::NODE_ID.name, keys::BROKER_ID.name]];
@@ -86,7 +86,8 @@ pub(super) fn written_as<'a>(written: &PropertySet, property: &'a str) -> Option
     names.into_iter().find(|name| written.get(name).is_some())
 }
 
-/// The variables that apply below `explicit`, which holds the file and the overrides, and warnings for those that lose.
+/// Returns the environment variables that take effect, and warnings for those that `explicit` (the properties file and
+/// `--override`) overrides.
 pub(super) fn read(
     environment: impl Iterator<Item = (OsString, OsString)>,
     explicit: &PropertySet,
@@ -193,7 +194,8 @@ fn value_of(name: &str, property: &str, value: &OsStr) -> Result<String, String>
     if property.ends_with(".location") {
         return Ok(path.display().to_string());
     }
-    // The reason would repeat the path, and the variable may hold the password itself by mistake.
+    // Leave the cause out of the error message: it would repeat the path, and the variable may hold the password itself by
+    // mistake.
     let text = read_text(&path, MAX_PASSWORD_BYTES).ok().and_then(|bytes| String::from_utf8(bytes).ok());
     let text = text.ok_or_else(|| format!("it must name a readable text file in {SECRETS_DIR}"))?;
     Ok(text.trim_end_matches('\n').to_owned())

@@ -150,7 +150,8 @@ fn add_embedded(properties: &mut PropertySet) {
     let is_member = properties.get(keys::PROCESS_ROLES.name).is_some_and(|it| it.value.trim() == "broker")
         || is_combined(properties);
     for (name, setting) in PropertySet::embedded().iter() {
-        // In a cluster, one replica would lose every group's offsets with one broker.
+        // A cluster member does not get the single-node default for `offsets.topic.replication.factor`: with one replica,
+        // losing one broker would lose groups' offsets.
         let is_for_one_node = name == keys::OFFSETS_TOPIC_REPLICATION_FACTOR.name;
         if environment::written_as(properties, name).is_none() && !(is_member && is_for_one_node) {
             properties.insert(name, &setting.value, setting.origin);
@@ -161,7 +162,7 @@ fn add_embedded(properties: &mut PropertySet) {
 fn read(path: &Path) -> Result<PropertySet, String> {
     let shown = path.display().to_string();
     let bytes = std::fs::read(path).map_err(|error| match (error.kind(), shown.split_once('=')) {
-        // The value is not repeated: it may be a password.
+        // The error message does not repeat the property's value, which may be a password.
         (io::ErrorKind::NotFound, Some((name, _))) if !name.contains('/') => {
             format!("{name}=... is not a file; to set a property, write --override {name}=...")
         }

@@ -26,7 +26,7 @@ pub(crate) struct PropertyArguments {
     overrides: Vec<String>,
 }
 
-/// An override. Its value is validated together with the file.
+/// Parses one `--override` argument. Its value is validated later, together with the properties file.
 fn setting(text: &str) -> Result<String, String> {
     match text.split_once('=') {
         Some((name, _)) if !name.trim().is_empty() => Ok(text.to_owned()),

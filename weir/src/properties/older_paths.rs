@@ -8,7 +8,8 @@ use std::path::Path;
 use weir_metadata::properties::older_reading::{in_1252, in_utf_8};
 use weir_metadata::properties::{Note, NoteLevel, Origin, PropertySet, keys};
 
-/// Replaces each directory of the file that is not formatted by its older spelling, if that one is.
+/// Replaces each unformatted directory named in the properties file by the path that weir 0.2.0 would have decoded, if that
+/// directory is formatted.
 pub(super) fn keep(properties: &mut PropertySet) -> Vec<Note> {
     let mut notes = Vec::new();
     for name in [keys::LOG_DIRS.name, keys::LOG_DIR.name, keys::METADATA_LOG_DIR.name] {

@@ -17,7 +17,8 @@ const FIRST_RELEASE_HEADER: &[u8] = b"#\ncluster.id=";
 /// Where the apache/kafka, Confluent and Bitnami images keep their data while nothing sets `log.dirs`.
 pub(super) const IMAGE_DIRS: [&str; 4] =
     ["/tmp/kraft-combined-logs", "/tmp/kafka-logs", "/var/lib/kafka/data", "/bitnami/kafka/data"];
-/// Properties that say whose data it is and where its metadata is. With another value, startup would be refused.
+/// The properties that identify the data's owner and the location of its metadata. If one of them changed, startup would be
+/// refused.
 const IDENTITY: [&str; 7] = [
     keys::NODE_ID.name,
     keys::BROKER_ID.name,
@@ -57,7 +58,7 @@ fn is_of_first_release(dir: &str) -> bool {
 /// # Errors
 /// Both places hold topics, so only the operator can choose.
 pub(super) fn stay_on_default(default: &str, variables: &mut Vec<Variable>) -> Result<Option<Note>, String> {
-    // Sorted by property, so this is log.dirs if log.dir is set too.
+    // The variables are sorted by property, so searching from the end finds `log.dirs` if `log.dir` is set too.
     let Some(variable) = variables.iter().rfind(|variable| variable.sets_log_dirs()) else { return Ok(None) };
     let old = real(default);
     let wanted: Vec<PathBuf> = variable.value.split(',').map(|dir| real(dir.trim())).collect();
@@ -80,8 +81,8 @@ pub(super) fn stay_on_default(default: &str, variables: &mut Vec<Variable>) -> R
     Ok(Some(note))
 }
 
-/// If the first release formatted the log directories, removes the variables that would refuse their data or delete from
-/// it. `with` is the configuration with only the given variables, if it is valid.
+/// If weir's first release formatted the log directories, removes the environment variables that would make startup refuse
+/// the stored data or delete some of it. `with` builds the configuration with only the given variables, if it is valid.
 pub(super) fn protect_first_release(
     variables: &mut Vec<Variable>,
     with: impl Fn(&[Variable]) -> Option<BrokerConfig>,

@@ -6,7 +6,7 @@ use weir_metadata::properties::{Note, NoteLevel, keys};
 
 use super::stored::IMAGE_DIRS;
 
-/// Mount points that machines have for other reasons.
+/// Mount points that machines have for reasons other than storing Kafka's data.
 const SYSTEM_MOUNTS: [&str; 4] = ["/", "/tmp", "/var", "/var/lib"];
 
 /// A warning for each volume at a Kafka image's data directory, for a server that writes to `log_dir` because

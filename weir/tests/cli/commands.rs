@@ -1,4 +1,4 @@
-//! The command as a shell sees it: help, exit codes, reasons for a start that is refused, a short demo.
+//! Tests of the `weir` command as a shell sees it: help, exit codes, errors at startup, and a short demo.
 
 use std::io::{BufRead, BufReader};
 use std::net::TcpListener;
@@ -21,7 +21,7 @@ fn reason(output: &Output) -> String {
     text[at..].trim_end().to_string()
 }
 
-/// A start that is refused; log lines are left out.
+/// Starts a server that must refuse to start, and returns its error message without the log lines.
 fn refused(log_dir: &Path, overrides: &[&str]) -> String {
     let log_dirs = format!("log.dirs={}", log_dir.display());
     let mut arguments =
@@ -138,7 +138,7 @@ fn the_plan_is_text_for_people_and_json_for_programs() {
 fn the_plan_of_a_jvm_names_what_breaks_its_limit() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("server.properties");
-    // What weir itself refuses is no obstacle to planning for Kafka.
+    // `weir plan --jvm` must work with properties that weir's own server would refuse.
     std::fs::write(&file, "listeners=SASL_SSL://:9093,PLAINTEXT://:9092\nnum.network.threads=80\n").unwrap();
     let file = file.to_str().unwrap();
     let planned = weir(&["plan", "--jvm", file, "--heap", "1g", "--direct", "2g"]);
@@ -456,7 +456,7 @@ fn every_signal_that_ends_a_server_ends_it_cleanly_and_nohup_holds() {
 #[test]
 fn a_second_signal_ends_a_start_that_takes_long() {
     let dir = tempfile::tempdir().unwrap();
-    // Nobody writes to the pipe: the start waits for ever.
+    // Nobody writes to the pipe, so the server's startup blocks forever.
     let pipe = dir.path().join("meta.properties");
     assert!(Command::new("mkfifo").arg(&pipe).status().unwrap().success());
     let mut child = Command::new("env")

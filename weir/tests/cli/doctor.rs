@@ -1,5 +1,5 @@
-//! `weir doctor` and `weir plan --jvm` as a shell sees them: arguments that are swapped, files that are missing or in the way,
-//! names that want to command the terminal.
+//! Command-line tests of `weir doctor` and `weir plan --jvm`: swapped arguments, missing or conflicting files, and file
+//! names with terminal control characters.
 
 use std::fs;
 use std::path::Path;
@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::support::{stdout, weir};
 
-/// What a command says whose exit code is known.
+/// Runs `weir`, checks that it exits with `code`, and returns its output.
 fn said(arguments: &[&str], code: i32) -> String {
     let output = weir(arguments);
     let stderr = String::from_utf8(output.stderr.clone()).unwrap();

@@ -75,7 +75,8 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, String> {
     Ok(code)
 }
 
-/// Returns the last survey, which has problems only after `timeout`.
+/// Polls the cluster until it is healthy and returns its last observed state, which has problems only if `timeout` has
+/// expired.
 async fn wait(admin: &Admin, expected: usize, timeout: Duration) -> weir_client::Result<Survey> {
     let (began, mut healthy_since, mut shown) = (Instant::now(), None, None);
     loop {
@@ -87,7 +88,7 @@ async fn wait(admin: &Admin, expected: usize, timeout: Duration) -> weir_client:
             outcome => outcome?,
         };
         match survey.problems.first() {
-            // After this long, a voter that died just before the first healthy survey shows as lagging.
+            // Wait long enough that a quorum voter that died just before the first healthy check shows as lagging.
             None if asked.duration_since(*healthy_since.get_or_insert_with(Instant::now))
                 >= survey::MAX_VOTER_LAG =>
             {

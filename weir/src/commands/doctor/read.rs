@@ -19,21 +19,22 @@ const BAR_FROM: u64 = 64 << 20;
 pub(super) struct ReadDump {
     /// The parsed content of the dump.
     pub(super) heap: Heap,
-    /// The memory account that was computed from the dump.
+    /// The breakdown of the JVM's memory that was computed from the heap dump.
     pub(super) account: Account,
 }
 
 /// All evidence that was named on the command line.
 pub(super) struct Input {
-    /// The texts, and the names of all files.
+    /// The evidence from text files, and the names of all evidence files.
     pub(super) bundle: Bundle,
     /// The heap dumps that could be read.
     pub(super) dumps: Vec<ReadDump>,
 }
 
 impl Input {
-    /// Reads files and folders. A dump that cannot be read is left out, see [`Self::verdict`]. Evidence that is among the
-    /// files `to_write` is refused before it is lost. `holders` says in which dumps to find what holds the heap.
+    /// Reads the evidence in files and folders. A heap dump that cannot be read is left out; see [`Self::verdict`]. It
+    /// refuses evidence that is also one of the output files `to_write`, which would overwrite it. `holders` selects the
+    /// dumps in which to find what holds the heap.
     pub(super) fn read(
         paths: &[PathBuf],
         to_write: &[&Path],

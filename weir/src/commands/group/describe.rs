@@ -126,7 +126,8 @@ fn by_topic(partitions: &[TopicPartition]) -> BTreeMap<&str, Vec<i32>> {
     topics
 }
 
-/// A row for each partition that is assigned or has a committed offset. The same is added to `item`.
+/// Returns a table row for each partition that is assigned or has a committed offset, and adds the same data to the group's
+/// JSON object `item`.
 async fn offsets(admin: &Admin, group: &GroupDescription, item: &mut Value) -> Outcome<Rows> {
     let (committed, shared) = match &*group.group_type {
         "share" => (BTreeMap::new(), admin.share_group_offsets(&group.group_id).await?),

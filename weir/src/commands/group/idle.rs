@@ -50,7 +50,8 @@ async fn remove_active(
         } else if progressed.elapsed() > timeout {
             return Err(format!("no record has arrived for {} ms", timeout.as_millis()).into());
         }
-        // The coordinator writes tombstones by itself, as when a topic is deleted.
+        // A tombstone does not count as group activity, because the coordinator writes tombstones by itself, as when a topic
+        // is deleted.
         for record in records.iter().filter(|it| it.value().is_some() && it.timestamp_ms() >= since_ms) {
             if let Some(group) = record.key().and_then(group_of) {
                 groups.remove(group);
@@ -60,7 +61,8 @@ async fn remove_active(
     Ok(consumer.close().await?)
 }
 
-/// Every key begins with its type and the group's id. Input is untrusted.
+/// Reads the group id from a key of `__consumer_offsets`, which always begins with its type and the group id. Input is
+/// untrusted.
 fn group_of(key: &[u8]) -> Option<&str> {
     let ([_, _, high, low], rest) = key.split_first_chunk()?;
     std::str::from_utf8(rest.get(..usize::from(u16::from_be_bytes([*high, *low])))?).ok()

@@ -125,7 +125,7 @@ impl TopicScope {
         }
     }
 
-    /// The partitions, all of which exist.
+    /// The partitions that this `--topic` argument selects, all of which exist.
     async fn resolve(&self, admin: &Admin) -> Outcome<BTreeSet<TopicPartition>> {
         let name = self.name.as_str();
         let topic = match admin.describe_topic(name).await {
@@ -187,7 +187,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), String> {
 impl Arguments {
     async fn group_ids(&self, admin: &Admin) -> Outcome<BTreeSet<String>> {
         if self.all_groups {
-            // Abandoned share and streams groups hold memory too, and --list shows them.
+            // Include share and streams groups: abandoned ones hold memory too, and `--list` shows them.
             let of_all_types = self.describe || self.idle_for.is_some();
             return Ok(self.select(admin, of_all_types).await?.into_iter().map(|it| it.group_id).collect());
         }
@@ -215,7 +215,7 @@ impl Arguments {
         };
         let mut rows = Vec::new();
         for mut group in self.select(admin, true).await? {
-            // Before Kafka 2.6, the list has no states.
+            // Before Kafka 2.6, ListGroups does not return group states.
             if group.state.is_none() && self.state.is_some() {
                 group.state = find(admin, &group.group_id).await?.map(|described| described.state);
             }
@@ -241,7 +241,8 @@ impl Arguments {
     }
 }
 
-/// As in Kafka's tool, this leaves out the groups of Connect workers. Commands that change groups take consumer groups only.
+/// Lists the consumer groups and, with `of_all_types`, the share and streams groups. As in Kafka's tool, the groups of
+/// Connect workers are left out. Commands that change groups take consumer groups only.
 async fn all_groups(admin: &Admin, of_all_types: bool) -> Outcome<Vec<GroupListing>> {
     let mut groups = admin.list_groups().await?;
     groups.retain(|group| {

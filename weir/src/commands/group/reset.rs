@@ -62,7 +62,8 @@ pub(super) struct ResetArgs {
 }
 
 fn datetime_ms(text: &str) -> Result<i64, String> {
-    // A zone in brackets without an offset would be parsed and then ignored.
+    // A timestamp with a time zone name in brackets needs a UTC offset too, because the name would be parsed and then
+    // ignored.
     let in_utc = || text.parse::<civil::DateTime>().ok().filter(|_| !text.contains('['));
     let time = text.parse().ok().or_else(|| Offset::UTC.to_timestamp(in_utc()?).ok());
     (time.map(Timestamp::as_millisecond).filter(|ms| *ms >= 0)).ok_or_else(|| {
@@ -186,7 +187,8 @@ impl ResetArgs {
         committed: &Offsets,
         from_file: Option<&Plan>,
     ) -> Outcome<Plan> {
-        // The end is looked up before the time, so that a record appended in between is not skipped.
+        // Look up the log end offset before the offset for the timestamp, so that a record appended between the two lookups
+        // is not skipped.
         let starts = lookup(admin, partitions, OffsetSpec::Earliest).await?;
         let ends = lookup(admin, partitions, OffsetSpec::Latest).await?;
         let at_time = match self.to_datetime.or(self.by_duration) {
