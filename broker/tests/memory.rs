@@ -26,20 +26,21 @@ static ALLOCATOR: CountingAllocator<System> = CountingAllocator::new(System);
 
 const KIB: u64 = 1 << 10;
 const MIB: u64 = 1 << 20;
-/// One request can make so many: the controller takes 10,000 records at once, as Kafka does.
+/// The number of partitions to create. One request can create this many, because the controller accepts 10,000 records at
+/// once, as Kafka does.
 const PARTITIONS: i32 = 9_900;
 const PROPERTIES: &str = "memory.budget.bytes=64MiB\nmax.partitions=10100\noffsets.topic.num.partitions=5\n\
                           offsets.topic.replication.factor=1\nsocket.request.max.bytes=104857600\n\
                           group.initial.rebalance.delay.ms=0\nsocket.listen.backlog.size=2000\n\
                           receive.stall.timeout.ms=500\nlog.flush.offset.checkpoint.interval.ms=200\n\
                           log.initial.task.delay.ms=86400000";
-/// What an attack may take beside the terms of its connections: the runtime's own, buffers of the clients in this
-/// process, one portion of work that is smaller than what is leased.
+/// The unleased memory that a test load may use beyond the planned cost of its connections: the runtime's own, the buffers
+/// of the clients in this process, and one small unit of work.
 const SLACK: u64 = 3 * MIB / 2;
-/// More than the server uses at once.
+/// The size of the runtime's pool of blocking threads, which is more than the server uses at once.
 const BLOCKING_THREADS: usize = 64;
 
-/// What was allocated without a lease at most, more than at the beginning, while `work` ran.
+/// Runs `work` and returns the peak growth of the memory that no lease covers.
 fn unleased<R>(work: impl FnOnce() -> R) -> (u64, R) {
     // Charges for state are upper bounds. Their surplus must not hide what `work` allocates.
     let _surplus =
@@ -73,7 +74,7 @@ fn attack(server: &Running, name: &str, connections: usize, bytes: &[u8]) {
     attack_and_read(server, name, connections, bytes, false, 0);
 }
 
-/// `more` is what the attack may take of other terms of the plan.
+/// Runs a test load and checks its memory use. `more` is the memory that it may take from other parts of the memory plan.
 fn attack_and_read(server: &Running, name: &str, connections: usize, bytes: &[u8], reads: bool, more: u64) {
     let mut streams = Vec::with_capacity(connections);
     let (grown, ()) = unleased(|| {
@@ -86,7 +87,8 @@ fn attack_and_read(server: &Running, name: &str, connections: usize, bytes: &[u8
         let mut sink = [0; 16384];
         while Instant::now() < end {
             for (stream, sent) in &mut streams {
-                // Refused, cut off or full: all the same to an attacker.
+                // The load generator ignores whether a request was refused, its connection was closed, or the socket is
+                // full.
                 if let Ok(count) = stream.write(&bytes[*sent..]) {
                     *sent = (*sent + count) % bytes.len();
                 }
@@ -104,7 +106,7 @@ fn attack_and_read(server: &Running, name: &str, connections: usize, bytes: &[u8
     assert_eq!(client.call(&ApiVersionsRequest::default(), 0).error_code, ErrorCode::NONE, "{name}");
 }
 
-/// What groups hold stays; everything else is given back.
+/// The memory of the groups stays allocated after the load; all other memory must be released.
 fn assert_at_rest(server: &Running, name: &str) {
     server.wait_until(&format!("{name}: still leased"), || {
         server.budgets().into_iter().skip(1).all(|it| it.used == 0 || it.name == "memory/groups")
@@ -141,7 +143,7 @@ fn delete(client: &mut Client, names: Vec<String>) {
     assert!(client.call(&request, 6).responses.iter().all(|it| it.error_code.is_ok()));
 }
 
-/// What partitions take is charged by their number, also while they are made.
+/// Checks that the memory of partitions is accounted for by their number, even while they are being created.
 fn partitions(server: &Running, runtime: &Handle) {
     let mut client = server.client();
     let before = bytes_between_jobs(runtime);
@@ -154,14 +156,14 @@ fn partitions(server: &Running, runtime: &Handle) {
     );
     let allowed = SLACK;
     assert!(peak <= allowed, "{peak} bytes at most for {PARTITIONS} partitions, {allowed} allowed");
-    // A checkpoint names them all.
+    // Wait for a checkpoint, which lists all partitions, and check its memory use.
     let (peak, ()) = unleased(|| std::thread::sleep(Duration::from_millis(600)));
     assert!(peak <= 2 * MIB + SLACK, "{peak} bytes for a checkpoint");
 }
 
-/// The most that a topic takes: one partition, a name of the greatest length.
+/// Tests the topics that take the most memory per partition: one partition each, and a name of the maximum length.
 fn topics(server: &Running, runtime: &Handle) {
-    /// The size of the file cache at this budget.
+    /// Create as many topics as the file cache has entries at this memory budget.
     const COUNT: u64 = 1024;
     let name = |number: u64| format!("{:x<249}", format!("t{number}.x_"));
     let mut client = server.client();
@@ -314,12 +316,12 @@ fn produces(server: &Running) {
         ..TopicProduceData::default()
     };
     let request = ProduceRequest { acks: 1, topic_data: vec![wide], ..ProduceRequest::default() };
-    // What a partition takes more once it is written to is a part of its charge, too.
+    // The memory accounted for a partition must also cover what it allocates once it is written to.
     let more = PARTITIONS as u64 * (PARTITION_BYTES - SEGMENT_BYTES - 1600);
     attack_and_read(server, "Produce to all partitions", 20, &bytes_of(&request, 9), false, more);
     for codec in [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
         let mut bomb = BatchBuilder::new(codec);
-        // 48 MiB of zeros, of which a batch of a few KiB to a few MiB is left.
+        // 48 MiB of zeros, which compress to a batch of a few KiB to a few MiB.
         let zeros = vec![0; 1 << 20];
         for _ in 0..if codec == Codec::Snappy { 12 } else { 48 } {
             bomb.append(1, None, Some(&zeros), &[]).unwrap();
@@ -441,7 +443,7 @@ fn groups(server: &Running) {
         protocols: vec![protocol],
         ..JoinGroupRequest::default()
     };
-    // Version 3 makes a member without asking it to come back with an id.
+    // JoinGroup v3 creates a member at once, without asking it to rejoin with a member id.
     let bytes = bytes_of(&join, 3);
     let (grown, ()) = unleased(|| {
         let streams: Vec<_> = (0..50)
@@ -487,7 +489,7 @@ fn groups(server: &Running) {
     assert!(grown <= SLACK, "{grown} bytes without a lease");
 }
 
-/// A connection takes what the plan says, also with a part of a frame in its buffer.
+/// A connection must use no more memory than the plan says, even with part of a frame in its buffer.
 fn connections(server: &Running) {
     const COUNT: u64 = 1000;
     let (grown, streams) = unleased(|| {
@@ -510,7 +512,8 @@ fn connections(server: &Running) {
     }
 }
 
-/// A response that is not read holds the metadata of its time: not for long once they have changed.
+/// An unread response keeps the metadata snapshot that it was built from, but must not keep it for long after the metadata
+/// has changed.
 fn metadata_that_change(server: &Running) {
     const REPLIES: usize = 30;
     let request = bytes_of(&MetadataRequest { topics: None, ..MetadataRequest::default() }, 12);
@@ -520,7 +523,7 @@ fn metadata_that_change(server: &Running) {
         stream
     };
     let held = || server.budgets().into_iter().find(|it| it.name == "memory/replies").unwrap().used;
-    // Until a response is held and nothing comes any more: what was sent fills the sockets.
+    // Waits until the sockets are full, so that the server holds a response and no more bytes arrive.
     let stuck = |stream: &TcpStream| {
         let (mut came, mut since) = (0, Instant::now());
         server.wait_until("all responses were sent", || {
@@ -555,7 +558,7 @@ fn metadata_that_change(server: &Running) {
     delete(&mut server.client(), vec!["changes-all".to_string()]);
 }
 
-/// All of it on one server, one after the other: the count is of the whole process.
+/// Runs all memory checks in sequence on one server, because allocations are counted for the whole process.
 #[test]
 fn unleased_memory_stays_within_the_fixed_terms_of_the_plan() {
     let runtime = Builder::new_multi_thread()
@@ -566,7 +569,7 @@ fn unleased_memory_stays_within_the_fixed_terms_of_the_plan() {
         .unwrap();
     let handle = runtime.handle().clone();
     let server = Running::start_on(runtime, PROPERTIES);
-    // Whatever is made once and kept.
+    // Send one request first, so that one-time allocations are made before the measurements.
     server.client().call(&ApiVersionsRequest::default(), 0);
     connections(&server);
     topics(&server, &handle);

@@ -41,7 +41,7 @@ fn exchange(address: SocketAddr, request: &str) -> (u16, String) {
 }
 
 async fn get(address: SocketAddr, path: &str) -> (u16, String) {
-    // The older version has no chunks: the body ends with the connection.
+    // HTTP/1.0 has no chunked encoding, so the body ends when the connection closes.
     let request = format!("GET {path} HTTP/1.0\r\nHost: weir\r\n\r\n");
     tokio::task::spawn_blocking(move || exchange(address, &request)).await.unwrap()
 }
@@ -155,7 +155,7 @@ async fn clients_that_send_nothing_or_too_much_neither_block_the_others_nor_hold
     drop(silent);
     tokio::task::spawn_blocking(move || {
         let mut stream = TcpStream::connect(address).unwrap();
-        // The server may respond and close before it has all of it.
+        // The server may respond and close the connection before it has received the whole request.
         let _ = stream.write_all(large.as_bytes());
         let mut response = Vec::new();
         let _ = stream.read_to_end(&mut response);

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-/// From the top: a module may use only those after it.
+/// The broker's top-level modules, highest layer first. A module may use only those after it.
 const LAYERS: [&str; 15] = [
     "lib",
     "fuzz",

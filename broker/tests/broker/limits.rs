@@ -21,7 +21,8 @@ fn start(properties: &str) -> Running {
     ))
 }
 
-/// The limit's counter counts it, the server goes on, and nothing is left but what `allowed` names.
+/// Asserts that the limit's metric was incremented, that the server still works, and that only the memory budgets named in
+/// `allowed` still hold bytes.
 fn reached(server: &Running, property: &str, allowed: &[&str]) {
     assert!(server.limit_reached(property) > 0, "{property} was not counted");
     let held = || {
@@ -125,10 +126,10 @@ fn max_connections_per_ip_and_its_exceptions() {
 fn max_connection_creation_rate() {
     let server = start("max.connection.creation.rate=2");
     let began = Instant::now();
-    // All are there before the first is asked anything, so that the third waits however slow the responses are.
+    // Open all connections before sending any request, so that the third one is throttled however slow the responses are.
     let mut clients: Vec<Client> = (0..5).map(|_| server.client()).collect();
     clients.iter_mut().for_each(lives);
-    // Two in the second that the first came in, two in the next, and the last after that.
+    // The connection rate limit admits two connections in the first second, two in the next, and the last one after that.
     assert!(began.elapsed() >= Duration::from_secs(1), "{:?}", began.elapsed());
     reached(&server, "max.connection.creation.rate", &[]);
 }
@@ -136,7 +137,7 @@ fn max_connection_creation_rate() {
 #[test]
 fn connections_max_idle_ms() {
     let server = start("connections.max.idle.ms=300");
-    // A machine that is slow may find a connection closed before it has asked.
+    // On a slow machine, the server may close a connection before the client has sent its request.
     let living = || {
         let mut client = server.client();
         client.try_call(&ApiVersionsRequest::default(), 0).map(|_| client)
@@ -247,7 +248,7 @@ fn more_partitions_than_may_be_are_no_reason_to_start_beyond_the_plan() {
     }
 }
 
-/// Stops the server and copies its directory, which goes with it.
+/// Stops the server and copies its temporary directory before that is deleted.
 fn drop_and_copy(server: Running, from: &std::path::Path, to: &std::path::Path) {
     server.stop_and(|| {
         let copied = std::process::Command::new("cp").arg("-a").arg(from.join(".")).arg(to).status().unwrap();
@@ -359,11 +360,11 @@ fn max_waiting_requests() {
         .collect();
     let purgatory = r#"kafka_server_delayedoperationpurgatory_purgatorysize{delayedOperation="Fetch"}"#;
     wait_until_or(|| server.metric(purgatory) >= 3, || format!("{} wait", server.metric(purgatory)));
-    // It returns before its wait is over.
+    // A fetch that exceeds the limit on waiting requests returns before its maximum wait, with a throttle time.
     let response = client.call(&fetch(-1, 0, 1, 600_000), 11);
     assert_eq!((response.error_code, response.throttle_time_ms), (ErrorCode::NONE, 500));
     assert_eq!(response.responses[0].partitions[0].error_code, ErrorCode::NONE);
-    // Those that wait hear of records at once.
+    // The fetches that are waiting return as soon as records arrive.
     assert_eq!(produce(&mut client, "t", batch(1, None)), ErrorCode::NONE);
     for mut client in waiting {
         let response = client.read_response::<FetchRequest>(11);
@@ -376,8 +377,8 @@ fn max_waiting_requests() {
 
 #[test]
 fn as_many_fetches_as_may_wait_do_and_all_go_on() {
-    // Before each had a place of its own, those that waited could fill the memory that they needed to go on.
-    // A place in the backlog for each, too: a connection without one tries again after a second.
+    // Waiting requests each have reserved memory; without that, they could fill the memory that they need to continue. The
+    // listen backlog must also fit every connection, because one that overflows it retries only after a second.
     let server = start("socket.listen.backlog.size=2000\nmax.waiting.requests=585");
     let mut client = server.client();
     client.create(&[("t", 1, &[])]);
@@ -389,7 +390,7 @@ fn as_many_fetches_as_may_wait_do_and_all_go_on() {
             client
         })
         .collect();
-    // Once one of them finds no place, all places are taken.
+    // Once one fetch is refused by `max.waiting.requests`, the limit is known to be reached.
     wait_until_or(|| server.limit_reached("max.waiting.requests") > 0, || "all found a place".to_string());
     assert_eq!(produce(&mut client, "t", batch(1, None)), ErrorCode::NONE);
     let mut woken = 0;
@@ -494,7 +495,8 @@ fn large_request() -> ProduceRequest {
     produce_request("t", 0, large.build().unwrap())
 }
 
-/// Connections that have sent a quarter of [`large_request`] each: more than fit in the share of what is received.
+/// Opens connections that have each sent a quarter of [`large_request`], more in total than the memory budget for receiving
+/// holds.
 fn stalled(server: &Running) -> Vec<TcpStream> {
     stalled_in(server, &large_request(), 30)
 }
@@ -538,8 +540,8 @@ fn look_up(timestamp: i64) -> ListOffsetsRequest {
     ListOffsetsRequest { replica_id: -1, topics: vec![topic], ..Default::default() }
 }
 
-/// Connections that hold what there is for receiving, beside a client and a topic with a batch that is larger than what
-/// they leave.
+/// Exhausts the memory budget for receiving with stalled connections. Also returns a client, with a topic whose batch is
+/// larger than the memory that is left.
 fn without_room(server: &Running) -> (Client, Vec<TcpStream>) {
     let mut client = server.client();
     client.create(&[("t", 1, &[])]);
@@ -550,7 +552,7 @@ fn without_room(server: &Running) -> (Client, Vec<TcpStream>) {
         || server.budgets().iter().any(waits_for_receive),
         || format!("nobody waits for memory: {:?}", server.budgets()),
     );
-    // A small lease may pass the large ones into what they leave, so take that too.
+    // Also use up the remaining memory with small requests, because a small lease may overtake the large ones that wait.
     let mut small = BatchBuilder::new(Codec::None);
     small.append(1, None, Some(&[7; 8000]), &[]).unwrap();
     let mut all = stalled_in(server, &produce_request("t", 0, small.build().unwrap()), 64);
@@ -566,9 +568,10 @@ fn without_room(server: &Running) -> (Client, Vec<TcpStream>) {
 fn look_ups_that_wait_for_memory_keep_no_control_request_from_its_own() {
     let server = start("receive.stall.timeout.ms=3600000\nlog.retention.ms=-1");
     let (mut client, stalled) = without_room(&server);
-    // Far more than there is capacity for in the share of small requests.
+    // Open far more connections than the memory budget for small requests can serve at once.
     let mut waiting: Vec<Client> = (0..100).map(|_| server.client()).collect();
-    // Lookups queue for a thread before they queue for memory, so they are counted by their equal leases of `waiting`.
+    // Lookups queue for a thread before they queue for memory, so count them by the memory metric `waiting`, to which each
+    // adds the same amount.
     let leased = || server.metric(r#"weir_memory_use_bytes{use="waiting"}"#);
     let not_waiting = || format!("the look-ups do not wait: {:?}", server.budgets());
     waiting[0].send_only(&look_up(1), 7);

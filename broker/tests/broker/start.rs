@@ -207,7 +207,7 @@ fn an_emptied_directory_is_no_first_start_where_formatting_must_be_asked_for() {
     assert_eq!(running.client().produce("t", 0, Codec::None, &[1]), 0);
     drop(running);
     {
-        // Formatted, it is asked no more.
+        // Once the log directory is formatted, the server also starts with `log.dirs.auto.format=false`.
         let running = Running::start(&properties(false));
         assert_eq!(running.client().produce("t", 0, Codec::None, &[2]), 1);
     }
@@ -261,7 +261,8 @@ fn a_directory_that_vanishes_takes_no_writes_and_the_others_go_on_until_it_is_ba
     for index in there(false) {
         assert_eq!(produce(index).error_code, ErrorCode::NONE, "{index}");
     }
-    // Its partitions keep their leader: what is open is read, and nobody else could lead them.
+    // The partitions of the failed log directory keep their leader: open files can still be read, and no other broker could
+    // lead them.
     let described = client.call(&DescribeLogDirsRequest { topics: None, ..Default::default() }, 4);
     let codes: Vec<ErrorCode> = described.results.iter().map(|dir| dir.error_code).collect();
     assert_eq!(codes, [ErrorCode::NONE, ErrorCode::KAFKA_STORAGE_ERROR]);
@@ -319,7 +320,7 @@ fn the_backlog_is_what_is_written_and_else_what_a_rush_of_clients_needs() {
     };
     assert_eq!(told("socket.listen.backlog.size=50").0, 50);
     assert_eq!(told("max.connections=100"), (100, 100));
-    // How many connections there may be follows from the descriptors that there are here.
+    // The connection limit depends on the number of file descriptors available on the test machine.
     let (backlog, connections) = told("");
     assert_eq!(backlog, connections.clamp(50, 1024));
 }

@@ -1,4 +1,4 @@
-//! What a fetch waits for, and what it does not: a broken one would wait for longer than a test has.
+//! Tests of when a Fetch waits and when it responds at once. A Fetch that waits by mistake makes its test time out.
 
 use weir_protocol::messages::*;
 use weir_protocol::records::{BatchBuilder, Codec, ControlRecordType, EndTxnMarker};
@@ -38,7 +38,7 @@ fn a_fetch_of_nothing_or_of_more_than_a_response_holds_does_not_wait() {
     assert_eq!(client.call(&fetch(0..0), 12).error_code, ErrorCode::NONE);
     let opened = client.call(&FetchRequest { session_epoch: 0, ..fetch(0..1) }, 12);
     assert!(opened.session_id != 0 && records(&opened) > 0);
-    // So ends a consumer of Java.
+    // Close the fetch session with an empty Fetch, as a Java consumer does when it closes.
     let closes = FetchRequest { session_id: opened.session_id, ..fetch(0..0) };
     assert_eq!(client.call(&closes, 12).error_code, ErrorCode::NONE);
     let greedy = FetchRequest { min_bytes: 1 << 30, max_bytes: 500, ..fetch(0..1) };

@@ -7,7 +7,7 @@ use weir_protocol::records::{BatchBuilder, BatchHeader, Codec, HEADER_SIZE_BYTES
 
 use crate::support::{Client, Running};
 
-/// Records here are of long ago.
+/// Disables retention, because the records in these tests have very old timestamps.
 const KEEP: &str = "log.retention.ms=-1";
 
 fn ask(topic: &str, partition_index: i32, timestamp: i64) -> ListOffsetsRequest {
@@ -46,7 +46,7 @@ fn timestamps_are_found_inside_compressed_batches_in_every_version() {
     }
     let (first, last) = client.versions(ApiKey::ListOffsets);
     assert_eq!((first, last), (0, 11));
-    // Version 0 lists segments instead.
+    // ListOffsets v0 returns a list of segment offsets instead of a single offset.
     for version in 1..=last {
         for batch in 0..5 {
             let asked = base + batch * 1000 + 495;
@@ -95,7 +95,7 @@ fn compressed_records_whose_client_left_the_offsets_to_the_broker_get_them_in_or
     client.create(&[("t", 1, &[])]);
     client.produce("t", 0, Codec::None, &[10]);
     for (round, codec) in [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd].into_iter().enumerate() {
-        // Deltas 0, 3, 7 where 0, 1, 2 belong.
+        // Build a batch whose offset deltas are 0, 3, 7 instead of 0, 1, 2.
         let mut builder = BatchBuilder::new(codec);
         for (delta, timestamp) in [(0, 100), (3, 101), (7, 102)] {
             builder.append_at(delta, timestamp + 10 * round as i64, None, Some(b"value"), &[]).unwrap();
@@ -214,7 +214,7 @@ fn deleted_records_stay_deleted_and_wrong_offsets_and_topics_are_refused() {
         assert_eq!(delete(&mut client, "compacted", 0, version), (ErrorCode::POLICY_VIOLATION, -1));
         assert_eq!(list(&mut client, "t", -2, 11).1, offset);
     }
-    // What a kill now would find on the disk.
+    // The new log start offset must already be in the checkpoint file, so that it would survive a kill.
     let checkpoint = std::fs::read_to_string(running.log_dir().join("log-start-offset-checkpoint")).unwrap();
     assert!(checkpoint.lines().any(|line| line == "t 0 6"), "{checkpoint}");
     running.restart();

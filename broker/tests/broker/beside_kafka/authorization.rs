@@ -95,7 +95,8 @@ fn generate(random: &mut fastrand::Rng, set: usize) -> Vec<AclCreation> {
 fn set_acls(admin: &mut Side, acls: &[AclCreation], set: usize) {
     let all = DeleteAclsRequest { filters: vec![probes::all_acls()], ..Default::default() };
     assert!(admin.client.call(&all, 3).filter_results[0].error_code.is_ok());
-    // The two follow the log one after the other, so a later change that is visible proves the earlier one.
+    // Kafka's broker and controller each apply the metadata log in order, so once a later change is visible, the earlier ACL
+    // change is too.
     for (step, acls) in [acls, &[]].into_iter().enumerate() {
         let marker = format!("marker-{set}-{step}");
         let creations = [acls, &[acl((7, &marker, 3), "User:nobody", 13, 3)]].concat();
@@ -182,7 +183,8 @@ fn populate(admin: &mut Side) {
     }
 }
 
-/// Leaves what authorization decides: error codes, operations, and which resources are listed.
+/// Reduces a response to the parts that authorization decides: error codes, authorized operations, and which resources are
+/// listed.
 fn reduce(value: &mut Value, only_denials: bool) {
     const KEPT: &str = "name topic topic_name topic_id group_id key resource_name resource_type pattern_type principal operation \
                         permission_type transactional_id entity_type entity_name value user";

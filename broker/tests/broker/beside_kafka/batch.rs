@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 
 use weir_protocol::records::{BatchBuilder, BatchHeader, Codec, HEADER_SIZE_BYTES, crc_of};
 
-/// A time that lies in no retention's and no skew's way.
+/// A timestamp that neither retention nor the limits on timestamp skew affect.
 pub(crate) fn now_ms() -> i64 {
     std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap().as_millis() as i64
 }
@@ -20,7 +20,7 @@ pub(crate) fn builder(codec: Codec, timestamps: &[i64]) -> BatchBuilder {
     builder
 }
 
-/// A batch of such records.
+/// Builds a batch with one record for each of the given timestamps.
 pub(crate) fn batch(codec: Codec, timestamps: &[i64]) -> Vec<u8> {
     builder(codec, timestamps).build().unwrap()
 }
@@ -36,7 +36,7 @@ pub(crate) fn sized(codec: Codec, count: usize, value_bytes: usize) -> Vec<u8> {
 
 /// One record of an idempotent producer for each sequence from `base_sequence` on.
 pub(crate) fn idempotent(producer: (i64, i16), base_sequence: i32, count: usize) -> Vec<u8> {
-    // Each server gets a batch of its own, and what they store is compared.
+    // Use one fixed timestamp: Kafka and weir each get a separately built batch, and what they store is compared.
     static TIMESTAMP_MS: LazyLock<i64> = LazyLock::new(now_ms);
     let mut builder = BatchBuilder::new(Codec::None).producer(producer.0, producer.1, base_sequence);
     for _ in 0..count {
@@ -45,7 +45,7 @@ pub(crate) fn idempotent(producer: (i64, i16), base_sequence: i32, count: usize)
     builder.build().unwrap()
 }
 
-/// The batch with another header, whose CRC is right.
+/// Returns the batch with a changed header and a matching CRC.
 pub(crate) fn with_header(batch: &[u8], change: impl FnOnce(&mut BatchHeader)) -> Vec<u8> {
     let mut header = BatchHeader::parse_prefix(batch).unwrap().unwrap();
     change(&mut header);
@@ -55,7 +55,7 @@ pub(crate) fn with_header(batch: &[u8], change: impl FnOnce(&mut BatchHeader)) -
     changed
 }
 
-/// The batch with another body, whose length and CRC are right.
+/// Returns the batch with a different body, and a matching length and CRC.
 pub(crate) fn with_body(batch: &[u8], change: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
     let mut changed = batch.to_vec();
     let mut body = changed.split_off(HEADER_SIZE_BYTES);

@@ -50,7 +50,7 @@ pub(crate) fn compare(pair: &mut Pair) {
     versions_that_do_not_exist(pair);
 }
 
-/// Raises the level of the metadata, which changes what other APIs return.
+/// Raises `metadata.version`, which changes what other APIs return.
 pub(crate) fn compare_features(pair: &mut Pair) {
     for version in pair.served(ApiKey::UpdateFeatures) {
         update_features(pair, version);
@@ -102,7 +102,7 @@ fn api_versions(pair: &mut Pair, version: i16) {
     }
 }
 
-/// What weir serves reaches as far as in Kafka 4.4, and as far back or farther.
+/// For each API, weir's highest version must be that of Kafka 4.4, and its lowest version the same or lower.
 fn advertised_versions(pair: &mut Pair) {
     pair.scene("advertised versions");
     let responses = pair.ask(0, &ApiVersionsRequest::default()).unwrap();
@@ -117,7 +117,7 @@ fn advertised_versions(pair: &mut Pair) {
 }
 
 fn versions_that_do_not_exist(pair: &mut Pair) {
-    // What follows the header is not looked at.
+    // For an unsupported API version, a broker ignores the bytes after the request header.
     for (api, version) in [
         (ApiKey::ApiVersions, 6),
         (ApiKey::ApiVersions, 99),
@@ -221,7 +221,7 @@ fn describe_log_dirs(pair: &mut Pair, version: i16) {
     ask(pair, None);
 }
 
-/// The two brokers have no path in common.
+/// Builds a request entry for a log directory that does not exist, because Kafka and weir have no log directory in common.
 pub(super) fn absent_log_dir(topic: &str, partitions: &[i32]) -> AlterReplicaLogDir {
     let topic =
         AlterReplicaLogDirTopic { name: topic.into(), partitions: partitions.into(), ..Default::default() };
@@ -467,7 +467,7 @@ fn acls(pair: &mut Pair, version: i16) {
 }
 
 fn update_features(pair: &mut Pair, version: i16) {
-    /// A feature, its new level, and how: 1 upgrade, 2 safe downgrade, 3 unsafe downgrade.
+    /// A feature update: the feature, its new level, and the upgrade type (1 upgrade, 2 safe downgrade, 3 unsafe downgrade).
     type Update<'a> = (&'a str, i16, i8);
     let ask = |pair: &mut Pair, updates: &[Update<'_>], validate_only: bool| {
         let is_repeated = updates.len() == 2 && updates[0].0 == updates[1].0;

@@ -192,7 +192,7 @@ fn alter(pair: &mut Pair, version: i16) {
             validate_only,
         );
         let one: (i8, &str, &[(&str, Option<&str>)]) = (TOPIC, t, &[("retention.ms", Some("3000"))]);
-        // Kafka lets the client wait, which costs the test that time.
+        // Send a duplicate resource in only one case, because Kafka makes the client wait, which slows the test down.
         if version == 2 && !validate_only {
             ask(pair, "one twice", &[one, one], validate_only);
         }
@@ -457,7 +457,7 @@ fn alter_others(pair: &mut Pair, version: i16) {
         ("set kind 64", 64, "x", &[("a", SET, Some("b"))]),
     ];
     for (scene, kind, name, changes) in cases {
-        // What only weir would take.
+        // Only validate the changes that weir accepts and Kafka refuses, so that both keep the same configs.
         let is_refused_by_kafka = scene.starts_with("append to a sub") || scene.starts_with("worse match");
         for validate_only in if is_refused_by_kafka { &[true][..] } else { &[true, false] } {
             pair.scene(format!("increment: {scene}, validate only {validate_only}"));

@@ -7,12 +7,12 @@ use super::group_offsets::commit_as;
 use super::groups::member;
 use super::pair::{Both, Pair, Release};
 
-/// The name that [`commit_as`] commits to.
+/// The topic for which [`commit_as`] commits offsets.
 const TOPIC: &str = "committed";
 
 type Heartbeat = ConsumerGroupHeartbeatRequest;
 
-/// One group, asked about in one version of the two APIs.
+/// One consumer group under test, with the API version used for its heartbeats and descriptions.
 struct Scene<'a> {
     pair: &'a mut Pair,
     version: i16,
@@ -21,7 +21,7 @@ struct Scene<'a> {
 }
 
 impl Scene<'_> {
-    /// A heartbeat with every field, after `change`.
+    /// Builds a ConsumerGroupHeartbeat request with every field set, modified by `change`.
     fn beat(
         &mut self,
         scene: &str,
@@ -229,7 +229,7 @@ fn mixed(it: &mut Scene<'_>) {
     classic.join(it.pair, 5);
     classic.sync(it.pair, 3, &[]);
     it.describe();
-    // Its id sorts after that of the classic member.
+    // The new member's id is chosen to sort after that of the classic member.
     it.step("mixed: upgrade", ("zz", 0), &[]);
     it.pair.scene("mixed: the classic member rejoins");
     classic.join(it.pair, 5);

@@ -23,7 +23,7 @@ fn part(topic: &Topic, partition: i32, offset: i64) -> Part<'_> {
     Part { topic, partition, offset, leader_epoch: -1, last_epoch: -1, max_bytes: 1 << 20 }
 }
 
-/// What a request says besides its partitions.
+/// The fields of a Fetch request other than its partitions.
 #[derive(Clone, Copy)]
 struct Terms {
     max_wait_ms: i32,
@@ -200,7 +200,7 @@ fn read(pair: &mut Pair, version: i16, all: &[Topic]) {
         Terms { max_wait_ms: 20, min_bytes: 1 << 20, ..TERMS },
         &[part(a, 0, 0)],
     );
-    // A response at once, or never in the time that a test has.
+    // These fetches have the longest possible wait, so the test passes only if the broker responds at once.
     let patient = Terms { max_wait_ms: i32::MAX, min_bytes: 1, ..TERMS };
     ask(pair, version, "nothing, with the longest wait", patient, &[]);
     let more = Terms { min_bytes: 1 << 20, max_bytes: 1000, ..patient };
@@ -317,7 +317,7 @@ fn sessions(pair: &mut Pair, version: i16, all: &[Topic]) {
     ask(pair, version, "another log start", session(ids, 14), &[]);
     ask_and_forget(pair, version, "without what grows", session(ids, 15), &[], &[(a, &[0])]);
     if version >= 13 {
-        // By names, which this version has, in a session that has ids.
+        // Send Fetch v12, which identifies topics by name, in a session that uses topic ids.
         ask(pair, 12, "in the other mode", session(ids, 16), &[]);
     }
     ask(pair, version, "closed", session(ids, -1), &[part(a, 1, 9)]);

@@ -10,7 +10,7 @@ use super::produce::{Topic, topics};
 /// A partition to commit: index, offset, leader epoch, metadata.
 type Commit<'a> = (i32, i64, i32, Option<&'a str>);
 
-/// Who commits, and for how long.
+/// The committing member's identity, and the retention time of an OffsetCommit request.
 struct Committer<'a> {
     group: &'a str,
     generation: i32,
@@ -71,7 +71,7 @@ pub(crate) fn commit_as(pair: &mut Pair, version: i16, member: &Member) {
     ask_commit(pair, version, &who, &[(&by_name("committed"), &[(0, 3, -1, Some("m"))])]);
 }
 
-/// Commits an offset as nobody, which makes the group.
+/// Commits an offset without being a member, which creates the group.
 pub(crate) fn commit_alone(pair: &mut Pair, version: i16, group: &str) {
     pair.on(0).scene("commit as nobody");
     ask_commit(pair, version, &alone(group), &[(&by_name("committed"), &[(0, 3, -1, Some("m"))])]);
@@ -90,7 +90,7 @@ pub(crate) fn compare(pair: &mut Pair) {
     }
 }
 
-/// The versions that only Kafka 3.9 has.
+/// Compares the OffsetCommit versions that Kafka 3.9 has and Kafka 4.4 lacks.
 pub(crate) fn compare_oldest(pair: &mut Pair) {
     let all = topics(pair.on(0), &[("committed", 3, &[]), ("committed-too", 1, &[])]);
     commit(pair, 1, &all);
@@ -157,7 +157,7 @@ fn commit(pair: &mut Pair, version: i16, all: &[Topic]) {
     }
     let mut joined = member(1, &format!("commit-joined-v{version}"));
     if pair.release == Release::Kafka3_9 {
-        // It does not respond to a consumer whose subscription it cannot read.
+        // Use another protocol type, because Kafka does not respond to a consumer whose subscription it cannot parse.
         joined.protocol_type = "other";
     }
     pair.scene("commit: join");
@@ -333,7 +333,7 @@ fn delete(pair: &mut Pair, version: i16, all: &[Topic]) {
     ask(pair, "the last", &group, &[("committed-too", &[0])]);
     ask(pair, "after the last", &group, &[("committed-too", &[0])]);
 
-    // Members that say what they are subscribed to, as consumers do, and ones that say nothing of the kind.
+    // Compare a group whose members send a valid consumer subscription with one whose members send unreadable metadata.
     for (kind, metadata) in [("subscribed", subscription("committed")), ("unreadable", b"topics".to_vec())] {
         let mut joined = member(1, &format!("delete-offsets-{kind}-v{version}"));
         joined.protocols = vec![("range", metadata)];

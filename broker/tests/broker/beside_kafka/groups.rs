@@ -5,7 +5,7 @@ use weir_protocol::messages::*;
 use super::group_offsets;
 use super::pair::{Both, Pair, Release};
 
-/// A member as each of the two knows it.
+/// A group member, with its identity on Kafka and on weir.
 #[derive(Debug, Clone)]
 pub(crate) struct Member {
     pub(crate) connection: usize,
@@ -17,7 +17,7 @@ pub(crate) struct Member {
     pub(crate) protocol_type: &'static str,
 }
 
-/// Someone who has not joined yet, on a connection of its own.
+/// Creates a member that has not joined yet, with a connection of its own.
 pub(crate) fn member(connection: usize, group: &str) -> Member {
     Member {
         connection,
@@ -58,7 +58,7 @@ impl Member {
         })
     }
 
-    /// Joins once; takes up the member id and the generation.
+    /// Sends one JoinGroup request, and stores the member id and generation from the response.
     fn join_once(&mut self, pair: &mut Pair, version: i16) -> Both<JoinGroupResponse> {
         let requests = self.join_requests(version);
         let responses = pair.on(self.connection).ask_each(version, &requests).unwrap();
@@ -84,7 +84,7 @@ impl Member {
         }
     }
 
-    /// Sends a join, to be received when another has joined, too.
+    /// Sends a JoinGroup request without waiting, because its response comes only after another member has joined too.
     pub(crate) fn send_join(&mut self, pair: &mut Pair, version: i16) {
         if version >= 4 && self.ids.kafka.is_empty() && self.instance.is_none() {
             self.join_once(pair, version);
@@ -167,7 +167,7 @@ fn leave_request(version: i16, group: &str, members: &[(&str, Option<&str>)]) ->
 pub(crate) fn compare(pair: &mut Pair) {
     let find = FindCoordinatorRequest { key: "group".to_string(), ..Default::default() };
     pair.settle(0, &Both::same(find), |response| response.error_code.is_ok());
-    // A coordinator is found before it has read its partition.
+    // FindCoordinator succeeds before the coordinator has loaded its partition, so wait for the load as well.
     for group in ["a", "b", "c", "d", "e"] {
         let list = DescribeGroupsRequest { groups: vec![group.to_string()], ..Default::default() };
         pair.settle(0, &Both::same(list), |response| response.groups[0].error_code.is_ok());
@@ -258,7 +258,7 @@ fn clean_up(pair: &mut Pair, version: i16) {
     }
 }
 
-/// A group from its first member to its end, each step in the version of its API that is nearest.
+/// Tests a group's whole lifecycle, sending each request in the nearest version that its API has.
 fn life(pair: &mut Pair, version: i16) {
     let at = |highest: i16| version.min(highest);
     let group = format!("life-v{version}");
@@ -395,7 +395,7 @@ fn life(pair: &mut Pair, version: i16) {
     describe(pair, "a deleted group");
 }
 
-/// Waits until both have taken a join that was sent before.
+/// Waits until Kafka and weir have both processed a JoinGroup request that was sent earlier.
 pub(crate) fn until_rebalancing(pair: &mut Pair, member: &Member) {
     let request = DescribeGroupsRequest { groups: vec![member.group.clone()], ..Default::default() };
     pair.on(0)

@@ -5,11 +5,11 @@ use weir_protocol::messages::ApiKey;
 
 use super::value::Difference;
 
-/// A place in the responses of an API.
+/// The path of a field in the responses of an API.
 #[derive(Debug)]
 pub(crate) struct Place {
     api: ApiKey,
-    /// Start of the scene's name; empty for every scene.
+    /// The prefix of the names of the test scenarios to which this entry applies; empty for all scenarios.
     scene: &'static str,
     /// Field names from the root, `[]` for each element of a list.
     pub(crate) path: &'static str,
@@ -25,20 +25,20 @@ const fn place(api: ApiKey, path: &'static str) -> Place {
     Place { api, scene: "", path }
 }
 
-/// A difference that is meant.
+/// An intended difference between Kafka's and weir's responses.
 #[derive(Debug)]
 pub(crate) struct Intended {
     api: ApiKey,
-    /// Start of the scene's name.
+    /// The prefix of the names of the test scenarios in which this difference occurs.
     scene: &'static str,
-    /// Field names from the root, `[]` for each element of a list; `!` behind an element that only one has. It stands
-    /// for what lies below it, too; empty for the whole response.
+    /// The path of the differing field from the response's root, with `[]` for each list element and `!` after an element
+    /// that only one broker returns. It also covers everything below that field; an empty path covers the whole response.
     path: &'static str,
-    /// Start of what Kafka has there.
+    /// The prefix of the value that Kafka returns in the differing field.
     kafka: &'static str,
-    /// Start of what weir has there.
+    /// The prefix of the value that weir returns in the differing field.
     weir: &'static str,
-    /// Whether every run has it; times may fall together.
+    /// Whether the difference occurs in every run. One that depends on timing may not.
     pub(crate) is_certain: bool,
     #[allow(dead_code, reason = "for the reader")]
     reason: &'static str,
@@ -140,10 +140,10 @@ pub(crate) static UNORDERED: &[Place] = &[
     place(ApiKey::ElectLeaders, "replica_election_results"),
 ];
 
-/// A message in other words.
+/// A value prefix that matches any string, for error messages that Kafka and weir word differently.
 pub(crate) const WORDS: &str = "\"";
 
-/// A difference that is meant.
+/// Declares an intended difference between Kafka's and weir's responses.
 pub(crate) const fn intended(
     (api, scene): (ApiKey, &'static str),
     path: &'static str,
@@ -153,7 +153,7 @@ pub(crate) const fn intended(
     Intended { api, scene, path, kafka, weir, reason, is_certain: true }
 }
 
-/// A difference that hangs on time, so that a run may be without it.
+/// Declares an intended difference that depends on timing, and so may be absent from a run.
 const fn at_times(
     subject: (ApiKey, &'static str),
     path: &'static str,
@@ -165,7 +165,7 @@ const fn at_times(
     intended
 }
 
-/// The differences that are meant.
+/// The intended differences between weir's responses and those of Kafka 4.4.
 pub(crate) static INTENDED: &[Intended] = &[
     intended(
         (ApiKey::ShareGroupHeartbeat, "an absent group"),

@@ -4,7 +4,7 @@ use weir_protocol::messages::ApiKey;
 
 use super::intended::{Intended, WORDS, intended};
 
-/// The differences that are meant.
+/// The additional intended differences between weir's responses and those of Kafka 3.9.
 pub(crate) static INTENDED_3_9: &[Intended] = &[
     intended(
         (ApiKey::OffsetCommit, "commit one twice"),

@@ -14,10 +14,10 @@ use weir_testkit::free_port;
 /// How long a start may take on a busy machine.
 const START_LIMIT: Duration = Duration::from_secs(240);
 
-/// Runs a command and kills it at the end of the input.
+/// A shell script that runs a command and kills it when standard input is closed.
 const KEEPER: &str = r#""$@" </dev/null & node=$!; cat >/dev/null; kill -9 "$node"; wait"#;
 
-/// A running node; ends with its drop.
+/// A running Apache Kafka node, which is stopped on drop.
 pub(crate) struct Kafka {
     keeper: Child,
     address: SocketAddr,
@@ -25,8 +25,8 @@ pub(crate) struct Kafka {
 }
 
 impl Kafka {
-    /// Formats a directory at `level` of the metadata and starts a node of the release whose jars lie in `libs`. These
-    /// lines of properties come beside the ones that it needs.
+    /// Formats a directory at the metadata version `level`, and starts a Kafka node from the jars in `libs`. The given
+    /// properties are added to the required ones.
     pub(crate) fn start(libs: &str, level: &str, properties: &str) -> Kafka {
         let dir = tempfile::tempdir().unwrap();
         let (port, controller_port) = (free_port(), free_port());
@@ -85,12 +85,12 @@ impl Kafka {
         kafka
     }
 
-    /// Where it listens.
+    /// The address on which the Kafka node listens.
     pub(crate) fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Its log directory.
+    /// The Kafka node's log directory.
     pub(crate) fn log_dir(&self) -> String {
         self.dir.path().join("data").display().to_string()
     }
@@ -103,7 +103,7 @@ impl Kafka {
 impl Drop for Kafka {
     fn drop(&mut self) {
         drop(self.keeper.stdin.take());
-        // The keeper ends once the node is gone; an error would mean that it is gone already.
+        // Wait for the wrapper shell, which exits once Kafka has stopped. An error means that it has exited already.
         let _ = self.keeper.wait();
     }
 }

@@ -42,7 +42,7 @@ use pair::{Pair, Release};
 
 use crate::support::Running;
 
-/// What both are started with.
+/// The properties with which both Kafka and weir are started.
 const PROPERTIES: &str = "\
 process.roles=broker,controller
 controller.listener.names=CONTROLLER
@@ -58,10 +58,11 @@ group.initial.rebalance.delay.ms=0
 group.min.session.timeout.ms=100
 ";
 
-/// A part of the comparison by its name.
+/// A named family of scenarios that compare Kafka with weir.
 type Family = (&'static str, fn(&mut Pair));
 
-/// Those that list everything come while there is little, and the last ones raise feature levels.
+/// The families of scenarios, in order. Those that list everything run first, while there is little to list; the last ones
+/// raise feature levels.
 const FAMILIES: &[Family] = &[
     ("cluster", cluster::compare),
     ("configs", configs::compare),
@@ -82,14 +83,15 @@ fn compare(release: Release, libs_variable: &str) {
     let chosen = std::env::var("WEIR_BESIDE_KAFKA").ok();
     let is_chosen =
         |name: &str| chosen.as_deref().is_none_or(|chosen| chosen.split(',').any(|it| it == name));
-    // weir's log begins at the level that both releases read.
+    // weir's metadata log begins at a metadata version that both Kafka 3.9 and Kafka 4.4 can read.
     let kafka = Kafka::start(&libs, "3.9", PROPERTIES);
     let properties =
         format!("{PROPERTIES}\ncontroller.quorum.voters=7@127.0.0.1:9093\nlog.dirs.format.release=3.9");
     let mut pair = Pair::new(release, kafka, Running::start_plain(&properties));
     for (name, family) in FAMILIES.iter().filter(|(name, _)| is_chosen(name)) {
         let began = std::time::Instant::now();
-        // What the others find is worth to be seen, too.
+        // Continue after a family of scenarios panics, so that the differences that the other families find are reported
+        // too.
         if let Err(panic) = catch_unwind(AssertUnwindSafe(|| family(&mut pair))) {
             pair.give_up(name, panic.as_ref());
         }

@@ -6,7 +6,7 @@ use weir_protocol::records::Codec;
 use super::batch::batch;
 use super::pair::Pair;
 
-/// Before now and within what a topic takes; records are a second apart.
+/// The first record's timestamp, which is in the past and acceptable to the test topics. Records are a second apart.
 const START_MS: i64 = 1_700_000_000_000;
 
 pub(crate) fn compare(pair: &mut Pair) {
@@ -24,13 +24,13 @@ pub(crate) fn compare(pair: &mut Pair) {
         pair.produce("offsets-a", 0, batch(codec, &at(&[10, 20, 30])));
         pair.produce("offsets-cut", 0, batch(codec, &at(&[10, 20, 30])));
     }
-    // Times that go back and stand still, the latest in the middle.
+    // Use timestamps that decrease and repeat, with the largest in the middle.
     pair.produce("offsets-a", 1, batch(Codec::None, &at(&[50, 40])));
     pair.produce("offsets-a", 1, batch(Codec::Gzip, &at(&[30, 90, 90, 20])));
     pair.produce("offsets-a", 1, batch(Codec::None, &at(&[60, 90])));
     pair.produce("offsets-a", 1, batch(Codec::None, &[-1, -1]));
     pair.produce("offsets-append-time", 0, batch(Codec::None, &at(&[10, 20])));
-    // The second is to have a later time.
+    // Sleep, so that the second batch gets a later log append time than the first.
     std::thread::sleep(std::time::Duration::from_millis(5));
     pair.produce("offsets-append-time", 0, batch(Codec::Gzip, &at(&[10, 20])));
     pair.produce("offsets-compact", 0, batch(Codec::None, &at(&[10, 20])));
@@ -150,7 +150,7 @@ fn list(pair: &mut Pair, version: i16) {
             }
         }
     }
-    // A replica that is none, and a debugging one.
+    // Ask with the debugging replica id (-2) and with ids of brokers that are not replicas.
     for replica_id in [-2, 7, 9] {
         pair.scene(format!("replica {replica_id}"));
         let partition = ListOffsetsPartition { timestamp: -1, ..Default::default() };

@@ -21,19 +21,19 @@ use crate::support::{Call, Client, Running};
 /// How long Kafka's broker may take to know what its controller has decided.
 const SETTLING: Duration = Duration::from_secs(30);
 
-/// The same once the test is bound to fail, so that a run with many differences ends.
+/// The shorter time to wait for Kafka's broker once the test is bound to fail, so that a run with many differences ends.
 const SETTLING_AFTER_A_DIFFERENCE: Duration = Duration::from_millis(300);
 
 /// A request without a response within this time is taken to get none.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// The same for one that Kafka is known not to respond.
+/// The shorter response timeout for a request to which Kafka is known not to respond.
 const SILENCE: Duration = Duration::from_secs(8);
 
 /// A response, or the reason why there is none.
 type Outcome<T> = Result<T, &'static str>;
 
-/// Something of each of the two.
+/// A pair of values: one for Kafka and one for weir.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Both<T> {
     pub(crate) kafka: T,
@@ -41,7 +41,7 @@ pub(crate) struct Both<T> {
 }
 
 impl<T> Both<T> {
-    /// The same for both.
+    /// A pair with the same value for Kafka and weir.
     pub(crate) fn same(value: T) -> Both<T>
     where
         T: Clone,
@@ -49,14 +49,14 @@ impl<T> Both<T> {
         Both { kafka: value.clone(), weir: value }
     }
 
-    /// Made from each.
+    /// Applies `f` to Kafka's value and to weir's.
     pub(crate) fn map<U>(&self, f: impl Fn(&T) -> U) -> Both<U> {
         Both { kafka: f(&self.kafka), weir: f(&self.weir) }
     }
 }
 
 impl<T> Both<Option<T>> {
-    /// Both responses, where neither may have cut the connection.
+    /// Unwraps the responses of Kafka and weir, neither of which may have closed the connection.
     pub(crate) fn unwrap(self) -> Both<T> {
         Both { kafka: self.kafka.expect("a response of Kafka"), weir: self.weir.expect("a response of weir") }
     }
@@ -65,9 +65,9 @@ impl<T> Both<Option<T>> {
 /// Which versions are compared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Release {
-    /// All that Kafka 4.4 has.
+    /// Compare all API versions that Kafka 4.4 has.
     Kafka4_4,
-    /// Those that only Kafka 3.9 has.
+    /// Compare the API versions that Kafka 3.9 has and Kafka 4.4 lacks.
     Kafka3_9,
 }
 
@@ -81,7 +81,7 @@ pub(crate) struct Pair {
     aliases: Both<Aliases>,
     scene: String,
     changed_at: Instant,
-    /// What was found, each once with the versions that have it.
+    /// The differences found so far, each listed once with the API versions in which it occurs.
     found: BTreeMap<String, BTreeSet<i16>>,
     asked: BTreeSet<(i16, i16)>,
     used: BTreeSet<*const Intended>,
@@ -117,19 +117,19 @@ impl Pair {
         Both { kafka: self.kafka.address(), weir: self.weir.address() }
     }
 
-    /// Says what is asked about from here on.
+    /// Names the test scenario to which the following requests belong.
     pub(crate) fn scene(&mut self, scene: impl Into<String>) {
         self.scene = scene.into();
     }
 
-    /// From here on a text of each side counts as this one.
+    /// Makes later comparisons treat Kafka's id and weir's id as equal, by replacing each with `name`.
     pub(crate) fn alias(&mut self, name: &str, ids: &Both<impl Display>) {
         let alias = format!("<{name}>");
         self.aliases.kafka.add(ids.kafka.to_string(), alias.clone());
         self.aliases.weir.add(ids.weir.to_string(), alias);
     }
 
-    /// Goes on by another connection; makes it where it is new.
+    /// Switches to another pair of connections, opening them if they are new.
     pub(crate) fn on(&mut self, connection: usize) -> &mut Pair {
         self.connection = connection;
         self
@@ -164,12 +164,12 @@ impl Pair {
         self.versions(api).filter(|version| (min..=max).contains(version)).collect()
     }
 
-    /// The same request to both.
+    /// Sends the same request to Kafka and weir, and compares the responses.
     pub(crate) fn ask<C: Call + Clone>(&mut self, version: i16, request: &C) -> Both<Option<C::Response>> {
         self.ask_each(version, &Both::same(request.clone()))
     }
 
-    /// A request to each, such as with its own ids.
+    /// Sends Kafka and weir each their own request, for example with their own ids, and compares the responses.
     pub(crate) fn ask_each<C: Call>(
         &mut self,
         version: i16,
@@ -202,7 +202,7 @@ impl Pair {
         }
     }
 
-    /// A request that no struct can express, to both; compared byte by byte.
+    /// Sends both brokers raw request bytes that no message struct can express, and compares the responses byte by byte.
     pub(crate) fn ask_raw(&mut self, code: i16, version: i16, body: &[u8]) {
         if self.release == Release::Kafka3_9 {
             return;
@@ -238,7 +238,8 @@ impl Pair {
         Both { kafka: responses.kafka.ok(), weir: responses.weir.ok() }
     }
 
-    /// Asks Kafka until its response is as wanted, and weir once: for what Kafka needs time to know.
+    /// Repeats a request to Kafka until the response satisfies the condition, and sends it to weir once. Use it for changes
+    /// that take Kafka time to propagate.
     pub(crate) fn settle<C: Call>(
         &mut self,
         version: i16,
@@ -345,7 +346,7 @@ impl Pair {
         });
     }
 
-    /// From here on the ids of all topics that there are count as the topics' names.
+    /// Makes later comparisons replace the id of every existing topic with the topic's name.
     pub(crate) fn name_all_topics(&mut self) {
         let request =
             MetadataRequest { topics: None, allow_auto_topic_creation: false, ..Default::default() };
@@ -411,14 +412,15 @@ impl Pair {
         differences(&trees.kafka, &trees.weir)
     }
 
-    /// Where each has one member id that was not seen before, it gets a name.
+    /// If Kafka's and weir's responses each have one new member id, gives the two ids a common alias for comparisons.
     fn name_member(&mut self, path: &str, mut responses: Both<Value>) {
         let new_ids = |response: &mut Value, aliases: &Aliases| {
             let mut ids = BTreeSet::new();
             response.at(path, &mut |value| {
                 if let Value::Text(text) = value {
                     let id = text.trim_matches('"').to_string();
-                    // Ids that nobody gave are shorter than those with a UUID.
+                    // Consider only member ids that a broker generated. They contain a UUID, and so are longer than the ids
+                    // that tests make up.
                     if id.len() > 36 && !aliases.knows(&id) {
                         ids.insert(id);
                     }
@@ -458,7 +460,7 @@ impl Pair {
         }
     }
 
-    /// Whether a difference is neither meant nor known.
+    /// Whether a difference between Kafka and weir is neither intended nor already recorded.
     fn is_new<C: Call>(&self, version: i16, difference: &Difference) -> bool {
         let found = self.describe::<C>(difference).replace(&format!("v{version}"), "vN");
         !self.intended().any(|intended| intended.covers(C::API, &self.scene, difference))
@@ -472,7 +474,7 @@ impl Pair {
     }
 
     fn note(&mut self, version: i16, found: String) {
-        // Names that hold the version would make every version a difference of its own.
+        // Mask the API version in names, or the same difference would be reported once for each version.
         let found = found.replace(&format!("v{version}"), "vN");
         if !self.found.contains_key(&found) {
             println!("v{version} {found}");
@@ -480,7 +482,7 @@ impl Pair {
         self.found.entry(found).or_default().insert(version);
     }
 
-    /// A family of scenes ended in a panic: noted, and its connections are left.
+    /// Records that a family of scenarios panicked, and abandons its connections.
     pub(crate) fn give_up(&mut self, family: &str, panic: &(dyn std::any::Any + Send)) {
         let text = panic.downcast_ref::<String>().cloned();
         let text = text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_string()));
@@ -489,7 +491,7 @@ impl Pair {
         self.connection = 0;
     }
 
-    /// Everything that was found; fails if there is anything, or if something that weir serves was never asked for.
+    /// Reports all differences found. Fails if there are any, or if an API version that weir supports was never requested.
     pub(crate) fn finish(mut self, is_whole: bool) {
         for (api, min, max) in self.advertised().into_iter().filter(|_| is_whole) {
             for version in self.versions(api).filter(|version| (min..=max).contains(version)) {
@@ -500,7 +502,8 @@ impl Pair {
                 }
             }
         }
-        // Few versions are those of 3.9 alone, so that most entries of the tables of both are not seen there.
+        // Against Kafka 3.9 only a few API versions are compared, so most entries of the shared tables are not expected to
+        // be used.
         let (table, places) = match self.release {
             Release::Kafka4_4 => (INTENDED, MASKED.iter().chain(UNORDERED)),
             Release::Kafka3_9 => (INTENDED_3_9, [].iter().chain(&[])),
@@ -546,7 +549,7 @@ pub(crate) fn has_level(response: &ApiVersionsResponse, feature: &str, level: i1
     response.finalized_features.iter().any(|it| it.name == feature && it.max_version_level == level)
 }
 
-/// Enough of a value to see what it is.
+/// Shortens a value for display in the report of differences.
 fn shorten(text: &str) -> String {
     match text.char_indices().nth(600) {
         Some((end, _)) => format!("{}...", &text[..end]),

@@ -11,9 +11,9 @@ use super::batch::{idempotent, with_header};
 use super::value::{Aliases, Value};
 use crate::support::Client;
 
-/// The last does not exist.
+/// The topics that the authorization tests use. The last one does not exist.
 pub(crate) const TOPICS: [&str; 4] = ["a", "ab", "b", "absent"];
-/// Also the transactional ids.
+/// The group ids that the authorization tests use, which also serve as transactional ids.
 pub(crate) const GROUPS: [&str; 4] = TOPICS;
 
 /// A connection to one broker, and the responses that it has received.
@@ -45,12 +45,12 @@ macro_rules! new {
     ($type:ident { $($field:ident $(: $value:expr)?),* $(,)? }) => { $type { $($field $(: $value)?,)* ..Default::default() } };
 }
 
-/// A list with such a struct for each of some names.
+/// Builds a list with one struct for each name, with defaults for the fields that are not given.
 macro_rules! each {
     ($names:expr, |$name:ident| $type:ident $fields:tt) => { $names.iter().map(|&$name| new!($type $fields)).collect::<Vec<_>>() };
 }
 
-/// Sends a request in the side's version, and keeps the response.
+/// Sends a request in the API version chosen for this connection, and keeps the response.
 macro_rules! ask {
     ($side:ident, $response:ident, $type:ident { $($field:ident $(: $value:expr)?),* $(,)? }) => {{
         use weir_protocol::wire::{DecodeError, EncodeError, Reader, Sink};
@@ -146,7 +146,7 @@ pub(crate) fn probe(side: &mut Side, api: ApiKey, set: usize, random: &mut fastr
     match api {
         ApiKey::Metadata => 2 + usize::from(side.version >= 12),
         ApiKey::FindCoordinator => GROUPS.len(),
-        // Each connection has passed them.
+        // The SASL APIs need no test request, because every connection has already used them to authenticate.
         ApiKey::SaslHandshake | ApiKey::SaslAuthenticate => 0,
         _ if is_stable || transactions_and_consumers(side, api, set) => usize::MAX,
         _ if super::typed_probes::probe(side, api) => 0,
@@ -490,7 +490,7 @@ fn cluster(side: &mut Side, api: ApiKey, random: &mut fastrand::Rng) -> bool {
                 );
             }
         }
-        // Invalid, or on a type of resource that no request here is about.
+        // The ACLs to create are invalid, or concern a resource type that no other test request uses.
         ApiKey::CreateAcls => {
             let acls = [
                 (4, "other", "User:x", "*"),
@@ -642,7 +642,8 @@ fn subscribe_by_regex(side: &mut Side, group_id: String) {
     });
 }
 
-/// Mostly with ids of producers and members that nobody has, so that nothing changes.
+/// Sends the test requests for transactions and consumer groups, mostly with unknown producer and member ids, so that no
+/// state changes.
 fn transactions_and_consumers(side: &mut Side, api: ApiKey, set: usize) -> bool {
     let (version, producer_id) = (side.version, 1 << 40);
     for (id, other) in GROUPS.into_iter().zip(["b", "a", "ab", "a"]) {

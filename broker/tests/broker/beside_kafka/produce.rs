@@ -45,7 +45,7 @@ fn request(version: i16, acks: i16, parts: &[Part<'_>], pick: fn(&Both<Uuid>) ->
             }),
         }
     }
-    // A null is not the default, which is an empty string.
+    // Set the transactional id to null explicitly, because the struct's default is an empty string.
     ProduceRequest { transactional_id: None, acks, timeout_ms: 5000, topic_data, ..Default::default() }
 }
 
@@ -59,7 +59,7 @@ fn ask(pair: &mut Pair, version: i16, scene: &str, acks: i16, parts: &[Part<'_>]
 }
 
 pub(crate) fn compare(pair: &mut Pair) {
-    // The first producer ids come when somebody has asked for them.
+    // Repeat InitProducerId until it succeeds, because a broker gets its first block of producer ids only on demand.
     let request = InitProducerIdRequest { transactional_id: None, ..Default::default() };
     pair.settle(4, &Both::same(request), |response| response.error_code.is_ok());
     for version in pair.served(ApiKey::InitProducerId) {
@@ -81,7 +81,7 @@ fn produce(pair: &mut Pair, version: i16) {
         pair,
         &[
             (&name("plain"), 2, &[]),
-            // For batches that only one of the two takes.
+            // A separate topic for the batches that only one of Kafka and weir accepts.
             (&name("odd"), 1, &[]),
             (&name("append-time"), 1, &[("message.timestamp.type", "LogAppendTime")]),
             (&name("compact"), 1, &[("cleanup.policy", "compact")]),
@@ -290,8 +290,8 @@ fn produce(pair: &mut Pair, version: i16) {
         pair.scene("no partitions");
         pair.ask(version, &nothing(vec![]));
     }
-    // Null records are left out: Kafka never responds to them.
-    // No response is owed; the next one on the connection belongs to the next request.
+    // Null records are not tested, because Kafka never responds to them. A Produce request with `acks=0` gets no response,
+    // so the next response on the connection belongs to the next request.
     pair.scene("acks 0");
     let quiet = Both {
         kafka: request(version, 0, &[(plain, 1, good())], |id| id.kafka),
@@ -329,7 +329,7 @@ fn init_producer_id(pair: &mut Pair, version: i16) {
     }
 }
 
-/// The producer ids that the two give next; the epoch is 0.
+/// Gets a new producer id from Kafka and from weir. The epoch is 0.
 fn producer(pair: &mut Pair) -> Both<i64> {
     let request = InitProducerIdRequest {
         transactional_id: None,
@@ -378,7 +378,7 @@ fn idempotence(pair: &mut Pair) {
     let ask = |pair: &mut Pair, producer, epoch, sequence, count| {
         ask_in(pair, 11, 0, producer, epoch, sequence, count)
     };
-    // The first sequence that is seen may be any.
+    // The first batch that a partition sees from a producer may have any sequence number.
     ask(pair, first, 0, 7, 1);
     ask(pair, first, 0, 8, 3);
     ask(pair, first, 0, 8, 2);
@@ -387,7 +387,7 @@ fn idempotence(pair: &mut Pair) {
     for sequence in 11..18 {
         ask(pair, first, 0, sequence, 1);
     }
-    // Five batches are remembered.
+    // A partition remembers a producer's last five batches to detect duplicates.
     for sequence in [17, 13, 12, 11, 8, 7, 0] {
         ask(pair, first, 0, sequence, 1);
     }
@@ -405,7 +405,7 @@ fn idempotence(pair: &mut Pair) {
     ask(pair, third, 3, i32::MAX - 1, 4);
     ask(pair, third, 3, 2, 1);
     ask(pair, third, 3, i32::MAX - 1, 4);
-    // Ids that nobody gave.
+    // Produce with producer ids that the broker never issued.
     ask(pair, Both::same(700_000), 0, 5, 1);
     ask(pair, Both::same(700_001), 5, 0, 1);
     ask(pair, Both::same(700_001), 5, 0, 1);

@@ -177,7 +177,7 @@ fn create_one_by_one(pair: &mut Pair, version: i16) {
     ];
     for topic in bad {
         pair.scene(format!("create {:?}", topic.name.trim_start_matches(&name(""))));
-        // Only weir would create it.
+        // Only validate the topic that sets a message format version, because weir would create it and Kafka would not.
         let validate_only = version >= 1 && topic.name.ends_with("format-version");
         ask_create(pair, version, vec![topic], validate_only);
     }

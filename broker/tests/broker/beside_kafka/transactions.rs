@@ -39,7 +39,7 @@ impl Session {
         Session { id, producer: responses.map(|it| (it.producer_id, it.producer_epoch)) }
     }
 
-    /// The same id, with a producer id or an epoch that is off by so much.
+    /// Returns the same transactional id with its producer id or epoch shifted by the given amounts.
     fn wrong(&self, id: i64, epoch: i16) -> Session {
         Session { id: self.id.clone(), producer: self.producer.map(|it| (it.0 + id, it.1 + epoch)) }
     }
@@ -206,7 +206,7 @@ pub(crate) fn compare(pair: &mut Pair) {
     }
 }
 
-/// At one level of `transaction.version`. Clients use the versions of KIP-890 only at level 2.
+/// Runs the comparison at one level of `transaction.version`. Clients use the API versions of KIP-890 only at level 2.
 fn sessions(pair: &mut Pair, topic: &Both<Uuid>, level: i16) {
     let below = |first_of_level_2: i16| move |version: &i16| level == 2 || *version < first_of_level_2;
     for version in pair.served(ApiKey::InitProducerId) {

@@ -4,7 +4,8 @@ use weir_protocol::messages::*;
 
 use super::probes::{GROUPS, Side, TOPICS, ask, each, new};
 
-/// False if the API is of another kind.
+/// Sends the authorization test requests for `api`. Returns false if it is not an API of share groups, streams groups or
+/// delegation tokens.
 pub(crate) fn probe(side: &mut Side, api: ApiKey) -> bool {
     // These groups exist as classic groups.
     GROUPS.into_iter().zip(["b", "a", "ab"]).all(|(topic, group)| {

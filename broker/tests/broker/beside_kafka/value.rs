@@ -16,7 +16,7 @@ pub(crate) enum Value {
     Struct(Vec<(String, Value)>),
 }
 
-/// Ids, and the names that they count as.
+/// Maps ids that differ between brokers to the aliases that replace them in comparisons.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Aliases(HashMap<String, String>);
 
@@ -30,19 +30,20 @@ impl Aliases {
     }
 }
 
-/// What is looked for within strings; shorter ids are whole values.
+/// The minimum length of an id that is also replaced inside strings. A shorter id is replaced only where it is a whole
+/// value.
 const SHORTEST_ID_BYTES: usize = 20;
 
-/// Two responses that differ at a place.
+/// One field in which Kafka's and weir's responses differ.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Difference {
     /// Field names from the response's root, `[]` for each list.
     pub(crate) path: String,
-    /// The same with the places in the lists.
+    /// The path of the differing field, including its index in each list.
     pub(crate) place: String,
-    /// What Kafka has there.
+    /// The value that Kafka returned in the differing field.
     pub(crate) kafka: String,
-    /// What weir has there.
+    /// The value that weir returned in the differing field.
     pub(crate) weir: String,
 }
 
@@ -80,7 +81,7 @@ impl Value {
         }
     }
 
-    /// Replaces what has a name: whole values, and parts of strings.
+    /// Replaces known ids with their aliases, both as whole values and inside strings.
     pub(crate) fn replace(&mut self, aliases: &Aliases) {
         match self {
             Value::Text(text) => {
@@ -100,7 +101,7 @@ impl Value {
         }
     }
 
-    /// Leaves only whether there is something: a number that is not 0 or -1, a text that is not empty.
+    /// Masks a value, keeping only whether it is set: a number other than 0 and -1, or a non-empty text.
     pub(crate) fn mask(&mut self) {
         if let Value::Text(text) = self
             && !["null", "-1", "0", "\"\""].contains(&text.as_str())
@@ -124,11 +125,11 @@ impl Value {
         fields.iter().find(|(field, _)| field == name).map(|(_, value)| value)
     }
 
-    /// By what the elements of a list are told apart; `None` if only by their order.
+    /// The key by which the elements of a list are matched between responses, or `None` if they are matched by position.
     fn keys(values: &[Value]) -> Option<Vec<String>> {
         let mut keys = BTreeSet::new();
         let key = |value: &Value| match (value.field("name")?, value.field("value")) {
-            // Configs; other lists have an order that means something.
+            // Match configs by name. In other lists, the order is significant.
             (Value::Text(name), Some(_)) => Some(name.trim_matches('"').to_string()),
             _ => None,
         };
@@ -150,7 +151,7 @@ impl Value {
     }
 }
 
-/// A message in which every number that is long enough for a time is one.
+/// Masks every number in a message that is long enough to be a timestamp.
 fn without_times(text: &str) -> String {
     let mut out = String::new();
     let mut digits = String::new();
@@ -217,7 +218,7 @@ fn compare(path: &str, place: &str, kafka: &Value, weir: &Value, found: &mut Vec
     }
 }
 
-/// What a list has more than another one of another length.
+/// Describes the elements of one list that are missing from another.
 fn only_in(values: &[Value], others: &[Value]) -> String {
     let mut others: Vec<&Value> = others.iter().collect();
     let mut only = Vec::new();
@@ -331,14 +332,14 @@ impl Parser<'_> {
                 if self.skip(" { ") {
                     let mut fields = Vec::new();
                     while !self.skip(" }") {
-                        // Secrets are left out.
+                        // Skip the `..` that `Debug` prints in place of secret fields.
                         if self.skip("..") {
                             continue;
                         }
                         let name = self.word(b":");
                         self.at += 2;
                         let value = self.value();
-                        // Without tags that nobody knows, as in every response of both.
+                        // Leave out an empty set of unknown tagged fields, which every response of Kafka and weir has.
                         if !(name == "unknown_tags" && value == Value::Text("null".to_string())) {
                             fields.push((name, value));
                         }
@@ -353,7 +354,7 @@ impl Parser<'_> {
                 } else if self.text[self.at..].starts_with(b" }") {
                     Value::Text(word)
                 } else {
-                    // "error code 7" is one text.
+                    // Parse several unquoted words, such as "error code 7", as one text value.
                     Value::Text(word + &self.word(b",)}]"))
                 }
             }

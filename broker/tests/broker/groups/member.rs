@@ -4,7 +4,7 @@ use weir_protocol::messages::*;
 
 use crate::support::{Client, Running};
 
-/// Properties under which tests need not wait.
+/// Broker properties that shorten group delays, so that tests need not wait.
 pub(crate) const QUICK: &str = "group.initial.rebalance.delay.ms=0\noffsets.topic.num.partitions=5\noffsets.topic.replication.factor=1\n\
                          group.min.session.timeout.ms=100\nnum.partitions=3";
 
@@ -35,7 +35,7 @@ impl Member {
         }
     }
 
-    /// The JoinGroup that it sends.
+    /// Builds the member's JoinGroup request.
     pub(crate) fn join_request(&self, version: i16) -> JoinGroupRequest {
         let protocol = |name: &str, metadata: Vec<u8>| JoinGroupRequestProtocol {
             name: name.to_string(),
@@ -98,7 +98,8 @@ impl Member {
         self.try_settle().unwrap_or_else(|code| panic!("{code:?}"))
     }
 
-    /// As [`Member::settle`]; an error for one whose session may end meanwhile.
+    /// Joins and syncs like [`Member::settle`], but returns an error instead of failing, for a member whose session may
+    /// expire meanwhile.
     pub(crate) fn try_settle(&mut self) -> Result<SyncGroupResponse, ErrorCode> {
         loop {
             let joined = self.join(9);
@@ -214,7 +215,7 @@ pub(crate) fn delete(client: &mut Client, group: &str) -> ErrorCode {
     client.call(&request, 2).results.remove(0).error_code
 }
 
-/// Bytes that the groups' share holds.
+/// The bytes in use in the broker's memory budget for groups.
 pub(crate) fn groups_share(server: &Running) -> u64 {
     let report = server.budgets();
     report.iter().find(|budget| budget.name.ends_with("groups")).unwrap().used

@@ -54,10 +54,12 @@ fn fifty_members_that_join_at_once_form_one_generation_and_leave_nothing_behind(
             let (sender, server, generations) = (sender.clone(), &server, &generations);
             scope.spawn(move || {
                 let mut member = Member::new(server, "crowd");
-                // Together more than a small response: the leader's goes through the control share.
+                // The members' metadata together exceeds a small response, so the leader's JoinGroup response uses the
+                // memory budget for control requests.
                 member.metadata = vec![number as u8; 1000];
                 assert_eq!(member.settle().assignment, member.id.as_bytes());
-                // One that comes late on a slow machine makes another generation, which the others hear of.
+                // On a slow machine a member may join late and cause another generation, which the other members must then
+                // join.
                 wait_until("all are in one generation", || {
                     if member.heartbeat(4) == ErrorCode::REBALANCE_IN_PROGRESS {
                         assert_eq!(member.settle().assignment, member.id.as_bytes());
@@ -93,7 +95,7 @@ fn a_waiting_member_that_never_learnt_its_id_goes_with_its_connection() {
     let mut first = Member::new(&server, "g");
     first.settle();
     let second = Member::new(&server, "g");
-    // Version 0 waits at once and has no id to come back with.
+    // With JoinGroup v0, a new member waits in its first request and has no member id with which to rejoin.
     let stream = second.client.send_only(&second.join_request(0), 0);
     wait_until("the second waits", || describe(&mut first.client, "g").members.len() == 2);
     stream.shutdown(Shutdown::Both).unwrap();
@@ -121,7 +123,7 @@ fn a_waiting_member_with_an_id_keeps_its_place_for_one_session_and_can_come_back
     let stream = second.client.send_only(&second.join_request(9), 9);
     wait_until("the second waits", || describe(&mut first.client, "g").members.len() == 2);
     stream.shutdown(Shutdown::Both).unwrap();
-    // It comes back on another connection, and both end up in one generation.
+    // The member rejoins on another connection, and both members end up in one generation.
     second.client = server.client();
     std::thread::scope(|scope| {
         let second = scope.spawn(move || {
@@ -135,7 +137,7 @@ fn a_waiting_member_with_an_id_keeps_its_place_for_one_session_and_can_come_back
         }
         assert_eq!(describe(&mut first.client, "g").members.len(), 2);
         assert_eq!(second.heartbeat(4), ErrorCode::NONE);
-        // It falls silent: after its session, which is a short one from now on, it is gone.
+        // The member stops sending heartbeats, and is removed when its session, which is now short, expires.
         second.session_timeout_ms = 400;
         let mut falls_silent = second.client.send_only(&second.join_request(9), 9);
         wait_until("the first hears of it", || first.heartbeat(4) == ErrorCode::REBALANCE_IN_PROGRESS);
@@ -160,7 +162,7 @@ fn a_static_member_comes_back_with_its_assignment_and_fences_its_former_self() {
     assert_eq!(new.sync(5, &[]).assignment, old.id.as_bytes());
     assert_eq!(old.heartbeat(4), ErrorCode::FENCED_INSTANCE_ID);
     assert_eq!(new.heartbeat(4), ErrorCode::NONE);
-    // An administrator removes it by its name alone.
+    // An administrator removes the static member by its instance id alone.
     let request = LeaveGroupRequest {
         group_id: "g".to_string(),
         members: ["instance-1", "instance-2"]
@@ -222,7 +224,7 @@ fn shutdown_sends_waiting_members_to_another_coordinator() {
         wait_until("the second waits", || describe(&mut watched.client, "g").members.len() == 2);
         std::thread::sleep(Duration::from_millis(20));
         server.restart();
-        // Told so, or cut off: never left waiting.
+        // The waiting member gets NOT_COORDINATOR or is disconnected; it is never left waiting.
         if let Some(response) = waiting.join().unwrap() {
             assert_eq!(response.error_code, ErrorCode::NOT_COORDINATOR);
         }

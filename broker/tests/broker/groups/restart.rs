@@ -6,7 +6,7 @@ use weir_testkit::wait_until;
 use super::member::{Member, QUICK, all_offsets, commit_topic, delete, describe, groups_share};
 use crate::support::{Client, Running};
 
-/// Offsets as soon as they are loaded.
+/// Waits until the coordinator has loaded the group, and returns its committed offsets.
 fn loaded_offsets(client: &mut Client, group: &str) -> Vec<(String, i32, i64)> {
     client.find_coordinator(group);
     all_offsets(client, group)
@@ -28,7 +28,7 @@ fn groups_members_and_offsets_survive_a_restart() {
         let expected = [orders(0, 5), orders(1, if round == 1 { 7 } else { 8 })];
         assert_eq!(loaded_offsets(&mut member.client, "g"), expected);
         assert_eq!(describe(&mut member.client, "g"), before);
-        // The member goes on as if nothing had been.
+        // After the broker restarts, the member continues without rejoining.
         assert_eq!(member.heartbeat(4), ErrorCode::NONE);
         assert_eq!(member.commit("orders", &[(1, 8)]), [ErrorCode::NONE]);
     }
@@ -50,7 +50,7 @@ fn a_member_that_does_not_come_back_after_a_restart_is_dropped() {
     let mut server = Running::start(QUICK);
     let mut member = Member::new(&server, "g");
     member.session_timeout_ms = 300;
-    // On a machine that is slow a session may end before it has begun.
+    // Retry the join, because on a slow machine the session may expire before the member has synced.
     while let Err(code) = member.try_settle() {
         assert_eq!(code, ErrorCode::UNKNOWN_MEMBER_ID);
         member.id = String::new();

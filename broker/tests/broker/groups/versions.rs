@@ -289,7 +289,7 @@ fn requests_before_there_is_a_coordinator_are_sent_to_look_for_it() {
     assert_eq!(describe(&mut client, "g").error_code, ErrorCode::NOT_COORDINATOR);
     assert_eq!(delete(&mut client, "g"), ErrorCode::NOT_COORDINATOR);
     assert!(client.call(&ListGroupsRequest::default(), 5).groups.is_empty());
-    // Even where nothing is asked for.
+    // OffsetDelete returns NOT_COORDINATOR even if the request names no topics.
     let mut nothing = OffsetDeleteRequest { group_id: "g".to_string(), topics: Vec::new() };
     assert_eq!(client.call(&nothing, 0).error_code, ErrorCode::NOT_COORDINATOR);
     nothing.group_id = String::new();
@@ -304,7 +304,7 @@ fn requests_before_there_is_a_coordinator_are_sent_to_look_for_it() {
         topics: Some(vec![topics()]),
         ..OffsetFetchRequest::default()
     };
-    // In version 1 only partitions have an error.
+    // In OffsetFetch v1, errors are reported only per partition.
     let response = client.call(&request, 1);
     let partition = &response.topics[0].partitions[0];
     assert_eq!((partition.error_code, partition.committed_offset), (ErrorCode::NOT_COORDINATOR, -1));
@@ -318,7 +318,7 @@ fn requests_before_there_is_a_coordinator_are_sent_to_look_for_it() {
 fn bytes_after_a_request_are_passed_over_as_kafka_does() {
     let server = Running::start(QUICK);
     let mut client = server.client();
-    // librdkafka asks so for the metadata of all topics.
+    // librdkafka sends these extra trailing bytes when it requests the metadata of all topics.
     let all = MetadataRequest { topics: None, ..MetadataRequest::default() };
     let response = client.call_with_tail(&all, 13, &[0, 0, 0]);
     assert_eq!(response.brokers.len(), 1);

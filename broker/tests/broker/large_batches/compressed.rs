@@ -47,7 +47,8 @@ fn offset_at(client: &mut Client, topic: &str, timestamp: i64) -> Result<i64, Er
 fn every_codec_is_stored_recompressed_and_searched_at_every_size() {
     let server = start("");
     let mut client = server.client();
-    // In place, in memory, spooled, and in memory with an output that must be spooled.
+    // The sizes cover each way to process a batch: in place, in memory, spooled to disk, and in memory with an output that
+    // must be spooled.
     for value in [noise(100), noise(200_000), noise(1_300_000), vec![0; 5 << 20]] {
         let values = [&b"first"[..], &value, b"last"];
         let plain = batch_of(Codec::None, &values);

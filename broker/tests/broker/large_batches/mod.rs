@@ -12,7 +12,8 @@ use weir_protocol::records::{BatchBuilder, BatchHeader, Codec, HEADER_SIZE_BYTES
 
 use crate::support::{self, Client, Running, produce_request};
 
-/// Requests that are sent before the first response is read, so that some have arrived when it is their turn.
+/// The number of requests sent before the first response is read, so that some have fully arrived by the time the broker
+/// reads them.
 const AT_ONCE: usize = 8;
 
 fn start(properties: &str) -> Running {

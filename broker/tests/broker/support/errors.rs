@@ -31,7 +31,7 @@ pub(crate) fn record() {
             .init();
         let print = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |info| {
-            // A test's own assertion fails that test by itself.
+            // A panic from a test's own assertion need not be recorded, because it fails that test by itself.
             if !info.location().is_some_and(|at| at.file().contains("/tests/")) {
                 SEEN.lock().push(info.to_string());
             }

@@ -18,7 +18,7 @@ use weir_protocol::wire::{DecodeError, EncodeError, Reader, Sink};
 
 /// A request and the response that belongs to it.
 pub(crate) trait Call {
-    /// The response.
+    /// The type of the response to this request.
     type Response: std::fmt::Debug;
     /// The api key.
     const API: ApiKey;
@@ -119,7 +119,7 @@ calls! {
     UpdateFeaturesRequest => UpdateFeaturesResponse;
 }
 
-/// A running server; stops with its drop.
+/// A running test server, which is stopped on drop.
 pub(crate) struct Running {
     runtime: tokio::runtime::Runtime,
     server: Option<Server>,
@@ -129,13 +129,13 @@ pub(crate) struct Running {
 }
 
 impl Running {
-    /// Starts a server with these lines of properties beside the ones that every test needs. Retention stays away:
-    /// records of tests may be stamped with any time.
+    /// Starts a server with the given properties in addition to those that every test needs. Retention is disabled, because
+    /// test records may have any timestamp.
     pub(crate) fn start(properties: &str) -> Running {
         Running::start_plain(&format!("log.initial.task.delay.ms=86400000\n{properties}"))
     }
 
-    /// As [`Running::start`], with nothing that a test of all properties would see.
+    /// Starts a server like [`Running::start`], but without the extra settings that a test of all properties would notice.
     pub(crate) fn start_plain(properties: &str) -> Running {
         let runtime =
             tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
@@ -169,7 +169,7 @@ impl Running {
         }
     }
 
-    /// Stops it, and does something with its directory before that goes.
+    /// Stops the server, and runs a callback on its directory before that is deleted.
     pub(crate) fn stop_and(mut self, work: impl FnOnce()) {
         self.stop();
         work();
@@ -190,7 +190,7 @@ impl Running {
         self.address.port()
     }
 
-    /// A figure on `/metrics`; the server must have been started with an `http.listener`.
+    /// The value of a metric on `/metrics`. The server must have been started with an `http.listener`.
     pub(crate) fn metric(&self, name: &str) -> u64 {
         let page = self.page("/metrics");
         let line = page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
@@ -212,7 +212,7 @@ impl Running {
         self.metric(&format!("weir_limit_reached_total{{property=\"{property}\"}}"))
     }
 
-    /// Waits until no budget has anything leased, but for the page that asks.
+    /// Waits until no memory budget has anything leased, except for the HTTP request that checks this.
     pub(crate) fn assert_at_rest(&self) {
         self.wait_until("still leased", || self.budgets().iter().all(|budget| budget.used == 0));
     }
@@ -227,7 +227,7 @@ impl Running {
         self.server.as_ref().unwrap().budgets()
     }
 
-    /// A new connection.
+    /// Opens a new client connection to the test server.
     pub(crate) fn client(&self) -> Client {
         Client::connect(self.address)
     }
@@ -271,7 +271,7 @@ impl Client {
         Client { stream, correlation_id: 0 }
     }
 
-    /// Waits no longer than this for a response.
+    /// Returns this client with the given timeout for responses.
     pub(crate) fn timeout(self, limit: Duration) -> Client {
         self.set_timeout(limit);
         self
@@ -292,7 +292,7 @@ impl Client {
         self.exchange(request, version, tail).unwrap()
     }
 
-    /// As [`Client::call`]; otherwise the reason why there is no response.
+    /// Sends a request like [`Client::call`], but returns the reason if there is no response.
     pub(crate) fn call_or_reason<C: Call>(
         &mut self,
         request: &C,
@@ -313,7 +313,7 @@ impl Client {
         }
     }
 
-    /// Sends a request and does not wait; the connection it went by.
+    /// Sends a request without waiting for the response, and returns a handle to its connection.
     pub(crate) fn send_only<C: Call>(&self, request: &C, version: i16) -> TcpStream {
         (&self.stream).write_all(&frame(request, version, self.correlation_id + 1, &[])).unwrap();
         self.stream.try_clone().unwrap()
