@@ -607,13 +607,13 @@ impl Emitter<'_> {
         vec![out.join(" ")]
     }
 
-    /// A range that reaches the last version stays open.
+    /// Makes a version range open-ended if it reaches the message's last version.
     fn trim(&self, range: Versions) -> Versions {
         if range.hi == self.message.valid.hi { Versions { lo: range.lo, hi: i16::MAX } } else { range }
     }
 }
 
-/// `condition`, which has no `&&` or `||`, negated.
+/// Negates the Rust expression `condition`, which must contain no `&&` or `||`.
 fn negate(condition: &str) -> String {
     if let Some(inner) = condition.strip_prefix('!') {
         inner.to_owned()

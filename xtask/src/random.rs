@@ -39,7 +39,8 @@ impl Filler<'_> {
         }
         let mut tags: Vec<(u32, Vec<u8>)> = Vec::new();
         for field in fields.iter().filter(|f| f.versions.contains(version)) {
-            // Kafka does not write a tagged field with its default value, so such bytes would not come back equal.
+            // Avoid a tagged field with its default value: Kafka does not write one, so the bytes would differ after a round
+            // trip.
             if let Some(tag) = field.tag.filter(|_| self.rng.u64(..2) == 0) {
                 let mut value = Vec::new();
                 if self.tagged(field, depth, &mut value) {
@@ -78,7 +79,8 @@ impl Filler<'_> {
                     && field.is_nullable()
                     && self.rng.u64(..3) == 0
                 {
-                    // A null whose default is a value; inside a tag the marker is a uvarint.
+                    // Write a null; inside a tagged field its marker is a uvarint. Report whether null differs from the
+                    // field's default.
                     out.push(0);
                     return field.default.is_none();
                 }
@@ -181,7 +183,7 @@ impl Filler<'_> {
             Base::Int8 => out.push(value as u8),
             Base::Int16 | Base::Uint16 | Base::ErrorCode => out.extend((value as u16).to_be_bytes()),
             Base::Uint32 | Base::Int32 => out.extend((value as u32).to_be_bytes()),
-            // A finite number: not every NaN survives a Java double.
+            // Generate a finite number, because not every NaN keeps its bits in a Java double.
             Base::Float64 => out.extend(f64::from(value as u32).to_be_bytes()),
             _ => out.extend(value.to_be_bytes()),
         }

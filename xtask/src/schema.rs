@@ -5,9 +5,9 @@ use std::collections::HashMap;
 /// An inclusive range of versions; empty if `lo > hi`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Versions {
-    /// First version.
+    /// The first version in the range.
     pub lo: i16,
-    /// Last version, `i16::MAX` if open.
+    /// The last version in the range, or `i16::MAX` if the range is open-ended.
     pub hi: i16,
 }
 
@@ -66,11 +66,11 @@ pub enum Base {
     Bytes,
     Uuid,
     ErrorCode,
-    /// Index into [`Message::structs`].
+    /// A field of a struct type, identified by its index in [`Message::structs`].
     Struct(usize),
 }
 
-/// One field.
+/// One field of a struct in the message schema.
 #[derive(Debug, Clone)]
 pub struct Field {
     /// The field's name in snake case.
@@ -83,7 +83,7 @@ pub struct Field {
     pub versions: Versions,
     /// The versions in which the field may be null.
     pub nullable: Versions,
-    /// Explicit default, as written.
+    /// The field's explicit default value, as written in the schema.
     pub default: Option<String>,
     /// Whether versions that lack the field drop its value silently.
     pub ignorable: bool,
@@ -121,7 +121,7 @@ pub enum Kind {
     Value,
 }
 
-/// One message.
+/// The schema of one message.
 #[derive(Debug, Clone)]
 pub struct Message {
     /// Whether the message is a request, a response, a record or another kind.
@@ -130,7 +130,7 @@ pub struct Message {
     pub key: Option<i16>,
     /// The versions that the message has.
     pub valid: Versions,
-    /// Flexible versions.
+    /// The versions in which the message uses the flexible encoding (KIP-482).
     pub flexible: Versions,
     /// The message itself first, then its nested structs.
     pub structs: Vec<Struct>,
@@ -164,7 +164,7 @@ pub fn parse(file: &str, text: &str) -> Result<Vec<SchemaFile>, Error> {
     let doc = text.lines().next().unwrap_or_default().trim_start_matches('#').trim().to_owned();
     let mut schemas: Vec<SchemaFile> = Vec::new();
     let mut api = None;
-    // (indent of its fields, index of the struct) from the message down to the struct being read.
+    // A stack of the structs being parsed, from the message inwards, each as the indentation of its fields and its index.
     let mut open: Vec<(usize, usize)> = Vec::new();
     for (number, line) in text.lines().enumerate() {
         let fail = |what: &str| format!("{file}:{}: {what}: {line:?}", number + 1);
@@ -343,7 +343,7 @@ fn parse_field(words: &[&str], message: &mut Message) -> Result<(Field, Option<u
     Ok((field, opened))
 }
 
-/// `ListOffsets` to `list_offsets`.
+/// Converts a name to snake case, such as `ListOffsets` to `list_offsets`.
 pub fn snake(name: &str) -> String {
     let mut out = String::new();
     for c in name.chars() {

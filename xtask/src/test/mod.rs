@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use crate::{cargo, generate};
 
-/// The version that is installed if none is on the path.
+/// The version of cargo-nextest that is installed if none is on the `PATH`.
 const NEXTEST_VERSION: &str = "0.9.132";
 const NEXTEST_NOTHING_MATCHED: i32 = 4;
 const PYTEST_NOTHING_MATCHED: i32 = 5;

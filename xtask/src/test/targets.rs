@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::{fs, io};
 
-/// Cargo's flags for those binaries. Too many only cost time, so any module name counts.
+/// Returns the Cargo flags that select the test binaries that may contain a matching test. Selecting too many only costs
+/// time, so any module name counts as a match.
 pub(super) fn matching(root: &Path, word: &str) -> io::Result<BTreeSet<String>> {
-    // Each part of a path must match within one name.
+    // Each `::`-separated part of a test filter must match within one module or test name.
     let parts: Vec<&str> = word.split(':').collect();
     let matches = |path: &Path| -> io::Result<bool> {
         let mut names = String::new();
