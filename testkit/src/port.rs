@@ -3,8 +3,8 @@
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::ops::Range;
 
-/// Below the ephemeral range, where an outgoing connection could take a port before its server listens. `weir demo` (from
-/// 12,500) and the process tests (from 15,000) have other ranges.
+/// The ports for test servers. They are below the ephemeral range, in which an outgoing connection could take a port before
+/// its server listens. `weir demo` (from 12,500) and the process tests (from 15,000) have other ranges.
 const PORTS: Range<u16> = 10_000..12_500;
 
 /// A free TCP port on the loopback interface, which no other test gets while this process lives.

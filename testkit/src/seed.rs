@@ -26,7 +26,8 @@ pub fn rng() -> Rng {
     Rng::with_seed(seed())
 }
 
-/// One seed for each of [`rounds(count)`](rounds) runs. With the last one printed as `WEIR_SEED`, the failed run comes first.
+/// Returns one seed for each of [`rounds(count)`](rounds) runs. Setting `WEIR_SEED` to the last seed printed repeats the
+/// failed run first.
 pub fn seeds(count: u64) -> impl Iterator<Item = u64> {
     let first = first_seed();
     (0..rounds(count)).map(move |index| print(first.wrapping_add(index)))
