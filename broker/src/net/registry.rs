@@ -21,7 +21,7 @@ use crate::runtime::task::Task;
 use crate::telemetry::Telemetry;
 use crate::telemetry::rate::Rate;
 
-/// Connections for which the tables keep capacity.
+/// The number of connections for which the registry's tables always keep capacity.
 const KEPT_ENTRIES: usize = 1024;
 
 /// Why a connection was refused.
@@ -72,7 +72,7 @@ impl Bound {
 /// What limits new connections; replaced as a whole when a property changes.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ConnectionLimits {
-    /// `max.connections`, at most what the plan charges.
+    /// The limit on open connections: `max.connections`, but at most what the memory plan provides for.
     pub(crate) total: u32,
     pub(crate) bound: Bound,
     /// The most connections from one IP address (`max.connections.per.ip`).

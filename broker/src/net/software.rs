@@ -46,7 +46,7 @@ impl Software {
     }
 }
 
-/// Each slot has its number of connections, and is free while that is 0.
+/// The table of client software. Each slot counts its connections, and is free while that count is 0.
 #[derive(Debug)]
 pub(super) struct SoftwareTable([(Software, u32); SLOTS]);
 

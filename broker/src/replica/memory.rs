@@ -150,7 +150,7 @@ impl ReplicaMemory {
         Ok(())
     }
 
-    /// Call it when the log of `name` is open or deleted.
+    /// Removes partition `name` from the logs that startup left closed. Call it when that log is opened or deleted.
     pub(crate) fn forget(&mut self, name: &TopicPartition) {
         self.deferred.remove(name);
     }

@@ -206,7 +206,7 @@ fn check_readable(wanted: &Wanted, partition: &Partition, params: &FetchParams) 
     }
 }
 
-/// What a response would hold if it were sent now.
+/// The plan of a fetch response: what the response would hold if it were sent now.
 pub(crate) struct FetchPlan {
     pub(crate) results: Vec<PartitionFetch>,
     pub(crate) record_bytes: u64,
@@ -217,7 +217,7 @@ pub(crate) struct FetchPlan {
     pub(super) is_urgent: bool,
     /// [`FetchPlan::read_deferred`] must run before the plan is used.
     pub(crate) has_deferred: bool,
-    /// Covers the plan, and the response that is made from it.
+    /// The memory lease for the fetch plan, and for the response that is made from it.
     pub(crate) lease: Lease,
 }
 

@@ -19,7 +19,7 @@ use crate::telemetry::meter::{Meter, Windows};
 const ENTRY_BYTES: usize = 2 * size_of::<(Box<str>, Replicas)>() + 32;
 const UNLIMITED: u64 = u64::MAX;
 
-/// The throttles of both sides. Clones share their state.
+/// The replication throttles of the leader side and the follower side. Clones share their state.
 #[derive(Clone, Debug)]
 pub(crate) struct ReplicationThrottles {
     /// Throttles what this broker sends to followers.
@@ -75,7 +75,8 @@ pub(crate) struct ReplicationThrottle {
 struct Topics {
     by_name: BTreeMap<Box<str>, Replicas>,
     lease: Lease,
-    /// A list did not fit in memory. Until restart, every replica counts as throttled, so that the rate still holds.
+    /// Set if a list of throttled replicas did not fit in memory. Until restart, every replica then counts as throttled, so
+    /// that the rate limit still holds.
     is_incomplete: bool,
 }
 
@@ -107,7 +108,7 @@ impl ReplicationThrottle {
         }
     }
 
-    /// Whether the recorded traffic is above the rate now.
+    /// Whether the recorded replication traffic currently exceeds the throttle rate.
     pub(crate) fn is_exceeded(&self) -> bool {
         let limit = self.bytes_per_second.load(Ordering::Relaxed);
         limit != UNLIMITED && self.rate() > limit as f64
@@ -197,7 +198,7 @@ impl Replicas {
 mod tests {
     use super::*;
 
-    /// Windows of an hour, so that nothing expires during a test.
+    /// The rate is measured over intervals of an hour, so that no sample expires during a test.
     fn throttle(budget: &Budget) -> ReplicationThrottle {
         ReplicationThrottle::new("rate", "replicas", Windows { count: 2, size_ms: 3_600_000 }, budget)
     }

@@ -19,12 +19,12 @@ pub(crate) use weir_metadata::controller::is_internal_topic as is_internal;
 use super::Partition;
 use crate::telemetry::metrics::Traffic;
 
-/// What a topic's configuration means for its requests.
+/// The settings derived from a topic's configuration that its requests and logs use.
 #[derive(Debug)]
 pub(crate) struct TopicSettings {
     /// The topic's configuration, with the broker's defaults filled in.
     pub(crate) config: TopicConfig,
-    /// The settings of the topic's logs, which share it.
+    /// The log settings that all logs of the topic share.
     pub(crate) log_config: Arc<LogConfig>,
 }
 
@@ -60,7 +60,7 @@ struct Partitions {
 
 impl Partitions {
     fn position(&self, index: i32) -> Result<usize, usize> {
-        // If all partitions are local, the index is the position.
+        // If all partitions of the topic are on this broker, a partition's index is also its position in the list.
         match self.local.get(index as usize) {
             Some((found, _)) if *found == index => Ok(index as usize),
             _ => self.local.binary_search_by_key(&index, |(index, _)| *index),

@@ -27,7 +27,8 @@ struct Permit {
     bumps_epoch: bool,
     /// Whether this permit represents a marker that is being appended. Such a permit allows no batch.
     is_marker: bool,
-    /// A follower's copy of a marker revokes no guard, so a guard ends with the leadership.
+    /// The leader epoch in which the permit was issued. A follower's copy of a transaction marker revokes no verification
+    /// guard, so a guard must end with the leadership.
     leader_epoch: i32,
     /// Whether the transaction verification still holds. The mutex stays locked while the verified batch is appended.
     is_valid: Mutex<bool>,
@@ -77,7 +78,7 @@ impl VerificationGuard {
                 .is_some_and(|it| it.current_txn_start_offset >= 0 && it.producer_epoch == epoch)
     }
 
-    /// Whether a marker has arrived since the guard was taken.
+    /// Whether a transaction marker has arrived since this verification guard was taken.
     pub(crate) fn is_revoked(&self) -> bool {
         !*self.permit.is_valid.lock()
     }
@@ -181,7 +182,7 @@ impl Partition {
     ) -> Result<AppendInfo, StorageError> {
         let append = || {
             if let Some(known) = self.active_producer(producer.id) {
-                // A late duplicate must not end the next transaction, which has the marker's epoch.
+                // A late duplicate of a transaction marker must not end the next transaction, which has the marker's epoch.
                 let is_next = bumps_epoch && known.current_txn_start_offset >= 0 && producer.epoch < i16::MAX;
                 if producer.epoch < known.producer_epoch
                     || (is_next && producer.epoch == known.producer_epoch)

@@ -18,7 +18,8 @@ const CHAIN_LENGTH: usize = 3;
 pub(super) struct Wakeup<S> {
     is_set: AtomicBool,
     notify: Notify,
-    /// `Some` while a fetch waits, with the session that it wakes when its wait ends.
+    /// `Some` while a fetch waits. It holds the next session in the wake-up chain, which this fetch wakes when its wait
+    /// ends.
     successor: Mutex<Option<Option<Arc<S>>>>,
 }
 

@@ -17,7 +17,8 @@ const LARGE_HOLDER_BYTES: u64 = 64 << 10;
 const LARGE_HOLDER_TIMEOUT: Duration = Duration::from_millis(500);
 const RETRY_EVERY: Duration = Duration::from_millis(50);
 
-/// Waits for the budget's own holders as long as it takes, and for other uses of the pool for about [`TIMEOUT`].
+/// Leases memory from a budget. Waits without limit for the budget's own holders to release memory, and for about
+/// [`TIMEOUT`] for other budgets of the shared pool.
 pub(crate) async fn lease_or_retry(
     budget: &Budget,
     bytes: u64,
@@ -55,7 +56,7 @@ pub(crate) async fn lease_while_holding(
         Err(error) if error.is_retriable() => {}
         done => return done,
     }
-    // Boxed, to keep the timers out of the future of every request.
+    // The wait for memory is boxed, to keep its timers out of the future of every request.
     Box::pin(async move {
         let others_wait = async {
             sleep(LARGE_HOLDER_TIMEOUT).await;

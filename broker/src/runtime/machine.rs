@@ -26,7 +26,7 @@ fn limit_below(root: &Path) -> Option<MemoryLimit> {
     limits_below(root).into_iter().map(|(limit, _)| limit).min_by_key(|limit| limit.bytes)
 }
 
-/// Each limit, with the bytes that count against it.
+/// Each memory limit on this process, with the bytes that count against it.
 fn limits_below(root: &Path) -> Vec<(MemoryLimit, u64)> {
     let meminfo = read_to_string(root.join("proc/meminfo")).unwrap_or_default();
     let field = |name| {

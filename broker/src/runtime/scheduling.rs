@@ -106,7 +106,7 @@ impl Watchdog {
             while stopped.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 let yielded = std::mem::take(&mut *YIELDED.lock());
                 yielded.into_iter().for_each(Waker::wake);
-                // The empty tasks must not pile up while all workers are stuck.
+                // The empty tasks that the watchdog spawns must not pile up while all workers are stuck.
                 if last.is_finished() && is_any_worker_busy(&runtime) {
                     last = runtime.spawn(async {});
                 }

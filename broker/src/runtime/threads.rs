@@ -1,4 +1,4 @@
-//! The runtime of a server, with as many threads as the plan charges.
+//! Builds a server's Tokio runtime, with as many threads as the memory plan provides for.
 
 use std::io;
 

@@ -19,7 +19,7 @@ const AUDIT: &str = "weir::audit";
 /// The maximum bytes of a client's text in one field of the audit log.
 const LOGGED_BYTES: usize = 256;
 
-/// An `authorized_operations` field that the client did not ask for.
+/// The value of an `authorized_operations` response field that the client did not ask for.
 pub(crate) const OPERATIONS_NOT_ASKED: i32 = i32::MIN;
 
 struct Settings {

@@ -220,7 +220,7 @@ impl Tls {
         self.listeners.get(listener)?.as_ref().map(|_| &self.budgets.sessions)
     }
 
-    /// Loads again whatever has changed, in the properties or in a file. It blocks.
+    /// Reloads the TLS configuration of each listener whose properties or files have changed. It blocks.
     pub(crate) fn reload(&self, config: &ArcSwap<BrokerConfig>) {
         self.listeners().for_each(|listener| listener.reload(config, &self.budgets));
     }

@@ -59,7 +59,7 @@ pub(crate) async fn accept_all(broker: Arc<Broker>, listener: TcpListener, index
                     tokio::time::sleep(pause).await;
                 }
                 while !is_protected && let Some(pause) = broker.network.registry.pause(Instant::now()) {
-                    // Later connections wait in the kernel's backlog.
+                    // Meanwhile, later connections wait in the kernel's listen backlog.
                     note_rate(&broker, peer, broker.config.load().get(RATE).into());
                     tokio::time::sleep(pause).await;
                 }
@@ -87,7 +87,8 @@ pub(crate) async fn accept_all(broker: Arc<Broker>, listener: TcpListener, index
                     && is_protected
                     && displace_client(&broker, refused, |it| it != index).await
                 {
-                    // A lowered limit can be exceeded by many. Memory may be short for reasons other than connections.
+                    // After a connection limit is lowered, many connections can be above it. Memory may also be short for
+                    // reasons other than connections.
                     let was_memory = matches!(refused, Refused::Memory);
                     registered = broker.network.registry.register(peer, index);
                     if was_memory {
@@ -117,7 +118,7 @@ pub(crate) async fn accept_all(broker: Arc<Broker>, listener: TcpListener, index
     }
 }
 
-/// The rate that is set with the listener's prefix. It applies in addition to the broker's.
+/// The connection creation rate that is set with the listener's prefix. It applies in addition to the broker-wide rate.
 fn listener_rate(broker: &Broker, index: usize) -> Option<u32> {
     let setting = broker.config.load().listener_setting(broker.listener_name(index), None, RATE.name)?;
     setting.value.parse().ok().filter(|_| setting.name != RATE.name)
@@ -146,7 +147,8 @@ async fn free_login_memory(broker: &Broker, index: usize, is_protected: bool) ->
         {
             break;
         }
-        // Any connection frees memory of the pool, but only one with TLS helps at the limit of sessions.
+        // Closing any connection frees memory of the shared pool, but at the limit on TLS sessions only closing a TLS
+        // connection helps.
         let needs_tls = sessions.is_some_and(|it| it.used() + LOGIN_BYTES > it.limit());
         let helps = |listener: usize| !needs_tls || sessions_of(listener).is_some();
         let is_freed = displace_idle(broker, &Refused::Memory, helps).await

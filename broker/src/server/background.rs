@@ -26,7 +26,7 @@ const REAP_EVERY: Duration = Duration::from_millis(250);
 const RECLAIM_EVERY: Duration = Duration::from_millis(500);
 /// How often unused pooled buffers are freed.
 const TRIM_EVERY: Duration = Duration::from_secs(5);
-/// Quantiles of request times are of the last one to two windows.
+/// The length of one measuring interval. Quantiles of request times cover the last one to two intervals.
 const METRICS_WINDOW: Duration = Duration::from_secs(60);
 /// How often log maintenance runs.
 const LOGS_EVERY: Duration = Duration::from_millis(500);
@@ -229,7 +229,7 @@ impl Schedule {
         let now = Instant::now();
         let delay = broker.config.load().get(keys::LOG_INITIAL_TASK_DELAY_MS).max(0) as u64;
         let retention = now + Duration::from_millis(delay);
-        // An operator may have set the delay to keep records from expiring.
+        // An operator may have set the initial delay of log maintenance to keep records from expiring.
         let is_delay_set =
             broker.node.static_config.written().get(keys::LOG_INITIAL_TASK_DELAY_MS.name).is_some();
         Schedule {

@@ -31,7 +31,7 @@ fn read(config: &BrokerConfig) -> Option<u64> {
     std::str::from_utf8(&bytes).ok()?.trim().parse().ok()
 }
 
-/// The most that the budget may be raised to. Beyond it, the OOM killer would stop the process.
+/// The most that the memory budget may be raised to. Beyond it, the OOM killer would stop the process.
 fn ceiling_bytes() -> u64 {
     machine::memory_limit().map_or(u64::MAX, |limit| limit.bytes)
 }

@@ -19,7 +19,7 @@ pub(super) async fn run(broker: Arc<Broker>) {
     loop {
         let backoff =
             Duration::from_millis(broker.config.load().get(keys::LOG_CLEANER_BACKOFF_MS).max(0) as u64);
-        // Sleep in steps, so that a changed backoff applies soon.
+        // Sleep in short steps, so that a change of the log cleaner's backoff applies soon.
         tokio::time::sleep(backoff.saturating_sub(idle_since.elapsed()).clamp(POLL_EVERY, 10 * POLL_EVERY))
             .await;
         if idle_since.elapsed() < backoff || !is_enabled(&broker.config.load()) {

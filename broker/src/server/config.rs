@@ -163,7 +163,7 @@ pub(super) fn group_limits(config: &BrokerConfig, share_bytes: u64) -> Limits {
         members: config.get(keys::MAX_GROUP_MEMBERS).max(0) as usize,
         offsets: config.get(keys::MAX_GROUP_OFFSETS).max(0) as usize,
         member_bytes: (share_bytes / 4).min(1 << 20) as usize,
-        // The lease limits the state, and follows a raised budget.
+        // The coordinator's memory lease limits its state, and follows a raised memory budget.
         state_bytes: usize::MAX,
         ..Limits::default()
     }

@@ -30,7 +30,7 @@ pub fn raise_descriptor_limit() -> u64 {
 pub(super) struct Descriptors {
     files: u64,
     pub(super) connections: u64,
-    /// What is left for connections, which a raised budget may use.
+    /// The file descriptors that are left for connections, which a raised memory budget may use.
     pub(super) for_connections: u64,
     pub(super) spools: u64,
 }

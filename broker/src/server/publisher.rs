@@ -178,7 +178,7 @@ impl Broker {
         let (config, notes) =
             self.config.load().with_dynamic(&configs.broker_default(), &configs.broker(self.node.id));
         for note in notes {
-            // The text may repeat a value that a client wrote.
+            // The logged text may repeat a config value that a client wrote.
             tracing::warn!(property = note.property, "{}", note.text.replace(char::is_control, " "));
         }
         release::warn_of_broker(&config);

@@ -74,7 +74,7 @@ impl Server {
     }
 }
 
-/// Memory and file descriptors are divided. Nothing is locked or written yet.
+/// The startup phase in which memory and file descriptors have been divided. Nothing is locked or written yet.
 struct Planned {
     /// The configuration, with the defaults that follow from the plan. Reading the metadata adds the Kafka release and the
     /// check of TLS changes.
@@ -87,7 +87,7 @@ struct Planned {
     began: Instant,
 }
 
-/// The directories are locked and the ports are bound. Only the HTTP probes are served.
+/// The startup phase in which the directories are locked and the ports are bound. Only the HTTP probes are served.
 struct Locked {
     /// The controller process of a combined node, set once the metadata is read.
     controller: Option<Supervisor>,
@@ -113,7 +113,7 @@ struct Checked {
     locked: Locked,
 }
 
-/// The broker is registered and its logs are open.
+/// The startup phase in which the broker is registered and its logs are open.
 struct Recovered {
     registered: Registered,
     cluster_id: String,
@@ -122,13 +122,13 @@ struct Recovered {
     locked: Locked,
 }
 
-/// The broker exists, but the image has not been applied to it.
+/// The startup phase in which the broker exists, but the metadata image has not been applied to it.
 struct Assembled {
     image: MetadataImage,
     idle: Idle,
 }
 
-/// The broker has applied the image and has its partitions.
+/// The startup phase in which the broker has applied the metadata image and has its partitions.
 struct Applied {
     has_scram_users: bool,
     idle: Idle,
@@ -144,7 +144,7 @@ struct Idle {
     http: HttpServer,
 }
 
-/// The broker follows the metadata and runs its background tasks, but accepts no client yet.
+/// The startup phase in which the broker follows the metadata and runs its background tasks, but accepts no client yet.
 struct Running {
     server: Server,
     held: Vec<HeldListener>,
@@ -179,7 +179,7 @@ impl Planned {
             connections_are_set,
         )?;
         layout.counts.connections = descriptors.connections;
-        // Clients that all come back at once overrun Kafka's default of 50 in less than a millisecond.
+        // Clients that all reconnect at once overrun Kafka's default listen backlog of 50 in less than a millisecond.
         let backlog = i64::try_from(layout.counts.connections).unwrap_or(MAX_BACKLOG).clamp(50, MAX_BACKLOG);
         let config = budget::with_limits(&config, &layout).with_defaults(&[
             (keys::SOCKET_LISTEN_BACKLOG_SIZE.name, backlog),
@@ -260,7 +260,7 @@ impl Checked {
         self,
         interrupted: &mut (impl Future<Output = ()> + Unpin),
     ) -> Result<Recovered, ServerError> {
-        // Variables are dropped in reverse order, so the locks come first.
+        // Variables are dropped in reverse order, so the directory locks are declared first and released last.
         let Self { locked, tls, remote, identity, source } = self;
         let Locked { listeners, logs, planned: Planned { config, budgets, .. }, .. } = &locked;
         let registering = source.register(config, logs, budgets, &identity, listeners);
@@ -348,7 +348,8 @@ impl Assembled {
         let Self { idle, image } = self;
         let broker = &idle.broker;
         broker.follow(&MetadataImage::empty(), &image);
-        // The references were read again, perhaps long after the first check. Retention has not started yet.
+        // The config provider references were resolved again, perhaps long after their first check. Retention has not
+        // started yet.
         references::check(&broker.config.load()).map_err(ServerError::Metadata)?;
         if broker.layout().plan.limit > broker.config.load().memory_budget_bytes() {
             // The dynamic value that the broker started with was deleted or lowered meanwhile.

@@ -290,7 +290,7 @@ impl DeadLetterBatch<'_> {
         } else if self.size_bytes + bytes > self.max_bytes && key.or(value).is_some() {
             return self.add(None, None);
         }
-        // The builder's growing buffer, the batch and the request.
+        // The memory covers the batch builder's growing buffer, the finished batch and the Produce request.
         self.lease.try_grow(4 * bytes as u64)?;
         self.batch.append(now_ms(), key, value, &headers)?;
         self.size_bytes += bytes;
@@ -333,7 +333,7 @@ async fn send(turn: &Turn<'_>, topic: &Topic, index: i32, batch: Vec<u8>) -> Res
     if result.error_code.is_ok() { Ok(()) } else { Err(result.error_code.into()) }
 }
 
-/// Takes the path of a producer's batch, so that all configs of the topic apply.
+/// Appends a batch of dead letters the way a producer's batch is appended, so that all configs of the topic apply.
 async fn append(
     broker: &Broker,
     topic: &Topic,

@@ -55,7 +55,7 @@ async fn drive(broker: Arc<Broker>, leader: Arc<ShareLeader>, _counted: Arc<()>)
         Err(code) = persist(&broker, &leader) => code,
         Err(_) = expire_locks(&broker, &leader) => return,
         Err(_) = dead_letters::run(&broker, &leader) => return,
-        // No version is that high, so this ends when the share partition is closed.
+        // No state version is that high, so this wait ends only when the share partition is closed.
         _ = leader.written(u64::MAX) => return,
     };
     let is_fenced = matches!(
@@ -124,7 +124,8 @@ async fn load(broker: &Broker, leader: &ShareLeader) -> Result<i32, ErrorCode> {
             .call(&leader.key, &StateCommand::Read(leader.epoch), None)
             .await?;
         if stored.start_offset < 0 {
-            // Written before any delivery, or the next leader could begin after records that are still in flight.
+            // The share partition's initial state is written before any delivery, or the next leader could begin after
+            // records that are still in flight.
             stored.start_offset = first_offset(broker, leader).await?;
             (stored.leader_epoch, stored.delivery_complete_count) = (leader.epoch, 0);
             broker

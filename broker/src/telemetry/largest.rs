@@ -18,7 +18,7 @@ use weir_protocol::messages::{ApiKey, ErrorCode};
 
 use super::range::Range;
 
-/// Smaller requests are recorded only if a limit rejects them.
+/// Requests smaller than this are recorded in the table of largest requests only if a limit rejects them.
 pub(crate) const MIN_BYTES: usize = 1024;
 /// Every request of this size or more is recorded.
 pub(crate) const COUNTED_BYTES: usize = 256 * 1024;
@@ -179,7 +179,8 @@ impl Ranking {
     }
 }
 
-/// The two periods of a range. Each has the rankings of [`MAX_ROWS`].
+/// The current and the previous period of a time range. Each has rankings of the largest requests, of up to [`MAX_ROWS`]
+/// rows.
 #[derive(Debug, Default)]
 struct Periods {
     /// The number of the current period, counted from startup.

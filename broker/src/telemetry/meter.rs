@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-/// `quota.window.num` samples of `quota.window.size.seconds`.
+/// The sampling intervals of a quota meter: `quota.window.num` samples of `quota.window.size.seconds` each.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Windows {
     pub(crate) count: u64,
@@ -34,7 +34,7 @@ pub(crate) struct Meter {
     /// In a token bucket, the tokens missing from a full bucket as of `spent_at_ms`.
     spent: f64,
     spent_at_ms: u64,
-    /// From this time on, the meter is equivalent to a new one.
+    /// The time from which the meter is equivalent to a new one, because all recorded usage has expired.
     pub(crate) expires_ms: u64,
 }
 

@@ -235,7 +235,7 @@ pub(crate) struct Api {
     without_error: AtomicU64,
     /// The time from a request's header to the last byte of its response.
     pub(crate) total: Times,
-    /// The parts of `total`, in the order of [`RequestTimes`].
+    /// The times of the phases that make up a request's total time, in the order of [`RequestTimes`].
     pub(crate) parts: [Times; 4],
 }
 

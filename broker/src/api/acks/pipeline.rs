@@ -46,12 +46,13 @@ struct Queue {
     unsent: u16,
     /// The connection resumes reading once at most this many responses are unsent.
     resume_at: u16,
-    /// Removed with the last response, so that an idle connection keeps nothing of it.
+    /// The task that sends the delayed responses. It is removed with the last response, so that an idle connection keeps no
+    /// memory for it.
     task: Option<Task>,
 }
 
 impl Pipeline {
-    /// Whether responses are outstanding. Frees what an ended task left.
+    /// Whether the connection has delayed responses outstanding. Also frees what an ended response task left.
     #[inline]
     pub(in crate::api) fn is_busy(&mut self) -> bool {
         self.0.take_if(|shared| shared.queue.lock().unsent == 0);

@@ -312,7 +312,8 @@ impl Observer {
     fn check(&self, code: ErrorCode, target: &Endpoint) -> Result<(), Interruption> {
         match code {
             ErrorCode::NONE => Ok(()),
-            // Later, an address may have passed to another cluster's controller while the others are still ours.
+            // A wrong cluster id is fatal only before a quorum leader is stored. Later, one address may have passed to
+            // another cluster's controller while the others are still this cluster's.
             ErrorCode::INCONSISTENT_CLUSTER_ID if self.stored_leader.is_none() => {
                 Err(Interruption::Fatal(format!(
                     "the controller ({target}) is not in cluster {}, to which the log directories belong; \

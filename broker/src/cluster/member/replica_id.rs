@@ -14,7 +14,7 @@ use weir_protocol::messages::{
 
 use crate::cluster::quorum::TOPIC;
 
-/// The leader keeps no state for this id, so DescribeQuorum does not list the broker.
+/// The anonymous replica id. The quorum leader keeps no state for it, so DescribeQuorum does not list the broker.
 const ANONYMOUS: i32 = -1;
 const RETRY_AFTER: Duration = Duration::from_secs(30);
 

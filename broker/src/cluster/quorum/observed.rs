@@ -36,7 +36,7 @@ pub(crate) struct SnapshotId {
     pub(crate) epoch: i32,
 }
 
-/// Whether the image can be used. No snapshot is written before it is sound.
+/// Whether the metadata image can be trusted. No snapshot is written until it can.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Trust {
     Sound,

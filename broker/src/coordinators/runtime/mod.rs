@@ -329,7 +329,7 @@ impl<C: Coordinator> Runtime<C> {
         slot.wrote.notify_waiters();
     }
 
-    /// Calls a shard under its lock, for what has no effects.
+    /// Calls a coordinator shard under its lock, for an operation that causes no responses or appends.
     pub(super) fn with_shard<R>(&self, slot: &Slot<C>, call: impl FnOnce(&mut C::Shard) -> R) -> R {
         call(&mut slot.lock().shard)
     }

@@ -181,7 +181,7 @@ mod tests {
 
     use super::*;
 
-    /// A key, which is negative for a retry, and a partition.
+    /// A test item: a key, which is negative for a retry, and a partition.
     type Pair = (i32, char);
 
     impl Item for Pair {

@@ -105,7 +105,7 @@ impl<'a> Target<'a> {
         disk.dir().check_responsive().map(|()| disk)
     }
 
-    /// [`Target::change`] for a write into the page cache.
+    /// Calls [`Target::change`] to change the follower's log with a write into the page cache.
     pub(super) async fn write<R>(
         &mut self,
         change: impl FnOnce(&Arc<Log>) -> Result<R, StorageError>,
@@ -113,7 +113,7 @@ impl<'a> Target<'a> {
         self.disk()?.write(|| self.change(change)).await
     }
 
-    /// [`Target::change`] for work that may wait for the disk for long.
+    /// Calls [`Target::change`] to change the follower's log with work that may wait long for the disk.
     pub(super) async fn blocking<R>(
         &mut self,
         change: impl FnOnce(&Arc<Log>) -> Result<R, StorageError>,
@@ -192,7 +192,7 @@ impl<'a> RecordReader<'a> {
                 let arrived = frame.receiver().available().len();
                 self.append_in_place(frame, arrived.min(left)).await?;
             } else {
-                // Without even a small window, the batch goes through the connection's own buffer.
+                // If not even a small receive buffer is available, the batch goes through the connection's own buffer.
                 self.grow_window(0);
                 Box::pin(self.spool(frame)).await?;
             }

@@ -19,7 +19,8 @@ pub(crate) enum Urgency {
 #[derive(Debug)]
 struct Posts {
     is_posted: Box<[bool]>,
-    /// The posted slots. Each appears at most once, so the list never outgrows its capacity.
+    /// The session positions of the partitions that were marked as changed. Each appears at most once, so the list never
+    /// outgrows its capacity.
     slots: Vec<u32>,
     most_urgent: Urgency,
     /// What the waiting fetch wants to be woken for.

@@ -41,13 +41,14 @@ const RESULT_BYTES: u64 = 160 * 1024;
 /// When a sequential reader is within this many bytes of a segment's end, the start of the next segment is prefetched.
 const PREFETCH_BYTES: u64 = 32 << 20;
 const SWEEP_EVERY: Duration = Duration::from_millis(250);
-/// After a failure, the store is left alone for this long.
+/// After a failed read, the remote store is not asked again for this long.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
-/// A slot is dropped if no fetch has asked for it for this long.
+/// The state of a remote read is dropped if no fetch has asked for it for this long.
 const KEPT: Duration = Duration::from_secs(60);
 /// How long the unclaimed result of a remote read is kept when others need its cache space or memory. It replaces `KEPT`.
 const KEPT_WHEN_SCARCE: Duration = Duration::from_secs(2);
-/// Replaces `KEPT` for a running read. A fetch that is still waiting is woken and asks again long before this time.
+/// How long a running remote read is kept if no fetch asks for it, in place of `KEPT`. A fetch that is still waiting is
+/// woken and asks again long before this time.
 const KEPT_RUNNING: Duration = Duration::from_secs(10);
 
 /// The parameters of a fetch from one partition's remote segments.

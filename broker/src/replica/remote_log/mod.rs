@@ -108,7 +108,7 @@ impl RemoteLog {
         (self.id.topic_id, self.id.partition)
     }
 
-    /// Whether the table has all that the leaders before `leader_epoch` copied and deleted.
+    /// Whether the table of remote segments includes all copies and deletions by the leaders before `leader_epoch`.
     pub(crate) fn is_current(&self, leader_epoch: i32) -> bool {
         !self.is_replicated || self.state.lock().replay.is_current(leader_epoch)
     }

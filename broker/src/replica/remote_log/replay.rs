@@ -38,8 +38,8 @@ impl Replay {
         self.settled_epoch.is_some()
     }
 
-    /// Marks the table as caught up in `leader_epoch`. Has no effect if the table has been unsettled since it had
-    /// `version`.
+    /// Marks the table of remote segments as caught up in `leader_epoch`. Has no effect if the table has gone out of date
+    /// since it had `version`.
     pub(in crate::replica) fn settle(&mut self, leader_epoch: i32, version: u32) {
         if version == self.version {
             self.settled_epoch = Some(leader_epoch);
@@ -56,7 +56,8 @@ impl Replay {
         self.unsettle();
     }
 
-    /// The position, unless the table has left the metadata partition `home`.
+    /// The replay position in the metadata partition `home`, unless the table of remote segments has moved to another
+    /// partition.
     pub(in crate::replica) fn position_in(&self, home: i32) -> Option<i64> {
         self.second_home.is_none_or(|second| second == home).then_some(self.position)
     }

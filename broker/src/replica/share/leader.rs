@@ -70,7 +70,8 @@ impl ShareLeader {
         self.began.elapsed().as_millis() as i64
     }
 
-    /// Installs the state that was read. False without memory.
+    /// Installs the share partition's state that was read from the share coordinator. Returns false if there is no memory
+    /// for it.
     pub(crate) fn loaded(&self, records: SharePartition) -> bool {
         let mut state = self.state.lock();
         let fits = state.charge.cover(Purpose::Records, self.fixed_bytes + records.memory_bytes() as u64);

@@ -14,14 +14,14 @@ use weir_budget::{Budget, Holder, Lease};
 
 /// A share group's memory stays reserved for one to two of these periods after its last use.
 pub(crate) const PERIOD: Duration = Duration::from_secs(65);
-/// The memory for an account and its entry in the table.
+/// The memory for a share group's memory account and its entry in the table of accounts.
 const ACCOUNT_BYTES: u64 = 384;
 /// The most that is kept for share partitions that are closed.
 const KEPT_PARTITION_BYTES: u64 = 64 * 1024;
 /// A group reserves the bytes of its share partitions beyond [`KEPT_PARTITION_BYTES`], divided by this number, for
 /// acknowledgements.
 const ACKNOWLEDGEMENT_FRACTION: u64 = 8;
-/// A group is large if it holds more than the budget divided by this number.
+/// A share group counts as large if it holds more than the memory budget for share groups divided by this number.
 const LARGE_FRACTION: u64 = 64;
 /// Above this many sixteenths of the budget, idle share partitions are closed.
 const PRESSURE_SIXTEENTHS: u64 = 9;
@@ -133,7 +133,7 @@ impl Account {
     }
 }
 
-/// What one session or one share partition takes of its group's account.
+/// The memory that one share session or one share partition takes from its group's memory account.
 pub(super) struct Charge {
     pub(super) account: Arc<Account>,
     is_session: bool,
@@ -224,7 +224,7 @@ impl Accounts {
         self.table.lock().get(group_id).cloned()
     }
 
-    /// The charge of a new session; `None` without memory.
+    /// Charges the memory for a new share session to its group. Returns `None` if no memory is available.
     pub(super) fn charge_session(&self, group_id: &Arc<str>, bytes: u64) -> Option<Charge> {
         let mut table = self.table.lock();
         if let Some(account) = table.get(group_id) {

@@ -86,7 +86,7 @@ struct Meters {
 /// The quotas of a broker.
 #[derive(Debug)]
 pub(crate) struct Quotas {
-    /// Whether any quota applies to requests. Without one, this is all that a request reads.
+    /// Whether any client quota is set. If none is, a request reads only this flag.
     is_active: AtomicBool,
     rules: ArcSwap<Rules>,
     names: Names,
@@ -253,7 +253,7 @@ impl Quotas {
     ) -> Option<R> {
         let rule = self.rules.load().find(kind, client)?;
         let mut meters = self.meters.lock();
-        // Read under the lock, so that no meter sees the time go back.
+        // Read the clock under the lock, so that no quota meter sees the time go back.
         let now_ms = self.now_ms();
         let key = self.place(&mut meters, kind, rule);
         let meter = match key {
@@ -269,7 +269,8 @@ impl Quotas {
         Some(result)
     }
 
-    /// The key of a meter that exists or has just been leased: the rule's own, else the one its user's other clients share.
+    /// The key of the quota meter to use, which exists or has just been leased: the matching rule's own meter, or else the
+    /// one that the user's other clients share.
     fn place(&self, meters: &mut Meters, kind: Kind, rule: Rule) -> Option<MeterKey> {
         let (own, bytes) = ((kind, rule.meter), self.meter_bytes());
         if meters.by_key.contains_key(&own) {

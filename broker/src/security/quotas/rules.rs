@@ -9,9 +9,10 @@ use weir_metadata::image::{QuotaEntity, SecurityImage};
 
 use super::{CLIENT_ID_BYTES, Client, Kind};
 
-/// In place of a name: the entity has no such part.
+/// The value used in place of a name's hash when a quota entity has no such part.
 pub(super) const ABSENT: u64 = 0;
-/// In place of a name: the default entity, or in a meter's key, all names that got no meter of their own.
+/// The value used in place of a name's hash for the default entity. In a meter's key, it stands for all names that got no
+/// meter of their own.
 pub(super) const DEFAULT: u64 = 1;
 
 /// Hashes names with a key that clients do not know.
@@ -81,7 +82,7 @@ impl Rules {
         !self.0[kind as usize].is_empty()
     }
 
-    /// The first match, from the most specific entity to the least.
+    /// Finds the quota that applies to a client: the first match, from the most specific entity to the least.
     pub(super) fn find(&self, kind: Kind, client: Client) -> Option<Rule> {
         let quotas = Some(&self.0[kind as usize]).filter(|quotas| !quotas.is_empty())?;
         let users = [client.user.get(), DEFAULT, ABSENT];

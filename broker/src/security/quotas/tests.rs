@@ -8,7 +8,7 @@ use super::*;
 /// Entity types and names; `None` is the default.
 type Entity<'a> = &'a [(&'a str, Option<&'a str>)];
 
-/// Windows of an hour, so that nothing expires during a test.
+/// Quotas are measured over intervals of an hour, so that no sample expires during a test.
 fn quotas_with(budget: &Budget, kind: Kind, values: &[(Entity<'_>, f64)]) -> Arc<Quotas> {
     let properties =
         weir_metadata::properties::PropertySet::parse(b"quota.window.size.seconds=3600").unwrap();

@@ -130,7 +130,7 @@ fn credential(image: &MetadataImage, hash: Hash, name: &str) -> Option<Credentia
     })
 }
 
-/// The lease is held only while this runs, never while the peer is waited for.
+/// The memory lease is held only during this call, never while waiting for the client.
 async fn validate(
     validator: &Validator,
     keys: Option<&Keys>,

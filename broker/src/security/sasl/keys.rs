@@ -104,7 +104,7 @@ impl Keys {
         }
     }
 
-    /// Waits for a refresh that begins after this call.
+    /// Waits for a refresh of the OAuth key set that begins after this call.
     pub(super) async fn refresh(&self) {
         let (now, mut refreshed) = (Instant::now(), self.refreshed.subscribe());
         self.wanted.notify_one();

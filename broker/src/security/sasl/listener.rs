@@ -28,7 +28,7 @@ pub(crate) struct SaslListener {
     pub(crate) max_frame_bytes: usize,
     /// How long a login may take.
     pub(crate) timeout: Duration,
-    /// The pause before a failure is sent to the client.
+    /// The pause before an authentication failure is sent to the client.
     pub(crate) failure_delay: Duration,
     /// The counts of successful first logins and of successful re-authentications, in that order.
     pub(crate) successes: [Counter; 2],
@@ -43,7 +43,7 @@ pub(crate) struct SaslListener {
 #[derive(Debug)]
 pub(crate) struct Verifier {
     pub(crate) mechanism: Mechanism,
-    /// `connections.max.reauth.ms`, if it is positive.
+    /// The longest lifetime of a SASL session (`connections.max.reauth.ms`), if that property is positive.
     pub(crate) max_session_ms: Option<i64>,
     pub(super) method: Method,
 }
@@ -141,7 +141,8 @@ impl Settings<'_> {
             .map_err(|error| format!("invalid value {value:?} for {name}: {error}"))
     }
 
-    /// The inline module, else those of the JAAS file's section for the listener, else those of `KafkaServer`.
+    /// Finds the JAAS login modules: the one set in the properties, else those of the JAAS file's section for the listener,
+    /// else those of its `KafkaServer` section.
     fn modules(&self, mechanism: Mechanism, file: &Sections) -> Result<Vec<Module>, String> {
         let mut modules = match self.get("sasl.jaas.config") {
             Some(ListenerSetting { name, value, .. }) if name == self.jaas_property(mechanism) => {

@@ -53,7 +53,7 @@ impl Pending {
         Some(since)
     }
 
-    /// Removes the login that gives way to one that needs `bytes` in all.
+    /// Removes the SASL login in progress that is evicted to admit one that needs `bytes` in total.
     fn evict(&mut self, bytes: u64, now: Instant) -> Option<u64> {
         let largest = self.large.last().filter(|(held, _)| *held > bytes).map(|(_, id)| *id);
         let oldest =
@@ -159,7 +159,7 @@ impl Login {
         Ok(())
     }
 
-    /// Raises this login's part of the share to `total`, if that fits.
+    /// Raises this login's part of the memory set aside for SASL logins to `total` bytes, if that fits.
     fn count(&self, total: u64) -> bool {
         let mut pending = self.logins.pending.lock();
         let Some(&(since, held)) = pending.by_age.get(&self.id).filter(|(_, held)| *held < total) else {

@@ -14,7 +14,7 @@ use weir_protocol::messages::ApiKey;
 use super::{Report, abbreviated_list};
 use crate::api::table;
 
-/// Served by brokers of Kafka 3.9 only in ZooKeeper mode.
+/// The APIs that brokers of Kafka 3.9 support only in ZooKeeper mode.
 const OF_ZOOKEEPER_MODE: [ApiKey; 4] =
     [ApiKey::LeaderAndIsr, ApiKey::StopReplica, ApiKey::UpdateMetadata, ApiKey::ControlledShutdown];
 

@@ -39,7 +39,7 @@ pub(super) struct State<'a> {
 }
 
 impl State<'_> {
-    /// What the coordinators lease once all evictable ids are gone.
+    /// The memory that the coordinators lease once all evictable transactional ids are gone.
     fn pinned_coordinator_bytes(&self) -> u64 {
         let ids = self.node.evictable_id_bytes;
         self.node.coordinator_bytes.saturating_sub(ids + ids / 8)
@@ -95,7 +95,7 @@ impl State<'_> {
     }
 }
 
-/// The plan of the same properties with another budget.
+/// The memory plan for the same properties with another `memory.budget.bytes`.
 pub(super) fn layout(config: &BrokerConfig, budget_bytes: u64) -> Option<Layout> {
     let mut properties = config.written().clone();
     properties.insert(keys::MEMORY_BUDGET_BYTES.name, &budget_bytes.to_string(), Origin::Override);
