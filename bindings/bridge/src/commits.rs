@@ -14,20 +14,28 @@ use crate::{Dialect, Error, ErrorCode, Event, Kind, Offsets, Result};
 
 /// The most offsets in commits that wait to be sent, or whose results wait for the application.
 const MAX_WAITING_OFFSETS: usize = 100_000;
-/// The pause before a commit for a missing topic is sent again.
+/// The pause before a commit is sent again.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Who learns the result of a commit.
 pub(crate) enum Recipient {
     Nobody,
     Event(u64),
-    /// A caller that waits for the result until the given deadline.
-    Caller(oneshot::Sender<Result<()>>, Instant),
+    Caller(oneshot::Sender<Result<()>>),
 }
 
 struct Entry {
     offsets: Offsets,
     recipient: Recipient,
+    /// Until when a temporary failure is retried.
+    deadline: Instant,
+}
+
+impl Entry {
+    fn is_awaited(&self) -> bool {
+        Instant::now() < self.deadline
+            && !matches!(&self.recipient, Recipient::Caller(sender) if sender.is_closed())
+    }
 }
 
 pub(crate) struct Commits {
@@ -73,17 +81,20 @@ impl Commits {
         }
     }
 
-    pub(crate) fn submit(&self, offsets: Offsets, recipient: Recipient) -> Result<()> {
+    pub(crate) fn submit(&self, offsets: Offsets, recipient: Recipient, deadline: Instant) -> Result<()> {
         if let Some((id, next)) = offsets.iter().find(|(_, next)| next.offset < 0) {
             let message = format!("cannot commit the negative offset {} for {id}", next.offset);
             return Err(Error::new(Kind::InvalidArgument, message));
         }
         let mut queue = self.queue.lock();
-        if let (Some(Entry { offsets: earlier, recipient: Recipient::Nobody }), Recipient::Nobody) =
-            (queue.last_mut(), &recipient)
+        if let (
+            Some(Entry { offsets: earlier, recipient: Recipient::Nobody, deadline: until }),
+            Recipient::Nobody,
+        ) = (queue.last_mut(), &recipient)
             && offsets.keys().all(|id| earlier.contains_key(id))
         {
             earlier.extend(offsets);
+            *until = deadline;
             return Ok(());
         }
         if self.waiting.load(Ordering::Relaxed) >= MAX_WAITING_OFFSETS {
@@ -94,7 +105,7 @@ impl Commits {
             return Err(Error::new(Kind::QueueFull, message));
         }
         self.waiting.fetch_add(weight(&offsets), Ordering::Relaxed);
-        queue.push(Entry { offsets, recipient });
+        queue.push(Entry { offsets, recipient, deadline });
         self.progress.send_modify(|progress| progress.submitted += 1);
         self.queued.notify_one();
         Ok(())
@@ -135,51 +146,59 @@ impl Commits {
         loop {
             self.queued.notified().await;
             let entries = std::mem::take(&mut *self.queue.lock());
-            let merged = self.send(&control, &entries).await;
-            // One commit's invalid topic or metadata must not fail the others.
-            let is_specific = |error: &Error| match error.code {
-                Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => !have_same_partitions(&entries),
-                _ => error.kind == Kind::InvalidArgument || error.topic.is_some() && !error.is_retriable,
-            };
-            let must_split = entries.len() > 1 && merged.as_ref().is_err_and(is_specific);
-            for entry in entries {
-                let result = match must_split {
-                    true => self.send(&control, std::slice::from_ref(&entry)).await,
-                    false => merged.clone(),
-                };
-                self.end(entry, result);
+            for entry in self.send(&control, entries).await {
+                self.send(&control, vec![entry]).await;
             }
         }
     }
 
-    async fn send(&self, control: &Control, entries: &[Entry]) -> Result<()> {
-        let mut offsets = Offsets::new();
-        entries.iter().for_each(|entry| offsets.extend(entry.offsets.clone()));
-        let is_awaited =
-            |entry: &Entry| matches!(entry.recipient, Recipient::Caller(_, until) if Instant::now() < until);
-        while let Err(error) = control.commit_offsets(&offsets).await.map_err(Error::from) {
-            let may_retry = match error.code {
-                _ if error.kind == Kind::Timeout => true,
+    /// Sends `entries` as one commit, and ends them. It returns those that have to be sent one by one, because
+    /// one commit's invalid topic or metadata must not fail the others.
+    async fn send(&self, control: &Control, mut entries: Vec<Entry>) -> Vec<Entry> {
+        while !entries.is_empty() {
+            let mut offsets = Offsets::new();
+            entries.iter().for_each(|entry| offsets.extend(entry.offsets.clone()));
+            let Err(error) = control.try_commit(&offsets).await.map_err(Error::from) else {
+                self.succeeded.fetch_add(u64::from(!offsets.is_empty()), Ordering::Relaxed);
+                entries.drain(..).for_each(|entry| self.end(entry, Ok(())));
+                break;
+            };
+            let (is_specific, may_retry) = match error.code {
                 Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => {
-                    self.dialect == Dialect::Java && have_same_partitions(entries)
+                    (!have_same_partitions(&entries), self.dialect == Dialect::Java)
                 }
-                _ => false,
+                _ if error.is_retriable => (false, true),
+                // librdkafka reports a failed login to `error_cb`, and its commits go on waiting for the coordinator.
+                _ if matches!(error.kind, Kind::Authentication | Kind::Tls) => {
+                    (false, self.dialect == Dialect::Librdkafka)
+                }
+                _ => (error.kind == Kind::InvalidArgument || error.topic.is_some(), false),
             };
-            if !may_retry || !entries.iter().any(is_awaited) {
-                return Err(error);
+            if is_specific && entries.len() > 1 {
+                break;
             }
-            sleep(RETRY_PAUSE).await;
+            if may_retry && entries.iter().any(Entry::is_awaited) {
+                sleep(RETRY_PAUSE).await;
+            }
+            for entry in entries.extract_if(.., |entry| !(may_retry && entry.is_awaited())) {
+                let is_single_attempt =
+                    self.dialect == Dialect::Java && !matches!(entry.recipient, Recipient::Caller(_));
+                let error = match may_retry && !is_single_attempt {
+                    true => Error::new(Kind::Timeout, format!("committing offsets timed out: {error}")),
+                    false => error.clone(),
+                };
+                self.end(entry, Err(error));
+            }
         }
-        self.succeeded.fetch_add(u64::from(!offsets.is_empty()), Ordering::Relaxed);
-        Ok(())
+        entries
     }
 
-    fn end(&self, Entry { offsets, recipient }: Entry, result: Result<()>) {
+    fn end(&self, Entry { offsets, recipient, .. }: Entry, result: Result<()>) {
         match recipient {
             Recipient::Event(id) => {
                 self.events.tell(Event::Committed { id: Some(id), offsets, error: result.err() })
             }
-            Recipient::Caller(sender, _) => {
+            Recipient::Caller(sender) => {
                 self.release(&offsets);
                 // Count the commit as ended before waking its caller, so that a callback that has committed finds the queue
                 // flushed.

@@ -11,7 +11,7 @@ use crate::{Error, Result};
 
 /// A consumer call that is running in the background. [`Consumer::wait`](crate::Consumer::wait) returns its result.
 ///
-/// Dropping it cancels a lookup, but not a commit, an `unsubscribe` or a `close`.
+/// Dropping it cancels a lookup and the retries of a commit, but not a departure.
 #[must_use]
 pub struct Request<T> {
     pub(crate) state: State<T>,
@@ -39,7 +39,7 @@ impl<T: Send + 'static> Request<T> {
     }
 
     pub(crate) fn running(task: JoinHandle<Result<T>>, scope: Scope) -> Self {
-        let lookup = (scope == Scope::Lookup).then(|| Lookup(task.abort_handle()));
+        let lookup = (scope != Scope::All).then(|| Lookup(task.abort_handle()));
         let result = async {
             task.await.unwrap_or_else(|error| {
                 Err(error

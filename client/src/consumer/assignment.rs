@@ -48,6 +48,8 @@ pub(super) struct Assignment {
     /// that poll's records.
     pub(super) sought: BTreeSet<TopicPartition>,
     pub(super) lookups: Lookups,
+    /// As in Java, each failed attempt is reported, and a committed offset is validated in any leader epoch.
+    pub(super) follows_java: bool,
     pub(super) is_metadata_stale: bool,
     /// Whether a partition was added since the last metadata refresh began.
     pub(super) has_new_partitions: bool,
@@ -73,6 +75,7 @@ impl Assignment {
             paused_when_revoked: BTreeSet::new(),
             sought: BTreeSet::new(),
             lookups: Lookups::AtOnce,
+            follows_java: false,
             is_metadata_stale: false,
             has_new_partitions: false,
             metadata_failure: None,
@@ -297,6 +300,7 @@ impl Assignment {
         let Some(partition) = self.partitions.get_mut(id) else { return };
         (partition.position, partition.before_poll, partition.retry_at) = (position, None, None);
         (partition.stored, partition.announced_end, partition.failure) = (None, None, None);
+        (partition.is_unverified, partition.tail) = (false, 0);
         partition.start_offset = position.map_or(-1, |position| position.offset);
         self.discard(id);
         if let Some(partition) = self.partitions.get_mut(id) {
@@ -306,6 +310,15 @@ impl Assignment {
 
     pub(super) fn seek(&mut self, id: &TopicPartition, position: Position) {
         self.relocate(id, Some(position), Phase::Fetching);
+    }
+
+    /// Has the leader confirm that its log reaches the position, even if that has the leader's own epoch.
+    pub(super) fn verify(&mut self, id: &TopicPartition) {
+        let Some(partition) = self.partitions.get_mut(id) else { return };
+        partition.is_unverified = true;
+        if partition.phase == Phase::Fetching && partition.needs_validation() {
+            partition.phase = Phase::Validating;
+        }
     }
 
     pub(super) fn seek_to(&mut self, id: &TopicPartition, spec: OffsetSpec) {
@@ -345,18 +358,26 @@ impl Assignment {
 
     /// Schedules a retry of a partition's request. An error that a retry is unlikely to fix is also reported, once.
     pub(super) fn fail(&mut self, id: &TopicPartition, version: u64, error: &Error) {
+        let (follows_java, reported) = (self.follows_java, error.clone().about(&id.topic));
+        let is_repeated = follows_java && !error.is_retriable() && !self.has_error_like(&reported);
         let Some(partition) = self.current(id, version) else { return };
         tracing::debug!(partition = %id, %error, "retrying");
+        if is_repeated && partition.phase == Phase::Committed && error.code().is_some() {
+            // Java asks the coordinator again in each poll.
+            partition.backoff.reset();
+        }
         partition.retry_later();
         if partition.phase != Phase::Stopped {
             partition.failure = Some(Box::new(error.clone()));
         }
         partition.preferred_replica = None;
         let code = error.code().unwrap_or(crate::ErrorCode::UNKNOWN_SERVER_ERROR);
-        let is_new = !error.is_retriable() && partition.reported.replace(code) != Some(code);
+        let is_new = !error.is_retriable() && partition.reported.replace(code) != Some(code) && !follows_java;
         self.is_metadata_stale = true;
-        if is_new && !self.errors.iter().any(|pending| pending.to_string() == error.to_string()) {
-            self.report(error.clone().about(&id.topic));
+        if is_repeated
+            || is_new && !self.errors.iter().any(|pending| pending.to_string() == error.to_string())
+        {
+            self.report(reported);
         }
     }
 

@@ -37,7 +37,9 @@ pub enum Start {
     Beginning,
     /// At the end of the log.
     End,
-    /// Start at the given offset.
+    /// This many offsets before the end of the log, but not before offset 0.
+    Tail(i64),
+    /// At an offset.
     Offset {
         /// The offset of the next record to read.
         offset: i64,
@@ -70,6 +72,8 @@ pub struct PartitionState {
     pub leader_epoch: Option<i32>,
     /// Whether the position has advanced since the partition was assigned or sought.
     pub has_consumed: bool,
+    /// Whether the position is being compared with the leader's log, which may move it.
+    pub is_validating: bool,
     /// Whether the partition is paused.
     pub is_paused: bool,
     /// The log start offset as of the last fetch.
@@ -101,6 +105,7 @@ impl PartitionState {
             position,
             leader_epoch: partition.position.map(|position| position.epoch).filter(|epoch| *epoch >= 0),
             has_consumed: position.is_some_and(|offset| offset > partition.start_offset),
+            is_validating: partition.phase == Phase::Validating,
             is_paused: partition.paused_since.is_some(),
             log_start_offset: partition.log_start_offset,
             end_offset: partition.end_offset,
@@ -303,7 +308,10 @@ impl Control {
     /// Seeks an assigned partition to `start`.
     pub fn move_to(&self, partition: &TopicPartition, start: Start) -> Result<()> {
         check_start(partition, start)?;
-        self.seek_each(std::slice::from_ref(partition), |assignment, id| move_to(assignment, id, start))
+        self.seek_each(std::slice::from_ref(partition), |assignment, id| {
+            move_to(assignment, id, start);
+            assignment.verify(id);
+        })
     }
 
     /// Gives `records` back, so that the next polls deliver them again. They must be the last records that the latest poll
@@ -319,16 +327,19 @@ impl Control {
         loop {
             self.shared.request_lookups();
             let changed = self.shared.changed.notified();
-            let failure = {
+            let (failure, is_validating) = {
                 let state = self.shared.state.lock();
-                let partition = state.assignment.partitions.get(id).filter(|found| found.position.is_none());
+                let partition = state.assignment.partitions.get(id);
+                let is_validating = partition.is_some_and(|found| found.phase == Phase::Validating);
+                let partition = partition.filter(|found| found.position.is_none() || is_validating);
                 let failure = partition.and_then(|partition| partition.failure.as_deref());
-                failure.or(partition.and(state.assignment.metadata_failure.as_ref())).cloned()
+                let failure = failure.or(partition.and(state.assignment.metadata_failure.as_ref()));
+                (failure.map(|error| error.clone().about(&id.topic)), is_validating)
             };
             if let Some(error) = failure.filter(|error| !error.is_retriable()) {
                 return Err(error);
             }
-            if let Some(result) = self.position(id).now_or_never() {
+            if !is_validating && let Some(result) = self.position(id).now_or_never() {
                 return result;
             }
             changed.await;
@@ -428,6 +439,10 @@ fn move_to(assignment: &mut Assignment, id: &TopicPartition, start: Start) {
         Start::Committed => assignment.relocate(id, None, Phase::Committed),
         Start::Beginning => assignment.seek_to(id, OffsetSpec::Earliest),
         Start::End => assignment.seek_to(id, OffsetSpec::Latest),
+        Start::Tail(count) => {
+            assignment.seek_to(id, OffsetSpec::Latest);
+            assignment.partitions.entry(id.clone()).and_modify(|partition| partition.tail = count.max(0));
+        }
         Start::Offset { offset, leader_epoch } => {
             assignment.seek(id, Position { offset, epoch: leader_epoch.unwrap_or(-1) });
         }

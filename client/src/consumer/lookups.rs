@@ -67,6 +67,9 @@ pub(super) async fn committed(shared: Arc<Shared>, group: Option<Group>, targets
         Some(committed) => {
             assignment
                 .seek(id, Position { offset: committed.offset, epoch: committed.leader_epoch.unwrap_or(-1) });
+            if assignment.follows_java {
+                assignment.verify(id);
+            }
         }
         None => assignment.reset(id, Error::NoOffset(id.clone())),
     });
@@ -82,7 +85,9 @@ pub(super) async fn reset(shared: Arc<Shared>, leader: Address, targets: Vec<Tar
     apply(&shared, &targets, results, |assignment, target, listed| match (listed, target.phase) {
         (Some(listed), _) => {
             tracing::debug!(partition = %target.id, offset = listed.offset, "reset the position");
-            assignment.seek(&target.id, Position { offset: listed.offset, epoch: -1 });
+            let tail = assignment.get(&target.id).map_or(0, |partition| partition.tail);
+            assignment
+                .seek(&target.id, Position { offset: listed.offset.saturating_sub(tail).max(0), epoch: -1 });
         }
         (None, Phase::Resetting(OffsetSpec::Timestamp(_))) => {
             assignment.seek_to(&target.id, OffsetSpec::Latest)
@@ -107,9 +112,8 @@ pub(super) async fn validate(shared: Arc<Shared>, leader: Address, targets: Vec<
             (Some(position), Some(end)) if end.offset < position.offset => {
                 assignment.truncate(&target.id, position.offset, end)
             }
-            // Fetching continues if the leader no longer knows the epoch, after retention. The leader will still reject a
-            // position outside its log.
-            _ => partition.phase = Phase::Fetching,
+            // A leader that no longer knows the epoch, after retention, still rejects a position outside its log.
+            _ => (partition.phase, partition.is_unverified) = (Phase::Fetching, false),
         }
     });
 }

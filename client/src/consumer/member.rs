@@ -86,6 +86,15 @@ impl Member for GroupMember {
     }
 
     fn report(&self, error: Error) {
-        self.shared.update(|assignment| assignment.report(error));
+        let is_hosted = self.shared.state.lock().is_hosted;
+        self.shared.update(|assignment| {
+            if !(is_hosted && assignment.has_error_like(&error)) {
+                assignment.report(error);
+            }
+        });
+    }
+
+    fn has_errors(&self) -> bool {
+        !self.shared.state.lock().assignment.errors.is_empty()
     }
 }

@@ -55,6 +55,10 @@ pub(super) struct Partition {
     pub(super) before_poll: Option<(u64, Position)>,
     /// The position after the last seek or lookup.
     pub(super) start_offset: i64,
+    /// Whether the position has to be validated even if it has the leader's epoch.
+    pub(super) is_unverified: bool,
+    /// How many offsets before the result of its reset the partition starts.
+    pub(super) tail: i64,
     /// The offset that the application has stored as processed since the last seek or lookup.
     pub(super) stored: Option<OffsetAndMetadata>,
     /// The end offset that `recv_event` last returned.
@@ -107,6 +111,8 @@ impl Partition {
             position: None,
             before_poll: None,
             start_offset: -1,
+            is_unverified: false,
+            tail: 0,
             stored: None,
             announced_end: None,
             fetch_offset: -1,
@@ -175,7 +181,8 @@ impl Partition {
 
     /// Whether a newer leader may have truncated what was read.
     pub(super) fn needs_validation(&self) -> bool {
-        self.position.is_some_and(|position| (0..self.leadership.epoch).contains(&position.epoch))
+        let end = self.leadership.epoch.saturating_add(self.is_unverified.into());
+        self.position.is_some_and(|position| (0..end).contains(&position.epoch))
     }
 
     pub(super) fn retry_later(&mut self) {

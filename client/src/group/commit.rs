@@ -41,6 +41,8 @@ impl Ahead {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Manual,
+    /// A manual commit of a binding, which decides whether to repeat it after a temporary failure.
+    Single,
     /// The last auto commit before these partitions are given up.
     Final,
     /// A periodic auto commit. It is not retried, because the next one replaces it.
@@ -48,10 +50,18 @@ enum Kind {
 }
 
 pub(super) async fn manual(shared: &Arc<Shared>, offsets: &Offsets) -> Result<()> {
+    commit_given(shared, offsets, Kind::Manual).await
+}
+
+pub(super) async fn single(shared: &Arc<Shared>, offsets: &Offsets) -> Result<()> {
+    commit_given(shared, offsets, Kind::Single).await
+}
+
+async fn commit_given(shared: &Arc<Shared>, offsets: &Offsets, kind: Kind) -> Result<()> {
     validate(offsets)?;
     let called = Instant::now();
     let turn = shared.commits.turn.clone().lock_owned().await;
-    send(shared, turn, offsets.clone(), Kind::Manual, called).await
+    send(shared, turn, offsets.clone(), kind, called).await
 }
 
 /// Commits what the application has processed, if auto commit is enabled.
@@ -81,9 +91,14 @@ async fn in_background(shared: &Arc<Shared>, kind: Kind) -> Result<()> {
     shared.unless_host_departs(commit_processed(shared, kind)).await.unwrap_or(Ok(()))
 }
 
-/// Reports a commit's error to the application, if neither a retry nor a rebalance will fix it.
+/// Reports what neither a retry nor a rebalance will fix. Java's consumer only logs it.
 fn report(shared: &Shared, error: Error) {
-    if !error.is_retriable() && !matches!(error, Error::CommitFailed { .. }) {
+    if error.is_retriable() || matches!(error, Error::CommitFailed { .. }) {
+        return;
+    }
+    if shared.follows_java() {
+        tracing::warn!(%error, "an automatic commit was refused");
+    } else {
         shared.commits.failures.report(&*shared.member, error);
     }
 }
@@ -120,7 +135,7 @@ async fn send(
     let commit = async move {
         let config = shared.cluster.config();
         let limit = match kind {
-            Kind::Manual => config.api_timeout,
+            Kind::Manual | Kind::Single => config.api_timeout,
             Kind::Final | Kind::Periodic => config.api_timeout.min(config.request_timeout),
         };
         let mut last = None;
@@ -130,7 +145,7 @@ async fn send(
             return Err(Error::timeout("committing offsets", limit, last));
         };
         result?;
-        if kind != Kind::Manual {
+        if matches!(kind, Kind::Final | Kind::Periodic) {
             shared.commits.failures.reset();
         } else if shared.settings.auto_commit_interval.is_some() {
             turn.expire(&shared);
@@ -148,9 +163,15 @@ async fn attempts(shared: &Shared, offsets: &Offsets, kind: Kind, last: &mut Opt
     let mut changes = shared.membership.subscribe();
     let mut used = changes.borrow().clone();
     let failed = |code| Error::CommitFailed { group_id: shared.settings.group_id.clone(), code };
+    let mut may_have_moved = kind == Kind::Single && shared.coordinator.is_known();
     loop {
         if used.is_subscribed && used.generation.is_none() {
-            return Err(failed(None));
+            if kind == Kind::Single {
+                // Java and librdkafka look for the coordinator first, so an outage or a denial takes precedence.
+                shared.coordinator.address().await?;
+            }
+            let is_joining = used.is_joining && shared.settings.assigning_host().is_some();
+            return Err(failed(is_joining.then_some(ErrorCode::REBALANCE_IN_PROGRESS)));
         }
         let identity = used.metadata(&shared.settings);
         let Err(error) = commit_once(&shared.coordinator, &identity, offsets).await else { return Ok(()) };
@@ -185,10 +206,10 @@ async fn attempts(shared: &Shared, offsets: &Offsets, kind: Kind, last: &mut Opt
         match (kind, code) {
             // An auto commit ignores a topic that was deleted. The offsets of the other partitions are committed.
             (Kind::Final | Kind::Periodic, Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)) => return Ok(()),
-            // A language binding decides itself whether to retry a commit for a missing topic, because its later commits
-            // wait for this one.
-            (_, Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)) if shared.settings.hosting.is_some() => {
-                return Err(error);
+            // Other clients notice a closed connection before they commit, and look for the coordinator again.
+            (Kind::Single, None) if may_have_moved && matches!(error, Error::Connection { .. }) => {
+                may_have_moved = false;
+                continue;
             }
             (Kind::Manual | Kind::Final, _) if error.is_retriable() => *last = Some(error),
             _ => return Err(error),

@@ -41,7 +41,11 @@ impl Coordinator {
         Ok(address)
     }
 
-    /// Forgets the coordinator's address, so that the next request looks it up again.
+    pub(super) fn is_known(&self) -> bool {
+        self.address.borrow().is_some()
+    }
+
+    /// The next request looks the coordinator up again.
     pub(super) fn forget(&self) {
         self.address.send_replace(None);
     }

@@ -47,12 +47,14 @@ pub struct Hosting {
     pub assignors: Vec<String>,
     /// Whether all of `assignors` are cooperative.
     pub is_cooperative: bool,
+    /// Whether failures are handled as by Java's consumer. Otherwise they are handled as by librdkafka.
+    pub follows_java: bool,
 }
 
 impl Hosting {
     /// Combines `host` with the assignors that it runs.
     pub fn new(host: impl Host, assignors: Vec<String>, is_cooperative: bool) -> Self {
-        Self { host: Arc::new(host), assignors, is_cooperative }
+        Self { host: Arc::new(host), assignors, is_cooperative, follows_java: false }
     }
 }
 

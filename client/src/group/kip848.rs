@@ -16,6 +16,7 @@ use weir_protocol::messages::{
 };
 use weir_protocol::wire::Uuid;
 
+use super::failures::is_failed_login;
 use super::heartbeats::Heartbeats;
 use super::shared::{End, Partitions, Shared};
 use super::subscription::Topics;
@@ -141,12 +142,21 @@ async fn beat(
             (deadline(session), status.subscribed, send(&shared, request).await)
         };
         let Ok((next_expiry, subscribed, result)) = timeout_at(expiry, beat).await else {
-            return shared.expired();
+            if !shared.outlives_session() {
+                return shared.expired();
+            }
+            expiry = deadline(session);
+            continue;
         };
         let response = match result {
             Ok(response) => response,
             Err(error) if error.is_retriable() => {
                 tracing::debug!(%error, "a heartbeat failed");
+                pause = backoff.next_delay();
+                continue;
+            }
+            Err(error) if shared.is_hosted() && is_survivable(&error) => {
+                shared.report_failure(error);
                 pause = backoff.next_delay();
                 continue;
             }
@@ -218,6 +228,11 @@ async fn send(
     let mut response = shared.coordinator.call_within(shared.heartbeat_timeout(), |_| request).await?;
     shared.coordinator.check(response.error_code, "sending a heartbeat to", response.error_message.take())?;
     Ok(response)
+}
+
+/// Whether the member of a binding keeps its partitions, and repeats the heartbeat.
+fn is_survivable(error: &Error) -> bool {
+    is_failed_login(error) || error.code() == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED)
 }
 
 fn verdict(shared: &Shared, error: Error) -> End {

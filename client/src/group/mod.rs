@@ -7,6 +7,7 @@ mod assignor;
 mod classic;
 mod commit;
 mod coordinator;
+mod failures;
 mod heartbeats;
 mod host;
 mod kip848;
@@ -65,6 +66,8 @@ pub(crate) trait Member: Send + Sync + 'static {
     fn notify(&self, event: Rebalance, partitions: Vec<TopicPartition>) -> BoxFuture<'static, ()>;
     /// The next `poll` returns `error`.
     fn report(&self, error: Error);
+    /// Whether an error waits for a `poll`.
+    fn has_errors(&self) -> bool;
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -199,6 +202,17 @@ impl Group {
     /// order.
     pub(crate) async fn commit(&self, offsets: &Offsets) -> Result<()> {
         commit::manual(&self.shared()?, offsets).await
+    }
+
+    /// Like [`Group::commit`], but a temporary failure is not retried.
+    pub(crate) async fn try_commit(&self, offsets: &Offsets) -> Result<()> {
+        commit::single(&self.shared()?, offsets).await
+    }
+
+    /// Whether the membership has ended, and the consumer has yet to give up its partitions.
+    pub(crate) fn has_lost_partitions(&self) -> bool {
+        let membership = self.membership.borrow();
+        membership.generation.is_none() && !membership.owned.is_empty()
     }
 
     /// Commits [`Member::processed`] now, if auto commit is enabled.

@@ -141,7 +141,10 @@ impl Shared {
     /// The coordinator was unreachable for a whole session, so it has probably given the partitions away.
     pub(super) fn expired(&self) -> End {
         tracing::warn!(group = ?self.settings.group_id, "no response from the coordinator within the session timeout");
-        self.coordinator.forget();
+        // As in librdkafka, a coordinator that only refuses the heartbeats is asked again.
+        if !self.is_hosted() || self.coordinator.failure().is_some() {
+            self.coordinator.forget();
+        }
         End::Lost
     }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 
+use super::failures::{REJOIN_PAUSE, is_denial};
 use super::heartbeats::Heartbeats;
 use super::shared::{End, Shared};
 use super::topics::TopicWatch;
@@ -80,19 +81,30 @@ async fn recover(shared: &Arc<Shared>, end: End) {
         let subscriptions = shared.intent.borrow().subscriptions;
         drop(shared.member.suspend());
         shared.membership.send_modify(|membership| membership.failure = Some(error.clone()));
-        shared.join_failures.report(&*shared.member, error);
+        let is_denied = is_denial(&error);
+        shared.report_failure(error);
         if is_replaced {
             shared.set_member_id(String::new());
         }
-        leave(shared, "the consumer failed").await;
+        // A member that is denied access cannot leave. With a new id, it would wait for its former session to expire.
+        if !is_denied {
+            leave(shared, "the consumer failed").await;
+        }
+        if shared.is_hosted() {
+            shared.unless_departing(shared.errors_delivered()).await;
+        }
         rebalance::release(shared).await;
+        if is_replaced && shared.follows_java() && shared.settings.protocol == GroupProtocol::Classic {
+            // Java's consumer joins again if the application goes on polling.
+            return;
+        }
         if is_replaced {
             // A fenced static member waits for a new `subscribe`. Joining again would fence the other instance, which would
             // then do the same.
             shared.unless_departing(shared.until(|intent| intent.subscriptions > subscriptions)).await;
             return;
         }
-        pause = FAILURE_PAUSE;
+        pause = if shared.is_hosted() { REJOIN_PAUSE } else { FAILURE_PAUSE };
     } else {
         rebalance::release(shared).await;
         if shared.settings.protocol == GroupProtocol::Consumer && shared.settings.instance_id.is_some() {
@@ -125,7 +137,17 @@ pub(super) async fn leave(shared: &Shared, reason: &str) {
     let config = shared.cluster.config();
     let attempt = || leave_once(shared, &member_id, reason);
     let limit = LEAVE_TIMEOUT.min(config.request_timeout);
-    let result = timeout(limit, retry(config, "leaving the group", attempt)).await;
+    let attempts = async {
+        if !shared.is_hosted() {
+            return retry(config, "leaving the group", attempt).await;
+        }
+        // Java and librdkafka do not wait for a coordinator. The second attempt finds one that has moved.
+        match attempt().await {
+            Err(error) if error.is_retriable() => attempt().await,
+            result => result,
+        }
+    };
+    let result = timeout(limit, attempts).await;
     match result.unwrap_or_else(|_| Err(Error::timeout("leaving the group", limit, None))) {
         Ok(()) => tracing::debug!(group = ?shared.settings.group_id, reason, "left the group"),
         Err(error) => tracing::debug!(%error, "could not leave the group"),

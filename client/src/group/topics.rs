@@ -66,7 +66,7 @@ impl TopicWatch {
                 Err(error) if error.is_retriable() => {
                     tracing::debug!(%error, "could not load the subscribed topics")
                 }
-                Err(error) => self.shared.join_failures.report(&*self.shared.member, error),
+                Err(error) => self.shared.report_failure(error),
             }
             self.backoff.wait().await;
         }
@@ -153,7 +153,7 @@ impl TopicWatch {
             let code = metadata.topics.get(name).map(|topic| topic.error);
             let Some(code) = code.filter(|code| !code.is_ok()) else { continue };
             self.reported.insert(name.clone(), code);
-            if reported.get(name) == Some(&code) {
+            if reported.get(name) == Some(&code) && (code.is_retriable() || !self.shared.follows_java()) {
                 continue;
             }
             if code.is_retriable() {

@@ -382,7 +382,8 @@ public final class Checks {
             offsets.put(new TopicPartition("t", i), new OffsetAndMetadata(1));
         }
         try (ServerSocket silent = silentServer()) {
-            Consumer<String, String> consumer = open("bootstrap.servers", address(silent), "default.api.timeout.ms", 600_000);
+            Consumer<String, String> consumer = open("bootstrap.servers", address(silent), "default.api.timeout.ms", 600_000,
+                "socket.connection.setup.timeout.ms", 600_000);
             for (int i = 0; i < 12; i++) {
                 consumer.commitAsync(offsets, (same, failure) -> called(failure.getClass().getSimpleName()));
             }

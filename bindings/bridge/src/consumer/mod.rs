@@ -109,7 +109,8 @@ impl Consumer {
             config = with_client(config, |client| client.oauth_token_callback(move || tokens.clone().get()));
         }
         let Options { assignors, is_cooperative, reports_ends, .. } = options;
-        let hosting = Hosting::new(relay.clone(), assignors, is_cooperative);
+        let mut hosting = Hosting::new(relay.clone(), assignors, is_cooperative);
+        hosting.follows_java = relay.dialect == Dialect::Java;
         let reader = Reader::start(config, hosting, relay.clone(), reports_ends)?;
         if relay.dialect == Dialect::Java {
             reader.defer_lookups();

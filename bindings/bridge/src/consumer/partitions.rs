@@ -147,6 +147,21 @@ impl Consumer {
         self.control.committable()
     }
 
+    /// What an automatic commit commits once the application has finished with the records of the last poll.
+    pub fn final_offsets(&self) -> Offsets {
+        self.control.final_offsets()
+    }
+
+    /// Whether the membership has ended, and [`Event::Lost`](crate::Event::Lost) has yet to be answered.
+    pub fn has_lost_partitions(&self) -> bool {
+        self.control.has_lost_partitions()
+    }
+
+    /// The errors that polls have yet to return, and those that keep partitions from being read.
+    pub fn failures(&self) -> Vec<Error> {
+        self.control.failures().into_iter().map(Error::from).collect()
+    }
+
     /// What is known about an assigned partition without a request.
     pub fn partition_state(&self, partition: &TopicPartition) -> Result<PartitionState> {
         self.control.partition_state(partition).ok_or_else(|| Error::not_assigned(partition))

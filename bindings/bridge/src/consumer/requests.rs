@@ -15,7 +15,8 @@ use crate::events::Scope;
 use crate::host::Relay;
 use crate::request::deadline;
 use crate::{
-    ClusterInfo, Error, Kind, Leave, ListedOffset, OffsetSpec, Offsets, Request, Result, TopicPartition,
+    ClusterInfo, Dialect, Error, Kind, Leave, ListedOffset, OffsetSpec, Offsets, Request, Result,
+    TopicPartition,
 };
 
 /// How long `unsubscribe` waits for earlier commits and for leaving.
@@ -26,12 +27,21 @@ impl Consumer {
     pub fn commit_async(&self, offsets: Offsets, id: Option<u64>) -> Result<()> {
         self.call(|| {
             self.check_group()?;
-            self.relay.commits.submit(offsets, id.map_or(Recipient::Nobody, Recipient::Event))
+            // Java makes one attempt, and librdkafka waits a session for the coordinator.
+            let timeout = match self.relay.dialect {
+                Dialect::Java => Duration::ZERO,
+                Dialect::Librdkafka => self.control.session_timeout(),
+            };
+            self.relay.commits.submit(
+                offsets,
+                id.map_or(Recipient::Nobody, Recipient::Event),
+                deadline(timeout),
+            )
         })
     }
 
-    /// Commits `offsets` after all earlier commits, whose events are delivered first. A commit that times out may still take
-    /// effect, in the order of the calls.
+    /// Commits after all earlier commits, whose events come first. It gets one attempt in its turn even after a
+    /// timeout, but is repeated only while the request waits.
     pub fn commit(&self, offsets: Offsets, timeout: Duration) -> Request<()> {
         self.request(|| {
             self.check_group()?;
@@ -43,7 +53,8 @@ impl Consumer {
     /// The offset of the next record of an assigned partition.
     pub fn position(&self, partition: &TopicPartition, timeout: Duration) -> Request<i64> {
         self.request(|| {
-            if let Some(offset) = self.partition_state(partition)?.position {
+            let state = self.partition_state(partition)?;
+            if let Some(offset) = state.position.filter(|_| !state.is_validating) {
                 return Ok(Request::ended(Ok(offset)));
             }
             let id = partition.clone();
@@ -220,7 +231,7 @@ fn commit(
     deadline: Instant,
 ) -> Result<impl Future<Output = Result<()>> + Send + use<>> {
     let ((sender, receiver), control) = (oneshot::channel(), control.clone());
-    commits.submit(offsets, Recipient::Caller(sender, deadline))?;
+    commits.submit(offsets, Recipient::Caller(sender), deadline)?;
     Ok(async move {
         match timeout_at(deadline, receiver).await {
             Ok(result) => result.unwrap_or_else(|_| Err(Error::closed())),

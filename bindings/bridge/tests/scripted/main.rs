@@ -4,6 +4,7 @@
 #[allow(unused_imports, reason = "these tests are not async")]
 mod broker;
 mod commits;
+mod failures;
 mod groups;
 mod reading;
 mod support;

@@ -100,6 +100,8 @@ fn read(consumer: &Consumer, name: &str, args: &mut Reader<'_>, out: &mut Writer
         "paused" => out.partitions(&consumer.paused()),
         "subscription" => out.list(consumer.subscription(), |out, topic| out.str(&topic)),
         "committable" => out.offsets(&consumer.committable()),
+        "final_offsets" => out.offsets(&consumer.final_offsets()),
+        "failures" => out.list(&consumer.failures(), responses::error),
         "partition" => responses::partition_state(out, &consumer.partition_state(&args.partition())?),
         "group_metadata" => {
             let group = consumer.group_metadata()?;

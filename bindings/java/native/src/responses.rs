@@ -21,7 +21,7 @@ pub(crate) fn step(logs: &[LogLine], step: Result<Step<Writer>>) -> Writer {
     })
 }
 
-fn error<'a>(out: &'a mut Writer, error: &Error) -> &'a mut Writer {
+pub(crate) fn error<'a>(out: &'a mut Writer, error: &Error) -> &'a mut Writer {
     out.str(&format!("{:?}", error.kind)).str(&error.message);
     out.i32(error.code.map_or(0, |code| code.0.into())).flag(error.is_retriable);
     out.nullable(error.topic.as_deref()).i32(error.partition.unwrap_or(-1));
@@ -78,7 +78,7 @@ pub(crate) fn cluster<'a>(out: &'a mut Writer, cluster: &ClusterInfo) -> &'a mut
 
 pub(crate) fn partition_state<'a>(out: &'a mut Writer, state: &PartitionState) -> &'a mut Writer {
     out.partition(&state.partition);
-    for number in [state.position, state.lag, state.lead] {
+    for number in [state.position.filter(|_| !state.is_validating), state.lag, state.lead] {
         out.i64(number.unwrap_or(-1));
     }
     out.i32(state.preferred_replica.unwrap_or(-1)).flag(state.is_paused)

@@ -227,6 +227,14 @@ impl Consumer {
         self.bridge.status().error.map(|error| convert::failure(py, error.into())).transpose()
     }
 
+    fn has_lost_partitions(&self) -> bool {
+        self.bridge.has_lost_partitions()
+    }
+
+    fn is_fenced(&self) -> bool {
+        self.bridge.status().membership == weir_bridge::MemberState::Fenced
+    }
+
     fn drain_logs(&self) -> Vec<(u8, String)> {
         let syslog_level = |level| match level {
             LogLevel::Error => 3,

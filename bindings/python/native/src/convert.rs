@@ -44,13 +44,15 @@ pub(crate) fn positions(offsets: Offsets) -> Vec<(Key, Position)> {
     offsets.into_iter().map(convert).collect()
 }
 
-/// Reads librdkafka's logical offsets: `OFFSET_END`, `OFFSET_BEGINNING`, `OFFSET_STORED`, and any other for no change.
+/// Reads librdkafka's logical offsets: `OFFSET_END`, `OFFSET_BEGINNING`, `OFFSET_STORED`, those that count back
+/// from the end, and any other for no change.
 pub(crate) fn start(offset: i64, leader_epoch: Option<i32>) -> Start {
     match offset {
         0.. => Start::Offset { offset, leader_epoch },
         -1 => Start::End,
         -2 => Start::Beginning,
         -1000 => Start::Committed,
+        ..=-2000 => Start::Tail(-2000 - offset),
         _ => Start::Keep,
     }
 }

@@ -37,16 +37,22 @@ pub(super) async fn run(
             // earlier than now.
             (deadline(settings.session_timeout), send(&shared, request.clone()).await)
         };
-        let Ok((next_expiry, result)) = timeout_at(expiry, beat).await else { return shared.expired() };
+        let Ok((next_expiry, result)) = timeout_at(expiry, beat).await else {
+            if !shared.outlives_session() {
+                return shared.expired();
+            }
+            expiry = deadline(settings.session_timeout);
+            continue;
+        };
         match result {
             Ok(()) => {}
             Err(error) if error.code() == Some(ErrorCode::REBALANCE_IN_PROGRESS) => rebalancing.notify_one(),
             Err(error) => {
                 tracing::debug!(%error, "a heartbeat failed");
-                if let Some(end) = verdict(&shared, error) {
+                if let Some(end) = verdict(&shared, error.clone()) {
                     return end;
                 }
-                pause = backoff.next_delay().min(settings.heartbeat_interval);
+                pause = shared.after_failed_heartbeat(error, &mut backoff).min(settings.heartbeat_interval);
                 continue;
             }
         }

@@ -102,10 +102,14 @@ async fn join(shared: &Shared, topics: &mut TopicWatch) -> Result<Joined, End> {
             if error.code() == Some(ErrorCode::REBALANCE_IN_PROGRESS) {
                 *contact.lock() = Instant::now();
                 backoff.reset();
-            } else if let Some(end) = verdict(shared, error) {
+            } else if let Some(end) = verdict(shared, error.clone()) {
                 return Err(end);
+            } else if !error.is_retriable() {
+                shared.after_refused_join(error, &mut backoff).await;
+                continue;
             } else if shared.generation().is_some()
                 && contact.lock().elapsed() >= shared.settings.session_timeout
+                && !shared.outlives_session()
             {
                 return Err(shared.expired());
             }
@@ -133,6 +137,8 @@ fn verdict(shared: &Shared, error: Error) -> Option<End> {
             Some(End::Lost)
         }
         _ if error.is_retriable() => None,
+        // Java and librdkafka keep their partitions while, for example, an ACL is missing.
+        code if shared.is_hosted() && code != Some(ErrorCode::FENCED_INSTANCE_ID) => None,
         _ => Some(End::Failed(error)),
     }
 }

@@ -1,6 +1,9 @@
 package weir.consumer;
 
 import java.util.Collections;
+import java.util.HashMap;
+import java.util.HashSet;
+import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import org.apache.kafka.clients.consumer.CommitFailedException;
@@ -92,6 +95,48 @@ final class Failure {
             default:
                 return new KafkaException(message);
         }
+    }
+
+    /** The native library reports one partition at a time. Kafka names all that have the same problem, so one handler can fix them. */
+    static RuntimeException forAllPartitions(RuntimeException first, Session session) {
+        Set<TopicPartition> withoutOffset = new HashSet<>();
+        Map<TopicPartition, Long> truncated = new HashMap<>();
+        Map<TopicPartition, OffsetAndMetadata> divergent = new HashMap<>();
+        Set<String> denied = new HashSet<>();
+        List<Failure> failures;
+        try {
+            Input in = session.call("failures");
+            failures = in.list(() -> new Failure(in));
+        } catch (IllegalStateException e) {
+            // A callback has closed the consumer.
+            return first;
+        }
+        for (Failure failure : failures) {
+            if (failure.kind.equals("NoOffset")) {
+                withoutOffset.add(failure.partition);
+            } else if (failure.kind.equals("LogTruncated")) {
+                truncated.put(failure.partition, failure.offset);
+                divergent.put(failure.partition, new OffsetAndMetadata(failure.endOffset));
+            } else if (failure.code == Errors.TOPIC_AUTHORIZATION_FAILED && failure.partition.topic() != null) {
+                denied.add(failure.partition.topic());
+            }
+        }
+        if (first instanceof NoOffsetForPartitionException && isPart(((NoOffsetForPartitionException) first).partitions(), withoutOffset)) {
+            return new NoOffsetForPartitionException(withoutOffset);
+        }
+        if (first instanceof LogTruncationException && isPart(((LogTruncationException) first).partitions(), truncated.keySet())) {
+            return new LogTruncationException("Truncated partitions detected with divergent offsets " + divergent, truncated, divergent);
+        }
+        if (first instanceof TopicAuthorizationException) {
+            Set<String> named = ((TopicAuthorizationException) first).unauthorizedTopics();
+            denied.addAll(named);
+            return isPart(named, denied) ? new TopicAuthorizationException(denied) : first;
+        }
+        return first;
+    }
+
+    private static boolean isPart(Set<?> part, Set<?> whole) {
+        return part.size() < whole.size() && whole.containsAll(part);
     }
 
     /** What an OffsetCommitCallback gets. */

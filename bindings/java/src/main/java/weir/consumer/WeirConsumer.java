@@ -17,6 +17,7 @@ import org.apache.kafka.clients.consumer.ConsumerConfig;
 import org.apache.kafka.clients.consumer.ConsumerGroupMetadata;
 import org.apache.kafka.clients.consumer.ConsumerRebalanceListener;
 import org.apache.kafka.clients.consumer.ConsumerRecords;
+import org.apache.kafka.clients.consumer.InvalidOffsetException;
 import org.apache.kafka.clients.consumer.OffsetAndMetadata;
 import org.apache.kafka.clients.consumer.OffsetAndTimestamp;
 import org.apache.kafka.clients.consumer.OffsetCommitCallback;
@@ -29,6 +30,7 @@ import org.apache.kafka.common.PartitionInfo;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.Uuid;
 import org.apache.kafka.common.errors.InvalidGroupIdException;
+import org.apache.kafka.common.errors.TopicAuthorizationException;
 import org.apache.kafka.common.metrics.KafkaMetric;
 import org.apache.kafka.common.metrics.Metrics;
 import org.apache.kafka.common.serialization.Deserializer;
@@ -51,6 +53,7 @@ public class WeirConsumer<K, V> implements ConsumerDelegate<K, V> {
     private final Engine<K, V> engine;
     private final Session session;
     private final Lookups lookups;
+    private final AutoCommitTimer autoCommits;
     private final Duration apiTimeout;
     private final ThreadGuard guard = new ThreadGuard();
     private Mode mode = Mode.NONE;
@@ -62,6 +65,7 @@ public class WeirConsumer<K, V> implements ConsumerDelegate<K, V> {
         this.engine = engine;
         session = engine.session;
         lookups = new Lookups(engine);
+        autoCommits = new AutoCommitTimer(engine);
         apiTimeout = engine.settings.apiTimeout;
     }
 
@@ -165,6 +169,7 @@ public class WeirConsumer<K, V> implements ConsumerDelegate<K, V> {
                 check(partition != null && !isBlank(partition.topic()), "Topic partitions to assign to cannot have null or empty topic");
             }
             checkMode(Mode.ASSIGNED);
+            autoCommits.commitIfDue();
             session.call(new Output("assign").partitions(partitions));
             mode = Mode.ASSIGNED;
             engine.metrics.retain(partitions);
@@ -204,8 +209,14 @@ public class WeirConsumer<K, V> implements ConsumerDelegate<K, V> {
                 if (mode == Mode.NONE) {
                     throw new IllegalStateException("Consumer is not subscribed to any topics or assigned any partitions");
                 }
+                if (mode == Mode.ASSIGNED) {
+                    autoCommits.commitIfDue();
+                }
                 return engine.poll(timeout, awaitsJoin && mode != Mode.ASSIGNED);
+            } catch (InvalidOffsetException | TopicAuthorizationException e) {
+                throw Failure.forAllPartitions(e, session);
             } finally {
+                autoCommits.restartIfDue();
                 engine.metrics.pollEnded();
             }
         });
@@ -303,7 +314,11 @@ public class WeirConsumer<K, V> implements ConsumerDelegate<K, V> {
             } catch (IllegalStateException e) {
                 throw new IllegalStateException("You can only check the position for partitions assigned to this consumer.", e);
             }
-            return known >= 0 ? known : engine.request(new Output("position").partition(partition).timeout(timeout)).int64();
+            try {
+                return known >= 0 ? known : engine.request(new Output("position").partition(partition).timeout(timeout)).int64();
+            } catch (InvalidOffsetException | TopicAuthorizationException e) {
+                throw Failure.forAllPartitions(e, session);
+            }
         });
     }
 
