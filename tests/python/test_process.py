@@ -37,17 +37,15 @@ def test_the_launcher_passes_on_failures(t):
 
 def test_install_after_the_imports(t):
     program = t.script("""
-import warnings
 from confluent_kafka import Consumer, DeserializingConsumer
 class Early(Consumer): pass
 import weir
-with warnings.catch_warnings(record=True) as caught:
-    weir.install()
-    weir.install()
-print(Consumer is weir.Consumer, issubclass(DeserializingConsumer, weir.Consumer), *(it.message for it in caught))
+weir.install()
+weir.install()
+print(Consumer is weir.Consumer, issubclass(DeserializingConsumer, weir.Consumer), issubclass(Early, weir.Consumer))
 """)
-    equal(t.python(program), "True True __main__.Early was defined before weir.install() and keeps the stock consumer\n", "the output")
-    t.prove("install replaces names that are already imported, and warns about an existing subclass")
+    equal(t.python(program), "True True True\n", "the output")
+    t.prove("install replaces names that are already imported, and converts an existing subclass")
 
 
 def test_ctrl_c_interrupts_every_wait_and_loses_nothing(t):

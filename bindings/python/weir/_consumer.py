@@ -127,13 +127,15 @@ class Consumer:
         session, asynchronous = self.__open(), former_name.pop("async", asynchronous)
         if former_name:
             raise TypeError(f"commit() got an unexpected keyword argument {next(iter(former_name))!r}")
-        if (positions := _given_positions(message, offsets, "commit")) is None:
-            if session.is_lost and not asynchronous:
-                raise exception(KafkaError._ASSIGNMENT_LOST, "Commit failed")
+        positions = _given_positions(message, offsets, "commit")
+        obstacle = session.commit_obstacle(positions is None)
+        if positions is None:
             positions = [] if session.is_lost else session.partitions.uncommitted()
         if asynchronous:
-            session.partitions.commit_async(positions)
+            session.partitions.commit_async(positions, obstacle)
             return None
+        if obstacle:
+            raise obstacle.exception()
         session.partitions.commit(positions, session.coordinator_seconds)
         return [topic_partition(*it) for it in positions]
 

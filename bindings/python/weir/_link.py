@@ -2,12 +2,13 @@
 
 import ctypes
 import os
+import time
 import weakref
 from collections import deque
 from collections.abc import Callable
-from typing import TypeVar, cast
+from typing import Any, TypeVar, cast
 
-from weir import _memory, _native
+from weir import _memory, _native, _threads
 from weir._config import Config
 from weir._types import Cluster, Event
 
@@ -55,9 +56,17 @@ class Link:
         except IndexError:
             return None
 
+    def wait_briefly(self, request: _native.Request[Any], waiting_since: float) -> tuple[bool, Any]:
+        """Like the native `wait`, for one slice. Under gevent, the other greenlets run meanwhile."""
+        if not _threads.is_cooperative():
+            return self.native.wait(request, SLICE_SECONDS)
+        _threads.pause(waiting_since, SLICE_SECONDS)
+        return self.native.wait(request, 0)
+
     def wait(self, request: _native.Request[_T]) -> _T:
+        began = time.monotonic()
         while True:
-            is_done, value = self.native.wait(request, SLICE_SECONDS)
+            is_done, value = self.wait_briefly(request, began)
             if is_done:
                 return cast(_T, value)
             if value is not None:

@@ -106,6 +106,12 @@ class Consumer:
     def failure(self) -> Failure | None:
         """Why background requests fail at present."""
 
+    def has_lost_partitions(self) -> bool:
+        """Whether the membership has ended, and the partitions have yet to be given up."""
+
+    def is_fenced(self) -> bool:
+        """Whether another consumer has taken this one's `group.instance.id`."""
+
     def drain_logs(self) -> list[tuple[int, str]]:
         """Syslog levels and texts."""
 

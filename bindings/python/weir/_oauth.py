@@ -9,6 +9,7 @@ from typing import Any
 
 from confluent_kafka import KafkaError, KafkaException
 
+from weir import _threads
 from weir._link import Link
 
 # librdkafka's: how long the first token may take, the pause after a failure, and the part of a token's lifetime that is used.
@@ -17,7 +18,7 @@ _FIRST_SECONDS, _RETRY_SECONDS, _LIFETIME_SHARE = 10.0, 10.0, 0.8
 
 def start(link: Link, callback: Callable[[str], Any], argument: str, errors: deque[KafkaError]) -> Callable[[], Any]:
     """Waits for the first token. Returns a function that stops the thread, which also stops when `link` is freed."""
-    stopped, attempted, reference = threading.Event(), threading.Event(), weakref.ref(link)
+    stopped, attempted, reference = _threads.Flag(), _threads.Flag(), weakref.ref(link)
     first_failure: list[Exception] = []
 
     def refresh() -> float:
@@ -33,7 +34,7 @@ def start(link: Link, callback: Callable[[str], Any], argument: str, errors: deq
         except Exception as error:  # noqa: BLE001
             # The exception's text may have a secret, such as the URL of a token request, and this reason is logged.
             reason = f"oauth_cb must return (token, expiry_time[, principal, extensions]), but failed with {type(error).__name__}"
-            if not attempted.is_set():
+            if not attempted.is_set:
                 first_failure.append(error)
             errors.append(KafkaError(KafkaError._AUTHENTICATION, reason))
             return _RETRY_SECONDS
@@ -45,8 +46,8 @@ def start(link: Link, callback: Callable[[str], Any], argument: str, errors: deq
             pass
 
     stop = weakref.finalize(link, stopped.set)
-    threading.Thread(target=run, name="weir-oauth", daemon=True).start()
-    if not attempted.wait(_FIRST_SECONDS) or errors:
+    _threads.start("weir-oauth", run)
+    if not attempted.wait_cooperatively(_FIRST_SECONDS) or errors:
         stop()
         reason = errors[0].str() if errors else f"oauth_cb gave no token within {_FIRST_SECONDS:.0f} seconds"
         raise KafkaException(KafkaError(KafkaError.SASL_AUTHENTICATION_FAILED, reason)) from next(iter(first_failure), None)

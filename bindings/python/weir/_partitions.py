@@ -2,15 +2,15 @@
 
 import contextlib
 import itertools
-import threading
 from collections.abc import Iterable
 from dataclasses import dataclass
 
 from confluent_kafka import OFFSET_BEGINNING, OFFSET_END, OFFSET_INVALID, OFFSET_STORED, KafkaError, KafkaException, TopicPartition
 
+from weir import _threads
 from weir._link import Link
 from weir._native import Message
-from weir._types import Committed, Key, Position, exception
+from weir._types import Committed, Failure, Key, Position, exception
 
 NO_POSITION: Position = (OFFSET_INVALID, None, None)
 # An offset below this one counts back from the end of the partition.
@@ -37,20 +37,20 @@ class Partition:
 class Partitions:
     """During a rebalance callback, `assigned` is what the program has asked for, which is not yet what the group has decided."""
 
-    def __init__(self, link: Link, stores_automatically: bool, lookup_seconds: float) -> None:
+    def __init__(self, link: Link, stores_automatically: bool) -> None:
         self.assigned: dict[Key, Partition] = {}
         # What the running calls of `poll` and `consume` have collected, by the id of the list.
         self.unreturned: dict[int, list[Message]] = {}
-        self._link, self._stores_automatically, self._lookup_seconds = link, stores_automatically, lookup_seconds
+        self._link, self._stores_automatically = link, stores_automatically
         self._paused: set[Key] = set()
         self._topics: set[str] = set()
         self._commits: dict[int, Positions] = {}
         self._commit_ids = itertools.count()
-        self._lock = threading.RLock()
+        self._lock = _threads.reentrant_lock()
 
     def change(self, removed: Iterable[Key], added: Positions) -> None:
         """A partition that is in both starts anew."""
-        starts = {key: (self._resolve(key, offset), epoch) for key, (offset, epoch, _) in added}
+        starts = {key: (_checked(key, offset), epoch) for key, (offset, epoch, _) in added}
         with self._lock:
             before, gone = self.assigned, set(removed)
             after = {key: it for key, it in before.items() if key not in gone}
@@ -65,14 +65,6 @@ class Partitions:
             self._link.native.pause([key for key in starts if key in self._paused])
             self._link.native.resume([key for key in starts if key not in self._paused])
 
-    def _resolve(self, key: Key, offset: int) -> int:
-        if offset <= _TAIL_BASE:
-            low, high = self.watermarks(key, self._lookup_seconds)
-            return max(low, high - (_TAIL_BASE - offset))
-        if offset < 0 and offset not in (OFFSET_BEGINNING, OFFSET_END, OFFSET_STORED, OFFSET_INVALID):
-            raise exception(KafkaError._INVALID_ARG, f"{key[0]} [{key[1]}] has invalid start offset {offset}")
-        return offset
-
     def watermarks(self, key: Key, seconds: float) -> tuple[int, int]:
         low, high = (self._link.native.list_offsets([(key, end)], seconds) for end in (OFFSET_BEGINNING, OFFSET_END))
         return dict(self._link.wait(low)).get(key, NO_POSITION)[0], dict(self._link.wait(high)).get(key, NO_POSITION)[0]
@@ -86,7 +78,7 @@ class Partitions:
             raise exception(KafkaError._INVALID_ARG, action)
         if self._stores_automatically:
             partition.stored = dict(self.stored([key])).get(key, NO_POSITION)
-        self._link.native.seek(key, OFFSET_STORED if offset == OFFSET_INVALID else self._resolve(key, offset), leader_epoch)
+        self._link.native.seek(key, OFFSET_STORED if offset == OFFSET_INVALID else _checked(key, offset), leader_epoch)
 
     def _not_assigned(self, key: Key, action: str) -> KafkaException:
         return exception(KafkaError._STATE if key[0] in self._topics else KafkaError._UNKNOWN_PARTITION, action)
@@ -177,17 +169,19 @@ class Partitions:
                 self._note_submitted(valid)
                 request = self._link.native.commit(valid, seconds)
             self._link.wait(request)
-        except BaseException:
+        except BaseException as failed:
             self._note_submitted(valid, has_failed=True)
+            if isinstance(failed, KafkaException) and failed.args[0].code() == KafkaError._TIMED_OUT:
+                raise exception(KafkaError._WAIT_COORD, "Commit failed", failed.args[0].str()) from None
             raise
         self.note_committed(valid)
 
-    def commit_async(self, positions: Positions) -> None:
-        """A `Committed` event follows, also if there is nothing to commit."""
+    def commit_async(self, positions: Positions, obstacle: Failure | None = None) -> None:
+        """A `Committed` event follows, also if there is nothing to commit or `obstacle` prevents it."""
         commit_id = next(self._commit_ids)
         self._commits[commit_id] = positions
-        if not (valid := absolute(positions)):
-            self._link.queue(Committed(commit_id, None))
+        if not (valid := absolute(positions)) or obstacle:
+            self._link.queue(Committed(commit_id, obstacle))
             return
         try:
             with self._lock:
@@ -201,9 +195,15 @@ class Partitions:
         positions = self._commits.pop(event.id)
         if event.failure:
             self._note_submitted(positions, has_failed=True)
-            return event.failure.error(), positions
+            return event.failure.of_commit().error(), positions
         self.note_committed(positions)
         return (None if absolute(positions) else KafkaError(KafkaError._NO_OFFSET)), positions
+
+
+def _checked(key: Key, offset: int) -> int:
+    if _TAIL_BASE < offset < 0 and offset not in (OFFSET_BEGINNING, OFFSET_END, OFFSET_STORED, OFFSET_INVALID):
+        raise exception(KafkaError._INVALID_ARG, f"{key[0]} [{key[1]}] has invalid start offset {offset}")
+    return offset
 
 
 def _first_positions(messages: list[Message]) -> dict[Key, Position]:

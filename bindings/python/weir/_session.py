@@ -1,9 +1,9 @@
 """The poll loop: collects messages, and runs rebalances and callbacks between them."""
 
 import contextlib
+import functools
 import math
 import re
-import threading
 import time
 import weakref
 from collections.abc import Callable, Iterable
@@ -11,7 +11,7 @@ from typing import Any
 
 from confluent_kafka import KafkaError, KafkaException
 
-from weir import _native, _oauth
+from weir import _native, _oauth, _threads
 from weir._config import Config
 from weir._link import CLOSED, SLICE_SECONDS, Link
 from weir._native import Message
@@ -33,7 +33,7 @@ class Session:
         self._config, self._link = config, link
         # librdkafka waits this long for the coordinator.
         self.coordinator_seconds: float = values["session.timeout.ms"] / 1000
-        self.partitions = Partitions(link, values["enable.auto.offset.store"], values["socket.timeout.ms"] / 1000)
+        self.partitions = Partitions(link, values["enable.auto.offset.store"])
         self._reports = Reports(config, link, self.partitions)
         self._max_copied_bytes = link.native.counters()["limit_bytes"] // 4
         self._served = time.monotonic()
@@ -46,18 +46,19 @@ class Session:
         self._deferred: list[Callable[[], None]] = []
         callback = config.callbacks.get("oauth_cb")
         self._stop_oauth = callback and _oauth.start(link, callback, values["sasl.oauthbearer.config"], self._reports.errors)
-        stopped = threading.Event()
+        stopped = _threads.Flag()
         self._stop_commits = weakref.finalize(self, stopped.set)
         if values["enable.auto.commit"] and values["auto.commit.interval.ms"] and values["group.id"]:
             arguments = (weakref.WeakMethod(self._commit_progress), values["auto.commit.interval.ms"] / 1000, stopped)
-            threading.Thread(target=_repeat, args=arguments, name="weir-auto-commit", daemon=True).start()
+            _threads.start("weir-auto-commit", functools.partial(_repeat, *arguments))
 
     def _commit_progress(self) -> None:
         """As in librdkafka, this needs no poll. Otherwise work that outlasts `max.poll.interval.ms` would be repeated for ever."""
         if not self._rebalance and not self._is_closing:
             # The consumer has just been closed, or its queue of commits is full and the next interval makes up for this one.
             with contextlib.suppress(KafkaException, RuntimeError):
-                self.partitions.commit_progress()
+                if not self.is_lost:
+                    self.partitions.commit_progress()
 
     def collect(self, owner: object, count: int, timeout: float | None) -> list[Message]:
         """Returns nothing if a callback, a signal handler or another thread closes the consumer meanwhile."""
@@ -84,13 +85,15 @@ class Session:
     def _fill(self, owner: object, messages: list[Message], count: int, deadline: float) -> None:
         """Nothing is revoked, and no callback runs, once the first message has been collected."""
         link, free_bytes = self._link, min(self._max_copied_bytes, self._link.native.copy_share_bytes())
+        # A greenlet does not wait in the native library, which would stop all others.
+        slice_seconds, began = 0 if _threads.is_cooperative() else SLICE_SECONDS, time.monotonic()
         while len(messages) < count and free_bytes > 0 and not self._is_closing:
             if not messages and (message := self._serve(owner)) is not None:
                 messages.append(message)
                 continue
             left = max(deadline - time.monotonic(), 0)
             wanted = min(count - len(messages), _CHUNK_RECORDS)
-            size_bytes, event = link.native.poll(messages, wanted, free_bytes, min(left, SLICE_SECONDS))
+            size_bytes, event = link.native.poll(messages, wanted, free_bytes, min(left, slice_seconds))
             free_bytes -= size_bytes
             if isinstance(event, End):
                 messages.append(_end_message(event))
@@ -100,6 +103,8 @@ class Session:
                     break
             elif not left and not size_bytes:
                 break
+            elif not slice_seconds and not size_bytes:
+                _threads.pause(began, left)
 
     def _serve(self, owner: object) -> Message | None:
         """Handles the events up to one that the program gets as a message, and then the timers."""
@@ -173,7 +178,8 @@ class Session:
         self._rebalance, self._has_reassigned, self._has_joined, self._has_overrun = event, False, True, False
         (self._owned.update if event.kind == "assign" else self._owned.difference_update)(event.keys)
         try:
-            if callback := self._callbacks[event.kind]:
+            # librdkafka runs no callback after a fatal error.
+            if (callback := self._callbacks[event.kind]) and not self._link.native.is_fenced():
                 callback(owner, [topic_partition(key) for key in event.keys])
         finally:
             if self._link.is_open:
@@ -208,7 +214,15 @@ class Session:
 
     @property
     def is_lost(self) -> bool:
-        return self._rebalance is not None and self._rebalance.kind == "lost"
+        return (self._rebalance is not None and self._rebalance.kind == "lost") or self._link.native.has_lost_partitions()
+
+    def commit_obstacle(self, commits_stored: bool) -> Failure | None:
+        """Why librdkafka would not send a commit. It sends given offsets even if their partitions are lost."""
+        if self._link.native.is_fenced():
+            return Failure("Fenced", None, "another consumer joined with the same group.instance.id", False, (None, None, None))
+        if commits_stored and self.partitions.assigned and self.is_lost:
+            return Failure("Lost", None, "the consumer is no longer a member of its group; poll to join again", False, (None, None, None))
+        return None
 
     def reassign(self, removed: list[Key], added: Positions, is_incremental: bool) -> None:
         """A change that the program asks for."""
@@ -292,9 +306,10 @@ class Session:
         except Exception as error:  # noqa: BLE001
             raised.append(error)
         self._is_subscribed, request, is_done = False, start(), False
+        began = time.monotonic()
         while not is_done:
             try:
-                is_done, event = link.native.wait(request, SLICE_SECONDS)
+                is_done, event = link.wait_briefly(request, began)
             except KafkaException as failed:
                 self._reports.log(WARNING, "LEAVE", f"Leaving the group failed: {failed.args[0].str()}")
                 is_done, event = True, None
@@ -306,7 +321,7 @@ class Session:
             raise raised[0]
 
 
-def _repeat(method: "weakref.WeakMethod[Callable[[], None]]", seconds: float, stopped: threading.Event) -> None:
+def _repeat(method: "weakref.WeakMethod[Callable[[], None]]", seconds: float, stopped: _threads.Flag) -> None:
     while not stopped.wait(seconds) and (call := method()):
         call()
         del call

@@ -16,9 +16,12 @@ _CODES = {
     "Config": KafkaError._INVALID_ARG,
     "Connection": KafkaError._TRANSPORT,
     "CorruptRecord": KafkaError._BAD_MSG,
+    "Fenced": KafkaError._FATAL,
     "IllegalState": KafkaError._STATE,
     "InvalidArgument": KafkaError._INVALID_ARG,
     "LogTruncated": KafkaError._AUTO_OFFSET_RESET,
+    "Lost": KafkaError._ASSIGNMENT_LOST,
+    "NoCoordinator": KafkaError._WAIT_COORD,
     "NoGroup": KafkaError._UNKNOWN_GROUP,
     "NoOffset": KafkaError._AUTO_OFFSET_RESET,
     "NotAssigned": KafkaError._STATE,
@@ -53,6 +56,10 @@ class Failure(NamedTuple):
 
     def exception(self) -> KafkaException:
         return KafkaException(self.error())
+
+    def of_commit(self) -> "Failure":
+        """A commit that times out has waited for the coordinator."""
+        return self._replace(kind="NoCoordinator") if self.kind == "Timeout" else self
 
 
 class Rebalance(NamedTuple):

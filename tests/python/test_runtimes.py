@@ -1,0 +1,107 @@
+"""Programs whose interpreter is changed before they run: by gevent, or by OpenTelemetry's launcher."""
+
+import subprocess
+import sys
+
+from confluent_kafka import Consumer, TopicPartition
+
+from python.support import MARK
+from weirtest import brokers
+from weirtest.kit import WAIT, check, equal, wait_until
+
+pytestmark = MARK
+FRAMEWORKS = brokers.INTEROP / "python-frameworks" / "bin"
+PATCHED = """
+from gevent import monkey; monkey.patch_all()
+import gevent, socket, sys, time
+from confluent_kafka import Consumer, KafkaException, TopicPartition
+config = {"bootstrap.servers": sys.argv[1], "group.id": sys.argv[2], "auto.offset.reset": "earliest", "auto.commit.interval.ms": 50}
+"""
+
+
+def test_waits_yield_to_other_greenlets(t):
+    program = t.script(PATCHED + """
+consumer = Consumer(config)
+consumer.subscribe([sys.argv[2]])
+print(consumer.poll().value(), len(consumer.consume(2)))
+silent = socket.create_server(("127.0.0.1", 0))
+stuck = Consumer(config | {"bootstrap.servers": "127.0.0.1:%d" % silent.getsockname()[1], "enable.auto.commit": False})
+waits = [gevent.spawn(consumer.poll), gevent.spawn(consumer.consume, 5), gevent.spawn(stuck.committed, [TopicPartition("t", 0)])]
+for _ in range(20):
+    gevent.sleep(0.01)
+print([it.dead for it in waits])
+gevent.killall(waits)
+consumer.seek(TopicPartition(sys.argv[2], 0, 1))
+print(consumer.poll().value(), consumer.poll(0) is None or "more")
+consumer.close()
+""")
+    lines = t.python("-m", "weir", program, t.bootstrap, t.filled(3), interpreter=FRAMEWORKS / "python").splitlines()
+    equal([*lines[:2], lines[2].split()[0]], ["b'0' 2", "[False, False, False]", "b'1'"], "the output")
+    t.prove("other greenlets run while poll, consume and a lookup wait without a timeout, and can kill them")
+
+
+def test_commits_and_tokens_need_no_greenlet_to_yield(t):
+    topic = t.filled(3)
+    program = t.script(PATCHED + """
+tokens = []
+def oauth_cb(_):
+    tokens.append("token")
+    return "token", time.time() + 0.2
+secured = Consumer(config | {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "OAUTHBEARER", "oauth_cb": oauth_cb})
+consumer = Consumer(config)
+consumer.subscribe([sys.argv[2]])
+consumer.consume(3)
+block, wanted = monkey.get_original("time", "sleep"), len(tokens) + 2
+while len(tokens) < wanted:
+    block(0.01)
+print("renewed")
+block(1000)
+""")
+    process, lines = t.start("-m", "weir", program, t.bootstrap, topic, interpreter=FRAMEWORKS / "python")
+    observer = Consumer(t.config(group_id=topic))
+    wait_until(lambda: "renewed" in lines, lambda: f"new tokens: {lines}")
+    wait_until(lambda: observer.committed([TopicPartition(topic, 0)], WAIT)[0].offset == 3, lambda: f"an automatic commit: {lines}")
+    observer.close()
+    process.kill()
+    t.prove("under gevent, offsets are committed and tokens are renewed while the program blocks its thread")
+
+
+def test_opentelemetry_traces_a_bounded_consumer(t):
+    program = t.script("""
+import json, sys
+from confluent_kafka import Consumer
+statistics = []
+consumer = Consumer({"bootstrap.servers": sys.argv[1], "group.id": sys.argv[2], "auto.offset.reset": "earliest", "statistics.interval.ms": 10,
+                     "stats_cb": statistics.append})
+consumer.subscribe([sys.argv[2]])
+value = consumer.poll(60).value()
+while not statistics:
+    consumer.poll(0.01)
+consumer.close()
+print("result", Consumer.__name__, value, json.loads(statistics[0])["buffer_memory"]["limit_bytes"])
+""")
+    topic = t.filled(1)
+    t.environment |= {"OTEL_TRACES_EXPORTER": "console", "OTEL_METRICS_EXPORTER": "none", "OTEL_LOGS_EXPORTER": "none"}
+    out = t.python(FRAMEWORKS / "python", "-m", "weir", "--buffer-memory", "4MiB", program, t.bootstrap, topic,
+                   interpreter=FRAMEWORKS / "opentelemetry-instrument")
+    check(f"result AutoInstrumentedConsumer b'0' {4 << 20}\n" in out and f'"name": "{topic} process"' in out, out[-3000:])
+    t.prove("under opentelemetry-instrument, the consumer has the limit and its spans are exported")
+
+
+def test_a_consumer_that_escapes_the_limit_is_reported(t):
+    program = t.script("""
+import gc, sys, confluent_kafka, weir
+config = {"bootstrap.servers": sys.argv[1], "group.id": "g", "log_level": 0}
+class InUse(confluent_kafka.Consumer): pass
+class Unused(confluent_kafka.Consumer): pass
+def create(kind=confluent_kafka.Consumer):
+    return kind(config)
+early = InUse(config)
+weir.install(buffer_memory="4MiB")
+assert early.assignment() == [] and isinstance(Unused(config), weir.Consumer)
+late = [create(), create()]
+""")
+    done = subprocess.run([sys.executable, program, t.bootstrap], env=t.environment, capture_output=True, text=True, timeout=WAIT, check=True)
+    reported = [line.split(" class ")[1].split(",")[0] for line in done.stderr.splitlines() if line.startswith("weir: no memory limit")]
+    equal(reported, ["__main__.InUse", "cimpl.Consumer"], f"the classes in {done.stderr}")
+    t.prove("stock consumers that exist before install, or come from a reference that it cannot replace, are named on standard error")
