@@ -13,7 +13,7 @@ from client.twins import JAVA, PYTHON, Twins
 from weirtest.kit import check
 from weirtest.unreliable import Unreliable
 
-pytestmark = pytest.mark.jvm
+pytestmark = [pytest.mark.jvm, pytest.mark.timeout(1800)]
 PARTITIONS, COUNT = range(3), 4
 ALL = len(PARTITIONS) * COUNT
 # In seconds: the timeout of a call that must fail, that of any other, and a session that is meant to expire.
@@ -134,6 +134,7 @@ class Episodes:
         with self.cluster.changed_password():
             self.do("errors", 4)
             self.calls(("commit", LONG), ("committed", LONG), only=JAVA)
+            self.calls(("committed", SHORT), ("list_topics", SHORT), only=PYTHON, errors=False)
         self.do("idle", 2, errors=False)
         self.continues()
 
@@ -179,6 +180,17 @@ class Episodes:
         self.do("commit", LONG, name="second")
         self.do("close", LONG, name="second")
 
+    def fenced_member_polls_on(self):
+        for name in ("first", "second"):
+            self.open({"group.instance.id": "static"}, name=name, only=JAVA)
+            self.do("subscribe", self.topic, name=name, only=JAVA)
+            self.do("read", ALL, name=name, only=JAVA)
+        self.do("errors", 1, only=JAVA)
+        self.do("read", ALL, only=JAVA)
+        self.do("errors", 1, name="second", only=JAVA)
+        for name in ("second", "first"):
+            self.do("close", LONG, name=name, only=JAVA)
+
     def poll_interval_exceeded(self):
         self.join({"session.timeout.ms": SESSION * 1000, "max.poll.interval.ms": SESSION * 1000})
         time.sleep(SESSION + 2)
@@ -195,15 +207,17 @@ class Episodes:
         self.do("close", LONG)
 
     def seek_beyond_the_end(self):
-        for policy in ("earliest", "none"):
+        for policy, outcome in (("earliest", ("idle", 1)), ("none", ("errors", 2))):
             self.open({"auto.offset.reset": policy})
             self.do("assign", self.topic, 0)
-            self.do("read" if policy == "earliest" else "errors", COUNT if policy == "earliest" else 1)
-            self.do("seek", 0, self.rng.randint(COUNT + 1, 99), 0)
-            self.do(*(("idle", 1) if policy == "earliest" else ("errors", 2)))
+            self.do("read", COUNT)
+            self.do("commit", LONG)
+            self.do("seek", 0, self.rng.randint(2 * COUNT + 1, 99), 0)
+            self.do(*outcome)
             if policy == "earliest":
                 self.do("position", 0, only=JAVA)
             self.do("close", LONG)
+            self.append()
 
     def truncated(self):
         """An unclean election loses the second half of what the consumers have read."""
@@ -240,7 +254,7 @@ class Episodes:
 QUICK = ["short_outage", "close_in_outage", "group_acl_withdrawn", "group_acl_missing", "password_wrong", "fenced", "no_offsets",
          "seek_beyond_the_end", "assign_commits_when_due"]
 OTHERS = ["long_outage", "automatic_commit_in_outage", "start_in_outage", "topic_acl_withdrawn", "password_changed", "leader_changes",
-          "broker_killed", "poll_interval_exceeded", "truncated"]
+          "broker_killed", "fenced_member_polls_on", "poll_interval_exceeded", "truncated"]
 # With the consumer protocol, the stock consumers never recover from a denial, and the broker sets the session's length.
 OF_KIP_848 = ["short_outage", "close_in_outage", "topic_acl_withdrawn", "leader_changes", "broker_killed", "no_offsets"]
 

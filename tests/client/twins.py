@@ -84,6 +84,6 @@ class Twins:
         for language in dict.fromkeys(language for language, _ in lines):
             stock, weir = lines[language, "stock"], lines[language, "weir"]
             self.steps += 1
-            print(f"{self.episode}: {what}: {language}: {stock}")
+            print(f"{self.episode}: {what}: {language}: {stock}" + f"\n  BUT weir: {weir}" * (stock != weir), flush=True)
             if stock != weir or stock.startswith("never"):
                 self.differences.append(f"{self.episode}: {what} in {language}\n  stock: {stock}\n  weir:  {weir}")

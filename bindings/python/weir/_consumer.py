@@ -2,6 +2,7 @@
 
 import struct
 from collections.abc import Callable
+from functools import partial
 from typing import TYPE_CHECKING, Any, Literal, TypeAlias, TypeVar, overload
 
 import confluent_kafka
@@ -142,7 +143,7 @@ class Consumer:
     def committed(self, partitions: list[TopicPartition], timeout: float | None = -1) -> list[TopicPartition]:
         """The group's committed offsets, with OFFSET_INVALID for a partition that has none."""
         session, keys = self.__open(), _keys(partitions)
-        found = self.__link.wait(self.__link.native.committed(keys, _seconds(timeout)))
+        found = self.__link.look_up(partial(self.__link.native.committed, keys), _seconds(timeout))
         session.partitions.note_committed(found)
         positions = dict(found)
         return [topic_partition(key, positions.get(key, NO_POSITION)) for key in keys]
@@ -163,7 +164,7 @@ class Consumer:
         if not (times := [(key, time) for key, (time, _, _) in _positions(partitions)]):
             raise exception(KafkaError._INVALID_ARG, "Failed to get offsets")
         self.__check_existence([key for key, _ in times], timeout, "Failed to get offsets")
-        found = dict(self.__link.wait(self.__link.native.list_offsets(times, _seconds(timeout))))
+        found = dict(self.__link.look_up(partial(self.__link.native.list_offsets, times), _seconds(timeout)))
         return [topic_partition(key, found.get(key, (OFFSET_END, None, None))) for key, _ in times]
 
     def __check_existence(self, keys: list[Key], timeout: float | None, action: str) -> None:
@@ -179,7 +180,7 @@ class Consumer:
 
     def __cluster(self, topics: list[str] | None, timeout: float | None) -> Cluster:
         try:
-            return self.__link.wait(self.__link.native.cluster(topics, _seconds(timeout)))
+            return self.__link.look_up(partial(self.__link.native.cluster, topics), _seconds(timeout))
         except KafkaException as failed:
             if failed.args[0].code() != KafkaError._TIMED_OUT:
                 raise

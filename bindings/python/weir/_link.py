@@ -1,6 +1,7 @@
 """The native consumer, with the waits for its requests and the events that have yet to be handled."""
 
 import ctypes
+import math
 import os
 import time
 import weakref
@@ -8,14 +9,17 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any, TypeVar, cast
 
+from confluent_kafka import KafkaError, KafkaException
+
 from weir import _memory, _native, _threads
 from weir._config import Config
-from weir._types import Cluster, Event
+from weir._types import Cluster, Event, exception
 
 # Python handles a signal between native calls, so none of them blocks for longer.
 SLICE_SECONDS = 0.1
 CLOSED = "Consumer closed"
 
+_LOGIN_PAUSE_SECONDS = 0.5
 _T = TypeVar("_T")
 _LINKS: "weakref.WeakSet[Link]" = weakref.WeakSet()
 
@@ -71,6 +75,19 @@ class Link:
                 return cast(_T, value)
             if value is not None:
                 self.queue(value)
+
+    def look_up(self, start: Callable[[float], _native.Request[_T]], seconds: float) -> _T:
+        """As in librdkafka, a refused login does not end a lookup before its timeout. Negative `seconds` mean no limit."""
+        deadline = time.monotonic() + seconds if seconds >= 0 else math.inf
+        while True:
+            try:
+                return self.wait(start(seconds))
+            except KafkaException as failed:
+                if (error := failed.args[0]).code() not in (KafkaError._AUTHENTICATION, KafkaError._SSL):
+                    raise
+            time.sleep(max(min(deadline - time.monotonic(), _LOGIN_PAUSE_SECONDS), 0))
+            if seconds >= 0 and (seconds := deadline - time.monotonic()) <= 0:
+                raise exception(KafkaError._TIMED_OUT, "No broker accepts the login", error.str())
 
     def release(self) -> None:
         self._native, self.take, self.probe, self.topic_lookup = None, _nothing, None, None

@@ -11,7 +11,7 @@ import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 
 /** Runs one command for each line of its input, and prints one line with what happened. remote_consumer.py has the same commands. */
 public final class RemoteConsumer implements ConsumerRebalanceListener {
-    private static final Duration LONG = Duration.ofSeconds(40);
+    private static final Duration LONG = Duration.ofSeconds(90);
     private static final Map<String, RemoteConsumer> OPEN = new HashMap<>();
 
     private final Consumer<byte[], byte[]> consumer;

@@ -5,7 +5,7 @@ import time
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, TopicPartition
 
-LONG_SECONDS, TAIL = 40, -2000
+LONG_SECONDS, TAIL = 90, -2000
 
 
 class Remote:
@@ -89,6 +89,9 @@ class Remote:
 
     def do_committed(self, seconds):
         return str(self.consumer.committed([self.at(0)], float(seconds))[0].offset)
+
+    def do_list_topics(self, seconds):
+        self.consumer.list_topics(self.topic, float(seconds))
 
     def do_close(self, seconds):
         began = time.monotonic()
