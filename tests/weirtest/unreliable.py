@@ -75,7 +75,6 @@ class Unreliable(Cluster):
         super().__init__(test, properties=PROPERTIES, controller_properties=ACCESS, prepare=Unreliable._add_gates)
         self.users = ",".join(f"127.0.0.1:{gate.port}" for gate in self.gates)
         self.client = api.AdminClient({"bootstrap.servers": self.bootstrap, "log_level": 0})
-        self.producer = Producer({"bootstrap.servers": self.bootstrap, "log_level": 0, "enable.idempotence": True})
         self._apply(self.client.create_acls([_acl(kind, "*", api.AclPermissionType.ALLOW) for kind in ("GROUP", "TOPIC")]))
         self._set_password(PASSWORD)
 
@@ -121,11 +120,12 @@ class Unreliable(Cluster):
         self._apply(self.client.delete_acls([_acl(kind, "*", api.AclPermissionType.DENY, api.AclBindingFilter)]))
 
     def append(self, topic, count, partitions):
-        failures = []
+        """Each call has a new producer, because a truncation would end an idempotent one."""
+        producer, failures = Producer({"bootstrap.servers": self.bootstrap, "log_level": 0, "enable.idempotence": True}), []
         for partition in partitions:
             for _ in range(count):
-                self.producer.produce(topic, b"value", partition=partition, on_delivery=lambda error, _: error and failures.append(error))
-        check(self.producer.flush(WAIT) == 0 and not failures, "producing failed:", failures[:1])
+                producer.produce(topic, b"value", partition=partition, on_delivery=lambda error, _: error and failures.append(error))
+        check(producer.flush(WAIT) == 0 and not failures, "producing failed:", failures[:1])
 
     def committed(self, group):
         found = self.client.list_consumer_group_offsets([ConsumerGroupTopicPartitions(group)], request_timeout=WAIT)[group].result()

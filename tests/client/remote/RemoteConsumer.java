@@ -25,6 +25,8 @@ public final class RemoteConsumer implements ConsumerRebalanceListener {
         pairs.forEach(pair -> properties.put(pair.split("=", 2)[0], pair.split("=", 2)[1]));
         properties.put("sasl.jaas.config", String.format("org.apache.kafka.common.security.scram.ScramLoginModule required username=%s password=%s;",
             properties.remove("sasl.username"), properties.remove("sasl.password")));
+        // A leader that bootstraps again forgets its topics and starts a rebalance, at a moment that depends on its backoffs.
+        properties.put("metadata.recovery.strategy", "none");
         consumer = new KafkaConsumer<>(properties, new ByteArrayDeserializer(), new ByteArrayDeserializer());
     }
 
@@ -68,15 +70,13 @@ public final class RemoteConsumer implements ConsumerRebalanceListener {
                 consumer.assign(arguments.stream().skip(1).map(this::partition).collect(Collectors.toList()));
                 return "ok";
             case "seek":
-                Optional<Integer> epoch = Optional.of(Integer.valueOf(arguments.get(2))).filter(it -> it >= 0);
+                Optional<Integer> epoch = Optional.of(Integer.valueOf(arguments.get(2)));
                 consumer.seek(partition(arguments.get(0)), new OffsetAndMetadata(Long.parseLong(arguments.get(1)), epoch, ""));
                 return "ok";
             case "read":
                 return pollUntil(() -> records.values().stream().mapToInt(List::size).sum() >= Integer.parseInt(arguments.get(0)));
             case "errors":
                 return pollUntil(() -> errors.size() >= Integer.parseInt(arguments.get(0)));
-            case "callbacks":
-                return pollUntil(() -> callbacks.size() >= Integer.parseInt(arguments.get(0)));
             case "idle":
                 long end = System.nanoTime() + seconds(arguments).toNanos();
                 return pollUntil(() -> System.nanoTime() > end);

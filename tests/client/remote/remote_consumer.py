@@ -69,9 +69,6 @@ class Remote:
         """librdkafka reports most errors once."""
         return self.poll_until(lambda: self.errors)
 
-    def do_callbacks(self, count):
-        return self.poll_until(lambda: len(self.callbacks) >= int(count))
-
     def do_idle(self, seconds):
         end = time.monotonic() + float(seconds)
         return self.poll_until(lambda: time.monotonic() > end)
