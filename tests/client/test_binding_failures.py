@@ -129,11 +129,13 @@ class Episodes:
 
     def password_changed(self):
         self.join()
+        self.do("commit", LONG)
         with self.cluster.changed_password():
             self.do("errors", 4)
             self.calls(("commit", LONG), ("committed", LONG), only=JAVA)
             self.calls(("committed", SHORT), ("list_topics", SHORT), only=PYTHON, errors=False)
-        self.do("idle", 2, errors=False)
+        # Java's stock consumer may join again, which weir's does not need to.
+        self.do("idle", 3, callbacks=False)
         self.continues()
 
     def password_wrong(self):

@@ -71,11 +71,14 @@ class Twins:
         for (_, kind), line in self._exchange(line_for, only).items():
             equal(line, kind, "the consumer")
 
-    def do(self, *command, name="first", only=None, errors=True):
-        """Without `errors`, the errors of polls are not compared, because they may date from before the last change."""
+    def do(self, *command, name="first", only=None, errors=True, callbacks=True):
+        """Without `errors`, the errors of polls are not compared, because they may date from before the last change.
+
+        Without `callbacks`, only the result and the records are compared."""
         text = " ".join(map(str, command))
         lines = self._exchange(lambda _: f"{name} {text}", only)
-        self._compare(text, {key: line if errors else line.partition(" | errors")[0] for key, line in lines.items()})
+        parts = 2 if not callbacks else 3 if not errors else 4
+        self._compare(text, {key: " | ".join(line.split(" | ")[:parts]) for key, line in lines.items()})
 
     def compare_commits(self):
         self._compare("the group's offsets", {key: str(self.cluster.committed(self._group(key))) for key in self.programs})
