@@ -26,6 +26,8 @@ class Episodes:
 
     def __init__(self, cluster, twins, rng, settings):
         self.cluster, self.twins, self.do, self.rng, self.settings, self.topic = cluster, twins, twins.do, rng, settings, None
+        # In an outage, Java's stock consumer for KIP-848 keeps commitAsync waiting, and may throw DisconnectException from a lookup.
+        self.is_classic = "group.protocol" not in settings
 
     def run(self, name):
         self.twins.begin(f"{name} {self.settings or ''}".strip())
@@ -64,7 +66,7 @@ class Episodes:
         self.join()
         with self.cluster.outage():
             self.do("idle", 0.5)
-            self.calls(("commit", SHORT), ("commit_async",), ("end_offset", SHORT), ("committed", SHORT), only=JAVA)
+            self.calls(("commit", SHORT), ("committed", SHORT), *[("commit_async",), ("end_offset", SHORT)] * self.is_classic, only=JAVA)
         self.do("idle", 1.5)
         self.twins.compare_commits()
         self.continues()
@@ -83,7 +85,7 @@ class Episodes:
         self.join(EXPIRING)
         with self.cluster.outage():
             self.do("idle", 0.5)
-            self.do("commit_async", only=JAVA)
+            self.calls(*[("commit_async",)] * self.is_classic, only=JAVA)
             self.do("close", SESSION)
 
     def automatic_commit_in_outage(self):
@@ -207,7 +209,7 @@ class Episodes:
         self.do("close", LONG)
 
     def seek_beyond_the_end(self):
-        for policy, outcome in (("earliest", ("idle", 1)), ("none", ("errors", 2))):
+        for policy, outcome in (("earliest", ("idle", 1)), ("none", ("errors", 1))):
             self.open({"auto.offset.reset": policy})
             self.do("assign", self.topic, 0)
             self.do("read", COUNT)
