@@ -1,7 +1,8 @@
 //! A table of the fields that are known to hold much of a heap in Kafka 3.x and 4.x, with their fixes.
 //!
 //! The first row that matches a field wins. In the texts, `{field}` is the holder, `{eighth}` is an eighth of the heap,
-//! `{fetch}` a fetch size that fits in it, and `{requests}` the settings that bound requests in it.
+//! `{fewer}` the number of entries that fit in that, `{fetch}` a fetch size that fits in the heap, and
+//! `{requests}` the settings that bound requests in it.
 
 use crate::graph::{Holder, short};
 
@@ -43,6 +44,8 @@ pub(crate) struct KnownHolder {
     process: Option<Process>,
     /// If this list is not empty, the row matches only if a class name on the reference path contains one of these strings.
     under: &'static [&'static str],
+    /// The class whose instances are its entries, if its collections do not show that.
+    pub(crate) counts: &'static str,
     /// The cause, as a sentence in English and in Chinese.
     pub(crate) cause: [&'static str; 2],
     /// The fixes, best first, each with whether it needs a restart.
@@ -75,6 +78,11 @@ impl KnownHolder {
                 || above.any(|class| self.under.iter().any(|part| class.contains(part))))
     }
 
+    /// The row that lists a method, given as `Class.method`, because it allocates the holder's memory.
+    pub(crate) fn allocated_in(method: &str) -> Option<&'static Self> {
+        KNOWN_HOLDERS.iter().find(|row| row.fields.contains(&method))
+    }
+
     /// The row whose texts apply to a holder. For a field that is not in the table, its path and its entries choose one.
     pub(crate) fn of(holder: &Holder) -> &'static Self {
         let entries = holder.entries.as_ref().map_or("", |(class, _)| short(class));
@@ -94,7 +102,7 @@ impl KnownHolder {
 }
 
 const ROW: KnownHolder =
-    KnownHolder { id: "", fields: &[], process: None, under: &[], cause: ["", ""], fixes: &[] };
+    KnownHolder { id: "", fields: &[], process: None, under: &[], counts: "", cause: ["", ""], fixes: &[] };
 const IN_BROKER: KnownHolder = KnownHolder { process: Some(Process::Broker), ..ROW };
 const RECEIVED: &[&str] = &["KafkaChannel.receive", "Selector.completedReceives", "NetworkReceive.buffer"];
 const RAISE_HEAP: ([&str; 2], bool) =
@@ -111,6 +119,7 @@ pub(crate) static KNOWN_HOLDERS: [KnownHolder; 21] = [
             "NetworkClient.*",
         ],
         process: Some(Process::LeakingClient),
+        counts: "Selector",
         cause: [
             "Kafka clients leak: they are created and never closed, and each keeps its metrics, connections and buffers.",
             "Kafka 客户端泄漏：创建后从未关闭，每个都保留着自己的指标、连接和缓冲区。",
@@ -150,7 +159,6 @@ pub(crate) static KNOWN_HOLDERS: [KnownHolder; 21] = [
             "GroupMetadataManager.groups",
             "OffsetMetadataManager.offsets",
             "OffsetMetadataManager.pendingTransactionalOffsets",
-            "OffsetMetadataManager$Offsets.offsetsByGroup",
             "GroupMetadata.offsets",
             "GroupMetadata.members",
         ],
@@ -173,6 +181,7 @@ pub(crate) static KNOWN_HOLDERS: [KnownHolder; 21] = [
     KnownHolder {
         id: "transactions",
         fields: &["TransactionStateManager.transactionMetadataCache"],
+        counts: "TransactionMetadata",
         cause: [
             "The coordinator keeps every transactional id until it expires.",
             "协调器保存每个事务 ID，直到过期。",
@@ -186,14 +195,15 @@ pub(crate) static KNOWN_HOLDERS: [KnownHolder; 21] = [
     KnownHolder {
         id: "fetch-sessions",
         fields: &["FetchSessionCache.*", "FetchSessionCacheShard.*", "FetchSession.partitionMap"],
+        counts: "FetchSession",
         cause: [
             "Fetch sessions are limited by their number, and each keeps an entry for every partition that it reads.",
             "拉取会话只限个数，每个会话为它读取的每个分区保留一个条目。",
         ],
         fixes: &[(
             [
-                "lower max.incremental.fetch.session.cache.slots",
-                "降低 max.incremental.fetch.session.cache.slots",
+                "set max.incremental.fetch.session.cache.slots={fewer}",
+                "设置 max.incremental.fetch.session.cache.slots={fewer}",
             ],
             true,
         )],
@@ -325,6 +335,7 @@ pub(crate) static KNOWN_HOLDERS: [KnownHolder; 21] = [
     KnownHolder {
         id: "fetch-purgatory",
         fields: &["DelayedFetch.*", "DelayedShareFetch.*"],
+        counts: "DelayedFetch",
         cause: [
             "Fetch requests wait in the purgatory, and completed ones stay until it is purged.",
             "Fetch 请求在 purgatory 中等待，已完成的也要等到清理时才释放。",
@@ -343,7 +354,7 @@ pub(crate) static KNOWN_HOLDERS: [KnownHolder; 21] = [
     },
     KnownHolder {
         id: "cleaner",
-        fields: &["SkimpyOffsetMap.bytes"],
+        fields: &["SkimpyOffsetMap.bytes", "SkimpyOffsetMap.<init>"],
         cause: [
             "The log cleaner allocates its whole dedupe buffer at startup, even if no topic is compacted.",
             "日志清理器在启动时一次性分配整个去重缓冲区，即使没有任何主题需要压缩。",
@@ -388,6 +399,7 @@ pub(crate) static KNOWN_HOLDERS: [KnownHolder; 21] = [
     KnownHolder {
         id: "producer-buffer",
         fields: &["RecordAccumulator.*", "BufferPool.free", "Sender.inFlightBatches", "ProducerBatch.*"],
+        counts: "ProducerBatch",
         cause: [
             "A producer's accumulator keeps unsent batches up to buffer.memory, and a callback for each record beyond that.",
             "生产者的累加器保留未发送的批次，最多 buffer.memory，每条记录的回调还要另算。",
@@ -420,6 +432,7 @@ pub(crate) static KNOWN_HOLDERS: [KnownHolder; 21] = [
     KnownHolder {
         id: "streams-cache",
         fields: &["ThreadCache.caches", "NamedCache.*"],
+        counts: "LRUCacheEntry",
         cause: ["The record cache of Kafka Streams is on the heap.", "Kafka Streams 的记录缓存位于堆上。"],
         fixes: &[(
             [

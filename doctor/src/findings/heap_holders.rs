@@ -58,7 +58,7 @@ impl<'a> Measured<'a> {
         };
         let main: Vec<_> = largest.iter().take(3).filter(|holder| holder.bytes >= first.bytes / 2).collect();
         let mut sentences =
-            vec![describe(first, *live_bytes), self.fill(model, first, KnownHolder::of(first).cause)];
+            vec![describe(first, *live_bytes), self.fill(model, Some(first), KnownHolder::of(first).cause)];
         sentences.extend(first.sources.as_ref().map(sources));
         sentences.extend(main.iter().skip(1).map(|holder| {
             let (field, share) = (short_step(&holder.field), percent(holder.bytes, *live_bytes));
@@ -75,7 +75,7 @@ impl<'a> Measured<'a> {
             // Each holder after the largest contributes only its best fix, and only if it is in the table of known holders.
             let count = if rank == 0 { usize::MAX } else { usize::from(holder.known.is_some()) };
             for (fix, needs_restart) in KnownHolder::of(holder).fixes.iter().take(count) {
-                found.remedies.push(Remedy::new(self.fill(model, holder, *fix), *needs_restart));
+                found.remedies.push(Remedy::new(self.fill(model, Some(holder), *fix), *needs_restart));
             }
             let path: Vec<_> = holder.path.iter().map(|step| short_step(step)).collect();
             let (path, bytes) = (path.join(" → "), exact(holder.bytes));
@@ -85,7 +85,7 @@ impl<'a> Measured<'a> {
     }
 
     /// Fills in the placeholders of a text from the table of known holders.
-    fn fill(&self, model: &Model<'_>, holder: &Holder, words: [&str; 2]) -> Text {
+    fn fill(&self, model: &Model<'_>, holder: Option<&Holder>, words: [&str; 2]) -> Text {
         let heap = self.max_bytes.unwrap_or(self.holders.live_bytes);
         let part = |parts: u64| (heap / parts / MIB).max(1) * MIB;
         // Kafka refuses a `queued.max.request.bytes` below the maximum size of one request, and may exceed that limit by one
@@ -94,12 +94,15 @@ impl<'a> Measured<'a> {
             request if request <= heap / 2 => format!("queued.max.request.bytes={request}"),
             _ => format!("queued.max.request.bytes={0} and socket.request.max.bytes={0}", part(4)),
         };
-        let field = short_step(holder.application_field.as_ref().unwrap_or(&holder.field));
+        let field =
+            holder.map(|holder| short_step(holder.application_field.as_ref().unwrap_or(&holder.field)));
+        let each = holder.and_then(|holder| holder.bytes.checked_div(holder.entries.as_ref()?.1));
         let [en, zh] = words.map(|text| {
             text.replace("{requests}", &requests)
                 .replace("{eighth}", &part(8).to_string())
                 .replace("{fetch}", &part(24).min(16 * MIB).to_string())
-                .replace("{field}", &field)
+                .replace("{fewer}", &(heap / 8 / each.unwrap_or(MIB).max(1)).max(1).to_string())
+                .replace("{field}", field.as_deref().unwrap_or_default())
         });
         Text { en, zh }
     }
@@ -132,7 +135,11 @@ pub(super) fn explain(model: &Model<'_>) -> Option<Explanation> {
         found.holders.largest.first().is_some_and(|first| {
             first.known.is_none() && percent(first.bytes, found.holders.live_bytes) >= 70
         });
+    // A method that allocates one large buffer says more than the fixed objects of a heap that is half empty.
+    let is_one_buffer = failed_in(model).is_some_and(|method| KnownHolder::allocated_in(&method).is_some())
+        && found.fills(50) == Some(false);
     let is_full = match found.heap.is_of_failure {
+        true if is_one_buffer => false,
         true => !found.heap.is_complete || found.fills(if is_growing { 15 } else { 25 }) != Some(false),
         false => found.fills(50) == Some(true),
     };
@@ -151,6 +158,12 @@ pub(super) fn without_holder(model: &Model<'_>) -> Option<Explanation> {
         "Only {live} of {max} were in use at the failure, so one allocation was too large.",
         "故障时 {max} 中只用了 {live}，说明是某一次分配过大。"
     );
+    if let Some(row) = failed_in(model).and_then(|method| KnownHolder::allocated_in(&method)) {
+        let fixes =
+            row.fixes.iter().map(|(fix, restart)| Remedy::new(found.fill(model, None, *fix), *restart));
+        let known = Explanation::new(found.fill(model, None, row.cause), fixes.collect());
+        return Some(Explanation::new(cause, Vec::new()).and(Some(known)));
+    }
     let check = failed_in(model).map(|method| {
         let action = text!(
             "check the size that {method} allocates; if it is right, raise -Xmx",

@@ -15,8 +15,8 @@ const MAX_LABELS: usize = 1 << 19;
 const MAX_FRAMES: usize = 1 << 17;
 /// The number of arrays that must have space for 8-byte references before references count as uncompressed.
 const MIN_SAMPLES: u64 = 20;
-/// The longest primitive array whose offset in the dump is kept, because it may be the text of a name.
-const MAX_TEXT_ELEMENTS: u32 = 512;
+/// The longest array whose place is kept, because it may be the text of a name.
+const MAX_TEXT_ELEMENTS: u32 = 32_767;
 
 /// Class 0 stands for a record that cannot be understood. The following ones are the primitive arrays, by their type's number.
 pub(super) const BUILT_IN_CLASSES: [&str; 12] = [

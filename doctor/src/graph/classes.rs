@@ -4,10 +4,12 @@ use std::io;
 use std::ops::Range;
 
 use super::census::{BUILT_IN_CLASSES, BUILT_IN_LABELS, Census, LabelKind};
+use super::short;
 use crate::heap::Progress;
 use crate::heap::naming::{is_jdk, java_name};
 use crate::heap::pass::walk_whole;
 use crate::hprof::{FieldType, Header, Origin, Place, Visitor};
+use crate::known_holders::{KnownHolder, is_kafka};
 use crate::pattern::pattern;
 use crate::report::plain;
 
@@ -17,6 +19,8 @@ const MAX_ALL_NAMES_BYTES: usize = 12 << 20;
 const MAX_LAYOUT_FIELDS: usize = 1 << 20;
 /// The most superclasses that are followed. A longer chain is treated as a cycle.
 const MAX_SUPERCLASSES: usize = 64;
+/// Most known allocators of one dump. Several class loaders can each have the same one.
+const MAX_ALLOCATORS: usize = 16;
 
 /// The label of a reference inside a collection, which no path shows.
 pub(super) const TRANSPARENT: u32 = u32::MAX;
@@ -33,8 +37,10 @@ pub(super) struct Slot {
 pub(super) enum Extra {
     #[default]
     None,
-    /// The referent of a soft reference or a finalizer, which counts only if nothing else holds it.
+    /// The referent of a soft reference or a finalizer, or a `SnapshotRegistry`. It counts only if nothing else holds it.
     Referent(u32),
+    /// The `ThreadLocal` that an entry of a thread belongs to. The entry does not keep it alive.
+    ThreadLocal(u32),
     /// Whether a string is in UTF-16.
     Coder(u32),
 }
@@ -107,10 +113,10 @@ fn indexes(range: &Range<u32>) -> Range<usize> {
 /// loaders are not omitted.
 fn is_transparent(name: &str) -> bool {
     let collection = pattern!(
-        r"^(?:java\.(?:util|lang|nio)|scala|kotlin|org\.pcollections|it\.unimi\.dsi|org\.eclipse\.collections|org\.apache\.kafka\.(?:timeline|server\.immutable))\.|\.common\.(?:collect|cache)\.|\.(?:caffeine|jctools)\.|\$\$Lambda|\.ImplicitLinkedHash|\.CopyOnWriteMap$|^kafka\.utils\.Pool$"
+        r"^(?:java\.(?:util|lang|nio)|scala|kotlin|org\.pcollections|it\.unimi\.dsi|org\.eclipse\.collections|org\.apache\.kafka\.(?:timeline|server\.immutable))\.|\.common\.(?:collect|cache)\.|\.(?:caffeine|jctools)\.|\$\$Lambda|\.ImplicitLinkedHash|\.CopyOnWriteMap$|\.OffsetMetadataManager\$Offsets$|^kafka\.utils\.Pool$"
     );
     let holder = pattern!(
-        r"^java\..*(?:PoolExecutor(?:\$Worker)?$|ForkJoinPool$|\.Timer|\.TaskQueue|\.Thread$|ClassLoader$|\.logging\.)"
+        r"^java\..*(?:PoolExecutor(?:\$Worker)?$|ForkJoinPool$|\.Timer|\.TaskQueue|\.Thread(?:\$FieldHolder)?$|ClassLoader$|\.logging\.)"
     );
     collection.is_match(name) && !holder.is_match(name)
 }
@@ -162,6 +168,7 @@ impl Classes {
         let first = slots.len() as u32;
         let mut bytes = if self.census.id_bytes == 8 { 12 } else { 8 };
         let mut keeps_referent = false;
+        let is_thread_local = self.name(index) == "java.lang.ThreadLocal$ThreadLocalMap$Entry";
         for class in self.lineage(index) {
             let name = self.name(class);
             keeps_referent |=
@@ -173,7 +180,16 @@ impl Classes {
                     ("java.lang.ref.Reference", "referent", FieldType::Object) if keeps_referent => {
                         layout.extra = Extra::Referent(offset);
                     }
+                    ("java.lang.ref.Reference", "referent", FieldType::Object) if is_thread_local => {
+                        layout.extra = Extra::ThreadLocal(offset);
+                    }
                     ("java.lang.ref.Reference", "referent" | "discovered", _) => {}
+                    // Kafka's registry refers to all structures of a coordinator or controller, and owns none of them.
+                    (_, "snapshotRegistry", FieldType::Object)
+                        if is_kafka(&name) && matches!(layout.extra, Extra::None) =>
+                    {
+                        layout.extra = Extra::Referent(offset);
+                    }
                     ("java.lang.String", "coder", _) => layout.extra = Extra::Coder(offset),
                     (_, _, FieldType::Object) => slots.push(Slot { offset, label }),
                     _ => {}
@@ -240,6 +256,17 @@ impl Classes {
     /// Whether a label is a field or a method outside the JDK.
     pub(super) fn is_outside_jdk(&self, label: u32) -> bool {
         self.kind(label) != LabelKind::BuiltIn && !is_jdk(&self.declaring(label))
+    }
+
+    /// The labels of the methods that the table of known holders lists.
+    pub(super) fn known_allocators(&self) -> Vec<u32> {
+        let methods =
+            (0..self.census.labels.len() as u32).filter(|label| self.kind(*label) == LabelKind::Method);
+        let is_listed = |label: &u32| {
+            KnownHolder::allocated_in(&format!("{}.{}", short(&self.declaring(*label)), self.member(*label)))
+                .is_some()
+        };
+        methods.filter(is_listed).take(MAX_ALLOCATORS).collect()
     }
 
     /// A label as a step of a path: `Class.field`, with the whole name of the class.

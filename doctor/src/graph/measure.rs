@@ -13,6 +13,8 @@ use crate::heap::ids::IdMap;
 const SHARED: u32 = 1 << 31;
 /// The most (holder, class) pairs for which collection entries are counted.
 const MAX_ENTRY_CLASSES: usize = 1 << 16;
+/// Closures and parts of collections that are searched for the application's field.
+const MAX_WRAPPERS: usize = 8;
 
 /// For each holder, the class of the collection entries that reach the most bytes, and the number of those entries.
 pub(super) fn entries(
@@ -103,22 +105,45 @@ pub(super) fn retained(graph: &Graph<'_>, tree: &mut Tree<'_>, groups: &Groups, 
     retained
 }
 
-/// The label of a field outside the JDK that refers to an object, directly or through one of the wrappers of `Executors`.
-/// The shortest path to an executor is through its own threads, and does not show whose it is.
-pub(super) fn application_field(graph: &Graph<'_>, tree: &Tree<'_>, mut target: u32) -> Option<u32> {
+/// The label of the application's field for `value`, which a field of the JDK holds. The shortest path to an executor, to a
+/// worker's queue or to a thread-local value is through a thread, and does not show whose it is.
+pub(super) fn application_field(
+    graph: &Graph<'_>,
+    tree: &Tree<'_>,
+    value: u32,
+    is_of_thread: bool,
+) -> Option<u32> {
+    let owner = Some(tree.parent[value as usize]).filter(|owner| *owner != ROOT && !is_of_thread);
+    let main_part = |object: &u32| {
+        let mut children = graph.references(*object).iter().copied();
+        let is_main = |child: u32| tree.below[child as usize] > tree.below[value as usize] / 2;
+        children.find(|child| *child != 0 && tree.parent[*child as usize] == *object && is_main(*child))
+    };
+    owner.and_then(|owner| referring_field(graph, tree, vec![owner])).or_else(|| {
+        let wrappers = std::iter::successors(Some(value), main_part).take(MAX_WRAPPERS);
+        let wrappers = wrappers.take_while(|object| graph.layout(*object).is_container);
+        referring_field(
+            graph,
+            tree,
+            wrappers.map(|object| graph.thread_local(object).unwrap_or(object)).collect(),
+        )
+    })
+}
+
+/// The label of a field outside the JDK that refers to one of `targets`, directly or through a wrapper of `Executors`.
+fn referring_field(graph: &Graph<'_>, tree: &Tree<'_>, mut targets: Vec<u32>) -> Option<u32> {
     let classes = graph.classes;
     for _ in 0..2 {
-        let statics = graph
-            .roots
-            .iter()
-            .filter(|[_, object, label]| *object == target && classes.kind(*label) == LabelKind::Static);
+        let statics = graph.roots.iter().filter(|[_, object, label]| {
+            targets.contains(object) && classes.kind(*label) == LabelKind::Static
+        });
         if let Some(label) = statics.map(|[.., label]| *label).find(|label| classes.is_outside_jdk(*label)) {
             return Some(label);
         }
         let mut wrapper = None;
         for object in tree.objects() {
             let fields = classes.slots(graph.layout(object)).iter().zip(graph.references(object));
-            for (slot, _) in fields.filter(|(_, value)| **value == target) {
+            for (slot, _) in fields.filter(|(_, value)| targets.contains(value)) {
                 if classes.shown(slot.label) != TRANSPARENT && classes.is_outside_jdk(slot.label) {
                     return Some(slot.label);
                 }
@@ -127,7 +152,7 @@ pub(super) fn application_field(graph: &Graph<'_>, tree: &Tree<'_>, mut target: 
                 }
             }
         }
-        target = wrapper?;
+        targets = vec![wrapper?];
     }
     None
 }

@@ -85,7 +85,7 @@ pub(crate) struct Holder {
     pub(crate) known: Option<&'static KnownHolder>,
     /// The holding field, as `package.Class.field`.
     pub(crate) field: String,
-    /// If the holding field is in a JDK class, the application's field that refers to that JDK object.
+    /// If the field is the JDK's, the application's field that refers to its object or to its value.
     pub(crate) application_field: Option<String>,
     /// The path from a GC root to the field. If there are several, the one with the most bytes.
     pub(crate) path: Vec<String>,

@@ -16,6 +16,8 @@ use crate::hprof::{FieldType, Header, Origin, Reading, Root, Visitor, number};
 const OBJECTS_PER_BUCKET: usize = 8;
 /// The most bytes of a string that are read.
 const MAX_TEXT_BYTES: usize = 200;
+/// The frames that are searched for a method that is known to allocate a holder's memory.
+const MAX_CALLERS: usize = 4;
 
 /// A GC root as `[rank, object, label]`. Roots claim objects in the order of their rank.
 pub(super) type RankedRoot = [u32; 3];
@@ -89,6 +91,7 @@ impl<'a> Graph<'a> {
         let roots = roots.as_chunks_mut().0;
         let mut linker = Linker {
             classes,
+            allocators: classes.known_allocators(),
             index,
             class,
             size,
@@ -157,6 +160,12 @@ impl<'a> Graph<'a> {
     #[inline]
     pub(super) fn referent(&self, object: u32) -> Option<u32> {
         matches!(self.layout(object).extra, Extra::Referent(_)).then(|| self.extra(object))
+    }
+
+    /// The `ThreadLocal` whose value an entry of a thread holds.
+    pub(super) fn thread_local(&self, object: u32) -> Option<u32> {
+        let is_entry = matches!(self.layout(object).extra, Extra::ThreadLocal(_));
+        is_entry.then(|| self.extra(object)).filter(|key| *key != 0)
     }
 
     /// The value of a reference field, unless it is null.
@@ -268,6 +277,8 @@ impl<'a> Index<'a> {
 /// Fills the graph's arrays. It checks every length, because the file may have changed since it was counted.
 struct Linker<'a, 'i> {
     classes: &'a Classes,
+    /// See [`Classes::known_allocators`].
+    allocators: Vec<u32>,
     index: Index<'i>,
     class: &'a mut [u32],
     size: &'a mut [u32],
@@ -326,7 +337,12 @@ impl Visitor for Linker<'_, '_> {
                 // The outermost stack frame claims objects first, because it owns what it passes to the methods that it
                 // calls.
                 match usize::try_from(frame).ok().filter(|frame| *frame < stack.len()) {
-                    Some(frame) => (LOCAL_RANK + (stack.len() - frame) as u32, stack[frame]),
+                    Some(frame) => {
+                        // Compiled code forgets a variable after its last use, so only the method that fills it may show it.
+                        let mut callers = stack[frame..].iter().take(MAX_CALLERS);
+                        let owner = callers.find(|label| self.allocators.contains(label));
+                        (LOCAL_RANK + (stack.len() - frame) as u32, *owner.unwrap_or(&stack[frame]))
+                    }
                     None => (JDK_RANK - 1, LOCALS),
                 }
             }
@@ -354,7 +370,9 @@ impl Visitor for Linker<'_, '_> {
         }
         match layout.extra {
             Extra::None => {}
-            Extra::Referent(offset) => self.push(self.index.find(reference(offset))),
+            Extra::Referent(offset) | Extra::ThreadLocal(offset) => {
+                self.push(self.index.find(reference(offset)))
+            }
             Extra::Coder(offset) => self.push(fields[offset as usize].into()),
         }
     }

@@ -31,8 +31,8 @@ pub(crate) enum SourceKind {
     Store,
 }
 
-/// Where names are found: a Kafka class, the fields that lead from it to a name, and the kind of that name.
-const NAMED: [(&str, &[&str], SourceKind); 16] = [
+/// A class of Kafka, the fields that lead from it to a name, and what that names.
+const NAMED: [(&str, &[&str], SourceKind); 20] = [
     ("ProducerStateManager", &["topicPartition", "topic"], SourceKind::Topic),
     ("GroupMetadata", &["groupId"], SourceKind::GroupId),
     ("ClassicGroup", &["groupId"], SourceKind::GroupId),
@@ -49,6 +49,10 @@ const NAMED: [(&str, &[&str], SourceKind); 16] = [
     ("ConsumerRecord", &["topic"], SourceKind::Topic),
     ("ConnectRecord", &["topic"], SourceKind::Topic),
     ("NamedCache", &["name"], SourceKind::Store),
+    ("InMemoryKeyValueStore", &["name"], SourceKind::Store),
+    ("InMemoryWindowStore", &["name"], SourceKind::Store),
+    ("InMemorySessionStore", &["name"], SourceKind::Store),
+    ("MemoryLRUCache", &["name"], SourceKind::Store),
 ];
 
 #[derive(Clone, Default)]
@@ -95,7 +99,13 @@ pub(super) fn of(
                 continue;
             }
         }
-        let (sample, bytes) = (&mut samples[holder][row], tree.below[object as usize]);
+        // An id belongs to its entry, although the key of a map usually reaches it first.
+        let id = matches!(NAMED[row].2, SourceKind::GroupId | SourceKind::TransactionalId)
+            .then(|| graph.field(object, NAMED[row].1[0]))
+            .flatten()
+            .filter(|id| tree.parent[*id as usize] != object);
+        let bytes = tree.below[object as usize].saturating_add(id.map_or(0, |id| tree.below[id as usize]));
+        let sample = &mut samples[holder][row];
         sample.bytes = sample.bytes.saturating_add(bytes);
         if sample.largest.len() < SAMPLE {
             sample.largest.push(Reverse((bytes, object)));

@@ -8,7 +8,7 @@ use super::census::LabelKind;
 use super::choice::{Choice, Key};
 use super::groups::Groups;
 use super::objects::Graph;
-use super::tree::{ROOT, Tree};
+use super::tree::Tree;
 use super::{Holder, Holders, icicle, measure, short, sources};
 use crate::heap::naming::is_jdk;
 use crate::hprof::Origin;
@@ -27,7 +27,7 @@ pub(super) fn of(
 ) -> io::Result<Holders> {
     let classes = graph.classes;
     let instances = kafka_instances(graph, &tree);
-    let count = |class: &str| instances.get(class).copied().unwrap_or(0);
+    let count = |class: &str| instances.get(class).map_or(0, |(_, count)| *count);
     let groups = Groups::of(graph, &mut tree);
     let choice = Choice::of(classes, &groups, Process::of(count));
     let known =
@@ -44,16 +44,13 @@ pub(super) fn of(
         let mut path: Vec<_> = groups.labels_up(top).map(|label| classes.step(label)).collect();
         path.reverse();
         let group = &groups.0[top as usize];
-        let owner = tree.parent[group.largest.1 as usize];
-        let is_jdk_field = index == 0 && owner != ROOT && !classes.is_outside_jdk(group.label);
-        let application_field =
-            is_jdk_field.then(|| measure::application_field(graph, &tree, owner)).flatten();
-        let entries = match known(key) {
-            Some(row) if row.id == "leaked-clients" => {
-                Some(("org.apache.kafka.common.network.Selector".to_owned(), count("Selector")))
-            }
-            _ => entries.map(|(class, count)| (classes.name(class), count)),
-        };
+        let is_jdk_field = index == 0 && !classes.is_outside_jdk(group.label);
+        let is_of_thread = classes.declaring(group.label).starts_with("java.lang.Thread");
+        let application_field = is_jdk_field
+            .then(|| measure::application_field(graph, &tree, group.largest.1, is_of_thread))
+            .flatten();
+        let counted = known(key).and_then(|row| instances.get(row.counts).cloned());
+        let entries = counted.or(entries.map(|(class, count)| (classes.name(class), count)));
         holders.push(Holder {
             known: known(key),
             field: classes.step(group.label),
@@ -94,15 +91,15 @@ pub(super) fn of(
     })
 }
 
-/// The live instances of each class of Kafka, by its name without the package.
-fn kafka_instances(graph: &Graph<'_>, tree: &Tree<'_>) -> HashMap<String, u64> {
+/// The whole name and the live instances of each class of Kafka, by its name without the package.
+fn kafka_instances(graph: &Graph<'_>, tree: &Tree<'_>) -> HashMap<String, (String, u64)> {
     let mut counts = vec![0_u64; graph.classes.layouts.len()];
     tree.objects().for_each(|object| counts[graph.class(object) as usize] += 1);
     let mut instances = HashMap::new();
     for (class, count) in (0..).zip(counts).filter(|(_, count)| *count > 0) {
         let name = graph.classes.name(class);
         if is_kafka(&name) {
-            *instances.entry(short(&name).to_owned()).or_default() += count;
+            instances.entry(short(&name).to_owned()).or_insert((name, 0)).1 += count;
         }
     }
     instances

@@ -21,6 +21,9 @@ pub(crate) fn percent(part: u64, whole: u64) -> u128 {
 pub(crate) fn describe(holder: &Holder, live_bytes: u64) -> Text {
     let field = short_step(&holder.field);
     let field = match (holder.application_field.as_deref().map(short_step), holder.known) {
+        (Some(owner), _) if holder.field.starts_with("java.lang.Thread") => {
+            text!("{owner} (through {field})", "{owner}（经由 {field}）")
+        }
         (Some(owner), _) => text!("{field} of {owner}", "{owner} 的 {field}"),
         (None, Some(known)) if known.id == "leaked-clients" => {
             text!("The state of Kafka clients", "Kafka 客户端的状态")

@@ -314,6 +314,23 @@ fn an_executors_queue_is_named_by_the_applications_field() {
 }
 
 #[test]
+fn a_queue_that_a_worker_thread_shares_is_named_by_the_applications_field() {
+    let mut jvm = Jvm::new(8);
+    let queue = jvm.many(100, |_, _, payload| payload);
+    let task = jvm.object("app/Indexer$$Lambda$1", &[("arg$1", queue)]);
+    let thread = jvm.object("java/lang/Thread$FieldHolder", &[("task", task)]);
+    let indexer = jvm.object("app/Indexer", &[("pending", queue)]);
+    jvm.writer.sticky(thread);
+    jvm.fail(indexer);
+    let (diagnosis, _) = diagnose(&jvm.dump(), "");
+    let (why, fix) = why_and_fix(&diagnosis);
+    assert!(
+        why.starts_with("Indexer.pending (through") && fix.starts_with("bound Indexer.pending"),
+        "{why} {fix}"
+    );
+}
+
+#[test]
 fn the_sources_are_named_as_text_and_no_content_is_shown() {
     let mut jvm = Jvm::new(8);
     let groups = jvm.many(300, |jvm, number, offsets| {
