@@ -178,7 +178,7 @@ const FLINK: KnownOwner = KnownOwner {
 
 const STREAMS_MEMORY: &str = "https://kafka.apache.org/44/streams/developer-guide/memory-mgmt/";
 
-pub(crate) static KNOWN_OWNERS: [KnownOwner; 30] = [
+pub(crate) static KNOWN_OWNERS: [KnownOwner; 27] = [
     KnownOwner {
         name: "seccomp",
         areas: &[Area::Threads],
@@ -486,52 +486,6 @@ pub(crate) static KNOWN_OWNERS: [KnownOwner; 30] = [
         ],
         needs_restart: false,
         source: "https://github.com/debezium/debezium/blob/main/debezium-core/src/main/java/io/debezium/connector/base/ChangeEventQueue.java",
-        ..ROW
-    },
-    KnownOwner {
-        name: "Connect converter",
-        is_client: true,
-        frames: r"Converter\.toConnectData|WorkerSinkTask\.convert",
-        cause: [
-            "A sink task converts all records of a poll before it delivers them, and they are larger as objects than as bytes.",
-            "Sink 任务先转换一次 poll 的全部记录再交付，而记录转成对象后比原始字节更大。",
-        ],
-        fix: [
-            "lower consumer.override.max.poll.records in the connector",
-            "在连接器中降低 consumer.override.max.poll.records",
-        ],
-        needs_restart: false,
-        source: "https://github.com/apache/kafka/blob/trunk/connect/runtime/src/main/java/org/apache/kafka/connect/runtime/WorkerSinkTask.java",
-        ..ROW
-    },
-    KnownOwner {
-        name: "Streams record cache",
-        is_client: true,
-        frames: r"streams\.state\.internals\.(?:NamedCache|ThreadCache)",
-        cause: [
-            "Kafka Streams failed in its record cache, which is on the heap.",
-            "Kafka Streams 在位于堆上的记录缓存中失败。",
-        ],
-        fix: [
-            "keep statestore.cache.max.bytes at or below {bound}",
-            "使 statestore.cache.max.bytes 不超过 {bound}",
-        ],
-        source: STREAMS_MEMORY,
-        ..ROW
-    },
-    KnownOwner {
-        name: "producer buffer",
-        is_client: true,
-        frames: r"producer\.internals\.BufferPool\.",
-        cause: [
-            "A producer failed while allocating a batch. Each producer can hold buffer.memory on the application's heap.",
-            "生产者在分配批次时失败。每个生产者最多可在应用的堆上占用 buffer.memory。",
-        ],
-        fix: [
-            "lower buffer.memory and batch.size, and share one producer per JVM",
-            "降低 buffer.memory 和 batch.size，每个 JVM 共用一个生产者",
-        ],
-        source: kafka!("clients/src/main/java/org/apache/kafka/clients/producer/ProducerConfig"),
         ..ROW
     },
     KnownOwner {

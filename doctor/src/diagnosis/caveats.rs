@@ -29,7 +29,10 @@ impl Caveats {
         });
         Self {
             assumed: assumed(facts, &bundle.details, findings),
-            conflicts: bundle.details.conflicts.iter().cloned().chain(jvm_conflicts(facts)).collect(),
+            conflicts: match bundle.details.describes_change {
+                true => Vec::new(),
+                false => bundle.details.conflicts.iter().cloned().chain(jvm_conflicts(facts)).collect(),
+            },
             proposed: bundle
                 .details
                 .proposed
@@ -64,10 +67,17 @@ fn assumed(facts: &Facts<'_>, details: &Details, findings: &[Finding]) -> Vec<Te
     let evidence = facts.evidence;
     let has = |id: &str| findings.iter().any(|finding| finding.id == id);
     let mut assumed = Vec::new();
+    if details.describes_change {
+        assumed.push(text!(
+            "the text describes a change, so the values here may no longer be in force",
+            "文中描述了一次变更，此处的取值可能已不再生效"
+        ));
+    }
     let has_command_line = evidence.command_lines.iter().any(|found| found.value.java_command.is_some());
     let has_flags = has_command_line
         || evidence.vm_flags.iter().any(|found| found.process_id.is_some() || found.value.all);
     if !has_flags
+        && !details.describes_change
         && !details.unset.contains_key("MaxDirectMemorySize")
         && facts
             .limit
@@ -89,7 +99,7 @@ fn assumed(facts: &Facts<'_>, details: &Details, findings: &[Finding]) -> Vec<Te
         || !facts.dumps.is_empty()
         || facts.max_cached_buffer().is_some()
         || has("cached-buffer-setting-ignored");
-    if recommends_cap && !knows_cap {
+    if recommends_cap && !knows_cap && !details.describes_change {
         assumed.push(text!("jdk.nio.maxCachedBufferSize is not set", "未设置 jdk.nio.maxCachedBufferSize"));
     }
     match facts.settings() {

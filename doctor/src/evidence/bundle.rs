@@ -146,6 +146,10 @@ impl Bundle {
         let problem = match read {
             Ok((heap, origin)) if heap.objects > 0 => {
                 self.truncated.extend((!heap.condition.is_complete()).then_some(file));
+                for name in heap.threads.iter().filter_map(|thread| thread.name.as_deref()) {
+                    super::listeners::note(name, &mut self.details);
+                }
+                super::listeners::apply(self);
                 return Some((heap, origin));
             }
             Ok(_) => text!(

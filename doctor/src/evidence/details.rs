@@ -72,6 +72,14 @@ pub(crate) struct Details {
     pub(crate) unset: BTreeMap<&'static str, Located<()>>,
     /// File and line of JVM options that only prose gives.
     pub(super) in_prose: BTreeSet<(usize, u64)>,
+    /// Every value that a text gives a broker's memory setting, with the setting's name.
+    pub(super) stated: Vec<Located<(String, String)>>,
+    /// The files that speak of the time before or after a change.
+    pub(super) names_change: BTreeSet<usize>,
+    /// A report describes the broker before and after a change, so no value is known to be the present one.
+    pub(crate) describes_change: bool,
+    /// The security protocol of each listener that a thread's name shows.
+    pub(super) listeners: BTreeMap<String, String>,
     /// The dates of reports as `yyyymmdd`, by file and line.
     pub(super) dates: BTreeMap<(usize, u64), u32>,
 }

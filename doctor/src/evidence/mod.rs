@@ -7,6 +7,7 @@
 mod archive;
 mod broker_log;
 mod bundle;
+mod change;
 mod class_histogram;
 mod clock;
 mod collect;
@@ -20,6 +21,7 @@ mod json;
 mod jvm_options;
 mod kernel;
 mod lines;
+mod listeners;
 mod metrics;
 mod native_memory;
 mod normalize;

@@ -16,10 +16,16 @@ use crate::language::text;
 
 /// Puts the command line and the broker settings in force first in their lists.
 pub(super) fn resolve(bundle: &mut Bundle) {
+    super::change::keep_state_at_failure(bundle);
     command_lines(&mut bundle.evidence.command_lines, &bundle.details);
     OPTIONS.into_iter().for_each(|name| drop_prose(bundle, name));
     if let Some(merged) = broker_settings(bundle) {
         bundle.evidence.server_properties.insert(0, merged);
+    }
+    super::listeners::apply(bundle);
+    if bundle.details.describes_change {
+        bundle.details.conflicts.clear();
+        bundle.details.proposed.clear();
     }
 }
 

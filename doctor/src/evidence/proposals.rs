@@ -32,6 +32,15 @@ pub(super) fn intent(text: &str) -> Option<bool> {
     }
 }
 
+/// Whether a line, a title or a table's column speaks of the time before or after a change.
+pub(super) fn names_change(text: &str) -> bool {
+    pattern!(
+        r"(?i)\b(?:before|after) (?:the )?(?:fix|change|tuning)\b|(?:^|= )[#*\s]*(?-i:Before|After)[:*\s]*$",
+        r"|(?:修复|调整|优化|修改|变更|整改)[前后]"
+    )
+    .is_match(text)
+}
+
 /// Whether a clause says that something is absent or did not happen.
 pub(super) fn is_negated(clause: &str) -> bool {
     pattern!(r"(?i)(?:^|[\s(])(?:no|not|never|without|neither|nor|unset|removed|rather than|instead of)(?:[\s)]|\.?$)|n't\s|未|没有|不是|并非|而非|排除").is_match(clause)

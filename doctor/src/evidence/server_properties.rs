@@ -103,6 +103,11 @@ impl ServerProperties {
         self.text("process.roles").is_some_and(|roles| !roles.is_empty())
     }
 
+    /// Whether a setting gives the listeners. Those that come from thread names may be only some.
+    pub(crate) fn has_all_listeners(&self) -> bool {
+        self.settings.get("listeners").is_some_and(|setting| setting.origin != Origin::Embedded)
+    }
+
     /// The listeners; Kafka's default is one PLAINTEXT listener.
     pub fn listeners(&self) -> Vec<BrokerListener> {
         let text = self.text("listeners").filter(|text| !text.is_empty()).unwrap_or("PLAINTEXT://:9092");

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use weir_metadata::properties::{Origin, PropertyType, Scope, lookup};
 
+use super::change::MAX_STATEMENTS;
 use super::details::{Details, Located, push_bounded};
 use super::lines::{Problems, excerpt};
 use super::normalize::quantity;
@@ -186,6 +187,9 @@ impl Settings {
             }
         } else if name.contains("listener") {
             value = value.trim_matches(['"', '\'', '[', ']', ' ']).to_owned();
+        }
+        if affects_memory(&name) && !self.is_verbatim && details.stated.len() < MAX_STATEMENTS {
+            details.stated.push(Located { file, line, value: (name.clone(), value.trim().to_owned()) });
         }
         let properties = self.broker.entry(source).or_default();
         if let Some((earlier, first)) = properties.text(&name).zip(properties.line(&name)) {

@@ -3,7 +3,8 @@
 
 use super::broker_log::is_entry;
 use super::details::{Details, Gauge, Located, Sign};
-use super::proposals::is_negated;
+use super::listeners;
+use super::proposals::{is_negated, names_change};
 use crate::known_owners;
 use crate::pattern::{groups, pattern};
 
@@ -44,6 +45,7 @@ impl Signs {
                 false => clients(text, details),
             }
         }
+        listeners::note(text, details);
         if is_logged {
             let is_broker =
                 pattern!(r"\(kafka\.(?:server|coordinator|log|cluster)\.|\[GroupCoordinator ").is_match(text);
@@ -56,6 +58,7 @@ impl Signs {
             details.signs.extend(describes_usage(text).then_some(Sign::Usage));
             self.unset(text, at, details);
             date(text, at, details);
+            details.names_change.extend(names_change(text).then_some(at.file));
         }
     }
 

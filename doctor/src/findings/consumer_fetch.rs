@@ -98,6 +98,12 @@ impl Fetches {
         model.sizes.heap.map_or(is_raised, |heap| self.worst >= if is_raised { heap / 2 } else { heap })
     }
 
+    /// Whether figures of the evidence point at the fetches: raised settings, or a heap that one fetch nearly fills.
+    pub(super) fn are_candidate(&self, model: &Model<'_>) -> bool {
+        let is_tiny = model.sizes.heap.is_some_and(|heap| self.fetch.min(self.worst) >= heap / 4 * 3);
+        is_tiny || (self.is_raised && self.fill_the_heap(model))
+    }
+
     /// A `fetch.max.bytes` that fits the heap and the direct memory limit, unless it would not shrink the `failed` response.
     pub(super) fn lower(&self, model: &Model<'_>, failed: Option<u64>) -> Option<Remedy> {
         // An eighth of the heap leaves space for decompression and for the prefetched response.
@@ -145,8 +151,7 @@ impl Fetches {
     }
 }
 
-/// Reports how much memory a consumer's fetches can hold. It is a warning only if they can be the cause, given what a heap
-/// failure is attributed to (`blame`).
+/// `blame` is that of a heap failure. The finding is a warning only if the fetches can fill the heap, and never a cause.
 pub(super) fn find(model: &Model<'_>, blame: Option<Blame>) -> Option<Finding> {
     let Model { facts, details, .. } = *model;
     let is_broker = facts.has_broker();
@@ -169,9 +174,17 @@ pub(super) fn find(model: &Model<'_>, blame: Option<Blame>) -> Option<Finding> {
         && model.sizes.heap.is_some()
         && fetches.fill_the_heap(model)
         && (fetches.is_raised || blame.is_none());
+    let is_guess = blame.is_some() && !fetches.are_candidate(model);
     let remedies = [fetches.lower(model, requested), fetches.bound(requested)];
-    let remedies = remedies.into_iter().flatten().filter(|_| !is_excluded).collect();
+    let remedies = remedies.into_iter().flatten().filter(|_| !is_excluded && !is_guess).collect();
     let Fetches { worst, formula, evidence, .. } = fetches;
+    let (worst, formula) = match requested.filter(|size| *size > worst && decode_size(*size).is_none()) {
+        Some(size) => (
+            size,
+            text!("the response that failed, which is more than {formula}", "即失败的那个响应，超过了 {formula}"; formula),
+        ),
+        None => (worst, formula),
+    };
     let evidence: Vec<_> =
         failures.iter().map(|(file, failure)| facts.failure_proof(*file, failure)).chain(evidence).collect();
     let (size, bytes) = (human(worst), exact(worst));

@@ -8,7 +8,7 @@ use super::explanation::{Explanation, Share};
 use super::known_owner;
 use super::model::{Model, Shortage};
 use super::owner::{self, Owner};
-use super::thread_buffers::{above, kept_or_used};
+use super::thread_buffers::{above, kept_or_used, lasting};
 use super::{
     CAP_BYTES, Dump, Facts, Finding, Remedy, Severity, Text, decode_size, exact, fixes, human, text,
 };
@@ -244,7 +244,7 @@ fn cached(model: &Model<'_>, failure: &OutOfMemory) -> Share {
         .plan(None)
         .filter(|plan| plan.terms.iter().any(|term| Some(term.each_bytes) >= failure.requested));
     let is_whole = facts.settings().is_some_and(|found| {
-        found.value.text("listeners").and(found.value.text("num.network.threads")).is_some()
+        found.value.has_all_listeners() && found.value.text("num.network.threads").is_some()
     });
     let threads = if facts.has_broker() { MANY_BROKER_THREADS } else { MANY_CLIENT_THREADS };
     let by_request = failure.requested.map(|size| size.saturating_mul(threads));
@@ -370,7 +370,17 @@ fn thread_cache(
         let causes = Text::join(&causes, "; ", "；");
         text!("The most likely causes: {causes}.", "最可能的原因：{causes}。"; causes)
     };
-    Explanation::new(why, remedies)
+    // A transfer of half the limit does need a higher one.
+    let is_tight = failure.requested.zip(model.sizes.direct).is_some_and(|(size, limit)| size > limit / 2);
+    if dump.is_some() || is_tight || facts.max_cached_buffer().is_some() {
+        return Explanation::new(why, remedies);
+    }
+    let share = plan.zip(usage).map(|(plan, (used, _))| {
+        let share = percent(plan.peak_bytes().min(used), used);
+        text!("These threads can hold {share} % of the pool.", "这些线程最多可占内存池的 {share} %。")
+    });
+    let sentences: Vec<_> = [why].into_iter().chain(share).chain([lasting()]).collect();
+    Explanation::new(Text::join(&sentences, " ", ""), remedies)
 }
 
 /// The thread pools that can hold a noticeable share of the limit, largest first, one per role.

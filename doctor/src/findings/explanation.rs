@@ -9,7 +9,9 @@ const UNCONFIRMED: &str = "Unconfirmed";
 pub(super) enum Share {
     /// The cause's size is unknown. Only a symptom points at it: a stack frame, a thread's name, or its mere presence.
     Unknown,
-    /// An estimate of the cause's size from an assumed count, so the real size may be larger.
+    /// The worst case of the settings. It is never stated as the cause, because nothing shows that it is reached.
+    Possible(u64),
+    /// Computed with an assumed count, so it may be more.
     About(u64),
     AtMost(u64),
 }
@@ -43,12 +45,20 @@ impl Explanation {
         Self::new(cause, Vec::new()).and(Some(self))
     }
 
-    /// Weighs a cause against the `size` of the memory that ran out. The cause is stated if it can hold half of that;
-    /// otherwise the text says how much is unexplained. If it holds less than a tenth, the advice to collect more evidence
-    /// (`collect`) comes first. If its upper bound is below a quarter, no fix for it can save enough, so only that advice is
-    /// given.
+    /// States the cause if it can hold half of `size`, and otherwise says how much is unexplained. Below a tenth,
+    /// `collect` comes first. With a bound below a quarter no fix for the cause can save enough, so `collect` stands alone.
+    /// A worst case keeps its fixes only if it reaches half of `size`.
     pub(super) fn weighed(mut self, share: Share, size: Option<u64>, collect: Remedy) -> Self {
         let cause = match (share, size) {
+            (Share::Possible(bytes), Some(size)) if bytes < size / 2 => {
+                self.remedies.clear();
+                return self.weighed(Share::About(bytes), Some(size), collect);
+            }
+            (Share::Possible(bytes), _) => text!(
+                "{UNCONFIRMED}: the settings let this candidate hold {part}, but no figure shows that it does.",
+                "未经证实：按设置，以下候选原因最多可占用 {part}，但没有数据表明确实如此。",
+                part = human(bytes)
+            ),
             (Share::About(bytes) | Share::AtMost(bytes), Some(size)) if bytes >= size / 2 => return self,
             (Share::About(bytes) | Share::AtMost(bytes), Some(size)) => {
                 let is_bound = matches!(share, Share::AtMost(_));

@@ -32,7 +32,6 @@ fn causes(failure: &str) -> &'static [&'static str] {
         }
         "direct-pool-level" => &["thread-buffers", "direct-garbage", "held-buffers"],
         "container-limit" => &["uncounted-buffers", "thread-buffers", "held-buffers", "resident-gap"],
-        "heap-exhausted" => &["consumer-fetch-memory", "remote-fetch-results"],
         _ => &[],
     }
 }

@@ -6,7 +6,6 @@ use super::model::Model;
 use super::{Finding, Remedy, Severity, cleaner_map, fixes, heap_holders, human, owner, text};
 use crate::evidence::{MemoryKind, OutOfMemory, ThreadRole};
 
-const REQUEST_LIMIT: &str = "queued.max.request.bytes";
 /// The first four bytes of a TLS ClientHello, read as a request size.
 const TLS_HELLO_BYTES: u64 = 0x1603_0100;
 
@@ -90,46 +89,24 @@ fn by_text(
     (Explanation::new(cause, Vec::new()).and(Some(found)), blame)
 }
 
+/// Only a request limit that admits a TLS handshake points at incoming requests; a network thread alone does not.
 fn requests(model: &Model<'_>, receives: bool) -> (Explanation, Blame) {
-    let facts = model.facts;
-    let request = facts.setting("socket.request.max.bytes");
-    let (blame, cause, action) = if receives && request >= TLS_HELLO_BYTES {
-        (
-            Blame::Other,
-            text!(
-                "socket.request.max.bytes={request} is so high that a TLS handshake on a plaintext port allocates 352 MiB.",
-                "socket.request.max.bytes={request} 过大：明文端口上的一次 TLS 握手就会分配 352 MiB。"
-            ),
-            text!(
-                "set socket.request.max.bytes=104857600, and check the clients' security.protocol",
-                "设置 socket.request.max.bytes=104857600，并检查客户端的 security.protocol"
-            ),
-        )
-    } else if receives && facts.setting(REQUEST_LIMIT) == 0 {
-        (
-            Blame::Requests,
-            text!(
-                "Incoming requests are allocated at their declared size, and by default nothing limits their total.",
-                "每个传入的请求按声明的长度整块分配，默认不限制总量。"
-            ),
-            text!(
-                "set {REQUEST_LIMIT}={request} to limit the request bytes on the heap",
-                "设置 {REQUEST_LIMIT}={request}，限制堆上请求的总字节数"
-            ),
-        )
-    } else {
+    let request = model.facts.setting("socket.request.max.bytes");
+    if !receives || request < TLS_HELLO_BYTES {
         let cause =
             text!("The evidence does not show what fills the heap.", "现有证据看不出是什么占满了堆。");
         return (Explanation::new(cause, vec![fixes::inspect_heap()]), Blame::Open);
-    };
-    (
-        model.weigh(
-            MemoryKind::Heap,
-            Explanation::new(cause, vec![Remedy::new(action, true)]),
-            Share::Unknown,
-        ),
-        blame,
-    )
+    }
+    let cause = text!(
+        "socket.request.max.bytes={request} is so high that a TLS handshake on a plaintext port allocates 352 MiB.",
+        "socket.request.max.bytes={request} 过大：明文端口上的一次 TLS 握手就会分配 352 MiB。"
+    );
+    let action = text!(
+        "set socket.request.max.bytes=104857600, and check the clients' security.protocol",
+        "设置 socket.request.max.bytes=104857600，并检查客户端的 security.protocol"
+    );
+    let found = Explanation::new(cause, vec![Remedy::new(action, true)]);
+    (model.weigh(MemoryKind::Heap, found, Share::Unknown), Blame::Other)
 }
 
 #[cfg(test)]
@@ -144,12 +121,7 @@ mod tests {
         assert!(found.remedies[0].action.en.contains("HeapDumpOnOutOfMemoryError"), "{found:?}");
         let log = &log.replace("kafka.server.KafkaRequestHandler", "kafka.network.Processor");
         let found = one("heap-exhausted", &[log]).unwrap();
-        assert!(found.remedies[0].action.en.contains("queued.max.request.bytes"), "{found:?}");
-        let bounded = one("heap-exhausted", &[log, "queued.max.request.bytes=209715200\n"]).unwrap();
-        assert!(
-            !bounded.remedies.iter().any(|remedy| remedy.action.en.contains("queued.max")),
-            "{bounded:?}"
-        );
+        assert!(found.remedies.iter().all(|remedy| !remedy.action.en.contains("queued.max")), "{found:?}");
         let cleaner = "java.lang.OutOfMemoryError: Java heap space\n\tat org.apache.kafka.storage.internals.log.SkimpyOffsetMap.<init>(S.java:1)\n";
         assert!(one("heap-exhausted", &[cleaner]).is_none());
         assert!(one("heap-exhausted", &["java.lang.OutOfMemoryError: Direct buffer memory\n"]).is_none());

@@ -7,7 +7,7 @@ use super::fixes::inspect_heap;
 use super::known_owner;
 use super::model::Model;
 use super::owner::{Owner, involves, is_broker, is_client};
-use super::{Remedy, TRANSFER_BYTES, fixes, human, text};
+use super::{Remedy, TRANSFER_BYTES, Text, fixes, human, text};
 use crate::evidence::{MemoryKind, OutOfMemory, ThreadRole};
 use crate::known_owners::Area;
 use crate::pattern::pattern;
@@ -15,16 +15,14 @@ use crate::pattern::pattern;
 /// What a heap failure is put down to, so that other findings do not contradict it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Blame {
-    /// The heap failure is attributed to incoming requests, whose total size has no limit.
-    Requests,
-    /// The heap failure is attributed to a consumer's fetches, or to nothing in particular.
+    /// A consumer's fetches, or nothing in particular.
     Open,
     /// The heap failure is attributed to a holder that a heap dump shows.
     Measured,
     Other,
 }
 
-/// Explains a heap failure by its owner. Returns `None` if the evidence points at incoming requests or at nothing.
+/// The explanation, unless the evidence points at nothing.
 pub(super) fn explain(model: &Model<'_>, failure: &OutOfMemory) -> Option<(Explanation, Blame)> {
     // What fills the heap outranks the thread that happened to allocate last.
     let measured = known_owner::by_count(model, Area::Heap, model.full_heap())
@@ -36,7 +34,7 @@ pub(super) fn explain(model: &Model<'_>, failure: &OutOfMemory) -> Option<(Expla
         (None, Some(Response::WrongProtocol)) => (wrong_protocol(model, failure), Blame::Other),
         (None, response) => match (known().or_else(|| chunk_cache(model)), response) {
             (Some(known), _) => (known, Blame::Other),
-            (None, Some(Response::Either)) => (either(model, failure), Blame::Other),
+            (None, Some(Response::Either)) => (either(failure), Blame::Other),
             (None, Some(_)) => (fetched(model), Blame::Open),
             (None, None) if is_broker(failure) => (by_stack(model, failure)?, Blame::Other),
             (None, None) => {
@@ -54,72 +52,65 @@ pub(super) fn explain(model: &Model<'_>, failure: &OutOfMemory) -> Option<(Expla
     Some((found, blame))
 }
 
-/// Explains a client's failure at a real response, on a connection that works. The figures decide whether responses can fill
-/// the heap.
+/// The connection works, so the response was real. The consumer may still be only the last to allocate.
 fn fetched(model: &Model<'_>) -> Explanation {
-    let fetches = Fetches::of(model);
     let cause = text!(
-        "A consumer failed at a real response: its fetches do not fit in what the application and other consumers leave of \
-         the heap. Only a heap dump shows which of them holds the most.",
-        "消费者在接收正常响应时失败：应用和其他消费者剩下的堆放不下它拉取的数据。谁占得最多，只有堆转储才能看出。"
+        "A consumer failed at a real response. The evidence does not show whether its fetches or the application fill the heap.",
+        "消费者在接收正常响应时失败。现有证据看不出占满堆的是它拉取的数据还是应用。"
     );
-    // Responses are byte arrays, so a histogram bounds them.
-    let arrays = known_owner::byte_arrays(model).map(|row| row.bytes).filter(|bytes| *bytes < fetches.worst);
-    let lower = fetches.lower(model, None).map(|remedy| remedy.frees(None));
-    model.weigh(
-        MemoryKind::Heap,
-        Explanation::new(cause, lower.into_iter().chain(fetches.bound(None)).collect()),
-        arrays.map_or(Share::About(fetches.worst), Share::AtMost),
-    )
+    with_fetches(model, cause)
 }
 
-fn either(model: &Model<'_>, failure: &OutOfMemory) -> Explanation {
+/// Offers smaller fetches only if figures of the evidence let the fetches fill the heap.
+fn with_fetches(model: &Model<'_>, cause: Text) -> Explanation {
+    let fetches = Fetches::of(model);
+    // Responses are byte arrays, so a histogram bounds them.
+    let arrays = known_owner::byte_arrays(model).map(|row| row.bytes);
+    if !fetches.are_candidate(model) {
+        return Explanation::new(cause, Vec::new());
+    }
+    let lower = fetches.lower(model, None).map(|remedy| remedy.frees(None));
+    let found = Explanation::new(cause, lower.into_iter().chain(fetches.bound(None)).collect());
+    model.weigh(MemoryKind::Heap, found, Share::Possible(fetches.worst.min(arrays.unwrap_or(u64::MAX))))
+}
+
+fn either(failure: &OutOfMemory) -> Explanation {
     let cause = text!(
         "A client failed while allocating a response, and the evidence does not show whether it ever connected. If not, it \
-         sent plaintext to a TLS listener and read the TLS alert as a size of 336 MiB (KAFKA-4090). If it did, its fetches \
-         do not fit in the heap.",
-        "客户端在为响应分配内存时失败，而证据看不出它是否连通过。若从未连通，是用明文连接了 TLS 监听器，把 TLS 告警当成 336 MiB 的长度（KAFKA-4090）；若连通过，则是堆放不下拉取的数据。"
+         sent plaintext to a TLS listener and read the TLS alert as a size of 336 MiB (KAFKA-4090). If it did, a heap dump \
+         shows what fills the heap.",
+        "客户端在为响应分配内存时失败，而证据看不出它是否连通过。若从未连通，是用明文连接了 TLS 监听器，把 TLS 告警当成 336 MiB 的长度（KAFKA-4090）；若连通过，堆转储能看出是什么占满了堆。"
     );
-    let lower = Fetches::of(model).lower(model, None).filter(|_| is_consumer(failure));
-    Explanation::new(cause, [check_protocol(failure)].into_iter().chain(lower).collect())
+    Explanation::new(cause, vec![check_protocol(failure)])
 }
 
 fn client(model: &Model<'_>, failure: &OutOfMemory) -> Explanation {
-    if let Some(explanation) = connector(failure) {
-        return model.weigh(MemoryKind::Heap, explanation, Share::Unknown);
-    }
-    let fetches = is_consumer(failure) || (model.details.has_consumer && !has_small_responses(failure));
-    let fetch_less =
-        Fetches::of(model).lower(model, None).filter(|_| fetches).map(|remedy| remedy.frees(None));
-    let cause = text!(
+    let cause = connector(failure).unwrap_or(text!(
         "The failure is in a client, so no broker setting helps. The evidence does not show what fills the heap, which the \
          client shares with the application.",
         "故障发生在客户端，Broker 的配置无济于事。客户端与应用共用堆，现有证据看不出是什么占满了它。"
-    );
+    ));
+    if is_consumer(failure) || (model.details.has_consumer && !has_small_responses(failure)) {
+        return with_fetches(model, cause);
+    }
     // A network thread without a stack may have been reading a response.
     let protocol =
         (failure.stack.is_empty() && has_small_responses(failure)).then(|| check_protocol(failure));
-    Explanation::new(cause, [inspect_heap()].into_iter().chain(fetch_less).chain(protocol).collect())
+    Explanation::new(cause, [inspect_heap()].into_iter().chain(protocol).collect())
 }
 
-/// Explains a failure in a Connect task, unless Kafka's client was allocating.
-fn connector(failure: &OutOfMemory) -> Option<Explanation> {
+/// Describes a failure in a Connect task, unless Kafka's client was allocating.
+fn connector(failure: &OutOfMemory) -> Option<Text> {
     let Owner::Code(frame) = Owner::of(failure) else { return None };
-    if !involves(failure, pattern!(r"kafka\.connect\.runtime\.Worker\w*Task"))
-        || pattern!(r"^org\.apache\.kafka\.(?:clients|common)\.").is_match(frame)
-    {
-        return None;
-    }
-    let cause = text!(
-        "A Kafka Connect task failed in {frame}, so no broker setting helps. All tasks of a worker share its heap, and \
-         connectors often buffer records for each partition.",
-        "Kafka Connect 任务在 {frame} 中失败，Broker 的配置无济于事。同一 Worker 的所有任务共用堆，连接器通常按分区缓冲记录。"
-    );
-    let action = text!(
-        "lower the connector's batch, flush or part size, or run fewer tasks on each worker",
-        "降低连接器的批次、刷写或分片大小，或减少每个 Worker 上的任务数"
-    );
-    Some(Explanation::new(cause, vec![Remedy::new(action, false)]))
+    let is_in_task = involves(failure, pattern!(r"kafka\.connect\.runtime\.Worker\w*Task"))
+        && !pattern!(r"^org\.apache\.kafka\.(?:clients|common)\.").is_match(frame);
+    is_in_task.then(|| {
+        text!(
+            "A Kafka Connect task failed in {frame}, so no broker setting helps. All tasks of a worker share its heap, and \
+             the evidence does not show which of them fills it.",
+            "Kafka Connect 任务在 {frame} 中失败，Broker 的配置无济于事。同一 Worker 的所有任务共用堆，现有证据看不出是哪个占满了它。"
+        )
+    })
 }
 
 fn chunk_cache(model: &Model<'_>) -> Option<Explanation> {
@@ -135,7 +126,7 @@ fn chunk_cache(model: &Model<'_>) -> Option<Explanation> {
         remedies: vec![fixes::shrink_plugin().frees(Some(cache.value - heap / 8))],
         evidence: vec![facts.proof(cache.file, cache.line, format!("chunk.cache.size={}", cache.value))],
     };
-    Some(model.weigh(MemoryKind::Heap, found, Share::AtMost(cache.value)))
+    Some(model.weigh(MemoryKind::Heap, found, Share::Possible(cache.value)))
 }
 
 /// Whether the allocation was for a request or response. A network thread also runs other code.
@@ -147,6 +138,8 @@ fn allocates_transfer(failure: &OutOfMemory) -> bool {
 fn by_stack(model: &Model<'_>, failure: &OutOfMemory) -> Option<Explanation> {
     let Model { facts, details, .. } = *model;
     let owner = Owner::of(failure);
+    let is_remote_read =
+        failure.role == ThreadRole::RemoteLogReader || involves(failure, pattern!(r"RemoteLogManager\.read"));
     let mut share = Share::Unknown;
     let (cause, action) = if let Owner::TieredPlugin(frame) = owner {
         let cause = text!(
@@ -157,8 +150,9 @@ fn by_stack(model: &Model<'_>, failure: &OutOfMemory) -> Option<Explanation> {
     } else if failure.role == ThreadRole::ReplicaFetcher {
         let (fetchers, each) =
             (facts.setting("num.replica.fetchers"), facts.setting("replica.fetch.response.max.bytes"));
-        share =
-            facts.settings().map_or(share, |_| Share::About(fetchers.saturating_mul(each).saturating_mul(2)));
+        share = facts
+            .settings()
+            .map_or(share, |_| Share::Possible(fetchers.saturating_mul(each).saturating_mul(2)));
         let (sum, each) = (human(fetchers.saturating_mul(each)), human(each));
         (
             text!(
@@ -170,11 +164,9 @@ fn by_stack(model: &Model<'_>, failure: &OutOfMemory) -> Option<Explanation> {
                 "降低 replica.fetch.response.max.bytes、replica.fetch.max.bytes 或 num.replica.fetchers"
             ),
         )
-    } else if failure.role == ThreadRole::RemoteLogReader
-        || involves(failure, pattern!(r"RemoteLogManager\.read"))
-    {
+    } else if is_remote_read {
         let (readers, each) = (facts.setting("remote.log.reader.threads"), facts.setting("fetch.max.bytes"));
-        share = facts.settings().map_or(share, |_| Share::About(readers.saturating_mul(each)));
+        share = facts.settings().map_or(share, |_| Share::Possible(readers.saturating_mul(each)));
         let (sum, smaller, each) =
             (human(readers.saturating_mul(each)), (each / 2).clamp(1024, TRANSFER_BYTES), human(each));
         (
@@ -188,16 +180,12 @@ fn by_stack(model: &Model<'_>, failure: &OutOfMemory) -> Option<Explanation> {
             ),
         )
     } else if details.failed_in_fetch || involves(failure, pattern!(r"[dD]ownConver")) {
-        (
-            text!(
-                "The broker failed in a Fetch. Records use the heap when they are down-converted for old clients.",
-                "Broker 在处理 Fetch 时失败。为旧客户端做向下转换时，记录会占用堆。"
-            ),
-            text!(
-                "upgrade the old consumers, or lower their fetch.max.bytes",
-                "升级旧的消费者，或降低其 fetch.max.bytes"
-            ),
-        )
+        let cause = text!(
+            "The broker failed in a Fetch, whose records use the heap if they are down-converted for old clients. That does \
+             not show what fills the heap.",
+            "Broker 在处理 Fetch 时失败；为旧客户端做向下转换时，记录会占用堆。这并不能说明是什么占满了堆。"
+        );
+        return Some(Explanation::new(cause, Vec::new()));
     } else if let (Owner::Code(frame), false) = (owner, allocates_transfer(failure)) {
         let cause = text!(
             "The last allocation was in {frame}; that does not show what fills the heap.",
@@ -218,5 +206,10 @@ fn by_stack(model: &Model<'_>, failure: &OutOfMemory) -> Option<Explanation> {
     } else {
         return None;
     };
-    Some(model.weigh(MemoryKind::Heap, Explanation::new(cause, vec![Remedy::new(action, true)]), share))
+    // The broker's own threads are as likely victims as any other, so their settings need a figure.
+    let is_guess = matches!(share, Share::Unknown)
+        && !matches!(owner, Owner::TieredPlugin(_))
+        && (failure.role == ThreadRole::ReplicaFetcher || is_remote_read);
+    let remedies = if is_guess { Vec::new() } else { vec![Remedy::new(action, true)] };
+    Some(model.weigh(MemoryKind::Heap, Explanation::new(cause, remedies), share))
 }

@@ -1,9 +1,9 @@
 //! Nothing bounds the bytes of requests on the heap: `queued.max.request.bytes` is off, as it is by default (KIP-72).
 
 use super::{Facts, Finding, Remedy, Severity, exact, text};
-use crate::evidence::{MemoryKind, Metric};
+use crate::evidence::Metric;
 
-pub(super) fn find(facts: &Facts<'_>, heap_failed: bool) -> Vec<Finding> {
+pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
     let mut evidence = Vec::new();
     for found in &facts.evidence.metrics {
         for (_, series) in found.value.all(Metric::MemoryPoolAvailable) {
@@ -38,15 +38,9 @@ pub(super) fn find(facts: &Facts<'_>, heap_failed: bool) -> Vec<Finding> {
     let (worst, request_text) = (exact(queue.saturating_mul(request)), exact(request));
     // The most that the pool would allocate under the smallest limit that Kafka accepts.
     let bounded = exact(request.saturating_mul(2).saturating_sub(1));
-    evidence.extend(
-        facts
-            .failures(MemoryKind::Heap)
-            .filter(|_| heap_failed)
-            .map(|(file, failure)| facts.failure_proof(file, failure)),
-    );
     vec![Finding {
         id: "request-memory-unbounded",
-        severity: if heap_failed { Severity::Warning } else { Severity::Note },
+        severity: Severity::Note,
         title: text!(
             "Request memory is unlimited: the queue alone can hold {worst} bytes",
             "请求字节数没有上限：仅队列中就可能有 {worst} 字节"
@@ -79,7 +73,7 @@ mod tests {
     use crate::findings::tests::one;
 
     #[test]
-    fn the_missing_pool_is_a_note_and_with_a_full_heap_a_warning() {
+    fn the_missing_pool_is_a_note_whatever_fails() {
         let gauge = "kafka_network_socketserver_memorypoolavailable 9.223372036854775807E18\n";
         assert_eq!(one("request-memory-unbounded", &[gauge]).unwrap().severity, Severity::Note);
         let found = one("request-memory-unbounded", &["num.io.threads=8\n"]).unwrap();
@@ -88,10 +82,7 @@ mod tests {
         let heap = "java.lang.OutOfMemoryError: Java heap space\n";
         assert_eq!(one("request-memory-unbounded", &[gauge, heap]).unwrap().severity, Severity::Note);
         let receiving = format!("{heap}\tat kafka.network.Processor.poll(S.scala:1)\n");
-        assert_eq!(
-            one("request-memory-unbounded", &[gauge, &receiving]).unwrap().severity,
-            Severity::Warning
-        );
+        assert_eq!(one("request-memory-unbounded", &[gauge, &receiving]).unwrap().severity, Severity::Note);
     }
 
     #[test]

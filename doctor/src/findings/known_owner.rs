@@ -85,7 +85,11 @@ fn buffers(model: &Model<'_>, owner: &KnownOwner, area: Area) -> Share {
     let limit = if area == Area::Heap { model.full_heap() } else { model.sizes.direct };
     // If no setting bounds the number of buffers, the estimate can confirm an owner but cannot rule it out.
     let is_decided = buffer.count_setting.is_some() || limit.is_some_and(|limit| bytes >= limit / 2);
-    if is_decided { Share::About(bytes) } else { Share::Unknown }
+    match area {
+        _ if !is_decided => Share::Unknown,
+        Area::Heap => Share::Possible(bytes),
+        _ => Share::About(bytes),
+    }
 }
 
 /// Explains a heap failure by a non-JDK class whose instances alone take a fifth of the heap. Returns `None` if the
@@ -119,9 +123,15 @@ pub(super) fn by_histogram(model: &Model<'_>, failure: &OutOfMemory) -> Option<E
 pub(super) fn by_trace(model: &Model<'_>, area: Area) -> Option<Explanation> {
     KNOWN_OWNERS.iter().filter(|owner| applies(model, owner, area)).find_map(|owner| {
         let (word, found) = owner.traces.iter().find_map(|word| model.details.traces.get_key_value(*word))?;
-        let found =
+        let mut found =
             explain(model, owner, area, 0, Some(model.facts.proof(found.file, found.line, word.trim())));
-        Some(if area == Area::Heap { weigh(model, area, found, buffers(model, owner, area)) } else { found })
+        if area != Area::Heap {
+            return Some(found);
+        }
+        // Its mere presence is no reason to change its settings.
+        let share = buffers(model, owner, area);
+        found.remedies.retain(|_| !matches!(share, Share::Unknown));
+        Some(weigh(model, area, found, share))
     })
 }
 

@@ -255,7 +255,7 @@ pub(crate) fn apply_rules(model: &Model<'_>) -> Vec<Finding> {
     if findings.iter().all(|finding| finding.id != "metaspace-exhausted") {
         findings.extend(heap_holders::metaspace(model));
     }
-    findings.extend(kip72_off::find(facts, blame == Some(Blame::Requests)));
+    findings.extend(kip72_off::find(facts));
     findings.extend(consumer_fetch::find(model, blame));
     findings.extend(unknown_error::find(facts, details));
     findings.extend(several_processes::find(facts));

@@ -23,6 +23,14 @@ pub(super) fn kept_or_used(account: &Account) -> u64 {
     account.sum(Class::Cached).bytes.saturating_add(account.sum(Class::InFlight).bytes)
 }
 
+/// Rules out the two fixes that operators try first.
+pub(super) fn lasting() -> Text {
+    text!(
+        "Neither a GC nor a higher limit helps against cached buffers.",
+        "GC 和提高上限对缓存的缓冲区都无效。"
+    )
+}
+
 /// Bytes that a cap on cached buffers would free.
 pub(super) fn above(heap: &Heap, cap: u64) -> u64 {
     heap.allocations
@@ -96,13 +104,17 @@ fn finding(facts: &Facts<'_>, dump: &Dump<'_>) -> Option<Finding> {
     };
     let all: Vec<Text> = [under_way, books].into_iter().chain(explained).collect();
     let more = Text::join(&all, "", "");
+    let title = text!(
+        "Threads cache {size} ({bytes} bytes) of direct memory in {count} buffers, {percent} % of the memory held",
+        "线程在 {count} 个缓冲区中保留了 {size}（{bytes} 字节）直接内存，占 {percent} %"
+    );
     Some(Finding {
         id: "thread-buffers",
         severity,
-        title: text!(
-            "Threads cache {size} ({bytes} bytes) of direct memory in {count} buffers, {percent} % of the memory held",
-            "线程在 {count} 个缓冲区中保留了 {size}（{bytes} 字节）直接内存，占 {percent} %"
-        ),
+        title: match severity {
+            Severity::Note => title,
+            _ => Text::join([&title, &lasting()], ". ", "。"),
+        },
         cause: text!(
             "The JDK caches the largest temporary buffer that each thread has used for I/O on a heap buffer. \
              Garbage collection cannot free it while the thread lives, and a higher limit only delays the failure.{more}",

@@ -9,6 +9,16 @@ use crate::pattern::{groups, pattern};
 pub(super) fn test_fixes(model: &Model<'_>, finding: &mut Finding) {
     finding.remedies.retain(|fix| !is_in_force(model, &fix.action.en) && !starves(model, &fix.action.en));
     finding.remedies.iter_mut().for_each(|fix| name_container(model, fix));
+    if model.details.describes_change {
+        finding.remedies.iter_mut().for_each(omit_present_value);
+    }
+}
+
+/// A value from before a change is no longer the present one.
+fn omit_present_value(fix: &mut Remedy) {
+    for text in [&mut fix.action.en, &mut fix.action.zh] {
+        *text = pattern!(r" \(now [^)]*\)|（现为[^）]*）").replace_all(text, "").into_owned();
+    }
 }
 
 /// Whether the broker already has every setting that the fix lowers at or below the new value.

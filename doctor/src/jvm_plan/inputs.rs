@@ -22,6 +22,13 @@ pub fn assumptions(settings: &ServerProperties) -> Vec<Text> {
     }
     if settings.text("listeners").is_none() {
         assumed.push(text!("one plaintext listener", "一个明文监听器"));
+    } else if !settings.has_all_listeners() {
+        let names: Vec<_> = settings.listeners().into_iter().map(|listener| listener.name).collect();
+        let names = names.join(", ");
+        assumed.push(text!(
+            "no listeners but those in thread names ({names})",
+            "只有线程名中出现的监听器（{names}）"
+        ));
     }
     let defaults =
         names.into_iter().map(|name| (name, settings.number(name))).filter(|(_, number)| number.is_default);

@@ -8,12 +8,11 @@ use crate::bundle;
 const MIB: u64 = 1 << 20;
 
 /// How a headline names each cause.
-const CAUSES: [(&str, &str); 10] = [
+const CAUSES: [(&str, &str); 9] = [
     ("cache", "uncapped JDK cache"),
     ("transfer", "too large for the limit"),
     ("protocol", "usual cause is plaintext"),
-    ("fetches", "its fetches do not fit in what"),
-    ("fetches", "Each consumer can buffer"),
+    ("fetches", "the settings let this candidate hold"),
     ("heap", "The heap alone"),
     ("heap", "MaxRAMPercentage gives"),
     ("stores", "RocksDB"),
