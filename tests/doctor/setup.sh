@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Installs from conda-forge what the doctor's tests need and the machine lacks: JDK 8 and a JDK with arenas.
+# Installs what the doctor's tests need and the machine lacks: JDK 8, 17 and 25, and shark.
 set -euo pipefail
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 dir=${WEIR_INTEROP_DIR:-$root/target/interop}
@@ -15,4 +15,15 @@ provide() {
 }
 
 provide jdk8 javac openjdk=8
-grep -qsE '^JAVA_VERSION="(2[2-9]|[3-9][0-9])' /usr/lib/jvm/*/release || provide jdk25 javac openjdk=25
+for version in 17 25; do
+  grep -qsE "^JAVA_VERSION=\"$version\\b" /usr/lib/jvm/*/release || provide "jdk$version" javac "openjdk=$version"
+done
+
+# Shark is an independent heap analyzer, with which the doctor's sizes are compared.
+source "$root/tests/install.sh"
+if ! done_with shark "$root/tests/doctor/shark/pom.xml"; then
+  mkdir -p "$dir/shark"
+  cp "$root/tests/doctor/shark/pom.xml" "$dir/shark/"
+  again mvn -q -B -f "$dir/shark/pom.xml" dependency:copy-dependencies -DoutputDirectory=libs || die "mvn failed for shark"
+  mark_done shark "$root/tests/doctor/shark/pom.xml"
+fi

@@ -1,0 +1,192 @@
+"""Fills the heaps of real brokers, clients, Connect workers and Streams applications, and gives `weir doctor` only the dump.
+Then it applies fix 1 as printed, and repeats the same load."""
+
+import json
+import re
+import struct
+import subprocess
+import tempfile
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from doctor import broker_loads
+from weirtest import brokers, frames, jvm, kit, plugins
+
+MIB = 1 << 20
+TIMEOUT_S = 600
+# The Kafka release and the collector for each JDK.
+PLATFORMS = {17: ("3.9.2", "Serial"), 25: ("4.4.0", "G1")}
+IN_CI = {("session_map", 25), ("executor_queue", 17), ("consumer_fetches", 25)}
+
+
+@dataclass(frozen=True)
+class Kind:
+    """A way to fill a heap. `load` runs against Kafka; without it, the kind's name selects a load of HeapLoads.java."""
+
+    name: str
+    heap_mib: int
+    # Patterns for the holder in the headline, and for who caused the failure.
+    holder: str
+    source: str = ""
+    # The words of a fix that the load can follow by changing its code. Without them, the fix must consist of settings.
+    change: str = ""
+    load: Callable[[brokers.Broker, bool], None] | None = None
+    settings: dict[str, object] = field(default_factory=dict)
+
+
+NO_CACHE = {"statestore.cache.max.bytes": 0}
+DEFAULT_CLEANER = {"log.cleaner.dedupe.buffer.size": 128 * MIB}
+KINDS = [
+    Kind("static_queue", 32, r"HeapLoads\.uploads", change=r"bound HeapLoads\.uploads"),
+    Kind("session_map", 32, r"HeapLoads\.sessions", change=r"bound HeapLoads\.sessions, or remove its entries"),
+    Kind("thread_local", 32, r"HeapLoads\.auditTrail", change=r"bound HeapLoads\.auditTrail, or remove its entries"),
+    Kind("executor_queue", 48, r"HeapLoads\.workers", "events", r"bound the queue of HeapLoads\.workers"),
+    Kind("polled_records", 48, r"HeapLoads\.pending", "events", r"bound HeapLoads\.pending"),
+    Kind("consumer_fetches", 64, "consumer buffers a whole fetch", settings={"max.partition.fetch.bytes": 4 * MIB}),
+    Kind("producer_buffer", 48, "producer's accumulator", "output", settings={"buffer.memory": 256 * MIB}),
+    Kind("unclosed_consumers", 48, "clients leak", change="close every consumer"),
+    Kind("unclosed_producers", 40, "clients leak", change="close every consumer, producer", settings={"batch.size": MIB // 4}),
+    Kind("sink_buffer", 96, r"Writer\.openFiles", "events"),
+    Kind("streams_cache", 64, "record cache", "latest", settings={"statestore.cache.max.bytes": 512 * MIB, "commit.interval.ms": 600_000}),
+    Kind("streams_store", 64, "in-memory state store", "latest", "use a persistent store", settings=NO_CACHE),
+    Kind("streams_suppression", 64, r"suppress\(\)", change=r"BufferConfig\.maxBytes\((\d+)\)", settings=NO_CACHE),
+    Kind("producer_state", 64, "producer state", "events", "reuse producers", broker_loads.producer_state),
+    Kind("group_offsets", 64, "committed offsets", r"report-\*", r"a stable group\.id", broker_loads.group_offsets),
+    Kind("transactional_ids", 64, "every transactional id", r"billing-\*", r"reuse their transactional\.id", broker_loads.transactional_ids),
+    Kind("fetch_sessions", 64, "Fetch sessions", "events", load=broker_loads.fetch_sessions),
+    Kind("fetch_purgatory", 72, "Fetch requests wait in the purgatory", load=broker_loads.fetch_purgatory),
+    Kind("large_requests", 128, "Incoming requests", r"127\.0\.0\.1", load=broker_loads.large_requests),
+    Kind("remote_reads", 192, "remote (read|storage)", load=broker_loads.remote_reads),
+    Kind("cleaner_threads", 128, "dedupe buffer", load=broker_loads.idle, settings={**DEFAULT_CLEANER, "log.cleaner.threads": 8}),
+    Kind("cleaner_startup", 128, "dedupe buffer", load=broker_loads.idle, settings=DEFAULT_CLEANER),
+]
+
+
+def java_home(jdk: int) -> Path:
+    for release in [*Path("/usr/lib/jvm").glob("*/release"), *brokers.INTEROP.glob("jdk*/lib/jvm/release")]:
+        if re.search(rf'^JAVA_VERSION="{jdk}\b', release.read_text(), re.MULTILINE):
+            return release.parent
+    raise kit.Skipped(f"JDK {jdk} is missing")
+
+
+def write_properties(file: Path, values: dict[str, object]) -> Path:
+    file.write_text("".join(f"{name}={value}\n" for name, value in values.items()))
+    return file
+
+
+@dataclass
+class Attempt:
+    """One run of a load. `change` is the figure of the change to its code, "" for a change without one, or None."""
+
+    kind: Kind
+    jdk: int
+    directory: Path
+    settings: dict[str, object] = field(default_factory=dict)
+    change: str | None = None
+
+    def run(self, classes: Path, bootstrap: str) -> Path | None:
+        """The dump, or None if the load got through."""
+        self.directory.mkdir()
+        version, collector = PLATFORMS[self.jdk]
+        dump = self.directory / "oom.hprof"
+        options = ["-XX:-UseG1GC", *brokers.QUICK, "-XX:-UseSerialGC", f"-XX:+Use{collector}GC", "-XX:+HeapDumpOnOutOfMemoryError",
+                   f"-XX:HeapDumpPath={dump}", "-XX:+ExitOnOutOfMemoryError"]
+        if self.kind.load:
+            self.run_broker(version, options, dump)
+        else:
+            self.run_client(version, options, classes, bootstrap)
+        return dump if dump.exists() else None
+
+    def run_client(self, version: str, options: list[str], classes: Path, bootstrap: str) -> None:
+        name = f"{self.kind.name}-{self.jdk}-{self.directory.name}"
+        settings = {"bootstrap.servers": bootstrap, "application.id": name, "auto.offset.reset": "earliest", "state.dir": self.directory,
+                    **self.kind.settings, **self.settings}
+        arguments = ["HeapLoads", self.kind.name, self.directory / "client.properties"]
+        if self.kind.name == "sink_buffer":
+            converter = "org.apache.kafka.connect.storage.StringConverter"
+            settings |= {"listeners": f"http://127.0.0.1:{brokers.free_port()}", "key.converter": converter, "value.converter": converter,
+                         "offset.storage.file.filename": self.directory / "offsets", "plugin.discovery": "service_load"}
+            sink = write_properties(self.directory / "sink.properties", {"name": name, "connector.class": "HeapLoads$Archive", "topics": "events"})
+            arguments = ["org.apache.kafka.connect.cli.ConnectStandalone", arguments[-1], sink]
+        write_properties(self.directory / "client.properties", settings)
+        options += [f"-Djava.io.tmpdir={self.directory}", *([] if self.change is None else [f"-Dchanged={self.change}"])]
+        _, *command, path = jvm.command(version, f"{self.kind.heap_mib}m", options)
+        with open(self.directory / "client.log", "w") as log:
+            code = subprocess.run([java_home(self.jdk) / "bin/java", *command, f"{classes}:{path}", *arguments], stdin=subprocess.DEVNULL,
+                                  stdout=log, stderr=log, check=False, timeout=TIMEOUT_S).returncode
+        # ExitOnOutOfMemoryError exits with 3.
+        kit.equal(code, 3 if (self.directory / "oom.hprof").exists() else 0, "the application's exit code")
+
+    def run_broker(self, version: str, options: list[str], dump: Path) -> None:
+        settings = {"log.cleaner.dedupe.buffer.size": 2 * MIB, "offsets.topic.num.partitions": 1, "transaction.state.log.num.partitions": 1}
+        if self.kind.name == "remote_reads":
+            settings |= {**plugins.Faulty(self.directory / "store", version).properties(), "remote.log.storage.system.enable": "true",
+                         "remote.log.metadata.manager.listener.name": "PLAINTEXT", "remote.fetch.max.wait.ms": 60_000,
+                         "rlmm.config.remote.log.metadata.topic.num.partitions": 1, "rlmm.config.remote.log.metadata.topic.replication.factor": 1,
+                         "rlmm.config.remote.log.metadata.topic.min.isr": 1, "remote.log.manager.task.interval.ms": 500,
+                         "log.retention.check.interval.ms": 500, "log.initial.task.delay.ms": 0}
+        data = self.directory / "data"
+        node = {"process.roles": "controller", "node.id": 1, "controller.quorum.voters": "1@127.0.0.1:9093", "log.dirs": data,
+                "listeners": "CONTROLLER://127.0.0.1:9093", "controller.listener.names": "CONTROLLER"}
+        jvm.format_controllers(version, [SimpleNamespace(id=1, data=data, file=write_properties(self.directory / "format.properties", node))], [])
+        broker = brokers.Broker(f"kafka-{version}", self.directory, settings | self.kind.settings | self.settings, f"{self.kind.heap_mib}m",
+                                java_options=options, prefix=("env", f"PATH={java_home(self.jdk)}/bin"), wait=False)
+        try:
+            broker.wait_ready(TIMEOUT_S)
+            self.kind.load(broker, self.change is not None)
+        except (SystemExit, OSError, struct.error, frames.Unanswered, kit.Failed):
+            if not dump.exists():
+                raise
+        finally:
+            if dump.exists():
+                broker.process.wait(TIMEOUT_S)
+            broker.kill()
+
+
+@pytest.fixture(scope="module")
+def classes(module_scratch: Path) -> Path:
+    """They are compiled against the older release, and run on both."""
+    directory = module_scratch / "classes"
+    subprocess.run(["javac", "-J-XX:TieredStopAtLevel=1", "--release", "17", "-proc:none", "-cp", f"{jvm.libs('3.9.2')}/*", "-d", directory,
+                    Path(__file__).with_name("HeapLoads.java")], check=True, timeout=TIMEOUT_S)
+    (directory / "META-INF/services").mkdir(parents=True)
+    (directory / "META-INF/services/org.apache.kafka.connect.sink.SinkConnector").write_text("HeapLoads$Archive\n")
+    return directory
+
+
+@pytest.fixture(scope="module")
+def bootstrap(classes: Path, module_scratch: Path):
+    """The address of a healthy broker with 100 MB in the topic "events"."""
+    with brokers.shared("weir", directory=tempfile.mkdtemp(dir=module_scratch)) as broker:
+        Attempt(Kind("fill", 128, "", settings={"batch.size": MIB // 8}), 17, module_scratch / "fill").run(classes, broker.bootstrap)
+        yield broker.bootstrap
+
+
+@pytest.mark.jvm
+@pytest.mark.seconds(10)
+@pytest.mark.timeout(3 * TIMEOUT_S)
+@pytest.mark.xdist_group("doctor-heap-fixes")
+@pytest.mark.parametrize("kind, jdk", [pytest.param(kind, jdk, id=f"{kind.name}-{jdk}", marks=[] if (kind.name, jdk) in IN_CI else pytest.mark.full)
+                                       for kind in KINDS for jdk in PLATFORMS])
+def test_the_dump_names_the_holder_and_fix_1_ends_the_failure(classes, bootstrap, scratch, check, kind, jdk):
+    dump = Attempt(kind, jdk, scratch / "before").run(classes, bootstrap)
+    check("the load exhausts the heap", dump)
+    output = subprocess.run([brokers.BINARY, "doctor", dump, "--format", "json"], capture_output=True, text=True, check=True, timeout=TIMEOUT_S).stdout
+    headline = json.loads(output)["headline"]
+    why, fix = headline["why"], headline["cure"]["action"]
+    check(f"the headline names the holder and the source ({why})", re.search(kind.holder, why) and re.search(kind.source, why), headline)
+    check("the report has no record contents", "secret-payload" not in output)
+
+    after = Attempt(kind, jdk, scratch / "after")
+    if kind.change:
+        words = re.search(kind.change, fix)
+        check("fix 1 names the change to the application", words, fix)
+        after.change = "".join(words.groups())
+    else:
+        after.settings = dict(re.findall(r"(?<= )([a-z]+(?:\.[a-z]+)+)=(\d+)", fix))
+        check("fix 1 gives a setting with its value", after.settings, fix)
+    check(f"fix 1 ends the failure ({fix})", not after.run(classes, bootstrap))
