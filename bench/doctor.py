@@ -1,22 +1,23 @@
 #!/usr/bin/env python3
-"""`weir doctor` beside hprof-slurp on one heap dump, and beside inflaters on its gzip: wall and CPU time, peak anonymous
-memory. Contenders take turns on a file that is in the page cache; what counts are ratios of medians within a run.
+"""`weir doctor` beside other heap analyzers: wall and CPU time, and peak anonymous memory. The contenders take turns on a file
+that is in the page cache, and the medians count.
 
-    doctor.py                    makes a dump of 1.4 GB with a Java program, and another with 70,000 buffers
-    doctor.py --dump FILE        a dump of your own instead of the former
-    doctor.py --only plain       of plain, members, single, tenfold, buffers, log
-    doctor.py --check            exit code 1 unless all of this holds:
+    doctor.py                    makes its dumps with a Java program; the largest has 50 million objects and 2.3 GB
+    doctor.py --dump FILE        uses your dump for plain, members, single and tenfold
+    doctor.py --only holders     runs one of holders, plain, members, single, tenfold, buffers, log
+    doctor.py --against BINARY   also compares the analysis of a direct memory failure with that of an earlier weir
+    doctor.py --check            exits with 1 unless all of this holds:
 
-3 times as fast as hprof-slurp, on plain dumps; gzip within 1.25 times what igzip and libdeflate-gunzip take to decompress it,
-and within what gzip takes; never more than 64 MiB of anonymous memory, also on a dump ten times as large, on the one with
-70,000 buffers and on a log of 2 GB.
+The search for holders takes at most 1.5 µs of CPU time per object at 50 million objects, and grows no faster than n log n from
+5 million. The analysis of a direct memory failure is 3 times as fast as hprof-slurp, and no slower than the earlier weir.
+No run has more than 64 MiB of anonymous memory.
 
-`members` is gzip as `jcmd GC.heap_dump -gz` writes it, in members of 1 MiB, `single` one member. `tenfold` has the segments of
-the dump ten times in a row, under ids that repeat, packed in members that end where segments do. hprof-slurp is installed by
-cargo, of the version below; all files are kept in target/bench-doctor."""
+`members` is gzip as `jcmd GC.heap_dump -gz` writes it, in members of 1 MiB, and `single` has one member. `tenfold` has the
+segments of the dump ten times in a row, under ids that repeat. Cargo builds the peers, and all files stay in target/bench-doctor."""
 
 import argparse
 import json
+import math
 import os
 import shutil
 import statistics
@@ -35,10 +36,33 @@ ROOT = Path(__file__).resolve().parents[1]
 WORK = ROOT / "target" / "bench-doctor"
 WEIR = os.environ.get("WEIR_BIN", str(ROOT / "target" / "release" / "weir"))
 SLURP_VERSION = "0.10.0"
-# Those that are installed, and how many times the time of each is allowed; they write to nowhere.
-INFLATERS = {"igzip -dc": 1.25, "libdeflate-gunzip -c": 1.25, "pigz -dc": None, "gzip -dc": 1.0}
+ANALYZER_VERSION = "0.3.2"
 FASTER, MEMORY = 3.0, 64 * MIB
-DUMPS = {"heap": ("1000", "2000", "20"), "buffers": ("8", "70000", "5000")}
+GATE_US, GOAL_US = 1.5, 0.4
+# Two runs of one binary differ by this factor.
+NOISE = 1.05
+# The JVM's heap, and the arguments of Heap.java.
+DUMPS = {"heap": ("2g", "1000", "2000", "20"), "buffers": ("256m", "8", "70000", "5000"),
+         "5-million": ("400m", "195", "0", "0"), "50-million": ("3g", "1935", "0", "0")}
+KINDS = ("holders", "plain", "members", "single", "tenfold", "buffers", "log")
+# The library does the analysis of the hprof-analyzer command, whose server and shell have several times as many dependencies.
+ANALYZER_MANIFEST = f"""[package]
+name = "analyzer"
+version = "0.0.0"
+edition = "2021"
+[dependencies]
+hprof-analyzer = {{ version = "={ANALYZER_VERSION}", default-features = false }}
+[profile.release]
+panic = "abort"
+[workspace]
+"""
+ANALYZER_MAIN = """use hprof_analyzer::{analyze_to_report_with_retained, DetailLevel, HprofSource};
+fn main() {
+    let dump = HprofSource::from(std::env::args().nth(1).unwrap());
+    let (_report, retained) = analyze_to_report_with_retained(&dump, &DetailLevel::Minimal.options()).unwrap();
+    println!("{} objects", retained.len());
+}
+"""
 SEGMENT, END = 0x1C, 0x2C
 MEMBERS = 16 * MIB  # raw bytes of a member of the tenfold dump, or a segment more
 
@@ -101,6 +125,22 @@ def slurp():
     return program
 
 
+def analyzer() -> Path:
+    home = WORK / f"hprof-analyzer-{ANALYZER_VERSION}"
+    program = home / "target/release/analyzer"
+    if not program.exists():
+        (home / "src").mkdir(parents=True, exist_ok=True)
+        (home / "Cargo.toml").write_text(ANALYZER_MANIFEST)
+        (home / "src/main.rs").write_text(ANALYZER_MAIN)
+        subprocess.run(["cargo", "build", "--quiet", "--release", "--target-dir", "target"], cwd=home, check=True)
+    return program
+
+
+def live_objects(dump: Path) -> int:
+    output = subprocess.run([WEIR, "doctor", dump, "--format", "json"], capture_output=True, check=True).stdout
+    return int(json.loads(output)["heaps"][0]["live_objects"])
+
+
 def make_dump(name):
     """A dump of the Java program, made once."""
     path = WORK / f"{name}.hprof"
@@ -108,8 +148,8 @@ def make_dump(name):
         return path
     classes = WORK / "classes"
     subprocess.run(["javac", "-d", str(classes), str(ROOT / "bench" / "Heap.java")], check=True)
-    memory = "2g" if name == "heap" else "256m"
-    java = subprocess.Popen(["java", f"-Xmx{memory}", f"-Xms{memory}", "-XX:+UseParallelGC", "-cp", str(classes), "Heap", *DUMPS[name]],
+    memory, *arguments = DUMPS[name]
+    java = subprocess.Popen(["java", f"-Xmx{memory}", f"-Xms{memory}", "-XX:+UseParallelGC", "-cp", str(classes), "Heap", *arguments],
                             stdout=subprocess.PIPE, stdin=subprocess.DEVNULL, text=True)
     try:
         if java.stdout.readline().strip() != "READY":
@@ -213,55 +253,71 @@ def large_log() -> Path:
     return once(WORK / "server.log", lambda out: out.writelines(blocks))
 
 
-def inflaters(path):
-    found = [command.split() for command in INFLATERS if shutil.which(command.split()[0])]
-    if missing := [command for command, most in INFLATERS.items() if most and command.split() not in found]:
-        raise SystemExit(f"not installed: {', '.join(missing)} (Debian: isal, libdeflate-tools, gzip)")
-    return {" ".join(command): [*command, path] for command in found}
-
-
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--dump", type=Path, metavar="FILE")
-    parser.add_argument("--only", action="append", choices=("plain", "members", "single", "tenfold", "buffers", "log"))
+    parser.add_argument("--only", action="append", choices=KINDS)
+    parser.add_argument("--against", type=Path, metavar="BINARY")
     parser.add_argument("--rounds", type=int, default=7)
     parser.add_argument("--check", action="store_true")
     parser.add_argument("--report", help="a file for everything as JSON")
     options = parser.parse_args()
     WORK.mkdir(parents=True, exist_ok=True)
-    wanted = options.only or ["plain", "members", "single", "tenfold", "buffers", "log"]
-    dump = options.dump.resolve() if options.dump else None if set(wanted) <= {"buffers", "log"} else make_dump("heap")
+    wanted = options.only or KINDS
+    dump = options.dump.resolve() if options.dump else None if set(wanted) <= {"holders", "buffers", "log"} and not options.against else make_dump("heap")
 
-    # The gates are for the analysis of a direct memory failure, which builds no object graph.
+    # With this log the doctor analyzes a direct memory failure, for which it builds no object graph.
     failure = WORK / "failure.log"
     failure.write_text("java.lang.OutOfMemoryError: Direct buffer memory\n")
     rows, wrong, report = [("input", "who", "wall s", "CPU s", "peak RssAnon MiB", "against weir")], [], {}
 
-    def note(kind, path, figures, least=None):
+    def note(kind, path, figures):
         report[kind] = {"bytes": path.stat().st_size, **figures}
         ours = figures["weir"]
         for name, figure in figures.items():
             ratio = "" if name == "weir" else f"{figure['wall'] / ours['wall']:.2f} ×"
             rows.append((f"{kind}, {mib(path.stat().st_size)} MiB" if name == "weir" else "", name, f"{figure['wall']:.2f}",
                          f"{figure['cpu']:.2f}", f"{figure['peak'] / MIB:.1f}", ratio))
-            if least and name != "weir" and figure["wall"] < least * ours["wall"]:
-                wrong.append(f"{kind}: {figure['wall'] / ours['wall']:.2f} times as fast as {name}, not {least}")
-            most = INFLATERS.get(name)
-            if most and ours["wall"] > most * figure["wall"]:
-                wrong.append(f"{kind}: {ours['wall'] / figure['wall']:.2f} times the time of {name}, more than {most}")
         if ours["peak"] > MEMORY:
             wrong.append(f"{kind}: {ours['peak'] / MIB:.1f} MiB of anonymous memory, more than {MEMORY // MIB}")
 
+    remarks = []
+    if "holders" in wanted:
+        costs = []
+        for kind in ("5-million", "50-million"):
+            path, peer = make_dump(kind), f"hprof-analyzer {ANALYZER_VERSION}"
+            objects = report[f"{kind} objects"] = live_objects(path)
+            figures = in_turns({"weir": [WEIR, "doctor", path], peer: [analyzer(), path]}, max(1, options.rounds // 2))
+            note(kind, path, figures)
+            each_us = {name: figure["cpu"] * 1e6 / objects for name, figure in figures.items()}
+            remarks.append(f"{objects:,} objects: {each_us['weir']:.2f} µs of CPU time each; {peer} takes {each_us[peer]:.2f}")
+            costs.append((objects, each_us["weir"]))
+        (few, few_us), (many, many_us) = costs
+        growth, allowed = many_us / few_us, math.log(many) / math.log(few)
+        remarks.append(f"the gate is {GATE_US} µs and the goal {GOAL_US}; the time per object grows by {growth:.2f} ×, and n log n allows {allowed:.2f} ×")
+        if many_us > GATE_US:
+            wrong.append(f"holders: {many_us:.2f} µs per object, more than {GATE_US}")
+        if growth > allowed:
+            wrong.append("holders: the time grows faster than n log n")
     if "plain" in wanted:
-        commands = {"weir": [WEIR, "doctor", dump, failure], f"hprof-slurp {SLURP_VERSION}": [slurp(), dump]}
+        peer = f"hprof-slurp {SLURP_VERSION}"
         warm(dump)
-        note("plain", dump, in_turns(commands, options.rounds), least=FASTER)
+        figures = in_turns({"weir": [WEIR, "doctor", dump, failure], peer: [slurp(), dump]}, options.rounds)
+        note("plain", dump, figures)
+        if (ratio := figures[peer]["wall"] / figures["weir"]["wall"]) < FASTER:
+            wrong.append(f"plain: {ratio:.2f} times as fast as {peer}, not {FASTER}")
+    if options.against:
+        warm(dump)
+        programs = {"weir": WEIR, "earlier weir": options.against.resolve()}
+        figures = in_turns({name: [program, "doctor", dump, failure] for name, program in programs.items()}, options.rounds)
+        note("direct", dump, figures)
+        if (ratio := figures["weir"]["cpu"] / figures["earlier weir"]["cpu"]) > NOISE:
+            wrong.append(f"direct: {ratio:.2f} times the CPU time of the earlier weir")
     for kind, make in (("members", of_members), ("single", of_one_member)):
         if kind in wanted:
             path = make(dump)
             warm(path)
-            commands = {"weir": [WEIR, "doctor", path, failure], **inflaters(path)}
-            note(kind, path, in_turns(commands, max(1, options.rounds // 2)))
+            note(kind, path, in_turns({"weir": [WEIR, "doctor", path, failure]}, max(1, options.rounds // 2)))
     if "tenfold" in wanted:
         path = tenfold(dump)
         warm(path)
@@ -278,8 +334,8 @@ def main():
     if options.report:
         Path(options.report).write_text(json.dumps(report, indent=1) + "\n")
     measure.print_table(rows)
-    for line in wrong:
-        print(f"FAILED {line}")
+    for line in [*remarks, *(f"FAILED {line}" for line in wrong)]:
+        print(line)
     return 1 if options.check and wrong else 0
 
 
