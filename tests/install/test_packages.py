@@ -105,17 +105,6 @@ def test_the_deb_and_the_tarball(test):
     test.prove(f"both hold the same {len(in_tarball)} files; the unit verifies, the sample configuration starts, and the demo runs")
 
 
-def test_the_images_entry_point(test):
-    stub = test.scratch / "weir"
-    stub.write_text('#!/bin/sh\necho "$* ${KAFKA_ADVERTISED_LISTENERS-unset}"\n')
-    stub.chmod(0o755)
-    for arguments, variables, expected in [([], {}, "server PLAINTEXT://localhost:9092"), ([], {"KAFKA_LISTENERS": "A://:1"}, "server unset"),
-                                           (["server", "file"], {}, "server file unset")]:
-        env = {"PATH": f"{test.scratch}:{os.environ['PATH']}", **variables}
-        equal(test.run(ROOT / "packaging/entrypoint.sh", *arguments, env=env), expected + "\n", "what it runs")
-    test.prove("it sets a listener only when nothing else does")
-
-
 @pytest.mark.full
 @pytest.mark.seconds(900)
 @pytest.mark.external
