@@ -98,6 +98,7 @@ struct Book {
     members: BTreeMap<u64, Member>,
     /// The pools that wait for memory, keyed by their position in the queue.
     queue: BTreeMap<u64, Want>,
+    pruned_at: Instant,
 }
 
 #[derive(Debug)]
@@ -152,6 +153,7 @@ impl MemoryLimit {
             next_number: 0,
             members: BTreeMap::new(),
             queue: BTreeMap::new(),
+            pruned_at: Instant::now(),
         }))))
     }
 
@@ -191,8 +193,9 @@ impl Book {
     }
 
     fn prune(&mut self) {
-        if !self.queue.is_empty() {
+        if !self.queue.is_empty() && self.pruned_at.elapsed() >= NEAR_RETRY {
             let now = Instant::now();
+            self.pruned_at = now;
             self.queue.retain(|_, want| now.saturating_duration_since(want.asked_at) < STALE_AFTER);
         }
     }
@@ -217,6 +220,10 @@ impl Book {
                 ahead.batch_bytes += if want.purpose == Purpose::Batch { want.bytes } else { 0 };
                 ahead.has_large |= want.bytes + self.members[&want.member].usage.bytes > self.limit / 3;
                 ahead.has_older |= is_older;
+            }
+            // Hundreds of waiters ask again and again, and the rest of the queue would not change their result.
+            if ahead.bytes > self.limit {
+                break;
             }
         }
         ahead
