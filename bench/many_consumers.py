@@ -35,7 +35,8 @@ PARTITIONS, FRAMEWORK_PARTITIONS = 2, 50
 CAP_BYTES = 2048 * MIB
 TIMEOUT_SECONDS = 600
 DEPENDENCIES = {
-    "SpringBootSink": ["org.springframework.boot:spring-boot-starter:3.5.6", "org.springframework.kafka:spring-kafka:3.3.10"],
+    "SpringBootSink": ["org.springframework.boot:spring-boot-starter:3.5.6", "org.springframework.kafka:spring-kafka:3.3.10",
+                       "org.slf4j:slf4j-api:2.0.17"],
     "FlinkSink": [*(f"org.apache.flink:flink-{name}:2.0.0" for name in ("streaming-java", "clients", "connector-base")),
                   "org.apache.flink:flink-connector-kafka:4.0.0-2.0"],
 }
@@ -100,7 +101,7 @@ class Runner:
             return idle, watch(process, output, lambda: "done" in output.read_text().splitlines(), linger_seconds=1)
 
     def framework(self, name: str, kind: str) -> int:
-        """The peak RssAnon until ten seconds after every partition has a committed offset."""
+        """The peak RssAnon until the group has committed a thousand records of every partition."""
         from confluent_kafka import Consumer, TopicPartition
         group = f"connect-{name.split()[0].strip(',')}-{kind}"
         if name.startswith("Spring"):
@@ -114,7 +115,7 @@ class Runner:
         partitions = [TopicPartition("wide", number) for number in range(FRAMEWORK_PARTITIONS)]
         with (contextlib.closing(Consumer({"bootstrap.servers": self.bootstrap, "group.id": group})) as observer,
               self.start(command, kind) as (process, output)):
-            return watch(process, output, lambda: all(it.offset > 0 for it in observer.committed(partitions, 60)), linger_seconds=10)
+            return watch(process, output, lambda: all(it.offset > 1000 for it in observer.committed(partitions, 60)))
 
     def connect(self, name: str, kind: str) -> list[str]:
         strings = "org.apache.kafka.connect.storage.StringConverter"
@@ -182,7 +183,7 @@ def main() -> int:
         broker = brokers.Broker("weir", directory / "broker", {"group.initial.rebalance.delay.ms": "3000"}, budget="256MiB")
         stack.callback(broker.kill)
         runner = Runner(directory, options.libraries.absolute(), broker.bootstrap)
-        fill(broker.bootstrap, "idle", 1, 1, 100)
+        measure.make_topic(broker.bootstrap, "idle", 1)
         if cases:
             fill(broker.bootstrap, "backlog", PARTITIONS, 4000 if options.short else 24_000, 10_000)
         for name, (language, count) in cases.items():
