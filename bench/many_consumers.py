@@ -96,6 +96,7 @@ class Runner:
         with self.start([*program, self.bootstrap, "backlog", str(PARTITIONS), str(count), str(records)], kind) as (process, output):
             watch(process, output, lambda: "idle" in output.read_text().splitlines())
             idle = int(measure.rss_anon(process.pid))
+            assert process.stdin
             process.stdin.write(b"\n")
             process.stdin.flush()
             return idle, watch(process, output, lambda: "done" in output.read_text().splitlines(), linger_seconds=1)
