@@ -57,7 +57,8 @@ pub(crate) fn serve(
     let (windows, pool) = (broker.memory.budgets.windows.clone(), broker.memory.window_pool.clone());
     let receiver = Receiver::new(transport, Arc::clone(&registered.state), windows, pool);
     let is_tls = broker.listener_protocol(registered.state.listener).uses_tls();
-    // A SASL login is counted before the next connection is admitted. TLS handshakes have their own limit.
+    // Count the connection as a SASL login in progress now, before the next connection is admitted. A TLS connection is not
+    // counted yet, because TLS handshakes have their own limit.
     let mut login = if is_tls { None } else { begin_login(&broker, &registered.state) };
     let mut connection = Connection { pipeline: Pipeline::default(), receiver, broker, registered };
     async move {
@@ -93,8 +94,8 @@ fn note_end(broker: &Broker, state: &ConnectionState, error: ConnectionError) {
             tracing::debug!(connection = state.id, peer = %state.peer, "connection closed: {error}");
         }
         ConnectionError::Encode(_) | ConnectionError::ResponseChanged(_) => {
-            // A client can cause this error with strings that an error message repeats, so the line is rate-limited like other
-            // client errors.
+            // A client can make the encoding of a response fail, with strings that an error message repeats. This log line
+            // is therefore rate-limited like those of other client errors.
             if let Some(suppressed) = broker.telemetry.client_log.allow() {
                 tracing::error!(
                     connection = state.id, peer = %state.peer, suppressed,
@@ -170,7 +171,8 @@ async fn run(
         let size = size as usize;
         receiver.consume(4);
         broker.telemetry.metrics.requests.inc();
-        // A small frame is received in full before anything is allocated for it, because the small buffer may wait for the peer.
+        // A small request is received in full before anything is allocated for it, because the connection's own small buffer
+        // needs no memory lease while it waits for the peer.
         receiver.ensure(if size <= SMALL_BYTES { size } else { FIXED_HEADER_BYTES }).await?;
         let (api, version, correlation_id) = route(receiver.available(), size, broker.role.is_member())?;
         if pipeline.is_busy() && api.key != ApiKey::Produce {
@@ -193,7 +195,7 @@ async fn run(
         receiver.ensure(CLIENT_ID_POSITION.min(size)).await?;
         let end = client_id_end(receiver.available()).min(size);
         receiver.ensure(end).await?;
-        // Every request passes this point before anything is leased for it.
+        // Every request gets its context here, before any memory is leased for it.
         let context = Box::new(RequestContext {
             connection: Arc::clone(&receiver.state),
             api: api.key,
@@ -378,8 +380,8 @@ fn limit_behind(api: ApiKey, code: i16) -> Option<&'static str> {
     }
 }
 
-/// Sends a response, and counts its first error. Yields the microseconds that took. Not an `async fn`, whose future would make every
-/// connection's task larger by the response.
+/// Sends a response, and counts its first error in the metrics. Returns the microseconds that sending took. Not an `async
+/// fn`, whose future would make every connection's task larger by the response.
 fn send_response<'a>(
     broker: &Broker,
     receiver: &'a Receiver,

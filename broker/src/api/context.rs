@@ -39,7 +39,7 @@ impl RequestContext {
         }
     }
 
-    /// Whether a replica fetcher sent it, judging by its header. Kafka's and weir's have the client id
+    /// Whether a replica fetcher sent this request, judging by its header. Kafka's and weir's fetchers have the client id
     /// `broker-<id>-fetcher-<name>`.
     pub(super) fn is_from_fetcher(&self, broker: &Broker) -> bool {
         broker.role.is_member()
@@ -50,7 +50,8 @@ impl RequestContext {
     }
 }
 
-/// Where the kept part of the client id ends in a frame that starts with `prefix`.
+/// The position at which the client id ends in a request that starts with `prefix`. A long client id counts only up to the
+/// length that the broker keeps.
 pub(super) fn client_id_end(prefix: &[u8]) -> usize {
     let length = prefix
         .get(FIXED_HEADER_BYTES..)
@@ -59,7 +60,8 @@ pub(super) fn client_id_end(prefix: &[u8]) -> usize {
     CLIENT_ID_POSITION + (length.max(0) as usize).min(CLIENT_ID_BYTES)
 }
 
-/// As much of the client id as `prefix` holds, up to the first byte that is not UTF-8.
+/// Returns as much of the client id as `prefix`, the start of a request, holds. It ends before the first byte that is not
+/// UTF-8.
 pub(super) fn client_id(prefix: &[u8]) -> &str {
     let bytes = prefix.get(CLIENT_ID_POSITION..client_id_end(prefix).min(prefix.len())).unwrap_or_default();
     bytes.utf8_chunks().next().map_or("", |chunk| chunk.valid())

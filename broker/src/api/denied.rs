@@ -7,12 +7,13 @@ use super::request::Request;
 use super::response::Response;
 use crate::security::authorizer::denial_message;
 
-/// Bytes for one item of a response, including its message. Names are moved from the request.
+/// The memory for one item of an error response, including its message. Names need none, because they are moved from the
+/// request.
 const ITEM_BYTES: usize = 256;
 
 pub(super) type Responded = Result<Option<Response>, ConnectionError>;
 
-/// The error, which goes wherever the API's response has a field for it.
+/// The error with which a whole request is refused. It is written wherever the API's response has a field for it.
 pub(super) struct Refusal {
     pub(super) code: ErrorCode,
     /// The error message, of at most about 100 bytes.

@@ -10,7 +10,7 @@ use weir_protocol::wire::{DecodeError, EncodeError};
 /// Why a connection ends before its peer closed it.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ConnectionError {
-    /// The peer closed or the socket failed.
+    /// The peer closed the connection, or the socket failed.
     #[error(transparent)]
     Receive(#[from] ReceiveError),
     /// Sending a response to the client failed.

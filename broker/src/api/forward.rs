@@ -23,7 +23,8 @@ use crate::cluster::member::Member;
 use crate::net::peer::{PeerError, PeerResponse};
 use crate::security::authorizer::denial_message;
 
-/// Forwards a request as it is. `refuse` responds if the controller does not.
+/// Forwards an admin request to the controller unchanged. If the controller does not respond, `refuse` builds the error
+/// response.
 pub(super) async fn handle(
     mut request: Request,
     role: Arc<MemberRole>,
@@ -109,8 +110,8 @@ async fn exchange(
     Ok(Err(Refusal { code, message: Some(message.to_owned()) }))
 }
 
-/// The controller accepts any broker config, so the broker checks those first, as Kafka does. Log levels are the
-/// broker's alone.
+/// Whether the broker checks config changes of this resource type itself. The controller accepts any broker config, so the
+/// broker checks those first, as Kafka does. Only the broker handles log levels.
 fn is_checked_here(resource_type: i8) -> bool {
     matches!(resource_type, resource_type::BROKER | resource_type::BROKER_LOGGER)
 }

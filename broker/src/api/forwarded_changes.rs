@@ -8,7 +8,7 @@ use weir_protocol::wire::{DecodeError, Reader};
 use super::request::{Request, SMALL_WORK_BYTES};
 use crate::telemetry::audit::{Caller, audit};
 
-/// Decoded bytes for each byte of these requests and responses.
+/// The memory that a forwarded admin request or its response may take when decoded, for each encoded byte.
 const DECODE_FACTOR: usize = 32;
 
 /// Logs one resource that the controller has changed for `request`.

@@ -54,8 +54,8 @@ impl Session {
     }
 }
 
-/// Authenticates a connection. `renewal` is its session and the size of the SaslHandshake frame that it has begun to send.
-/// Returns the new session if that has an end.
+/// Authenticates a connection with SASL, and returns the new session if it expires. For a re-authentication, `renewal` has
+/// the current session and the size of the SaslHandshake request that is arriving.
 pub(super) async fn authenticate(
     broker: &Broker,
     receiver: &mut Receiver,
@@ -90,7 +90,7 @@ struct Gate<'a> {
     receiver: &'a mut Receiver,
     login: Box<Login>,
     renewal: Option<(Session, usize)>,
-    /// Bytes leased in addition to those for frames.
+    /// The bytes leased for this SASL login in addition to those for its requests.
     fixed_bytes: u64,
     mechanism: Option<Mechanism>,
     is_refused: bool,
@@ -228,7 +228,8 @@ impl<'a> Gate<'a> {
         Ok((verifier, request.header.version == 0))
     }
 
-    /// The mechanism's next message, and the header to respond with.
+    /// Receives the client's next SASL message. Also returns the header for the response, unless messages come without
+    /// headers.
     async fn message(&mut self, is_raw: bool) -> Result<(Option<ResponseHeader>, Vec<u8>), ConnectionError> {
         if is_raw {
             let size = self.size().await?;
@@ -278,7 +279,8 @@ impl<'a> Gate<'a> {
                 return Err(refuse("re-authentication cannot change the user or the mechanism".to_owned()));
             }
         }
-        // A token that is accepted within the clock skew has no time left, and 0 would mean no limit.
+        // Report a session lifetime above 0, which would mean no limit, even for a token that is accepted only within the
+        // clock skew and has no time left.
         let credential_ms = identity.expires_ms.map(|ms| ms.saturating_sub(now_ms()).max(1));
         Ok(credential_ms.into_iter().chain(verifier.max_session_ms).min())
     }
@@ -295,7 +297,7 @@ impl<'a> Gate<'a> {
         let message = match mechanism {
             Mechanism::Plain => "Authentication failed: Invalid username or password".to_owned(),
             Mechanism::OAuthBearer => {
-                // RFC 7628: the error is a challenge, which the client acknowledges.
+                // RFC 7628 sends an OAUTHBEARER error as a challenge, which the client acknowledges.
                 if self.respond(header, Some(oauthbearer::INVALID_TOKEN.into()), 0).await.is_err() {
                     return error;
                 }
@@ -353,7 +355,7 @@ impl<'a> Gate<'a> {
         Ok(u32::from_be_bytes(prefix) as usize)
     }
 
-    /// Receives a frame. It is leased as it arrives.
+    /// Receives one frame of a SASL login, and leases its memory as the bytes arrive.
     async fn frame(&mut self, size: usize) -> Result<Vec<u8>, ConnectionError> {
         let limit = self.listener.max_frame_bytes;
         if size > limit {
@@ -440,7 +442,7 @@ impl<'a> Gate<'a> {
         self.send(&frame).await
     }
 
-    /// A response's frame, which is counted in the request metrics.
+    /// Encodes a response during a SASL login, and counts it in the request metrics.
     fn encode(
         &self,
         header: ResponseHeader,

@@ -92,14 +92,14 @@ pub(crate) struct Request {
     context: RequestContext,
     body: Vec<u8>,
     lease: Lease,
-    /// Bytes of `lease` that the decoded values do not use.
+    /// The bytes of the request's memory lease that its decoded values do not use.
     spare: usize,
-    /// Bytes of `lease` that the handler's work has taken from the spare bytes.
+    /// The bytes of the request's memory lease that were spare, and that the handler has taken as working memory.
     taken: usize,
     work: Option<Lease>,
     /// The leases that the request shares with work started for it.
     held: Option<Arc<Held>>,
-    /// The handler has asked for the client's access, or its API needs none.
+    /// Whether the handler has asked for the client's permissions, or has declared that it needs no authorization.
     is_authorized: AtomicBool,
     /// Whether a replica fetcher sent the request. If so, its working memory and its response are leased from the
     /// replication budget, like its frame.
@@ -115,7 +115,7 @@ impl std::ops::Deref for Request {
 }
 
 impl Request {
-    /// A request with the bytes after its header; `lease` covers them and what is decoded from them.
+    /// Creates a request from its body. `lease` covers the body and the values that are decoded from it.
     pub(crate) fn new(
         broker: Arc<Broker>,
         context: RequestContext,
@@ -216,7 +216,8 @@ impl Request {
         true
     }
 
-    /// Returns a lease of `budget` for the decoded request and `more` bytes, and releases the request's own.
+    /// Moves the decoded request's memory to `budget`: returns a lease of that budget with `more` extra bytes, and releases
+    /// the request's own lease.
     pub(crate) async fn move_to(&mut self, budget: &Budget, more: usize) -> Result<Lease, ConnectionError> {
         let bytes = self.lease.bytes().saturating_sub(self.spare as u64).saturating_add(more as u64);
         let lease = if self.lease.budget().name() == budget.name() && self.lease.try_cover(bytes).is_ok() {
@@ -232,7 +233,8 @@ impl Request {
     /// that the request holds, so all of the request's memory moves to the budget of waiting requests. Returns false if no memory
     /// is free; the request must then not wait.
     pub(crate) fn may_wait_for_peers(&mut self) -> bool {
-        // Long polls can fill the budget for waiting requests, and that must not block all commits.
+        // Long polls can fill the budget for waiting requests, so another budget is the fallback. Otherwise they could block
+        // all commits.
         let (waiting, markers) = (&self.broker.memory.budgets.waiting, &self.broker.memory.budgets.markers);
         if !self.broker.role.is_member()
             || [waiting.name(), markers.name()].contains(&self.lease.budget().name())
@@ -256,12 +258,13 @@ impl Request {
         self.may_wait_for_peers().then_some(()).ok_or(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS)
     }
 
-    /// The bytes after the header, until they are decoded.
+    /// The request's body, which is available until it is decoded.
     pub(super) fn body(&self) -> &[u8] {
         &self.body
     }
 
-    /// Declares that the request holds only its body and `more_bytes`, in place of decoded values.
+    /// Declares that the request will not be decoded, and holds only its body and `more_bytes`. The rest of its lease
+    /// becomes spare.
     pub(super) fn keep_undecoded(&mut self, more_bytes: usize) {
         let held = FUTURE_BYTES as usize + self.body.capacity() + more_bytes;
         self.spare = (self.lease.bytes() as usize).saturating_sub(held);
@@ -300,9 +303,11 @@ impl Request {
         };
         match self.broker.role {
             Role::Member(_) => self.prepare_to_replicate()?,
-            // The group member's charge covers the waiting request.
+            // Release the request's memory during the wait: the memory charged for the group member covers its waiting
+            // request.
             Role::Standalone(_) if waits_for_members => self.park(),
-            // A disk write needs none of the request's budgets, so the request can also wait under its own lease.
+            // On a standalone server the request waits only for a disk write, which needs none of the request's budgets. It
+            // may therefore keep its own lease if the budget of waiting requests is full.
             Role::Standalone(_) => _ = self.may_wait(),
         }
         let began = Instant::now();
@@ -383,7 +388,7 @@ mod tests {
             goes_on.recv().unwrap_err();
         });
         let connection = tokio::spawn(work);
-        // Wait on another thread, because the connection's task needs this one.
+        // The test waits on another thread, because the connection's task needs the current thread to run.
         tokio::task::spawn_blocking(move || begins.recv().unwrap()).await.unwrap();
         connection.abort();
         assert!(connection.await.unwrap_err().is_cancelled());

@@ -26,7 +26,8 @@ pub(super) struct PartitionResult {
     pub(super) fetch_code: ErrorCode,
     pub(super) acknowledge_code: ErrorCode,
     pub(super) delivery: Option<Box<Delivery>>,
-    /// The version that must be written before the acknowledgements are confirmed.
+    /// The share partition, and the version of its state that must be written before the member's acknowledgements are
+    /// confirmed.
     unconfirmed: Option<(Arc<ShareLeader>, u64)>,
 }
 
@@ -35,7 +36,7 @@ impl PartitionResult {
         PartitionResult { id, ..Default::default() }
     }
 
-    /// The leader and its epoch, if an error is about them (KIP-951).
+    /// The partition's current leader and leader epoch, if its error is about its leadership (KIP-951).
     pub(super) fn current_leader(&self, broker: &Broker) -> Option<(i32, i32)> {
         [self.fetch_code, self.acknowledge_code].contains(&ErrorCode::NOT_LEADER_OR_FOLLOWER).then(|| {
             broker
@@ -58,7 +59,7 @@ pub(super) struct SessionRequest {
 }
 
 impl SessionRequest {
-    /// Finds or opens the session. `opening` is whether this request could open one.
+    /// Finds or opens the member's share session. `opening` has the error to return if this request may not open one.
     pub(super) fn begin(
         request: &Request,
         [group_id, member_id]: [&Option<String>; 2],
@@ -114,7 +115,7 @@ impl SessionRequest {
                 Err(ErrorCode::NOT_LEADER_OR_FOLLOWER) if leader.as_ref().is_some_and(|it| it.is_led()) => {}
                 led => drop(led?),
             }
-            // A share partition that was evicted had no locks.
+            // An evicted share partition had no record locks, so an acknowledgement for it gets INVALID_RECORD_STATE.
             let leader = leader.ok_or_else(|| match self.session.is_evicted(id) {
                 true => ErrorCode::INVALID_RECORD_STATE,
                 false => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,

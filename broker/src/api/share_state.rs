@@ -13,10 +13,11 @@ use crate::coordinators::share::CONCURRENT_CALLS;
 use crate::replica::share::PartitionId;
 use crate::share::lifecycle::lease_calls;
 
-/// The memory of commands and results, for each byte of the request.
+/// The memory for share state commands and their results, for each byte of the request.
 pub(super) const WORK_FACTOR: usize = 16;
 
-/// Runs the commands, and returns their results in order with a lease for the batches that were read.
+/// Runs commands on the share coordinator. Returns their results in order, with a memory lease for the state batches that
+/// were read.
 pub(super) async fn run(
     request: &mut Request,
     group_id: &str,
@@ -52,7 +53,8 @@ pub(super) async fn run(
     (results, Some(lease))
 }
 
-/// Such a command would escape fencing. Kafka refuses it since 4.4.
+/// Whether a share state command has a negative epoch, with which it would escape fencing. Kafka refuses such commands since
+/// 4.4.
 fn has_negative_epoch(command: &StateCommand) -> bool {
     match command {
         StateCommand::Initialize(epoch, _) | StateCommand::Read(epoch) => *epoch < 0,

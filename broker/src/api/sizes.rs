@@ -142,12 +142,13 @@ impl<'a> ProduceSizes<'a> {
         }
     }
 
-    /// The next batches are for a topic that does not exist or may not be written.
+    /// Notes that the following batches of the Produce request are for a topic that does not exist or that the client may
+    /// not write.
     pub(super) fn note_unresolved(&mut self, name: &str) {
         self.unresolved = self.is_admitted.then(|| truncated(name, NAME_BYTES).into());
     }
 
-    /// `response` is `None` if the connection failed during the batch.
+    /// Notes the size and result of one produced batch. `response` is `None` if the connection failed during the batch.
     #[inline]
     pub(super) fn note_batch(
         &mut self,

@@ -101,13 +101,14 @@ impl Api {
         Api { is_delayed: true, ..self }
     }
 
-    /// A large request consists of byte strings, which do not grow when decoded.
+    /// Marks an API whose large requests consist of byte strings, which do not grow when decoded.
     const fn opaque(self) -> Self {
         Api { decode_factor: 1, ..self }
     }
 }
 
-/// Stands for the handler of an API that [`Api::is_supported`] keeps from a standalone server.
+/// The placeholder for the standalone handler of an API that only cluster members support. [`Api::is_supported`] keeps
+/// requests from reaching it.
 fn unsupported(request: Request, _: Arc<StandaloneRole>) -> Handling {
     Box::pin(std::future::ready(Err(ConnectionError::Unsupported(request.api.name().to_owned()))))
 }

@@ -13,7 +13,8 @@ use super::response::Response;
 use crate::broker::Broker;
 use crate::security::quotas::Client;
 
-/// How often a muted connection shows the reaper that it is alive, and checks whether its peer has gone.
+/// How often a throttled connection marks itself as active, so that it is not closed as idle, and checks whether its peer
+/// has gone.
 const TICK_MS: u32 = 250;
 
 /// A connection's state of throttling.
@@ -76,8 +77,8 @@ impl Throttle {
         response
     }
 
-    /// Returns the throttle delay to apply now. The delay is postponed while requests remain in a read window, so that a
-    /// muted connection holds no window.
+    /// Returns the throttle delay to apply now. The delay is postponed while requests remain in a pooled read buffer, so
+    /// that a throttled connection holds no such buffer.
     #[inline]
     pub(super) fn due(&mut self, receiver: &mut Receiver) -> Option<u32> {
         (self.delay_ms > 0 && receiver.release_window()).then(|| std::mem::take(&mut self.delay_ms))

@@ -16,7 +16,8 @@ use crate::broker::{Broker, MemberRole, StandaloneRole};
 use crate::cluster::errors::controller_code;
 use crate::runtime::task::block_in_place;
 
-/// The client must be authenticated, and not with a token, or a token could prolong itself.
+/// Checks that the client may use the delegation token APIs. It must be authenticated, and not with a token, because a token
+/// could otherwise renew itself.
 pub(super) fn check_allowed(request: &Request) -> Result<(), ErrorCode> {
     let principal = request.connection.principal();
     let is_allowed = match request.broker.listener_protocol(request.connection.listener) {
@@ -66,7 +67,7 @@ async fn refuse(request: Request, why: Refusal) -> Responded {
     Ok(Some(request.respond(|w| response.encode(w, request.version)).await?))
 }
 
-/// Renews or expires a token. `decide` gets its id and the client's principal.
+/// Renews or expires a delegation token. The callback `decide` gets the token's id and the client's principal.
 pub(super) async fn change_expiry(
     mut request: Request,
     role: &StandaloneRole,

@@ -67,7 +67,7 @@ pub(super) async fn verify(
                 )
             }
             ErrorCode::CONCURRENT_TRANSACTIONS if bumps_epoch => PartitionResponse::code(code),
-            // Every producer retries after CONCURRENT_TRANSACTIONS.
+            // Report these temporary coordinator errors as NOT_ENOUGH_REPLICAS, which every producer retries.
             ErrorCode::CONCURRENT_TRANSACTIONS
             | ErrorCode::COORDINATOR_LOAD_IN_PROGRESS
             | ErrorCode::COORDINATOR_NOT_AVAILABLE
@@ -98,7 +98,8 @@ pub(super) async fn run(
     }
 }
 
-/// The result's error code. Clients know PRODUCER_FENCED only from version `first` on.
+/// Returns the error code of `result`. PRODUCER_FENCED becomes INVALID_PRODUCER_EPOCH in request versions before `first`,
+/// whose clients do not know it.
 pub(super) fn fenced_since<T>(first: i16, version: i16, result: Result<T, ErrorCode>) -> ErrorCode {
     match result {
         Ok(_) => ErrorCode::NONE,

@@ -57,7 +57,7 @@ pub(crate) struct Node {
 pub(crate) struct BrokerMemory {
     pub(crate) layout: ArcSwap<Layout>,
     pub(crate) budgets: Memory,
-    /// This pool provides the chunks that hold requests and responses.
+    /// The pool of the memory chunks that hold requests and responses.
     pub(crate) chunk_pool: ChunkPool,
     /// The pool of the buffers through which connections read.
     pub(crate) window_pool: ChunkPool,
@@ -120,7 +120,7 @@ pub(crate) struct Security {
 pub(crate) struct Coordinators {
     pub(crate) groups: Arc<Groups>,
     pub(crate) transactions: Arc<Transactions>,
-    /// This writes transaction markers to the partitions that this broker leads.
+    /// The writer of transaction markers to the partitions that this broker leads.
     pub(crate) markers: LocalMarkers,
     pub(crate) share_states: Arc<ShareStates>,
 }
@@ -136,7 +136,7 @@ pub(crate) struct Replicas {
     pub(crate) share_sessions: ShareSessions,
     pub(crate) share_leaders: ShareLeaders,
     pub(crate) logs: LogManager,
-    /// Every disk call of a request passes through these queues.
+    /// The disk queues of the log directories. Every disk call of a request passes through them.
     pub(crate) disks: Disks,
     pub(crate) appender: Appender,
     pub(crate) cleaner: Cleaner,

@@ -25,7 +25,7 @@ use crate::telemetry::Telemetry;
 
 const MAX_PARTITIONS: usize = 500;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-/// The pause after a refusal: the metadata that explains it is on its way.
+/// The pause after the controller has refused an ISR change, during which the metadata that explains the refusal can arrive.
 const BACKOFF: Duration = Duration::from_millis(100);
 const FAILURE_BACKOFF: Duration = Duration::from_secs(1);
 /// The longest time between two checks for lagging followers.
@@ -70,7 +70,8 @@ impl IsrUpdates<'_> {
         loop {
             let began = Instant::now();
             sleep(every).await;
-            // After this process was paused, the followers' fetches may still be waiting in the sockets.
+            // Do not count followers as lagging right after this process was paused, because their fetches may still be
+            // waiting in the sockets.
             if began.elapsed() > every + CHECK_EVERY {
                 sleep(every).await;
             }
@@ -118,7 +119,8 @@ impl IsrUpdates<'_> {
             let mut lease = self.budget.empty_lease(Holder::new("alter partition", 0));
             let batch = self.collect(&mut lease);
             if batch.is_empty() {
-                // Wait even if memory was short, because the next lag check finds the proposals again.
+                // Wait for a new ISR proposal even if some were left out for lack of memory, because the next check of
+                // follower lag finds those again.
                 self.leaders.proposed.notified().await;
                 continue;
             }
@@ -130,7 +132,7 @@ impl IsrUpdates<'_> {
         }
     }
 
-    /// Proposals topic by topic, in the order of their partitions, as many as `lease` can cover.
+    /// Collects the pending ISR changes, ordered by topic and partition, as many as `lease` can cover.
     fn collect(&self, lease: &mut Lease) -> Vec<Sent> {
         let mut batch = Vec::new();
         for topic in self.topics.all() {
@@ -171,7 +173,7 @@ impl IsrUpdates<'_> {
         AlterPartitionRequest { broker_id, broker_epoch, topics: topics.collect(), ..Default::default() }
     }
 
-    /// Sends one request and applies its response. Returns how long to pause before the next.
+    /// Sends one AlterPartition request and applies its response. Returns how long to pause before the next request.
     async fn send(&self, channel: &ControllerChannel, batch: &[Sent]) -> Option<Duration> {
         let response = match channel.call(&self.request(batch), REQUEST_TIMEOUT).await {
             Ok(response) if response.error_code == ErrorCode::NONE => response,
@@ -205,7 +207,7 @@ impl IsrUpdates<'_> {
         let Sent { partition, proposal, .. } = sent;
         let AlterPartitionResponsePartitionData { error_code, leader_epoch, partition_epoch, .. } = *result;
         let metrics = &self.telemetry.metrics.replication;
-        // NEW_LEADER_ELECTED ends a reassignment that removes this broker.
+        // NEW_LEADER_ELECTED is no failure: it ends a reassignment that removes this broker.
         let is_accepted = matches!(error_code, ErrorCode::NONE | ErrorCode::NEW_LEADER_ELECTED);
         match proposal.change {
             _ if !is_accepted => metrics.failed_isr_updates.inc(),

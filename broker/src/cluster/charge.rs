@@ -15,7 +15,8 @@ use crate::plan::PARTITION_BYTES;
 #[derive(Debug)]
 pub(crate) struct MetadataCharge {
     leases: Mutex<[Lease; 2]>,
-    /// What the image's lease holds beyond the image, for changes of retention.
+    /// The bytes leased beyond the metadata image's size, so that retention configs can still be changed when memory is
+    /// full.
     spare_bytes: u64,
 }
 
@@ -68,7 +69,8 @@ const RETRY_EVERY: Duration = Duration::from_millis(5);
 /// The leases of a cluster member's image. A member cannot refuse metadata, so it blocks until it has the memory.
 pub(crate) struct ImageCharge {
     image: Lease,
-    /// Covers what `image` cannot lease while clients' state has reached the pool's state limit.
+    /// A second lease for the metadata image. It covers what the main lease cannot while clients' state fills the memory
+    /// pool's share for long-lived state.
     overflow: Lease,
     /// Covers the parts of older images that the newest image no longer shares.
     copies: Lease,
@@ -109,7 +111,7 @@ impl ImageCharge {
         cover(&mut self.copies, bytes.min(all), &self.keeps_waiting)
     }
 
-    /// Call it before a snapshot replaces `image`.
+    /// Leases memory for keeping the old metadata `image`. Call it before a snapshot replaces that image.
     pub(crate) fn cover_replaced(&mut self, image: &MetadataImage) -> Result<(), BudgetError> {
         cover(&mut self.copies, image.memory_bytes() as u64, &self.keeps_waiting)
     }
@@ -122,7 +124,7 @@ impl ImageCharge {
         self.buffers.shrink_to(0);
     }
 
-    /// Call it when `image` is the only one in use.
+    /// Releases the memory leased for older metadata images. Call it when `image` is the only one in use.
     pub(crate) fn settle(&mut self, image: &MetadataImage) {
         self.copies.shrink_to(0);
         let bytes =

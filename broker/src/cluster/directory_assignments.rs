@@ -19,13 +19,15 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum number of assignments in one request.
 const MAX_ASSIGNMENTS: usize = 500;
-/// The memory for an assignment's copy and its part of the request, if it is the only one of its topic.
+/// The memory for a copy of one directory assignment and its part of the request, assuming that it is the only one of its
+/// topic.
 const ASSIGNMENT_BYTES: usize = size_of::<Assignment>()
     + size_of::<AssignReplicasToDirsRequestTopicData>()
     + size_of::<AssignReplicasToDirsRequestPartitionData>()
     + 16;
 
-/// Sends what others append to `queue`, oldest first. An assignment stays there until the controller has responded to it.
+/// Sends the directory assignments in `queue` to the controller, oldest first. An assignment stays in the queue until the
+/// controller has responded to it.
 pub(crate) async fn run(member: &Member, node_id: i32, queue: &Mutex<Vec<Assignment>>, budget: &Budget) {
     let channel = member.link.channel("directory-assignments");
     let mut is_failing = false;
@@ -41,7 +43,8 @@ pub(crate) async fn run(member: &Member, node_id: i32, queue: &Mutex<Vec<Assignm
             let _lease = lease.map_err(|error| error.to_string())?;
             let assignments = queue.lock()[..count].to_vec();
             let request = request(node_id, member.broker_epoch(), assignments);
-            // An error of one partition means that its replica has left this broker.
+            // An error for one partition means that its replica has left this broker, so its directory assignment is not
+            // retried.
             match channel.call(&request, TIMEOUT).await.map_err(|error| error.to_string())?.error_code {
                 ErrorCode::NONE => Ok(()),
                 code => Err(format!("{code:?}")),

@@ -97,7 +97,7 @@ pub(crate) enum ForwardError {
 #[derive(Debug)]
 pub(crate) struct Forwarder {
     pub(super) channel: ControllerChannel,
-    /// `request.timeout.ms`.
+    /// The timeout of a request that is forwarded to the controller (`request.timeout.ms`).
     pub(super) timeout: Duration,
     /// The budget for topic creations that no request waits for.
     pub(super) waiting: Budget,

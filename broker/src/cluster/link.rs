@@ -70,7 +70,7 @@ pub(crate) struct ControllerChannel {
 }
 
 impl ControllerChannel {
-    /// Leases its messages from `budget` instead of the controller's reserve.
+    /// Makes the channel lease its messages from `budget`, instead of the memory reserved for requests to the controller.
     pub(crate) fn charging(self, budget: &Budget) -> Self {
         Self { dialer: self.dialer.charging(budget), ..self }
     }
@@ -132,7 +132,8 @@ impl ControllerChannel {
         outcome.unwrap_or_else(|_| Err(last_error.unwrap_or(PeerError::Timeout(limit))))
     }
 
-    /// The connection is in `idle` only while no request is in flight.
+    /// Makes one attempt to send a request to the controller. `idle` holds the reusable connection only while no request is
+    /// in flight.
     async fn attempt<R: PeerRequest>(
         &self,
         idle: &mut Option<PeerConnection>,

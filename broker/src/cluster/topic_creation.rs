@@ -26,7 +26,8 @@ use crate::telemetry::audit::Caller;
 
 /// The memory for the task that creates topics in a cluster.
 const TASK_BYTES: usize = 4096;
-/// The memory for one topic of such a task: in the set, the request and its envelope.
+/// The memory for one topic that is being auto-created in a cluster: in the set of pending names, the CreateTopics request
+/// and its envelope.
 const TOPIC_BYTES: usize = 1536;
 /// The version of CreateTopics that every controller has.
 const VERSION: i16 = 7;
@@ -56,12 +57,12 @@ impl TopicCreator<'_> {
         matches!(self.controller, ControllerRoute::Forwarded(_))
     }
 
-    /// The same creator for a client, whose new partitions count against `quota`.
+    /// Returns this topic creator with the new partitions counted against a client's mutation `quota`.
     pub(crate) fn limited_by(self, quota: Arc<dyn MutationQuota + Send>) -> Self {
         TopicCreator { quota: Some(quota), ..self }
     }
 
-    /// The same creator for a client, whom a cluster's controller authorizes.
+    /// Returns this topic creator acting on behalf of a client. In a cluster, the controller then authorizes that client.
     pub(crate) fn on_behalf_of(self, connection: &ConnectionState, client_id: &str) -> Self {
         let client = self.is_member().then(|| Client::new(connection, client_id));
         TopicCreator { client, caller: Some(Caller::of(connection)), ..self }
@@ -165,7 +166,7 @@ impl TopicCreator<'_> {
             ];
             return CreatableTopic {
                 num_partitions: tiering::metadata_partitions(&config),
-                // The controller refuses 0, and with it a value that is not a number.
+                // A replication factor that is not a number is sent as 0, so that the controller refuses it.
                 replication_factor: written("replication.factor", "3").parse().unwrap_or(0),
                 configs: (settings.into_iter())
                     .chain(is_member.then(|| ("min.insync.replicas", written("min.isr", "2"))))

@@ -27,7 +27,8 @@ const STEP_BYTES: u64 = 64 * 1024;
 pub(crate) struct StateCharge {
     budget: Budget,
     leases: Mutex<Leases>,
-    /// The sum of the leases, for the charge that yields to this one.
+    /// The total bytes leased for this coordinator's state. A coordinator of lower priority reads it to learn how much
+    /// memory is left.
     leased_bytes: AtomicU64,
     yields_to: Option<Arc<StateCharge>>,
     producers: Arc<ProducerIdQuota>,
@@ -53,7 +54,7 @@ impl Leases {
             return true;
         }
         let rest = self.own.budget().available().min(bytes - self.bytes());
-        // Both are refused if another use has taken the memory meanwhile.
+        // Growing either memory lease can fail, if another budget has taken the pool's memory meanwhile.
         let _ = self.failover.try_grow(bytes - self.bytes() - rest).and_then(|()| self.own.try_grow(rest));
         self.bytes() >= bytes
     }
@@ -86,7 +87,7 @@ impl StateCharge {
         let bytes = usage.bytes() + usage.reserved_bytes();
         let wanted = with_margin(bytes, Growth::NewGroup);
         leases.own.shrink_to(wanted);
-        // Growth is refused while existing groups use the margin.
+        // Try to restore the memory lease's safety margin. While existing groups use that margin, new groups are refused.
         if wanted > leases.own.bytes() && wanted <= self.ceiling(Growth::ExistingGroup) {
             let _ = leases.own.try_cover(wanted);
         }
@@ -95,7 +96,7 @@ impl StateCharge {
         self.leased_bytes.store(leases.bytes(), Ordering::Relaxed);
     }
 
-    /// What the budget could give this state now, if all of it were needed. It changes with the pool.
+    /// The most memory that this coordinator's state could get now. It changes with the use of the shared pool.
     pub(super) fn available_bytes(&self) -> u64 {
         let first = self.yields_to.as_ref().map_or(0, |it| it.leased_bytes.load(Ordering::Relaxed));
         self.budget.attainable().saturating_sub(first)
@@ -106,8 +107,8 @@ impl StateCharge {
         self.budget.limit() / 16
     }
 
-    /// Transactional ids are not evicted for new groups below this size. It equals the floor, unless other state has filled the
-    /// pool.
+    /// The size in bytes below which transactional ids are not evicted for new groups. It equals their guaranteed minimum,
+    /// unless other state has filled the memory pool.
     pub(super) fn kept_bytes(&self) -> u64 {
         self.floor_bytes().min(self.budget.attainable() / 8)
     }
@@ -115,7 +116,8 @@ impl StateCharge {
     /// The largest size in bytes that the coordinator's memory lease may reach for the given kind of state growth.
     fn ceiling(&self, growth: Growth) -> u64 {
         let sixteenths = match growth {
-            // Half as much again is for the ids' margin, and for new ids while older ones are being evicted.
+            // New groups leave 1.5 times the transactional ids' minimum free. The extra half is for the margin of the ids'
+            // lease, and for new ids while older ones are being evicted.
             Growth::NewGroup if self.yields_to.is_none() => {
                 return self
                     .available_bytes()
@@ -142,7 +144,8 @@ impl GroupMemory for StateCharge {
             (growth != Growth::NewGroup && bytes <= leases.bytes()) || bytes <= self.ceiling(growth);
         let mut is_covered = is_allowed && leases.cover(bytes, growth);
         if !is_covered && growth == Growth::Replay && self.budget.attainable() < self.budget.limit() {
-            // Recovery runs first and may have loaded producer entries that were evicted before the restart.
+            // Evict producer entries to free memory for the coordinator's replay. Log recovery runs first, and may have
+            // loaded entries that were evicted before the restart.
             self.producers.reclaim(bytes - leases.bytes() + STEP_BYTES, 0, now_ms());
             is_covered = leases.cover(bytes, growth);
         }

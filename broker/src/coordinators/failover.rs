@@ -30,7 +30,7 @@ struct Followed {
     _lease: Lease,
 }
 
-/// Why a read has ended before the log end.
+/// Why reading a followed coordinator partition stopped before its log end.
 enum Stop {
     /// Reading stopped because it reached the high watermark or its deadline, or because memory is short.
     Later,
@@ -47,7 +47,7 @@ impl From<ReplayError> for Stop {
 #[derive(Default)]
 pub(crate) struct Forecast {
     followed: BTreeMap<(&'static str, i32), Followed>,
-    /// Where the next round of reading begins, so that a long log does not starve the others.
+    /// The followed partition at which the next round of reading begins, so that a long log does not starve the others.
     turn: usize,
     /// Followed partitions whose estimate was refused its memory.
     unestimated: usize,
@@ -64,7 +64,8 @@ impl Forecast {
             let capacity = (SAMPLES / topic.partition_count().max(1)).clamp(least, most);
             for partition in topic.partitions().iter().filter(|it| it.check_leader(-1).is_err()) {
                 let key = (name, partition.index());
-                // An unclean election can truncate what has been read.
+                // Keep a partition's earlier estimate only if its log still reaches the offset that was read, because an
+                // unclean election can truncate it.
                 let known = former.remove(&key).filter(|it| {
                     it.partition.as_ptr() == Arc::as_ptr(partition)
                         && it.next_offset <= partition.log_end_offset().get()
@@ -93,7 +94,7 @@ impl Forecast {
         })
     }
 
-    /// Whether there are committed records to read.
+    /// Whether the followed coordinator partitions have committed records that were not read yet.
     pub(crate) fn is_behind(&self) -> bool {
         self.followed.values().any(|it| it.unread().is_some())
     }
@@ -124,7 +125,8 @@ impl Forecast {
             let Some(state) = image.topics().by_name(topic).and_then(|it| it.partition(*index)) else {
                 continue;
             };
-            // The controller elects the first replica that is in sync, which this one is going to be.
+            // If the leader fails, the controller elects the first replica that is in sync. This broker's replica is assumed
+            // to be in sync by then.
             let is_eligible = |id: &&i32| **id != state.leader && (**id == node_id || state.isr.contains(id));
             if state.leader >= 0 && state.replicas.iter().find(is_eligible) == Some(&node_id) {
                 *by_leader.entry(state.leader).or_insert(0) += followed.estimate.pinned_bytes(idle_before_ms);
@@ -167,7 +169,7 @@ impl Followed {
             if Instant::now() < deadline { Ok(()) } else { Err(Stop::Later) }
         });
         match read {
-            // Compaction may have removed the last records.
+            // Continue from the end of the range that was read, even if compaction has removed its last records.
             Ok(()) => self.next_offset = self.next_offset.max(end),
             Err(Stop::Later) => {}
             Err(Stop::Failed(error)) => {

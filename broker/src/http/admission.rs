@@ -10,7 +10,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
 /// Time that a new connection has for its request before it can be closed for another.
 const GRACE: Duration = Duration::from_millis(100);
-/// How often a waiting connection looks for a silent one.
+/// How often an HTTP connection that waits for a slot looks for a connection that has sent no request, to replace it.
 const RETRY: Duration = Duration::from_millis(10);
 
 /// The slot that one HTTP connection occupies, out of a fixed number.

@@ -12,7 +12,7 @@ use crate::broker::Broker;
 /// The number of read-only logs that are named. The rest are only counted.
 const MAX_NAMED: usize = 20;
 
-/// The variants are ordered from best to worst.
+/// The server's health status. The variants are ordered from best to worst.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Status {
     Ok,

@@ -54,7 +54,8 @@ pub(crate) use site::HttpServer;
 use site::{Site, Stage};
 use text::{PAGE_BYTES, Page};
 
-/// Connections served at once; further ones take the place of a silent one, or wait.
+/// The most HTTP connections that are served at once. A further one replaces a connection that has sent no request, or
+/// waits.
 const MAX_CONNECTIONS: usize = 8;
 /// Connections that the kernel may keep waiting.
 const BACKLOG: i32 = 32;

@@ -332,7 +332,7 @@ async fn storage(page: &mut Page, broker: &Broker) -> Written {
     ] {
         page.family(name, help, Kind::Gauge).await?;
         for dir in logs.dirs() {
-            // The directory is offline or gone, which another metric reports.
+            // Skip a log directory whose space cannot be read: it is offline or gone, which another metric reports.
             let Ok((capacity, free)) = dir.space_bytes() else { continue };
             let path = dir.path().display().to_string();
             page.value(&[("logDirectory", &path)], if is_free { free } else { capacity }).await?;

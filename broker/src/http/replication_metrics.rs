@@ -163,7 +163,7 @@ async fn transfers(page: &mut Page, broker: &Broker) -> Written {
         ),
     ] {
         page.family(&format!("kafka_server_replicafetchermanager_{name}"), help, Kind::Gauge).await?;
-        // Strimzi's spelling and Confluent's, on one series so that sums stay right.
+        // Strimzi and Confluent spell the client id label differently. One series has both labels, so that sums stay right.
         page.value(&[("clientId", "Replica"), ("clientid", "Replica")], value).await?;
     }
     for (side, throttle) in

@@ -9,7 +9,7 @@ use hyper::body::Bytes;
 use tokio::sync::mpsc;
 use weir_budget::Lease;
 
-/// A piece is sent when it has this many bytes.
+/// The metrics page is sent in pieces, each once it has this many bytes.
 const PIECE_BYTES: usize = 16 * 1024;
 /// The longest line that is written at once: a label of 249 bytes, escaped, and the rest.
 const MAX_LINE_BYTES: usize = 2048;
@@ -48,7 +48,7 @@ pub(super) struct Disconnected;
 /// A metrics page that is being written.
 pub(super) struct Page {
     text: String,
-    /// `kafka_server_...{`: what lines of the family begin with, its suffix included.
+    /// The name with which the lines of the current metric family begin, including its suffix.
     name: String,
     out: mpsc::Sender<Bytes>,
     _lease: Lease,
@@ -61,7 +61,7 @@ fn piece(text: &mut String) -> Bytes {
 }
 
 impl Page {
-    /// An empty page whose pieces go to `out`; `lease` covers [`PAGE_BYTES`].
+    /// Creates an empty metrics page that is sent piece by piece to `out`. `lease` covers [`PAGE_BYTES`].
     pub(super) fn new(out: mpsc::Sender<Bytes>, lease: Lease) -> Self {
         let text = String::with_capacity(PIECE_BYTES + MAX_LINE_BYTES);
         Page { text, name: String::new(), out, _lease: lease }

@@ -6,32 +6,32 @@ use crate::plan::Budgets;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u32)]
 pub(crate) enum Holding {
-    /// A batch that is being received.
+    /// The connection holds memory for a produced batch that is being received.
     Receive = 0,
-    /// A control frame that is being received.
+    /// The connection holds memory for a request other than Produce that is being received.
     Control = 1,
-    /// The headers of a fetch response of few partitions.
+    /// The connection holds memory for the headers of a Fetch response with few partitions.
     Fetch = 2,
-    /// A Produce request that is being streamed and is between two of its batches.
+    /// The connection holds memory for a streamed Produce request that is between two of its batches.
     Stream = 3,
-    /// A response that is being sent.
+    /// The connection holds memory for a response that is being sent.
     Replies = 4,
-    /// The headers of a fetch response of many partitions.
+    /// The connection holds memory for the headers of a Fetch response with many partitions.
     LargeFetch = 5,
-    /// A follower's request, or the response to it.
+    /// The connection holds memory for a follower's request, or for the response to it.
     Replication = 16,
-    /// The partition responses of a produce request that is being received.
+    /// The connection holds memory for the partition results of a Produce request that is still being received.
     ProduceResponses = 6,
-    /// Spool space for a batch that is being received.
+    /// The connection holds spool file space for a batch that is being received.
     Spool = 7,
-    /// Files of the remote cache in a fetch response that is being sent.
+    /// The connection holds cached files of remote segments for a Fetch response that is being sent.
     RemoteCache = 12,
-    /// Delayed produce responses, of which the first is being sent.
+    /// The connection holds memory for delayed Produce responses, of which the first is being sent.
     Acks = 20,
 }
 
 impl Holding {
-    /// The kinds that other requests wait for, each with the name of its budget.
+    /// The kinds of held memory that other requests are waiting for, each with the name of its budget.
     pub(crate) fn contended(budgets: &Budgets) -> Vec<(Holding, &str)> {
         let all = [
             (Holding::Receive, &budgets.receive),

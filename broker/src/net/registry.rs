@@ -129,7 +129,7 @@ pub(crate) struct ListenerRates {
 
 #[derive(Debug)]
 struct Open {
-    /// [`CONNECTION_BYTES`] for each entry, and its principal.
+    /// The memory lease for all open connections: [`CONNECTION_BYTES`] for each, plus its principal's name.
     lease: Lease,
     entries: HashMap<u64, Entry>,
     per_address: HashMap<IpAddr, u32>,
@@ -158,7 +158,7 @@ pub(crate) struct Registry {
     closed_idle: AtomicU64,
 }
 
-/// Counts a connection for as long as it lives.
+/// A guard that keeps a connection counted in the registry until it is dropped.
 #[derive(Debug)]
 pub(crate) struct Registered {
     registry: Arc<Registry>,
@@ -260,7 +260,7 @@ impl Registry {
         Arc::clone(self.open.lock().rates(listener))
     }
 
-    /// Begins a new window for the listeners' rates.
+    /// Begins a new measuring interval for the listeners' connection rates.
     pub(crate) fn turn(&self, now: Instant) {
         let open = self.open.lock();
         open.rates.iter().flat_map(|it| [&it.opened, &it.closed, &it.blocked_us]).for_each(|it| it.turn(now));
@@ -272,8 +272,8 @@ impl Registry {
         let is_closed = open.is_closed;
         match open.entries.get_mut(&id) {
             Some(entry) if !is_closed => entry.task = Some(task),
-            // The connection has already ended, or ends now. Release the lock first, because a task that ends may call
-            // back into the registry.
+            // The connection has already ended, or is closed now. Release the registry's lock before dropping the
+            // connection's task, because a task that ends may call back into the registry.
             _ => {
                 drop(open);
                 drop(task);

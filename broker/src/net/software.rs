@@ -1,6 +1,6 @@
 //! Open connections by the client software that they announced in ApiVersions (KIP-511), in a table of fixed size.
 
-/// Combinations of listener, name and version that are distinguished at one time.
+/// The most combinations of listener, client software name and version that are counted separately at one time.
 const SLOTS: usize = 64;
 /// A client software name or version longer than this many bytes is truncated.
 const TEXT_BYTES: usize = 40;
@@ -56,7 +56,8 @@ impl SoftwareTable {
     }
 
     pub(super) fn enter(&mut self, software: Software) -> Place {
-        // These two stand for the connections without a slot, and a series must not appear twice.
+        // Software named `unknown` or `other` gets no slot: those labels stand for the connections without a slot, and a
+        // metric series must not appear twice.
         match (software.name(), software.version()) {
             ("unknown", "unknown") => return Place::Unknown,
             ("other", "other") => return Place::Other,
@@ -76,7 +77,7 @@ impl SoftwareTable {
         }
     }
 
-    /// Counts connections, each given by its listener and place. Every listener has a row `unknown`.
+    /// Counts connections by listener and client software. Every listener gets a row for `unknown` software.
     pub(super) fn count(
         &self,
         listeners: usize,

@@ -55,7 +55,7 @@ pub(crate) struct TlsBudgets {
     pub(crate) sessions: Budget,
     pub(crate) buffers: Budget,
     pub(crate) handshakes: Budget,
-    /// `sessions` and `buffers`, with the windows that all TLS connections share.
+    /// The budgets for TLS sessions and buffers, together with the record buffers that all TLS connections share.
     pub(crate) memory: TlsMemory,
 }
 
@@ -76,31 +76,33 @@ pub(crate) struct Memory {
     /// The budget for connections to other brokers. This budget and the other budgets of a cluster have a limit of 0
     /// on a standalone server.
     pub(crate) peers: Budget,
-    /// Replica fetches, and other requests between brokers. No client request leases from it.
+    /// The budget for replica fetches and other requests between brokers. No client request leases from it.
     pub(crate) replication: Budget,
     /// The memory budget for the fetch sessions of followers.
     pub(crate) followers: Budget,
-    /// Transaction markers and verifications on their way to other brokers, and requests for which `waiting` is full.
+    /// The budget for transaction markers and verifications on their way to other brokers, and for requests that find the
+    /// `waiting` budget full.
     pub(crate) markers: Budget,
     /// Requests to other brokers for share groups. These can stall, so they do not use `replication`. They do not use
     /// `shares` either, because an acknowledgement must be written while that budget is full.
     pub(crate) share_calls: Budget,
-    /// Existing groups and transactional ids beyond `groups`, and the estimates of those on other brokers.
+    /// The budget for existing groups and transactional ids that exceed the `groups` budget after a failover, and for the
+    /// size estimates of those on other brokers.
     pub(crate) failover: Budget,
-    /// Share sessions, and the share partitions that this broker leads.
+    /// The budget for share sessions, and for the share partitions that this broker leads.
     pub(crate) shares: Budget,
     /// Connections to controllers, separate from `controller` so that a reconnection never waits behind a metadata
     /// fetch.
     pub(crate) controller_link: Budget,
-    /// Requests to the controller and their responses. No client request leases from it.
+    /// The budget for requests to the controller and their responses. No client request leases from it.
     pub(crate) controller: Budget,
-    /// Idle buffers, which are dropped under pressure.
+    /// The budget for idle buffers, which are dropped when memory is short.
     pub(crate) cache: Budget,
     /// All memory budgets that draw on the shared memory pool.
     pub(crate) uses: Vec<Budget>,
-    /// The last attempt to evict producer entries and fetch sessions found too few idle ones.
+    /// Whether the last attempt to evict producer entries and fetch sessions found too few idle ones.
     pub(crate) eviction_is_exhausted: AtomicBool,
-    /// The idle transactional ids that would be evicted for groups, as last counted.
+    /// The bytes of idle transactional ids that could be evicted to free memory for groups, as last counted.
     pub(crate) evictable_id_bytes: AtomicU64,
 }
 

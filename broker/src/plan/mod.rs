@@ -73,7 +73,7 @@ pub struct PlanInputs {
     /// The largest batch (`message.max.bytes`). It does not affect the memory plan, because large batches are spooled to
     /// disk.
     pub message_max_bytes: u64,
-    /// Does not affect the plan: decompression borrows from the pool.
+    /// The memory for decompression. It does not affect the memory plan, because decompression borrows from the shared pool.
     pub decompression_bytes: u64,
     /// The number of processors that the machine has.
     pub processors: u64,
@@ -292,7 +292,7 @@ impl Layout {
             let (property, unit_bytes) = row.key.cap().unwrap_or((BUDGET, 1));
             let count = inputs.cap(row.key).unwrap_or(limit_bytes / unit_bytes);
             limit_bytes = match row.key {
-                // Delayed fetches are counted by their memory alone.
+                // The limit on waiting requests is enforced only through their memory, so their budget gets no slack.
                 Use::Waiting => count * unit_bytes,
                 _ => limit_bytes
                     .max(inputs.cap(row.key).map_or(0, |cap| cap * unit_bytes + CAP_SLACK_BYTES))

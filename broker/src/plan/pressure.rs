@@ -24,7 +24,8 @@ impl Memory {
         }
     }
 
-    /// The coordinators lease an eighth more than they hold.
+    /// The leased bytes that evicting the idle transactional ids would free. The coordinators lease an eighth more than they
+    /// hold.
     fn evictable_id_lease_bytes(&self) -> u64 {
         self.evictable_id_bytes.load(Ordering::Relaxed) / 8 * 9
     }
@@ -48,7 +49,7 @@ impl Memory {
         let ratio = |used: u64, limit: u64| used as f64 / limit.max(1) as f64;
         let pool = self.pool.report();
         let pinned = (pool.state_used + pool.fragmented).saturating_sub(self.evictable_bytes());
-        // At their own limits, producer entries and fetch sessions are evicted or not created.
+        // Producer entries and fetch sessions are not refused at their own limits, but evicted or not created.
         let is_evictable = |it: &Budget| [self.producers.name(), self.sessions.name()].contains(&it.name());
         let own = layout
             .uses()

@@ -109,7 +109,7 @@ fn mixed_demand_stays_within_the_budget_and_never_deadlocks() {
                 }
                 10 => drop((0..rng.u8(..)).map(|_| chunks.take()).collect::<Vec<_>>()),
                 11..25 => requests.push(Request::new(&mut rng, &memory)),
-                // Events 25 and 26 mean that the peer disconnects.
+                // Random events 25 and 26 simulate a peer that disconnects.
                 event if at < requests.len() && (event < 27 || requests[at].step()) => {
                     drop(requests.swap_remove(at))
                 }

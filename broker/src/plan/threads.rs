@@ -5,7 +5,7 @@ use super::{PlanInputs, THREAD_BYTES, Threads};
 /// Threads for work that blocks but belongs to no request for one log directory: long decompression, logins, loading of
 /// coordinators, log maintenance.
 const BLOCKING_THREADS: usize = 8;
-/// The thread that probes a log directory touches a fraction of [`THREAD_BYTES`].
+/// How many log directory probes are charged as one thread. A probe's thread touches only a fraction of [`THREAD_BYTES`].
 const PROBES_PER_THREAD: usize = 4;
 
 /// The most disk calls of one kind at a time.
@@ -32,7 +32,8 @@ pub(crate) struct ThreadPlan {
 }
 
 impl ThreadPlan {
-    /// Without `has_spares`, disk calls share the threads of all other work, and a hung disk can take all of them.
+    /// Plans the thread counts. Unless `has_spares` is set, disk calls share the threads of all other work, and a hung disk
+    /// can block all of them.
     pub(super) fn new(inputs: &PlanInputs, log_dirs: usize, has_spares: bool) -> Self {
         let affordable = (inputs.budget_bytes / 64 / THREAD_BYTES).max(2);
         let cores = inputs.processors.clamp(1, affordable) as usize;

@@ -99,7 +99,7 @@ pub(super) const USES: &[Row] = &[
     row(Use::Waiting,     "waiting",     State,      224, 2, "delayed fetches"),
     row(Use::RemoteSegments, "remote logs",  State, 128, 6, "remote segments of 64 B each"),
     row(Use::RemoteReads,    "remote reads", State, 256, 2, "remote reads in progress"),
-    // The reserve of this use depends on the store.
+    // The memory reserved for requests to the remote store is not in this table, because it depends on the kind of store.
     row(Use::RemoteStore,    "remote io", Transient,  0, 0, "requests to the remote store"),
     row(Use::RemoteUploads,  "uploads",   Transient,  0, 1, "further uploads to the remote store"),
     row(Use::Groups,      "groups",      State,      640, 5, "groups, members and offsets"),
@@ -129,7 +129,7 @@ pub(super) const USES: &[Row] = &[
 ];
 
 impl Row {
-    /// `scale` is the bytes for each unit of `reserve_kib`.
+    /// The bytes reserved for this memory budget. `scale` is the bytes for each unit of `reserve_kib`.
     pub(super) fn reserve_bytes(&self, scale: u64, features: &[Feature]) -> u64 {
         let own = features.iter().find_map(|feature| match (self.key, feature) {
             (Use::RemoteStore, Feature::RemoteStore { request_bytes, .. }) => Some(*request_bytes),

@@ -36,9 +36,9 @@ pub(crate) struct CleanerStatus {
     pub(crate) mapped_bytes: u64,
     pub(crate) removed_bytes: u64,
     pub(crate) io_bytes: u64,
-    /// This has one entry for each log directory, in their order.
+    /// The partitions that could not be cleaned, with one entry for each log directory, in the order of the directories.
     pub(crate) uncleanable: Vec<Uncleanable>,
-    /// Some of those partitions, with their errors.
+    /// Some of the partitions that could not be cleaned, with their errors.
     pub(crate) reasons: Vec<(TopicPartition, String)>,
 }
 
@@ -59,7 +59,7 @@ pub(crate) struct Cleaner {
     running: Mutex<()>,
 }
 
-/// What the cleaner works on.
+/// The parts of the broker that the log cleaner works with.
 pub(crate) struct CleanerContext<'a> {
     pub(crate) logs: &'a LogManager,
     pub(crate) topics: &'a Topics,
@@ -108,7 +108,7 @@ impl Cleaner {
                 has_progressed |= self.clean(context, &log);
             }
             if has_progressed {
-                // The manager logs a failure. A stale checkpoint only repeats work.
+                // The log manager logs a failed checkpoint. A stale checkpoint only makes the cleaner repeat work.
                 let _ = context.logs.checkpoint();
             }
         }
@@ -201,7 +201,7 @@ impl Cleaner {
         self.status.lock().io_bytes += bytes;
         let mut is_stopping = self.is_stopping.lock();
         while !*is_stopping {
-            // Read each time, so that a changed limit ends a long wait.
+            // Read the cleaner's I/O limit on each iteration, so that raising it ends a long wait.
             let rate = context.config.load().get(keys::LOG_CLEANER_IO_MAX_BYTES_PER_SECOND).max(1.0);
             let wait = Duration::from_secs_f64(bytes as f64 / rate).saturating_sub(paced_at.elapsed());
             if wait.is_zero() {

@@ -73,17 +73,17 @@ impl Disks {
 #[derive(Debug)]
 pub(crate) struct DiskQueues {
     writes: Queue,
-    /// Produced batches that need leased memory. Only a few of them at a time queue with the other writes.
+    /// The queue for produced batches that need leased memory. Only a few of them at a time queue with the other writes.
     bulk_writes: Queue,
     /// The queue for lookups and sends whose data is not in the page cache.
     pub(crate) reads: Queue,
     pub(crate) syncs: Queue,
-    /// Copies from sockets to spools, which the kernel may throttle.
+    /// The queue for copies from sockets to spool files, which the kernel may throttle.
     pub(super) spool_writes: Queue,
-    /// Decompression, recompression and append of spooled batches.
+    /// The queue for decompressing, recompressing and appending spooled batches.
     pub(super) spooled_batches: Queue,
     pub(super) timestamp_lookups: Queue,
-    /// A follower's truncations, syncs and copies of spools.
+    /// The queue for a follower's truncations, syncs and copies of spool files.
     pub(super) replication: Queue,
     pub(crate) page_cache: PageCache,
     pub(crate) read_ahead: ReadAhead,
@@ -202,13 +202,15 @@ impl Queue {
         block_in_place(call)
     }
 
+    /// Waits for a permit to make one disk call.
+    ///
     /// # Errors
-    /// It has to wait, and the directory is hung.
+    /// No permit is free, and the log directory is hung.
     pub(crate) async fn admit(&self) -> Result<Permit<'_>, StorageError> {
         if let Some(permit) = self.try_admit() {
             return Ok(permit);
         }
-        // Boxed, to keep the timer out of the future of every request.
+        // The wait for a permit is boxed, to keep its timer out of the future of every request.
         Box::pin(self.wait()).await
     }
 
@@ -224,8 +226,8 @@ impl Queue {
     async fn wait(&self) -> Result<Permit<'_>, StorageError> {
         self.waiting.fetch_add(1, Ordering::Relaxed);
         let _waiting = Waiting(&self.waiting);
-        // A permit goes to the first waiter before that waiter runs. If callers queued immediately, the queue would
-        // never empty.
+        // Yield once before queueing for a disk permit. A released permit goes to the first waiter before that waiter runs,
+        // so if callers queued immediately, the queue would never empty.
         yield_now().await;
         let mut permit = Permit(&[]);
         for (index, limit) in self.limits.iter().enumerate() {

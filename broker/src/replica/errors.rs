@@ -7,7 +7,7 @@ use weir_storage::StorageError;
 pub(crate) fn storage_code(error: &StorageError) -> ErrorCode {
     match error {
         StorageError::OffsetOutOfRange { .. } => ErrorCode::OFFSET_OUT_OF_RANGE,
-        // Clients pass this code to the application, whereas they only retry most other read errors.
+        // Clients pass CORRUPT_MESSAGE to the application, whereas they only retry most other read errors.
         StorageError::CorruptBatch { .. } | StorageError::SegmentGap { .. } => ErrorCode::CORRUPT_MESSAGE,
         StorageError::OutOfOrderSequence { .. } => ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER,
         StorageError::InvalidProducerEpoch { .. } => ErrorCode::INVALID_PRODUCER_EPOCH,
@@ -15,7 +15,7 @@ pub(crate) fn storage_code(error: &StorageError) -> ErrorCode {
         StorageError::InvalidTxnState { .. } => ErrorCode::INVALID_TXN_STATE,
         StorageError::InvalidBatch { .. } => ErrorCode::INVALID_RECORD,
         StorageError::BatchTooLarge { .. } => ErrorCode::RECORD_LIST_TOO_LARGE,
-        // Clients treat this code as transient and resend the batch.
+        // Clients treat NOT_ENOUGH_REPLICAS as transient and resend the batch.
         StorageError::TooManyProducerIds { .. }
         | StorageError::TooManySegments { .. }
         | StorageError::SegmentMemoryExhausted { .. } => ErrorCode::NOT_ENOUGH_REPLICAS,

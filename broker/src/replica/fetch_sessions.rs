@@ -27,11 +27,12 @@ use crate::plan::SESSION_PARTITION_BYTES;
 /// A session may be evicted for another one after idling this long; Kafka uses the same figure.
 const MIN_EVICTION: Duration = Duration::from_secs(120);
 const UNSUBSCRIBE_AFTER: Duration = Duration::from_secs(10);
-/// Units charged for a session itself and its slot, excluding its partitions.
+/// The size charged for a fetch session itself and its slot, in units of one cached partition.
 const SESSION_UNITS: usize = 3;
-/// Units charged for a name that the session must store itself, because no such topic exists.
+/// The size charged for a topic name that a fetch session must store itself because no such topic exists, in units of one
+/// cached partition.
 const NAME_UNITS: usize = 3;
-/// Up to this many new partitions are inserted one by one.
+/// Up to this many new partitions are inserted into a fetch session one by one; more are merged in one sort.
 const FEW: usize = 16;
 /// Longest name that a session keeps; no topic has a longer one.
 const MAX_NAME_BYTES: usize = 249;
@@ -80,9 +81,9 @@ pub(crate) struct Cached {
     pub(crate) wanted: Wanted,
     /// High watermark and log start offset of the last response that named the partition; `None` before the first.
     pub(crate) sent_offsets: Option<(i64, i64)>,
-    /// Whether the partition is in [`Worklist::due`].
+    /// Whether the partition is queued in [`Worklist::due`] to be checked by the follower's next fetch.
     pub(crate) is_due: bool,
-    /// A follower's offset is known not to diverge under the leader epoch that it names.
+    /// Whether the follower's log is known not to diverge from the leader's, under the leader epoch that its fetch names.
     pub(crate) is_checked: bool,
 }
 
@@ -112,7 +113,8 @@ impl Worklist {
         }
     }
 
-    /// Whether it is time to look at all partitions again.
+    /// Whether it is time for the follower's fetch to check all partitions of its session again, and not only the changed
+    /// ones.
     pub(crate) fn begins_sweep(&mut self, now: Instant, every: Duration) -> bool {
         let is_time = self.swept.is_none_or(|swept| now.duration_since(swept) >= every);
         if is_time {
@@ -121,7 +123,7 @@ impl Worklist {
         is_time
     }
 
-    /// Adds the partitions of the inbox, or all.
+    /// Queues the changed partitions for the follower's next response, or every partition if `all` is set.
     pub(crate) fn collect(&mut self, partitions: &mut [Cached], all: bool) {
         self.inbox.drain(|slot| Self::add(&mut self.due, partitions, slot));
         if all {
@@ -197,7 +199,7 @@ impl Session {
             forgotten.binary_search_by(|(topic, partition)| (topic, *partition).cmp(&cached.key())).is_ok()
         };
         self.partitions.retain(|cached| !is_forgotten(cached));
-        // Release the capacity that is no longer charged.
+        // Shrink the session's partition list, because the memory of the removed partitions is no longer charged.
         let most = self.partitions.len() + self.partitions.len() / 8 + 1;
         if self.partitions.capacity() > most {
             self.partitions.shrink_to_fit();
@@ -241,7 +243,8 @@ impl Session {
         )
     }
 
-    /// A follower's partitions and its worklist. A new worklist begins with a sweep.
+    /// Returns the partitions of a follower's session, and its list of those that need checking. A new list begins with all
+    /// partitions.
     pub(crate) fn worklist(&mut self) -> (&mut [Cached], &mut Worklist) {
         let worklist = self.worklist.get_or_insert_with(|| {
             let count = self.partitions.len();
@@ -468,7 +471,8 @@ impl FetchSessions {
         if session.next_epoch != request.epoch {
             return Err(SessionError::InvalidEpoch);
         }
-        // This also applies if the request names no topic, because the response would have to.
+        // A request must identify topics as its session does, by id or by name. That holds even if it names no topic,
+        // because its response would.
         if session.uses_topic_ids != request.uses_topic_ids {
             return Err(SessionError::TopicIdMode);
         }
@@ -478,7 +482,8 @@ impl FetchSessions {
             .iter()
             .filter(|wanted| session.find(&wanted.topic, wanted.partition).is_err())
             .count();
-        // Names are counted again although some may be known. The count is reset only with the session.
+        // The request's names of unknown topics are counted again, although the session may already store some. The count is
+        // reset only with the session.
         let own_names = session.own_names + request.own_names;
         let is_over = !self.admits(&mut table, others + units(session.len() + added, own_names));
         if is_over || request.is_too_long() {
@@ -510,7 +515,8 @@ impl FetchSessions {
         Ok((Context::Incremental(shared), None))
     }
 
-    /// Whether all sessions together may have `units`; if so, their memory is leased.
+    /// Whether all fetch sessions together may grow to the size `units`, where a partition is one unit. If so, their memory
+    /// is leased.
     fn admits(&self, table: &mut Table, units: usize) -> bool {
         units <= self.max_units && table.lease.try_cover(units as u64 * SESSION_PARTITION_BYTES).is_ok()
     }

@@ -10,7 +10,7 @@ use super::disk::{Permit, Queue};
 use crate::runtime::lease_with_timeout;
 use crate::runtime::task::block_in_place;
 
-/// Limits under which only the scratch restricts decompression.
+/// Decompression limits so high that only the size of the scratch memory restricts decompression.
 pub(super) const UNLIMITED: InflateLimits = InflateLimits {
     max_inflated_bytes: u64::MAX,
     max_zstd_window_log: 27,
@@ -44,7 +44,7 @@ impl From<BudgetError> for JobError {
     }
 }
 
-/// The scratch size to try after `error` with `bytes`; `None` if more memory would not help.
+/// The decompression memory to try after `error` occurred with `bytes` of it; `None` if more memory would not help.
 pub(super) fn larger_scratch(error: &BatchError, bytes: u64) -> Option<u64> {
     matches!(error, BatchError::DecompressMemory { limit, .. } if *limit <= bytes && *limit < 1 << UNLIMITED.max_zstd_window_log)
         .then(|| (4 * bytes).max(FIRST_SCRATCH_BYTES))
@@ -70,7 +70,8 @@ impl<'a> Turn<'a> {
         mut work: impl FnMut(&mut Scratch) -> Result<T, JobError>,
     ) -> Result<T, JobError> {
         let fixed_bytes = READ_WINDOW_BYTES as u64 + extra_bytes;
-        // The rest of the memory budget is left to small batches, and to the requests that wait for this job.
+        // A job uses at most three quarters of the memory budget. The rest is left to small batches, and to the requests
+        // that wait for this job.
         let usable = |bytes: u64| (bytes / 4 * 3).saturating_sub(fixed_bytes);
         let mut bytes = 0;
         loop {

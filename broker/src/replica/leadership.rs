@@ -40,7 +40,8 @@ impl LeadershipCell {
     /// Sets the role. Call it after [`LeadershipCell::fence`].
     pub(super) fn set(&self, role: Leadership) {
         let former = self.get();
-        // Another broker may have led in an epoch that this one has not seen.
+        // A skipped leader epoch also interrupts this broker's leadership, because another broker may have led in that
+        // epoch.
         if !former.is_leader || role.epoch > former.epoch.saturating_add(1) {
             self.led_since.store(role.epoch, Ordering::Release);
         }

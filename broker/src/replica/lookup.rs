@@ -32,7 +32,8 @@ impl TimestampLookups {
         turn.run(Holder::new("timestamp lookup", connection_id), 0, work).await
     }
 
-    /// The first record of the batch in `ranges` with an offset from `from` on that reaches `timestamp`.
+    /// Finds the first record of the batch in `ranges` whose offset is at least `from` and whose timestamp is at least
+    /// `timestamp`.
     pub(super) async fn find_in_batch(
         &self,
         partition: &Partition,

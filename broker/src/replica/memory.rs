@@ -22,7 +22,7 @@ pub(crate) const OPEN_BYTES: u64 = REPLICA_BYTES + FOLLOWED_BYTES;
 const DEFERRED_BYTES: u64 = 640;
 /// Bytes that must stay free when a replica is added, so that the same logs fit at the next startup.
 const STARTUP_SLACK_BYTES: u64 = 64 << 10;
-/// Replicas that had to wait must leave the budget's limit divided by this number free.
+/// A replica that was refused earlier is opened only if it leaves a margin free: the budget's limit divided by this number.
 const MARGIN_DIVISOR: u64 = 16;
 
 /// The limits that follow from the properties and the cluster's size.
@@ -107,7 +107,8 @@ impl ReplicaMemory {
             self.peak_logs = count;
             return;
         }
-        // If even this fails, no log is opened, and the broker's budget can still be raised.
+        // If not even the memory for tracking closed logs is available, no log is opened. The operator can still raise the
+        // broker's budget.
         let _ = self.lease.try_cover(count as u64 * DEFERRED_BYTES);
         let (spare, mut segments) = (spare + self.margin(), 0);
         for (name, segment_bytes) in stored {
@@ -165,7 +166,8 @@ impl ReplicaMemory {
         self.lease.budget().limit() / MARGIN_DIVISOR
     }
 
-    /// The memory that the fetchers may still need. They hold everything in this lease's budget that this lease does not.
+    /// The memory that the replica fetchers may still need. What they already hold is the budget's use beyond the replicas'
+    /// own lease.
     fn fetcher_bytes(&self, logs: usize, limits: Limits) -> u64 {
         let held = self.lease.budget().used().saturating_sub(self.lease.bytes());
         (limits.fetchers.min(logs) as u64 * FETCHER_BYTES).saturating_sub(held)

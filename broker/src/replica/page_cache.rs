@@ -8,7 +8,8 @@ use parking_lot::Mutex;
 
 use crate::runtime::machine;
 
-/// How long a result is reused. A fast disk reads a few tens of MiB in this time.
+/// How long the result of checking whether the page cache is full is reused. A fast disk reads a few tens of MiB in this
+/// time.
 const VALID_FOR: Duration = Duration::from_millis(20);
 
 /// The result of the last check of the page cache, and when it was made.

@@ -34,7 +34,7 @@ pub(crate) const COMMIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The result of [`Partition::read`].
 pub(crate) struct PartitionRead {
     pub(crate) records: Option<RecordSource>,
-    /// Bytes within the limit that belong to a batch that was left out.
+    /// The bytes within the read's size limit that belong to a batch that was left out because it did not fit whole.
     pub(crate) withheld_bytes: u32,
     pub(crate) aborted: Vec<AbortedTxn>,
     pub(crate) high_watermark: HighWatermark,
@@ -49,13 +49,13 @@ pub(crate) struct Partition {
     pub(crate) traffic: Arc<Traffic>,
     pub(super) watchers: Watchers,
     pub(super) guards: Guards,
-    /// `None` on a standalone server, where an append moves the high watermark.
+    /// The partition's replication state. `None` on a standalone server, where an append moves the high watermark.
     pub(super) replication: Option<Box<Replication>>,
     log: Arc<Log>,
     /// The partition's remote log, set once its topic is tiered.
     remote: OnceLock<Arc<RemoteLog>>,
     pub(super) leadership: LeadershipCell,
-    /// Admits every call that may wait for the disk.
+    /// The disk queues of the partition's log directory, which admit every call that may wait for the disk.
     pub(crate) disk: Arc<DiskQueues>,
     /// Write-locked while a spool is copied, so that other appends wait here and not on a network thread.
     copying: AsyncRwLock<()>,
@@ -236,7 +236,7 @@ impl Partition {
         let (leadership, held) = self.leadership.hold();
         self.check_leader(epoch).map_err(deposed)?;
         let appended = write(&AppendOptions { leader_epoch: leadership.epoch, origin, now_ms })?;
-        // The directory may have been failed while the write hung.
+        // Check the leadership again, because the log directory may have been declared failed while the write hung.
         self.check_leader(leadership.epoch).map_err(deposed)?;
         let is_visible = self.replicate(appended.last_offset + 1);
         drop(held);

@@ -10,7 +10,7 @@ pub(crate) struct Quota(Mutex<Bucket>);
 #[derive(Default)]
 struct Bucket {
     bytes_per_second: f64,
-    /// Bytes taken that the rate has not yet paid off.
+    /// The bytes taken from the quota beyond what its rate has allowed so far.
     debt: f64,
     updated: Option<Instant>,
     /// Delays that were imposed since startup, and their sum.

@@ -74,7 +74,7 @@ impl Sources<'_> {
     }
 }
 
-/// The arguments of [`Partition::read`].
+/// The offset, size limit and other arguments of one [`Partition::read`].
 #[derive(Clone, Copy)]
 struct Lookup {
     offset: i64,
@@ -199,7 +199,8 @@ fn check_readable(wanted: &Wanted, partition: &Partition, params: &FetchParams) 
     } else if !params.reads_followers || !partition.is_replicated() {
         Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)
     } else if wanted.fetch_offset >= partition.high_watermark().get() && !partition.is_in_isr() {
-        // The leader may well have the offset: the consumer must neither wait here nor reset its position.
+        // This follower is out of sync, and the leader may well have the offset. Return a retriable error, so that the
+        // consumer neither waits here nor resets its position.
         Err(ErrorCode::OFFSET_NOT_AVAILABLE)
     } else {
         Ok(())
@@ -215,7 +216,8 @@ pub(crate) struct FetchPlan {
     withheld_bytes: u64,
     /// Whether the response must be sent immediately, for example because of an error or because no partition is requested.
     pub(super) is_urgent: bool,
-    /// [`FetchPlan::read_deferred`] must run before the plan is used.
+    /// Whether some lookups need the disk, so that [`FetchPlan::read_deferred`] must run before the planned response is
+    /// used.
     pub(crate) has_deferred: bool,
     /// The memory lease for the fetch plan, and for the response that is made from it.
     pub(crate) lease: Lease,
@@ -264,7 +266,8 @@ impl FetchPlan {
         let (changes, mut found) = (Arc::clone(&subscription.changes), None);
         while let Some(position) = subscription.take(&mut ahead).or_else(|| subscription.take(&mut behind)) {
             if plan.results.len() >= most {
-                // The remaining partitions must get their turn too, even if none of the included ones has data.
+                // The response is full. Start the next one after the last included partition, even if none had data, so that
+                // the remaining partitions are served too.
                 last = last.or(Some(last_included));
                 subscription.mark(position);
                 break;
@@ -284,11 +287,13 @@ impl FetchPlan {
                 Err(code) => PartitionFetch::error(wanted, code),
             };
             let is_included = !incremental || result.differs_from_sent(cached);
-            // This plan may never be sent, and a limit or an open transaction may have kept records out of it.
+            // Mark the partition to be checked again: this planned response may never be sent, and a size limit or an open
+            // transaction may have kept records out of it.
             if is_included || wanted.fetch_offset != result.high_watermark {
                 subscription.mark(position);
             }
-            // A deferred first batch may displace all that follows it, which must then come first in the next response.
+            // If the lookup of the first batch awaits the disk, that batch may displace all later partitions from the
+            // response. Those must then come first in the next response.
             if result.has_records() && !is_first_deferred {
                 is_first_deferred = last.is_none() && result.deferred.is_some();
                 last = Some(position);
@@ -351,7 +356,8 @@ impl FetchPlan {
             return PartitionFetch::of(wanted, partition);
         }
         if !first && sources.lacks_descriptors() {
-            // Waiting for `min_bytes` would not add these records; the client fetches them next.
+            // Respond at once, because waiting for `min_bytes` would not add this partition's records. The client fetches
+            // them next.
             self.is_urgent |= wanted.fetch_offset < partition.high_watermark().get();
             return PartitionFetch::of(wanted, partition);
         }
@@ -385,7 +391,8 @@ impl FetchPlan {
                 Some((partition, lookup, epoch)) => {
                     let lookup = Lookup { min_one_batch: is_first, ..lookup };
                     let local = partition.disk.reads.run(|| lookup.run(&partition)).await;
-                    // Under another leader, the log may have been truncated meanwhile.
+                    // Check the leader epoch again after the disk lookup, because the log may have been truncated under
+                    // another leader meanwhile.
                     match partition.role(epoch) {
                         Ok(_) => self.complete(result, sources, params, (&partition, lookup), local),
                         Err(_) => result.fail(ErrorCode::NOT_LEADER_OR_FOLLOWER),
@@ -440,14 +447,16 @@ impl FetchPlan {
         {
             return result.fail(ErrorCode::KAFKA_STORAGE_ERROR);
         }
-        // As in Kafka, remote records do not wait for `min_bytes`: they pin the cache.
+        // As in Kafka, a fetch with remote records does not wait for `min_bytes`, because they pin files in the cache of
+        // remote segments.
         self.is_urgent |= read.records.as_ref().is_some_and(RecordSource::is_remote);
         let aborted_bytes = (read.aborted.len() * ABORTED_BYTES) as u64;
         if aborted_bytes > 0 && self.lease.try_grow(aborted_bytes).is_err() {
             // Records must not be sent without their aborted transactions; the client fetches again.
             return;
         }
-        // A range ends with its segment, so waiting would not add to one in a sealed segment.
+        // Respond at once with records from a sealed segment: a file range ends with its segment, so waiting for `min_bytes`
+        // would add nothing.
         self.is_urgent |=
             params.min_bytes > 1 && read.records.is_some() && offset < partition.active_base_offset();
         self.withheld_bytes += u64::from(read.withheld_bytes);

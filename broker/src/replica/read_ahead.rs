@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use weir_storage::FileHandle;
 
-/// A longer wait for each MiB limits one reader to less than about 300 MiB/s.
+/// The wait per MiB above which a disk counts as slow. A longer wait limits one reader to less than about 300 MiB/s.
 const SLOW_WAIT: Duration = Duration::from_millis(3);
 
 /// The moving average of a directory's waits for uncached records.
@@ -38,7 +38,8 @@ impl ReadAhead {
 
     fn record(&self, wait: Duration) {
         let mut average = self.0.lock();
-        // The sample is capped, because a single long wait may be caused by the scheduler.
+        // Each wait is capped before it enters the moving average, because a single long wait may be caused by the
+        // scheduler.
         *average = (*average * 7 + wait.min(SLOW_WAIT * 4)) / 8;
     }
 }

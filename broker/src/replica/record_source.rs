@@ -8,14 +8,15 @@ use weir_tier::segment::SendTurns;
 
 use super::disk::DiskQueues;
 
-/// Above this size, checking the page cache costs little compared with sending the range.
+/// For a file range above this size, checking whether it is in the page cache costs little compared with sending it.
 const UNCHECKED_BYTES: u32 = 64 << 10;
 
 /// Where the bytes of fetched records are.
 pub(crate) enum RecordSource {
     /// The fetched records are in a local log segment.
     Local(LocalRecords),
-    /// In the cache of the remote store, which is read through the queues of the partition's directory.
+    /// The fetched records are in the local cache of the remote store, which is read through the disk queues of the
+    /// partition's log directory.
     Remote(Box<RemoteRecords>, Arc<DiskQueues>),
 }
 

@@ -91,7 +91,8 @@ impl StoredBatch<'_> {
         reserve: &mut impl FnMut(u64) -> Result<(), E>,
     ) -> Result<(), E> {
         loop {
-            // The second window is for the truncated records of the first pass.
+            // Reserve two read buffers. The second holds the truncated records of the first pass, which only measures the
+            // records.
             let bytes = 2 * READ_WINDOW_BYTES as u64 + self.scratch_bytes;
             reserve(bytes)?;
             match self.largest_record_bytes() {
@@ -210,7 +211,7 @@ pub(crate) fn for_each_batch<E: From<ReplayError>>(
         let Some(range) = read.range else { return Ok(()) };
         let source = |out: &mut [u8], at| read_exact_at(&range, out, at);
         let start = offset;
-        // A batch that the range cuts off is the first one of the next range.
+        // A batch that is cut off at the end of one file range is read again as the first batch of the next.
         let left = read_batches((&source, range.length.into()), &what, &mut offset, &mut reserve, &mut each)?;
         if offset <= start {
             return Err(truncated(&what, offset, left).into());

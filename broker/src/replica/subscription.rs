@@ -44,7 +44,8 @@ impl Changes {
     /// Waits until a partition has changed since the last plan began, or the subscription has ended.
     pub(crate) async fn wait(&self) {
         if self.wakeup.is_set() {
-            // Appends during every plan must not keep the worker from its other tasks.
+            // Yield, so that a fetch whose partitions change during every attempt does not keep the worker thread from its
+            // other tasks.
             crate::runtime::scheduling::yield_now().await;
         }
         self.wakeup.wait().await;
@@ -87,7 +88,7 @@ impl Subscribers {
 pub(super) struct Subscription {
     pub(super) changes: Arc<Changes>,
     partitions: Box<[Option<Arc<Subscribers>>]>,
-    /// When all positions were last made due, and under which metadata offset.
+    /// When all partitions of the session were last marked for checking, and under which metadata offset.
     swept: Option<(Instant, i64)>,
 }
 
@@ -98,7 +99,8 @@ impl Subscription {
         Subscription { changes, partitions: vec![None; count].into(), swept: None }
     }
 
-    /// Begins a plan. All positions are due with `all`, after a change of metadata, and once a second.
+    /// Begins planning a Fetch response. All partitions are marked for checking if `all` is set, after a change of metadata,
+    /// and once a second.
     pub(super) fn begin(&mut self, all: bool, now: Instant, metadata_offset: i64) {
         self.changes.wakeup.clear();
         if all || self.swept.is_none_or(|(at, offset)| offset != metadata_offset || now - at >= SWEEP_EVERY) {
@@ -107,7 +109,7 @@ impl Subscription {
         }
     }
 
-    /// Takes the first due position of `range`, and moves the range's start past it.
+    /// Takes the first session position in `range` that is marked for checking, and moves the range's start past it.
     pub(super) fn take(&self, range: &mut std::ops::Range<usize>) -> Option<usize> {
         while range.start < range.end {
             let (word, bit) = (&self.changes.due[range.start / 64], range.start % 64);
@@ -122,7 +124,7 @@ impl Subscription {
         None
     }
 
-    /// Makes a position due for the next plan, without waking a fetch.
+    /// Marks the partition at a session position to be checked by the next fetch, without waking a fetch.
     pub(super) fn mark(&self, position: usize) {
         self.changes.mark(position);
     }
@@ -135,7 +137,8 @@ impl Subscription {
                 former.remove(&self.changes, position);
             }
             partition.add(&self.changes, position);
-            // Pairs with the fence in `Watchers::wake`.
+            // This fence pairs with the one in `Watchers::wake`, so that either an append sees this subscription or the
+            // fetch sees the append.
             fence(SeqCst);
         }
     }

@@ -63,7 +63,8 @@ impl VerificationGuard {
     /// asked again. Any marker that ends that transaction revokes this guard.
     pub(crate) async fn continues_transaction(&self) -> bool {
         let Producer { id: producer_id, epoch } = self.permit.producer;
-        // A marker in progress may have revoked the other guards before this one existed.
+        // Check for a transaction marker that is being appended: it may have revoked the producer's verification guards
+        // before this guard existed.
         let is_ending =
             self.partition.guards.0.lock().iter().any(|it| it.is_marker && it.producer.id == producer_id);
         let known = || Ok::<_, StorageError>(self.partition.active_producer(producer_id));
@@ -108,7 +109,8 @@ impl VerificationGuard {
         if permit.bumps_epoch && header.base_sequence > 0 && partition.active_producer(producer_id).is_none()
         {
             let (topic_partition, sequence) = (partition.name().clone(), header.base_sequence);
-            // A log that has moved to another directory knows no producer.
+            // Check the leadership before reporting a sequence error, because a log that has moved to another directory
+            // knows no producer.
             if partition.check_leader(permit.leader_epoch).is_err() {
                 return Err(StorageError::Closed { topic_partition });
             }
@@ -196,7 +198,8 @@ impl Partition {
                 }
             }
             let _in_progress = VerificationGuard::register(self, producer, bumps_epoch, true);
-            // A bumped epoch is that of the next transaction, whose first batch may be on its way already.
+            // If the marker bumps the producer epoch, keep the verification guards of the new epoch: they belong to the next
+            // transaction, whose first batch may be on its way already.
             let is_ended =
                 |it: Producer| it.id == producer.id && !(bumps_epoch && it.epoch >= producer.epoch);
             let permits: Vec<_> =

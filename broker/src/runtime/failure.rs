@@ -129,7 +129,7 @@ mod tests {
         });
         assert_eq!(failure.wait().await, "the second");
         assert!(panicked.await.unwrap_err().is_panic());
-        // A later caller sees the failure too.
+        // A caller that starts waiting after the failure sees it too.
         assert_eq!(failure.wait().await, "the second");
     }
 }

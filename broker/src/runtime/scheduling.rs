@@ -26,7 +26,7 @@ use tokio::runtime::Handle;
 
 const INTERVAL: Duration = Duration::from_millis(25);
 
-/// The tasks that have yielded in this interval.
+/// The tasks that have yielded since the watchdog's last check.
 static YIELDED: Mutex<Vec<Waker>> = Mutex::new(Vec::new());
 
 fn note_yield(context: &Context<'_>) {
@@ -118,7 +118,7 @@ impl Watchdog {
 
 fn is_any_worker_busy(runtime: &Handle) -> bool {
     let metrics = runtime.metrics();
-    // The count is odd while a worker is parked.
+    // Tokio's park and unpark count of a worker is odd while that worker is parked.
     (0..metrics.num_workers()).any(|worker| metrics.worker_park_unpark_count(worker).is_multiple_of(2))
 }
 

@@ -42,7 +42,8 @@ pub fn check_tls(config: &BrokerConfig) -> Result<Vec<String>, String> {
     Ok(warnings)
 }
 
-/// The stores of the properties file must not silently replace those that a dynamic config names.
+/// Fails if a listener's dynamic TLS config has an unresolved reference. The key stores of the properties file must not
+/// silently replace those that the dynamic config names.
 fn check_references(config: &BrokerConfig, listener: &Listener) -> Result<(), String> {
     let prefix = format!("listener.name.{}.ssl.", listener.name.to_lowercase());
     let Some((name, reason)) = config.unresolved_dynamic().find(|(name, _)| name.starts_with(&prefix)) else {

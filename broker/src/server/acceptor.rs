@@ -32,7 +32,8 @@ const RATE: Key<i32> = keys::MAX_CONNECTION_CREATION_RATE;
 /// Accepts connections on a listener until the task is aborted.
 pub(crate) async fn accept_all(broker: Arc<Broker>, listener: TcpListener, index: usize) {
     let (mut allowance, rates) = (Allowance::new(), broker.network.registry.rates(index));
-    // As in Kafka, clients of other listeners cannot keep brokers from connecting.
+    // The inter-broker listener is exempt from the broker-wide connection rate and may close other listeners' connections,
+    // as in Kafka, so that clients cannot keep brokers from connecting.
     let is_protected = broker.role.is_member()
         && broker.network.listeners.len() > 1
         && broker.listener_name(index) == broker.config.load().listeners().inter_broker;
@@ -59,7 +60,8 @@ pub(crate) async fn accept_all(broker: Arc<Broker>, listener: TcpListener, index
                     tokio::time::sleep(pause).await;
                 }
                 while !is_protected && let Some(pause) = broker.network.registry.pause(Instant::now()) {
-                    // Meanwhile, later connections wait in the kernel's listen backlog.
+                    // While accepting pauses for the connection rate limit, later connections wait in the kernel's listen
+                    // backlog.
                     note_rate(&broker, peer, broker.config.load().get(RATE).into());
                     tokio::time::sleep(pause).await;
                 }
@@ -87,8 +89,8 @@ pub(crate) async fn accept_all(broker: Arc<Broker>, listener: TcpListener, index
                     && is_protected
                     && displace_client(&broker, refused, |it| it != index).await
                 {
-                    // After a connection limit is lowered, many connections can be above it. Memory may also be short for
-                    // reasons other than connections.
+                    // Close other clients' connections repeatedly for the connection limit, since many can be above a
+                    // lowered limit. Close only one for memory, which may be short for reasons other than connections.
                     let was_memory = matches!(refused, Refused::Memory);
                     registered = broker.network.registry.register(peer, index);
                     if was_memory {

@@ -34,7 +34,7 @@ const LOGS_EVERY: Duration = Duration::from_millis(500);
 /// While a disk is nearly full, retention runs this often. It also pauses for this multiple of the time that it took.
 const URGENT_RETENTION_EVERY: (Duration, u32) = (Duration::from_secs(1), 10);
 
-/// How often the stray directories are measured.
+/// How often the disk usage of the `-stray` partition directories is measured.
 const STRAYS_EVERY: Duration = Duration::from_secs(60);
 
 /// After a flush, the recovery points are written within this time, so that crash recovery need not reread data that
@@ -259,7 +259,7 @@ async fn flush_logs(broker: Arc<Broker>) {
 /// would check an ever longer tail of each log.
 fn flush_recovered_logs(logs: &LogManager) {
     let flushed = logs.flush_due(now_ms());
-    // The manager logs a failure, and log maintenance tries again.
+    // The log manager logs a failed flush or checkpoint, and log maintenance tries again later.
     if flushed > 0 && logs.checkpoint().is_ok() {
         tracing::info!(logs = flushed, "flushed the recovered logs");
     }
@@ -338,7 +338,7 @@ fn run_maintenance_round(broker: &Broker, schedule: &mut Schedule) {
             config.get(keys::REPLICA_HIGH_WATERMARK_CHECKPOINT_INTERVAL_MS).max(1) as u64;
         let every = if broker.role.is_member() { every.min(of_high_watermarks) } else { every };
         schedule.checkpoint = now + Duration::from_millis(every);
-        // The manager logs a failure; the next round tries again.
+        // The log manager logs a failed checkpoint, and the next maintenance round tries again.
         let _ = logs.checkpoint();
     }
     let lacks_space = logs.dirs().iter().any(|dir| dir.is_online() && dir.is_nearly_full());

@@ -92,7 +92,8 @@ impl Broker {
         if wanted <= before {
             return Ok(());
         }
-        // A cluster-wide value was checked only by the broker that received the request.
+        // Check the new memory budget against this machine's limit, because a cluster-wide value was checked only by the
+        // broker that received the request.
         if let Some(limit) = machine::memory_limit().filter(|limit| limit.bytes < wanted) {
             return Err(format!(
                 "the dynamic value {wanted} is not applied, because {} has only {} bytes; the budget stays at {before}",

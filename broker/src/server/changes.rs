@@ -36,7 +36,8 @@ const OPERATIONS: [&str; 14] = [
     "TWO_PHASE_COMMIT",
 ];
 
-/// `delta` is the difference between the images. A cluster member knows no `caller`, because the records name none.
+/// Logs the changes in `delta`, the difference between two metadata images. A cluster member has no `caller` to log, because
+/// metadata records do not name the client.
 pub(super) fn log(delta: &MetadataDelta, old: &MetadataImage, new: &MetadataImage, caller: Option<&Caller>) {
     topics(delta, new, caller);
     for resource in &delta.configs_changed {

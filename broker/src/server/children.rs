@@ -53,7 +53,7 @@ fn plugin_heap_bytes(settings: &BTreeMap<String, String>) -> u64 {
         "storage.gcs.resumable.upload.chunk.size",
         "storage.azure.upload.block.size",
     ];
-    // The limit keeps the sum from overflowing.
+    // Each of the plug-in's size settings is capped, so that their sum cannot overflow.
     let size = |name: &str| {
         settings.get(name).and_then(|it| it.trim().parse::<u64>().ok()).unwrap_or(0).min(1 << 40)
     };

@@ -75,7 +75,8 @@ pub(super) async fn start_controller(
         drop(start(storage_tool(config).map_err(ServerError::Identity)?).await?);
         directories::mark_unconfirmed(logs)?;
     }
-    // Check this first, so that a directory of another node or cluster is refused before the controller votes with it.
+    // Check the directory's identity first, so that a directory of another node or cluster is refused before the controller
+    // votes with it.
     directories::identify(logs, config)?;
     check_voters(config).map_err(ServerError::Cluster)?;
     directories::metadata_dir(logs, config).lend_lock()?;

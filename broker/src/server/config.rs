@@ -80,7 +80,8 @@ pub(super) fn written_connections(config: &BrokerConfig) -> Option<u64> {
     written(config, keys::MAX_CONNECTIONS).filter(|count| *count < i32::MAX as u64)
 }
 
-/// Directories that await deletion hold no lease, so they are few enough for the plan's fixed terms.
+/// One directory may await deletion for each of this many bytes of the memory budget. Such directories hold no memory lease,
+/// so they must be few enough to fit in the plan's fixed overhead.
 const BUDGET_PER_PENDING_DELETE: u64 = 20 * 1024;
 
 const MAX_RECOVERY_THREADS: usize = 8;
@@ -97,7 +98,8 @@ pub(super) fn log_manager_config(
         max_pending_deletes: (layout.plan.limit / BUDGET_PER_PENDING_DELETE) as usize,
         max_producer_ids: cap(keys::MAX_PRODUCER_IDS),
         producer_id_expiration_ms: i64::from(config.get(keys::PRODUCER_ID_EXPIRATION_MS)),
-        // The blocking threads that the plan charges are idle during recovery.
+        // Recovery threads need no extra memory, because the blocking threads that the memory plan provides for are idle
+        // during recovery.
         recovery_threads: layout.thread_plan.cores.min(MAX_RECOVERY_THREADS),
         ..LogManagerConfig::default()
     }

@@ -25,7 +25,8 @@ pub(super) async fn watch_shards(broker: Arc<Broker>) {
     }
 }
 
-/// Runs on a cluster member until it is aborted.
+/// Checks whether the coordinator state that this cluster member would inherit in a failover fits in memory. Runs until it
+/// is aborted.
 pub(super) async fn watch_failover(broker: Arc<Broker>) {
     let (mut timer, mut forecast) = (delaying_interval(CHECK_EVERY), Forecast::default());
     loop {
@@ -57,7 +58,7 @@ fn failover_shortage(broker: &Broker, forecast: &Forecast) -> Option<String> {
     let own = (broker.coordinators.groups.usage().bytes() + broker.coordinators.transactions.usage().bytes())
         as u64;
     let state = own.saturating_sub(broker.coordinators.transactions.evictable_bytes()) + inherited;
-    // The margin lets members join, and covers the error of the estimate.
+    // Add a margin to the estimated coordinator state, which lets members join and covers the error of the estimate.
     let (needed, capacity) = (state + state / 8, broker.memory.budgets.coordinator_capacity_bytes());
     (inherited > 0 && needed > capacity).then(|| {
         format!(

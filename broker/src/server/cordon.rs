@@ -7,7 +7,7 @@ use weir_metadata::metadata_version::has_cordoned_log_dirs;
 use weir_metadata::properties::{BrokerConfig, keys};
 use weir_storage::LogManager;
 
-/// `config` has the dynamic configs of `image`.
+/// Marks the log directories that `config` cordons. `config` must include the dynamic configs of `image`.
 pub(super) fn apply(logs: &LogManager, config: &BrokerConfig, image: &MetadataImage) {
     let cordoned = config.cordoned_log_dirs();
     for dir in logs.partition_dirs() {

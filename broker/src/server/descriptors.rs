@@ -9,7 +9,8 @@ const RESERVED_DESCRIPTORS: u64 = 256;
 /// The lowest limit on open log files.
 pub(super) const MIN_FILES: u64 = 64;
 
-/// Enough for the largest file cache of any plan, and for the files that responses keep open outside the cache.
+/// A number of file descriptors that is enough for the largest file cache of any memory plan, and for the files that
+/// responses keep open outside the cache.
 const MAX_FILES: u64 = 2 * 4096 + 4096 / EVICTED_FILES_DIVISOR as u64;
 /// The server refuses to start with fewer file descriptors than this.
 const MIN_DESCRIPTORS: u64 = 160;

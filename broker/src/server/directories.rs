@@ -170,7 +170,7 @@ pub(super) fn identify_as(
             other.path().display()
         )));
     }
-    // A cluster member fetches the metadata log again.
+    // A lost metadata log is fatal only on a standalone server; a cluster member fetches it again.
     if !config.is_cluster_member() {
         refuse_lost_metadata(logs, metadata_dir)?;
     }
@@ -320,7 +320,7 @@ pub(crate) fn settle(
     let gone: Vec<Uuid> =
         registered.unwrap_or_default().iter().copied().filter(|id| !known.contains(id)).collect();
     if !gone.is_empty() {
-        // If several directories are gone, it is unknown which one held a partition.
+        // If several log directories are missing, it is unknown which one held a partition.
         let home = if let [only] = gone[..] { only } else { directory_id::LOST };
         let found: HashSet<(Uuid, i32)> = moved.iter().map(|(topic, index, _)| (*topic, *index)).collect();
         for_each_partition(image, node_id, |topic, partition| {

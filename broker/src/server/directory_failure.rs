@@ -17,7 +17,8 @@ use crate::cluster::member::Member;
 const CHECK_EVERY: Duration = Duration::from_millis(250);
 /// Write errors that last this long fail a directory. Shorter ones, such as a full disk that retention frees, do not.
 const FAIL_AFTER: Duration = Duration::from_secs(5);
-/// Errors with shorter gaps count as lasting: a full disk passes a log's probe and fails its next append.
+/// Write errors less than this far apart count as one lasting failure, because a full disk passes a log's probe and fails
+/// its next append.
 const MAX_GAP: Duration = Duration::from_secs(3);
 
 /// What is known about the health of one log directory.

@@ -60,7 +60,7 @@ pub(super) fn start_probes(dirs: &[Arc<LogDir>]) -> io::Result<Vec<Probe>> {
         .collect()
 }
 
-/// Runs until it is aborted. `probes` are in the order of the directories.
+/// Watches for hung log directories until the task is aborted. `probes` are in the order of the directories.
 pub(super) async fn watch(broker: Arc<Broker>, mut probes: Vec<Probe>) {
     let timeout_ms = broker.config.load().get(keys::LOG_DIR_HANG_TIMEOUT_MS);
     let timeout = Duration::from_millis(timeout_ms.max(0) as u64);

@@ -5,14 +5,15 @@ use std::collections::BTreeMap;
 use weir_metadata::image::{MetadataDelta, MetadataImage, resource_type};
 use weir_metadata::properties::{BrokerConfig, Scope};
 
-/// Limits the warnings, because a broker's dynamic configs may have any number of unknown names.
+/// The limit on warnings about ineffective configs, because a broker's dynamic configs may have any number of unknown names.
 const MAX_LINES: usize = 128;
 
-/// Logs one line for each such config that is new or has changed in `new`, however many resources have it. `config` has the
-/// dynamic configs of `new`.
+/// Logs one line for each dynamic config without effect that is new or has changed in `new`, however many resources have it.
+/// `config` has the dynamic configs of `new`.
 pub(super) fn warn(config: &BrokerConfig, old: &MetadataImage, new: &MetadataImage, delta: &MetadataDelta) {
     let node_id = config.node_id().to_string();
-    // By type and name: the reason, the first resource, and the number of the others.
+    // For each ineffective config, by resource type and name: why it has no effect, the first resource that has it, and the
+    // number of other such resources.
     let mut found: BTreeMap<(&str, &str), (String, &str, usize)> = BTreeMap::new();
     'resources: for changed in &delta.configs_changed {
         let (scope, kind) = match changed.resource_type {
@@ -37,7 +38,7 @@ pub(super) fn warn(config: &BrokerConfig, old: &MetadataImage, new: &MetadataIma
         }
     }
     for ((resource_type, property), (reason, name, others)) in found {
-        // The reason may repeat a part of the config's name.
+        // Remove control characters before logging the reason, because it may repeat a part of the config's name.
         let reason = reason.replace(char::is_control, " ");
         tracing::warn!(resource_type, name, others, property, "{reason}");
     }

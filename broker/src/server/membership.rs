@@ -124,7 +124,8 @@ impl Joining {
         member.spawn("weir-heartbeat", move |member| registration.run(member)).map_err(no_thread)?;
         // Drop the old image, or it would keep a copy of whatever changes meanwhile.
         self.image = MetadataImage::empty();
-        // The epoch is not always the record's offset: a dynamic quorum may put a control record there.
+        // Find the registration by its broker epoch. That epoch is not always the registration record's offset, because a
+        // dynamic quorum may put a control record there.
         let is_registered = |image: &MetadataImage| {
             let registered = image.cluster().broker(config.node_id());
             registered.is_some_and(|it| (0..=it.broker_epoch).contains(&member.broker_epoch()))

@@ -135,7 +135,8 @@ impl Server {
         self.source.stop(broker.node.id).await;
         broker.replicas.cleaner.stop();
         *broker.lifecycle.is_stopping.write() = true;
-        // The disk may have filled up since the last round.
+        // Update the reserved disk space before closing the logs, because the disk may have filled up since log maintenance
+        // last ran.
         broker.replicas.logs.maintain_reserves();
         let metadata_closed = {
             let _reserve = broker.metadata.log.log_dir().use_reserve();

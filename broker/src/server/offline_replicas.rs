@@ -59,7 +59,7 @@ impl Broker {
         state: &PartitionState,
         is_retry: bool,
     ) -> Result<(), Offline> {
-        // Startup has charged the logs that it opened.
+        // A log that is already open needs no further memory, because startup has charged the logs that it opened.
         if let Some(log) = self.replicas.logs.get(name) {
             return if log.log_dir().is_online() { Ok(()) } else { Err(Offline::DirectoryFailed) };
         }
@@ -80,8 +80,8 @@ impl Broker {
         let directory = match self.replicas.logs.get(&TopicPartition::new(Arc::clone(&topic.name), index)) {
             // A directory that has failed is reported by the heartbeats.
             Some(log) => {
-                // The controller holds an election with each assignment, but bases it on the directory that the replica had
-                // before.
+                // The controller holds a leader election with each directory assignment, but bases it on the directory that
+                // the replica had before.
                 let awaits_election = state.leader < 0
                     && may_be_elected(state, node_id)
                     && image.cluster().is_active(node_id)

@@ -119,10 +119,11 @@ fn is_this_node(server: &UnidentifiedServer, host: &Host<'_>) -> Option<bool> {
     let Host { resolve, is_local, .. } = *host;
     let addresses = resolve(&server.host);
     if addresses.is_empty() {
-        // A pod's name in a headless Service resolves only once the pod is ready.
+        // If the name does not resolve, compare it with this host's name: in a headless Kubernetes Service, a pod's name
+        // resolves only once the pod is ready.
         return is_same_name(&server.host, host.name).then_some(true);
     }
-    // A name with further addresses stands for several nodes.
+    // A host name that also resolves to addresses other than this node's stands for several nodes.
     let own = server.listener_host.as_deref().map(resolve);
     let is_own =
         |address: &IpAddr| own.as_ref().map_or_else(|| is_local(*address), |own| own.contains(address));

@@ -16,7 +16,7 @@ const PRODUCER_IDLE_MS: i64 = 5 * 60 * 1000;
 /// A connection that made progress more recently is never closed for its socket queues.
 const STALLED: Duration = Duration::from_secs(1);
 const EVICT_IDS_EVERY: Duration = Duration::from_millis(250);
-/// Reclaiming walks all groups, so it also pauses for this multiple of the time that it took.
+/// Reclaiming group memory visits all groups, so it then pauses for this multiple of the time that it took.
 const RECLAIM_GROUPS_EVERY: (Duration, u32) = (Duration::from_secs(2), 50);
 const REPORT_GROUPS_EVERY: Duration = Duration::from_secs(60);
 
@@ -87,7 +87,8 @@ pub(super) fn limit_socket_buffers(broker: &Broker) {
             "closing stalled connection {id} from {peer}: sockets hold {total} of {limit} bytes"
         );
         broker.telemetry.limit_reached(keys::SOCKET_BUFFERS_MAX_BYTES.name, &what);
-        // Without the reset, the kernel frees the queue when its own timeout ends.
+        // Close the connection with a TCP reset. Without that, the kernel frees the socket's queue only when its own timeout
+        // ends.
         let _ = connection.transport().map(|transport| transport.reset_on_close());
         broker.network.registry.close(id);
         total -= queued;

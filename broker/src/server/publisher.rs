@@ -60,7 +60,7 @@ impl Publisher for ServerPublisher {
         let broker = &self.broker;
         let mut assignments = std::mem::take(&mut *broker.metadata.pending_assignments.lock());
         let later = assignments.split_off(assignments.len().min(ASSIGNED_AT_ONCE));
-        // A partition that was deleted meanwhile needs no directory.
+        // A partition that was deleted meanwhile needs no record of its log directory.
         assignments.retain(|(topic, index, _)| image.topics().partition(*topic, *index).is_some());
         broker.metadata.pending_assignments.lock().extend(later);
         let config = broker.config.load();
@@ -100,7 +100,8 @@ impl Broker {
             || !delta.brokers_changed.is_empty()
             || old.cluster().controllers() != new.cluster().controllers();
         let has_new_release = has_upgrade && self.follow_release(new);
-        // Setting a reference again rotates the secret behind it.
+        // Resolve config provider references again whenever a broker config is written: setting the same reference again is
+        // how its secret is rotated.
         let reads_references = new.configs().has_broker_records_since(old.configs())
             && self.config.load().has_dynamic_references();
         if delta.is_empty() && !has_new_release && !reads_references {
@@ -288,7 +289,8 @@ impl Broker {
         } else if served.is_err_and(|code| code != ErrorCode::KAFKA_STORAGE_ERROR) {
             let name = TopicPartition::new(Arc::clone(&topic.name), index);
             match self.open_partition(image, &topic, state, false) {
-                // This error is logged once for the whole directory.
+                // A failed log directory is not logged for each partition, because it is logged once for the whole
+                // directory.
                 Ok(())
                 | Err(Offline::DirectoryFailed | Offline::Storage(StorageError::HomeOffline { .. })) => {}
                 Err(Offline::Refused(refusal)) => {
@@ -382,7 +384,8 @@ impl Broker {
         Some(outcome)
     }
 
-    /// `leader` is from [`Partition::hand_over`].
+    /// Opens the replica that continues after a partition's log was replaced. `leader` is the former replica's leader state,
+    /// from [`Partition::hand_over`].
     fn open_successor(
         &self,
         image: &MetadataImage,

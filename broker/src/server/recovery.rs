@@ -28,7 +28,7 @@ struct Claims<'a> {
     removed_topics: HashSet<Uuid>,
     /// The log configs by topic id, resolved once for each topic.
     configs: parking_lot::Mutex<HashMap<Uuid, Arc<LogConfig>>>,
-    /// `None` on a standalone server, which has every partition.
+    /// The memory charge for a cluster member's replicas. `None` on a standalone server, which opens every partition.
     replicas: Option<&'a ReplicaMemory>,
 }
 

@@ -25,7 +25,8 @@ pub(super) fn of_kafka(config: &BrokerConfig, image: &MetadataImage) -> Option<R
 fn is_formatted_for_3_9(config: &BrokerConfig) -> bool {
     let (disk, dir) = (Disk::new(), config.metadata_log_dir());
     let dir = Path::new(&dir);
-    // Kafka writes the date in the second comment line, and weir writes its own name.
+    // The second comment line of `meta.properties` shows who wrote the file: Kafka writes the date there, and weir its own
+    // name.
     let is_kafkas = |bytes: Vec<u8>| bytes.starts_with(b"#\n#") && !bytes.starts_with(b"#\n#weir");
     let is_for_3_9 = |image: MetadataImage| image.features().metadata_version() <= origin::LEVEL_OF_3_9;
     !config.is_cluster_member()
@@ -65,7 +66,8 @@ pub(super) fn warn_of_broker(config: &BrokerConfig) {
 
 /// Warns of a topic's values that could not be set today, and of a limit on timestamps that is not enforced.
 pub(super) fn warn_of_topic(config: &BrokerConfig, topic: &str, overrides: &ConfigMap) {
-    // Kafka 3.9 accepts every stored value that applies.
+    // A node that follows Kafka 3.9 needs no warning about stored topic configs, because that release accepts every stored
+    // value that applies.
     if config.release() != Release::Kafka3_9 {
         TopicConfig::stored_warnings(overrides).for_each(|warning| tracing::warn!(topic, "{warning}"));
     }

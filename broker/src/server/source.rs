@@ -39,7 +39,7 @@ pub(super) struct Registered {
     pub(super) removed_topics: HashSet<Uuid>,
 }
 
-/// The source after the registration, before it publishes.
+/// The source of cluster metadata after the broker's registration, before it publishes changes.
 pub(super) enum PendingSource {
     Standalone {
         role: Arc<StandaloneRole>,
@@ -149,8 +149,8 @@ impl PendingSource {
     pub(super) fn run(self, broker: &Arc<Broker>) -> Result<RunningSource, ServerError> {
         match self {
             Self::Standalone { role, log, queue, charge } => {
-                // The survey treats every transaction without a local coordinator as abandoned, which is true only on a
-                // standalone server.
+                // The startup survey of transactions treats every one without a local coordinator as abandoned, which is
+                // true only on a standalone server.
                 broker.coordinators.transactions.survey(&broker.replicas.topics);
                 let policy = SnapshotPolicy::of(&broker.config.load());
                 let publisher = ServerPublisher { broker: Arc::clone(broker), role: Arc::clone(&role) };
@@ -184,7 +184,7 @@ impl RunningSource {
                     tracing::warn!("cannot record the controlled shutdown in the metadata log: {error}");
                 }
                 role.controller.stop().await;
-                // The thread confirms the stop as its last step.
+                // Joining the controller's thread is quick, because the thread confirms the stop as its last step.
                 let _ = thread.join();
             }
             Self::Cluster(membership) => drop(membership),

@@ -47,7 +47,8 @@ pub(super) fn metadata_log_options(config: &BrokerConfig, was_clean: bool) -> Op
         config: Arc::new(LogConfig {
             segment_bytes: config.get(keys::METADATA_LOG_SEGMENT_BYTES).max(0) as u32,
             segment_ms: config.get(keys::METADATA_LOG_SEGMENT_MS),
-            // The log is trimmed only by moving the log start past what a snapshot covers.
+            // The metadata log has no retention limits. It is trimmed only by moving the log start past what a snapshot
+            // covers.
             retention_bytes: -1,
             retention_ms: -1,
             ..LogConfig::default()

@@ -352,7 +352,7 @@ impl Assembled {
         // started yet.
         references::check(&broker.config.load()).map_err(ServerError::Metadata)?;
         if broker.layout().plan.limit > broker.config.load().memory_budget_bytes() {
-            // The dynamic value that the broker started with was deleted or lowered meanwhile.
+            // The broker started with a raised memory budget whose dynamic config was deleted or lowered meanwhile.
             broker.follow_budget(BrokerConfig::clone(&broker.config.load()));
         }
         Ok(Applied { has_scram_users: !image.security().credentials().is_empty(), idle })
@@ -397,7 +397,8 @@ impl Running {
             let watching = membership::watch(Arc::clone(broker), Arc::clone(&member.cluster));
             tasks.push(broker.lifecycle.failure.watch(membership::PART, watching));
             if unless(interrupted, membership::unfence(broker, &member.cluster)).await.is_err() {
-                // The caller learns of a failure from `failed`, and closes the logs.
+                // Return the server even if it was not unfenced: the caller learns of a failure from `Server::failed`, and
+                // closes the logs.
                 return Ok(server);
             }
         }

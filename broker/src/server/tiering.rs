@@ -43,7 +43,8 @@ fn is_enabled(config: &BrokerConfig) -> bool {
     config.get(keys::REMOTE_LOG_STORAGE_SYSTEM_ENABLE)
 }
 
-/// `None` while tiered storage is disabled. A store that startup will refuse counts as S3.
+/// The kind of the configured remote store, or `None` while tiered storage is disabled. A store that startup will refuse
+/// counts as S3.
 fn store_kind(config: &BrokerConfig) -> Option<StoreKind> {
     is_enabled(config).then(|| match tiering::store_location(config) {
         Ok(StoreLocation::Directory(_)) => StoreKind::File,
@@ -182,11 +183,13 @@ pub(super) async fn open(
         refuse_unrecorded_history(config, logs, image)?;
     }
     if config.is_cluster_member() {
-        // The segments may have expired while this broker was down. A leader checks again, with current metadata.
+        // On a cluster member, missing remote segments cause only a warning: they may have expired while this broker was
+        // down. A partition's leader checks again, with current metadata.
         if let Some(reason) = other_layout(&store, &loaded).await {
             tracing::warn!("unless they were deleted while this broker was down, {reason}");
         }
-        // The remote logs of deleted and untiered topics are found only here. Their segments are read from the leaders.
+        // Keep the list of remote logs, because those of deleted and no longer tiered topics are found only here. Empty
+        // their segment tables, which are read again from the metadata topic's leaders.
         for partition in loaded.partitions.values_mut() {
             partition.table = tables.empty();
         }

@@ -29,7 +29,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(250);
 /// After failing for this long, dead letters are written without a copy of their records. After twice as long, they
 /// are dropped.
 const COPY_TIMEOUT: Duration = Duration::from_secs(30);
-/// A batch takes no further record at this size.
+/// A batch of dead letters takes no further record once it has this many bytes.
 const BATCH_BYTES: usize = 64 * 1024;
 /// The memory for an attempt while it waits for a connection or for replication. A slow topic can make one wait in
 /// each partition.

@@ -103,7 +103,8 @@ async fn persist(broker: &Broker, leader: &ShareLeader) -> Result<Infallible, Er
         let deadline = Some(Instant::now() + CHECK_EVERY);
         match broker.coordinators.share_states.call(&leader.key, &StateCommand::Write(update), deadline).await
         {
-            // The coordinator may lack memory, and later acknowledgements can make the state smaller.
+            // Retry the write of share state: the coordinator may lack memory, and later acknowledgements can make the state
+            // smaller.
             Err(ErrorCode::COORDINATOR_NOT_AVAILABLE) => continue,
             outcome => drop(outcome?),
         }

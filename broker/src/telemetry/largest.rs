@@ -106,14 +106,15 @@ pub(crate) struct Sizes {
     pub(crate) batch_bytes: u32,
     /// When the largest request came.
     pub(crate) largest_at_ms: i64,
-    /// Requests of at least [`Sizes::count_min_bytes`]. Counting all would hide how rare the large ones are.
+    /// The number of the sender's requests of at least [`Sizes::count_min_bytes`]. Counting all would hide how rare the
+    /// large ones are.
     pub(crate) count: u64,
     /// When the last counted request arrived.
     pub(crate) last_at_ms: i64,
 }
 
 impl Sizes {
-    /// The largest request, rounded down to a power of two.
+    /// The size of the sender's largest request, rounded down to a power of two.
     pub(crate) fn count_min_bytes(&self) -> u32 {
         1 << self.request_bytes.max(1).ilog2()
     }
@@ -253,7 +254,7 @@ impl LargestRequests {
             let sender = || Arc::clone(shared.get_or_insert_with(|| Arc::new(Sender::of(&seen))));
             periods.current[kind].record(&seen, MAX_ROWS[kind], sender);
         }
-        // An oversized request is never read, and its size may be any four bytes.
+        // An oversized request does not count as the largest: it is never read, and its declared size may be any four bytes.
         if seen.outcome != Outcome::Oversized {
             table.largest_since_tick_bytes = table.largest_since_tick_bytes.max(seen.request_bytes);
         }

@@ -32,7 +32,7 @@ pub(crate) struct Traffic {
     /// Reads of partitions, the failed ones included.
     pub(crate) fetches: Counter,
     pub(crate) failed_fetches: Counter,
-    /// In a topic's counters, a reference to the counters of all topics.
+    /// In a topic's traffic counters, a reference to the broker-wide counters of all topics.
     total: OnceLock<Arc<Traffic>>,
 }
 
@@ -360,7 +360,7 @@ impl Api {
         self.parts.iter().zip(parts).for_each(|(times, part)| times.note(part));
     }
 
-    /// Requests by version.
+    /// The request counts of one API, by version.
     pub(crate) fn by_version(&self) -> impl Iterator<Item = (i16, u64)> {
         (self.first_version..).zip(self.versions.iter().map(|count| count.load(Ordering::Relaxed)))
     }

@@ -5,7 +5,7 @@ use std::fmt::Display;
 
 use parking_lot::Mutex;
 
-/// A reason may quote a peer or a store, so its length is limited.
+/// The length limit of a problem's reason, which may quote a peer or a remote store.
 const MAX_REASON_BYTES: usize = 1024;
 
 /// The current problems: one reason for each kind, so their number is fixed by the code.

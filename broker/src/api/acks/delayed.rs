@@ -16,15 +16,16 @@ use crate::replica::append::Uncommitted;
 use crate::runtime::lease_while_holding;
 use crate::telemetry::metrics::RequestTimes;
 
-/// Bytes leased for a request with a short response: its state, its first batches, and the task that
-/// responds.
+/// Bytes leased for a delayed Produce request with a short response. They cover the request's state, the entries of its
+/// first batches, and the task that responds.
 pub(in crate::api) const DELAYED_BYTES: u64 = 2560;
-/// Batches that [`DELAYED_BYTES`] covers.
+/// The number of batches that a delayed Produce response can track within its fixed lease, [`DELAYED_BYTES`].
 pub(super) const FREE_BATCHES: usize = 8;
-/// The memory for one batch: its entries in the delayed response, in the watch and among its partition's watchers. The last
-/// two lists grow by doubling.
+/// The memory for tracking one uncommitted batch: its entries in the delayed response, in the response's list of watched
+/// partitions, and in its partition's list of watchers. The last two lists grow by doubling.
 pub(super) const BATCH_BYTES: usize = size_of::<Batch>() + 4 * size_of::<usize>();
-/// How often a response that occupies `replies` checks whether others need that memory.
+/// How often a delayed Produce response that holds memory of the `replies` budget checks whether other requests need that
+/// memory.
 const CHECK_MEMORY_EVERY: Duration = Duration::from_millis(250);
 
 struct Batch {
@@ -40,19 +41,20 @@ pub(in crate::api) struct DelayedProduce {
     header: ResponseHeader,
     batches: Vec<Batch>,
     timeout: Duration,
-    /// When the last batch was appended.
+    /// When the last batch of the Produce request was appended.
     began: Instant,
     /// Counts this request in the purgatory size while it is held.
     waiting: Option<Arc<()>>,
-    /// Lease from `replies` for a batch list longer than [`FREE_BATCHES`].
+    /// Memory from the `replies` budget for the list of uncommitted batches, if it is longer than [`FREE_BATCHES`].
     list_lease: Option<Lease>,
-    /// Whether the response's memory could not be moved from `replies` to `streams`.
+    /// Whether the response still holds memory of the shared `replies` budget, because it could not move to the Produce
+    /// requests' own budget, `streams`.
     occupies_replies: bool,
     lease: Lease,
 }
 
 impl DelayedProduce {
-    /// `lease` holds [`DELAYED_BYTES`] of `streams`.
+    /// Creates a delayed Produce response without batches. `lease` must hold [`DELAYED_BYTES`] of the `streams` budget.
     pub(in crate::api) fn new(header: ResponseHeader, lease: Lease) -> Box<Self> {
         Box::new(Self {
             response: Response::default(),
@@ -72,13 +74,14 @@ impl DelayedProduce {
         self.timeout = Duration::from_millis(timeout_ms.max(0) as u64);
     }
 
-    /// Whether [`DelayedProduce::grow`] must precede the next batch.
+    /// Whether the list of uncommitted batches is full, so that [`DelayedProduce::grow`] must be called before another is
+    /// added.
     pub(in crate::api) fn is_full(&self) -> bool {
         self.batches.len() >= self.batches.capacity().max(FREE_BATCHES)
     }
 
-    /// Doubles the capacity of the list of batches. While the request is read, the list is charged like the response that it
-    /// belongs to.
+    /// Doubles the capacity of the list of uncommitted batches. While the Produce request is read, the list's memory is
+    /// charged like that of its response.
     pub(in crate::api) async fn grow(&mut self, replies: &Budget) -> Result<(), ConnectionError> {
         let count = self.batches.len();
         let holder = Holder::new("reply", self.header.connection);
@@ -99,7 +102,7 @@ impl DelayedProduce {
         !self.batches.is_empty()
     }
 
-    /// Starts the request's timeout, once the request has been read and appended.
+    /// Starts the Produce request's replication timeout. Call it once the request has been read and appended.
     pub(in crate::api) fn begin(&mut self, broker: &Broker, response: Response, local_us: u32) {
         (self.response, self.took.local_us, self.began) = (response, local_us, Instant::now());
         self.waiting =
@@ -114,7 +117,7 @@ impl DelayedProduce {
         }
     }
 
-    /// Whether the response holds memory that other kinds of requests need too.
+    /// Whether the delayed response holds memory of the `replies` budget, which other kinds of requests need too.
     pub(super) fn occupies_replies(&self) -> bool {
         self.occupies_replies
     }

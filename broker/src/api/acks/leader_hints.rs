@@ -10,11 +10,11 @@ use crate::api::response::{Response, ResponseHeader, count};
 use crate::broker::Broker;
 
 const FIRST_WITH_HINTS: i16 = 10;
-/// Bytes of decoded values for each byte of a response.
+/// The memory that a decoded Produce response may take for each of its encoded bytes.
 const DECODE_FACTOR: usize = 8;
 
-/// `encoded` with `current_leader` and `node_endpoints`, charged to `lease`. `None` if there is nothing to add or no memory for it:
-/// the client then asks for metadata.
+/// Returns the Produce response `encoded` with the fields `current_leader` and `node_endpoints` added, and charges its
+/// memory to `lease`. Returns `None` if there is nothing to add or no memory for it; the client then asks for metadata.
 pub(super) fn add(
     broker: &Broker,
     listener: usize,

@@ -42,7 +42,8 @@ struct Shared {
 #[derive(Default)]
 struct Queue {
     waiting: VecDeque<Box<DelayedProduce>>,
-    /// The responses in `waiting` plus those that the task has taken. The task ends when this reaches 0.
+    /// The number of unsent Produce responses: those in the queue plus those that the sending task has taken. That task ends
+    /// when this reaches 0.
     unsent: u16,
     /// The connection resumes reading once at most this many responses are unsent.
     resume_at: u16,
@@ -59,7 +60,7 @@ impl Pipeline {
         self.0.is_some()
     }
 
-    /// Sends the response after all earlier ones, once it is complete.
+    /// Queues a delayed Produce response. It is sent once it is complete and all earlier responses are sent.
     pub(in crate::api) fn push(
         &mut self,
         broker: &Arc<Broker>,
@@ -129,7 +130,8 @@ impl Shared {
         self.queue.lock().waiting.pop_front()
     }
 
-    /// Counts a response as sent. Returns the next one, which is `taken` if the task has it already.
+    /// Counts a delayed Produce response as sent, and returns the next one. `taken` is that next response if the sending
+    /// task has already removed it from the queue.
     fn advance(&self, taken: Option<Box<DelayedProduce>>) -> Option<Box<DelayedProduce>> {
         let mut queue = self.queue.lock();
         queue.unsent -= 1;
@@ -149,7 +151,7 @@ impl Shared {
     }
 }
 
-/// The task that sends the responses.
+/// The task that sends a connection's delayed Produce responses.
 struct Responder {
     broker: Arc<Broker>,
     transport: Arc<Transport>,
@@ -192,7 +194,7 @@ mod tests {
     use crate::api::response::FREE_RESPONSE_BYTES;
     use crate::runtime::task::task_bytes;
 
-    /// The shared queue and its reference counts.
+    /// The size of the shared queue of delayed responses, with its reference counts.
     const REMAINDER_BYTES: usize = size_of::<Shared>() + 16;
 
     #[test]
@@ -200,7 +202,8 @@ mod tests {
         fn size_of_task<A, B, F>(_: fn(A, B) -> F) -> usize {
             size_of::<F>()
         }
-        // The waker, the entry in the queue, and the timer of a lingering connection.
+        // The lease must also cover the task's waker, the response's entry in the queue, and the timer of a closing
+        // connection.
         const OTHERWISE_BYTES: usize = 64 + 32 + 256;
         let sum = task_bytes(size_of_task(Responder::run))
             + size_of::<DelayedProduce>()

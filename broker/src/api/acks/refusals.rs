@@ -28,18 +28,20 @@ pub(in crate::api) struct Refusals {
 }
 
 impl Refusals {
-    /// Forgets the oldest request.
+    /// Starts tracking the refused batches of a new Produce request, and forgets those of the oldest request.
     pub(in crate::api) fn begin_request(&mut self) {
         self.recent.copy_within(..IN_FLIGHT - 1, 1);
         self.recent[0] = 0;
     }
 
-    /// Replaces a sequence error if it is the first of its partition for a while, or can be in flight with a refused batch.
+    /// Replaces OUT_OF_ORDER_SEQUENCE_NUMBER with a retriable error if the partition has had no such error for a while, or
+    /// if the batch may have been in flight together with a refused one.
     pub(in crate::api) fn review(&mut self, topic: Uuid, index: i32, response: &mut PartitionResponse) {
         self.review_at(topic, index, response, now_ms);
     }
 
-    /// Reviews the result of a batch. The clock is read only if the result is a sequence error.
+    /// Decides whether a batch's sequence error is replaced with a retriable error. The clock is read only if there is a
+    /// sequence error.
     fn review_at(
         &mut self,
         topic: Uuid,
@@ -76,7 +78,7 @@ mod tests {
     const GAP: ErrorCode = ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER;
     const RETRY: ErrorCode = ErrorCode::NOT_LEADER_OR_FOLLOWER;
 
-    /// The response to a request with one batch, whose append had the result `code`.
+    /// Returns the error code that the producer gets for a request with one batch, whose append had the result `code`.
     fn respond(refusals: &mut Refusals, index: i32, code: ErrorCode, seconds: i64) -> ErrorCode {
         let mut response = PartitionResponse::code(code);
         refusals.begin_request();
@@ -84,7 +86,7 @@ mod tests {
         response.error_code
     }
 
-    /// How often a batch with a gap gets a retriable error before its real one.
+    /// Counts how often a batch with a sequence gap gets a retriable error before it gets the sequence error.
     fn retries(refusals: &mut Refusals, index: i32, seconds: i64) -> usize {
         (0..100).take_while(|_| respond(refusals, index, GAP, seconds) == RETRY).count()
     }

@@ -127,7 +127,7 @@ pub(in crate::api) async fn stream(
             if let Some(uncommitted) = response.uncommitted.take().or_else(|| target.redirected(&response)) {
                 match (uncommitted.outcome(), &mut delayed, &responses.bytes) {
                     (None | Some(ErrorCode::NOT_LEADER_OR_FOLLOWER), Some(delayed), Some(bytes)) => {
-                        // The error code follows the partition's index.
+                        // In a Produce response, a partition's error code follows its 4-byte index.
                         delayed.push(uncommitted, bytes.position() + 4);
                     }
                     (outcome, ..) => response.error_code = outcome.unwrap_or(ErrorCode::UNKNOWN_SERVER_ERROR),
@@ -183,7 +183,8 @@ impl Target<'_> {
         self.topic.as_ref().ok().map(|topic| &*topic.traffic)
     }
 
-    /// The refused batch, if its producer has to wait until the partition's new leader is ready.
+    /// If a batch was refused with NOT_LEADER_OR_FOLLOWER and that error must be delayed until the partition's new leader is
+    /// ready, returns the batch to wait on.
     fn redirected(&self, response: &PartitionResponse) -> Option<Uncommitted> {
         let topic =
             self.topic.as_ref().ok().filter(|_| response.error_code == ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
@@ -324,7 +325,7 @@ impl Responses<'_> {
         }
     }
 
-    /// Like [`Responses::put`], for an encoder that cannot fail.
+    /// Appends to the Produce response as [`Responses::put`] does, with an encoder that cannot fail.
     async fn write(&mut self, encode: impl Fn(&mut dyn Sink)) -> Result<(), ConnectionError> {
         self.put(|w| {
             encode(w);

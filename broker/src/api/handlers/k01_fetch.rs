@@ -39,19 +39,20 @@ const MOST_RECORD_BYTES: i32 = i32::MAX - (512 << 20);
 
 /// From this version on a consumer may read from followers (KIP-392).
 const FIRST_WITH_RACK: i16 = 11;
-/// `replica_id` of a tool that compares replicas.
+/// The `replica_id` that a tool for comparing replicas sends in its Fetch requests.
 const DEBUGGER: i32 = -2;
 /// Longest name of a topic.
 const MAX_NAME_BYTES: usize = 249;
-/// The part of [`WAITING_BYTES`] that is for the partitions of a fetch without a session.
+/// The part of a waiting fetch's fixed charge, [`WAITING_BYTES`], that covers its list of partitions if it has no fetch
+/// session.
 pub(crate) const PREPAID_BYTES: usize = 192;
-/// Plans up to this size do not wait for larger ones.
+/// A fetch whose planned response needs at most this much memory does not queue for memory behind larger ones.
 const SMALL_PLAN_BYTES: u64 = 16 * 1024;
 /// The throttle time of a response to a fetch that was not allowed to wait.
 const THROTTLE: Duration = Duration::from_millis(500);
 
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, ConnectionError> {
-    // The check of each fetch plan also covers responses that name no topic.
+    // Fetch is authorized each time its response is planned. That check also covers responses that name no topic.
     request.authorized();
     let broker = Arc::clone(&request.broker);
     let fetch = request.decode(FetchRequest::decode)?;
@@ -134,7 +135,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
         }
         drop(plan);
         let (began, _counted) = (Instant::now(), broker.telemetry.metrics.waiting_fetch());
-        // The fetch is planned once more, even after a timeout.
+        // The fetch checks its partitions for records once more, even if the wait has timed out.
         if tokio::time::timeout_at(params.deadline.into(), changes.wait()).await.is_err() {
             broker.telemetry.metrics.expired_fetches.inc();
         }
@@ -142,7 +143,8 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
     }
 }
 
-/// A broker in a consumer's rack, if the consumer is to be sent there. The broker represents the rack while the fetch waits.
+/// Returns a broker in the consumer's rack, if the consumer is to be redirected to that rack. While the fetch waits, it
+/// keeps that broker's registration in place of the rack's name.
 fn neighbour(broker: &Broker, rack: &str) -> Option<Arc<RegisterBrokerRecord>> {
     let selects = broker.role.member().is_some_and(|member| member.leaders.selects_by_rack);
     if !selects || rack.is_empty() || broker.node.rack.as_deref() == Some(rack) {
@@ -214,7 +216,7 @@ fn authorize(request: &Request, is_follower: bool) -> impl Fn(&TopicKey) -> Resu
 }
 
 impl FetchParams {
-    /// `quota_bytes` is the largest response that the client's quota allows.
+    /// Derives the limits of a fetch from its request. `quota_bytes` is the largest response that the client's quota allows.
     fn new(request: &Request, fetch: &FetchRequest, quota_bytes: u64) -> Self {
         let max_bytes =
             fetch.max_bytes.min(request.broker.network.fetch_max_bytes).clamp(0, MOST_RECORD_BYTES) as u64;
@@ -223,7 +225,7 @@ impl FetchParams {
             connection: request.connection.id,
             version: request.version,
             read_committed: fetch.isolation_level == 1,
-            // A minimum above the response's maximum could never be reached.
+            // Cap the fetch's `min_bytes` at the response's maximum size, because a larger minimum could never be reached.
             min_bytes: (fetch.min_bytes.max(0) as u64).min(max_bytes),
             max_bytes,
             deadline: Instant::now() + Duration::from_millis(fetch.max_wait_ms.max(0) as u64),
@@ -260,7 +262,8 @@ impl Needs {
             // Without a session, the request itself is charged for its partition list.
             Context::Sessionless(_) => (count, count * (size_of::<Cached>() + POSITION_BYTES) + names),
         };
-        // Count the results of the response being built, plus the few that the list started with.
+        // Count the memory of the response's partition results, plus that of the few entries with which their list was first
+        // allocated.
         let results = (most + FEW_RESULTS) * RESULT_BYTES + names.min(most * MAX_NAME_BYTES);
         Needs {
             plan_bytes: (RESPONSE_BYTES + results + own) as u64,
@@ -273,7 +276,7 @@ impl Needs {
 fn may_wait(request: &Request, needs: Needs) -> Option<Lease> {
     let waiting = &request.broker.memory.budgets.waiting;
     let holder = Holder::new("waiting fetch", request.connection.id);
-    // Large requests must leave a quarter of the budget to requests of the usual size.
+    // Large fetches must leave a quarter of the budget for waiting requests to fetches of the usual size.
     let is_large = needs.waiting_bytes > 2 * WAITING_BYTES;
     let fits = !is_large || waiting.used() + needs.waiting_bytes <= waiting.limit() / 4 * 3;
     let lease = fits.then(|| waiting.try_lease(needs.waiting_bytes, holder).ok()).flatten();
@@ -309,7 +312,7 @@ fn over_quota(request: &Request, context: &Context) -> Result<Response, Connecti
     Response::small(request.header(), |w| response.encode(w, request.version))
 }
 
-/// The response to a session whose partitions cannot be read now.
+/// The response to a Fetch request whose session's partitions cannot be read now.
 async fn empty_response(
     request: &Request,
     context: &Context,

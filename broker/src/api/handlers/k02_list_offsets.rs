@@ -30,7 +30,7 @@ const EARLIEST_LOCAL: i64 = -4;
 const LATEST_TIERED: i64 = -5;
 const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
-/// From this version on a client knows that an offset may not be available for a while.
+/// From this version of ListOffsets on, a client knows that an offset may be temporarily unavailable.
 const FIRST_WITH_NOT_AVAILABLE: i16 = 5;
 /// "No offset" and "no timestamp" in a response.
 const NONE: i64 = -1;
@@ -41,7 +41,7 @@ const CONSUMER: i32 = -1;
 const DEBUGGER: i32 = -2;
 const READ_COMMITTED: i8 = 1;
 
-/// What is found for one partition.
+/// The offset, timestamp and leader epoch that ListOffsets has found for one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Found {
     offset: i64,
@@ -120,7 +120,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
     Ok(Some(request.respond(|w| response.encode(w, request.version)).await?))
 }
 
-/// Memory of the offsets in a response of version 0, and of the list that each partition's are taken from.
+/// The memory for the segment offsets in a ListOffsets v0 response, and for the temporary list of one partition's segments.
 fn segment_lists_bytes(request: &Request, asked: &ListOffsetsRequest) -> usize {
     let (mut returned, mut longest) = (0, 0);
     for topic in &asked.topics {
@@ -197,7 +197,7 @@ fn repeated(asked: &ListOffsetsRequest) -> Vec<(&str, i32)> {
     names.chunk_by(|a, b| a == b).filter(|same| same.len() > 1).map(|same| same[0]).collect()
 }
 
-/// The first version that knows a special timestamp.
+/// The first version of ListOffsets that supports a given special timestamp.
 fn first_version(timestamp: i64) -> Option<i16> {
     match timestamp {
         0.. | LATEST | EARLIEST => Some(1),
@@ -226,7 +226,8 @@ async fn find_offset(
     if !(role.is_leader || (asked.replica_id == DEBUGGER && partition.is_replicated())) {
         return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
     }
-    // Offsets must not go back after an election (KIP-207). This is checked before the high watermark is read.
+    // A new leader must not return offsets below those that its predecessor returned (KIP-207). That is checked before the
+    // high watermark is read.
     let is_behind = asked.replica_id == CONSUMER && !partition.has_current_high_watermark();
     let last_fetchable = match (asked.replica_id, asked.isolation_level) {
         (CONSUMER, READ_COMMITTED) => partition.last_stable_offset().get(),
@@ -272,7 +273,8 @@ async fn find_offset(
     }
 }
 
-/// `waits` is whether the request has already moved to the budget of waiting requests.
+/// Looks up the offset for a timestamp in a partition. `waits` tracks whether the request's memory has already moved to the
+/// budget of waiting requests.
 async fn look_up(
     request: &mut Request,
     waits: &mut bool,

@@ -108,7 +108,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
     Ok(Some(request.respond_in_parts(count, 0, encode).await?))
 }
 
-/// The topic that is asked for, unless its id is unknown.
+/// The ACL resource of a topic that a Metadata request asks for, or `None` if it asks for an unknown topic id.
 fn resource<'a>(image: &'a MetadataImage, asked: &'a MetadataRequestTopic) -> Option<Resource<'a>> {
     match &asked.name {
         Some(name) if asked.topic_id.is_zero() => Some(Resource::Topic(name)),
@@ -155,7 +155,7 @@ async fn create_missing(
     Ok(())
 }
 
-/// Returns the next batch of missing topic names that may be created, and the rest of `asked`.
+/// Returns the next group of missing topics that may be auto-created, and the requested topics that remain to be checked.
 fn some_missing<'a>(
     image: &MetadataImage,
     asked: &'a [MetadataRequestTopic],
@@ -174,7 +174,7 @@ fn some_missing<'a>(
     (missing, &[])
 }
 
-/// The state from which the parts of a response are encoded.
+/// The state from which a Metadata response is encoded part by part.
 struct Body {
     access: Access,
     /// Whether missing topics were to be auto-created.

@@ -138,7 +138,7 @@ fn work_bytes(request: &Request, asked: &OffsetCommitRequest) -> usize {
 struct SplitCommit {
     /// The results that are decided without the coordinator.
     refused: Vec<OffsetCommitResponseTopic>,
-    /// The pending result for each topic of `command`.
+    /// The response entry for each topic whose offsets go to the coordinator, still awaiting the coordinator's result.
     accepted: Vec<OffsetCommitResponseTopic>,
     /// The offsets to send to the coordinator.
     command: Vec<OffsetCommitTopic>,

@@ -36,7 +36,7 @@ const NO_OFFSET: i64 = -1;
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, ConnectionError> {
     let asked = request.decode(OffsetFetchRequest::decode)?;
     let version = request.version;
-    // Groups are encoded one at a time, so lease for the largest.
+    // The response is encoded one group at a time, so lease memory only for the group with the most requested topics.
     let groups = asked.groups.iter().filter_map(|group| group.topics.as_ref().map(Vec::len));
     let most = groups.chain(asked.topics.as_ref().map(Vec::len)).max().unwrap_or(0);
     request.lease_more(most.saturating_mul(size_of::<AskedTopic<'_>>())).await?;

@@ -24,7 +24,7 @@ use crate::coordinators::share::SHARE_STATE_TOPIC;
 use crate::coordinators::transactions::TRANSACTION_STATE_TOPIC;
 use crate::security::authorizer::{denial_code, denial_message};
 
-/// From this version on a request names several keys.
+/// From this version on, a FindCoordinator request can name several keys.
 const FIRST_WITH_KEYS: i16 = 4;
 const FIRST_WITH_SHARE_KEYS: i16 = 6;
 /// Key type of a group.
@@ -33,7 +33,8 @@ const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
 /// Key type of a share group's partition.
 const SHARE: i8 = 2;
-/// The longest wait for partitions that are loading. After it, their groups respond that they are loading.
+/// The longest wait for coordinator partitions that are loading. After it, requests to their groups get
+/// COORDINATOR_LOAD_IN_PROGRESS.
 const LOADING_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, ConnectionError> {

@@ -14,7 +14,7 @@ use crate::coordinators::errors::{group_code, group_result};
 
 /// From this version on a request names several members.
 const FIRST_WITH_MEMBERS: i16 = 3;
-/// Memory of one member of a request: as a command and as a result.
+/// The memory for one member of a LeaveGroup request, in the coordinator's command and in the result.
 const MEMBER_BYTES: usize = 320;
 
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, ConnectionError> {

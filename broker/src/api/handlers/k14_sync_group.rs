@@ -72,7 +72,8 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
 }
 
 fn work_bytes(asked: &SyncGroupRequest) -> usize {
-    // The assignments are also copied into the group's state, the record and the record's batch.
+    // Count extra memory for the assignments, because they are also copied into the group's state, its record and that
+    // record's batch.
     asked.assignments.iter().map(|it| ASSIGNMENT_BYTES + it.member_id.len() + 4 * it.assignment.len()).sum()
 }
 

@@ -49,7 +49,8 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
                 list([group.group_id(), group.group_type(), group.state(), group.group_type()]);
             }
             match listed {
-                // This shard is skipped: its groups have another coordinator, or none for now.
+                // A coordinator shard that reports NOT_COORDINATOR is skipped: its groups have another coordinator, or none
+                // for now.
                 Ok(()) | Err(GroupError::NotCoordinator) => {}
                 Err(error) => code = group_code(&error),
             }

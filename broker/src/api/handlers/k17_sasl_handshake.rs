@@ -1,4 +1,5 @@
-//! SaslHandshake outside of a login, which `api/login.rs` serves: the listener has no SASL, or the session needs no renewal.
+//! Responds to a SaslHandshake that starts no login, because the listener has no SASL or the session needs no renewal.
+//! `api/login.rs` serves the handshake of a login.
 
 use weir_protocol::messages::{ErrorCode, SaslHandshakeResponse};
 

@@ -95,7 +95,8 @@ fn served(broker: &Broker, version: i16) -> ApiVersionsResponse {
             .collect(),
         supported_features: SUPPORTED_FEATURES
             .iter()
-            // Older clients fail on a lowest level of 0 (KAFKA-17492).
+            // Before ApiVersions v4, clients fail on a feature whose minimum level is 0, so such features are left out
+            // (KAFKA-17492).
             .filter(|feature| feature.min_level > 0 || version >= 4)
             .map(|feature| SupportedFeatureKey {
                 name: feature.name.to_string(),
@@ -122,7 +123,8 @@ fn offered(broker: &Broker, api: ApiKey, ours: VersionRange) -> Option<ApiVersio
     let (mut min, mut max) = (ours.min, ours.max);
     if let Some(member) = broker.role.member()
         && table::is_forwarded(api)
-        // Every controller has this API, so its versions show that there has been a connection.
+        // Every controller supports Envelope, so known Envelope versions show that this broker has connected to a
+        // controller.
         && member.cluster.link.versions(ApiKey::Envelope).is_some()
     {
         let theirs = member.cluster.link.versions(api)?;

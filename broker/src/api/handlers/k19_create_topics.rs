@@ -51,7 +51,7 @@ struct Outcome {
     replication_factor: i16,
 }
 
-/// Creates the topics and responds once they are served.
+/// Handles CreateTopics, and responds once the broker serves the new topics.
 pub(crate) async fn handle(
     mut request: Request,
     role: Arc<StandaloneRole>,
@@ -113,7 +113,7 @@ fn order(topics: &[CreatableTopic]) -> Vec<usize> {
     order
 }
 
-/// How many topics of `rest` go into the next command. Entries with the same name stay together.
+/// How many of the remaining topics go into the next command to the controller. Entries with the same name stay together.
 fn portion(asked: &CreateTopicsRequest, rest: &[usize]) -> usize {
     let (mut count, mut bytes) = (0, 0);
     let mut names: HashSet<&str> = HashSet::new();
@@ -151,7 +151,7 @@ async fn create(
     outcomes: &mut Vec<Outcome>,
 ) -> Result<(), ConnectionError> {
     let topics = || indexes.iter().filter_map(|index| asked.topics.get(*index));
-    // The lease is shared with the controller, which continues if the connection closes.
+    // The memory lease is shared with the controller, which goes on creating the topics if the connection closes.
     let work = Arc::new(request.lease_work_unless_small(topics().map(work_bytes).sum()).await?);
     let portion = CreateTopicsRequest {
         topics: topics().cloned().collect(),

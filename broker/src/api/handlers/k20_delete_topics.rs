@@ -19,7 +19,7 @@ use crate::security::authorizer::denial_message;
 /// The memory for one topic of a request: in the deduplication set, as a record and as a result.
 const TOPIC_BYTES: usize = 768;
 
-/// Deletes the topics and responds once they are no longer served.
+/// Handles DeleteTopics, and responds once the broker no longer serves the topics.
 pub(crate) async fn handle(
     mut request: Request,
     role: Arc<StandaloneRole>,

@@ -28,13 +28,14 @@ use crate::telemetry::audit::{Caller, audit};
 
 /// The low watermark of a partition whose records were not deleted.
 const NO_LOW_WATERMARK: i64 = -1;
-/// Followers report their log start with their next fetch; the request is rare, so it polls.
+/// How often DeleteRecords checks whether the followers have moved their log start, which they report with their next fetch.
+/// The request is rare, so polling is enough.
 const CHECK_EVERY: Duration = Duration::from_millis(20);
 
 /// A partition whose log start was moved, or why it was not.
 type Moved = Result<(Arc<Partition>, MovedLogStart), ErrorCode>;
 
-/// Responds once the new log starts are on the disk.
+/// Handles DeleteRecords, and responds once the new log start offsets are on disk.
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, ConnectionError> {
     let asked = request.decode(DeleteRecordsRequest::decode)?;
     let partitions: usize = asked.topics.iter().map(|topic| topic.partitions.len()).sum();
@@ -46,14 +47,15 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
     let timeout = Duration::from_millis(asked.timeout_ms.max(0) as u64);
     let broker = Arc::clone(&request.broker);
     let disk = first_disk(&broker, &asked);
-    // If no disk permit is granted, the log directory is hung, and its partitions get that error.
+    // If no permit for a disk call is granted, the log directory is hung. The deletion then fails for the partitions in that
+    // directory.
     let permit = OptionFuture::from(disk.as_ref().map(|disk| disk.syncs.admit())).await.and_then(Result::ok);
     let (access, caller) = (request.access(), Caller::of(&request.connection));
     let mut response = request.block(move || delete(&broker, &access, &caller, &asked)).await?;
     drop(permit);
     let waiting_lease;
     if request.broker.role.is_member() && !is_replicated(&request.broker, &mut response, false) {
-        // Without memory to wait, the request times out at once.
+        // If there is no memory for waiting on the followers, DeleteRecords times out at once.
         let holder = Holder::new(request.api.name(), request.connection.id);
         waiting_lease =
             request.broker.memory.budgets.waiting.try_lease(bytes as u64 + WAITING_BYTES, holder).ok();

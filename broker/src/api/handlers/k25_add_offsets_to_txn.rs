@@ -16,7 +16,8 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
     let asked = request.decode(AddOffsetsToTxnRequest::decode)?;
     let prepared = request.prepare_to_replicate();
     let broker = &request.broker;
-    // The client's next request, FindCoordinator, creates the topic if it is missing.
+    // If the offsets topic is missing, use its configured partition count. The client's next request, FindCoordinator,
+    // creates the topic.
     let count = broker.image().topics().by_name(OFFSETS_TOPIC).map(|topic| topic.partitions().len() as i32);
     let count = count.unwrap_or_else(|| broker.config.load().get(keys::OFFSETS_TOPIC_NUM_PARTITIONS));
     let partitions = Partitions::one(OFFSETS_TOPIC.into(), partition_for(&asked.group_id, count));

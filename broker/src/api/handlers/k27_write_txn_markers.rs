@@ -42,7 +42,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
         request.broker.coordinators.markers.write_all(&mut writes).await;
     }
     let mut codes = writes.iter().map(|write| write.code).collect::<Vec<_>>().into_iter();
-    // Kafka's coordinators retry only a few codes, this one among them.
+    // REQUEST_TIMED_OUT is one of the few errors after which Kafka's transaction coordinators resend a marker.
     let otherwise = permitted.err().unwrap_or(ErrorCode::REQUEST_TIMED_OUT);
     let mut response = WriteTxnMarkersResponse::default();
     for asked in asked.markers {

@@ -20,7 +20,7 @@ const FIRST_WITH_ABORTABLE: i16 = 4;
 const FIRST_WITH_EPOCH_BUMP: i16 = 5;
 /// From this version on, topics are identified by id, and clients know the errors of KIP-848.
 const FIRST_BY_ID: i16 = 6;
-/// The version of OffsetCommit whose rules apply.
+/// The version of OffsetCommit whose rules apply to the offsets of a TxnOffsetCommit request.
 const COMMIT_VERSION: i16 = 9;
 /// The memory for one offset while it is committed, excluding its names.
 const OFFSET_BYTES: usize = 512;
@@ -141,7 +141,8 @@ async fn commit(
         .admit(&asked.transactional_id, producer, slot.partition(), bumps_epoch)
         .await;
     let guard = admitted.map_err(|code| match code {
-        // The client would take NOT_COORDINATOR to refer to the group coordinator.
+        // Replace the transaction coordinator's NOT_COORDINATOR, because the client would take it to refer to the group
+        // coordinator.
         ErrorCode::NOT_COORDINATOR => ErrorCode::COORDINATOR_NOT_AVAILABLE,
         ErrorCode::CONCURRENT_TRANSACTIONS if !bumps_epoch => ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
         code => code,

@@ -1,4 +1,4 @@
-//! CreateAcls.
+//! The handler of CreateAcls, which adds ACLs to the cluster metadata.
 
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ pub(super) fn no_authorizer() -> ApiError {
     ApiError::new(ErrorCode::SECURITY_DISABLED, "No Authorizer is configured.")
 }
 
-/// Responds once the ACLs are durable and in force.
+/// Handles CreateAcls, and responds once the ACLs are durable and in force.
 pub(crate) async fn handle(
     mut request: Request,
     role: Arc<StandaloneRole>,

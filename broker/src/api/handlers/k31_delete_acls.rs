@@ -18,14 +18,14 @@ use crate::runtime::scheduling::yield_now;
 
 /// The memory for the result of one filter, including its message.
 const FILTER_BYTES: usize = 128;
-/// The memory for one match in a list that grows by doubling.
+/// The memory for one ACL that matches a filter, in a list that grows by doubling.
 const MATCH_BYTES: usize = 3 * size_of::<usize>();
 /// The memory for the record that removes one ACL, as a value and encoded.
 const RECORD_BYTES: usize = 640;
-/// Matches that may appear between the count and the controller's decision.
+/// Memory is leased for this many extra ACLs, because more may match between counting them and the controller's decision.
 const SPARE_MATCHES: usize = 8;
 
-/// Responds once the removal is durable and in force.
+/// Handles DeleteAcls, and responds once the removal of the ACLs is durable and in force.
 pub(crate) async fn handle(
     mut request: Request,
     role: Arc<StandaloneRole>,

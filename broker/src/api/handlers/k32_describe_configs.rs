@@ -37,8 +37,8 @@ const OTHER_BYTES: usize = 48 * 1024;
 /// The wire code of the config source `DYNAMIC_BROKER_LOGGER_CONFIG`.
 const LOGGER_SOURCE: i8 = 6;
 
-/// Described like configs, but only to a request that names them. `http.listener` is local by default, so this is how
-/// `weir cluster` reads a broker's memory.
+/// Memory gauges that DescribeConfigs returns like broker configs, but only to a request that names them. `http.listener` is
+/// local by default, so this is how `weir cluster` reads a broker's memory use.
 const MEMORY_GAUGES: [&str; 2] = ["memory.used.bytes", "memory.peak.bytes"];
 
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, ConnectionError> {
@@ -99,7 +99,8 @@ fn dynamic_bytes(config: &BrokerConfig) -> usize {
     configs.map(|(name, value)| DYNAMIC_BYTES + 4 * (name.len() + value.len())).sum()
 }
 
-/// The most memory that the overrides of any one of these resources add. List values may be long.
+/// The most memory that describing the config overrides of any one requested resource takes. It is computed because list
+/// values may be long.
 fn override_bytes(image: &MetadataImage, resources: &[DescribeConfigsResource]) -> usize {
     let overrides = resources
         .iter()
@@ -133,12 +134,12 @@ impl Describer {
             Ok(configs) => (ErrorCode::NONE, None, configs),
             Err((code, message)) => (code, message, Vec::new()),
         };
-        // Version 0 has this flag in place of the source, and no other version has it.
+        // Only DescribeConfigs v0 has the `is_default` flag; later versions have the config source in its place.
         let has_flag = self.version == 0;
         configs.iter_mut().for_each(|config| config.is_default &= has_flag);
         DescribeConfigsResult {
             error_code,
-            // Kafka sends an empty message here, never null.
+            // Without an error, Kafka sends an empty error message in a DescribeConfigs result, never null.
             error_message: Some(error_message.unwrap_or_default()),
             resource_type: resource.resource_type,
             resource_name: resource.resource_name.clone(),

@@ -71,7 +71,7 @@ async fn alter(broker: &Broker, path: &str, name: &TopicPartition, deadline: Ins
     if target.is_online() && target.is_cordoned() {
         return ErrorCode::INVALID_REPLICA_ASSIGNMENT;
     }
-    // The tool retries this code until a reassignment has created the replica.
+    // Kafka's reassignment tool retries after REPLICA_NOT_AVAILABLE until a reassignment has created the replica.
     let Some(log) = broker.replicas.logs.get(name) else {
         return ErrorCode::REPLICA_NOT_AVAILABLE;
     };

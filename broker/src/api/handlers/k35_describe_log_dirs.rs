@@ -44,7 +44,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
             Some(topics) => topics.iter().map(|topic| topic.partitions.len()).sum(),
         };
         leases.push(request.lease_work_unless_small(count.saturating_mul(LOG_BYTES)).await?);
-        // More logs may have been created during the wait for memory.
+        // More logs may have been created during the wait for memory. If so, the listing fails and is tried again.
         if let Some(logs) = list(&request.broker, asked.topics.as_deref(), count) {
             break logs;
         }
@@ -59,7 +59,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
     Ok(Some(request.respond_in_parts(pieces, 0, encode).await?))
 }
 
-/// The requested logs, or `None` if there are more than `most`.
+/// Lists the logs that DescribeLogDirs asks for. Returns `None` if their number exceeds `most`.
 fn list(broker: &Broker, asked: Option<&[DescribableLogDirTopic]>, most: usize) -> Option<Vec<Arc<Log>>> {
     let Some(topics) = asked else { return broker.replicas.logs.logs_at_most(most) };
     let names: BTreeSet<(&str, i32)> = topics
@@ -76,7 +76,7 @@ fn list(broker: &Broker, asked: Option<&[DescribableLogDirTopic]>, most: usize) 
 enum Piece {
     /// The fields before the topics of a directory.
     Dir { place: usize, topics: usize },
-    /// A topic, which consists of `count` logs starting at index `first`.
+    /// One topic of the response. It consists of `count` entries of the sorted list of logs, starting at index `first`.
     Topic { first: usize, count: usize },
     /// The response fields that follow the topic list of a log directory.
     End { place: usize },
@@ -90,7 +90,7 @@ struct Dir {
     is_cordoned: bool,
 }
 
-/// A log or, with `future`, its copy in the directory that it moves to.
+/// A replica in the response: a partition's log or, if `future` is set, its copy in the log directory that it is moving to.
 struct Replica {
     log: Arc<Log>,
     future: Option<Arc<PlannedMove>>,
@@ -112,7 +112,8 @@ impl Replica {
         DescribeLogDirsPartition {
             partition_index: self.name().partition(),
             partition_size: signed(copied),
-            // Only a future log lags. Files are copied, not records, so it is estimated from the sizes.
+            // Only a future log, the copy of a replica that is moving, has a lag. A move copies files, not records, so the
+            // lag is estimated from their sizes.
             offset_lag: (offsets as f64 * (whole - copied) as f64 / whole.max(1) as f64).ceil() as i64,
             is_future_key: self.future.is_some(),
             ..DescribeLogDirsPartition::default()

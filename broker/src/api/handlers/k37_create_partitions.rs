@@ -19,7 +19,7 @@ const TOPIC_BYTES: usize = 1024;
 /// The memory for the manual assignment of one partition.
 const ASSIGNMENT_BYTES: usize = 128;
 
-/// Adds the partitions and responds once they are served.
+/// Handles CreatePartitions, and responds once the broker serves the new partitions.
 pub(crate) async fn handle(
     mut request: Request,
     role: Arc<StandaloneRole>,
@@ -52,8 +52,8 @@ pub(crate) async fn handle(
     Ok(Some(request.respond(|w| response.encode(w, request.version)).await?.throttled(mutations.delay_ms())))
 }
 
-/// Memory of one topic of a request while the controller handles it. The records of new partitions are part of their
-/// own charge.
+/// The memory for one topic of a CreatePartitions request while the controller handles it. The metadata records of the new
+/// partitions are covered by the memory charged for those partitions.
 fn work_bytes(topic: &CreatePartitionsTopic) -> usize {
     let assignments = topic.assignments.iter().flatten();
     TOPIC_BYTES + assignments.map(|it| ASSIGNMENT_BYTES + 8 * it.broker_ids.len()).sum::<usize>()

@@ -20,7 +20,8 @@ use crate::coordinators::groups::Slot;
 use crate::share::lifecycle;
 use crate::telemetry::audit::{Caller, audit};
 
-/// Memory of one group of a request: deduplicated, sorted, as a command, as a result.
+/// The memory for one group of a DeleteGroups request: in the deduplication set, in the sorted list, in a command and as a
+/// result.
 const GROUP_BYTES: usize = 384;
 
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, ConnectionError> {

@@ -18,7 +18,7 @@ const TOPIC_BYTES: usize = size_of::<ReplicaElectionResult>() + 64;
 /// The memory for one partition of a request: as a record and as a result.
 const PARTITION_BYTES: usize = 1024;
 
-/// Responds once the new leaders are published.
+/// Handles ElectLeaders, and responds once the new leaders are in the broker's metadata.
 pub(crate) async fn handle(
     mut request: Request,
     role: Arc<StandaloneRole>,

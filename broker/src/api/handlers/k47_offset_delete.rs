@@ -26,7 +26,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
     let broker = Arc::clone(&request.broker);
     let mut response = OffsetDeleteResponse::default();
     let mut command = Vec::new();
-    // For each topic of the command, the position of its refused partitions in the response.
+    // For each topic that goes to the coordinator, the position in the response of that topic's refused partitions.
     let mut refused_at = Vec::new();
     let image = broker.image();
     let access = request.access();

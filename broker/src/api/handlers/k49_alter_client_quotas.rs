@@ -1,4 +1,4 @@
-//! AlterClientQuotas.
+//! The handler of AlterClientQuotas, which sets and removes client quotas.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ const ITEM_BYTES: usize = 768;
 /// The memory for one component of an entity, excluding its strings, in each result or record.
 const PART_BYTES: usize = 160;
 
-/// Responds once the quotas are durable and in force.
+/// Handles AlterClientQuotas, and responds once the quotas are durable and in force.
 pub(crate) async fn handle(
     mut request: Request,
     role: Arc<StandaloneRole>,

@@ -1,4 +1,4 @@
-//! DescribeQuorum: the quorum of one that writes the metadata log.
+//! DescribeQuorum on a standalone server, which is the only voter of its metadata log.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ use crate::runtime::now_ms;
 /// The memory for the result and error message of an unknown partition.
 const PARTITION_BYTES: usize = size_of::<DescribeQuorumResponsePartitionData>() + 64;
 
-/// Responds for the metadata partition; any other is unknown.
+/// Handles DescribeQuorum. It describes the metadata partition, and reports any other as unknown.
 pub(crate) async fn handle(
     mut request: Request,
     role: Arc<StandaloneRole>,

@@ -57,7 +57,8 @@ fn describe(request: &Request, asked: &DescribeClusterRequest) -> DescribeCluste
     }
 }
 
-/// `None` for a broker without the client's listener, and for a fenced one unless those are asked for.
+/// Describes one broker for DescribeCluster. Returns `None` if it lacks the client's listener, or if it is fenced and the
+/// request does not ask for fenced brokers.
 fn describe_broker(
     request: &Request,
     image: &MetadataImage,

@@ -81,7 +81,8 @@ fn refused(partition_index: i32, error_code: ErrorCode, error_message: Option<St
     PartitionResponse { partition_index, error_code, error_message, ..PartitionResponse::default() }
 }
 
-/// Runs `read` on the partition. Its producer state is guarded by the log's writer lock.
+/// Runs `read`, which reads a partition's producer state. That state is guarded by the log's writer lock, so the call may
+/// wait for the disk.
 async fn with_producer_state<R>(
     broker: &Broker,
     topic: &str,

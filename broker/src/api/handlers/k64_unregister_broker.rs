@@ -10,7 +10,7 @@ use crate::api::response::Response;
 use crate::broker::StandaloneRole;
 use crate::cluster::errors::controller_code;
 
-/// Responds once the broker is unregistered.
+/// Handles UnregisterBroker, and responds once the broker is removed from the metadata.
 pub(crate) async fn handle(
     mut request: Request,
     role: Arc<StandaloneRole>,

@@ -13,12 +13,12 @@ use crate::api::response::Response;
 use crate::runtime::now_ms;
 
 const MAX_PATTERN_BYTES: usize = 512;
-/// Limit of a compiled pattern, and of its cache.
+/// The size limit for the compiled regular expression that filters transactional ids, and for its cache.
 const REGEX_BYTES: usize = 128 << 10;
 /// The memory for a pattern while it is parsed, compiled in both directions and matched.
 const PATTERN_WORK_BYTES: usize = 2 << 20;
 
-/// A pattern that must match the whole id, as in Kafka.
+/// Compiles a regular expression that must match the whole transactional id, as in Kafka.
 fn compile(pattern: &str) -> Option<Regex> {
     let build =
         |text: &str| RegexBuilder::new(text).size_limit(REGEX_BYTES).dfa_size_limit(REGEX_BYTES).build().ok();

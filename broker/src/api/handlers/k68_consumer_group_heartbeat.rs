@@ -149,7 +149,8 @@ async fn respond(
     } else {
         None
     };
-    // The member has changed meanwhile; after an error it sends a full request and gets its assignment.
+    // If the member changed during the wait for memory, respond with a retriable error. The member then sends a full
+    // heartbeat and gets its assignment.
     Ok(encoded.ok_or((ErrorCode::COORDINATOR_LOAD_IN_PROGRESS, None)))
 }
 

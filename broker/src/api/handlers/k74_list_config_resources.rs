@@ -18,7 +18,7 @@ use crate::api::error::ConnectionError;
 use crate::api::request::Request;
 use crate::api::response::{Part, Response};
 
-/// All types, in the order in which they are listed.
+/// All config resource types, in the order in which the response lists them.
 const TYPES: [i8; 5] = [
     resource_type::TOPIC,
     resource_type::BROKER,

@@ -21,7 +21,8 @@ use crate::security::authorizer::{Access, OPERATIONS_NOT_ASKED};
 
 /// The memory for a partition in the response whose lists have one element each.
 const PARTITION_BYTES: usize = size_of::<DescribeTopicPartitionsResponsePartition>() + 3 * 16;
-/// The memory for each further replica, which may be in all five lists.
+/// The memory for each further replica of a partition in the response. It may appear in all five of the partition's replica
+/// lists.
 const REPLICA_BYTES: usize = 5 * 8;
 /// The memory for a topic in the response, including its name and its entry in the set of requested names.
 const TOPIC_BYTES: usize = size_of::<DescribeTopicPartitionsResponseTopic>() + 249 + 64;

@@ -26,17 +26,17 @@ use crate::share;
 
 /// The memory for the handler's future and for the watch on its connection.
 const WAITING_BYTES: usize = 2560;
-/// What a waiting request takes for each partition of its session.
+/// The memory that a waiting ShareFetch request takes for each partition of its session.
 const WATCH_BYTES: usize = 4 * size_of::<usize>();
-/// The most ranges of acquired records and errors in a response.
+/// The maximum number of entries in a ShareFetch response, counting ranges of acquired records and partition errors.
 const MAX_ENTRIES: usize = 128;
 /// The memory for an acquired range, as a value and encoded.
 const RANGE_BYTES: usize = 72;
 /// The memory for a partition with records or an error, as a value and encoded.
 const RESULT_BYTES: usize = 384;
-/// Records must fit the frame's size field with their headers.
+/// The maximum bytes of records in one ShareFetch response. With its headers, the response must fit the frame's size field.
 const MAX_RECORD_BYTES: i32 = 1 << 30;
-/// The longest pause that is asked of a client whose request cannot wait here.
+/// The longest throttle time for a client whose ShareFetch request is not allowed to wait on the broker.
 const THROTTLE_MS: i32 = 500;
 const RECORD_LIMIT_MODE: i8 = 1;
 
@@ -46,7 +46,8 @@ struct Fetch {
     min_bytes: u32,
     max_bytes: u32,
     deadline: Instant,
-    /// A partition was still reading its state. As in Kafka, the first that has records then completes the request.
+    /// Whether a share partition was still loading its state. As in Kafka, the first partition that has records then
+    /// completes the request.
     awaits_state: bool,
     /// The request has added partitions to its session.
     has_grown: bool,
@@ -80,7 +81,8 @@ pub(crate) async fn handle(mut request: Request) -> Responded {
         && result_bytes > WAITING_BYTES
         && broker.memory.budgets.waiting.used() > broker.memory.budgets.waiting.limit() / 4
     {
-        // The member's next request need not name these partitions, and waits with less memory.
+        // Do not wait for records now: the member's next ShareFetch need not name its partitions again, so it waits with
+        // less memory.
         fetch.deadline = Instant::now();
     }
     let waiting = lease_to_wait(&mut request, WAITING_BYTES + result_bytes + count * WATCH_BYTES);
@@ -106,7 +108,8 @@ pub(crate) async fn handle(mut request: Request) -> Responded {
         }
         drop(lease);
         match &watch {
-            // Register the watch first and then try once more, so that no change in between is missed.
+            // Register for the partitions' changes first and then try to acquire records once more, so that no change in
+            // between is missed.
             None => watch = Some(fetch.watch(&request)),
             Some(watch) => {
                 let began = Instant::now();
@@ -210,7 +213,8 @@ impl Fetch {
         })
     }
 
-    /// No partition signals that memory has become free.
+    /// When a waiting ShareFetch tries again at the latest. If it lacks memory it polls, because nothing signals that memory
+    /// has become free.
     fn next_attempt(&self) -> Instant {
         if self.lacks_memory.load(Ordering::Relaxed) {
             self.deadline.min(Instant::now() + share::SESSION_CHECK_EVERY)
@@ -233,7 +237,8 @@ impl Fetch {
         watch
     }
 
-    /// A session's share partition, which is opened if necessary; `None` without memory, or if it is evicted and has no records.
+    /// Returns one of the session's share partitions, and opens it if necessary. Returns `None` if there is no memory for
+    /// it, or if it was evicted and has no records to deliver.
     fn leader(
         &self,
         request: &Request,
@@ -301,7 +306,9 @@ impl Fetch {
                 if !self.has_grown {
                     break;
                 }
-                // `share.auto.offset.reset=latest` refers to the first fetch. An error recurs in the partition's turn.
+                // Open the share partition although no records are taken from it now, because
+                // `share.auto.offset.reset=latest` refers to the first fetch. An error is ignored: it recurs when the
+                // partition is read.
                 let _ = self.leader(request, &access, id, slot);
                 continue;
             }

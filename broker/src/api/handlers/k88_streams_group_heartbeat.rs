@@ -58,7 +58,8 @@ async fn heartbeat(
     if reply.is_complete() && reply.missing_topics_detail().is_none() {
         return Ok((reply.response, None));
     }
-    // The request may hold this budget already, so it does not wait. After the error the member sends a full heartbeat.
+    // Do not wait for the response's memory, because the request may already hold some of the same budget. After the
+    // retriable error, the member sends a full heartbeat.
     let retry = ErrorCode::COORDINATOR_LOAD_IN_PROGRESS;
     let bytes = groups.look(&slot, |shard| shard.streams_group(id).map(|it| it.response_bytes()))?;
     let lease = request
@@ -79,7 +80,8 @@ async fn heartbeat(
     Ok((response.ok_or(retry)?, Some(lease)))
 }
 
-/// Returns an addition to the status if the member may not create the topics.
+/// Creates a streams group's missing internal topics. If the member is not authorized to, returns text to add to the
+/// heartbeat's status.
 async fn create(request: &Request, topics: Vec<CreatableTopic>, lease: &Arc<Lease>) -> Option<String> {
     let access = request.access();
     if !access.allows(Operation::Create, Resource::Cluster)

@@ -9,7 +9,7 @@ use crate::api::request::Request;
 use crate::api::typed_groups::{check_described, describe};
 use crate::coordinators::errors::Refusal;
 
-/// Only a Java plug-in stores topology descriptions (KIP-1331).
+/// The status that says that a topology description is not stored. Only a Java plug-in stores them (KIP-1331).
 const DESCRIPTION_NOT_STORED: i8 = 1;
 
 pub(crate) async fn handle(mut request: Request) -> Responded {

@@ -19,7 +19,7 @@ use crate::runtime::lease_with_timeout;
 pub(crate) struct Response {
     pub(super) bytes: Vec<u8>,
     pub(super) parts: Option<Box<Parts>>,
-    /// File ranges, each with the position in `bytes` before which it is sent; ascending.
+    /// The file ranges to send, each with the position in the encoded bytes at which it is inserted, in ascending order.
     pub(super) files: Vec<(usize, RecordSource)>,
     /// How many bytes of the response were already sent.
     pub(super) sent: usize,
@@ -55,7 +55,7 @@ impl Response {
         Response::write(header, None, size, &encode)
     }
 
-    /// The same response, after which the client must pause for `throttle_ms`.
+    /// Returns this response with a throttle delay of `throttle_ms` for the client.
     pub(crate) fn throttled(self, throttle_ms: u32) -> Response {
         Response { throttle_ms, ..self }
     }
@@ -65,7 +65,7 @@ impl Response {
         Response { holding: Some(holding), ..self }
     }
 
-    /// The same response, to a request that client quotas do not apply to.
+    /// Returns this response, marked as exempt from client quotas.
     pub(crate) fn unmetered(self) -> Response {
         Response { is_unmetered: true, ..self }
     }
@@ -99,7 +99,8 @@ impl Response {
         self.lease.as_ref().map_or(0, Lease::bytes)
     }
 
-    /// Releases the response's lease. The caller has leased [`Response::leased_bytes`] elsewhere.
+    /// Releases the response's memory lease. The caller must already have leased [`Response::leased_bytes`] from another
+    /// budget.
     pub(in crate::api) fn release_lease(&mut self) {
         self.lease = None;
     }
@@ -169,7 +170,7 @@ impl Response {
         Ok(Response { bytes, lease, holding: Some(Holding::Replies), first_error, ..Response::default() })
     }
 
-    /// A response made of parts; `lease` covers `bytes` and the list of files.
+    /// Creates a response of encoded bytes interleaved with file ranges. `lease` covers the bytes and the list of ranges.
     pub(crate) fn with_files(
         bytes: Vec<u8>,
         files: Vec<(usize, RecordSource)>,

@@ -32,7 +32,7 @@ impl GrowingResponse {
         self.lease.is_some()
     }
 
-    /// Where in the frame the next byte goes.
+    /// The position in the response at which the next byte is written.
     pub(crate) fn position(&self) -> usize {
         self.sink.bytes.len()
     }

@@ -1,4 +1,4 @@
-//! What a response is charged.
+//! The memory that is charged for a response.
 
 /// Bytes of a response that may accumulate while its request is still being received. They are part of every
 /// connection's charge.

@@ -56,11 +56,11 @@ impl Turn {
 /// How long a response may continue after its metadata image has been replaced. The memory plan reserves nothing for the old
 /// image that the response keeps alive.
 const OUTDATED_TIMEOUT: Duration = Duration::from_secs(5);
-/// How often a response is checked while the client is not reading it.
+/// How often a response that is encoded part by part is checked while the client is not reading it.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// Encodes the parts one by one, and stops once they exceed `most` bytes. The lease for that size then fails with the
-/// reason.
+/// Encodes the parts of a response one by one, and stops once they exceed `most` bytes. Leasing memory for that size then
+/// fails with an error that gives the reason.
 pub(in crate::api) async fn put_items(
     items: usize,
     encode: &impl Fn(Part, &mut dyn Sink) -> Result<(), EncodeError>,
@@ -81,7 +81,7 @@ pub(in crate::api) async fn put_items(
 
 /// The maximum size of a response body. With its header it must fit the frame's size field.
 const MOST_BYTES: usize = i32::MAX as usize - 64;
-/// Bytes of a response in parts that are held at once.
+/// The size of the buffer through which a response is sent while it is encoded part by part.
 const WINDOW_BYTES: usize = 16 * 1024;
 
 type EncodePart = Box<dyn Fn(Part, &mut dyn Sink) -> Result<(), EncodeError> + Send + Sync>;
@@ -226,7 +226,8 @@ impl Parts {
         }
     }
 
-    /// Encodes from `place` on into `window` until it has `most` bytes or all is written.
+    /// Encodes the response from position `place` on into the buffer `window`, until that holds `most` bytes or the response
+    /// is complete.
     fn fill(&self, window: &mut Vec<u8>, most: usize, place: &mut Place) -> Result<(), EncodeError> {
         while window.len() < most && place.part < self.items + 2 {
             let part = match place.part {

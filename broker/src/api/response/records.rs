@@ -13,9 +13,9 @@ use crate::replica::RecordSource;
 use crate::runtime::scheduling::watch_yields;
 use crate::runtime::task::block_in_place;
 
-/// Bytes per check of whether a range is in the page cache.
+/// The bytes of a file range that one check for presence in the page cache covers.
 const WINDOW_BYTES: u64 = 1 << 20;
-/// After a longer wait for the client to read, the records may have been evicted from the page cache.
+/// If the client takes longer than this to read, the records may have been evicted from the page cache meanwhile.
 const CACHED_FOR: Duration = Duration::from_millis(100);
 
 /// Sends fetched records to the client. Not cancel-safe: after a cancelled send, the connection must be closed.
@@ -51,7 +51,8 @@ async fn send_window(
             let _permit = records.disk().reads.admit().await.map_err(io::Error::other)?;
             block_in_place(|| {
                 is_cached = records.disk().read_ahead.load(&range.file, position, end - position);
-                // Readers share the files of the remote cache.
+                // Records that were already sent are not evicted from the page cache if they are remote, because readers
+                // share the cached files of remote segments.
                 if !records.is_remote() && records.disk().page_cache.is_full() {
                     range.file.evict_before(position);
                 }

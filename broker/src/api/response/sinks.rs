@@ -3,7 +3,7 @@
 use weir_protocol::messages::ErrorCode;
 use weir_protocol::wire::{Counter, EncodeError, Sink};
 
-/// Takes bytes up to a limit and counts them all.
+/// An encoding sink that stores bytes up to a limit, and counts all bytes.
 pub(in crate::api) struct Bounded {
     pub(in crate::api) bytes: Vec<u8>,
     pub(in crate::api) limit: usize,
@@ -31,7 +31,7 @@ impl Sink for Bounded {
     }
 }
 
-/// Takes bytes and notes the first error code among them.
+/// An encoding sink that stores bytes and records the first error code among them.
 pub(in crate::api) struct Watched<'a> {
     pub(in crate::api) out: &'a mut Vec<u8>,
     pub(in crate::api) first_error: Option<i16>,

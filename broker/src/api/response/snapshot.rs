@@ -18,7 +18,7 @@ pub(in crate::api) struct StateResponse {
 }
 
 impl StateResponse {
-    /// The response, or how many bytes of a body there are now, if they exceed its capacity.
+    /// Returns the finished response. If the body has outgrown the buffer, returns the body's current size instead.
     pub(in crate::api) fn finish(
         self,
         header: ResponseHeader,

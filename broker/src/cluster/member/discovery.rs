@@ -43,7 +43,7 @@ fn is_wildcard(host: &str) -> bool {
 
 #[derive(Debug)]
 pub(super) struct Discovery {
-    /// The controllers from the properties. The list is never empty.
+    /// The controller addresses from the broker's properties. The list is never empty.
     configured: Vec<Endpoint>,
     /// The voters from the log of a dynamic quorum.
     voters: Vec<Endpoint>,

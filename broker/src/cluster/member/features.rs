@@ -3,11 +3,12 @@
 use weir_metadata::controller::{SUPPORTED_FEATURES, SupportedFeature};
 use weir_metadata::metadata_version::{self, FEATURE_NAME, MAXIMUM_LEVEL, MINIMUM_LEVEL};
 
-/// The controllers implement this feature; a broker only has to cooperate.
+/// The supported levels of the `kraft.version` feature. The controllers implement it; a broker only has to cooperate.
 const KRAFT_VERSION: SupportedFeature =
     SupportedFeature { name: "kraft.version", min_level: 0, max_level: 1 };
 
-/// What the registration advertises. While this broker is registered, the controllers refuse to enable anything else.
+/// The features that this broker advertises when it registers. While it is registered, the controllers refuse to enable any
+/// others.
 pub(crate) fn supported_features() -> impl Iterator<Item = &'static SupportedFeature> {
     SUPPORTED_FEATURES.iter().chain([&KRAFT_VERSION])
 }
@@ -30,7 +31,7 @@ pub(crate) fn check_features<'a>(
             let [level, min, max] = [level, MINIMUM_LEVEL, MAXIMUM_LEVEL].map(named);
             reasons.push(format!("the cluster has {name} {level}, and weir supports {min} to {max}. {fix}"));
         } else if level > max_level {
-            // The name comes from a peer, and goes into a command that an operator will paste.
+            // Sanitize the feature's name, because it comes from a peer and goes into a command that an operator will paste.
             let name = name.replace(|c: char| !c.is_ascii_alphanumeric() && !"._-".contains(c), "_");
             enabled.push(format!("{name}={level}"));
             options.push_str(&format!(" --feature {name}={max_level}"));

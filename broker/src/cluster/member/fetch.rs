@@ -51,9 +51,9 @@ pub(super) struct Response {
 /// The destination of the fetched batches.
 pub(super) trait Destination {
     fn end_offset(&self) -> i64;
-    /// Keeps the next piece of a body that is larger than the buffer.
+    /// Spools the next piece of a metadata batch that is larger than the receive buffer.
     fn spool(&mut self, piece: &[u8]) -> Result<(), StorageError>;
-    /// Appends a verified batch. Its body is what was spooled, if anything was, and otherwise `body`.
+    /// Appends a verified metadata batch. Its records are the spooled bytes if there are any, and otherwise `body`.
     fn append(&mut self, header: &BatchHeader, body: &[u8]) -> Result<(), StorageError>;
 }
 
@@ -98,7 +98,8 @@ pub(super) async fn read_response(
     let (mut stream, mut partition) = (ResponseStream::begin(frame, version).await?, None);
     while let Some(header) = stream.next_partition(frame, 0).await? {
         let mut rest_bytes = frame.remaining();
-        // Only the response to our request has records for the log: one partition, without aborted transactions.
+        // Records are appended to the metadata log only from a response of the expected shape: one partition, without
+        // aborted transactions.
         if partition.is_none() && stream.is_last_partition() && header.aborted.is_some() {
             rest_bytes -= header.records_bytes;
             append_batches(frame, &stream, log, max_epoch, buffer).await?;
@@ -183,7 +184,8 @@ impl Destination for Collected {
     }
 }
 
-/// Reads `data` with a small buffer and epoch 5. Returns the response and what was appended.
+/// Reads the Fetch response in `data` through a small buffer, accepting batches up to epoch 5. Returns the response and the
+/// bytes that were appended.
 fn read_in_memory(data: &[u8]) -> (Result<Response, FetchError>, Vec<u8>) {
     let mut log = Collected::default();
     let response = weir_rpc::fuzz::with_frame(data, async |frame| {
@@ -192,7 +194,8 @@ fn read_in_memory(data: &[u8]) -> (Result<Response, FetchError>, Vec<u8>) {
     (response, log.bytes)
 }
 
-/// For [`crate::fuzz`]: whatever is appended is a prefix of the records that the generated decoder finds.
+/// The entry for [`crate::fuzz`]. It checks that whatever the streaming reader appends is a prefix of the records that the
+/// generated Fetch decoder finds.
 pub(crate) fn fuzz(data: &[u8]) {
     let (_, appended) = read_in_memory(data);
     if let Ok(whole) = FetchResponse::decode(&mut Reader::new(data, 1 << 20), MIN_VERSION) {

@@ -18,7 +18,7 @@ use super::{Member, OwnRuntime, Phase, millis, supported_features};
 use crate::cluster::link::ControllerChannel;
 use crate::cluster::random_uuid;
 
-/// The interval while this broker waits to be unfenced or to be allowed to shut down.
+/// The heartbeat interval while this broker waits to be unfenced or to be allowed to shut down.
 const SHORT_INTERVAL: Duration = Duration::from_millis(50);
 const REGISTRATION_BACKOFF: Duration = Duration::from_millis(250);
 
@@ -28,7 +28,7 @@ pub(crate) struct Registration {
     pub(crate) cluster_id: String,
     /// The listeners with their advertised addresses.
     pub(crate) listeners: Vec<Listener>,
-    /// The usable directories for partitions.
+    /// The usable log directories that can hold partitions.
     pub(crate) dirs: Vec<Arc<LogDir>>,
     /// The broker epoch from the clean-shutdown markers, or -1 after an unclean shutdown.
     pub(crate) previous_broker_epoch: i64,
@@ -127,7 +127,7 @@ impl Registration {
         };
         let mut changes = member.status.subscribe();
         let (mut was_fenced, mut short_interval) = (None, SHORT_INTERVAL);
-        // Since when a failed directory has not been acknowledged.
+        // The time since which the controller has not acknowledged a failed log directory.
         let mut unacknowledged: Option<Instant> = None;
         loop {
             let (sent, status) = (Instant::now(), member.status());
@@ -167,7 +167,8 @@ impl Registration {
                         status.may_shut_down |= response.should_shut_down;
                     });
                     if response.should_shut_down {
-                        // Another heartbeat would open a new session, for which the next startup would have to wait.
+                        // Send no heartbeat once the controller allows shutdown: it would open a new broker session, whose
+                        // end the next startup would have to wait for.
                         return Ok(());
                     }
                     None
@@ -189,7 +190,8 @@ impl Registration {
             self.check_dirs(member, request.offline_log_dirs.len(), unacknowledged);
             let pause = if is_waiting { short_interval.min(interval) } else { interval };
             short_interval = if is_waiting { (short_interval * 5 / 4).min(interval) } else { SHORT_INTERVAL };
-            // Publishing the metadata that cordons a directory changes the status too.
+            // Send the next heartbeat early if the lifecycle phase or the cordoned directories change. Publishing metadata
+            // that cordons a directory also wakes this wait.
             let news = async {
                 changes.wait_for(|it| it.phase != phase || self.cordoned() != cordoned).await.is_ok()
             };

@@ -60,7 +60,7 @@ pub(crate) struct Status {
     pub(crate) phase: Phase,
     /// The newest committed metadata, which may not be published yet.
     pub(crate) image: MetadataImage,
-    /// The image has reached a high watermark of the active controller at least once.
+    /// Whether this broker's metadata has caught up with the active controller's high watermark at least once.
     pub(crate) has_caught_up: bool,
     pub(crate) leader_id: Option<i32>,
     pub(crate) leader_epoch: i32,
@@ -71,7 +71,7 @@ pub(crate) struct Status {
     pub(crate) fetch_error: Option<String>,
     /// Why the last heartbeat failed, if it did.
     pub(crate) heartbeat_error: Option<String>,
-    /// The controller has moved the leaderships away.
+    /// Whether the controller has moved this broker's partition leaderships to other brokers.
     may_shut_down: bool,
     has_lost_registration: bool,
     /// Why this broker cannot stay in the cluster.
@@ -93,7 +93,7 @@ pub(crate) struct Member {
     status: watch::Sender<Status>,
     broker_epoch: AtomicI64,
     is_shutting_down: AtomicBool,
-    /// The last offset of the image that the server uses; `i64::MAX` before it takes one.
+    /// The last offset of the metadata image that the server uses; `i64::MAX` before it uses any.
     published_offset: AtomicI64,
     /// The offset of each RemoveTopicRecord that is not published yet, and its topic.
     removed_topics: Mutex<VecDeque<(i64, Uuid)>>,
@@ -142,7 +142,7 @@ impl Member {
         self.status.borrow().clone()
     }
 
-    /// Whether `image` has this incarnation as fenced, or not at all.
+    /// Whether the metadata `image` shows this broker's current registration as fenced, or does not contain it.
     pub(crate) fn is_fenced(&self, image: &MetadataImage) -> bool {
         image
             .cluster()
@@ -158,7 +158,7 @@ impl Member {
         }
     }
 
-    /// Returns the reason with which the membership fails.
+    /// Records that this broker has lost its registration, and returns the error message.
     fn lose_registration(&self) -> String {
         self.status.send_modify(|status| status.has_lost_registration = true);
         format!(
@@ -327,7 +327,7 @@ impl Member {
         self.status.borrow().phase
     }
 
-    /// Runs `work` on this thread. `None` once the member is stopped.
+    /// Runs `work` on this thread. Returns `None` if the broker's cluster membership is stopped first.
     fn run_until_stopped<T>(&self, runtime: &Runtime, work: impl Future<Output = T>) -> Option<T> {
         let mut changes = self.status.subscribe();
         runtime.block_on(async {

@@ -27,7 +27,8 @@ use crate::runtime::now_ms;
 
 const MAX_WAIT: Duration = Duration::from_millis(500);
 const FETCH_BYTES: i32 = 8 << 20;
-/// A piece of a snapshot is decoded in memory, within the controller budget's reserve.
+/// The size of one downloaded piece of a metadata snapshot. It is decoded in memory, within the memory reserved for requests
+/// to the controller.
 const SNAPSHOT_PIECE_BYTES: i32 = 64 * 1024;
 const MAX_BACKOFF: Duration = Duration::from_millis(250);
 /// A broker that cannot apply metadata for this long shuts down: it would act on stale leaderships.
@@ -65,9 +66,9 @@ pub(crate) struct Observer {
     cluster_id: String,
     buffer: Vec<u8>,
     high_watermark: i64,
-    /// Leader and epoch in `quorum-state`, once this process has written it.
+    /// The quorum leader's id and epoch in the `quorum-state` file, once this process has written that file.
     stored_leader: Option<(i32, i32)>,
-    /// Consecutive rounds without a response from a leader.
+    /// The number of consecutive metadata fetches without a response from a quorum leader.
     failures: u32,
     last_snapshot: Instant,
 }
@@ -84,7 +85,7 @@ impl Observer {
     ) -> Result<Self, MetadataLogError> {
         let waiting = Arc::clone(member);
         let mut charge = ImageCharge::new(&memory.metadata, &memory.controller, move |waited| {
-            // During startup, no other use holds memory that it would release.
+            // Do not wait for metadata memory during startup, because nothing else holds memory yet that it would release.
             matches!(waiting.phase(), Phase::Running | Phase::ControlledShutdown) && waited < MEMORY_TIMEOUT
         });
         let log = ObservedLog::open(shared, dir, options, config.is_combined_node(), &mut charge)?;
@@ -130,7 +131,8 @@ impl Observer {
             }
             self.discovery.set_voters(stored_voters.iter().cloned().chain(voters).collect());
             let target = self.discovery.target();
-            // The fixes for a full disk, such as a lower retention, arrive as metadata changes.
+            // The metadata log may use the disk's reserved space, because the fixes for a full disk, such as a lower
+            // retention, arrive as metadata changes.
             let reserve = self.log().log_dir().use_reserve();
             let outcome = self.round(member, &runtime, &target);
             drop(reserve);
@@ -143,7 +145,8 @@ impl Observer {
                 Ok(false) => continue,
                 Err(Interruption::Retry(reason)) => format!("{target}: {reason}"),
                 Err(Interruption::Fatal(reason)) => {
-                    // A failed directory is the cause, and the refused write only its effect.
+                    // Check the metadata log's directory first: if it has failed, that is the cause to report, and the
+                    // refused write is only its effect.
                     member.check_metadata_dir(self.log().log_dir());
                     return Err(reason);
                 }
@@ -239,7 +242,7 @@ impl Observer {
         Ok(true)
     }
 
-    /// Asks the leader, which has just responded, for its voters if that is due.
+    /// Asks the quorum leader, which has just responded to a fetch, for the list of voters if that is due.
     async fn learn_voters(&mut self) {
         let (epoch, now) = (self.discovery.epoch(), Instant::now());
         let Some(request) = self.replica_id.request(epoch, now) else { return };
@@ -253,7 +256,7 @@ impl Observer {
         }
     }
 
-    /// The request timeout. It grows with consecutive failures, so that a slow controller is eventually reached.
+    /// The timeout of a metadata fetch. It grows with consecutive failures, so that a slow controller is eventually reached.
     fn request_timeout(&self) -> Duration {
         millis(&self.config, keys::CONTROLLER_QUORUM_REQUEST_TIMEOUT_MS) * (1 + self.failures / 8).min(4)
     }
@@ -287,7 +290,7 @@ impl Observer {
                 replica_id: self.replica_id.in_epoch(self.discovery.epoch()),
                 ..Default::default()
             },
-            // Before version 18, the leader does not know that this observer is waiting for the high watermark.
+            // Before Fetch v18, the quorum leader does not know that this observer is waiting for the high watermark.
             max_wait_ms: if self.high_watermark < 0 && version < 18 {
                 50
             } else {
@@ -380,7 +383,8 @@ impl Observer {
         Ok(())
     }
 
-    /// Copies the piece at `position` to `out`. Returns the next position, or `None` after the last piece.
+    /// Downloads the piece of a metadata snapshot at `position` to `out`. Returns the next position, or `None` after the
+    /// last piece.
     async fn fetch_piece(
         &self,
         connection: &mut PeerConnection,
@@ -411,7 +415,7 @@ impl Observer {
         self.check(response.error_code, connection.endpoint())?;
         let piece = response.topics.first().and_then(|topic| topic.partitions.first());
         let piece = piece.ok_or_else(|| Interruption::Retry("an empty FetchSnapshot response".to_owned()))?;
-        // The next fetch learns of a new leader or a newer snapshot.
+        // An error ends the snapshot download. The next metadata fetch learns of a new leader or a newer snapshot.
         self.check(piece.error_code, connection.endpoint())?;
         let next = position + piece.unaligned_records.len() as i64;
         if piece.position != position || next == position || next > piece.size {

@@ -21,7 +21,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(30);
 #[derive(Debug)]
 pub(super) struct ReplicaId {
     node_id: i32,
-    /// The epoch of the last request, and its time.
+    /// The quorum epoch and the time of the last DescribeQuorum request.
     asked: Option<(i32, Instant)>,
     decided: Option<EpochId>,
 }
@@ -49,7 +49,7 @@ impl ReplicaId {
         self.decided.filter(|it| it.epoch == epoch).map_or(ANONYMOUS, |it| it.id)
     }
 
-    /// The request for the leader of `epoch`, if one is due.
+    /// Returns the DescribeQuorum request that asks the quorum leader of `epoch` for its voters, if one is due.
     pub(super) fn request(&mut self, epoch: i32, now: Instant) -> Option<DescribeQuorumRequest> {
         if self.node_id == ANONYMOUS
             || self.decided.is_some_and(|it| it.epoch == epoch)

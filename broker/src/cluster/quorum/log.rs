@@ -52,7 +52,7 @@ pub(crate) enum MetadataLogError {
         offset: i64,
         error: MetadataError,
     },
-    /// The directory was written by a quorum that is not this node alone.
+    /// The metadata directory was written by a quorum that has voters other than this node.
     #[error(
         "the metadata log in {0} belongs to a quorum with other controllers, and a standalone server \
          supports only a quorum of itself; for the directory of a broker in a cluster, set \
@@ -67,7 +67,7 @@ pub(crate) enum MetadataLogError {
          controllers\""
     )]
     OwnQuorum { dir: PathBuf, node_id: i32 },
-    /// The leader lacks records that were committed.
+    /// The quorum leader lacks metadata records that were committed.
     #[error(
         "the controllers' metadata log differs from {dir} at offset {offset}, although it was committed up to \
          {committed}: they have lost metadata. Restore them; or, to accept the loss, remove that directory"
@@ -103,9 +103,10 @@ pub(crate) struct MetadataLog {
     epoch: i32,
     replay: MetadataReplay,
     quorum: Quorum,
-    /// Nothing was ever written: neither a record nor a snapshot.
+    /// Whether the metadata log has never had a record or a snapshot.
     is_new: bool,
-    /// The log is read from its start, and had no feature level when it was opened.
+    /// Whether the metadata log lacks its bootstrap records: it was read from its start, and had no feature level when it
+    /// was opened.
     lacks_bootstrap: bool,
     bytes_since_snapshot: u64,
     /// The end offset of the newest snapshot known to be readable; 0 without one.
@@ -118,11 +119,11 @@ pub(crate) struct MetadataLog {
 /// The options for opening the metadata log, apart from its directory.
 pub(crate) struct OpenOptions {
     pub(crate) node_id: i32,
-    /// `metadata.log.segment.*` and retention, resolved.
+    /// The metadata log's segment (`metadata.log.segment.*`) and retention settings.
     pub(crate) config: Arc<LogConfig>,
     /// Whether the last shutdown was clean.
     pub(crate) clean: bool,
-    /// The wall-clock time.
+    /// The wall-clock time at which the metadata log is opened, in milliseconds.
     pub(crate) now_ms: i64,
 }
 
@@ -192,7 +193,8 @@ impl MetadataLog {
         let mut last_epoch = old_state.map_or(0, |state| state.leader_epoch);
         let mut removed_topics = HashSet::new();
         let mut lacks_bootstrap = first == 0;
-        // No request is served yet, so the memory of the request budgets is free.
+        // Replaying the metadata log leases no memory: no request is served yet, so the memory of the request budgets is
+        // free.
         let reserve = |_| Ok(());
         for_each_batch(&log, first, reserve, |batch| {
             last_epoch = last_epoch.max(batch.header.partition_leader_epoch);
@@ -282,7 +284,8 @@ impl MetadataLog {
         self.replay.image()
     }
 
-    /// The replay state, for the records of the activation.
+    /// The state of the metadata replay, from which the controller derives the records that it writes when it becomes
+    /// active.
     pub(crate) fn replay(&self) -> &MetadataReplay {
         &self.replay
     }
@@ -298,7 +301,7 @@ impl MetadataLog {
         self.epoch
     }
 
-    /// The directory of the voter, where the quorum names it (kraft.version 1).
+    /// The directory id of the quorum's only voter, if the quorum records one (kraft.version 1).
     pub(crate) fn voter_directory_id(&self) -> Uuid {
         self.quorum.voter_directory_id()
     }
@@ -353,7 +356,8 @@ impl MetadataLog {
         let header = BatchHeader::parse(&header)?;
         self.log.append_as_is(&header, &[IoSlice::new(body)], now_ms)?;
         if let Err(error) = self.log.flush(now_ms) {
-            // The caller gets an error and may retry: if the batch stayed in the log, a startup would replay both.
+            // A batch that could not be synced must be truncated: the caller gets an error and may retry, and a startup
+            // would then replay both batches.
             self.refused = Some(header.base_offset);
             if let Err(error) = self.truncate_refused_batch(now_ms) {
                 tracing::warn!("{error}; the metadata log rejects appends until this succeeds");

@@ -61,7 +61,7 @@ type Decide = Box<dyn FnOnce(Controller<'_>) -> Decision + Send>;
 struct Decision {
     records: Vec<VersionedRecord>,
     limits: Vec<LimitReached>,
-    /// This is called with the outcome of the commit.
+    /// The callback that gets the outcome of committing the command's records.
     done: Done,
 }
 
@@ -114,7 +114,8 @@ impl ControllerHandle {
             let decided = catch_unwind(AssertUnwindSafe(|| decide(controller)));
             let ControllerResult { records, reply, limits, .. } = match decided {
                 Ok(result) => result,
-                // Decisions are pure, so unwinding discards any partial work.
+                // A panic while deciding a command can be caught safely: decisions are pure, so unwinding discards any
+                // partial work.
                 Err(payload) => {
                     let error = ControllerError::Panicked(failure::message(&*payload).to_owned());
                     let done: Done = Box::new(move |_| drop(sender.send(Err(error))));
@@ -278,7 +279,7 @@ fn follow_up(log: &mut MetadataLog, publisher: &mut impl Publisher) {
             return;
         }
         if let Err(error) = commit(log, &records, publisher) {
-            // The next startup derives these records again.
+            // Failing to append these metadata records loses nothing, because the next startup derives them again.
             tracing::error!("cannot append {} metadata records: {error}", records.len());
             return;
         }

@@ -36,11 +36,11 @@ pub(crate) struct SnapshotId {
     pub(crate) epoch: i32,
 }
 
-/// Whether the metadata image can be trusted. No snapshot is written until it can.
+/// Whether the metadata image can be trusted to have been built by the current rules. No snapshot is written until it can.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Trust {
     Sound,
-    /// The image is based on a snapshot without the current stamp.
+    /// The metadata image is based on a snapshot without weir's current version stamp, so it may be wrong.
     Doubtful,
     /// The image is being fetched again. The value is the offset up to which it had been committed.
     Rebuilding(i64),
@@ -125,7 +125,8 @@ impl ObservedLog {
         let (mut image, mut quorum, mut id) =
             (MetadataImage::empty(), Quorum::default(), SnapshotId::default());
         let mut trust = Trust::Sound;
-        // The snapshot at offset 0 is the storage tool's input for a first controller, and not part of the log.
+        // Skip the snapshot at offset 0: Kafka's storage tool writes it as input for a first controller, and it is not part
+        // of the metadata log.
         for file in snapshot::list(&disk, &dir).map_err(io_error)?.iter().rev().filter(|it| it.end_offset > 0)
         {
             match load(&disk, file, charge) {
@@ -286,8 +287,8 @@ impl ObservedLog {
         })
     }
 
-    /// Whether the image is sound and has reached `high_watermark`, after [`Self::apply`] for it. For a doubtful image, that
-    /// is the moment to begin again at offset 0.
+    /// Whether the metadata image can be trusted and has reached `high_watermark`. Call it after [`Self::apply`] with that
+    /// offset. If an untrusted image has reached it, the log is fetched again from offset 0.
     pub(crate) fn catch_up(
         &mut self,
         high_watermark: i64,
@@ -350,7 +351,7 @@ impl ObservedLog {
         if self.trust == Trust::Doubtful {
             self.trust = Trust::Sound;
         }
-        // Rewrite the snapshot with the stamp, or the next startup would not trust it.
+        // Rewrite the downloaded snapshot with weir's version stamp in its header, or the next startup would not trust it.
         self.write_snapshot(charge, now_ms)?;
         self.remove_snapshots(|file| file.end_offset < end_offset)
     }

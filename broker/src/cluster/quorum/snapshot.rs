@@ -30,10 +30,10 @@ const BATCH_BYTES: usize = 256 * 1024;
 pub(super) const RECORD_DECODE_BYTES: usize = 8 << 20;
 /// The tagged field of the header record that holds [`STAMP`]. Kafka skips tags that it does not know.
 const STAMP_TAG: u32 = 0x7765;
-/// Names the rules by which the writer applied records. A fix that changes an image needs a new stamp, which makes cluster
-/// members fetch their metadata again.
+/// A version stamp for the rules by which a snapshot's writer applied metadata records. A fix that changes the resulting
+/// image needs a new stamp, which makes cluster members fetch their metadata again.
 const STAMP: &[u8] = b"weir-image-1";
-/// An upper bound on the size of a batch with a stamped header.
+/// An upper bound on the size of a snapshot's header batch, including weir's version stamp.
 const MAX_HEADER_BATCH_BYTES: usize = 1024;
 
 /// A snapshot on disk.
@@ -72,7 +72,8 @@ pub(super) fn read(disk: &Disk, snapshot: &SnapshotFile) -> Result<(MetadataImag
     read_within(disk, snapshot, |_, _| Ok(()))
 }
 
-/// As [`read`]. `reserve` is shown the image as it grows, with the bytes of buffers that are about to be held.
+/// Reads a metadata snapshot as [`read`] does, within a memory limit. `reserve` is called with the growing image and the
+/// size of the buffers that are about to be allocated.
 pub(super) fn read_within<E: From<ReplayError>>(
     disk: &Disk,
     snapshot: &SnapshotFile,

@@ -25,7 +25,8 @@ pub(super) struct QuorumState {
     pub(super) is_observer: bool,
 }
 
-/// Whether the log is that of a controller or a standalone server with this id. `voters` are those of a dynamic quorum.
+/// Whether the metadata log was written by a controller or a standalone server with `node_id`. `voters` are the voter ids of
+/// a dynamic quorum.
 pub(super) fn is_voters_log(
     state: Option<QuorumState>,
     mut voters: impl Iterator<Item = i32>,

@@ -60,7 +60,7 @@ fn open_log(dir: &Path) -> MetadataLog {
     log
 }
 
-/// A controller on a thread of its own; `panics` is whether publishing does.
+/// Starts a controller on its own thread. If `panics` is set, publishing a change panics.
 fn start(dir: &Path, panics: bool) -> (ControllerHandle, Arc<AtomicBool>, std::thread::JoinHandle<()>) {
     let log = open_log(dir);
     let has_failed = Arc::new(AtomicBool::new(false));
@@ -119,7 +119,7 @@ fn records_that_do_not_fit_the_ones_before_them_are_refused_and_not_written() {
     assert!(matches!(error, MetadataLogError::Record { .. }), "{error}");
     assert_eq!((log.image().last_offset(), log.log().log_end_offset()), (image.last_offset(), end));
     drop(log);
-    // The refused record would keep every later startup from reading the log.
+    // The inconsistent record must not be written, because it would keep every later startup from reading the metadata log.
     assert_eq!(open_log(dir.path()).image().last_offset(), end.get());
 }
 

@@ -122,7 +122,7 @@ impl Quorum {
         })
     }
 
-    /// The directory of the voter, where the quorum names it.
+    /// The directory id of the quorum's first voter, or zero if the quorum records none.
     pub(super) fn voter_directory_id(&self) -> Uuid {
         let voter = self.voters.as_ref().and_then(|record| record.voters.first());
         voter.filter(|_| self.kraft_version() >= 1).map_or(Uuid::ZERO, |voter| voter.voter_directory_id)
@@ -133,7 +133,7 @@ impl Quorum {
     /// # Errors
     /// None in practice.
     pub(super) fn leader_change(node_id: i32) -> Result<Vec<u8>, EncodeError> {
-        // Kafka 4.4 reads no other version of this message, although a version that names the directory exists.
+        // Kafka 4.4 reads only version 0 of LeaderChangeMessage, although a version that names the voter's directory exists.
         const VERSION: i16 = 0;
         let voter = LeaderChangeMessageVoter { voter_id: node_id, ..LeaderChangeMessageVoter::default() };
         let message = LeaderChangeMessage {

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 
 use super::Groups;
 
-/// The prefix is chosen from about this many ids.
+/// The approximate number of empty groups' ids from which their most common prefix is chosen.
 const SAMPLE: usize = 512;
 const MAX_PREFIX_BYTES: usize = 128;
 
@@ -42,7 +42,7 @@ impl Groups {
     }
 }
 
-/// The prefix of several ids that covers the most characters in all of them together.
+/// Among the prefixes that several group ids share, returns the one that covers the most characters over all those ids.
 fn most_common_prefix(sorted: &[Arc<str>]) -> Option<&str> {
     let shared_bytes = |pair: &[Arc<str>]| {
         pair[0].bytes().zip(pair[1].bytes()).take(MAX_PREFIX_BYTES).take_while(|(a, b)| a == b).count()

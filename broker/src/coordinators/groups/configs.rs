@@ -161,7 +161,7 @@ impl GroupConfigs {
     fn number(&self, group_id: &str, BoundedConfig { name, default, min, max }: BoundedConfig) -> i32 {
         let property = |name| i32::from_value(self.broker.value(name));
         match self.stored::<i32>(resource_type::GROUP, group_id, name).or_else(|| self.dynamic(default)) {
-            // The bounds may have been narrowed since the override was accepted.
+            // Clamp the group's config override, because the broker's bounds may have been narrowed since it was accepted.
             Some(own) => own.min(property(max).unwrap_or(i32::MAX)).max(property(min).unwrap_or(0)),
             None => property(default).unwrap_or(0),
         }

@@ -36,7 +36,7 @@ pub(crate) struct Consumers {
     pub(super) configs: GroupConfigs,
 }
 
-// `Consumers` only reads immutable images.
+// A panic cannot leave `Consumers` inconsistent, because it only reads immutable metadata images.
 impl RefUnwindSafe for Consumers {}
 
 impl Consumers {
@@ -106,7 +106,7 @@ impl ConsumerEnvironment for Consumers {
         let of_group = |name: &str| -> Option<i32> {
             image.configs().get(resource_type::GROUP, group_id)?.get(name)?.trim().parse().ok()
         };
-        // The bounds may have been narrowed since an override was accepted.
+        // Clamp a group's config override, because the broker's bounds may have been narrowed since it was accepted.
         let within = |own: Option<i32>, broker: &Bounded| {
             own.map_or(broker.value, |ms| ms.min(broker.max).max(broker.min))
         };

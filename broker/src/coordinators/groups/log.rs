@@ -26,7 +26,7 @@ pub(super) fn note(telemetry: &Telemetry, notice: &Notice, partition: i32) {
     }
 }
 
-/// The property to raise where a limit is reached.
+/// The broker property to raise when a limit of the group coordinator is reached.
 fn property_of(limit: &Unavailable) -> Option<&'static str> {
     match limit {
         Unavailable::Groups { .. } => Some(keys::MAX_GROUPS.name),

@@ -44,7 +44,7 @@ pub(crate) struct GroupCoordinator {
     consumers: Arc<Consumers>,
     topics: Arc<Topics>,
     telemetry: Arc<Telemetry>,
-    /// A limit has refused a request since the empty groups were last reported.
+    /// Whether a limit has refused a group request since the empty groups were last logged.
     has_refused: AtomicBool,
 }
 
@@ -135,7 +135,8 @@ impl Coordinator for GroupCoordinator {
         shard.retain_open_transactions(|id| {
             partition.active_producer(id).is_some_and(|it| it.current_txn_start_offset >= 0)
         });
-        // A shutdown may have come between the deletion of a topic and the tombstones of its offsets.
+        // After loading, delete the offsets of topics that no longer exist: a shutdown may have come between a topic's
+        // deletion and the tombstones of its offsets.
         vec![shard.loaded(now_ms), shard.retain_topics(now_ms, |topic| self.topics.by_name(topic).is_some())]
     }
 

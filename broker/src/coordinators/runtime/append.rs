@@ -134,7 +134,8 @@ impl<C: Coordinator> Runtime<C> {
         records: &[CoordinatorRecord],
         now_ms: i64,
     ) -> Result<Option<Lease>, Refusal> {
-        // Pending appends hold memory, and their requests no longer limit them once those time out.
+        // Refuse new appends while replication or the disk is stalled. Pending appends hold memory, and nothing else limits
+        // their number once their requests time out.
         if state.has_waited(now_ms, COMMIT_TIMEOUT) {
             return Err((AppendError::NotAvailable, ErrorCode::NOT_ENOUGH_REPLICAS));
         } else if state.unwritten.is_stalled(now_ms) {
@@ -157,14 +158,15 @@ impl<C: Coordinator> Runtime<C> {
 
     fn refuse(&self, state: &mut SlotState<C>, queued: Queued, (error, code): Refusal) -> C::Effects {
         let is_fenced = matches!(code, ErrorCode::INVALID_PRODUCER_EPOCH | ErrorCode::INVALID_TXN_STATE);
-        // These requests need the log's own code, which the shard does not know.
+        // A transaction marker or a fenced transactional write must get the log's own error code, which the coordinator
+        // shard does not know.
         let token = match queued.request {
             Some((token, BatchKind::Marker { .. })) => Some(token),
             Some((token, BatchKind::Transactional(..))) if is_fenced => Some(token),
             _ => None,
         };
         if let Some((sender, _)) = token.and_then(|token| state.waiting.remove(&token)) {
-            // A client that has disconnected needs no response.
+            // The send may fail, because a client that has disconnected needs no response.
             let _ = sender.send(Err(code));
         }
         C::append_done(&mut state.shard, self.now_ms(), queued.id, Err(error))
@@ -172,7 +174,8 @@ impl<C: Coordinator> Runtime<C> {
 
     /// Refuses the appends that are queued after a stalled one, and fails the requests that wait for them.
     pub(super) fn time_out_appends(&self, slot: &Slot<C>, state: &mut SlotState<C>, now_ms: i64) {
-        // The effects wake the ticker, which calls this again at once.
+        // Limit how often stalled appends are failed: failing them wakes the timer task, which calls this function again at
+        // once.
         if !state.unwritten.is_stalled(now_ms) || now_ms - state.unwritten.swept_ms < MAX_SLEEP_MS {
             return;
         }
@@ -198,7 +201,7 @@ impl<C: Coordinator> Runtime<C> {
             next = self.finish(&slot, queued, appended, synced);
             slot.wrote.notify_waiters();
             if next.is_some() {
-                // The request that was just woken must not wait for the next write.
+                // Yield, so that the request that the finished append has woken does not wait for the next write.
                 yield_now().await;
             }
         }
@@ -225,7 +228,7 @@ impl<C: Coordinator> Runtime<C> {
             self.services.telemetry.storage_failed("append", slot.partition.name(), error);
         }
         let state = &mut *slot.lock();
-        // The disk has responded, so the appends that follow from this one are admitted.
+        // The disk has responded, so reset the stall timer. Appends that result from this one are then accepted.
         state.unwritten.writing_since_ms = Some(self.now_ms());
         match appended {
             _ if state.load == Load::GivenUp => {}

@@ -23,18 +23,20 @@ use super::{Coordinator, Runtime, Slot, SlotState};
 use crate::replica::Partition;
 use crate::replica::replay::{ReplayError, StoredBatch};
 
-/// How long after a failure a partition is read again.
+/// How long after a failed load a coordinator partition is read again.
 const RETRY_AFTER: Duration = Duration::from_secs(30);
 /// How often the loader checks whether a high watermark has reached its log's end.
 const POLL_EVERY: Duration = Duration::from_millis(20);
-/// After an election, followers that are alive move the high watermark well within this time.
+/// How long a replay may wait for the high watermark before it counts as stalled. After an election, live followers move the
+/// high watermark well within this time.
 const STALLED_AFTER: Duration = Duration::from_secs(5);
 /// Bytes leased for a batch before loading begins. A larger batch grows the lease.
 const USUAL_BATCH_BYTES: u64 = 1 << 20;
 /// The number of passes over a log whose history does not fit in memory. Each pass takes a subset of the ids, so that few
 /// deleted ids are held at once.
 const PASSES: u64 = 32;
-/// The memory that reading needs in addition to the largest batch and its decompression: the windows for lookups.
+/// The memory that replaying a log needs in addition to the largest batch and its decompression: the read buffers for
+/// lookups.
 const READ_OVERHEAD_BYTES: u64 = 64 * 1024;
 
 /// The load state of a shard.
@@ -290,13 +292,15 @@ impl<C: Coordinator> Runtime<C> {
                     match self.coordinator.replay(&mut state.shard, now_ms, &batch.header, key, record.value)
                     {
                         Ok(true) => {}
-                        // Replaying a record twice in a row changes nothing.
+                        // If the state does not fit, free memory and replay the record again. Replaying a record twice in a
+                        // row is harmless.
                         Err(full @ ShardError::StateFull { .. }) => {
                             let has_freed = MutexGuard::unlocked(&mut state, || self.free_memory());
                             if !has_freed && is_last_try {
                                 return Err(LoadError::Full(full));
                             }
-                            // The coordinator may have asked early, or another thread may have freed the memory.
+                            // Try once more even if nothing was freed: the coordinator may have asked for memory before it
+                            // ran out, or another thread may have freed some.
                             is_last_try = !has_freed;
                             continue;
                         }
@@ -383,7 +387,8 @@ impl<C: Coordinator> Slot<C> {
         }
     }
 
-    /// Returns whether the replay is paused, and notifies the shard if that is going to last.
+    /// Returns whether the shard's replay is paused at the high watermark, and notifies the shard if the pause is going to
+    /// last.
     fn watch_pause(&self) -> bool {
         let state = &mut *self.lock();
         let Load::Paused(pause) = &mut state.load else { return false };
@@ -399,7 +404,7 @@ impl<C: Coordinator> Slot<C> {
 pub(crate) fn offset_after_corruption(error: &ReplayError, offset: i64) -> Option<i64> {
     match error {
         ReplayError::Storage(StorageError::SegmentGap { next, .. }) => Some((*next).max(offset + 1)),
-        // The header of a corrupt batch does not show where the next one begins.
+        // Advance by only one offset, because the header of a corrupt batch does not show where the next batch begins.
         ReplayError::Corrupt { .. } | ReplayError::Storage(StorageError::CorruptBatch { .. }) => {
             Some(offset + 1)
         }

@@ -47,13 +47,13 @@ use crate::telemetry::Telemetry;
 
 /// The longest sleep of the task that runs the coordinator's timers, in milliseconds.
 const MAX_SLEEP_MS: i64 = 1_000;
-/// A sleep that ends this much too late means that the process was paused.
+/// If the timer task wakes this much too late, the process is taken to have been paused.
 const PAUSE_MS: i64 = 2_000;
 /// After a pause of the process, how long clients get to make contact before timeouts apply again.
 const GRACE: Duration = Duration::from_secs(5);
 /// How long a thread of the runtime waits for a shard's lock before its other tasks move to other workers.
 const LOCK_TIMEOUT: Duration = Duration::from_millis(1);
-/// Capacity that a shard keeps for waiting requests.
+/// The capacity that a coordinator shard's table of waiting requests keeps when it shrinks.
 const KEPT_WAITING: usize = 16;
 
 /// The responses and appends that result from one call to a shard.
@@ -74,7 +74,7 @@ pub(crate) trait Coordinator: Send + Sync + Sized + 'static {
     fn usage(&self) -> &Usage;
     /// Resizes the lease that covers the shards' state.
     fn settle(&self);
-    /// An empty shard that is loading.
+    /// Creates an empty coordinator shard that is in the loading state.
     fn new_shard(&self) -> Self::Shard;
     /// Replays one record, and returns whether it is of a known type.
     fn replay(
@@ -85,7 +85,8 @@ pub(crate) trait Coordinator: Send + Sync + Sized + 'static {
         key: &[u8],
         value: Option<&[u8]>,
     ) -> Result<bool, ReplayError>;
-    /// Pauses the replay at the high watermark, above which `uncommitted` have records. The shard serves reads.
+    /// Pauses the shard's replay at the high watermark, and lets it serve reads. `uncommitted` has the ids with records
+    /// above the high watermark.
     fn serve_committed(shard: &mut Self::Shard, uncommitted: UncommittedIds);
     /// Tells the shard that the pause of its replay is not about to end.
     fn replication_stalled(_: &mut Self::Shard) {}
@@ -129,7 +130,7 @@ struct SlotState<C: Coordinator> {
     /// The waiting requests, each with the time at which it was submitted.
     waiting: HashMap<Token, (oneshot::Sender<Outcome<C>>, i64)>,
     unwritten: Unwritten,
-    /// Appends above the high watermark, oldest first. The shard charges them.
+    /// The shard's appends above the high watermark, oldest first. Their memory is charged with the shard's state.
     uncommitted: VecDeque<Uncommitted>,
     load: Load,
     /// Why the last load failed, until one succeeds.
@@ -281,7 +282,8 @@ impl<C: Coordinator> Runtime<C> {
 
     /// The number of partitions of the internal topic, if it exists.
     pub(super) fn partition_count(&self) -> Option<usize> {
-        // The image names the topic only once all of its partitions are here: their number must not seem to change.
+        // Take the partition count from the metadata image, which names the topic only once all of its partitions are here.
+        // The count must never seem to change.
         self.services.image.load().topics().by_name(C::TOPIC).map(|topic| topic.partitions().len())
     }
 
@@ -443,7 +445,7 @@ impl<C: Coordinator> SlotState<C> {
     fn respond(&mut self, replies: Vec<(Token, C::Response)>) {
         for (token, response) in replies {
             if let Some((sender, _)) = self.waiting.remove(&token) {
-                // A client that has disconnected needs no response.
+                // The send may fail, because a client that has disconnected needs no response.
                 let _ = sender.send(Ok(response));
             }
         }

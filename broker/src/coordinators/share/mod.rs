@@ -94,7 +94,8 @@ impl ShareStates {
                 continue;
             };
             let prune = || {
-                // The snapshots must be durable before the log start is.
+                // Flush first: the share state snapshots must be durable before the log start moves past the records that
+                // they replace.
                 partition.flush(crate::runtime::now_ms())?;
                 partition.persist_log_start(partition.move_log_start(offset)?)
             };
@@ -161,7 +162,7 @@ impl Coordinator for ShareCoordinator {
         shard.next_deadline_ms()
     }
 
-    /// Every request waits only for its own append.
+    /// Cancelling a request to the share coordinator does nothing, because each request waits only for its own append.
     fn cancel(_: &mut ShareShard, _: i64, _: Token) -> ShareEffects {
         ShareEffects::default()
     }

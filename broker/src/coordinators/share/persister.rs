@@ -19,7 +19,7 @@ use crate::replica::share::PartitionId;
 pub(crate) const CONCURRENT_CALLS: usize = 8;
 /// The memory for a call to another broker while it waits for a connection.
 const WAITING_CALL_BYTES: usize = 1024;
-/// The additional memory for such a call once it has a connection.
+/// The additional memory for a call to another broker's share coordinator once the call has a connection.
 const REMOTE_CALL_BYTES: usize = 6 * 1024;
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 const FIRST_BACKOFF: Duration = Duration::from_millis(20);
@@ -79,7 +79,8 @@ impl ShareStates {
         let Some(node_id) = node_id.filter(|id| *id != self.coordinator.node_id) else {
             return self.run_here(key, command).await;
         };
-        // Writes to one partition of the state topic stall together.
+        // Writes to one partition of the share state topic stall together, so they share one lane (a dedicated connection)
+        // to the coordinator.
         let lane = partition_for(&key.to_string(), self.partition_count().map_or(1, |it| it.max(1) as i32));
         let call = Box::pin(call_in_turn(peers, (node_id, lane as u64), key, command));
         debug_assert!(size_of_val(&*call) <= WAITING_CALL_BYTES, "{}", size_of_val(&*call));
@@ -111,7 +112,7 @@ async fn call_in_turn(
 }
 
 async fn call_remote(turn: &Turn<'_>, key: &ShareKey, command: &StateCommand) -> Result<Outcome, PeerError> {
-    // The five APIs nest one partition in the same way.
+    // One macro serves all five share state APIs, because their requests nest a partition in the same way.
     macro_rules! exchange {
         ($request:ident, $topic:ident, $partition:expr) => {{
             let topics =

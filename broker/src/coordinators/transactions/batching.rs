@@ -18,7 +18,8 @@ use crate::net::peer::{PeerRequest, Peers};
 use crate::telemetry::Telemetry;
 
 const MAX_ITEMS: usize = 256;
-/// A request takes no further item once the leases of its items add up to this.
+/// A request to another broker takes no further transaction once the memory leased for those in it adds up to this many
+/// bytes.
 const MAX_BYTES: u64 = 256 * 1024;
 const OVERDUE_AFTER: Duration = Duration::from_millis(100);
 /// The maximum number of first-attempt requests in flight to one broker.
@@ -36,16 +37,18 @@ pub(super) trait Item: Send + Sync + Sized + 'static {
     fn is_retry(&self) -> bool {
         false
     }
-    /// Whether this item needs everything that a request with these items may be waiting for.
+    /// Whether this item would stall too, because it needs everything that the overdue request with the given items may be
+    /// waiting for.
     fn would_stall_like(&self, _overdue: &[Self]) -> bool {
         false
     }
     fn request(items: &[Self]) -> Self::Request;
-    /// `None` if the response omits the item. Input is untrusted.
+    /// Returns this item's outcome from a broker's response, or `None` if the response omits it. The response is untrusted.
     fn outcome(&self, response: &<Self::Request as PeerRequest>::Response) -> Option<Self::Outcome>;
 }
 
-/// The lease covers the item, its copy in the request, and its outcome.
+/// The channel for a queued item's outcome, and the memory lease that covers the item, its copy in the request, and the
+/// outcome.
 type Waiter<T> = (oneshot::Sender<<T as Item>::Outcome>, Lease);
 type Queue<T> = VecDeque<(T, Waiter<T>)>;
 /// A queue with the signal that an item was added.
@@ -55,7 +58,7 @@ pub(super) struct Batcher<T: Item> {
     peers: Peers,
     timeout: Duration,
     telemetry: Arc<Telemetry>,
-    /// A broker has an entry exactly while a task sends to it.
+    /// The queues of items by destination broker. A broker has a queue exactly while a task sends to it.
     queues: Mutex<HashMap<i32, WatchedQueue<T>>>,
 }
 
@@ -109,7 +112,7 @@ impl<T: Item> Batcher<T> {
         }
     }
 
-    /// Sends one request and delivers its outcomes to `waiters`. Returns `items`.
+    /// Sends `items` to a broker in one request, delivers each outcome to its waiter, and returns the items.
     async fn exchange(&self, node_id: i32, items: Arc<[T]>, waiters: Vec<Waiter<T>>) -> Arc<[T]> {
         match self.peers.call(node_id, &T::request(&items), self.timeout).await {
             Ok(response) => {

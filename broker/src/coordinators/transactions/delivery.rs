@@ -14,7 +14,8 @@ const RETRY_EVERY: Duration = Duration::from_secs(1);
 /// The retry interval in a cluster, where markers fail with every leader change.
 const RETRY_IN_CLUSTER_EVERY: Duration = Duration::from_millis(200);
 
-/// Markers taken from a shard. Its drop reports the result, so a cancelled request loses none.
+/// Transaction markers taken from a coordinator shard for delivery. Dropping this value reports the result to the shard, so
+/// a cancelled request loses no marker.
 struct Delivery<'a> {
     transactions: &'a Transactions,
     slot: &'a Slot<TransactionCoordinator>,

@@ -10,9 +10,9 @@ use weir_coordinator::transaction::TransactionShard;
 use super::{TransactionCoordinator, Transactions};
 use crate::coordinators::runtime::Slot;
 
-/// The number of ids per shard that one step compares.
+/// The number of transactional ids per shard that one eviction step compares by age.
 const CANDIDATES: usize = 32;
-/// The most that one call evicts, which bounds its duration and the memory of its tombstones.
+/// The most bytes of transactional ids that one round evicts, which bounds its duration and the memory of its tombstones.
 const MAX_ROUND_BYTES: u64 = 2 << 20;
 /// How long a loading shard or a new id waits for tombstones to be committed.
 const TOMBSTONE_WAIT: Duration = Duration::from_secs(1);
@@ -21,14 +21,15 @@ const LOG_EVERY: Duration = Duration::from_secs(60);
 
 type Slots = [Arc<Slot<TransactionCoordinator>>];
 
-/// Why ids are evicted, which decides from which shards and how.
+/// Why transactional ids are evicted. The reason decides which shards evict them, and whether they write tombstones.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum EvictionReason {
-    /// There are too many ids. Writable shards write tombstones.
+    /// There are too many transactional ids. Only shards that can write tombstones evict them.
     Routine,
-    /// A load needs the memory. The other shards drop ids too, without tombstones.
+    /// A coordinator shard that is loading needs the memory. Shards that cannot write tombstones drop transactional ids too.
     Load,
-    /// As `Load`, but tombstones are not being replicated: all shards drop ids.
+    /// A coordinator shard that is loading needs the memory, but tombstones are not being replicated. All shards drop
+    /// transactional ids without them.
     StalledLoad,
 }
 
@@ -132,7 +133,8 @@ impl Transactions {
         bytes.saturating_sub(self.coordinator.charge.floor_bytes())
     }
 
-    /// Returns whether it has evicted ids, or earlier tombstones are still being replicated.
+    /// Runs one round of evicting transactional ids. Returns true if it has evicted any, or if earlier tombstones are still
+    /// being replicated.
     fn evict_round(&self, need: EvictionReason, logged: &mut Option<Instant>) -> bool {
         let writable = if need == EvictionReason::StalledLoad { Vec::new() } else { self.writable_slots() };
         let slots = if need == EvictionReason::Routine { writable.clone() } else { self.all() };
@@ -179,7 +181,8 @@ impl Transactions {
         let (mut counts, mut freed, mut newest_ms) = (vec![0; slots.len()], 0, None);
         for (update_ms, index, bytes) in candidates {
             (counts[index], freed, newest_ms) = (counts[index] + 1, freed + bytes, Some(update_ms));
-            // The next id of that shard may be older than the remaining candidates.
+            // Stop once all candidates of one shard are taken, because its next transactional id may be older than the
+            // remaining candidates.
             if freed >= wanted || counts[index] == CANDIDATES {
                 break;
             }

@@ -55,9 +55,10 @@ pub(crate) struct TransactionCoordinator {
     config: Arc<TransactionConfig>,
     usage: Arc<Usage>,
     charge: Arc<StateCharge>,
-    /// Held while ids are evicted, before any shard's lock. It has the time of the last log line about that.
+    /// The lock that is held while transactional ids are evicted, taken before any shard's lock. It guards the time of the
+    /// last log line about eviction.
     evicting: Mutex<Option<Instant>>,
-    /// A replay that has asked for memory does not ask again below this many bytes of ids.
+    /// A replay that has asked for memory does not ask again until the transactional ids take this many bytes.
     next_replay_check_bytes: AtomicU64,
     local: LocalMarkers,
     /// The means to reach other brokers, or `None` on a standalone server.
@@ -219,7 +220,7 @@ impl Transactions {
         if may_end {
             self.deliver(&slot, id).await;
             if self.coordinator.remote.is_none() {
-                // The background delivery may have taken the markers first.
+                // Wait for the transaction's markers to be written, because the background task may have taken them first.
                 slot.wait_for_writes(|shard| !shard.is_writing(id)).await;
             }
         }
@@ -311,7 +312,8 @@ impl Transactions {
                 Err(_) => remote.verify(id, producer, name, adds).await,
             };
             match verified {
-                // The marker may be the previous transaction's: before Kafka 4.2, it does not show that it bumps the epoch.
+                // Retry if a transaction marker has revoked the verification meanwhile. The marker may be the previous
+                // transaction's: before Kafka 4.2, a marker does not show that it bumps the epoch.
                 Ok(()) if adds && guard.is_revoked() => {}
                 Err(ErrorCode::CONCURRENT_TRANSACTIONS) if adds => {}
                 verified => return verified.map(|()| guard),

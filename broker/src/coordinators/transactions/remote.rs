@@ -53,7 +53,8 @@ impl Remote {
         }
     }
 
-    /// What [`Remote::send_markers`] holds. It includes one local write in progress for each partition, up to their limit.
+    /// Leases the memory that [`Remote::send_markers`] needs. It includes one local marker write in progress for each
+    /// partition, up to the limit on concurrent writes.
     pub(super) fn lease_delivery(&self, id: &str, partitions: &Partitions) -> Option<Lease> {
         let count = partitions.iter().count();
         self.lease(
@@ -177,7 +178,7 @@ fn partitions_bytes(partitions: &Partitions) -> usize {
     partitions.by_topic().iter().map(|(topic, indexes)| 256 + topic.len() + 16 * indexes.len()).sum()
 }
 
-/// `None` if the partition does not exist, and a negative id while it has no leader.
+/// The id of a partition's leader: negative while it has none, and `None` if the partition does not exist.
 fn leader_of(image: &MetadataImage, topic: &str, index: i32) -> Option<i32> {
     Some(image.topics().by_name(topic)?.partition(index)?.leader)
 }
@@ -343,7 +344,8 @@ mod tests {
                 ..Default::default()
             }
         };
-        // A broker that does not know the topic may only be behind; one that omits a partition has confirmed nothing.
+        // A partition still needs its marker if the broker does not know its topic, because that broker may only be behind,
+        // or if the response omits it.
         let remaining = Partitions::of([("t".into(), vec![1, 3])]);
         assert_eq!(item.outcome(&response(7)), Some((remaining, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)));
         assert_eq!(item.outcome(&response(8)), None);

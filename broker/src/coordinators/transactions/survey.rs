@@ -41,7 +41,8 @@ impl Transactions {
         let mut survey = self.coordinator.survey.lock();
         let mut lease = self.services.work.empty_lease(Holder::new("transaction survey", 0));
         let mut unchecked = 0_u64;
-        // Open transactions first, in case memory is short: epochs alone only spare producers some retries.
+        // Collect producers with open transactions first, in case memory is short. Knowing the other producers' epochs only
+        // spares them some retries.
         for open_ones in [true, false] {
             for topic in topics.all() {
                 for partition in topic.partitions() {

@@ -9,7 +9,8 @@ use crate::http::document::{Document, MAX_BYTES};
 
 /// Rows that a [`TopRows`] keeps.
 const MAX_ROWS: usize = 100;
-/// JSON of all rows of a response. The rest of the document's lease covers the other fields and the rows in memory.
+/// The maximum size of the JSON of all rows in a status response. The rest of the response's memory lease covers the other
+/// fields and the rows in memory.
 pub(super) const ROWS_BYTES: usize = MAX_BYTES / 8 * 5;
 
 /// The [`MAX_ROWS`] rows with the lowest keys.
@@ -43,7 +44,7 @@ impl<K: Ord, V> TopRows<K, V> {
 pub(super) struct Object<'a>(&'a mut Document);
 
 impl<'a> Object<'a> {
-    /// `fields` is an object with at least one field.
+    /// Begins a JSON object with `fields`, which must be an object with at least one field.
     pub(super) fn begin(document: &'a mut Document, fields: &Value) -> Result<Self, fmt::Error> {
         document.write_str(fields.to_string().strip_suffix('}').ok_or(fmt::Error)?)?;
         Ok(Object(document))

@@ -96,7 +96,8 @@ async fn page(broker: &Broker) -> Response<Content> {
     response
 }
 
-/// The wall clock now, and what it would have read at startup. Only these depend on a clock that can be set.
+/// Returns the wall-clock time now, and what that clock would have read at startup. Nothing else on the status page depends
+/// on a clock that can be set.
 fn now_and_startup_ms(broker: &Broker) -> (i64, i64) {
     let now_ms = now_ms();
     (now_ms, now_ms - broker.node.started.elapsed().as_millis() as i64)

@@ -47,7 +47,8 @@ fn is_local(headers: &HeaderMap, endpoints: Endpoints) -> bool {
         && !PROXY_HEADERS.iter().any(|name| headers.contains_key(*name))
 }
 
-/// Stricter than the listener's own check: a name without a domain can be resolved by anyone on the local network.
+/// Whether a `Host` header names the loopback interface. This is stricter than the listener's own check, because anyone on
+/// the local network can resolve a name without a domain.
 fn is_loopback_host(header: &[u8]) -> bool {
     Authority::try_from(header).is_ok_and(|authority| {
         let host = authority.host().trim_matches(['[', ']']);

@@ -147,14 +147,16 @@ impl PeerConnection {
         self.receive(sent).await
     }
 
-    /// The second half of [`PeerConnection::stream`], for a caller that frees its request before it waits.
+    /// Receives a response for a caller that parses it as it arrives. It is the second half of [`PeerConnection::stream`],
+    /// for a caller that frees its request before it waits.
     pub(crate) async fn receive(&mut self, sent: Sent) -> Result<Frame<'_>, PeerError> {
         let frame = self.raw.reader.body(sent).await?;
         self.dialer.note_response(frame.remaining());
         Ok(frame)
     }
 
-    /// The first half of [`PeerConnection::stream`]. It renews the SASL session when that is due.
+    /// Sends a request without waiting for its response, as the first half of [`PeerConnection::stream`]. It renews the SASL
+    /// session when that is due.
     pub(crate) async fn send<R: PeerRequest>(
         &mut self,
         request: &R,

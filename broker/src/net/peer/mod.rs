@@ -22,7 +22,7 @@ pub(crate) use self::peers::{Peers, Turn};
 pub(crate) struct Endpoint {
     /// The peer's node id. Negative for a bootstrap server, whose id is not known.
     pub(crate) node_id: i32,
-    /// A name or an address, without brackets.
+    /// The peer's host name or IP address, without brackets.
     pub(crate) host: String,
     pub(crate) port: u16,
 }

@@ -13,7 +13,8 @@ use super::{Dialer, Endpoint, PeerConnection, PeerError, PeerRequest, PeerRespon
 /// The number of shared connections to one broker. Further requests wait for one of them. Stalled transactions can occupy
 /// ten.
 const CONNECTIONS_PER_BROKER: usize = 16;
-/// How many lanes to a broker can have a further connection at a time; see [`Peers::turn`].
+/// The most lanes to one broker at a time. A lane is an extra connection for requests that stall together; see
+/// [`Peers::turn`].
 const LANES_PER_BROKER: usize = 64;
 
 /// What a connection is used for. Each purpose has its own connections, so that its requests never wait for those of
@@ -43,7 +44,7 @@ struct Peer {
 #[derive(Debug)]
 struct Connections {
     slots: Arc<Semaphore>,
-    /// The one slot of each lane that has a request.
+    /// A semaphore for the one extra connection of each lane (requests that stall together) that is in use.
     lanes: Mutex<Vec<(u64, Weak<Semaphore>)>>,
     idle: Mutex<Vec<PeerConnection>>,
 }
@@ -56,7 +57,7 @@ pub(crate) struct Turn<'a> {
 }
 
 impl Turn<'_> {
-    /// As [`Peers::call`].
+    /// Sends `request` over the reserved connection, as [`Peers::call`] does.
     pub(crate) async fn call<R: PeerRequest>(
         &self,
         request: &R,
@@ -71,7 +72,7 @@ impl Peers {
         Self { dialer, purpose: Purpose::General, brokers: Arc::default() }
     }
 
-    /// The same brokers, for a follower's offset requests. These get their own connections, with the client id by which a
+    /// Returns separate connections to the same brokers for a follower's offset requests. They have the client id by which a
     /// leader recognizes a replica fetcher.
     pub(crate) fn for_fetchers(&self) -> Self {
         Self {
@@ -81,7 +82,7 @@ impl Peers {
         }
     }
 
-    /// The same brokers, for share state. Messages are leased from `budget`.
+    /// Returns separate connections to the same brokers for share state requests. Their messages are leased from `budget`.
     pub(crate) fn for_share_groups(&self, budget: &Budget) -> Self {
         Self {
             dialer: self.dialer.named("share-groups").charging(budget),
@@ -90,7 +91,8 @@ impl Peers {
         }
     }
 
-    /// The same brokers, for the dead letters of share groups. Messages are leased from `budget`.
+    /// Returns separate connections to the same brokers for the dead letters of share groups. Their messages are leased from
+    /// `budget`.
     pub(crate) fn for_dead_letters(&self, budget: &Budget) -> Self {
         Self {
             dialer: self.dialer.named("dead-letters").charging(budget),
@@ -194,7 +196,8 @@ impl Connections {
         Self { slots, lanes: Mutex::default(), idle: Mutex::default() }
     }
 
-    /// A lane beyond [`LANES_PER_BROKER`] has no slot.
+    /// Returns the semaphore for the extra connection of lane `id`. It has no permit if [`LANES_PER_BROKER`] lanes are
+    /// already in use.
     fn lane(&self, id: u64) -> Arc<Semaphore> {
         let mut lanes = self.lanes.lock();
         lanes.retain(|(_, lane)| lane.strong_count() > 0);

@@ -48,7 +48,7 @@ pub(super) fn inter_broker_listener(config: &BrokerConfig) -> Result<(String, Se
 pub(super) struct Security {
     pub(super) listener: String,
     mechanism_property: Key<String>,
-    /// The TLS memory, with the budgets for the stores.
+    /// The memory for outgoing TLS connections, and the budgets for loading their key stores and trust stores.
     tls_memory: Option<(TlsMemory, TlsBudgets)>,
     tls: Mutex<Option<(Source, ClientTls, Lease)>>,
     login: Mutex<Option<(LoginSource, Arc<Login>)>>,
@@ -58,7 +58,8 @@ pub(super) struct Security {
 type LoginSource = (String, Vec<(&'static str, ListenerSetting)>);
 
 impl Security {
-    /// `tls` has the server's budgets, and those for this listener's sessions and records.
+    /// Loads the credentials for connecting to `listener`. `tls` has the server's TLS budgets, and the budgets for the
+    /// sessions and records of these connections.
     pub(super) fn load(
         config: &BrokerConfig,
         (listener, protocol): (String, SecurityProtocol),

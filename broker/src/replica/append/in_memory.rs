@@ -19,15 +19,16 @@ use crate::runtime::task::block_in_place;
 
 /// Bytes of records that any codec compresses within a few milliseconds.
 const SHORT_RECOMPRESSION_BYTES: u64 = 16 << 10;
-/// Enough for a zstd window of 8 MiB. A batch that uses more is spooled.
+/// The most decompression memory for a batch that is held in memory, enough for a zstd window of 8 MiB. A batch that needs
+/// more is spooled to a file.
 const MAX_SCRATCH_BYTES: usize = 9 << 20;
-/// The compression ratio that the first lease assumes.
+/// The compression ratio that is assumed when memory is first leased for a batch.
 const TYPICAL_RATIO: usize = 8;
 
 /// Why a batch is not ready to be appended.
 enum Stopped {
     Failed(JobError),
-    /// The work is long, and the threads for long work are busy.
+    /// Processing the batch takes long, and all threads for long work are busy.
     NeedsTurn,
     NeedsMemory,
 }
@@ -41,7 +42,7 @@ impl From<BatchError> for Stopped {
     }
 }
 
-/// Space for `records_bytes` in any codec, as far as it is held in memory.
+/// The buffer size for recompressing `records_bytes` with any codec, capped at the largest batch that is held in memory.
 fn output_capacity(records_bytes: u64) -> usize {
     (records_bytes + records_bytes / 4 + 1024).min(MAX_IN_MEMORY_BYTES as u64) as usize
 }
@@ -186,7 +187,8 @@ impl<'a> PendingBatch<'a> {
         mut lease: Option<&mut Lease>,
         mut turn: Option<SemaphorePermit<'a>>,
     ) -> Result<(BatchHeader, Option<ChunkChain>), Stopped> {
-        // Validation reports a corrupt stream, unless the CRC is wrong too.
+        // An error in estimating the decompression memory is ignored: validation reports the corrupt stream, or the CRC
+        // error if the CRC is wrong too.
         let scratch_bytes = Body::from_slices(body)
             .working_memory_bytes(&self.header, &self.appender.limits)
             .unwrap_or(0)
@@ -199,7 +201,8 @@ impl<'a> PendingBatch<'a> {
             result
         } else {
             let lease = lease.as_deref_mut().ok_or(Stopped::NeedsMemory)?;
-            // If the lease cannot grow, less history may still be enough.
+            // Validate even if the memory lease cannot grow, because the batch may need less decompression history than was
+            // estimated.
             grow_to(lease, FUTURE_BYTES + scratch_bytes);
             validate(&mut Scratch::with_limit((lease.bytes() - FUTURE_BYTES) as usize))
         }?;

@@ -26,7 +26,7 @@ pub(super) struct Appended {
     pub(super) leader_epoch: Option<i32>,
 }
 
-/// An admitted batch, of which only the header has been seen.
+/// A produced batch that has passed the first checks, and of which only the header has been seen.
 pub(crate) struct PendingBatch<'a> {
     pub(super) appender: &'a Appender,
     pub(super) partition: Arc<Partition>,
@@ -68,7 +68,7 @@ impl<'a> PendingBatch<'a> {
         if appended.info.needs_flush {
             frame.receiver().release_if_empty();
             let holder = Holder::new("produce sync", frame.receiver().state.id);
-            // A request that arrived whole has no lease, and may wait only with one.
+            // A Produce request that arrived whole holds no memory lease yet. It needs one to queue for the disk sync.
             let synced = match self.appender.streams.try_lease(FUTURE_BYTES, holder) {
                 Ok(_lease) => {
                     self.partition.sync_in_turn(&appended.info, now_ms(), &self.appender.logs.counters).await
@@ -104,7 +104,8 @@ impl<'a> PendingBatch<'a> {
         }
         let is_large = self.header.body_size_bytes() > MAX_IN_MEMORY_BYTES;
         if !is_large {
-            // Bytes that have arrived are read at once, and need their memory only for that moment.
+            // Wait for the batch to arrive before leasing its memory. Bytes that have arrived are read at once, so the
+            // memory is held only briefly.
             frame.receiver().await_arrival(size).await;
         }
         let lease = self.lease(&frame.receiver().state, is_large).await;
@@ -118,7 +119,7 @@ impl<'a> PendingBatch<'a> {
 
     async fn lease(&self, state: &Arc<ConnectionState>, is_large: bool) -> Result<Lease, JobError> {
         let (_waiting, holder) = (state.waits_for_memory(), Holder::new("produce batch", state.id));
-        // Batches for a slow disk wait in their sockets, and leave the memory to those for other disks.
+        // Batches for a slow disk wait in their sockets, and leave the memory to the batches for other disks.
         if self.partition.disk.has_waiting_writes()
             && let Ok(_future) = self.appender.streams.try_lease(FUTURE_BYTES, holder)
         {

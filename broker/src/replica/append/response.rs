@@ -21,7 +21,7 @@ pub(crate) struct PartitionResponse {
     /// The property whose limit rejected the batch.
     pub(crate) limit: Option<&'static str>,
     pub(crate) record_errors: Vec<BatchIndexAndErrorMessage>,
-    /// Set if the result holds only once the in-sync replicas have the batch.
+    /// The uncommitted batch, if the result is valid only once the in-sync replicas have that batch.
     pub(crate) uncommitted: Option<Uncommitted>,
 }
 
@@ -70,7 +70,7 @@ impl PartitionResponse {
             ),
             JobError::Batch(error) => Self::invalid(error),
             JobError::Storage(error) => Self::error(storage_code(error), error),
-            // Every client retries this code, and knows that nothing was appended.
+            // Every client retries after NOT_ENOUGH_REPLICAS, and knows that nothing was appended.
             JobError::MemoryInUse => limited(ErrorCode::NOT_ENOUGH_REPLICAS, keys::MEMORY_BUDGET_BYTES.name),
             JobError::SpoolFull => limited(ErrorCode::NOT_ENOUGH_REPLICAS, keys::MAX_SPOOL_BYTES.name),
             JobError::BudgetTooSmall(_) => {
@@ -82,7 +82,8 @@ impl PartitionResponse {
     pub(crate) fn invalid(error: &BatchError) -> Self {
         let code = match error.kind() {
             BatchErrorKind::Corrupt => ErrorCode::CORRUPT_MESSAGE,
-            // An unknown magic is corruption; a legacy one is intended.
+            // An unknown magic byte means corruption, whereas magic 0 or 1 is a legacy format that the client sent on
+            // purpose.
             BatchErrorKind::UnsupportedMagic if !matches!(error, BatchError::Magic { found: 0 | 1 }) => {
                 ErrorCode::CORRUPT_MESSAGE
             }

@@ -8,7 +8,7 @@ use weir_protocol::records::{Codec, Scratch};
 
 use crate::plan::Memory;
 
-/// Sizes are rounded up to this, so that similar batches share a scratch.
+/// The sizes of decompression buffers are rounded up to a multiple of this, so that similar batches can reuse one buffer.
 const GRAIN_BYTES: u64 = 64 << 10;
 
 struct Entry {
@@ -18,7 +18,7 @@ struct Entry {
     recently_used: bool,
 }
 
-/// Holds at most one scratch for each codec and thread that decompresses.
+/// A cache of decompression buffers. It holds at most one for each codec and each thread that decompresses.
 pub(crate) struct ScratchCache {
     budget: Budget,
     idle: Mutex<Vec<Entry>>,
@@ -63,10 +63,11 @@ impl ScratchCache {
         Some(idle.remove(index))
     }
 
-    /// Frees what was not used since the last call.
+    /// Frees the cached decompression buffers that were not used since the last call.
     pub(crate) fn trim(&self) {
         let is_unused = |entry: &mut Entry| !std::mem::take(&mut entry.recently_used);
-        // Leases are released outside the lock, because the pool calls `clear`.
+        // The buffers' memory leases are released outside the cache's lock, because the memory pool calls `clear`, which
+        // takes that lock.
         let _unused: Vec<Entry> = self.idle.lock().extract_if(.., is_unused).collect();
     }
 

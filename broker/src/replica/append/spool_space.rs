@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-/// Bytes for each permit: one file system block.
+/// The bytes of spool space that one semaphore permit stands for: one file system block.
 const UNIT_BYTES: u64 = 4096;
 
 struct Part {
@@ -73,7 +73,7 @@ pub(in crate::replica) struct Claim<'a> {
     written: Counted<'a>,
     _file: (Counted<'a>, SemaphorePermit<'a>),
     arrived: Option<SemaphorePermit<'a>>,
-    /// The permits for the whole rest of the batch.
+    /// The spool space that is reserved for all remaining bytes of the batch.
     rest: Option<SemaphorePermit<'a>>,
 }
 

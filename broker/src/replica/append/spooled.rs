@@ -47,7 +47,7 @@ impl PendingBatch<'_> {
         }
     }
 
-    /// `left` counts the bytes of the body that have not been read.
+    /// Streams a batch into a spool file and appends it. `left` counts the bytes of its body that have not been read yet.
     async fn spool(&self, frame: &mut Frame<'_>, left: &mut usize) -> Result<Appended, SpoolError> {
         let mut validator = self.validator().map_err(JobError::from)?;
         let holder = Holder::new("spooled batch", frame.receiver().state.id);

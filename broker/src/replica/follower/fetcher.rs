@@ -19,9 +19,9 @@ use super::{Assignment, Context, Key, Mailbox};
 use crate::net::peer::{PeerConnection, PeerError};
 use crate::runtime::now_ms;
 
-/// How often the gauges are updated, which walks all partitions.
+/// How often a replica fetcher updates its metrics, which requires a pass over all its partitions.
 const STATUS_EVERY: Duration = Duration::from_millis(250);
-/// The longest wait of a fetch while a partition is being reset.
+/// The longest wait of a replica fetch while a new fetch offset is being found for one of its partitions.
 const RESETTING_WAIT: Duration = Duration::from_millis(50);
 /// The longest wait of a fetch while producers wait for its result (`leader/succession`).
 const SUCCESSION_WAIT: Duration = Duration::from_millis(10);
@@ -38,7 +38,8 @@ pub(super) enum Outcome {
     /// The response was applied. The value is the replica's lag.
     Followed(u64),
     Truncated,
-    /// The leader does not have the offset; with `true`, because it is in remote storage.
+    /// The leader does not have the fetch offset. The value is true if the reason is that the offset is only in remote
+    /// storage.
     NeedsReset(bool),
     Failed(Failure),
 }
@@ -85,7 +86,7 @@ impl Fetcher<'_> {
         let mut connection_error = None;
         loop {
             self.take_messages(mailbox);
-            // Another broker may listen at the leader's old address.
+            // Drop the connection if the leader's address has changed, because another broker may listen at the old one.
             if connection.take_if(|it| peers.endpoint(self.leader).as_ref() != Some(it.endpoint())).is_some()
             {
                 self.session.epoch.restart();
@@ -308,7 +309,7 @@ impl Fetcher<'_> {
             }
             _ => {}
         }
-        // Each attempt downloads the records again.
+        // After a local error, wait the longest backoff, because each attempt downloads the partition's records again.
         let pause = settings.pause(if is_local { u8::MAX } else { replica.failures });
         self.session.set_state(key, State::DelayedUntil(Instant::now() + pause));
     }
@@ -337,7 +338,7 @@ pub(super) async fn apply(
     }
     let outcome = match (header.error, read, diverging) {
         (ErrorCode::NONE, Err(halt), _) => Err(halt.into()),
-        // Moving the log start takes the writer's lock.
+        // Moving the follower's log start takes the log's writer lock, so it goes through the disk queue like a write.
         (ErrorCode::NONE, Ok(()), None)
             if header.log_start_offset > target.assignment.partition.log_start_offset().get() =>
         {

@@ -49,7 +49,7 @@ const PROBLEM: &str = "replication";
 /// The memory for a fetcher's task.
 pub(super) const FETCHER_BYTES: u64 = 12 << 10;
 const TICK: Duration = Duration::from_secs(1);
-/// Idle windows are freed after this many ticks.
+/// The fetchers' idle receive buffers are freed after this many timer ticks.
 const TRIM_TICKS: u32 = 5;
 
 /// A topic id and a partition number.
@@ -73,7 +73,8 @@ pub(crate) trait Membership: Send + Sync {
     fn fetchers_per_leader(&self) -> usize;
     /// How many log directories are hung.
     fn hung_dirs(&self) -> usize;
-    /// How many followed partitions were charged with their logs. The fetchers pay for any further one.
+    /// How many followed partitions already had their follower state charged together with their logs. The fetchers lease
+    /// memory for any further one.
     fn prepaid_followers(&self) -> usize;
 }
 
@@ -120,7 +121,7 @@ impl Settings {
     }
 }
 
-/// The latest message about each partition, for one task.
+/// A fetcher task's mailbox, which keeps only the latest message about each partition.
 #[derive(Debug)]
 struct Mailbox<T> {
     messages: Mutex<HashMap<Key, T>>,
@@ -221,7 +222,8 @@ impl Table {
             return Vec::new();
         }
         tracing::info!(per_leader, "restarting the replica fetchers");
-        // A fetcher's last truncation must not come after its successor's first append.
+        // Wait for the old fetchers to end, because a fetcher's last truncation must not come after its successor's first
+        // append.
         let mut cancelled = join_all(self.fetchers.drain().map(|(_, fetcher)| fetcher.task.cancel()));
         while tokio::time::timeout(CANCEL_TIMEOUT, &mut cancelled).await.is_err()
             && self.context.membership.hung_dirs() == 0
@@ -229,7 +231,7 @@ impl Table {
         self.assigned.drain().map(|(key, (assignment, _))| (key, Some(assignment))).collect()
     }
 
-    /// Returns the changes for which there is no memory.
+    /// Applies changes in the set of followed partitions, and returns those for which there is no memory.
     fn apply(&mut self, mut changes: HashMap<Key, Option<Assignment>>) -> HashMap<Key, Option<Assignment>> {
         self.prepaid = self.context.membership.prepaid_followers();
         changes.retain(|key, change| !self.change(*key, change.as_ref()));

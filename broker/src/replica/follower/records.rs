@@ -26,7 +26,8 @@ use crate::runtime::scheduling::yield_now;
 
 /// The size of a follower's receive buffer, which is small enough to stay in the CPU cache between the read and the write.
 const WINDOW_BYTES: usize = 256 << 10;
-/// A larger batch is read by itself, so that little of the next one has to be moved.
+/// A batch above this size is read without reading ahead, so that little of the next batch has to be moved in the receive
+/// buffer.
 const SINGLE_BYTES: usize = WINDOW_BYTES / 2;
 /// The fetcher yields to other tasks after this many bytes.
 const TURN_BYTES: usize = 1 << 20;
@@ -47,7 +48,7 @@ struct Window {
 }
 
 impl Intake {
-    /// Windows are leased from `budget`, and idle ones from `cache`.
+    /// Creates the followers' receive buffers. Those in use are leased from `budget`, and idle ones from `cache`.
     pub(crate) fn new(budget: &Budget, (pool, cache): (&Pool, &Budget), spool_bytes: u64) -> Self {
         Self {
             budget: budget.clone(),
@@ -92,7 +93,8 @@ pub(super) enum Failure {
     Other(String),
 }
 
-/// A log as a request saw it, and as the response has changed it since.
+/// The follower's log that fetched records go to, with the log end that the request saw and that the response has advanced
+/// since.
 pub(super) struct Target<'a> {
     pub(super) assignment: &'a Assignment,
     pub(super) log_end: i64,
@@ -123,7 +125,7 @@ impl<'a> Target<'a> {
         self.disk()?.replication.run(|| self.change(change)).await
     }
 
-    /// Runs `change` if nothing else has changed the role or the log end.
+    /// Runs `change` on the follower's log, unless something else has changed the replica's role or its log end.
     pub(super) fn change<R>(
         &mut self,
         change: impl FnOnce(&Arc<Log>) -> Result<R, StorageError>,
@@ -162,8 +164,8 @@ impl<'a> RecordReader<'a> {
         let after = frame.remaining() - size;
         let result = self.read_batches(frame, after).await;
         self.window = None;
-        // After large records the connection reads ahead only a little, because those bytes would have to be copied.
-        // Skipping unread bytes needs the connection's window.
+        // After large records the connection reads ahead only a little, because those bytes would have to be copied. That
+        // does not apply if unread bytes remain, because skipping them needs the connection's read buffer.
         let is_done = frame.remaining() == after;
         frame.receiver().note_batch(if is_done { size } else { 0 });
         result
@@ -264,7 +266,7 @@ impl<'a> RecordReader<'a> {
         let header = BatchHeader::parse_prefix(header)
             .expect("a whole header")
             .map_err(|error| StopReason::Batch(error.to_string()))?;
-        // The window's bytes before `start` are not part of the body.
+        // The first `start` bytes of the receive buffer are the batch's header, and not part of its body.
         let mut start = self.filled.min(HEADER_SIZE_BYTES);
         frame.skip(HEADER_SIZE_BYTES - start).await?;
         let stopped = watchdog.stop();
@@ -295,7 +297,7 @@ impl<'a> RecordReader<'a> {
         Ok(())
     }
 
-    /// Writes up to `most` bytes, beginning with those of the window from `start` on.
+    /// Writes up to `most` bytes of a batch to its spool file, beginning with those in the receive buffer from `start` on.
     async fn spool_up_to(
         &mut self,
         frame: &mut Frame<'_>,

@@ -58,7 +58,7 @@ impl PeerRequest for ReplicaFetch<'_> {
         put_i32(out, self.max_wait.as_millis() as i32);
         put_i32(out, settings.min_bytes);
         put_i32(out, settings.response_max_bytes);
-        // read_uncommitted
+        // A follower fetches with isolation level 0, read_uncommitted.
         put_i8(out, 0);
         put_i32(out, changes.session.id);
         put_i32(out, changes.session.epoch);

@@ -23,9 +23,10 @@ const EARLIEST_LOCAL: i64 = -4;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Cause {
-    /// The last batch has no leader epoch, so only what is below the high watermark is known to match.
+    /// The follower's last batch has no leader epoch, so only the records below the high watermark are known to match the
+    /// leader's.
     NoEpoch,
-    /// See [`Assignment::is_unverifiable_at`].
+    /// The follower's log is empty, so the leader cannot check it for divergence. See [`Assignment::is_unverifiable_at`].
     Empty,
     OutOfRange,
     /// The leader has the offset only in remote storage.
@@ -64,7 +65,7 @@ pub(super) struct Reset {
     pub(super) cause: Cause,
 }
 
-/// The resets of one fetcher, which run one at a time.
+/// One fetcher's queue of partitions that need a new fetch offset. They are reset one at a time.
 #[derive(Default)]
 pub(super) struct Resets {
     queue: Mutex<Queue>,
@@ -119,7 +120,8 @@ impl Resets {
                 continue;
             };
             let result = Box::pin(reset.run(context)).await;
-            // Without an epoch, continuing to fetch could join two different logs.
+            // Repeat a failed reset of a log that has no leader epoch, because continuing to fetch could join two different
+            // logs.
             let must_repeat = matches!(reset.cause, Cause::NoEpoch | Cause::Empty) && result.is_err();
             if must_repeat {
                 tokio::time::sleep(context.settings.pause(u8::MAX)).await;

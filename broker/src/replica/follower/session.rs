@@ -9,7 +9,7 @@ use super::request::{Changes, Position};
 use super::reset::Cause;
 use super::{Assignment, Key};
 
-/// How long throttled partitions are left out before the rate is looked at again.
+/// How long throttled partitions are left out of replica fetches before the throttle's rate is checked again.
 const THROTTLE_PAUSE: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,7 +31,8 @@ pub(super) struct Replica {
     pub(super) failures: u8,
     /// Whether the last error was local to this broker or in the records.
     pub(super) is_failed: bool,
-    /// Under this leader epoch, the log was compared with the leader's, or the reset in progress does that.
+    /// Whether the follower's log was compared with the leader's under this leader epoch, or a reset in progress is doing
+    /// that.
     pub(super) is_checked: bool,
     /// The number of the last request that returned records for this partition.
     pub(super) served: u64,
@@ -52,7 +53,8 @@ impl Replica {
         }
     }
 
-    /// Whether the leader would accept `position` unchecked. Retention can empty a log, and so drop its epoch, at any time.
+    /// Whether the follower's log needs a reset, because the leader would accept `position` without checking for divergence.
+    /// Retention can empty a log, and so drop its leader epoch, at any time.
     fn needs_reset_at(&self, position: &Position) -> bool {
         position.last_epoch < 0 && !self.is_checked && Cause::before_fetching(&self.assignment).is_some()
     }

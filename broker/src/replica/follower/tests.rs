@@ -271,7 +271,7 @@ fn a_log_that_empties_before_the_leader_has_checked_it_is_not_fetched_without_a_
     assert_eq!(session.take_unchecked(), [key(0)]);
     assert!(session.requested(key(0)).is_none());
 
-    // A check holds for one leader epoch.
+    // A comparison with the leader's log is valid for only one leader epoch.
     session.epoch.advance(ErrorCode::NONE, 9);
     let assignment = session.get(key(1)).unwrap().assignment.clone();
     session.assign(key(1), Some(Assignment { leader_epoch: EPOCH + 1, ..assignment }));

@@ -26,19 +26,19 @@ use crate::replica::read::{
 };
 use crate::replica::throttle::ReplicationThrottle;
 
-/// Partitions of an incremental response for which a waiting fetch keeps memory.
+/// The number of partitions of an incremental response for which a waiting follower fetch keeps memory.
 pub(crate) const FIRST_RESULTS: usize = 4;
 
 /// What the partitions that this broker leads have in common.
 #[derive(Debug)]
 pub(crate) struct Leaders {
-    /// Covers the requests and responses of followers.
+    /// The memory budget for the requests of followers and the responses to them.
     pub(crate) budget: Budget,
     /// The followers' fetch sessions. They are separate from the clients' sessions, and limited only by memory.
     pub(crate) sessions: FetchSessions,
     /// How long a follower may lag before it leaves the ISR (`replica.lag.time.max.ms`).
     pub(crate) max_lag: Duration,
-    /// Consumers are sent to followers in their rack.
+    /// Whether consumers are redirected to followers in their rack.
     pub(crate) selects_by_rack: bool,
     /// Notified when a follower's fetch has led to a proposed ISR change.
     pub(crate) proposed: Notify,
@@ -126,7 +126,7 @@ impl FollowerFetch<'_> {
             return true;
         }
         let more = (3 * count).min(MAX_INCREMENTAL_RESULTS.saturating_sub(count));
-        // While the list is reallocated, both copies exist.
+        // Lease memory for the old list of partition results too, because both copies exist while it is reallocated.
         let bytes = more * self.result_bytes + count * size_of::<PartitionFetch>();
         let grows = more > 0 && plan.lease.try_grow(bytes as u64).is_ok();
         if grows {
@@ -149,7 +149,8 @@ impl FollowerFetch<'_> {
         let epoch = partition.leading_epoch(wanted.current_leader_epoch.max(-1)).map_err(refuse)?;
         let at = partition.moment(now_ms.unwrap_or(0), self.leaders.max_lag.as_millis() as i64);
         let offset = wanted.fetch_offset;
-        // What this leader has written cannot diverge. That spares the usual fetch the lock of the log's writer.
+        // A follower whose last batch is of this leader's epoch cannot have diverged. Skipping the check spares the usual
+        // fetch the log's writer lock.
         let is_checked = cached.is_checked || (wanted.last_fetched_epoch == epoch && offset <= at.log_end);
         if !is_checked {
             if let Some(end) = diverging(wanted, &partition).map_err(refuse)? {

@@ -23,7 +23,7 @@ struct Posts {
     /// outgrows its capacity.
     slots: Vec<u32>,
     most_urgent: Urgency,
-    /// What the waiting fetch wants to be woken for.
+    /// The least urgent kind of partition change for which the waiting follower fetch is woken.
     awaited: Option<Urgency>,
 }
 

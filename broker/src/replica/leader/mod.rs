@@ -49,9 +49,11 @@ struct State {
     /// The subscribed fetch sessions, at most one for each follower.
     subscriptions: Vec<Subscription>,
     min_insync_replicas: i32,
-    /// Set from the loss of the leadership until the new leader has responded.
+    /// Set from the time that this broker loses the partition's leadership until the new leader has served its replica
+    /// fetch.
     succession: Option<Succession>,
-    /// This field and the following ones come from the metadata. A leader may know a newer ISR.
+    /// The partition's number of replicas. It comes from the metadata, like the ISR fields after it; a leader may know a
+    /// newer ISR.
     replica_count: u16,
     isr_size: u16,
     is_in_isr: bool,
@@ -172,7 +174,8 @@ impl Partition {
     /// the high watermark could pass a new member of the ISR.
     pub(crate) fn hand_over(&self) -> Option<Leader> {
         let role = self.leadership.get();
-        // A fetcher learns of its removal later, and appends as long as the epoch is its own.
+        // A follower's epoch is reset to -1, because its fetcher learns of the removal later, and would append as long as
+        // the epoch matches its own.
         self.end_roles(if role.is_leader { role.epoch } else { -1 })
     }
 
@@ -354,7 +357,7 @@ impl Partition {
         self.look_at_leader(|leader| leader.proposal().cloned()).flatten()
     }
 
-    /// Notes that the controller has refused the whole request with `sent`.
+    /// Notes that the controller has refused the whole AlterPartition request that carried the ISR proposal `sent`.
     pub(crate) fn note_isr_refusal(&self, sent: &Proposal, error: ErrorCode) {
         self.change_leader(|leader| leader.note_refusal(sent, error, clock_ms()));
     }

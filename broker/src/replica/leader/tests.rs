@@ -34,7 +34,7 @@ struct Fixture {
     leaders: Leaders,
     throttles: ReplicationThrottles,
     session_epoch: i32,
-    /// The time of every request, so that only the first is a sweep.
+    /// The time that every fetch in the test uses, so that only the first one checks all partitions.
     now: Instant,
 }
 
@@ -51,7 +51,8 @@ fn elect(partition: &Partition, is_leader: bool, epoch: i32) {
 }
 
 impl Fixture {
-    /// With a session of all partitions, whose follower knows their offsets. `budget_bytes` is for responses.
+    /// Creates a leader with a fetch session of all partitions, whose follower knows their offsets. `budget_bytes` is the
+    /// memory for responses.
     fn new(budget_bytes: u64) -> Self {
         let root = tempfile::tempdir().unwrap();
         let logs =
@@ -157,7 +158,7 @@ impl Fixture {
 #[test]
 fn between_sweeps_a_fetch_looks_only_at_what_has_changed() {
     let mut fixture = Fixture::new(1 << 20);
-    // Reading this partition would return an error.
+    // Take partition 5 offline, so that a fetch that looked at it would return an error.
     fixture.topics.by_id(TOPIC_ID).unwrap().put(5, None);
     fixture.append(7);
     let reported = |plan: FetchPlan| -> Vec<_> {
@@ -216,7 +217,7 @@ async fn producers_are_released_when_the_successor_has_served_a_fetch() {
     assert!(!is_pending(), "only a former leader has producers to redirect");
 }
 
-/// Once it is armed, stops the next write until the test has met it twice at the barrier.
+/// A fault hook that, once armed, blocks the next disk write until the test has waited twice at the barrier.
 struct StalledWrite(AtomicBool, Barrier);
 
 impl FaultHook for StalledWrite {

@@ -1,4 +1,5 @@
-//! Keeps the tables of a cluster member current: at once for a new replica or leader epoch, and once per task interval.
+//! Keeps a cluster member's tables of remote segments up to date: at once for a new replica or leader epoch, and once per
+//! task interval.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -18,7 +19,7 @@ use crate::runtime::delaying_interval;
 /// The number of metadata partitions that are read concurrently.
 const CONCURRENCY: usize = 3;
 const RETRY_AFTER: Duration = Duration::from_millis(500);
-/// A failure that ends sooner than this, such as an election, is not reported.
+/// A failure to read remote log metadata is not reported if it ends within this time, as one caused by an election does.
 const REPORT_AFTER: Duration = Duration::from_secs(15);
 /// How long followers leave the objects of a deleted topic to its leader, beyond two task intervals.
 const LEADER_GRACE: Duration = Duration::from_secs(5);
@@ -85,10 +86,12 @@ impl RemoteLogManager {
                 }
             };
             retry_at = None;
-            // New replicas read from the start, which must not delay the others.
+            // New replicas read the metadata topic from its start, so they catch up separately in order not to delay the
+            // others.
             let mut groups = BTreeMap::<_, Vec<_>>::new();
             for remote in self.all() {
-                // The deleting task catches up what it deletes, and must hold the last reference.
+                // Skip a log whose objects are all being deleted: the deleting task catches it up itself, and must hold the
+                // last reference to it.
                 let is_due = is_all_due && !remote.state.lock().replay.may_delete_all();
                 if (is_due || self.is_behind(&remote))
                     && !remote.is_queued[Task::CatchUp as usize].swap(true, Ordering::Relaxed)

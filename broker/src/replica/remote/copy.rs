@@ -83,7 +83,8 @@ impl RemoteLogManager {
         self.reads.counters.copy_requests.inc();
         let copied = self.copy(remote, &lead, sealed, slot).await;
         remote.state.lock().uploading = None;
-        // As in Kafka: every further copy would be uploaded in vain.
+        // After a "too large" error, stop copying in this leader epoch, as Kafka does: every further copy would be uploaded
+        // in vain.
         if let Err(TaskError::Store(error)) = &copied
             && error.kind() == ErrorKind::TooLarge
         {
@@ -147,13 +148,13 @@ impl RemoteLogManager {
         mut sealed: SealedSegment,
         slot: Option<&UploadSlot>,
     ) -> Result<(), TaskError> {
-        // From a plug-in, an empty index looks like a lost one.
+        // Do not upload an empty transaction index to a plug-in, because when it is read back it looks like a lost one.
         sealed
             .transaction_index
             .take_if(|file| self.has_plugin() && file.metadata().is_ok_and(|it| it.len() == 0));
         let mut own_epochs = sealed.leader_epochs.clone();
         own_epochs.truncate_from_start(sealed.base_offset);
-        // Kafka cannot read a record without an epoch.
+        // A segment without leader epochs gets epoch 0, because Kafka cannot read a segment's metadata record that has none.
         let none = [EpochEntry { epoch: 0, start_offset: sealed.base_offset }];
         let epochs = Some(own_epochs.entries()).filter(|epochs| !epochs.is_empty()).unwrap_or(&none);
         let mut new = RemoteSegment::new(
@@ -167,7 +168,8 @@ impl RemoteLogManager {
         // A failed copy is repeated under its id: a store that is down for days adds no records and no objects.
         let segment = {
             let mut state = remote.state.lock();
-            // The broker that started another copy may still write or delete its objects.
+            // Reuse an unfinished copy only if it is this broker's own. A broker that started another copy may still write
+            // or delete its objects.
             let owns_all = !remote.is_replicated && !self.has_plugin();
             let is_own = |it: &RemoteSegment| owns_all || state.own_copy == Some(it.id);
             let segment = state.table.unfinished_copy(&new, epochs).filter(is_own).unwrap_or(new);
@@ -200,7 +202,8 @@ impl RemoteLogManager {
     /// Records that a segment's copy to remote storage is finished, after the copy has passed its check.
     async fn finish_copy(&self, remote: &Arc<RemoteLog>, described: &Described) -> Result<(), TaskError> {
         if self.has_plugin() {
-            // The record may be committed although its write fails. A repeated copy would then delete a finished one.
+            // Forget the plug-in's copy before recording it as finished. That record may be committed although its write
+            // fails, and a repeated copy would then delete a finished one.
             let mut state = remote.state.lock();
             (state.own_copy, state.unchecked_copy) = (None, None);
         }
@@ -217,7 +220,8 @@ impl RemoteLogManager {
             Some(SegmentState::CopyFinished) => {}
             // The partition's next leader deletes the unfinished remote copy.
             Some(SegmentState::CopyStarted) => return Ok(()),
-            // The next leader has deleted the copy, perhaps before the last object was written.
+            // The partition's next leader has deleted this remote copy, perhaps before its last object was written, so
+            // delete the objects again.
             _ => return self.delete_objects(remote, described).await,
         }
         self.reads.counters.copy_bytes.inc_by(segment.size_bytes.into());

@@ -33,7 +33,8 @@ impl RemoteLogManager {
         if due.is_empty() {
             return self.forget_if_deleted(remote).await.map(|()| false);
         }
-        // A deletion succeeds in any store, and would leave the objects in the right one without a record.
+        // Check the remote store first: a deletion also succeeds in a wrong store, and would leave the objects in the right
+        // one without a metadata record.
         self.verify_store(remote).await?;
         if lead.as_ref().is_some_and(LedPartition::is_deposed) {
             return Ok(false);

@@ -61,7 +61,8 @@ pub(crate) struct RemoteFetch {
     pub(crate) read_committed: bool,
 }
 
-/// Where a consumer that took a whole result continues, so that it needs no index.
+/// The position at which a consumer continues after it took the whole result of a remote read, so that the next read needs
+/// no index lookup.
 #[derive(Clone, Copy)]
 struct Cursor {
     offset: i64,
@@ -189,7 +190,7 @@ impl RemoteReads {
         self.readers.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Drops the slots that no fetch asks for, and wakes the fetches that may have to ask again.
+    /// Drops the remote reads that no fetch asks for any more, and wakes the fetches that may have to ask again.
     pub(super) async fn run(&self) {
         loop {
             tokio::time::sleep(SWEEP_EVERY).await;
@@ -225,7 +226,7 @@ impl RemoteReads {
         let error = match error {
             ReadError::Store(error) => error,
             ReadError::Memory(_) => return None,
-            // The local start offset moved during the read.
+            // The log's local start offset moved during the remote read, so the read is worth repeating.
             ReadError::Storage(StorageError::OffsetOutOfRange { .. }) => return None,
             ReadError::Storage(error) => {
                 self.telemetry.storage_failed("read", log.topic_partition(), error);
@@ -309,7 +310,7 @@ impl RemoteReads {
         let is_same = std::mem::replace(&mut slot.wanted, wanted) == wanted;
         let cursor = match std::mem::replace(&mut slot.progress, Progress::Idle(None)) {
             Progress::Idle(cursor) => cursor.filter(|cursor| cursor.offset == fetch.offset),
-            // The consumer has moved to another position.
+            // Discard the earlier remote read, because the consumer has moved to another position.
             _ if !is_same => None,
             Progress::Failed(code, until) => {
                 if slot.used < until {
@@ -374,7 +375,7 @@ impl RemoteReads {
             let attempted = Instant::now();
             let error = match self.read(remote, partition, reader, fetch, cursor).await {
                 Ok(Some(ready)) => break Progress::Ready(Box::new(ready)),
-                // Nothing follows a gap in the offsets yet.
+                // The fetch offset is in a gap in the log, and no record follows the gap yet.
                 Ok(None) => None,
                 Err(error) => Some(error),
             };
@@ -460,7 +461,7 @@ impl RemoteReads {
                 next: Some(next),
             }));
         }
-        // One local batch takes the consumer past the gap.
+        // No remote segment has a batch from this offset on, so one local batch is read to take the consumer past the gap.
         let isolation = if fetch.read_committed { Isolation::Committed } else { Isolation::HighWatermark };
         let local = partition.look_up(|| log.read(offset, 0, true, isolation)).await?;
         let Some(range) = local.range else { return Ok(None) };
@@ -495,13 +496,14 @@ impl RemoteReads {
                 continue;
             }
             let local = partition.look_up(|| log.aborted_transactions(offsets.start, offsets.end)).await?;
-            // Otherwise retention may have deleted an index before it was read.
+            // Use the local aborted transactions only if the local start offset has not moved. If it has, retention may have
+            // deleted an index before it was read.
             if log.local_start_offset() == local_start {
                 local.iter().for_each(|entry| search.offer(entry));
                 break;
             }
         }
-        // Segments that are being deleted were skipped.
+        // The search skipped the segments that are being deleted, so fail if the offsets are now below the log start.
         if offsets.end <= log.log_start_offset().get() {
             let (offset, topic_partition) = (offsets.start, log.topic_partition().clone());
             let (start, end) = (log.log_start_offset().get(), log.log_end_offset().get());

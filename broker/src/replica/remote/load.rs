@@ -92,7 +92,8 @@ pub(crate) fn load(
         let (end, synced) = (replay.next_offset, synced.iter().filter_map(|it| it.get(&name)).max().copied());
         let has_crashed = dir.is_some_and(|dir| !dir.had_clean_shutdown());
         match outcome {
-            // A torn write, which recovery truncates.
+            // After a crash, corruption in the unsynced tail of the log is a torn write. It is ignored here, and recovery
+            // truncates it.
             Err(LoadError::Replay(ReplayError::Corrupt { .. }))
                 if has_crashed && end >= synced.unwrap_or(0) => {}
             outcome => outcome?,
@@ -207,14 +208,16 @@ impl Replay<'_> {
             )));
         }
         partition.has_custom_metadata |= record.has_custom_metadata;
-        // Kafka writes its records with an idempotent producer.
+        // A metadata record without a producer id is weir's own, because Kafka writes these records with an idempotent
+        // producer.
         let is_own = !batch.header.has_producer_id();
         if let Change::Added(segment, _) = &mut record.change {
             segment.record_offset = offset;
             segment.has_txn_index = is_own && !segment.txn_index_empty;
         }
         let finishes = matches!(record.change, Change::Moved(_, SegmentState::CopyFinished));
-        // Kafka drops illegal transitions too. A segment that is unknown was deleted and trimmed.
+        // A record with an illegal segment state transition is dropped, as in Kafka. So is one for an unknown segment, which
+        // was deleted and whose earlier records were trimmed.
         self.loaded.has_own_copies |= partition.table.apply(record)? && finishes && is_own;
         if partition.table.is_empty() {
             self.loaded.partitions.remove(&key);

@@ -19,7 +19,7 @@ type Found = Option<(TimestampedOffset, i32)>;
 /// Why a timestamp lookup in tiered storage has no result.
 pub(crate) enum LookupError {
     Job(JobError),
-    /// The store failed, which was logged. Without a code, the client should try again.
+    /// The remote store failed, which was logged. If there is no error code, the client should try again.
     Store(Option<ErrorCode>),
 }
 
@@ -110,7 +110,8 @@ impl Search<'_> {
         Ok(best)
     }
 
-    /// The first record of a segment from offset `from` on that reaches `timestamp`.
+    /// Finds the first record of a remote segment whose offset is at least `from` and whose timestamp is at least
+    /// `timestamp`.
     async fn in_segment(&self, found: Readable, from: i64, timestamp: i64) -> Result<Found, LookupError> {
         let (reads, log) = (self.reads, self.partition.log());
         let began = Instant::now();

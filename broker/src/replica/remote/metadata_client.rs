@@ -33,9 +33,9 @@ use crate::runtime::lease_with_timeout;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long the leader waits for its followers; less than [`REQUEST_TIMEOUT`].
 const PRODUCE_TIMEOUT: Duration = Duration::from_secs(12);
-/// The fetch size, which holds about 300 records.
+/// The size of one fetch from the remote log metadata topic, which holds about 300 records.
 const FETCH_BYTES: i32 = 64 * 1024;
-/// Values up to this size are decoded within the tasks' fixed charge.
+/// Metadata record values up to this size are decoded without a lease, within the fixed memory of the tiered storage tasks.
 const SMALL_VALUE_BYTES: usize = 1024;
 const CONSUMER: i32 = -1;
 const EARLIEST: i64 = -2;
@@ -74,7 +74,7 @@ pub(super) struct MetadataClient {
     /// The connections for querying the epochs of a partition that this broker follows.
     as_follower: Peers,
     node_id: i32,
-    /// Covers requests and the batch that is being read.
+    /// The memory budget for requests to the remote log metadata topic, and for the batch that is being read.
     work: Budget,
     /// The memory budget for the tables of remote segments.
     segment_memory: Budget,
@@ -121,7 +121,8 @@ impl MetadataClient {
 
     /// The index of the partition that has the records of `remote`; `None` until the topic exists.
     pub(super) fn index_of(&self, remote: &RemoteLog) -> Option<i32> {
-        // Partitions that were added later have none of the records.
+        // Ignore the metadata topic's partitions beyond the configured count: they were added later and have none of the
+        // records.
         let count = self.partition_count()?.min(self.configured_partitions);
         let first = *remote.home.get_or_init(|| metadata_partition(&remote.id, count));
         Some(remote.state.lock().replay.second_home.unwrap_or(first))
@@ -139,7 +140,8 @@ impl MetadataClient {
         }
     }
 
-    /// The first record of a log must go where every broker will look for it.
+    /// Checks that a log's first remote segment record goes to the metadata partition in which every broker will look for
+    /// it.
     fn check_first_record(&self, remote: &RemoteLog, home: MetadataPartition) -> Result<(), TaskError> {
         self.check_partition_count()?;
         if home.index != metadata_partition(&remote.id, self.configured_partitions) {
@@ -166,7 +168,8 @@ impl MetadataClient {
     /// Produces `changes` with acks=all and reads them back. After an error they may or may not be committed.
     pub(super) async fn write(&self, remote: &Arc<RemoteLog>, changes: &[Change]) -> Result<(), TaskError> {
         if changes.iter().any(|change| matches!(change, Change::Added(..))) {
-            // A table that cannot take its own record would never see the deletions after it. It may double while it grows.
+            // Check first that the table of remote segments has memory for the new segment: a table that cannot take its own
+            // record would never see the deletions after it. The table may double while it grows.
             let bytes = 4096 + 80 * remote.state.lock().table.iter().len() as u64;
             self.segment_memory.try_lease(bytes, Holder::new("remote segments", 0))?;
         }
@@ -205,7 +208,8 @@ impl MetadataClient {
         let Some(first) = logs.first() else { return Ok(()) };
         let home = self.metadata_partition_of(first)?;
         self.read_to_end(home, logs, &mut refused).await?;
-        // Earlier versions placed records by the topic's count, regardless of the property.
+        // Earlier weir versions chose a record's metadata partition by the topic's actual partition count, not the
+        // configured one, so records may be in another partition.
         let Some(count) = self.partition_count().filter(|count| *count > self.configured_partitions) else {
             return Ok(());
         };
@@ -255,7 +259,8 @@ impl MetadataClient {
         logs.sort_unstable_by_key(|remote| remote.key());
         let position = |remote: &Arc<RemoteLog>| remote.state.lock().replay.position_in(home.index);
         let furthest = logs.iter().filter_map(position).max().unwrap_or(0);
-        // Unlike the high watermark in a fetch response, this is never behind what a previous leader committed (KIP-207).
+        // Get the end offset with ListOffsets: unlike the high watermark in a Fetch response, it is never behind what a
+        // previous leader committed (KIP-207).
         let end = self.list_offset(home, LATEST).await?;
         if furthest > end {
             tracing::warn!(

@@ -18,11 +18,12 @@ use crate::runtime::now_ms;
 pub(super) struct MetadataLog {
     topics: Arc<Topics>,
     node_id: i32,
-    /// For each partition, the offset up to which the tables know all records. It stops at a record that a client
-    /// produced, which only the next startup reads. Held while a record is written and applied.
+    /// For each partition of the metadata topic, the offset up to which the tables of remote segments have all its records.
+    /// It stops at a record that a client produced, which only the next startup reads. The lock is held while a record is
+    /// written and applied.
     ends: Mutex<Vec<i64>>,
     may_trim: AtomicBool,
-    /// 0 until the topic exists and all its partitions were opened.
+    /// The metadata topic's partition count. It is 0 until the topic exists and all its partitions were opened.
     pub(super) partition_count: AtomicI32,
 }
 
@@ -57,7 +58,8 @@ impl MetadataLog {
         let bytes = batch_of(&remote.id, changes, self.node_id, |id| remote.custom_metadata(id))?;
         let header =
             BatchHeader::parse_prefix(&bytes).and_then(Result::ok).expect("a built batch has a header");
-        // A new segment takes its memory first: what was recorded must fit at the next startup.
+        // Lease a new remote segment's memory before recording it, because whatever was recorded must fit in memory at the
+        // next startup.
         for change in changes {
             if let Change::Added(segment, epochs) = change {
                 let mut segment = *segment;

@@ -132,7 +132,7 @@ async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) 
     match tokio::task::spawn_blocking(work).await {
         Ok(done) => done,
         Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-        // The runtime is shutting down.
+        // The blocking task was cancelled because the runtime is shutting down, so never return.
         Err(_) => std::future::pending().await,
     }
 }
@@ -142,7 +142,7 @@ pub(crate) struct Opened {
     pub(crate) store: Store,
     pub(crate) cache: Cache,
     pub(crate) loaded: Loaded,
-    /// The file descriptors suffice for this many copies on borrowed memory.
+    /// The most segment copies beyond the reserved ones for which there are file descriptors.
     pub(crate) max_borrowed_copies: usize,
 }
 
@@ -155,12 +155,12 @@ pub(crate) struct RemoteLogManager {
     metadata: MetadataTopic,
     /// Notified when a partition's table of remote segments has to catch up with the remote log metadata topic.
     behind: Notify,
-    /// The last check found that the store is the one that the metadata describes.
+    /// Whether the last check found that the remote store is the one that the segment metadata describes.
     is_store_verified: AtomicBool,
     /// The remote logs by topic id and partition. The log of a deleted topic stays until its objects are deleted.
     logs: Mutex<HashMap<(Uuid, i32), Arc<RemoteLog>>>,
     tables: Tables,
-    /// Lends the memory of copies beyond those that the store's reserve covers.
+    /// The memory budget for segment copies beyond those that the remote store's reserved memory covers.
     upload_memory: Budget,
     max_borrowed_copies: usize,
     /// However many copies upload, only a few at a time use a blocking thread or the metadata topic.
@@ -248,12 +248,14 @@ impl RemoteLogManager {
     /// Joins a log that was just opened with its remote segments. Call it before the log gets a leader epoch or a request.
     pub(crate) fn open(&self, log: &Log, tiering: Option<TopicTiering>) -> Result<(), StorageError> {
         if self.is_replicated() {
-            // The segment table is still empty, and a follower takes its offsets from the leader.
+            // In a cluster the log is not reconciled with its remote segments yet: their table is still empty, and a
+            // follower takes its offsets from the leader.
             self.configure(log, tiering);
             return Ok(());
         }
         if log.topic_partition().topic() == METADATA_TOPIC {
-            // After kill -9 the log may have records that were replayed and never synced.
+            // Flush the remote log metadata topic, because after kill -9 it may have records that were replayed but never
+            // synced.
             log.flush(now_ms())?;
         }
         self.configure(log, tiering)

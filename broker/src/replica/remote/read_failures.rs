@@ -42,7 +42,8 @@ impl ReadFailures {
             all.pop();
         }
         if all.len() < MAX_SEGMENTS {
-            // The next read of a store that stalls takes as long to fail.
+            // Remember the failure longer by the time that the read took, because the next read from a stalling store takes
+            // as long to fail.
             let until = now + FORGET_AFTER + (now - began);
             all.push(Failing { latest: error.clone(), since, until, is_stuck });
         }

@@ -75,7 +75,8 @@ impl RemoteLogManager {
             .inspect_err(|_| self.forget_cached(remote, &segment))?;
             let next_offset = segment.end_offset + 1;
             epochs.truncate_from_end(next_offset);
-            // Logs that have the same epoch at an offset are equal up to it.
+            // Compare only the remote segment's last leader epoch with the leader's log: logs that have the same epoch at an
+            // offset are equal up to that offset.
             if let Some(last) = epochs.latest() {
                 let (epoch, end_offset) = client.end_of_epoch(&remote.id, leader, last.epoch).await?;
                 if epoch != last.epoch || end_offset < next_offset {

@@ -124,7 +124,8 @@ impl RemoteLogManager {
                 (_, Some(error)) | (Err(error), None) => return Err(error.into()),
                 (Ok(false), None) => {}
             }
-            // The segment may have been deleted meanwhile, also by another broker.
+            // Refresh the metadata before blaming the store, because this or another broker may have deleted the missing
+            // segment meanwhile.
             self.metadata.refresh(&owner).await?;
             if owner.state.lock().table.iter().filter(is_stored).any(|it| it.id == segment.id) {
                 return Err(TaskError::WrongStore(layout::key(&owner.id, &segment, Part::Log)));

@@ -23,7 +23,7 @@ const IDLE_PERIOD: Duration = Duration::from_secs(30);
 pub(super) enum Task {
     Copy = 0,
     Delete = 1,
-    /// This task has its own schedule, in `catch_up`.
+    /// The task that updates the tables of remote segments. It has its own schedule, in the `catch_up` module.
     CatchUp = 2,
 }
 
@@ -98,14 +98,15 @@ impl RemoteLogManager {
                         }
                     }
                     Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-                    // The runtime is shutting down.
+                    // The task's step was cancelled because the runtime is shutting down, so never return.
                     Err(_) => std::future::pending().await,
                 },
             }
         }
     }
 
-    /// Memory for a copy that would otherwise wait for the `reserved` ones. It returns to the pool after each segment.
+    /// Borrows memory for a segment copy that would otherwise wait for one of the reserved upload slots. The memory returns
+    /// to the shared pool after each segment.
     fn borrow_slot(&self, remote: &RemoteLog, reserved: usize, borrowed: usize) -> Option<UploadSlot> {
         let is_useful = reserved >= self.store.kind().reserved_uploads()
             && borrowed < self.max_borrowed_copies
@@ -127,7 +128,7 @@ impl RemoteLogManager {
         self.update_alarm(task, remote, &outcome);
         let (has_more, error) = match outcome {
             Ok(has_more) => (has_more, None),
-            // The topic was deleted meanwhile.
+            // A closed log is not an error: its topic was deleted while the task ran.
             Err(TaskError::Storage(StorageError::Closed { .. })) => (false, None),
             Err(error) => {
                 errors.inc();

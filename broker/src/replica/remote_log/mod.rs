@@ -27,7 +27,8 @@ use crate::runtime::now_ms;
 const CATCH_UP_WAIT: Duration = Duration::from_secs(3);
 const CATCH_UP_POLL: Duration = Duration::from_millis(25);
 
-/// Raised while any task's last check found a wrong store. Each such task keeps a clone.
+/// An alarm that is raised while the last check of any tiered storage task found the wrong remote store. Each such task
+/// keeps a clone.
 #[derive(Clone, Default)]
 pub(super) struct Alarm(Arc<()>);
 
@@ -57,11 +58,11 @@ pub(super) struct State {
     /// The last copy that this process started, while it may be repeated under its id.
     pub(super) own_copy: Option<Uuid>,
     pub(super) unchecked_copy: Option<Box<UncheckedCopy>>,
-    /// Why nothing more is copied in this leader epoch.
+    /// Why no further segment is copied to remote storage in this leader epoch.
     pub(super) copy_refusal: Option<Box<(i32, StoreError)>>,
     /// The progress of the metadata replay. A standalone server does not use it.
     pub(super) replay: Replay,
-    /// Since when a closed segment has waited without any being copied.
+    /// The time since which a closed segment has waited for its copy to remote storage while no segment was copied.
     pub(super) waiting_since: Option<Instant>,
     /// For each background task of tiered storage, the error of its last step on this log, if that failed.
     pub(super) errors: [Option<Box<str>>; 3],
@@ -159,7 +160,8 @@ impl RemoteLog {
     /// The first offset that is still to be copied. Local retention may delete what is below it from now on,
     /// unless the store is wrong.
     pub(crate) fn copied_end(&self, log: &Log) -> i64 {
-        // What a follower has not fetched yet may turn out to differ from the remote segments.
+        // On a cluster member, only offsets up to the log end count as copied, because what a follower has not fetched yet
+        // may turn out to differ from the remote segments.
         let log_end = if self.is_replicated { log.log_end_offset().get() } else { i64::MAX };
         let chain = log.leader_epochs();
         let state = self.state.lock();

@@ -24,7 +24,8 @@ pub(in crate::replica) struct Replay {
     pub(in crate::replica) second_home: Option<i32>,
     /// Whether this broker led the partition in the last image that had it.
     pub(in crate::replica) was_leader: bool,
-    /// Once the topic is deleted: since when no other broker has made progress with its objects, and how long to wait.
+    /// Set once the topic is deleted: the time since which no other broker has made progress deleting its remote objects,
+    /// and how long to wait before taking over.
     deleted: Option<(Instant, Duration)>,
 }
 
@@ -105,7 +106,8 @@ impl Replay {
         self.has_records = true;
         match record.change {
             Change::Added(ref mut segment, _) => {
-                // Kafka writes its records with an idempotent producer.
+                // A metadata record without a producer id is weir's own, because Kafka writes these records with an
+                // idempotent producer.
                 segment.has_txn_index = !batch.has_producer_id() && !segment.txn_index_empty;
             }
             Change::Moved(id, state) => {

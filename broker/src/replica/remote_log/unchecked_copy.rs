@@ -23,7 +23,7 @@ pub(in crate::replica) struct UncheckedCopy {
 }
 
 impl UncheckedCopy {
-    /// `earlier` is the copy of the same segment that this one replaces.
+    /// Records a segment copy that awaits its check. `earlier` is the copy of the same segment that it replaces, if any.
     pub(in crate::replica) fn new(id: Uuid, place: (i32, i64), earlier: Option<Self>, now: Instant) -> Self {
         Self { id, place, is_stored: true, copies: earlier.map_or(0, |it| it.copies) + 1, since: now }
     }

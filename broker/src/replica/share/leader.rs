@@ -16,7 +16,8 @@ use super::Session;
 use super::memory::{Account, Charge, Purpose};
 use crate::replica::Partition;
 
-/// The owners of a share partition that no session uses: the table and its task.
+/// The reference count of a share partition that no session uses: one for the table of share partitions, and one for its own
+/// task.
 const OWNERS_WHEN_UNUSED: usize = 2;
 /// A share partition that was changed within this time is not evicted for other groups.
 const QUIET_MS: i64 = 1_000;
@@ -44,7 +45,7 @@ pub(crate) struct ShareLeader {
     partition: ArcSwap<Partition>,
     /// The leader epoch under which the state was read. As in Kafka, all writes carry it.
     pub(crate) epoch: i32,
-    /// A leader epoch in which `partition` was led here.
+    /// A leader epoch in which this broker led the underlying partition.
     led_epoch: AtomicI32,
     is_moving: AtomicBool,
     /// The start offset, set once the share partition is closed to free memory.
@@ -138,7 +139,8 @@ impl ShareLeader {
             let progress = self.progress.notified();
             match self.inspect(|records| records.is_written(version)) {
                 Ok(Some(true)) => return Ok(()),
-                // Only a share partition without unwritten changes is evicted.
+                // Eviction counts as success here, because a share partition is evicted only once all its changes are
+                // written.
                 Err(code) => return self.evicted_at().map(drop).ok_or(code),
                 Ok(_) => progress.await,
             }
@@ -230,7 +232,8 @@ impl ShareLeaders {
         if let Some(known) = table.get(&key).filter(|it| it.is_led() && !it.is_unused()) {
             return Some(Arc::clone(known));
         }
-        // Otherwise share partitions that wait for this could fill the budget.
+        // Charge the memory of the initial record state up front. Otherwise share partitions that wait for that memory could
+        // fill the budget.
         let first_bytes = SharePartition::new(&Default::default(), 0).memory_bytes() as u64;
         let charge = Charge::new(&session.account, Purpose::Partition, fixed_bytes + first_bytes)?;
         let leader = Arc::new(ShareLeader {
@@ -299,7 +302,8 @@ impl ShareLeaders {
         }
     }
 
-    /// `successor` is `None` if the log could not be reopened.
+    /// Ends a log's move between directories, and hands its share partitions to `successor`. That is `None` if the log could
+    /// not be reopened.
     pub(crate) fn end_move(&self, former: &Arc<Partition>, successor: Option<&Arc<Partition>>) {
         for leader in self.table.lock().values().filter(|it| Arc::ptr_eq(&it.partition(), former)) {
             if let Some(successor) = successor.filter(|_| leader.is_moving()) {

@@ -16,7 +16,7 @@ use weir_budget::{Budget, Holder, Lease};
 pub(crate) const PERIOD: Duration = Duration::from_secs(65);
 /// The memory for a share group's memory account and its entry in the table of accounts.
 const ACCOUNT_BYTES: u64 = 384;
-/// The most that is kept for share partitions that are closed.
+/// The most memory that a share group keeps reserved for share partitions that are closed.
 const KEPT_PARTITION_BYTES: u64 = 64 * 1024;
 /// A group reserves the bytes of its share partitions beyond [`KEPT_PARTITION_BYTES`], divided by this number, for
 /// acknowledgements.
@@ -30,9 +30,9 @@ const PRESSURE_SIXTEENTHS: u64 = 9;
 pub(super) enum Purpose {
     Session,
     Partition,
-    /// The records of a share partition that is open.
+    /// The memory is for the record state of an open share partition.
     Records,
-    /// The ranges that an acknowledgement splits off locked records.
+    /// The memory is for the offset ranges that an acknowledgement splits off a range of locked records.
     Acknowledgement,
 }
 
@@ -48,7 +48,7 @@ impl Purpose {
     }
 }
 
-/// A value with its maxima of this period and of the one before.
+/// A byte count, with its maxima in the current and the previous period.
 #[derive(Clone, Copy, Default)]
 struct Recent {
     now: u64,
@@ -138,7 +138,7 @@ pub(super) struct Charge {
     pub(super) account: Arc<Account>,
     is_session: bool,
     bytes: u64,
-    /// The part of `bytes` that acknowledgements have added. It is released first.
+    /// The part of the charged bytes that acknowledgements have added. It is released first.
     acknowledgement_bytes: u64,
 }
 
@@ -151,7 +151,7 @@ impl Charge {
         charge.cover(purpose, bytes).then_some(charge)
     }
 
-    /// Grows to at least `bytes`; false without memory.
+    /// Grows the share group's memory charge to at least `bytes`. Returns false if no memory is available.
     pub(super) fn cover(&mut self, purpose: Purpose, bytes: u64) -> bool {
         if bytes <= self.bytes {
             return true;
@@ -263,7 +263,7 @@ mod tests {
 
     const PARTITION_BYTES: u64 = 5_000;
 
-    /// A session and as many of `partitions` as fit.
+    /// Charges a group for one share session, and for as many as fit of `partitions` share partitions.
     fn join(accounts: &Accounts, group_id: &str, partitions: usize) -> Vec<Charge> {
         let Some(session) = accounts.charge_session(&group_id.into(), 600) else { return Vec::new() };
         let account = Arc::clone(&session.account);

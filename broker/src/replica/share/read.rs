@@ -20,7 +20,7 @@ use crate::runtime::scheduling::yield_now;
 const MAX_BATCHES: usize = 512;
 /// The memory for a list of `MAX_BATCHES` batches.
 pub(crate) const SCAN_BYTES: usize = MAX_BATCHES * (size_of::<FetchedBatch>() + size_of::<u32>());
-/// The headers of small batches are read together.
+/// The size of the buffer for reading batch headers, so that the headers of several small batches take one read.
 const WINDOW_BYTES: usize = 4096;
 
 /// Whole batches, and which of their records the member has acquired.

@@ -82,7 +82,8 @@ impl Session {
         Some(partitions[index].clone())
     }
 
-    /// The index of the partition that a fetch begins with. Each one with records comes first in its turn.
+    /// The index of the partition that a share fetch begins with. It rotates, so that each partition with records is served
+    /// first at some point.
     pub(crate) fn next_index(&self) -> usize {
         let state = self.state.lock();
         state.partitions.partition_point(|entry| Some(entry.0) <= state.last_served)
@@ -244,7 +245,8 @@ impl ShareSessions {
             table.remove(&session.key);
         }
         for (id, _slot) in session.clear() {
-            // The member can hold locks although its slot is closed: after a failed fetch, or from its former session.
+            // The member can hold record locks in a share partition that its session does not have open: after a failed
+            // fetch, or from its former session.
             let Some(leader) = leaders.get(&ShareKey::new(session.group_id(), id)) else { continue };
             // The error is ignored, because a closed share partition has no record locks to release.
             let _ = leader.change(settings, |records, _| records.release(session.owner, settings));

@@ -29,7 +29,7 @@ use crate::telemetry::Telemetry;
 use crate::telemetry::counter::Counter;
 use crate::telemetry::meter::{Meter, Sample, Windows};
 
-/// Client ids are distinguished by this many bytes, which is what a streamed request keeps of them.
+/// Quotas distinguish client ids by a prefix of this many bytes, which is what a streamed Produce request keeps of them.
 pub(crate) const CLIENT_ID_BYTES: usize = 128;
 
 /// What a quota limits.
@@ -58,7 +58,7 @@ impl Kind {
     }
 }
 
-/// A user and a client id.
+/// The user and the client id by which a client's quota is found.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Client {
     user: NonZeroU64,
@@ -239,7 +239,7 @@ impl Quotas {
         self.clock.elapsed().as_millis() as u64
     }
 
-    /// The memory for one meter, including the slots that a growing hash table holds twice.
+    /// The memory for one quota meter, including the slots that a growing hash table holds twice.
     fn meter_bytes(&self) -> u64 {
         4 * size_of::<(MeterKey, Meter)>() as u64 + self.windows.count * size_of::<Sample>() as u64 * 5 / 4
     }

@@ -54,7 +54,7 @@ pub(super) struct Rule {
     pub(super) per_second: f64,
     /// The user and client whose usage is added up; [`ABSENT`] where the quota's entity has no such part.
     pub(super) meter: (u64, u64),
-    /// Each client id or address gets a meter, so clients decide how many there are.
+    /// Whether each client id or address gets its own quota meter, so that clients decide how many meters there are.
     pub(super) is_per_client: bool,
 }
 
@@ -69,7 +69,7 @@ impl Rules {
             let Some(key) = names.of_entity(entity) else { continue };
             for kind in Kind::ALL {
                 if let Some(value) = values.get(kind.key()).filter(|value| **value > 0.0) {
-                    // Long client ids that begin alike share an entry.
+                    // Long client ids with the same beginning share one quota entry, which gets the lowest of their quotas.
                     let quota = rules.0[kind as usize].entry(key).or_insert(*value);
                     *quota = quota.min(*value);
                 }

@@ -13,7 +13,8 @@ use crate::runtime::task::block_in_place;
 use crate::runtime::{lease_with_timeout, now_ms};
 use crate::security::tokens;
 
-/// Parsing a token can take many times its size, from memory that authenticated clients use too.
+/// The size limit of an OAuth token. Parsing one can take many times its size, from memory that authenticated clients use
+/// too.
 const MAX_TOKEN_BYTES: usize = 64 << 10;
 
 /// What a mechanism remembers between a client's messages.
@@ -31,7 +32,7 @@ impl Verifier {
     pub(crate) fn exchange_bytes(&self) -> u64 {
         match self.method {
             Method::Kerberos(_) => gssapi::CONTEXT_BYTES as u64,
-            // The server's state, and a stored salt with its encoded form.
+            // A SCRAM exchange holds the server's state, and a stored salt with its encoded form.
             Method::Scram(..) => 4096,
             Method::Plain(_) | Method::Bearer(..) => 0,
         }

@@ -29,7 +29,7 @@ pub(super) struct Keys {
     wanted: Notify,
     /// The start time of the last completed refresh of the OAuth key set.
     refreshed: watch::Sender<Instant>,
-    /// The budget for a download, which may wait for the provider.
+    /// The memory budget for downloading an OAuth key set, which may wait for the provider.
     receive: Budget,
     connections: Budget,
 }

@@ -7,7 +7,8 @@ use weir_rpc::address_of;
 use super::Report;
 use crate::server::listeners::advertised;
 
-/// A difference is only a warning: it may be intended, and the check may run in another container than the node.
+/// Warns if the advertised addresses differ from the registered ones. That blocks nothing: it may be intended, and the check
+/// may run in another container than the node.
 pub(super) fn compare(config: &BrokerConfig, image: &MetadataImage, report: &mut Report) {
     const ID: &str = "listeners";
     let Some(registration) = image.cluster().broker(config.node_id()) else { return };

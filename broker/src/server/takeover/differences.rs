@@ -42,7 +42,7 @@ pub(super) fn list(config: &BrokerConfig, image: &MetadataImage, report: &mut Re
 
 /// The properties that are set and not honoured, by reason.
 fn broker_configs(config: &BrokerConfig, report: &mut Report) {
-    // The caller reports the warnings about the file.
+    // Skip the properties that already cause a warning when the properties file is parsed, because the caller reports those.
     let notes = BrokerConfig::from_properties(config.written()).map(|it| it.notes).unwrap_or_default();
     let is_reported =
         |name: &str| notes.iter().any(|it| it.level == NoteLevel::Warning && it.property == name);
@@ -149,7 +149,8 @@ fn requests(replaced: Release, is_member: bool, report: &mut Report) {
             continue;
         };
         match table::versions(key, is_member) {
-            // The share groups of 3.9 were a preview, and a topology description needs a Java plug-in.
+            // These APIs are not reported as missing: the share groups of Kafka 3.9 were a preview, and a topology
+            // description needs a Java plug-in.
             _ if key.name().contains("Share") || key == ApiKey::StreamsGroupTopologyDescriptionUpdate => {}
             Some(ours) if ours.min > kafkas.min => {
                 versions.push(format!("{} v{}-v{}", key.name(), kafkas.min, ours.min - 1));

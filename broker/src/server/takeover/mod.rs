@@ -33,7 +33,8 @@ use crate::net::peer::Dialer;
 use crate::security::sasl::Sasl;
 use crate::security::tls::check_tls;
 
-/// A running Kafka may delete a snapshot or a segment between its listing and its reading.
+/// How many times the takeover check tries to read the node's files, because a running Kafka may delete a snapshot or a
+/// segment after it was listed.
 const ATTEMPTS: usize = 3;
 /// The number of items that a finding names. The rest are only counted.
 const MAX_NAMED: usize = 5;
@@ -258,7 +259,8 @@ fn check_controller(config: &BrokerConfig, image: &MetadataImage, report: &mut R
     {
         report.block("quorum", reason);
     }
-    // An estimate: 10,000 partitions took 16 MiB, and a snapshot that is being loaded doubles that.
+    // The advised controller heap is an estimate: 10,000 partitions took 16 MiB, and a snapshot that is being loaded doubles
+    // that.
     let (partitions, key) = (image.topics().partition_count() as i64, keys::KAFKA_CONTROLLER_HEAP_BYTES);
     let advised_mib = 64 + partitions / 256;
     if config.get(key) >> 20 < advised_mib {
@@ -270,7 +272,8 @@ fn check_controller(config: &BrokerConfig, image: &MetadataImage, report: &mut R
     }
 }
 
-/// A standalone server opens no controller listener and replicates nothing.
+/// Checks that the node is alone in its cluster, because a standalone server opens no controller listener and replicates
+/// nothing.
 fn check_alone(config: &BrokerConfig, image: &MetadataImage, report: &mut Report) {
     let replicas =
         image.topics().iter().flat_map(|topic| topic.partitions()).flat_map(|it| it.replicas.iter());

@@ -58,7 +58,8 @@ impl State<'_> {
         let memory = layout.memory().map_err(|error| error.to_string())?;
         let charge = MetadataCharge::new(&memory.partitions, &memory.metadata);
         let mut member_charge = ImageCharge::new(&memory.metadata, &memory.controller, |_| false);
-        // A standalone server's charge includes its partitions.
+        // Only a cluster member leases its replicas separately. On a standalone server, the memory charged for the metadata
+        // includes the partitions.
         let replicas = if self.node.is_member { self.node.partitions } else { 0 };
         if !self.node.is_member {
             check_fits(layout, self.image, &charge).map_err(|error| error.to_string())?;
@@ -108,7 +109,8 @@ pub(super) fn size(config: &BrokerConfig, state: &State<'_>, report: &mut Report
         layout(config, budget_bytes).filter(|layout| state.check(layout, with_headroom).is_ok())
     };
     let powers = || (MIN_RECOMMENDED_BYTES.ilog2()..=MAX_BUDGET_BYTES.ilog2()).map(|power| 1_u64 << power);
-    // A count property may cap a use below its headroom, whatever the budget.
+    // If no budget leaves headroom, search again without it: a property that caps a count may rule out the headroom,
+    // whatever the budget.
     let recommended = [true, false].into_iter().find_map(|it| powers().find_map(|bytes| fitting(bytes, it)));
     report.budget = recommended.map(|recommended| {
         let (mut too_small, mut enough) = (0_u64, recommended.plan.limit / MIB);

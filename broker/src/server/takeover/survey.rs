@@ -20,7 +20,7 @@ use crate::runtime::now_ms;
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
 const SHARE_STATE_TOPIC: &str = "__share_group_state";
 const TRANSACTIONS_TOPIC: &str = "__transaction_state";
-/// The segments that a partition's own charge covers.
+/// The number of segments that the memory charged for a partition itself covers.
 const PREPAID_SEGMENTS: u64 = 2;
 /// Keys that the estimate of a coordinator partition keeps; with more keys, its error is about 1 %.
 const SAMPLES: usize = 8192;

@@ -20,15 +20,17 @@ use crate::replica::leader::Urgency;
 use crate::replica::leader::fetch::{FIRST_RESULTS, FollowerFetch, Leaders};
 use crate::replica::read::FetchParams;
 
-/// Memory of [`serve`]'s future, and of a throw-away session without its partitions.
+/// The memory for the future of [`serve`], and for the temporary session of a follower fetch that has no fetch session,
+/// excluding its partitions.
 const FUTURE_BYTES: usize = 2048;
-/// How long after the request's arrival a new high watermark waits for records to be sent with it. Under load this halves
-/// the number of fetches.
+/// How long after a follower's fetch arrives a new high watermark is held back, so that it can be sent together with
+/// records. Under load this halves the number of fetches.
 const LINGER: Duration = Duration::from_millis(25);
-/// Replaces `LINGER` if consumers read from followers, because they wait for the high watermark.
+/// How long a new high watermark is held back from a follower if consumers read from followers. It is shorter than `LINGER`,
+/// because those consumers wait for the high watermark.
 const SHORT_LINGER: Duration = Duration::from_millis(2);
 
-/// Serves a follower that has ClusterAction.
+/// Serves the fetch of a follower that is authorized for ClusterAction.
 pub(super) async fn serve(
     request: &mut Request,
     leaders: &Leaders,
@@ -87,7 +89,8 @@ pub(super) async fn serve(
             Context::Incremental(_) => {
                 now >= lingers_until && plan.results.iter().any(|result| result.records.is_none())
             }
-            // The next request, which is incremental, can wait with less memory.
+            // Respond at once to a fetch that creates a session: the follower's next fetch is incremental, and can wait with
+            // less memory.
             Context::Full(_) => true,
             Context::Sessionless(_) => false,
         };
@@ -108,7 +111,7 @@ pub(super) async fn serve(
             _ => (Urgency::Urgent, params.deadline),
         };
         let _waiting = broker.telemetry.metrics.waiting_fetch();
-        // The fetch is planned once more, even after a timeout.
+        // The follower's fetch checks its partitions for records once more, even if the wait has timed out.
         let _ = tokio::time::timeout_at(until.into(), inbox.wait(awaited)).await;
         request.connection.waited(now);
         now = Instant::now();

@@ -52,9 +52,9 @@ struct Encoder<'a> {
     params: &'a FetchParams,
     flexible: bool,
     bytes: Vec<u8>,
-    /// The file ranges, each with the position in `bytes` before which it is sent.
+    /// The file ranges of the fetched records, each with the position in the encoded headers at which it is inserted.
     files: Vec<(usize, RecordSource)>,
-    /// The remaining bytes that may be copied into the response.
+    /// How many more bytes of records may be copied into the response buffer instead of being sent from their files.
     copy_bytes: u64,
     /// The cluster metadata, present only if the Fetch response names partition leaders.
     image: Option<Arc<MetadataImage>>,
@@ -148,7 +148,8 @@ impl FetchPlan {
         if is_spare && self.lease.try_grow(total).is_ok() { total } else { 0 }
     }
 
-    /// The endpoints of the leaders that the response names, as far as the lease can grow. Clients work without them.
+    /// Returns the endpoints of the leaders that the Fetch response names, as many as there is memory for. Clients work
+    /// without them.
     fn leader_endpoints(
         &mut self,
         request: &Request,
@@ -162,7 +163,7 @@ impl FetchPlan {
             let Some(address) = leader.end_points.iter().find(|it| it.name == listener) else { continue };
             let (host, port, rack) = (address.host.clone(), address.port.into(), leader.rack.clone());
             let endpoint = FetchResponseNodeEndpoint { node_id, host, port, rack, ..Default::default() };
-            // The endpoint is held as a value, in a list that doubles, and in encoded form.
+            // Lease twice the endpoint's size as a value and encoded, because the list of endpoints grows by doubling.
             if self.lease.try_grow(2 * (size_of_val(&endpoint) + endpoint_bytes(&endpoint)) as u64).is_ok() {
                 endpoints.push(endpoint);
             }
@@ -176,7 +177,7 @@ fn endpoint_bytes(endpoint: &FetchResponseNodeEndpoint) -> usize {
     16 + endpoint.host.len() + endpoint.rack.as_ref().map_or(0, String::len)
 }
 
-/// The leader and its epoch, if the partition's error is about them.
+/// The partition's current leader and leader epoch, if the partition's error is about its leadership.
 fn current_leader(image: &MetadataImage, result: &PartitionFetch) -> Option<(i32, i32)> {
     match (&result.topic, result.error_code) {
         (TopicKey::Id(id), ErrorCode::NOT_LEADER_OR_FOLLOWER | ErrorCode::FENCED_LEADER_EPOCH) => {

@@ -55,7 +55,7 @@ fn only_committed_records_are_applied_and_only_uncommitted_ones_are_truncated() 
     }
     log.apply(2, &mut charge, |_, _| {}).unwrap();
     assert_eq!((names(&log), log.end()), (vec!["t0", "t1"], (4, 3)));
-    // The leader has epoch 2, which this log never saw.
+    // The quorum leader reports a divergence at epoch 2, which the observer's log does not contain.
     log.truncate(2, 9, 1).unwrap();
     assert_eq!(log.end(), (3, 1));
     log.truncate(1, 2, 1).unwrap();
@@ -198,7 +198,8 @@ fn the_log_of_a_dynamic_voter_that_no_snapshot_names_is_not_a_copy() {
     assert_eq!(is_refused(dir.path(), 4), [false; 2]);
 }
 
-/// A copy with a snapshot at offset 3 that has no stamp and a topic `t9` in place of `t2`, and one record after it.
+/// A copy of the metadata log with one record after a snapshot at offset 3. The snapshot lacks weir's version stamp, and has
+/// a topic `t9` in place of `t2`.
 fn doubtful_copy() -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
     let (mut log, mut charge) = open(dir.path());
