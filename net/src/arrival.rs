@@ -22,8 +22,9 @@ pub(super) async fn wait_for(socket: &TcpStream, bytes: usize, timeout: Duration
     if has_arrived(socket, bytes) {
         return;
     }
-    // Wait for no more bytes than the receive buffer holds: a higher `SO_RCVLOWAT` would enlarge the buffer for any peer
-    // that declares a large size. The buffer size that the kernel reports includes its overhead for each packet.
+    // Wait for at most a quarter of the receive buffer's reported size, which includes the kernel's overhead for each
+    // packet. The buffer grows with what is read from it; a higher `SO_RCVLOWAT` would enlarge it for any peer that declares
+    // a large size.
     let bytes = bytes.min(SockRef::from(socket).recv_buffer_size().unwrap_or(0) / 4);
     let _low_water = LowWater::set(socket, bytes);
     // Check the unread bytes again inside `try_io`, which clears Tokio's earlier readiness of the socket.

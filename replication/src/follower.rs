@@ -47,7 +47,8 @@ pub fn high_watermark(current: i64, leader_high_watermark: i64, log_end: i64) ->
     current.max(leader_high_watermark).min(log_end)
 }
 
-/// The follower's log start offset after a successful fetch response. It never passes the follower's high watermark.
+/// The follower's log start offset after a fetch response without an error or a divergence. It never passes the follower's
+/// high watermark.
 pub fn log_start_offset(current: i64, leader_log_start: i64, high_watermark: i64) -> i64 {
     current.max(leader_log_start.min(high_watermark))
 }

@@ -129,7 +129,7 @@ apis! {
     OffsetDeleteRequest OffsetDeleteResponse client(0..=0);
     DescribeLogDirsRequest DescribeLogDirsResponse client(1..=4);
 
-    // APIs between brokers and controllers.
+    // APIs that brokers send to controllers and to other brokers.
     FetchSnapshotRequest FetchSnapshotResponse broker(0..=1);
     DescribeClusterRequest DescribeClusterResponse broker(1..=2);
     DescribeQuorumRequest DescribeQuorumResponse client(1..=1) broker(0..=0);

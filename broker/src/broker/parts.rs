@@ -107,7 +107,7 @@ pub(crate) struct Security {
     /// The broker's TLS state, or `None` if no listener uses TLS.
     pub(crate) tls: Option<Arc<Tls>>,
     pub(crate) sasl: Sasl,
-    /// The state for delegation tokens, or `None` while they are disabled.
+    /// The secret key for delegation tokens, or `None` while they are disabled.
     pub(crate) token_key: Option<TokenKey>,
     pub(crate) authorizer: Authorizer,
     pub(crate) quotas: Arc<Quotas>,

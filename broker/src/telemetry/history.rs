@@ -18,7 +18,7 @@ pub(crate) struct Point {
     pub(crate) anonymous_kib: u32,
     pub(crate) leased_kib: u32,
     pub(crate) largest_request_bytes: u32,
-    /// Whether a request was waiting for memory when this point was sampled.
+    /// Whether a request was waiting for memory in any sample that this point covers.
     pub(crate) is_waiting: bool,
 }
 

@@ -17,7 +17,7 @@ use crate::properties::{
 };
 use crate::record_frame::MetadataRecord;
 
-/// One operation on one config in an IncrementalAlterConfigs request.
+/// One operation on one config in an AlterConfigs or IncrementalAlterConfigs request.
 struct Operation<'a> {
     name: &'a str,
     operation: ConfigOp,

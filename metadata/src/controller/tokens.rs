@@ -10,8 +10,8 @@ use crate::record_frame::MetadataRecord;
 /// The most tokens that one sweep removes.
 const MAX_REMOVALS: usize = 256;
 
-/// The limit on the delegation tokens that one principal creates. Creating a token needs no ACL, so a principal could
-/// otherwise fill the memory for metadata.
+/// The limit in bytes on the delegation tokens that one principal creates. Creating a token needs no ACL, so a principal
+/// could otherwise fill the memory for metadata.
 const MAX_BYTES_PER_REQUESTER: usize = 1 << 20;
 
 type Decision<R> = ControllerResult<Result<R, ErrorCode>>;

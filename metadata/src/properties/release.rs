@@ -35,7 +35,7 @@ pub enum Aspect {
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Difference {
-    /// The name of the property that differs in Kafka 3.9.
+    /// The property that differs in Kafka 3.9.
     pub property: &'static Property,
     /// The aspect of the property that differs in Kafka 3.9.
     pub aspect: Aspect,

@@ -231,8 +231,7 @@ impl Scrubber {
                 Err(ScanError::Io(error)) => return Err(failed(error)),
                 Err(ScanError::Bad { position, reason }) => {
                     report.damaged += 1;
-                    // Stop scanning if retention or truncation has shortened the segment meanwhile. Nothing else changes a
-                    // segment.
+                    // Stop scanning if retention or truncation has shortened the segment meanwhile.
                     if segment.size_bytes() < size {
                         return Ok(true);
                     }

@@ -105,8 +105,8 @@ impl MovingLog<'_> {
         })
     }
 
-    /// Copies the replica until the copy lacks only a few bytes. `pace` is called with the bytes of each step and may sleep;
-    /// returning false ends the copy.
+    /// Copies the replica until little enough is missing for the final copy pass. `pace` is called with the bytes of each
+    /// step and may sleep; returning false ends the copy.
     ///
     /// # Errors
     /// See [`MoveError`]. The log is untouched.

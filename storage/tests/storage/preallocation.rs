@@ -97,7 +97,7 @@ fn appends_work_without_preallocation() {
     }
     assert!(!log.is_read_only());
     assert_eq!(log.shared.room.used_bytes(), 0);
-    // Blocks are preallocated once per 16 MiB, not at each append.
+    // The failing preallocation is attempted once per 16 MiB, not at each append.
     assert!(home.faults.count(Op::Allocate) < 8, "{}", home.faults.count(Op::Allocate));
 }
 

@@ -177,7 +177,8 @@ impl Lane {
     /// Serves a reader, or records what it waits for.
     pub(super) fn request(&mut self, request: &ReadRequest, now: Instant) -> Lookup<Vec<FileRange>> {
         let id = (Arc::clone(&request.key), request.owner);
-        // Limit a response to a quarter of this part of the cache, so that it cannot pin so much that others cannot read.
+        // Limit a response to a quarter of this part of the cache, or to the bytes that the reader must have if those are
+        // more. One response must not pin so much that others cannot read.
         let end =
             request.want_end.min(request.need.start + self.shape.capacity_bytes / 4).max(request.need.end);
         let end = if request.size_bytes.is_some() { end } else { request.want_end };

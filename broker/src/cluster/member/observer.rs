@@ -218,7 +218,8 @@ impl Observer {
             self.load_snapshot(member, runtime, SnapshotId { end_offset, epoch })?;
         } else {
             self.high_watermark = self.high_watermark.max(partition.high_watermark);
-            // Only a successful fetch response confirms that the local metadata log matches the quorum leader's.
+            // Only a fetch response that names neither a divergence nor a snapshot confirms that the local metadata log
+            // matches the quorum leader's.
             let removed = |offset, id| member.note_removed_topic(offset, id);
             self.log.apply(partition.high_watermark, &mut self.charge, removed)?;
             has_caught_up = self.log.catch_up(partition.high_watermark, &mut self.charge, now_ms())?;

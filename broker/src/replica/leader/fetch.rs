@@ -201,7 +201,7 @@ impl FollowerFetch<'_> {
         result
     }
 
-    /// Records the metrics of a planned response to a follower that is about to be sent.
+    /// Counts a response that is about to be sent to a follower, in the metrics and toward the replication throttle.
     pub(crate) fn count(&self, plan: &FetchPlan) {
         let metrics = &self.sources.telemetry.metrics;
         for result in &plan.results {

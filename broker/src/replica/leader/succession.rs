@@ -10,7 +10,7 @@ use std::time::Duration;
 use super::clock_ms;
 use crate::replica::Partition;
 
-/// The longest time for which redirecting a client to a partition's new leader is delayed, in milliseconds.
+/// The longest time for which redirecting a producer to a partition's new leader is delayed, in milliseconds.
 const TIMEOUT_MS: u32 = 500;
 
 /// When a replica lost its leadership: the low bits of [`clock_ms`], which fit in the padding of the replica's state.

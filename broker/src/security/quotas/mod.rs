@@ -86,7 +86,7 @@ struct Meters {
 /// The quotas of a broker.
 #[derive(Debug)]
 pub(crate) struct Quotas {
-    /// Whether any client quota is set. If none is, a request reads only this flag.
+    /// Whether any quota applies to requests; connection quotas do not count. If none does, a request reads only this flag.
     is_active: AtomicBool,
     rules: ArcSwap<Rules>,
     names: Names,

@@ -11,8 +11,8 @@ pub(super) const SLOT_BYTES: u64 = 16;
 
 #[derive(Debug)]
 pub(super) struct KeyMap {
-    /// One entry of the key map: the upper 96 bits of the key's hash, and its offset relative to the map's base offset, plus
-    /// one. Zero marks an empty slot.
+    /// Each slot holds the upper 96 bits of a key's hash, and the key's offset relative to the map's base offset, plus one.
+    /// Zero marks an empty slot.
     slots: Vec<u128>,
     len: u64,
     capacity: u64,

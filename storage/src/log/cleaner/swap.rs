@@ -124,8 +124,8 @@ impl Log {
         Ok(())
     }
 
-    /// Renames the cleaned segment's `.swap` files to their final names. The inner result reports whether the indexes were
-    /// renamed too.
+    /// Puts the cleaned segment in place of the segments in `group`, on disk and in the segment list. The inner result
+    /// reports whether its indexes were renamed too.
     fn replace(
         &self,
         group: &[Arc<Segment>],
