@@ -42,8 +42,8 @@ impl ClusterId {
         Err(weir_rpc::Error::connection(address, io::Error::other(cause)).into())
     }
 
-    /// Switches the client to another cluster if the `failures` of all bootstrap servers show that they belong to that one.
-    /// Returns whether it switched.
+    /// Switches the client to another cluster if the `failures` of all bootstrap servers show that they belong to that one,
+    /// because the configuration then names that cluster. Returns whether it switched.
     pub(super) fn follow(&self, failures: &[Error]) -> bool {
         let Some(OtherCluster { own, found }) = failures.first().and_then(other_cluster) else {
             return false;

@@ -10,8 +10,8 @@ use crate::cluster::Backoff;
 use crate::config::{Value, at_least, millis, one_of, options};
 use crate::{ClientConfig, Codec, Error, Result};
 
-/// The most requests in flight for an idempotent producer, because a broker recognizes a retry only among the last five
-/// batches in a partition.
+/// The most requests in flight for an idempotent producer, because a broker recognizes a retry only among that producer's
+/// last five batches in a partition.
 const MAX_IDEMPOTENT_IN_FLIGHT: u32 = 5;
 /// The least memory for batches, apart from compression.
 const MIN_BATCH_MEMORY_BYTES: usize = 64 << 10;

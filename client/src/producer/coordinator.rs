@@ -168,8 +168,8 @@ impl Shared {
             transaction.is_started &= !supports_bump;
             transaction.needs_new_epoch
         };
-        // Without KIP-360, a new epoch is requested only after a successful EndTxn, because only that proves that it would
-        // not fence a newer producer.
+        // Without KIP-360, a new epoch is requested only if the EndTxn request above was sent, because only its response
+        // proves that a new epoch would not fence a newer producer.
         if needs_new_epoch && (supports_bump || is_started) {
             self.new_epoch().await?;
         }

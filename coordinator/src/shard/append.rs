@@ -51,7 +51,7 @@ pub(crate) enum FollowUp {
     /// Responds to the JoinGroup of a static member whose new id was written, or restores the old member on
     /// failure.
     Replaced(Box<Replaced>),
-    /// After the append, continue with the next tombstones of a DeleteGroups request.
+    /// After the append, continue deleting groups, for a DeleteGroups request or for the retention check.
     Delete(DeleteJob),
     /// After the append, continue removing the offsets of deleted topics.
     Sweep,

@@ -135,7 +135,8 @@ impl Shard {
         self.continue_deletion(job, effects);
     }
 
-    /// Appends the next batch of tombstones for a DeleteGroups request, or responds if there are none left.
+    /// Appends the next batch of tombstones for a deletion of groups. If none are left, it responds to the DeleteGroups
+    /// request, if there is one.
     pub(crate) fn continue_deletion(&mut self, mut job: DeleteJob, effects: &mut Effects) {
         let mut tombstones = Tombstones::new(self.config.max_append_bytes);
         'groups: while let Some(group_id) = job.remaining.front().cloned() {
@@ -168,7 +169,7 @@ impl Shard {
         self.append_tombstones(tombstones, FollowUp::Delete(job), effects);
     }
 
-    /// Handles the result of appending the latest batch of tombstones for a DeleteGroups request.
+    /// Handles the result of appending the latest batch of tombstones for a DeleteGroups request or the retention check.
     pub(crate) fn deletion_done(
         &mut self,
         mut job: DeleteJob,

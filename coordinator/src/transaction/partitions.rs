@@ -49,7 +49,7 @@ impl Partitions {
         found.is_ok_and(|at| self.topics[at].1.binary_search(&index).is_ok())
     }
 
-    /// Iterates over the transaction's topics, each with its partition indexes.
+    /// The transaction's topics, each with its partition indexes.
     pub fn by_topic(&self) -> &[(Arc<str>, Vec<i32>)] {
         &self.topics
     }

@@ -90,7 +90,8 @@ fn fixes(findings: &[Finding]) -> Vec<Remedy> {
             fixes.push(remedy.clone());
         }
     }
-    // Advice to collect evidence has its own line in the summary, so it is removed from the fixes unless it is the only one.
+    // Advice to collect evidence has its own line in the summary, so it is removed from the fixes unless it is the only fix
+    // or belongs to the first finding.
     if fixes.len() > 1 {
         fixes.retain(|remedy| {
             !remedy.action.en.contains("weir doctor capture")

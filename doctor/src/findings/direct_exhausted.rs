@@ -43,7 +43,7 @@ pub(super) fn find(model: &Model<'_>) -> Option<Finding> {
     });
     let mut found = explain(model, telling, shortage, usage);
     if let Some(framework) = known_owner::by_trace(model, Area::Direct) {
-        // The failing framework has its own direct memory limit, which overrides `-XX:MaxDirectMemorySize`, so raising that
+        // The evidence shows a framework whose own direct memory limit overrides `-XX:MaxDirectMemorySize`, so raising that
         // flag is not recommended.
         found.remedies.retain(|remedy| fixes::subject(remedy) != "-XX:MaxDirectMemorySize");
         let first = if response(model, telling) == Some(Response::WrongProtocol) {

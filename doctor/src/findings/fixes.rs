@@ -141,7 +141,8 @@ pub(super) fn shrink_plan(plan: &JvmPlan, settings: &ServerProperties, largest: 
     let mut remedies = Vec::new();
     if let Some(readers) = plan.terms.iter().find(|term| term.role == ThreadRole::RemoteLogReader) {
         let (now, each) = (readers.threads, human(readers.each_bytes));
-        // Recommend as many remote log readers as fit in an eighth of the direct memory limit.
+        // Recommend as many remote log readers as fit in an eighth of the direct memory limit, but at least the default
+        // number.
         let fewer = (plan.limit_bytes / 8 / readers.each_bytes.max(1)).max(DEFAULT_READERS);
         remedies.push(
             Remedy::new(

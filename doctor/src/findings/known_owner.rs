@@ -93,7 +93,7 @@ fn buffers(model: &Model<'_>, owner: &KnownOwner, area: Area) -> Share {
 }
 
 /// Explains a heap failure by a non-JDK class whose instances alone take a fifth of the heap. Returns `None` if the
-/// failure's stack matches a known owner and starts in that class's package.
+/// failure's stack matches a known owner and one of its top four frames shares the first two parts of the class's name.
 pub(super) fn by_histogram(model: &Model<'_>, failure: &OutOfMemory) -> Option<Explanation> {
     let found = model.facts.evidence.class_histograms.last()?;
     let own = found

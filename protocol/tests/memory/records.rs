@@ -157,7 +157,7 @@ fn well_formed() {
                     assert_eq!(of_prefix, if cut { at_most } else { announced }, "{name}");
                 }
                 println!("{name}: held {peak}, announced {announced}, at most {at_most}");
-                // The memory that stays allocated must equal what the `Scratch` reports, apart from its rounding of gzip's
+                // At least as much memory must stay allocated as the `Scratch` reports, apart from its rounding of gzip's
                 // state.
                 assert!(
                     allocated_bytes()

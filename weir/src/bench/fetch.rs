@@ -91,7 +91,7 @@ async fn connect(options: &FetchOptions) -> Result<Vec<(Fetcher, Vec<Position>)>
         let address = (leader.host.as_str(), leader.port);
         led.entry(address).or_default().push(Position { index, start, next: start, end });
     }
-    // Allow memory for two copies of a Fetch response: as received and as decoded.
+    // Allow three times the size of a Fetch response, because the response is held both as received and as decoded.
     let config =
         options.client.clone().control_memory(3 * (options.fetch_size_bytes as usize + BESIDE_BYTES));
     let mut consumers = Vec::new();

@@ -11,8 +11,8 @@ use super::memory::{Account, Shortage};
 use super::record::{Record, Span};
 use crate::{Error, TopicPartition};
 
-/// After decompressing this many bytes of one partition, the decoder lets other partitions deliver at the next batch
-/// boundary.
+/// After decompressing this many bytes of one chunk of received batches, the decoder lets other partitions deliver at the
+/// next batch boundary.
 const MAX_TURN_BYTES: usize = 1 << 20;
 
 /// Why decoding stopped before the end of the chunk.
@@ -101,7 +101,7 @@ struct Cursor {
 #[derive(Debug)]
 struct Batch {
     header: BatchHeader,
-    /// The offset of the batch in the chunk's first buffer.
+    /// The byte position at which the batch starts in the chunk's first buffer.
     start: usize,
     records_left: i32,
     decompression: Option<Decompression>,

@@ -61,8 +61,8 @@ impl Turn<'_> {
         let Some(context) = self.context(&group.id) else { return Some(command) };
         let writable = check_writable(group);
         let Some(consumer) = &mut group.consumer else {
-            // A pending record of the classic group must not reach the log after the records that convert it to a consumer
-            // group.
+            // While the records that converted this group to a classic group are still queued, refuse requests other than
+            // heartbeats, because a new record of the classic group must not reach the log before them.
             let has_backlog = group.outbox.as_ref().is_some_and(|outbox| outbox.has_backlog());
             if !has_backlog || matches!(command, Command::Heartbeat(_)) {
                 return Some(command);

@@ -10,7 +10,7 @@ use crate::report::terminal::fit;
 
 use super::escape::Page;
 
-/// The maximum width of a chart label in characters, chosen for a narrow page.
+/// The maximum width of a chart label in columns, chosen for a narrow page. A Chinese character takes two columns.
 const LABEL: usize = 34;
 
 /// The largest reservation that failed.
