@@ -95,7 +95,6 @@ impl ConsumerGroup {
         std::mem::take(&mut self.roster.journal)
     }
 
-
     pub(crate) fn metadata_hash(&self) -> i64 {
         self.metadata_hash
     }
@@ -134,7 +133,6 @@ impl ConsumerGroup {
         self.drop_unused_regexes();
         self.roster.journal.extend(records::group_tombstones(&self.roster.id));
     }
-
 
     pub(crate) fn member(&self, id: &str) -> Option<&Member> {
         self.roster.get(id)
@@ -233,7 +231,6 @@ impl ConsumerGroup {
             }
     }
 
-
     /// Restarts the member's session. A classic member has a timeout of its own.
     pub(crate) fn touch(&mut self, id: &str, now_ms: i64, session_timeout_ms: i32) {
         let Some(member) = self.member(id) else { return };
@@ -248,7 +245,6 @@ impl ConsumerGroup {
         let deadline_ms = now_ms.saturating_add(i64::from(member.metadata.rebalance_timeout_ms.max(0)));
         self.roster.set_rebalance_deadline(id, step.map(|step| (deadline_ms, step)));
     }
-
 
     pub(crate) fn resolved(&self, regex: &str) -> Option<&ResolvedRegex> {
         self.regexes.get(regex)

@@ -207,7 +207,6 @@ impl Group {
             && self.recount() == self.footprint()
     }
 
-
     pub(crate) fn state(&self) -> GroupState {
         self.state
     }
@@ -299,7 +298,6 @@ impl Group {
     pub(crate) fn is_leader(&self, member_id: &str) -> bool {
         self.leader.as_deref() == Some(member_id)
     }
-
 
     pub(crate) fn member(&self, id: &str) -> Option<&Member> {
         self.members.get(id).map(|member| &**member)

@@ -163,7 +163,6 @@ impl Broker {
         }
     }
 
-
     pub(crate) fn join_request(&mut self, group: &str, member: &str) -> JoinGroup {
         self.next_id += 1;
         JoinGroup {
@@ -363,7 +362,6 @@ impl Broker {
     pub(crate) fn state(&self, group: &str) -> &'static str {
         self.shard.describe_group(group, 5).expect("served").state.as_str()
     }
-
 
     /// Creates a stable group of `count` dynamic members. The first is the leader, and each member's assignment is its own
     /// index.
