@@ -89,6 +89,7 @@ impl KnownHolder {
         match holder.known {
             Some(known) => known,
             None if holder.field.ends_with("ThreadPoolExecutor.workQueue") => &EXECUTOR,
+            None if holder.field == "jdk.internal.vm.Continuation.tail" => &VIRTUAL_THREADS,
             None if entries.ends_with("SinkRecord")
                 || holder.path.iter().any(|step| step.ends_with(".WorkerSinkTask.task")) =>
             {
@@ -516,6 +517,25 @@ static EXECUTOR: KnownHolder = KnownHolder {
         ],
         true,
     )],
+    ..ROW
+};
+
+static VIRTUAL_THREADS: KnownHolder = KnownHolder {
+    id: "virtual-threads",
+    cause: [
+        "Virtual threads keep their stacks in the heap while they wait.",
+        "虚拟线程在等待期间把栈保存在堆中。",
+    ],
+    fixes: &[
+        (
+            [
+                "limit the number of virtual threads that exist at once, for example with a Semaphore",
+                "限制同时存在的虚拟线程数量，例如使用 Semaphore",
+            ],
+            true,
+        ),
+        RAISE_HEAP,
+    ],
     ..ROW
 };
 

@@ -63,13 +63,22 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
     }
     // Kafka wants at least 1 MiB a cleaner thread.
     let small = (facts.setting("log.cleaner.threads") << 20).max(16 << 20);
+    let title = if settings.is_some_and(|found| !found.value.number(SIZE).is_default) {
+        text!(
+            "The log cleaner's dedupe buffer of {size_text} bytes does not fit in the heap",
+            "日志清理器 {size_text} 字节的映射放不进堆"
+        )
+    } else {
+        text!(
+            "The log cleaner's dedupe buffer does not fit in the heap; its size is not in the evidence (default: \
+             {size_text} bytes)",
+            "日志清理器的映射放不进堆；证据中没有它的大小（默认 {size_text} 字节）"
+        )
+    };
     vec![Finding {
         id: "cleaner-map",
         severity: Severity::Critical,
-        title: text!(
-            "The log cleaner's dedupe buffer of {size_text} bytes does not fit in the heap",
-            "日志清理器 {size_text} 字节的映射放不进堆"
-        ),
+        title,
         cause: text!(
             "The log cleaner allocates all of log.cleaner.dedupe.buffer.size at startup, even if no topic is \
              compacted.",

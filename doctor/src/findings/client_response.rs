@@ -95,13 +95,22 @@ pub(super) fn check_protocol(failure: &OutOfMemory) -> Remedy {
     Remedy::new(action, true)
 }
 
+/// The fix for a TLS alert that the error does not prove. There is none if the alert's size cannot explain a failure in a
+/// heap of this size, unless the client is known to use plaintext or also ran out of direct memory.
+pub(super) fn protocol_fix(model: &Model<'_>, failure: &OutOfMemory) -> Option<Remedy> {
+    let is_guess = model.sizes.heap.is_some_and(|heap| heap > 4 * TLS_ALERT_BYTES)
+        && !model.details.signs.contains(&Sign::Plaintext)
+        && model.facts.failures(MemoryKind::Direct).next().is_none();
+    (!is_guess).then(|| check_protocol(failure))
+}
+
 pub(super) fn wrong_protocol(model: &Model<'_>, failure: &OutOfMemory) -> Explanation {
     let cause = text!(
         "A client failed at a response that should be small, so no broker setting helps. The usual cause is plaintext sent \
          to a TLS listener: the client reads the TLS alert as a size of 336 MiB (KAFKA-4090).",
         "客户端在接收本应很小的响应时失败，Broker 的配置无济于事。常见原因是用明文连接 TLS 监听器：客户端把 TLS 告警当成 336 MiB 的长度（KAFKA-4090）。"
     );
-    let found = Explanation::new(cause, vec![check_protocol(failure)]);
+    let found = Explanation::new(cause, protocol_fix(model, failure).into_iter().collect());
     // A TLS alert misread as a size is the cause if the error message gives that size, or if that size alone is half of the
     // heap.
     let is_sized = failure.kind == MemoryKind::Heap && !failure.stack.is_empty();

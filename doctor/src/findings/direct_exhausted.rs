@@ -139,7 +139,11 @@ fn explain(
             )
         }
         Owner::ThreadCache | Owner::Unknown => {
-            model.weigh(MemoryKind::Direct, thread_cache(model, failure, None, usage), cached(model, failure))
+            let mut found = thread_cache(model, failure, None, usage);
+            if !has_figure(model, failure) {
+                found.remedies.clear();
+            }
+            model.weigh(MemoryKind::Direct, found, cached(model, failure))
         }
     };
     // A higher limit is recommended only for a request of more than half the limit. Otherwise it only postpones the failure.
@@ -233,6 +237,15 @@ fn below_one_fetch(model: &Model<'_>, failure: &OutOfMemory) -> Option<Explanati
 
 fn lower(setting: &str) -> Remedy {
     Remedy::new(text!("set {setting} well below the limit", "把 {setting} 设为远低于上限的值"), true)
+}
+
+/// Whether any figure bears on the threads' caches: the failed transfer, a broker's settings, or a consumer's fetches that
+/// can fill half of the limit. A stack alone shows only who allocated last.
+fn has_figure(model: &Model<'_>, failure: &OutOfMemory) -> bool {
+    failure.requested.is_some()
+        || model.facts.plan(None).is_some()
+        || (is_consumer(failure)
+            && model.sizes.direct.is_some_and(|limit| Fetches::of(model).worst >= limit / 2))
 }
 
 /// What the threads' caches can hold, by the broker's settings or by the size of the failed transfer.

@@ -5,12 +5,16 @@ use super::model::Model;
 use super::owner::is_tiered_plugin;
 use super::{Finding, Proof, Remedy, Severity, Text, exact, fixes, human, known_owner, text};
 use crate::graph::{HeapUse, Holder, Holders, short_step};
-use crate::known_holders::KnownHolder;
+use crate::heap::naming::is_jdk;
+use crate::known_holders::{KnownHolder, is_kafka};
+use crate::pattern::pattern;
 use crate::report::holders::{describe, percent, sources};
 
 /// A holder explains nothing if it has less than the live bytes divided by this.
 const LEAST_SHARE: u64 = 10;
 const MIB: u64 = 1 << 20;
+/// A holder may be internal to a library if its path ends with this many fields of one package root.
+const LIBRARY_STEPS: usize = 3;
 
 /// The heap holders from the dump that says most about the failure, with the size of that heap.
 struct Measured<'a> {
@@ -33,6 +37,27 @@ impl<'a> Measured<'a> {
 
     fn proof(&self, says: Text) -> Proof {
         Proof { file: self.heap.path.clone(), line: 0, says }
+    }
+
+    /// Reports the objects without a path from a GC root, if they took more than a quarter of the heap at the failure.
+    fn unreached(&self) -> Option<Explanation> {
+        let (bytes, max) = (self.holders.unreached_bytes, self.max_bytes?);
+        if !self.heap.is_of_failure || !self.heap.is_complete || bytes <= max / 4 {
+            return None;
+        }
+        let cause = text!(
+            "{part} of {max} are reached by no root in the dump. They are garbage, or held by a reference that a dump omits, \
+             such as that from a class to its ClassValue entries.",
+            "{max} 中有 {part} 无法从转储中的任何根到达。它们或是垃圾，或由转储未记录的引用持有，例如类对其 ClassValue 条目的引用。",
+            part = human(bytes),
+            max = human(max)
+        );
+        let action = text!(
+            "list the classes of these objects with jcmd PID GC.class_histogram while the heap is full, and look for a \
+             ClassValue that keeps them",
+            "在堆占满时用 jcmd PID GC.class_histogram 列出这些对象的类，并查找持有它们的 ClassValue"
+        );
+        Some(Explanation::new(cause, vec![Remedy::new(action, false)]))
     }
 
     fn explain(&self, model: &Model<'_>) -> Explanation {
@@ -74,8 +99,16 @@ impl<'a> Measured<'a> {
         for (rank, holder) in main.into_iter().enumerate() {
             // Each holder after the largest contributes only its best fix, and only if it is in the table of known holders.
             let count = if rank == 0 { usize::MAX } else { usize::from(holder.known.is_some()) };
-            for (fix, needs_restart) in KnownHolder::of(holder).fixes.iter().take(count) {
-                found.remedies.push(Remedy::new(self.fill(model, Some(holder), *fix), *needs_restart));
+            for (place, (fix, needs_restart)) in KnownHolder::of(holder).fixes.iter().take(count).enumerate()
+            {
+                let action = self.fill(model, Some(holder), *fix);
+                let action = match library_fix(holder).filter(|_| place == 0) {
+                    Some(library) => {
+                        text!("{library}; otherwise {action}", "{library}；否则{action}"; library, action)
+                    }
+                    None => action,
+                };
+                found.remedies.push(Remedy::new(action, *needs_restart));
             }
             let path: Vec<_> = holder.path.iter().map(|step| short_step(step)).collect();
             let (path, bytes) = (path.join(" → "), exact(holder.bytes));
@@ -106,6 +139,38 @@ impl<'a> Measured<'a> {
         });
         Text { en, zh }
     }
+}
+
+/// The part of a field's package that names its project, such as `org.h2` or `reactor`. `None` in the default package.
+fn package_root(field: &str) -> Option<&str> {
+    let package = field.rsplitn(3, '.').nth(2)?;
+    let root = pattern!(r"^(?:(?:org\.apache|(?:com|io)\.github|com|org|net|dev|[a-z]{2})\.)?[^.]+");
+    root.find(package).map(|root| root.as_str())
+}
+
+/// The fix for an unknown holder that is deep in one project's classes, which the user may be unable to change. It is
+/// conditional, because a dump does not show which packages are the user's own.
+fn library_fix(holder: &Holder) -> Option<Text> {
+    let is_other = |step: &str| !step.contains(' ') && !is_jdk(step) && !is_kafka(step);
+    if KnownHolder::of(holder).id != "unknown" || !is_other(&holder.field) {
+        return None;
+    }
+    let root = package_root(&holder.field)?;
+    let mut steps = holder.path.iter().rev();
+    if steps.clone().take_while(|step| package_root(step) == Some(root)).count() < LIBRARY_STEPS {
+        return None;
+    }
+    let user = steps.find(|step| is_other(step) && package_root(step) != Some(root));
+    Some(match user.map(|step| short_step(step)) {
+        Some(field) => text!(
+            "if {root} is a library, limit the data that it keeps for {field}",
+            "若 {root} 是第三方库，限制它为 {field} 保留的数据量"
+        ),
+        None => text!(
+            "if {root} is a library, limit the data that the application keeps in it",
+            "若 {root} 是第三方库，限制应用存放在其中的数据量"
+        ),
+    })
 }
 
 /// The dump that the JVM wrote on an OutOfMemoryError, as evidence of a heap failure.
@@ -143,7 +208,7 @@ pub(super) fn explain(model: &Model<'_>) -> Option<Explanation> {
         true => !found.heap.is_complete || found.fills(if is_growing { 15 } else { 25 }) != Some(false),
         false => found.fills(50) == Some(true),
     };
-    is_full.then(|| found.explain(model))
+    is_full.then(|| found.explain(model).and(found.unreached()))
 }
 
 /// Why the dump of a failure names no holder.
@@ -153,6 +218,9 @@ pub(super) fn without_holder(model: &Model<'_>) -> Option<Explanation> {
         return Some(Explanation::new(cause, Vec::new()));
     }
     let found = Measured::of(model).filter(|found| found.heap.is_of_failure)?;
+    if let Some(unreached) = found.unreached() {
+        return Some(unreached);
+    }
     let (live, max) = (human(found.holders.live_bytes), human(found.max_bytes?));
     let cause = text!(
         "Only {live} of {max} were in use at the failure, so one allocation was too large.",

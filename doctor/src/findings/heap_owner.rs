@@ -1,6 +1,6 @@
 //! Explains a heap failure by its owner: a known one, a client's responses, a plugin, fetches, or other code.
 
-use super::client_response::{Response, check_protocol, has_small_responses, response, wrong_protocol};
+use super::client_response::{Response, has_small_responses, protocol_fix, response, wrong_protocol};
 use super::consumer_fetch::{Fetches, is_consumer};
 use super::explanation::{Explanation, Share};
 use super::fixes::inspect_heap;
@@ -34,7 +34,7 @@ pub(super) fn explain(model: &Model<'_>, failure: &OutOfMemory) -> Option<(Expla
         (None, Some(Response::WrongProtocol)) => (wrong_protocol(model, failure), Blame::Other),
         (None, response) => match (known().or_else(|| chunk_cache(model)), response) {
             (Some(known), _) => (known, Blame::Other),
-            (None, Some(Response::Either)) => (either(failure), Blame::Other),
+            (None, Some(Response::Either)) => (either(model, failure), Blame::Other),
             (None, Some(_)) => (fetched(model), Blame::Open),
             (None, None) if is_broker(failure) => (by_stack(model, failure)?, Blame::Other),
             (None, None) => {
@@ -74,14 +74,14 @@ fn with_fetches(model: &Model<'_>, cause: Text) -> Explanation {
     model.weigh(MemoryKind::Heap, found, Share::Possible(fetches.worst.min(arrays.unwrap_or(u64::MAX))))
 }
 
-fn either(failure: &OutOfMemory) -> Explanation {
+fn either(model: &Model<'_>, failure: &OutOfMemory) -> Explanation {
     let cause = text!(
         "A client failed while allocating a response, and the evidence does not show whether it ever connected. If not, it \
          sent plaintext to a TLS listener and read the TLS alert as a size of 336 MiB (KAFKA-4090). If it did, a heap dump \
          shows what fills the heap.",
         "客户端在为响应分配内存时失败，而证据看不出它是否连通过。若从未连通，是用明文连接了 TLS 监听器，把 TLS 告警当成 336 MiB 的长度（KAFKA-4090）；若连通过，堆转储能看出是什么占满了堆。"
     );
-    Explanation::new(cause, vec![check_protocol(failure)])
+    Explanation::new(cause, protocol_fix(model, failure).into_iter().collect())
 }
 
 fn client(model: &Model<'_>, failure: &OutOfMemory) -> Explanation {
@@ -95,7 +95,7 @@ fn client(model: &Model<'_>, failure: &OutOfMemory) -> Explanation {
     }
     // A network thread without a stack may have been reading a response.
     let protocol =
-        (failure.stack.is_empty() && has_small_responses(failure)).then(|| check_protocol(failure));
+        protocol_fix(model, failure).filter(|_| failure.stack.is_empty() && has_small_responses(failure));
     Explanation::new(cause, [inspect_heap()].into_iter().chain(protocol).collect())
 }
 

@@ -56,13 +56,18 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
          because the settings do not give the number of brokers. Largest terms: {terms}.",
         "这是所有线程各自最大传输量之和，只有客户端真的发送这么大的请求才会达到；未计入副本拉取线程，因为设置里没有 Broker 数量。超限的项：{terms}。"; terms
     );
-    let used = facts.pool_used.as_ref().filter(|pool| pool.value > plan.peak_bytes());
+    // A failure under another limit is from an earlier run, and its figures do not apply.
+    let current =
+        facts.failures(MemoryKind::Direct).filter(|(_, failure)| failure.limit == Some(limit.value.0));
+    let allocated = current.filter_map(|(_, failure)| failure.allocated).max();
+    let used = allocated.max(facts.pool_used.as_ref().map(|pool| pool.value));
+    let used = used.filter(|bytes| *bytes > plan.peak_bytes());
     let cause = used.map_or(cause, |used| {
         text!(
             "{used} are in use, which is more than these settings explain. The assumed settings cannot be right, or something \
              that they do not cover holds the rest, such as replica fetchers or a plugin. Largest terms: {terms}.",
             "已占用 {used}，超过了这些设置所能解释的量。要么假定的设置有误，要么其余部分由设置之外的东西持有，例如副本拉取线程或插件。最大的项：{terms}。",
-            used = human(used.value);
+            used = human(used);
             terms
         )
     });
@@ -80,7 +85,7 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
         let title = text!(
             "The settings explain only {sum} of the {used} of direct memory in use; the limit is {total}",
             "设置只能解释已占用的 {used} 直接内存中的 {sum}；上限为 {total}",
-            used = human(used.value)
+            used = human(used)
         );
         (if is_over { "plan-over-limit" } else { "plan-near-limit" }, title)
     } else if is_over {

@@ -43,6 +43,8 @@ pub(super) enum Extra {
     ThreadLocal(u32),
     /// Whether a string is in UTF-16.
     Coder(u32),
+    /// The machine words of a virtual thread's stack, which follow the fields in the JVM but not in the dump.
+    StackWords(u32),
 }
 
 #[derive(Debug, Clone, Default)]
@@ -191,6 +193,9 @@ impl Classes {
                         layout.extra = Extra::Referent(offset);
                     }
                     ("java.lang.String", "coder", _) => layout.extra = Extra::Coder(offset),
+                    ("jdk.internal.vm.StackChunk", "size", FieldType::Int) => {
+                        layout.extra = Extra::StackWords(offset);
+                    }
                     (_, _, FieldType::Object) => slots.push(Slot { offset, label }),
                     _ => {}
                 }

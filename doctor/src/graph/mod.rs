@@ -68,6 +68,8 @@ pub(crate) struct Holders {
     /// The bytes of all objects reachable from GC roots, with the sizes of HotSpot's default object layout.
     pub(crate) live_bytes: u64,
     pub(crate) live_objects: u64,
+    /// The bytes of all other objects: garbage, or objects behind a reference that the dump omits.
+    pub(crate) unreached_bytes: u64,
     pub(crate) max_heap_bytes: Option<u64>,
     /// The first method outside the JDK on the stack of the thread that failed.
     pub(crate) failed_in: Option<String>,

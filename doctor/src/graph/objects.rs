@@ -358,10 +358,18 @@ impl Visitor for Linker<'_, '_> {
         let layout = &classes.layouts[class as usize];
         let slots = classes.slots(layout);
         let words = slots.len() + usize::from(!matches!(layout.extra, Extra::None));
-        if layout.is_array
-            || fields.len() < layout.dumped_bytes as usize
-            || !self.begin(id, class, layout.bytes.into(), words)
-        {
+        if layout.is_array || fields.len() < layout.dumped_bytes as usize {
+            return;
+        }
+        let stack_words = match layout.extra {
+            // Only a corrupt dump has a negative size.
+            Extra::StackWords(offset) => {
+                i32::try_from(number(&fields[offset as usize..][..4])).map_or(0, i32::unsigned_abs)
+            }
+            _ => 0,
+        };
+        let bytes = u64::from(layout.bytes) + u64::from(stack_words) * classes.census.id_bytes as u64;
+        if !self.begin(id, class, bytes, words) {
             return;
         }
         let reference = |offset: u32| number(&fields[offset as usize..][..classes.census.id_bytes]);
@@ -374,6 +382,7 @@ impl Visitor for Linker<'_, '_> {
                 self.push(self.index.find(reference(offset)))
             }
             Extra::Coder(offset) => self.push(fields[offset as usize].into()),
+            Extra::StackWords(_) => self.push(stack_words),
         }
     }
 

@@ -78,6 +78,7 @@ pub(super) fn of(
     Ok(Holders {
         live_bytes: tree.live_bytes,
         live_objects: tree.live as u64,
+        unreached_bytes: tree.unreached_bytes,
         max_heap_bytes: if has_default_direct_limit(origin, graph)? {
             classes.census.direct_limit_bytes
         } else {

@@ -20,6 +20,7 @@ pub(super) struct Tree<'a> {
     pub(super) below: &'a mut [u64],
     pub(super) live: usize,
     pub(super) live_bytes: u64,
+    pub(super) unreached_bytes: u64,
     /// How many objects of the search queue (`order`) have had their collection-internal references followed.
     unpacked: usize,
     /// How many objects of the search queue (`order`) have had all their fields followed.
@@ -41,7 +42,17 @@ impl<'a> Tree<'a> {
         let (mark, order) = rest.split_at_mut(below.len());
         parent[0] = ROOT;
         progress.begin(below.len() as u64 * 8);
-        let mut tree = Self { parent, mark, order, below, live: 0, live_bytes: 0, unpacked: 0, followed: 0 };
+        let mut tree = Self {
+            parent,
+            mark,
+            order,
+            below,
+            live: 0,
+            live_bytes: 0,
+            unreached_bytes: 0,
+            unpacked: 0,
+            followed: 0,
+        };
         for &[rank, object, label] in graph.roots {
             // A local variable gets only what no field holds, or the failing thread would seem to own the collection that it
             // was adding to.
@@ -111,6 +122,9 @@ impl<'a> Tree<'a> {
     fn sum(&mut self, graph: &Graph<'_>) {
         for (object, below) in (0..).zip(self.below.iter_mut()) {
             *below = graph.bytes(object);
+            if self.parent[object as usize] == 0 {
+                self.unreached_bytes = self.unreached_bytes.saturating_add(*below);
+            }
         }
         for &object in self.order[..self.live].iter().rev() {
             let bytes = self.below[object as usize];

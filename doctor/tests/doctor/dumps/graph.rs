@@ -378,6 +378,55 @@ fn a_heap_that_was_not_full_has_no_culprit() {
 }
 
 #[test]
+fn objects_that_no_root_reaches_are_not_one_large_allocation() {
+    let mut jvm = Jvm::new(8);
+    jvm.many(3_000, |_, _, payload| payload);
+    let local = jvm.bytes(10);
+    jvm.fail(local);
+    let (diagnosis, _) = diagnose(&jvm.dump(), "java -Xmx4m app.Main\n");
+    let (why, fix) = why_and_fix(&diagnosis);
+    assert!(why.contains("MiB of 4.00 MiB are reached by no root") && !why.contains("too large"), "{why}");
+    assert!(fix.contains("ClassValue"), "{fix}");
+}
+
+#[test]
+fn the_stacks_of_virtual_threads_are_counted() {
+    const CHUNK: &str = "jdk/internal/vm/StackChunk";
+    let mut jvm = Jvm::new(8);
+    jvm.writer.class(CHUNK, OBJECT, &[("parent", 2), ("size", 10)], &[]);
+    let threads = [100_000, 200_000, u32::MAX].map(|words| {
+        let chunk = jvm.writer.new_id();
+        jvm.writer.instance(chunk, CHUNK, &[Value::Ref(0), Value::Int(words)]);
+        jvm.object("jdk/internal/vm/Continuation", &[("tail", chunk)])
+    });
+    let threads = jvm.list(&threads);
+    jvm.root("app/Main", "THREADS", threads);
+    jvm.fail(threads);
+    let (diagnosis, heap) = diagnose(&jvm.dump(), "");
+    assert_eq!(heap["holders"][0]["reached_bytes"], 3 * 24 + 8 * 300_000, "{heap:#}");
+    assert!(why_and_fix(&diagnosis).1.contains("number of virtual threads"), "{diagnosis:?}");
+}
+
+#[test]
+fn a_holder_deep_in_a_library_names_the_library_and_its_user() {
+    for (root, limit) in
+        [("Main", "it keeps for Main.STORE;"), ("org/h2/Engine", "the application keeps in it;")]
+    {
+        let mut jvm = Jvm::new(8);
+        let rows = jvm.many(200, |_, _, payload| payload);
+        let page = jvm.object("org/h2/store/Page", &[("values", rows)]);
+        let table = jvm.object("org/h2/table/Table", &[("page", page)]);
+        let database = jvm.object("org/h2/Database", &[("table", table)]);
+        jvm.root(root, "STORE", database);
+        jvm.fail(rows);
+        let (diagnosis, _) = diagnose(&jvm.dump(), "");
+        let fix = why_and_fix(&diagnosis).1;
+        assert!(fix.starts_with("if org.h2 is a library") && fix.contains(limit), "{fix}");
+        assert!(fix.contains("otherwise bound Page.values"), "{fix}");
+    }
+}
+
+#[test]
 fn only_a_direct_memory_failure_gets_no_graph() {
     let (dump, direct) =
         (broker(8).finish(Shape::JDK_17), "java.lang.OutOfMemoryError: Direct buffer memory\n");
