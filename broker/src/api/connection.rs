@@ -224,7 +224,8 @@ async fn run(
     }
 }
 
-/// The API, version and correlation id of a frame of `size` bytes. Only ApiVersions passes with an unsupported version.
+/// Reads the API, version and correlation id from the start of a request of `size` bytes. An unsupported version is an
+/// error, except for ApiVersions.
 fn route(prefix: &[u8], size: usize, is_member: bool) -> Result<(&'static Api, i16, i32), ConnectionError> {
     let &[k0, k1, v0, v1, c0, c1, c2, c3, ..] = prefix else {
         return Err(ConnectionError::Receive(ReceiveError::Closed));
@@ -244,7 +245,8 @@ fn route(prefix: &[u8], size: usize, is_member: bool) -> Result<(&'static Api, i
     )))
 }
 
-/// Receives a produce request in a frame of `size` bytes, and responds to it. `None`: the pipeline has taken the response over.
+/// Receives a Produce request of `size` bytes, and responds to it. Returns `None` if the response is delayed, and so is sent
+/// later by the connection's response task.
 async fn serve_produce(
     broker: &Arc<Broker>,
     receiver: &mut Receiver,
@@ -285,8 +287,8 @@ async fn serve_produce(
     Ok(None)
 }
 
-/// Streams a produce request under a lease for the memory that it needs in addition to its batches. In a cluster, a part of the
-/// lease stays with the response.
+/// Streams a Produce request, and leases the memory that it needs in addition to its batches. In a cluster, the delayed
+/// response keeps a part of that memory.
 async fn stream(
     broker: &Arc<Broker>,
     receiver: &mut Receiver,

@@ -67,7 +67,7 @@ pub(super) fn alter(
     resources.iter().map(respond).collect()
 }
 
-/// Kafka's checks, in its order. Returns each logger's new level.
+/// Validates a change of log levels with Kafka's checks, in Kafka's order. Returns each logger's new level.
 fn validate(resource: &AlteredResource, node_id: i32) -> Result<Vec<(&str, Option<LevelFilter>)>, Refusal> {
     let operations = || resource.configs.iter().map(|it| (it, ConfigOp::from_id(it.config_operation)));
     check_config_entries(

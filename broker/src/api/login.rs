@@ -90,7 +90,7 @@ struct Gate<'a> {
     receiver: &'a mut Receiver,
     login: Box<Login>,
     renewal: Option<(Session, usize)>,
-    /// The bytes leased for this SASL login in addition to those for its requests.
+    /// The memory leased for this SASL login itself, excluding that for its requests, in bytes.
     fixed_bytes: u64,
     mechanism: Option<Mechanism>,
     is_refused: bool,
@@ -251,7 +251,7 @@ impl<'a> Gate<'a> {
         Err(error)
     }
 
-    /// Makes the client the connection's principal. Returns the session's lifetime, if it has one.
+    /// Sets the authenticated identity as the connection's principal. Returns the SASL session's lifetime, if it has one.
     fn admit(
         &self,
         verifier: &Verifier,

@@ -92,9 +92,9 @@ pub(crate) struct Request {
     context: RequestContext,
     body: Vec<u8>,
     lease: Lease,
-    /// The bytes of the request's memory lease that its decoded values do not use.
+    /// The bytes of the request's memory lease that are not needed for the decoded request.
     spare: usize,
-    /// The bytes of the request's memory lease that were spare, and that the handler has taken as working memory.
+    /// The bytes that the handler has taken as working memory from the unused part of the request's memory lease.
     taken: usize,
     work: Option<Lease>,
     /// The leases that the request shares with work started for it.
@@ -177,7 +177,7 @@ impl Request {
         loop {
             let limit = (self.lease.bytes().saturating_sub(FUTURE_BYTES) as usize).saturating_sub(body.len());
             let mut reader = Reader::new(&body, limit);
-            // What may follow the last field is skipped, as Kafka does: librdkafka's request for the metadata of all
+            // Bytes after the request's last field are skipped, as in Kafka: librdkafka's request for the metadata of all
             // topics ends with three bytes too many.
             match decode(&mut reader, self.version) {
                 Ok(value) => {
@@ -196,8 +196,8 @@ impl Request {
         }
     }
 
-    /// Shares the decoded request with tasks that may outlive this request. The decoded values' part of the lease moves with it.
-    /// The bytes taken for work stay here, because the work's results outlive the shared value.
+    /// Shares the decoded request with tasks that may outlive it, together with the part of the memory lease that covers the
+    /// decoded values. The request keeps its working memory, because the results of the work outlive the shared value.
     pub(crate) fn share<T>(&mut self, value: T) -> Shared<T> {
         let stays = (self.taken as u64).saturating_add(FUTURE_BYTES);
         let lease = self.lease.split(self.lease.bytes().saturating_sub(stays));
@@ -233,8 +233,8 @@ impl Request {
     /// that the request holds, so all of the request's memory moves to the budget of waiting requests. Returns false if no memory
     /// is free; the request must then not wait.
     pub(crate) fn may_wait_for_peers(&mut self) -> bool {
-        // Long polls can fill the budget for waiting requests, so another budget is the fallback. Otherwise they could block
-        // all commits.
+        // Long polls can fill the memory budget for waiting requests, which would block all commits. The budget for
+        // transaction markers is therefore the fallback.
         let (waiting, markers) = (&self.broker.memory.budgets.waiting, &self.broker.memory.budgets.markers);
         if !self.broker.role.is_member()
             || [waiting.name(), markers.name()].contains(&self.lease.budget().name())
@@ -263,8 +263,8 @@ impl Request {
         &self.body
     }
 
-    /// Declares that the request will not be decoded, and holds only its body and `more_bytes`. The rest of its lease
-    /// becomes spare.
+    /// Declares that the request will not be decoded, and needs memory only for its body and `more_bytes`. The rest of its
+    /// memory lease becomes available as working memory.
     pub(super) fn keep_undecoded(&mut self, more_bytes: usize) {
         let held = FUTURE_BYTES as usize + self.body.capacity() + more_bytes;
         self.spare = (self.lease.bytes() as usize).saturating_sub(held);
@@ -289,7 +289,7 @@ impl Request {
         block_holding(self.hold(), work).await
     }
 
-    /// Runs a group coordinator command. The request's memory moves to that of waiting requests if it has to wait.
+    /// Runs a group coordinator command. If the request has to wait, its memory moves to the budget for waiting requests.
     pub(crate) async fn coordinate(
         &mut self,
         slot: &Slot,
@@ -323,7 +323,8 @@ impl Request {
         held
     }
 
-    /// Gives the request's memory back before a wait. The decoded value must be gone or leased otherwise by then.
+    /// Releases the request's memory lease before a wait. By then the decoded request must have been dropped, or be covered
+    /// by another lease.
     pub(crate) fn park(&mut self) {
         self.context.client_id = String::new();
         self.lease.shrink_to(0);

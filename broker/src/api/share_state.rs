@@ -63,8 +63,8 @@ fn has_negative_epoch(command: &StateCommand) -> bool {
     }
 }
 
-/// Defines `handle` from the types of request, response and topic result, and two functions: one makes a partition's
-/// command, the other its result.
+/// Defines the handler of a share state API from its request, response and topic result types, and two functions: one builds
+/// the coordinator command for a partition, the other that partition's result.
 macro_rules! handler {
     ($request:ident, $response:ident, $topic:ident, $command:ident, $result:ident) => {
         pub(crate) async fn handle(

@@ -14,7 +14,8 @@ use crate::replica::append::PartitionResponse;
 use crate::runtime::now_ms;
 use crate::telemetry::largest::{NAME_BYTES, Observation, Outcome, truncated};
 
-/// Heap of a [`ProduceSizes`]: the names of two topics that do not exist or may not be written.
+/// The heap memory of a [`ProduceSizes`], which tracks a Produce request's largest batches: the names of two topics that do
+/// not exist or may not be written.
 pub(super) const HEAP_BYTES: usize = 2 * (NAME_BYTES + 32);
 
 /// Where a request came from and what it asks for.
@@ -54,7 +55,8 @@ pub(super) fn note_request(broker: &Broker, context: &RequestContext, request_by
     }
 }
 
-/// Reports a request above `socket.request.max.bytes` from the `prefix` of it that came with its size. Nothing more is read.
+/// Reports a request that exceeds `socket.request.max.bytes`, using only the first bytes (`prefix`) that arrived together
+/// with its size. Nothing more is read.
 pub(super) fn note_oversized(
     broker: &Broker,
     connection: &ConnectionState,
@@ -125,7 +127,7 @@ pub(super) struct ProduceSizes<'a> {
     context: &'a RequestContext,
     request_bytes: u32,
     is_admitted: bool,
-    /// The name of the current topic, if it could not be resolved.
+    /// The name of the topic whose batches are being read, if that topic could not be resolved.
     unresolved: Option<Arc<str>>,
     largest: [Option<Batch>; 2],
 }

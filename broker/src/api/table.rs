@@ -135,8 +135,8 @@ macro_rules! authorized {
     };
 }
 
-/// A row: the API, its versions, its handler's module and its rule for `authorized!`. An API of the controller has a fifth
-/// argument, which forwards it on a cluster member; its handler takes the standalone server's state.
+/// Defines a row of the API table: the API, its versions, its handler's module and its authorization rule. A controller API
+/// has a fifth argument, the function that forwards it on a cluster member; its handler takes the standalone server's state.
 macro_rules! api {
     ($key:ident, $min:literal..=$max:literal, $module:ident, $rule:ident $(($($of:ident),*))?) => {
         Api::new(ApiKey::$key, $min, $max, Handler::Buffered(Buffered::Broker(|request| {
@@ -153,7 +153,8 @@ macro_rules! api {
     };
 }
 
-/// Forwards a request unchanged. The controller authorizes it; if that does not respond, the named function of `denied` does.
+/// Forwards a request unchanged to the controller, which authorizes it. If the controller does not respond, the named
+/// function of the `denied` module builds the error response.
 macro_rules! forward {
     ($failed:ident) => {
         |request, role| {
@@ -164,8 +165,8 @@ macro_rules! forward {
 
 /// Kafka 4.4's version ranges, and the lower versions of 3.9 that need no old message format.
 static APIS: &[Api] = &[
-    // Advertised from 0, as Kafka does for librdkafka; record batches of magic 2 need version 3.
-    // Authorized topic by topic while it is streamed.
+    // Produce is advertised from version 0, as Kafka does for librdkafka, although record batches of magic 2 need version 3.
+    // It is authorized topic by topic while it is streamed.
     Api { advertised_min: 0, ..Api::new(ApiKey::Produce, 3, 13, Handler::Produce) },
     api!(Fetch, 4..=18, k01_fetch, resources).delayed(),
     api!(ListOffsets, 0..=11, k02_list_offsets, resources),
@@ -338,8 +339,8 @@ mod tests {
 
     #[test]
     fn a_waiting_request_fits_in_what_its_member_is_charged_with() {
-        // In addition to its future, the request holds a channel, a table entry, the names that it keeps, and the watch for a
-        // disconnect.
+        // In addition to its future, a waiting JoinGroup or SyncGroup request holds a channel, an entry among the waiting
+        // requests, the names that it keeps, and the future that detects a disconnect.
         const OTHERWISE_BYTES: usize = 128 + 96 + 2 * 256 + LOOK_BYTES;
         for future in [size_of_future(k11_join_group::handle), size_of_future(k14_sync_group::handle)] {
             assert!(future + OTHERWISE_BYTES <= weir_coordinator::WAITING_REQUEST_BYTES, "{future}");
@@ -348,7 +349,8 @@ mod tests {
 
     #[test]
     fn a_fetch_that_waits_fits_in_what_the_plan_charges() {
-        // In addition to its future, which includes a timer, the request holds its waker and the watch for a disconnect.
+        // In addition to its future, which includes a timer, a waiting Fetch request holds its waker and the future that
+        // detects a disconnect.
         const OTHERWISE_BYTES: usize = 112 + LOOK_BYTES + k01_fetch::PREPAID_BYTES;
         let future = size_of_future(k01_fetch::handle);
         assert!((future + OTHERWISE_BYTES) as u64 <= crate::plan::WAITING_BYTES, "{future}");

@@ -85,7 +85,8 @@ impl Throttle {
     }
 }
 
-/// Reads nothing for `delay_ms`, or until the peer has closed: what it sent before that is still handled.
+/// Stops reading from a throttled connection for `delay_ms`, or until the peer closes it. Requests that the peer sent before
+/// closing are still handled.
 pub(super) async fn mute(receiver: &Receiver, mut delay_ms: u32) {
     while delay_ms > 0 {
         let step_ms = delay_ms.min(TICK_MS);

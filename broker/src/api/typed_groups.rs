@@ -39,7 +39,7 @@ pub(super) fn check_share_member(
     Ok(access)
 }
 
-/// A description must not name a topic that the client may not describe.
+/// A group's description must not name a topic that the client is not authorized to describe.
 pub(super) fn check_described<'a>(
     access: &Access,
     mut topics: impl Iterator<Item = &'a String>,
@@ -53,7 +53,8 @@ pub(super) fn check_described<'a>(
     }
 }
 
-/// Responds with one entry for each group. Only one description exists at a time, under a lease for the largest.
+/// Responds with one entry for each group. Only one group's description is built at a time, so memory is leased only for the
+/// largest.
 pub(super) async fn describe(
     request: &Request,
     (group_ids, disabled): (&[String], Option<&str>),

@@ -35,7 +35,7 @@ const CHECK_EVERY: Duration = Duration::from_secs(1);
 const STUCK_AFTER_MS: i64 = 30_000;
 /// The name under which `/health` reports ISR updates that are stuck.
 const PROBLEM: &str = "isr_update";
-/// The memory for a proposal in lists that double, excluding its followers.
+/// The memory for one proposed ISR change, excluding its followers, in lists that grow by doubling.
 const PROPOSAL_BYTES: usize = 2 * size_of::<Sent>()
     + 2 * size_of::<AlterPartitionRequestTopicData>()
     + size_of::<AlterPartitionRequestPartitionData>();

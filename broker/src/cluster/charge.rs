@@ -31,7 +31,8 @@ impl MetadataCharge {
         Self { spare_bytes: 32 * 1024, ..self }
     }
 
-    /// Resizes the leases to what `image` needs. Returns false if that is not available.
+    /// Resizes the memory leases for partitions and metadata to what the metadata `image` needs. Returns false if that
+    /// memory is not available.
     pub(crate) fn settle(&self, image: &MetadataImage) -> bool {
         let [of_partitions, of_image] = &mut *self.leases.lock().unwrap_or_else(PoisonError::into_inner);
         let bytes = image.memory_bytes() as u64;
@@ -69,10 +70,10 @@ const RETRY_EVERY: Duration = Duration::from_millis(5);
 /// The leases of a cluster member's image. A member cannot refuse metadata, so it blocks until it has the memory.
 pub(crate) struct ImageCharge {
     image: Lease,
-    /// A second lease for the metadata image. It covers what the main lease cannot while clients' state fills the memory
-    /// pool's share for long-lived state.
+    /// A second memory lease for the metadata image. It covers what the main lease cannot while clients' state has used up
+    /// the memory allowed for long-lived state.
     overflow: Lease,
-    /// Covers the parts of older images that the newest image no longer shares.
+    /// The memory lease for the parts of older metadata images that the newest image no longer shares.
     copies: Lease,
     buffers: Lease,
     /// A callback that is told how long memory has been short, and returns whether to keep waiting.

@@ -27,7 +27,7 @@ const BACKOFF: Duration = Duration::from_millis(200);
 #[derive(Debug)]
 pub(crate) struct ProducerIds {
     left: Mutex<Range<i64>>,
-    /// Held by the request that asks for the next block.
+    /// A permit held by the one request that asks the controller for the next block of producer ids.
     allocation_permit: Semaphore,
 }
 
@@ -76,7 +76,7 @@ impl ProducerIds {
     }
 }
 
-/// The ids of a cluster member, which requests each block before it needs it.
+/// The source of producer ids on a cluster member, which requests each block of ids before it is needed.
 #[derive(Debug)]
 pub(crate) struct RemoteProducerIds {
     channel: ControllerChannel,

@@ -48,7 +48,7 @@ pub(crate) struct TopicCreator<'a> {
     pub(crate) quota: Option<Arc<dyn MutationQuota + Send>>,
     /// The client on whose behalf topics are created. If `None`, the controller authorizes the broker itself.
     pub(crate) client: Option<Client>,
-    /// The caller that a standalone server names in its log.
+    /// The client that a standalone server logs as having created the topics.
     pub(crate) caller: Option<Caller>,
 }
 
@@ -68,8 +68,9 @@ impl TopicCreator<'_> {
         TopicCreator { client, caller: Some(Caller::of(connection)), ..self }
     }
 
-    /// Creates the topics with the broker's defaults; a coordinator's topic with its own settings. What fails is logged.
-    /// `held` covers their memory, if it is not small. A cluster member only begins the creation, as Kafka does.
+    /// Creates topics with the broker's defaults, or with its own settings for a coordinator's internal topic. Failures are
+    /// logged. `held` covers the memory for the creation, unless that is small. A cluster member only begins the creation,
+    /// as Kafka does.
     pub(crate) async fn create_topics_on_demand(
         &self,
         names: BTreeSet<String>,

@@ -61,7 +61,7 @@ impl Leases {
 }
 
 impl StateCharge {
-    /// The charges of groups and of transactional ids, which share `budget`.
+    /// Creates the memory charges for group state and for transactional ids, which share `budget`.
     pub(crate) fn pair(
         budget: &Budget,
         failover: &Budget,

@@ -152,7 +152,8 @@ impl Cleaner {
         due
     }
 
-    /// Runs one pass. Returns false if it was interrupted, or failed again.
+    /// Runs one compaction pass over a log. Returns false if the pass was interrupted, or if it failed on a log that had
+    /// failed before.
     fn clean(&self, context: &CleanerContext<'_>, log: &Log) -> bool {
         let Some(mut config) = context.config_of(log).filter(|_| !*self.is_stopping.lock()) else {
             return false;
@@ -196,7 +197,8 @@ impl Cleaner {
         true
     }
 
-    /// Waits until `bytes` since `paced_at` are within `log.cleaner.io.max.bytes.per.second`. Returns false at shutdown.
+    /// Pauses the cleaner until the `bytes` of I/O done since the time `paced_at` no longer exceed the rate
+    /// `log.cleaner.io.max.bytes.per.second`. Returns false at shutdown.
     fn throttle(&self, context: &CleanerContext<'_>, bytes: u64, paced_at: &mut Instant) -> bool {
         self.status.lock().io_bytes += bytes;
         let mut is_stopping = self.is_stopping.lock();

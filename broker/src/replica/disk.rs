@@ -153,8 +153,8 @@ impl DiskQueues {
         Box::pin(unless_hung(self.dir(), lock))
     }
 
-    /// Lets other workers steal the task that this worker woke last, if its previous write was to another directory. A task
-    /// that such a write woke must not hang with this directory.
+    /// Lets other Tokio workers steal the task that this worker woke last, if this worker's previous write was to another
+    /// log directory. A task woken by that write must not get stuck if this directory hangs.
     fn release_woken_task(&self) {
         thread_local! {
             static LAST_WRITTEN: Cell<*const DiskQueues> = const { Cell::new(std::ptr::null()) };
@@ -169,7 +169,7 @@ impl DiskQueues {
 #[derive(Debug)]
 pub(crate) struct Queue {
     dir: Arc<LogDir>,
-    /// A call needs a permit from each of these semaphores, acquired narrowest first.
+    /// A disk call needs a permit from each of these semaphores. The one with the narrowest scope is acquired first.
     limits: Vec<Arc<Semaphore>>,
     waiting: AtomicU64,
 }

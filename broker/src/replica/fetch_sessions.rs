@@ -36,7 +36,8 @@ const NAME_UNITS: usize = 3;
 const FEW: usize = 16;
 /// Longest name that a session keeps; no topic has a longer one.
 const MAX_NAME_BYTES: usize = 249;
-/// Memory of one partition in a [`Worklist`] and its inbox.
+/// The memory for one partition in a follower session's list of partitions to check ([`Worklist`]) and in its list of
+/// changed partitions.
 pub(crate) const AGENDA_BYTES: usize = 2 * size_of::<u32>() + size_of::<bool>();
 /// Fetch sessions keep the names of deleted topics in memory. A tenth of what the memory plan allows for sessions is for
 /// those names.
@@ -140,10 +141,11 @@ pub(crate) struct Session {
     next_epoch: i32,
     /// The partitions, sorted by topic and index. A session for a single request keeps the client's order.
     partitions: Vec<Cached>,
-    /// The number of names that the session stores itself, because no such topic exists.
+    /// The number of topic names that the fetch session stores itself, because no such topic exists.
     own_names: usize,
     start: usize,
-    /// Only a follower's session has a worklist. It is dropped when the partitions change their positions.
+    /// The partitions that the next fetch must check. Only a follower's session has this list, which is dropped when the
+    /// partitions' positions in the session change.
     worklist: Option<Box<Worklist>>,
     /// For a consumer's session, tracks which partitions have changed. A follower's session uses `worklist` instead.
     subscription: Option<Subscription>,
@@ -232,7 +234,8 @@ impl Session {
             .sum()
     }
 
-    /// A consumer's partitions, their positions in the order in which this response should serve them, and its subscription.
+    /// Returns the partitions of a consumer's fetch session, their indexes in the order in which this response should serve
+    /// them, and the tracker of which ones have changed.
     pub(super) fn visit(&mut self) -> (&[Cached], [Range<usize>; 2], &mut Subscription) {
         let count = self.partitions.len();
         let start = self.start.checked_rem(count).unwrap_or(0);
@@ -361,7 +364,7 @@ pub(crate) struct SessionRequest {
     pub(crate) uses_topic_ids: bool,
     pub(crate) wanted: Vec<Wanted>,
     pub(crate) forgotten: Vec<(TopicKey, i32)>,
-    /// The number of names in `wanted` for which no topic exists.
+    /// The number of topic names in the request for which no topic exists.
     pub(crate) own_names: usize,
     /// Identifies the principal that owns the fetch session. To any other principal, the session appears not to exist.
     pub(crate) owner: u64,
@@ -382,7 +385,8 @@ pub(crate) struct SessionStats {
     pub(crate) evictions: u64,
 }
 
-/// How a request is served, and the property of a limit that kept it from a session of its own.
+/// The fetch session mode in which a request is served, and the name of the broker property whose limit denied it a session,
+/// if any.
 pub(crate) type Begun = (Context, Option<&'static str>);
 
 impl FetchSessions {
@@ -482,8 +486,8 @@ impl FetchSessions {
             .iter()
             .filter(|wanted| session.find(&wanted.topic, wanted.partition).is_err())
             .count();
-        // The request's names of unknown topics are counted again, although the session may already store some. The count is
-        // reset only with the session.
+        // The request's names of unknown topics are added to the fetch session's count of stored names, although it may
+        // already store some of them. That count is reset only with the session.
         let own_names = session.own_names + request.own_names;
         let is_over = !self.admits(&mut table, others + units(session.len() + added, own_names));
         if is_over || request.is_too_long() {
@@ -544,7 +548,8 @@ impl FetchSessions {
         }
     }
 
-    /// Evicts sessions until one of `units` fits, or returns the property that prevents it.
+    /// Evicts idle fetch sessions until a new one of size `units` fits, or returns the name of the broker property whose
+    /// limit prevents that.
     fn evict_for(&self, table: &mut Table, units: usize, now: Instant) -> Result<(), &'static str> {
         const SLOTS: &str = keys::MAX_INCREMENTAL_FETCH_SESSION_CACHE_SLOTS.name;
         const PARTITIONS: &str = keys::MAX_FETCH_SESSION_PARTITIONS.name;

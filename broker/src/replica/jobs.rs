@@ -61,8 +61,9 @@ impl<'a> Turn<'a> {
         Ok(Turn { _thread: queue.admit().await?, memory })
     }
 
-    /// Runs `work` under a lease for a read window, `extra_bytes` and a scratch. Only decompression reveals how much
-    /// history a batch uses, so `work` is repeated with a larger scratch while it fails for lack of memory.
+    /// Runs `work` with memory leased for a read buffer, a decompression buffer and `extra_bytes`. Only decompression
+    /// reveals how much history a batch uses, so `work` is repeated with a larger decompression buffer while it fails for
+    /// lack of memory.
     pub(super) async fn run<T>(
         &self,
         holder: Holder,

@@ -17,7 +17,7 @@ pub(crate) struct Leadership {
 
 #[derive(Debug, Default)]
 pub(super) struct LeadershipCell {
-    /// The epoch, and in the lowest bit whether this broker leads.
+    /// The partition's leader epoch, packed with a flag in the lowest bit that says whether this broker leads.
     value: AtomicI64,
     /// While this broker leads, the first epoch of its uninterrupted leadership.
     led_since: AtomicI32,
@@ -59,8 +59,8 @@ impl LeadershipCell {
         (self.get(), guard)
     }
 
-    /// Waits for the appends in progress, and holds off others. `None` if they may never end, because `dir` has failed; its
-    /// logs then accept no further append.
+    /// Waits for the appends in progress, and blocks new ones while the returned guard lives. Returns `None` if they may
+    /// never end because the log directory has failed; its logs then accept no further append.
     pub(super) fn fence(&self, dir: &LogDir) -> Option<RwLockWriteGuard<'_, ()>> {
         while dir.is_online() || !dir.is_hung() {
             if let Some(guard) = self.appends.try_write_for(CHECK_EVERY) {

@@ -65,7 +65,7 @@ pub(crate) struct ReplicaMemory {
     /// counted.
     replicated: usize,
     counted_at: Option<i64>,
-    /// The number of follower states that the lease covers.
+    /// The number of replicas for which the memory needed to run as a follower is reserved.
     followers: usize,
 }
 
@@ -96,7 +96,8 @@ impl ReplicaMemory {
         self.followers
     }
 
-    /// Charges the logs on disk, given by priority with the bytes of their segments, and defers those that do not fit.
+    /// Reserves memory for the logs on disk, which are given in order of priority with the memory that their segments need.
+    /// Logs that do not fit stay closed for now.
     pub(crate) fn choose(&mut self, stored: Vec<(TopicPartition, u64)>, limits: Limits) {
         let (count, all_segments) = (stored.len(), stored.iter().map(|(_, bytes)| bytes).sum());
         let spare = self.fetcher_bytes(count, limits);
@@ -127,8 +128,8 @@ impl ReplicaMemory {
         self.deferred.contains_key(name)
     }
 
-    /// Charges the log of `name` in addition to the `logs` that are open. `has_waited` is whether the replica was offline
-    /// before.
+    /// Reserves memory for opening the log of partition `name`, in addition to the `logs` that are open. `has_waited` is
+    /// whether the replica was offline before.
     pub(crate) fn admit(
         &mut self,
         name: &TopicPartition,
@@ -173,7 +174,8 @@ impl ReplicaMemory {
         (limits.fetchers.min(logs) as u64 * FETCHER_BYTES).saturating_sub(held)
     }
 
-    /// As [`Self::cover`], for `logs` open logs with their followers' states, and `deferred` closed ones.
+    /// Grows the replicas' memory lease as [`Self::cover`] does, to what `logs` open logs with their follower state and
+    /// `deferred` closed logs need.
     fn cover_logs(&mut self, logs: usize, deferred: usize, segment_bytes: u64, spare_bytes: u64) -> bool {
         let followers = self.replicated.min(logs);
         let fits = self.cover(bytes_of(logs, followers, deferred), segment_bytes, spare_bytes);
@@ -183,8 +185,8 @@ impl ReplicaMemory {
         fits
     }
 
-    /// Grows the lease to `bytes`, if `segment_bytes` and `spare_bytes` remain free in addition. Both budgets borrow from one
-    /// pool.
+    /// Grows the replicas' memory lease to `bytes`, if `segment_bytes` for log segments and a margin of `spare_bytes` remain
+    /// free in addition. The budgets for replicas and for segments borrow from one memory pool.
     fn cover(&mut self, bytes: u64, segment_bytes: u64, spare_bytes: u64) -> bool {
         let reserved = self.segments.reserve().saturating_sub(self.segments.used());
         let needed = bytes + segment_bytes.saturating_sub(reserved) + spare_bytes;

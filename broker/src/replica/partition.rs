@@ -57,7 +57,8 @@ pub(crate) struct Partition {
     pub(super) leadership: LeadershipCell,
     /// The disk queues of the partition's log directory, which admit every call that may wait for the disk.
     pub(crate) disk: Arc<DiskQueues>,
-    /// Write-locked while a spool is copied, so that other appends wait here and not on a network thread.
+    /// A lock that is write-locked while a spooled batch is copied into the log, so that other appends wait for it without
+    /// blocking a network thread.
     copying: AsyncRwLock<()>,
     /// Held during the sync of a produced batch, so that the other producers wait without a thread.
     syncing: AsyncMutex<()>,
@@ -198,7 +199,8 @@ impl Partition {
         self.log.is_copying_spool()
     }
 
-    /// Waits for a running copy of a spool. The next copy waits for the returned guard.
+    /// Waits until no spooled batch is being copied into the log. The next such copy waits until the returned guard is
+    /// dropped.
     pub(crate) async fn wait_for_copy(&self) -> Result<RwLockReadGuard<'_, ()>, StorageError> {
         if let Ok(guard) = self.copying.try_read() {
             return Ok(guard);

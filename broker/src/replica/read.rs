@@ -102,7 +102,7 @@ pub(crate) struct PartitionFetch {
     /// The follower that the client should fetch from instead, or -1.
     pub(crate) preferred_replica: i32,
     pub(crate) records: Option<RecordSource>,
-    /// A lookup that needs the disk, with the leader epoch under which the fetch was checked.
+    /// A record lookup that was deferred because it needs the disk, with the leader epoch under which the fetch was checked.
     deferred: Option<(Arc<Partition>, Lookup, i32)>,
     /// Whether the records count against the leader's replication throttle.
     pub(super) is_throttled: bool,
@@ -243,8 +243,8 @@ impl FetchPlan {
         self.results.push(result);
     }
 
-    /// The plan for a consumer, and what to wait for if it is not due. `is_near` returns whether a broker is in the consumer's
-    /// rack, if that is not this broker's.
+    /// Plans the response to a consumer's fetch, and returns what to wait for if it is not due yet. `is_near` tells whether
+    /// a broker is in the consumer's rack; it is given only if this broker is in another rack.
     pub(crate) fn make(
         sources: Sources<'_>,
         is_near: Option<&dyn Fn(i32) -> bool>,

@@ -16,8 +16,8 @@ use super::wakeup::{Waiter, Wakeup, wake_all};
 
 type Subscriber = (Arc<Changes>, usize);
 
-/// The memory for one position: its entry here, its entry in the partition's subscriber list, which may be half empty, and
-/// its bit.
+/// The memory for tracking changes to one partition of a fetch session: its entry in the subscription, its entry in the
+/// partition's subscriber list, which may be half empty, and its change flag.
 pub(crate) const POSITION_BYTES: usize = size_of::<usize>() + 2 * size_of::<Subscriber>() + 1;
 /// How often a fetch checks all of its partitions. Some changes are not signalled, such as a log start offset that
 /// retention has moved.

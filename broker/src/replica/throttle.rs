@@ -15,7 +15,8 @@ use weir_metadata::properties::{BrokerConfig, keys};
 
 use crate::telemetry::meter::{Meter, Windows};
 
-/// The memory for a topic's entry in a tree whose nodes may be half empty, and two allocations' overhead.
+/// The memory for one topic's entry in the map of throttled replicas, whose nodes may be half empty, plus the overhead of
+/// two allocations.
 const ENTRY_BYTES: usize = 2 * size_of::<(Box<str>, Replicas)>() + 32;
 const UNLIMITED: u64 = u64::MAX;
 

@@ -46,7 +46,8 @@ pub(crate) struct VerificationGuard {
 }
 
 impl VerificationGuard {
-    /// With `bumps_epoch`, the producer starts every transaction at sequence 0.
+    /// Creates a transaction verification guard for a producer. `bumps_epoch` means that the producer starts every
+    /// transaction with a new epoch, at sequence 0.
     pub(crate) fn new(partition: &Arc<Partition>, producer: Producer, bumps_epoch: bool) -> Self {
         Self::register(partition, producer, bumps_epoch, false)
     }

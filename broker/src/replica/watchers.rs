@@ -12,7 +12,8 @@ use super::subscription::Subscribers;
 #[derive(Debug, Default)]
 pub(super) struct Watchers {
     any: AtomicBool,
-    /// Set while a task waits to wake the watchers for a late last stable offset.
+    /// Set while a task waits for a delayed update of the last stable offset, in order to wake the waiting fetches
+    /// afterwards.
     pub(super) awaits_stable_offset: AtomicBool,
     list: Mutex<Vec<Arc<Notify>>>,
     subscribers: OnceLock<Arc<Subscribers>>,
@@ -43,8 +44,8 @@ impl Watchers {
     }
 
     pub(super) fn wake(&self) {
-        // Pairs with the fence in `add`: either this load sees the watcher, or the watcher, which looks at the
-        // log after its registration, sees the append.
+        // This memory fence pairs with the one in the method that adds a watcher: either the waking thread sees the new
+        // watcher, or the watcher, which checks the log after registering, sees the append.
         fence(Ordering::SeqCst);
         if self.any.load(Ordering::Relaxed) {
             self.list.lock().iter().for_each(|watcher| watcher.notify_one());

@@ -16,7 +16,7 @@ use crate::replica::append::Uncommitted;
 use crate::runtime::lease_while_holding;
 use crate::telemetry::metrics::RequestTimes;
 
-/// Bytes leased for a delayed Produce request with a short response. They cover the request's state, the entries of its
+/// The memory leased for a delayed Produce request with a short response. It covers the request's state, the tracking of its
 /// first batches, and the task that responds.
 pub(in crate::api) const DELAYED_BYTES: u64 = 2560;
 /// The number of batches that a delayed Produce response can track within its fixed lease, [`DELAYED_BYTES`].
@@ -128,7 +128,8 @@ impl DelayedProduce {
         self.batches.is_empty()
     }
 
-    /// Returns the time after which the first delayed redirection to a new leader is due.
+    /// Writes the known batch results into the Produce response. Returns the time until the first delayed redirection of the
+    /// producer to a new leader is due.
     fn write_results(&mut self) -> Option<Duration> {
         let mut soonest = None::<Duration>;
         self.batches.retain(|Batch { uncommitted, error_position }| {

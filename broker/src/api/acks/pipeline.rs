@@ -202,8 +202,8 @@ mod tests {
         fn size_of_task<A, B, F>(_: fn(A, B) -> F) -> usize {
             size_of::<F>()
         }
-        // The lease must also cover the task's waker, the response's entry in the queue, and the timer of a closing
-        // connection.
+        // The memory leased for a delayed response must also cover the sending task's waker, the response's queue entry, and
+        // the timer of a closing connection.
         const OTHERWISE_BYTES: usize = 64 + 32 + 256;
         let sum = task_bytes(size_of_task(Responder::run))
             + size_of::<DelayedProduce>()

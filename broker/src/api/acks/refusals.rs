@@ -20,7 +20,7 @@ const GAP_MEMORY_SECONDS: u32 = 60;
 /// error come later or earlier.
 #[derive(Default)]
 pub(in crate::api) struct Refusals {
-    /// The partitions that each of the latest produce requests could not append to, newest first.
+    /// For each of the connection's latest Produce requests, newest first, the set of partitions whose batches were refused.
     recent: [u32; IN_FLIGHT],
     /// The partitions that had a gap in sequence numbers since the wall-clock time `gaps_since_seconds`.
     gaps: u32,

@@ -313,8 +313,9 @@ impl Responses<'_> {
         self.bytes.as_ref().is_some_and(GrowingResponse::is_leased)
     }
 
-    /// Appends to the response, waiting for memory if necessary. No batch is held here, but the response so far is. The wait
-    /// therefore has a timeout, so requests that fill the budget with responses fail instead of deadlocking.
+    /// Appends to the Produce response, waiting for memory if necessary. The response's existing memory is held during the
+    /// wait, though no batch is. The wait therefore has a timeout, so that requests that fill the budget with responses fail
+    /// instead of deadlocking.
     async fn put(
         &mut self,
         encode: impl Fn(&mut dyn Sink) -> Result<(), EncodeError>,

@@ -104,8 +104,8 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
                     (None, Context::Incremental(_)) => {
                         return empty_response(&request, &context, &params).await;
                     }
-                    // The response must name all partitions, so wait for the memory. The request's own lease covers the wanted
-                    // partitions meanwhile.
+                    // The Fetch response must list all partitions, so wait for its memory. Meanwhile the request's own
+                    // memory lease covers the list of requested partitions.
                     _ => lease_with_timeout(share, needs.plan_bytes, holder).await?,
                 }
             }
@@ -259,7 +259,7 @@ impl Needs {
         let (most, own) = match context {
             Context::Incremental(_) => (count.min(MAX_INCREMENTAL_RESULTS), 0),
             Context::Full(_) => (count, 0),
-            // Without a session, the request itself is charged for its partition list.
+            // A fetch without a session is itself charged for the memory of its partition list.
             Context::Sessionless(_) => (count, count * (size_of::<Cached>() + POSITION_BYTES) + names),
         };
         // Count the memory of the response's partition results, plus that of the few entries with which their list was first
@@ -326,8 +326,8 @@ async fn empty_response(
     Ok(Some(request.respond(|w| response.encode(w, request.version)).await?))
 }
 
-/// The memory for a request's partitions, decoded and in session form, plus `extra_bytes` for each. The result is at least the
-/// memory for sorting them.
+/// The memory for a Fetch request's partitions, both as decoded and as stored in a fetch session, plus `extra_bytes` for
+/// each. The result is at least the memory for sorting them.
 fn session_request_bytes(fetch: &FetchRequest, extra_bytes: usize) -> usize {
     let partitions: usize = fetch.topics.iter().map(|topic| topic.partitions.len()).sum();
     let forgotten: usize = fetch.forgotten_topics_data.iter().map(|topic| topic.partitions.len()).sum();

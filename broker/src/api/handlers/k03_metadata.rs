@@ -177,7 +177,7 @@ fn some_missing<'a>(
 /// The state from which a Metadata response is encoded part by part.
 struct Body {
     access: Access,
-    /// Whether missing topics were to be auto-created.
+    /// Whether the Metadata request was to auto-create missing topics.
     creates: bool,
     broker: Arc<Broker>,
     listener: usize,

@@ -102,7 +102,7 @@ fn keep_connected_if_stalled(broker: &Broker, group_id: &str, topics: &mut [Offs
     }
 }
 
-/// The error for a wrong generation or member epoch, by the protocol of the member.
+/// The error code for a commit with a wrong generation or member epoch, which depends on the member's group protocol.
 pub(super) fn stale_code(broker: &Broker, group_id: &str, member_id: &str, version: i16) -> ErrorCode {
     let has_epoch = |shard: &Shard| {
         shard

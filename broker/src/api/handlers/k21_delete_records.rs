@@ -73,8 +73,8 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
     Ok(Some(request.respond(|w| response.encode(w, request.version)).await?))
 }
 
-/// Whether all live replicas have reached the log starts in `response`. A partition that is no longer led here gets its error,
-/// and with `is_timed_out` so does one that lags.
+/// Whether all live replicas have reached the log start offsets in `response`. It sets an error for each partition that this
+/// broker no longer leads and, if `is_timed_out`, for each whose replicas still lag.
 fn is_replicated(broker: &Broker, response: &mut DeleteRecordsResponse, is_timed_out: bool) -> bool {
     let (image, mut all) = (broker.image(), true);
     for topic in &mut response.topics {

@@ -16,7 +16,8 @@ use crate::api::transactional::fenced_since;
 use crate::replica::is_internal;
 
 const FIRST_FROM_BROKERS: i16 = 4;
-/// Memory of a topic or partition excluding its name: in the command, the record and the response.
+/// The memory for one topic or partition of the request, excluding its name: in the coordinator's command, its log record
+/// and the response.
 const ITEM_BYTES: usize = 192;
 /// How many transactions of one request wait for replication at the same time, and the memory for the futures of
 /// each.

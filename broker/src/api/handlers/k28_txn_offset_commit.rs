@@ -72,7 +72,8 @@ fn work_bytes(request: &Request, asked: &TxnOffsetCommitRequest) -> usize {
     count * OFFSET_BYTES + ids_bytes + request.broker.coordinators.groups.records_bytes(names_bytes)
 }
 
-/// The response with the errors of denied and unknown partitions, and the other offsets in the same order.
+/// Returns a response with the errors of denied and unknown partitions, and the remaining offsets to commit, in the same
+/// order.
 fn resolve(
     request: &Request,
     asked: &mut TxnOffsetCommitRequest,

@@ -32,7 +32,7 @@ const DYNAMIC_BYTES: usize = 768;
 /// How many copies of an override exist while it is described: the resource's own, parsed, as text, and as a value and a
 /// synonym in both the entry and the result.
 const OVERRIDE_COPIES: usize = 8;
-/// The memory for the config values of any other resource.
+/// The memory for the config values of a resource other than a broker.
 const OTHER_BYTES: usize = 48 * 1024;
 /// The wire code of the config source `DYNAMIC_BROKER_LOGGER_CONFIG`.
 const LOGGER_SOURCE: i8 = 6;
@@ -221,7 +221,8 @@ impl Describer {
                     Some(value) => (Some(value.clone()), ConfigSource::ClientMetrics),
                     None => (property.default_value().map(|value| value.to_string()), ConfigSource::Default),
                 };
-                // Kafka shows the subscription's own value as a synonym, and not the default.
+                // For a client-metrics subscription's config, Kafka lists the subscription's own value as a synonym, but not
+                // the default.
                 let own = (wanted.synonyms && source == ConfigSource::ClientMetrics).then(|| {
                     DescribeConfigsSynonym {
                         name: property.name.to_string(),

@@ -28,8 +28,8 @@ const FIRST_WITH_ERROR: i16 = 3;
 const FIRST_WITH_SPACE: i16 = 4;
 /// From this version on the response shows whether a directory takes no new partitions.
 const FIRST_WITH_CORDONED: i16 = 5;
-/// The memory for one log: the log and its future log in the list, in the worst case each as its own topic, and its name in
-/// the set of requested partitions.
+/// The memory for describing one partition: list entries for its log and its future log, in the worst case each under a
+/// topic of its own, and its name in the set of requested partitions.
 const LOG_BYTES: usize = 2 * (size_of::<Arc<Log>>() + size_of::<Replica>() + size_of::<Piece>())
     + 3 * size_of::<(&str, i32)>()
     + size_of::<usize>();
@@ -74,7 +74,7 @@ fn list(broker: &Broker, asked: Option<&[DescribableLogDirTopic]>, most: usize) 
 
 /// One separately encoded part of a DescribeLogDirs response.
 enum Piece {
-    /// The fields before the topics of a directory.
+    /// The response fields that precede the topic list of a log directory.
     Dir { place: usize, topics: usize },
     /// One topic of the response. It consists of `count` entries of the sorted list of logs, starting at index `first`.
     Topic { first: usize, count: usize },

@@ -27,9 +27,9 @@ use crate::api::response::Response;
 use crate::coordinators::errors::consumer_code;
 use crate::runtime::task::block_in_place;
 
-/// Memory of a topic name besides its bytes, in the lists that a subscription passes through.
+/// The memory for one subscribed topic name, excluding its characters, in all the lists that hold it during a heartbeat.
 const NAME_BYTES: usize = 96;
-/// Memory of a reported partition, in a growing list and in a set.
+/// The memory for one partition that a member reports as owned, in a growing list and in a set.
 const PARTITION_BYTES: usize = 64;
 
 /// An error code and its message.
@@ -87,8 +87,8 @@ async fn respond(
     let regex = groups.look(&slot, |shard| {
         shard.regex_to_resolve(groups.now_ms(), &heartbeat.request, image.last_offset())
     });
-    // Lease everything at once, assuming that every topic matches: a request must not wait for more of a budget that it
-    // holds.
+    // Lease all of the heartbeat's memory at once, assuming that every topic matches its regular expression. A request must
+    // not wait for more memory from a budget of which it already holds some.
     let regex_bytes = regex.as_ref().map_or(0, |regex| {
         TopicPattern::memory_bytes(regex)
             + image.topics().iter().map(|it| NAME_BYTES + it.name().len()).sum::<usize>()

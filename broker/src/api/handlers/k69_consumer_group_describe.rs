@@ -129,7 +129,7 @@ impl Body<'_> {
         Ok(())
     }
 
-    /// The union of two disjoint assignments. Deleted topics are left out.
+    /// Encodes the union of two disjoint partition assignments, leaving out deleted topics.
     fn assignment(
         &self,
         w: &mut dyn Sink,

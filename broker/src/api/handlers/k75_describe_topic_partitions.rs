@@ -19,7 +19,7 @@ use crate::api::response::Response;
 use crate::replica::is_internal;
 use crate::security::authorizer::{Access, OPERATIONS_NOT_ASKED};
 
-/// The memory for a partition in the response whose lists have one element each.
+/// The memory for one partition in the response, assuming that it has a single replica.
 const PARTITION_BYTES: usize = size_of::<DescribeTopicPartitionsResponsePartition>() + 3 * 16;
 /// The memory for each further replica of a partition in the response. It may appear in all five of the partition's replica
 /// lists.
@@ -120,7 +120,8 @@ struct Page<'a> {
 }
 
 impl Page<'_> {
-    /// Adds a topic or as much of it as fits. False when the page is full.
+    /// Adds a topic to the response, or as many of its partitions as fit. Returns false once the response has reached its
+    /// partition limit.
     fn add(&mut self, name: &str) -> bool {
         if self.left == 0 {
             self.continue_at(name, 0);

@@ -120,7 +120,8 @@ pub(crate) async fn handle(mut request: Request) -> Responded {
     }
 }
 
-/// Share fetches leave a quarter of the budget to other requests.
+/// Leases the memory that a ShareFetch needs in order to wait. Share fetches leave a quarter of the budget for waiting
+/// requests to other APIs.
 fn lease_to_wait(request: &mut Request, bytes: usize) -> Option<Lease> {
     let waiting = &request.broker.memory.budgets.waiting;
     let lease = waiting.try_lease(bytes as u64, Holder::new("waiting share fetch", request.connection.id));

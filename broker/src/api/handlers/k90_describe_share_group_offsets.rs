@@ -22,12 +22,12 @@ use crate::broker::Broker;
 use crate::coordinators::errors::Refusal;
 use crate::share::lifecycle::lease_calls;
 
-/// The memory for a group or a topic in the response, and for a partition.
+/// The memory for one group or topic in the response. The next constant is that for one partition.
 const NAMED_BYTES: usize = 448;
 const PARTITION_BYTES: usize = 96;
 const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
-/// The connection lane for this API's requests to other brokers. No partition of the share state topic uses it, so stalled
-/// writes do not delay them.
+/// Selects a dedicated connection for this API's requests to other brokers. No partition of the share state topic uses it,
+/// so stalled writes do not delay these requests.
 const LAG_LANE: u64 = u64::MAX;
 const LATEST_TIMESTAMP: i64 = -1;
 
@@ -91,7 +91,8 @@ async fn describe(
     Ok(topics)
 }
 
-/// The response's topics without offsets, and those of their partitions that exist and may be described.
+/// Returns the response's topics, still without offsets, and those of their partitions that exist and that the client may
+/// describe.
 fn select(
     request: &Request,
     asked: &AskedGroup,

@@ -60,7 +60,7 @@ impl Response {
         Response { throttle_ms, ..self }
     }
 
-    /// The same response, marked as leased from a budget other than `replies`.
+    /// Returns this response, marked as taking its memory from a budget other than `replies`, the usual one for responses.
     pub(in crate::api) fn holding(self, holding: Holding) -> Response {
         Response { holding: Some(holding), ..self }
     }
@@ -70,7 +70,7 @@ impl Response {
         Response { is_unmetered: true, ..self }
     }
 
-    /// The same response, after which the client must pause for the time that the controller has written into it.
+    /// Returns this response, with the throttle time that the controller has written into it applied as the client's delay.
     pub(in crate::api) fn throttled_as_reported(self, api: ApiKey, version: i16) -> Response {
         let throttle_ms = super::throttle_time::reported(&self.bytes, api, version);
         self.throttled(throttle_ms.unwrap_or(0))

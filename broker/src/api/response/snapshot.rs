@@ -11,7 +11,8 @@ use crate::net::Holding;
 /// Usual bytes of a response before the part that is written from changing state: size, header and a few fields.
 pub(in crate::api) const FRONT_BYTES: usize = 32;
 
-/// A response that is written from changing state, with space reserved for its beginning.
+/// A response that is encoded from state that other requests may change. Its buffer reserves space for the leading fields,
+/// which are written last.
 pub(in crate::api) struct StateResponse {
     pub(in crate::api) sink: Bounded,
     pub(in crate::api) lease: Option<Lease>,

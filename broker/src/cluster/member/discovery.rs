@@ -6,7 +6,8 @@ use weir_metadata::properties::{BrokerConfig, cluster};
 
 use crate::net::peer::Endpoint;
 
-/// The controllers that the properties name, and a combined node's own one. Only a static voter has an id other than -1.
+/// The addresses of the controllers that the broker's properties name, and of a combined node's own controller. Only a
+/// static voter has a node id other than -1.
 pub(super) fn configured(config: &BrokerConfig) -> Vec<Endpoint> {
     let controllers = cluster::controllers(config).into_iter();
     let mut endpoints: Vec<_> = controllers
@@ -90,7 +91,8 @@ impl Discovery {
         self.presumed_leader = None;
     }
 
-    /// A controller reports that `leader_id` (-1: nobody) leads `epoch`, and perhaps where. Returns whether the epoch is new.
+    /// Handles a controller's report that `leader_id` (-1 for nobody) leads the quorum in `epoch`, possibly with the
+    /// leader's address. Returns whether the epoch is new.
     pub(super) fn on_leader_reported(
         &mut self,
         leader_id: i32,

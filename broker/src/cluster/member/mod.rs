@@ -37,7 +37,8 @@ use crate::plan::Memory;
 use crate::telemetry::quorum::ChannelMetrics;
 use crate::telemetry::rate::Rate;
 
-/// The newest deleted topics are remembered until they are published. Startup sets the directories of older ones aside.
+/// The most deleted topics that are remembered until their deletion is published. The log directories of older ones are set
+/// aside at the next startup.
 const MAX_REMOVED_TOPICS: usize = 2048;
 /// How long the controller may take to move this broker's leaderships.
 const CONTROLLED_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(120);
@@ -207,7 +208,8 @@ impl Member {
         self.published_offset.load(Ordering::Acquire) >= offset
     }
 
-    /// The topics that records up to `image` deleted, each once. One that is merely absent from a snapshot is not among them.
+    /// Takes the ids of the topics that metadata records up to `image` deleted; each is returned only once. A topic that is
+    /// merely absent from a snapshot is not among them.
     pub(crate) fn take_removed_topics(&self, image: &MetadataImage) -> HashSet<Uuid> {
         let mut removed = self.removed_topics.lock();
         let count = removed.partition_point(|(offset, _)| *offset <= image.last_offset());

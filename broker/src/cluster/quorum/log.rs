@@ -221,7 +221,8 @@ impl MetadataLog {
         if !quorum.is_supported() {
             return Err(MetadataLogError::NewerQuorum { dir, version: quorum.kraft_version() });
         }
-        // The observer of a static quorum that it knew by bootstrap servers has stored no voters.
+        // A broker that observed a static quorum through bootstrap servers has stored no voters, so recognize its log by a
+        // stored leader other than this node.
         let followed_another = quorum.kraft_version() == 0
             && old_state.is_some_and(|state| ![-1, options.node_id].contains(&state.leader_id));
         if followed_another || !quorum.is_alone(options.node_id) {
@@ -242,7 +243,8 @@ impl MetadataLog {
         })
     }
 
-    /// Whether the log itself has no bootstrap records. The image may have them from the snapshot at offset 0.
+    /// Whether the metadata log itself has no bootstrap records. The metadata image may still have them from the snapshot at
+    /// offset 0.
     pub(crate) fn lacks_bootstrap(&self) -> bool {
         self.lacks_bootstrap
     }
@@ -290,8 +292,8 @@ impl MetadataLog {
         &self.replay
     }
 
-    /// The topics that the log after the last snapshot removes. A snapshot is made only after the logs of removed topics
-    /// are out of service, so these are all whose deletion a crash can have interrupted.
+    /// Takes the topics that the metadata log deletes after its last snapshot. A snapshot is made only after the logs of
+    /// deleted topics are out of service, so only these deletions can have been interrupted by a crash.
     pub(crate) fn take_removed_topics(&mut self) -> HashSet<Uuid> {
         std::mem::take(&mut self.removed_topics)
     }

@@ -319,7 +319,7 @@ impl ObservedLog {
         Ok(self.trust == Trust::Sound)
     }
 
-    /// Shrinks `charge` to the image, once no older image is in use.
+    /// Shrinks the memory `charge` to the size of the current metadata image, once no older image is in use.
     pub(crate) fn settle(&self, charge: &mut ImageCharge) {
         if self.replay.open_transaction().is_none() {
             charge.settle(self.image());

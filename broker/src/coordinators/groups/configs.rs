@@ -10,7 +10,8 @@ use weir_metadata::controller::{SHARE_VERSION, STREAMS_VERSION};
 use weir_metadata::image::{MetadataImage, resource_type};
 use weir_metadata::properties::{BrokerConfig, FromValue, OffsetReset, keys};
 
-/// A group config, and the broker properties of its default, its minimum and its maximum. An empty name is no bound.
+/// The name of a group config, and the names of the broker properties for its default, minimum and maximum. An empty
+/// property name means no bound.
 #[derive(Clone, Copy)]
 struct BoundedConfig {
     name: &'static str,

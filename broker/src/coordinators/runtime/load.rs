@@ -85,8 +85,9 @@ enum LoadError {
 }
 
 impl<C: Coordinator> Runtime<C> {
-    /// Follows a partition's leadership: unloads the shard of any other epoch, and makes one if this broker leads. It is
-    /// loaded after [`Runtime::start_loading`]. Partitions of other topics are ignored.
+    /// Follows a partition's leadership: unloads its coordinator shard of any other leader epoch, and creates one if this
+    /// broker leads. The new shard is loaded after [`Runtime::start_loading`]. Partitions of other topics than the
+    /// coordinator's are ignored.
     pub(crate) fn follow(&self, partition: &Arc<Partition>) {
         if partition.name().topic() != C::TOPIC || self.is_stopping.load(Ordering::Acquire) {
             return;
@@ -258,7 +259,7 @@ impl<C: Coordinator> Runtime<C> {
         self.services.free_memory.get().is_some_and(|free_memory| free_memory())
     }
 
-    /// Returns the offset at which the replay continues: that of its pause, or 0 with an empty shard.
+    /// Returns the offset at which a shard's replay begins: where it was paused, or 0 if the shard starts empty.
     fn begin(&self, slot: &Slot<C>) -> Result<i64, LoadError> {
         let mut state = slot.state.lock();
         if state.load == Load::GivenUp {
@@ -271,7 +272,7 @@ impl<C: Coordinator> Runtime<C> {
         Ok(0)
     }
 
-    /// Replays the markers, and the records whose key is selected.
+    /// Replays a range of a shard's log: all transaction markers, and the records whose key passes the filter.
     fn replay(
         &self,
         slot: &Slot<C>,

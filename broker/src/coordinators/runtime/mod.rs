@@ -106,12 +106,14 @@ pub(crate) trait Coordinator: Send + Sync + Sized + 'static {
     fn next_deadline_ms(shard: &Self::Shard) -> Option<i64>;
     /// Tells the shard that the connection of a waiting request has closed.
     fn cancel(shard: &mut Self::Shard, now_ms: i64, token: Token) -> Self::Effects;
-    /// Replication has stalled: the shard ends the responses that it holds without an append of their own.
+    /// Called when replication has stalled. The shard fails the responses that it is holding back although they have no
+    /// append of their own.
     fn fail_held_responses(_: &mut Self::Shard) -> Option<Self::Effects> {
         None
     }
     fn unload(shard: &mut Self::Shard) -> Self::Effects;
-    /// Handles what only this coordinator understands, such as notices, and returns the rest.
+    /// Handles the effects that are specific to this coordinator, such as log notices, and returns the responses and appends
+    /// for the runtime to carry out.
     fn step(&self, effects: Self::Effects, partition: i32) -> Step<Self::Response>;
 }
 

@@ -31,8 +31,8 @@ impl<C: Coordinator> SlotState<C> {
 }
 
 impl<C: Coordinator> Runtime<C> {
-    /// Sends responses and queues batches until nothing more follows from them. The last append of `effects` is that of
-    /// `request`.
+    /// Carries out a shard's effects: sends responses and queues batches until they cause no further effects. The last
+    /// append in `effects` belongs to `request`.
     pub(super) fn apply_effects(
         &self,
         slot: &Slot<C>,
@@ -56,7 +56,7 @@ impl<C: Coordinator> Runtime<C> {
         self.coordinator.settle();
     }
 
-    /// Reports an append that is in the log, now or once it is committed.
+    /// Tells a shard that an append is committed: now, or once the high watermark has passed it.
     pub(super) fn appended(
         &self,
         slot: &Slot<C>,
@@ -92,8 +92,8 @@ impl<C: Coordinator> Runtime<C> {
         state.uncommitted.shrink_to(4);
     }
 
-    /// Ends the requests that have waited too long behind an uncommitted append. The append may still be committed, so
-    /// the shard is not notified that it has failed: for the shard, their connections are gone.
+    /// Fails the requests that have waited too long for an uncommitted append. The append may still be committed, so the
+    /// shard is not told that it failed; the shard treats the requests as disconnected.
     fn time_out_requests(&self, slot: &Slot<C>, state: &mut SlotState<C>, now_ms: i64) {
         if !state.has_waited(now_ms, BELOW_MIN_ISR_TIMEOUT) {
             return;

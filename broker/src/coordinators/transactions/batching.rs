@@ -72,8 +72,8 @@ impl<T: Item> Batcher<T> {
         })
     }
 
-    /// Sends `item` once, when all earlier ones with its key have their responses. The channel closes if there is no
-    /// outcome; dropping it withdraws an item that has not been sent.
+    /// Sends one transaction's `item` to a broker once, after all earlier items with its key have their responses. The
+    /// returned channel closes if there is no outcome; dropping it withdraws an item that has not been sent.
     pub(super) fn send(
         self: &Arc<Self>,
         node_id: i32,
@@ -144,7 +144,8 @@ impl<T: Item> Batcher<T> {
     }
 }
 
-/// The items that can be sent now. With nothing in flight, it is empty only if no item of the queue is still wanted.
+/// Takes the queued transaction items that can be sent to a broker now. If no request is in flight, the result is empty only
+/// if all queued items were withdrawn.
 fn take_batch<T: Item>(queue: &mut Queue<T>, in_flight: &[Arc<[T]>]) -> (Vec<T>, Vec<Waiter<T>>) {
     let has_slot = [false, true].map(|is_retry| {
         let count = in_flight.iter().filter(|items| items[0].is_retry() == is_retry).count();

@@ -33,8 +33,8 @@ enum EvictionReason {
     StalledLoad,
 }
 
-/// The size of the ids' state above which idle ids are evicted, given the memory that the groups leave. With its margin,
-/// the lease is then 3/4 of that memory.
+/// The memory use of transactional ids above which idle ones are evicted, given the memory that groups leave available. With
+/// its safety margin, their memory lease is then 3/4 of the available memory.
 pub(crate) fn eviction_threshold_bytes(available_bytes: u64) -> u64 {
     available_bytes / 3 * 2
 }
@@ -46,10 +46,12 @@ impl TransactionCoordinator {
         (self.usage.bytes() as u64).saturating_sub(threshold)
     }
 
-    /// Called before each replayed record. A log may hold more ids than fit: Kafka's, or one that this broker inherits.
+    /// Checks the memory of transactional ids before each replayed record. A log may hold more ids than fit, if Kafka wrote
+    /// it or this broker inherits it.
     ///
     /// # Errors
-    /// `StateFull` shortly before the budget is full, so that the loader frees memory. Its next try passes in any case.
+    /// `StateFull` shortly before the budget is full, so that the loader frees memory. The loader's retry always passes this
+    /// check.
     pub(super) fn limit_replay(&self) -> Result<(), ReplayError> {
         let (bytes, floor) = (self.usage.bytes() as u64, self.charge.floor_bytes());
         let limit = (self.charge.available_bytes() / 8 * 7).max(floor);
@@ -73,8 +75,9 @@ impl Transactions {
         }
     }
 
-    /// Before a new id: evicts as [`Transactions::evict_idle`]. A standalone server then waits for the tombstones, which
-    /// free the memory. In a cluster they need replication, and a refused client retries.
+    /// Evicts idle transactional ids, as [`Transactions::evict_idle`] does, before a new one is added. A standalone server
+    /// then waits for the tombstones, which free the memory. In a cluster they need replication, and a refused client
+    /// retries.
     pub(super) async fn evict_for_new_id(&self) {
         if self.coordinator.remote.is_some() || self.coordinator.excess_bytes(EvictionReason::Routine) == 0 {
             return self.evict_idle();
@@ -114,7 +117,7 @@ impl Transactions {
         least.min(self.usage().bytes()) < before
     }
 
-    /// Bytes of the ids that would be evicted if a load of groups needed their memory.
+    /// The bytes of transactional ids that would be evicted if loading a group coordinator shard needed their memory.
     pub(crate) fn evictable_bytes(&self) -> u64 {
         let (slots, now_ms) = (self.all(), self.now_ms());
         self.spare_single_use_bytes(&slots) + self.sum(&slots, |shard| shard.long_idle_bytes(now_ms))
@@ -164,8 +167,8 @@ impl Transactions {
         newest_ms.is_some() || evicting > 0
     }
 
-    /// Evicts up to about `wanted` bytes, with tombstones in the `writable` ones of `slots`. Returns those bytes, and
-    /// the last update of the newest id among them.
+    /// Evicts about `wanted` bytes of the oldest transactional ids at most, writing tombstones only in the `writable`
+    /// shards. Returns the bytes evicted, and the last update time of the newest evicted id.
     fn evict_oldest(&self, slots: &Slots, writable: &Slots, wanted: u64) -> Option<(u64, i64)> {
         let spare = self.spare_single_use_bytes(slots);
         let (takes_recent, now_ms) = (spare > 0, self.now_ms());

@@ -80,8 +80,8 @@ impl LocalMarkers {
         }
     }
 
-    /// Returns once the marker is committed. The writes of one task share `appending`: while one of them blocks, the others
-    /// are not polled, and must not be given the permits of a disk.
+    /// Writes a transaction marker, and returns once it is committed. The mutex `appending` serializes the appends of one
+    /// task: while one blocks, the others are not polled, so they must not be granted disk permits.
     async fn write(
         &self,
         appending: &Mutex<()>,

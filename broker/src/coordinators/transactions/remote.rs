@@ -66,7 +66,7 @@ impl Remote {
         self.budget.try_lease(bytes as u64, Holder::new("transaction", 0)).ok()
     }
 
-    /// Makes one attempt at every leader, and returns the partitions that still need the marker.
+    /// Sends transaction markers once to each partition's leader, and returns the partitions that still need the marker.
     pub(super) async fn send_markers(
         &self,
         local: &LocalMarkers,
@@ -173,7 +173,7 @@ impl Remote {
     }
 }
 
-/// The memory for two copies of the partition set, one of them with its names.
+/// The memory for two copies of a transaction's set of partitions, one of them with the topic names.
 fn partitions_bytes(partitions: &Partitions) -> usize {
     partitions.by_topic().iter().map(|(topic, indexes)| 256 + topic.len() + 16 * indexes.len()).sum()
 }

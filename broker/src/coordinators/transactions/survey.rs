@@ -12,14 +12,14 @@ use weir_coordinator::transaction::{OpenTransaction, ProducerTraces};
 use super::Transactions;
 use crate::replica::Topics;
 
-/// The memory for one producer id in the tree, or for one open transaction in its list.
+/// The memory for one producer id in the startup survey's map, or for one open transaction in that producer's list.
 const ENTRY_BYTES: u64 = 128;
 
 /// The producers that no shard of the transaction coordinator has claimed as its own.
 #[derive(Default)]
 pub(super) struct Survey {
     producers: BTreeMap<i64, ProducerTraces>,
-    /// The highest coordinator epoch in any marker, which no partition fences.
+    /// The highest coordinator epoch in any transaction marker. No partition rejects a marker with this epoch as fenced.
     coordinator_epoch: i32,
     lease: Option<Lease>,
 }

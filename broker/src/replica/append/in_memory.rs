@@ -52,7 +52,8 @@ fn grow_to(lease: &mut Lease, bytes: u64) -> bool {
 }
 
 impl<'a> PendingBatch<'a> {
-    /// Appends a batch that is in the read window, unless it needs `receive` memory, which stalled peers may hold.
+    /// Appends a batch directly from the connection's read buffer, unless that needs memory from the `receive` budget, which
+    /// stalled peers may hold.
     pub(super) async fn try_in_place(
         &self,
         body: &[u8],
@@ -89,7 +90,8 @@ impl<'a> PendingBatch<'a> {
         Some(waiting.await)
     }
 
-    /// The lease for receiving the batch. It includes an estimate for the codecs, so that it seldom has to grow.
+    /// The bytes to lease for receiving the batch. They include an estimate for the compression codecs, so that the lease
+    /// seldom has to grow.
     pub(super) fn lease_bytes(&self) -> u64 {
         let body_bytes = self.header.body_size_bytes();
         let required = ChunkChain::lease_bytes(body_bytes) + FUTURE_BYTES;
@@ -178,8 +180,8 @@ impl<'a> PendingBatch<'a> {
         self.partition.disk.write_bulk(|| self.append(header, &body.slices(0))).await
     }
 
-    /// Validates and recompresses without waiting. Returns the header to append, and the body if it has changed.
-    /// `lease` covers [`FUTURE_BYTES`], and the codecs with the rest.
+    /// Validates and recompresses a batch without waiting. Returns the header to append, and the body if it has changed. The
+    /// memory in `lease` covers the future ([`FUTURE_BYTES`]), and the rest is for the codecs.
     fn prepare(
         &self,
         validator: &BatchValidator,

@@ -167,7 +167,8 @@ impl<'a> PendingBatch<'a> {
         Ok(BatchValidator::new(&self.header, &options)?.max_decompressed_record_bytes(max_record_bytes))
     }
 
-    /// How the body must change. Some clients leave the offset deltas of compressed batches to the broker.
+    /// Returns how the batch's body must be rewritten, if at all: recompressed, or with its offset deltas renumbered, which
+    /// some clients leave to the broker for compressed batches.
     pub(super) fn rewrite(&self, summary: &BatchSummary) -> Option<Rewrite> {
         let renumbers = summary.offset_deltas_differ;
         let to = self.target_compression().or(renumbers.then(|| self.codec().into()))?;
@@ -205,8 +206,8 @@ impl<'a> PendingBatch<'a> {
         .inspect(|header| converted.inc_by(header.record_count as u64))
     }
 
-    /// The leader epoch, if the producer waits for replicas. Call it just before the append: a later epoch could vouch
-    /// for offsets that were truncated and written again.
+    /// The partition's leader epoch, if the producer waits for replication. Call it just before the append: under a later
+    /// epoch, the batch's offsets may have been truncated and written again.
     pub(super) fn epoch_to_commit(&self) -> Option<i32> {
         self.awaits_replicas.then(|| self.partition.leader_epoch())
     }

@@ -36,7 +36,7 @@ impl ScratchCache {
         cache
     }
 
-    /// Runs `work` with a scratch of at least `bytes`; `None` if the cache cannot provide one now.
+    /// Runs `work` with a decompression buffer of at least `bytes`. Returns `None` if the cache cannot provide one now.
     pub(super) fn with<T>(
         &self,
         codec: Codec,

@@ -98,7 +98,7 @@ impl SpoolSpace {
         self.new_claim(self.acquire(&self.files, 1).await, None, 0)
     }
 
-    /// Claims space for a batch that is in memory, which must not wait.
+    /// Claims spool file space without waiting, for a batch that already occupies memory and so must not wait.
     pub(super) fn try_claim(&self, bytes: u64) -> Option<Claim<'_>> {
         let take =
             |part: fn(&Self) -> &Part| part(self).free.try_acquire_many(part(self).permits(bytes)).ok();
@@ -128,7 +128,7 @@ impl SpoolSpace {
 }
 
 impl Claim<'_> {
-    /// Waits until `next_bytes` of the `left_bytes` of the batch may be written.
+    /// Waits for the disk space to spool the next `next_bytes` of a batch that has `left_bytes` remaining.
     pub(in crate::replica) async fn reserve(&mut self, next_bytes: u64, left_bytes: u64) {
         if self.rest.is_some() {
             return;
@@ -152,7 +152,8 @@ impl Claim<'_> {
         }
     }
 
-    /// Counts written bytes, and returns what was reserved for bytes that did not arrive.
+    /// Counts the bytes written to a spool file, and releases the disk space that was reserved for bytes that did not
+    /// arrive.
     pub(in crate::replica) fn wrote(&mut self, bytes: u64) {
         self.written.0.fetch_add(bytes, Relaxed);
         self.written.1 += bytes;

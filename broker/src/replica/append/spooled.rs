@@ -32,7 +32,7 @@ enum SpoolError {
 }
 
 impl PendingBatch<'_> {
-    /// Streams the batch into a spool and appends it. The lease covers this future.
+    /// Streams the batch into a spool file and appends it. The memory lease passed in covers this function's future.
     pub(super) async fn receive_spooled(
         &self,
         frame: &mut Frame<'_>,
@@ -84,7 +84,8 @@ impl PendingBatch<'_> {
         Ok(self.append_spooled(&validator, spool, holder).await?)
     }
 
-    /// Frees the memory of a received batch, so that it can wait for more, and appends it.
+    /// Moves a received batch from memory to a spool file and appends it from there. Holding no memory allows it to wait for
+    /// a larger amount.
     pub(super) async fn move_to_spool(
         &self,
         validator: &BatchValidator,

@@ -12,7 +12,7 @@ use crate::replica::Partition;
 pub(crate) struct Uncommitted {
     pub(crate) partition: Arc<Partition>,
     pub(super) last_offset: i64,
-    /// An epoch in which this broker led the partition and had the batch.
+    /// A leader epoch in which this broker led the partition and had the batch in its log.
     pub(super) leader_epoch: i32,
     pub(super) min_insync_replicas: i32,
 }
@@ -23,7 +23,7 @@ impl Uncommitted {
         Self { partition, last_offset: i64::MAX, leader_epoch: -1, min_insync_replicas: 0 }
     }
 
-    /// The producer's result, or `None` until the partition changes.
+    /// The result to send to the producer, or `None` if it is not known yet and needs a further change of the partition.
     pub(crate) fn outcome(&self) -> Option<ErrorCode> {
         let partition = &self.partition;
         let Some(epoch) = partition.leading_epoch(-1).ok().filter(|_| !partition.is_out_of_service()) else {

@@ -174,7 +174,8 @@ impl Fetcher<'_> {
         }
     }
 
-    /// Fetches a partition that is new, was truncated or has become empty, after a reset if it needs one.
+    /// Resumes fetching a partition that is new, was truncated or has become empty. If it needs a new fetch offset, that is
+    /// found first.
     fn resume(&mut self, key: Key) {
         let Some(replica) = self.session.get(key) else { return };
         let cause = Cause::before_fetching(&replica.assignment);

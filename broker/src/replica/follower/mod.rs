@@ -73,8 +73,8 @@ pub(crate) trait Membership: Send + Sync {
     fn fetchers_per_leader(&self) -> usize;
     /// How many log directories are hung.
     fn hung_dirs(&self) -> usize;
-    /// How many followed partitions already had their follower state charged together with their logs. The fetchers lease
-    /// memory for any further one.
+    /// The number of followed partitions whose replication memory was already reserved together with their logs. The
+    /// fetchers lease memory for any further one.
     fn prepaid_followers(&self) -> usize;
 }
 
@@ -155,7 +155,7 @@ impl Followers {
         self.0.put((topic_id, index), assignment);
     }
 
-    /// Runs the fetchers. Their tasks are charged to `state`.
+    /// Runs the replica fetchers. The memory of their tasks is charged to the budget `state`.
     pub(crate) async fn run(&self, context: Context, state: &Budget) {
         let mut table = Table {
             per_leader: context.membership.fetchers_per_leader(),
@@ -186,7 +186,8 @@ impl Followers {
     }
 }
 
-/// While a directory is hung, a fetcher that has not ended after this time is stuck there.
+/// While a log directory is hung, a cancelled replica fetcher that has not ended after this time is taken to be stuck on
+/// that directory.
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The assignment of followed partitions to replica fetchers.
@@ -247,7 +248,8 @@ impl Table {
         changes
     }
 
-    /// Degrades `/health` while a fetcher is stuck, or `refused` partitions have none.
+    /// Degrades `/health` while a replica fetcher is stuck, or while there are `refused` partitions, which have no fetcher
+    /// for lack of memory.
     fn report(&self, refused: usize) {
         let no_memory = || format!("no memory to replicate {refused} partitions; raise memory.budget.bytes");
         let stuck = || self.fetchers.values().find_map(|it| it.problem.lock().clone());
@@ -258,7 +260,8 @@ impl Table {
         };
     }
 
-    /// The memory that the table needs after adding `partitions` partitions and `fetchers` fetchers.
+    /// The memory needed for all replica fetchers and their followed partitions after adding `partitions` partitions and
+    /// `fetchers` fetchers.
     fn memory_bytes(&self, partitions: usize, fetchers: usize) -> u64 {
         let unpaid = (self.assigned.len() + partitions).saturating_sub(self.prepaid);
         unpaid as u64 * FOLLOWED_BYTES + (self.fetchers.len() + fetchers) as u64 * FETCHER_BYTES

@@ -93,8 +93,8 @@ pub(super) enum Failure {
     Other(String),
 }
 
-/// The follower's log that fetched records go to, with the log end that the request saw and that the response has advanced
-/// since.
+/// The follower's log that fetched records are appended to, and its expected end offset: the one at the time of the request,
+/// advanced by each append since.
 pub(super) struct Target<'a> {
     pub(super) assignment: &'a Assignment,
     pub(super) log_end: i64,
@@ -159,7 +159,8 @@ impl<'a> RecordReader<'a> {
         Self { intake, watchdog, target, appended_bytes: 0, needs_flush: false, window: None, filled: 0 }
     }
 
-    /// Appends the whole batches in the next `size` bytes. It may leave bytes unread.
+    /// Appends the whole batches in the next `size` bytes of the leader's Fetch response to the follower's log. It may leave
+    /// some of those bytes unread.
     pub(super) async fn read(&mut self, frame: &mut Frame<'_>, size: usize) -> Result<(), StopReason> {
         let after = frame.remaining() - size;
         let result = self.read_batches(frame, after).await;

@@ -49,7 +49,8 @@ impl Cause {
 }
 
 impl Assignment {
-    /// Whether a log that ends at `offset` would be empty, and might skip records of the leader.
+    /// Whether the follower's log would be empty if it ended at `offset`, so that fetching from there might skip records of
+    /// the leader.
     fn is_unverifiable_at(&self, offset: i64) -> bool {
         let Self { partition, is_electable, .. } = self;
         let is_empty =

@@ -37,7 +37,7 @@ pub(super) struct Replica {
     /// The number of the last request that returned records for this partition.
     pub(super) served: u64,
     state: State,
-    /// Whether the partition is in `Session::changed`.
+    /// Whether the partition is listed in `Session::changed`, among those whose fetch position may have to be sent again.
     is_changed: bool,
 }
 
@@ -153,8 +153,8 @@ impl Session {
         self.replicas.values().any(|it| it.failures >= times)
     }
 
-    /// The content of the next request, which then counts as sent; `None` if nothing can be fetched now. `is_throttled` is
-    /// given while the throttle's rate is exceeded.
+    /// Returns the content of the next Fetch request, which then counts as sent, or `None` if nothing can be fetched now.
+    /// The predicate `is_throttled` is given only while the replication throttle's rate is exceeded.
     pub(super) fn plan(
         &mut self,
         now: Instant,

@@ -71,9 +71,9 @@ pub(crate) struct FollowerFetch<'a> {
 }
 
 impl FollowerFetch<'_> {
-    /// Returns the plan of the response as of now, and the inbox that signals changes. `lease` covers [`FIRST_RESULTS`]
-    /// partitions of an incremental session, and all partitions of any other. `arrived` is set if the request has just
-    /// arrived, and its positions are then recorded.
+    /// Plans the response to a follower's fetch as of now, and also returns the inbox that signals partition changes.
+    /// `lease` has the memory for [`FIRST_RESULTS`] partitions of an incremental session, and for all partitions of any
+    /// other. `arrived` is set if the request has just arrived; the follower's fetch offsets are then recorded.
     pub(crate) fn plan(
         &self,
         context: &Context,
@@ -119,7 +119,7 @@ impl FollowerFetch<'_> {
         (plan, inbox)
     }
 
-    /// Whether the plan can take one more partition.
+    /// Whether the planned Fetch response has memory for one more partition.
     fn has_capacity(&self, plan: &mut FetchPlan) -> bool {
         let count = plan.results.len();
         if count < plan.results.capacity() {

@@ -170,8 +170,8 @@ impl Partition {
         self.end_roles(self.leader_epoch());
     }
 
-    /// Resigns, and returns what a leader knew. That includes ISR changes that the metadata does not show yet, without which
-    /// the high watermark could pass a new member of the ISR.
+    /// Ends this replica's role, and returns its leader state if it was the leader. That state includes ISR changes that the
+    /// metadata does not show yet, without which the high watermark could pass a new member of the ISR.
     pub(crate) fn hand_over(&self) -> Option<Leader> {
         let role = self.leadership.get();
         // A follower's epoch is reset to -1, because its fetcher learns of the removal later, and would append as long as
@@ -192,7 +192,8 @@ impl Partition {
         leader
     }
 
-    /// Makes a new replica with the same records lead in place of the one that has handed over.
+    /// Makes this replica, which has the same records as the one it replaces, continue as the leader with that replica's
+    /// leader state.
     pub(crate) fn continue_as(&self, leader: Leader, image: &PartitionImage, min_insync_replicas: i32) {
         self.begin_leader_epoch(leader.epoch());
         self.leadership.set(Leadership { is_leader: true, epoch: leader.epoch() });
@@ -220,7 +221,8 @@ impl Partition {
         moved.is_some()
     }
 
-    /// Runs `change` if this broker leads a replicated partition, and publishes its effect on the high watermark.
+    /// Runs `change` on the leader's replication state if this broker leads the partition, and publishes the resulting high
+    /// watermark.
     fn change_leader<R>(&self, change: impl FnOnce(&mut Leader) -> R) -> Option<R> {
         let mut state = self.state()?;
         let result = change(state.leader.as_mut()?);

@@ -71,8 +71,8 @@ impl RemoteLogManager {
         }
         while !self.copy_quota.try_take(sealed.size_bytes) {
             if slot.is_some() {
-                // A copy that runs on memory borrowed from the shared pool must not wait while it holds that memory, so the
-                // partition is queued again.
+                // A segment upload that runs on memory borrowed from the shared pool must not wait while it holds that
+                // memory, so the partition is queued again.
                 return Ok(true);
             }
             self.copy_quota.wait().await;
@@ -95,8 +95,8 @@ impl RemoteLogManager {
         Ok(remote.copied_end(&log) > from)
     }
 
-    /// Repeats the check of a plug-in's last copy, if that has failed. Returns true once the copy has passed, and false if
-    /// a new copy is due.
+    /// Retries the verification of the last segment copy made by a remote storage plug-in, if it failed. Returns true once
+    /// the copy has passed, and false if a new copy is due.
     async fn recheck_last_copy(
         &self,
         remote: &Arc<RemoteLog>,
@@ -165,7 +165,8 @@ impl RemoteLogManager {
             sealed.transaction_index.is_none(),
         );
         new.has_txn_index = !new.txn_index_empty;
-        // A failed copy is repeated under its id: a store that is down for days adds no records and no objects.
+        // A failed segment upload is retried with the same segment id, so that a remote store that is down for days causes
+        // no extra metadata records or objects.
         let segment = {
             let mut state = remote.state.lock();
             // Reuse an unfinished copy only if it is this broker's own. A broker that started another copy may still write
@@ -212,7 +213,8 @@ impl RemoteLogManager {
         self.conclude_copy(remote, described).await
     }
 
-    /// Counts a copy or deletes it, as the metadata has decided.
+    /// Counts an uploaded segment as copied, or deletes its objects, depending on the segment's state in the remote log
+    /// metadata.
     async fn conclude_copy(&self, remote: &RemoteLog, described: &Described) -> Result<(), TaskError> {
         let segment = described.segment;
         let state = remote.state.lock().table.iter().rfind(|it| it.id == segment.id).map(|it| it.state);
@@ -234,7 +236,8 @@ impl RemoteLogManager {
         Ok(())
     }
 
-    /// Uploads a segment, and stores the copy's custom metadata in `described` and in the table.
+    /// Uploads a segment, and stores the copy's custom metadata in `described` and in the partition's table of remote
+    /// segments.
     async fn upload(
         &self,
         remote: &RemoteLog,

@@ -84,7 +84,8 @@ impl RemoteLogManager {
 
     /// Removes the empty directory of a deleted partition, once nobody can add to it.
     async fn forget_if_deleted(&self, remote: &Arc<RemoteLog>) -> Result<(), TaskError> {
-        // The map and this task hold the only references: no partition is left, and no copy is running.
+        // A remote log is unused if only the manager's map of logs and this task refer to it: no partition is left, and no
+        // copy is running.
         let is_unused = || Arc::strong_count(remote) == 2 && remote.state.lock().table.is_empty();
         if self.is_deleted(remote) && is_unused() {
             self.store.delete_partition(&remote.id).await?;
@@ -94,7 +95,8 @@ impl RemoteLogManager {
     }
 }
 
-/// Moves the log start as retention asks, durably, and then marks the segments that the log does not need.
+/// Durably advances the log start offset as retention requires, and then marks the remote segments that are no longer needed
+/// for deletion.
 async fn apply_retention(remote: &RemoteLog, partition: Arc<Partition>) -> Result<(), TaskError> {
     let log = Arc::clone(partition.log());
     remote.abandon_if_disabled(&log);

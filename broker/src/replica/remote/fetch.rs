@@ -32,11 +32,12 @@ use crate::replica::remote_log::Alarm;
 use crate::replica::{Partition, RecordSource};
 use crate::telemetry::{LogLimiter, Telemetry};
 
-/// The memory for a slot in the map, whose nodes may be half empty.
+/// The memory for one entry in the map of remote reads, whose nodes may be half empty.
 const SLOT_BYTES: u64 = 2 * size_of::<(SlotKey, Slot)>() as u64;
 /// The memory for a running read, excluding its future: its task, object keys and waits.
 const READ_BYTES: u64 = 2048;
-/// Bytes that new reads must leave free. The result of a running read must fit, or no read could finish.
+/// The bytes of memory that must stay free when a new remote read starts. The result of a running read must fit, or no read
+/// could finish.
 const RESULT_BYTES: u64 = 160 * 1024;
 /// When a sequential reader is within this many bytes of a segment's end, the start of the next segment is prefetched.
 const PREFETCH_BYTES: u64 = 32 << 20;
@@ -45,10 +46,10 @@ const SWEEP_EVERY: Duration = Duration::from_millis(250);
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 /// The state of a remote read is dropped if no fetch has asked for it for this long.
 const KEPT: Duration = Duration::from_secs(60);
-/// How long the unclaimed result of a remote read is kept when others need its cache space or memory. It replaces `KEPT`.
+/// How long the unclaimed result of a remote read is kept when other reads need its cache space or memory.
 const KEPT_WHEN_SCARCE: Duration = Duration::from_secs(2);
-/// How long a running remote read is kept if no fetch asks for it, in place of `KEPT`. A fetch that is still waiting is
-/// woken and asks again long before this time.
+/// How long a running remote read is kept if no fetch asks for it. A fetch that is still waiting is woken and asks again
+/// long before this time.
 const KEPT_RUNNING: Duration = Duration::from_secs(10);
 
 /// The parameters of a fetch from one partition's remote segments.
@@ -362,7 +363,7 @@ impl RemoteReads {
     ) {
         let (log, began) = (partition.log(), Instant::now());
         self.counters.fetch_requests.inc();
-        // In a cluster, retention on another broker may have deleted what this one still looks for.
+        // In a cluster, retention on another broker may have deleted the remote segment that this broker is looking for.
         let is_authoritative = || {
             let epoch = partition.leader_epoch();
             !remote.is_replicated || (partition.check_leader(epoch).is_ok() && remote.is_current(epoch))
@@ -471,7 +472,8 @@ impl RemoteReads {
         Ok(Some(Ready { records, first_batch_bytes, aborted: local.aborted, next: None }))
     }
 
-    /// Walks the transaction indexes, first remote and then local, until the search is complete.
+    /// Collects the aborted transactions for a remote read from the transaction indexes, first remote and then local, until
+    /// the search is complete.
     async fn find_aborted(
         &self,
         remote: &RemoteLog,

@@ -64,7 +64,8 @@ pub(crate) enum LoadError {
     Unusable(String),
 }
 
-/// Builds the tables. `work` covers the batch that is being read.
+/// Builds each partition's table of remote segments from the remote log metadata topic. `work` provides the memory for the
+/// batch that is being read.
 pub(crate) fn load(
     logs: &LogManager,
     image: &MetadataImage,
@@ -108,8 +109,8 @@ pub(crate) fn load(
     Ok(loaded)
 }
 
-/// Reads this broker's replicas of the topic in a cluster, for the partitions that it `keeps`. The replicas may be stale or
-/// uncommitted, so the result only shows where to look: no table may be served from it.
+/// Reads this broker's replicas of the remote log metadata topic in a cluster, for the partitions that `keeps` selects. The
+/// replicas may be stale or uncommitted, so the result only shows where to look and must not be used to serve reads.
 pub(crate) fn survey(
     logs: &LogManager,
     image: &MetadataImage,

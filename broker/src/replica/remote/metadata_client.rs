@@ -252,8 +252,8 @@ impl MetadataClient {
         refused: &mut impl FnMut(&RemoteLog, TaskError),
     ) -> Result<(), TaskError> {
         if logs.iter().any(|remote| self.index_of(remote) != Some(home.index)) {
-            // The logs were grouped while the topic had no partitions, or before one of them moved to its `second_home`
-            // partition.
+            // The logs were grouped by metadata partition while the metadata topic had no partitions, or before one log
+            // moved to its fallback metadata partition.
             return Err(unavailable("it was just created or repartitioned"));
         }
         logs.sort_unstable_by_key(|remote| remote.key());

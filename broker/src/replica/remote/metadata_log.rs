@@ -50,7 +50,8 @@ impl MetadataLog {
         self.partition_count.load(Ordering::Acquire) > 0
     }
 
-    /// Makes `changes` durable, and then applies them to the table.
+    /// Writes `changes` durably to the remote log metadata topic, and then applies them to the partition's table of remote
+    /// segments.
     pub(super) async fn write(&self, remote: &RemoteLog, changes: &[Change]) -> Result<(), TaskError> {
         let mut ends = self.ends.lock().await;
         let partition = self.partition_of(remote)?;
@@ -95,8 +96,9 @@ impl MetadataLog {
         Ok(())
     }
 
-    /// Moves each partition's log start to the first record of a segment that still exists, so that the topic and the
-    /// startup time follow the retention of the tiered topics instead of growing forever.
+    /// Advances the log start of each partition of the remote log metadata topic to the first record of a segment that still
+    /// exists. The topic's size and the startup time then follow the retention of the tiered topics instead of growing
+    /// forever.
     pub(super) async fn trim(&self, all: impl FnOnce() -> Vec<Arc<RemoteLog>>) -> Result<(), TaskError> {
         let Some(topic) = self.topics.by_name(METADATA_TOPIC) else { return Ok(()) };
         if !self.may_trim.swap(false, Ordering::Relaxed) {

@@ -97,7 +97,7 @@ impl MetadataTopic {
         }
     }
 
-    /// Commits `changes` and applies them to the table.
+    /// Commits `changes` to the remote log metadata topic, and applies them to the partition's table of remote segments.
     async fn write(&self, remote: &Arc<RemoteLog>, changes: &[Change]) -> Result<(), TaskError> {
         match self {
             _ if changes.is_empty() => Ok(()),
@@ -142,7 +142,7 @@ pub(crate) struct Opened {
     pub(crate) store: Store,
     pub(crate) cache: Cache,
     pub(crate) loaded: Loaded,
-    /// The most segment copies beyond the reserved ones for which there are file descriptors.
+    /// How many concurrent segment uploads the file descriptor limit allows, in addition to those that have reserved memory.
     pub(crate) max_borrowed_copies: usize,
 }
 
@@ -338,7 +338,7 @@ impl RemoteLogManager {
         self.topics.by_id(remote.id.topic_id)?.partition(remote.id.partition)
     }
 
-    /// The partition of a remote log, if this broker leads it and its table is current.
+    /// The partition of a remote log, if this broker leads it and its table of remote segments is up to date.
     fn led(&self, remote: &RemoteLog) -> Option<LedPartition> {
         let partition = self.partition_of(remote)?;
         let lead = LedPartition { epoch: partition.leader_epoch(), partition };

@@ -62,7 +62,7 @@ impl RemoteStatus {
 }
 
 impl RemoteLogManager {
-    /// The total, and the first `most` topics by name.
+    /// Returns the tiered storage status summed over all topics, and that of each of the first `most` topics in name order.
     pub(crate) fn status(&self, most: usize) -> (RemoteStatus, BTreeMap<Arc<str>, RemoteStatus>) {
         let (mut total, mut topics) = (RemoteStatus::default(), BTreeMap::<_, RemoteStatus>::new());
         for remote in self.all() {

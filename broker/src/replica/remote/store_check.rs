@@ -32,15 +32,15 @@ fn newest(remote: &RemoteLog) -> Option<RemoteSegment> {
 }
 
 impl RemoteLogManager {
-    /// Fails unless the store has a recorded segment, or none is recorded.
+    /// Fails unless the remote store contains a segment that the metadata lists, or the metadata lists none.
     pub(super) async fn verify_store(&self, remote: &Arc<RemoteLog>) -> Result<(), TaskError> {
         let outcome = self.find_recorded_segment(remote).await;
         self.is_store_verified.store(outcome.is_ok(), Ordering::Relaxed);
         outcome
     }
 
-    /// Keeps objects out of a wrong store. Only [`Self::verify_copy`] decides whether a copy counts, so a store that
-    /// was right last time and fails one request gets its upload.
+    /// Checks before an upload that the remote store is the right one. Only [`Self::verify_copy`] decides whether a copy
+    /// counts, so the upload proceeds if the store was right last time and merely fails one request now.
     pub(super) async fn verify_before_copy(&self, remote: &Arc<RemoteLog>) -> Result<(), TaskError> {
         if !self.is_store_verified.load(Ordering::Relaxed) {
             return self.verify_store(remote).await;
@@ -77,8 +77,8 @@ impl RemoteLogManager {
         }
     }
 
-    /// Raises or clears the alarm that stops local retention on this broker, because the local segments may be the only copies.
-    /// A step that finds a wrong store raises it, until that task succeeds or has no work.
+    /// Raises or clears the wrong-store alarm, which stops local retention on this broker because the local segments may be
+    /// the only copies. A task that finds the wrong remote store keeps the alarm raised until it succeeds or has no work.
     pub(super) fn update_alarm(&self, task: Task, remote: &RemoteLog, outcome: &Result<bool, TaskError>) {
         let was_raised = self.reads.wrong_store.is_raised();
         let alarm = match outcome {

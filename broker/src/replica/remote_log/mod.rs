@@ -23,7 +23,8 @@ use self::replay::Replay;
 pub(super) use self::unchecked_copy::UncheckedCopy;
 use crate::runtime::now_ms;
 
-/// How long a read waits for its table to catch up before the client gets a retriable error.
+/// How long a read waits for the partition's table of remote segments to catch up with the metadata topic before the client
+/// gets a retriable error.
 const CATCH_UP_WAIT: Duration = Duration::from_secs(3);
 const CATCH_UP_POLL: Duration = Duration::from_millis(25);
 
@@ -46,7 +47,8 @@ pub(crate) struct RemoteLog {
     pub(super) home: OnceLock<i32>,
     /// For each background task of tiered storage, whether this log is in the task's queue.
     pub(super) is_queued: [AtomicBool; 3],
-    /// Whether other brokers write this log's metadata too, so that its table can be behind.
+    /// Whether other brokers write this log's remote metadata too, so that this broker's list of its remote segments can be
+    /// out of date.
     pub(super) is_replicated: bool,
     wrong_store: Arc<Alarm>,
 }
@@ -55,7 +57,7 @@ pub(super) struct State {
     pub(super) table: SegmentTable,
     /// The segment whose objects are being written; they must not be deleted meanwhile.
     pub(super) uploading: Option<Uuid>,
-    /// The last copy that this process started, while it may be repeated under its id.
+    /// The id of the last segment upload that this process started, for as long as a retry may reuse that id.
     pub(super) own_copy: Option<Uuid>,
     pub(super) unchecked_copy: Option<Box<UncheckedCopy>>,
     /// Why no further segment is copied to remote storage in this leader epoch.
@@ -126,7 +128,7 @@ impl RemoteLog {
         true
     }
 
-    /// As [`Replay::apply`], for a record of the metadata partition `home`.
+    /// Applies a record from partition `home` of the remote log metadata topic, as [`Replay::apply`] does.
     pub(super) fn apply(
         &self,
         record: Record,
@@ -141,7 +143,8 @@ impl RemoteLog {
         replay.apply(table, record, (from, offset), batch)
     }
 
-    /// Describes a segment from the table. If the table has just dropped it, only the fields of `segment` are used.
+    /// Describes a segment using the table of remote segments. If the segment has just been removed from it, only the fields
+    /// of `segment` are used.
     pub(super) fn describe(&self, segment: &RemoteSegment) -> Described {
         let table = &self.state.lock().table;
         table.describe(&self.id, table.get(segment.start_offset, segment.id).unwrap_or(segment))
@@ -200,9 +203,9 @@ impl RemoteLog {
         Ok(())
     }
 
-    /// Raises a new leader's log start past the segments that its predecessors deleted. That cannot be undone, so it fails
-    /// instead with the error of `placement`, or if no record was found. A table that lacks only its oldest records looks
-    /// like one whose segments were deleted, and raises the start as in Kafka.
+    /// Raises a new leader's log start offset past the remote segments that its predecessors deleted. That cannot be undone,
+    /// so it fails instead if `placement` is an error or if no metadata record was found. If only the oldest metadata
+    /// records are missing, their segments look deleted, and the log start is raised, as in Kafka.
     pub(super) fn reconcile_leader(
         &self,
         log: &Log,

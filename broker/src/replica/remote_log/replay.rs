@@ -11,9 +11,9 @@ use super::error::TaskError;
 /// How far one partition's table of remote segments has replayed the remote log metadata topic.
 #[derive(Debug, Default)]
 pub(in crate::replica) struct Replay {
-    /// The table has every record of its metadata partition below this offset.
+    /// All records below this offset of the remote log metadata partition have been applied to the table of remote segments.
     pub(in crate::replica) position: i64,
-    /// The leader epoch in which the table was caught up and the local log was reconciled with it.
+    /// The leader epoch in which the table of remote segments was caught up, and the local log was reconciled with it.
     settled_epoch: Option<i32>,
     /// A version number that changes whenever the table of remote segments stops being up to date.
     pub(in crate::replica) version: u32,
@@ -34,7 +34,8 @@ impl Replay {
         self.settled_epoch == Some(leader_epoch)
     }
 
-    /// False during a replay from the start, when the table shows segments that were deleted since.
+    /// Whether the table of remote segments is caught up. False during a replay from the start, when it shows segments that
+    /// were deleted since.
     pub(in crate::replica) fn is_settled(&self) -> bool {
         self.settled_epoch.is_some()
     }
@@ -51,7 +52,8 @@ impl Replay {
         (self.settled_epoch, self.version) = (None, self.version.wrapping_add(1));
     }
 
-    /// Replays all records again. The table keeps the segments that they no longer mention.
+    /// Restarts the replay of the remote log metadata from offset 0. Known remote segments are kept even if the records no
+    /// longer mention them.
     pub(in crate::replica) fn restart(&mut self) {
         self.position = 0;
         self.unsettle();
@@ -63,7 +65,8 @@ impl Replay {
         self.second_home.is_none_or(|second| second == home).then_some(self.position)
     }
 
-    /// Continues at the start of the metadata partition `home`, once, if no record was found so far.
+    /// Restarts the replay in the fallback metadata partition `home`, if no record was found for this log so far. It does so
+    /// at most once.
     pub(in crate::replica) fn try_second_home(&mut self, home: i32) {
         if !self.has_records && self.second_home.is_none() {
             self.second_home = Some(home);
@@ -71,7 +74,7 @@ impl Replay {
         }
     }
 
-    /// Notes that all records from `from` to below `next` were offered to the table.
+    /// Notes that all metadata records from offset `from` to below `next` were offered to the table of remote segments.
     pub(in crate::replica) fn advance(&mut self, from: i64, next: i64) {
         if (from..next).contains(&self.position) {
             self.position = next;
@@ -89,7 +92,8 @@ impl Replay {
         self.deleted.is_some_and(|(since, wait)| since.elapsed() >= wait)
     }
 
-    /// Applies the record at `offset`, of a fetch from `from`, unless the table has it or lacks earlier ones.
+    /// Applies the metadata record at `offset`, from a fetch that began at `from`, to the table of remote segments. It is
+    /// skipped if it was already applied or if earlier records are missing.
     pub(in crate::replica) fn apply(
         &mut self,
         table: &mut SegmentTable,

@@ -28,7 +28,8 @@ impl UncheckedCopy {
         Self { id, place, is_stored: true, copies: earlier.map_or(0, |it| it.copies) + 1, since: now }
     }
 
-    /// The first copy is given up after `timeout`, and each further one after four times as long. The last one is kept.
+    /// Whether a segment copy that keeps failing verification should be replaced. The first copy is replaced after
+    /// `timeout`, and each further one after four times as long as the one before. The last allowed copy is kept.
     pub(in crate::replica) fn is_given_up(&self, timeout: Duration, now: Instant) -> bool {
         self.copies < MAX_COPIES && now - self.since >= timeout.saturating_mul(4_u32.pow(self.copies - 1))
     }

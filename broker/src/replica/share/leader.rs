@@ -16,8 +16,8 @@ use super::Session;
 use super::memory::{Account, Charge, Purpose};
 use crate::replica::Partition;
 
-/// The reference count of a share partition that no session uses: one for the table of share partitions, and one for its own
-/// task.
+/// The reference count of a share partition that no session uses: one for the map of open share partitions, and one for its
+/// background task.
 const OWNERS_WHEN_UNUSED: usize = 2;
 /// A share partition that was changed within this time is not evicted for other groups.
 const QUIET_MS: i64 = 1_000;
@@ -26,7 +26,7 @@ const TURN_MS: i64 = 5_000;
 /// The maximum number of share partitions that a group closes at a time to free memory for its other share partitions.
 const MAX_RECYCLED: usize = 32;
 
-/// What a change of the state machine needs besides its own arguments.
+/// The clock and the memory callback that every change of a share partition's record state needs.
 pub(crate) struct Context<'a> {
     pub(crate) now_ms: i64,
     pub(crate) grow: &'a mut dyn FnMut(usize) -> bool,
@@ -88,7 +88,8 @@ impl ShareLeader {
         self.state.lock().records.as_ref().map(|records| records.as_ref().map(read)).map_err(|code| *code)
     }
 
-    /// Changes the state, and wakes the affected fetches and the task. Returns `None` while the state is being read.
+    /// Changes the share partition's record state, and wakes the affected fetches and its background task. Returns `None`
+    /// while that state is still being loaded.
     pub(crate) fn change<R>(
         &self,
         settings: &DeliverySettings,
@@ -97,7 +98,8 @@ impl ShareLeader {
         self.change_for(Purpose::Records, settings, change)
     }
 
-    /// Like [`Self::change`], and the change may use the memory that the group keeps for acknowledgements.
+    /// Changes the share partition's record state as [`Self::change`] does, but may also use the memory that the share group
+    /// reserves for acknowledgements.
     pub(crate) fn acknowledge<R>(
         &self,
         settings: &DeliverySettings,
@@ -208,7 +210,7 @@ pub(crate) struct ShareLeaders {
 }
 
 impl ShareLeaders {
-    /// The memory for a share partition's allocation and its entry in the table.
+    /// The memory for a share partition's allocation and its entry in the map of open share partitions.
     pub(crate) const ENTRY_BYTES: usize = 2 * size_of::<ShareLeader>() + 3 * size_of::<ShareKey>();
 
     pub(crate) fn count(&self) -> usize {
@@ -219,8 +221,8 @@ impl ShareLeaders {
         self.table.lock().get(key).cloned()
     }
 
-    /// Finds or opens a share partition. A new one takes `fixed_bytes` in addition to its records, and `start` starts its
-    /// task.
+    /// Finds or opens a share partition. A new one is charged `fixed_bytes` of memory in addition to its record state, and
+    /// the callback `start` starts its background task.
     pub(crate) fn open(
         &self,
         key: ShareKey,

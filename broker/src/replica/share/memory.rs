@@ -18,8 +18,8 @@ pub(crate) const PERIOD: Duration = Duration::from_secs(65);
 const ACCOUNT_BYTES: u64 = 384;
 /// The most memory that a share group keeps reserved for share partitions that are closed.
 const KEPT_PARTITION_BYTES: u64 = 64 * 1024;
-/// A group reserves the bytes of its share partitions beyond [`KEPT_PARTITION_BYTES`], divided by this number, for
-/// acknowledgements.
+/// A share group reserves memory for acknowledgements: the memory of its share partitions beyond [`KEPT_PARTITION_BYTES`],
+/// divided by this number.
 const ACKNOWLEDGEMENT_FRACTION: u64 = 8;
 /// A share group counts as large if it holds more than the memory budget for share groups divided by this number.
 const LARGE_FRACTION: u64 = 64;
@@ -37,7 +37,8 @@ pub(super) enum Purpose {
 }
 
 impl Purpose {
-    /// How many sixteenths of the budget may be in use after a group has grown for this purpose.
+    /// How many sixteenths of the share groups' memory budget may be in use after a group has taken more memory for this
+    /// purpose.
     fn sixteenths(self, is_large: bool) -> u64 {
         let small = match self {
             Purpose::Partition => 14,
@@ -93,8 +94,8 @@ impl Usage {
             + self.bytes_for_acknowledgements(partition_bytes)
     }
 
-    /// The group's reserve, or what its acknowledgements took recently if that is more. Beyond what is in use, that never
-    /// exceeds the memory of its share partitions.
+    /// The memory that a share group keeps for acknowledgements: a fraction of its share partitions' memory, or the recent
+    /// peak use if that is more. It exceeds the share partitions' memory only if that much is in use now.
     fn bytes_for_acknowledgements(&self, partition_bytes: u64) -> u64 {
         let taken = self.acknowledgement_bytes;
         let reserve = partition_bytes.saturating_sub(KEPT_PARTITION_BYTES) / ACKNOWLEDGEMENT_FRACTION;
@@ -105,7 +106,8 @@ impl Usage {
 /// The memory of one share group on this broker.
 pub(super) struct Account {
     state: Mutex<(Usage, Lease)>,
-    /// A session or a share partition was refused, and none of the group's share partitions has been closed since.
+    /// Set if the group was refused memory for a session or a share partition, and none of its share partitions has been
+    /// closed since.
     pub(super) is_short: AtomicBool,
 }
 

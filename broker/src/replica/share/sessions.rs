@@ -19,7 +19,7 @@ pub(crate) const INITIAL_EPOCH: i32 = 0;
 /// The session epoch that closes a session.
 pub(crate) const FINAL_EPOCH: i32 = -1;
 
-/// The memory for a session, its member id and its entry in the table.
+/// The memory for a share session, its member id and its entry in the map of sessions.
 const SESSION_BYTES: usize = 512;
 
 /// Group id and member id.
@@ -49,7 +49,7 @@ impl Slot {
 
 pub(crate) struct Session {
     key: SessionKey,
-    /// The owner of the member's record locks, in this session and in its next one.
+    /// The id under which the member holds its record locks. It stays the same in the member's next share session.
     pub(crate) owner: u64,
     pub(crate) connection_id: u64,
     pub(super) account: Arc<Account>,

@@ -70,7 +70,8 @@ fn takes_copy(copy_bytes: &mut u64, size_bytes: u64) -> bool {
 }
 
 impl FetchPlan {
-    /// Encodes the headers, notes in the session what was sent, and joins the file ranges.
+    /// Builds the Fetch response from encoded headers and the file ranges of the records, and records in the fetch session
+    /// which offsets were sent.
     pub(super) fn into_response(
         mut self,
         request: &Request,
@@ -81,7 +82,8 @@ impl FetchPlan {
         if !matches!(context, Context::Sessionless(_)) {
             let mut session = context.session().lock();
             for result in &self.results {
-                // A partition in error is sent again once it has recovered.
+                // Forget the offsets last sent for a partition with an error, so that the fetch session sends it again once
+                // it has recovered.
                 let offsets = match result.error_code {
                     ErrorCode::NONE => Some((result.high_watermark, result.log_start_offset)),
                     _ => None,
@@ -136,7 +138,7 @@ impl FetchPlan {
         Ok(Response::with_files(bytes, files, (Some(lease), sending.holding), first_error))
     }
 
-    /// Leases memory for copies of small ranges, and returns their total.
+    /// Leases memory for copying small file ranges of records into the response buffer, and returns their total size.
     fn lease_copies(&mut self) -> u64 {
         let mut left = COPY_BYTES;
         for result in &self.results {
