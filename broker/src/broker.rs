@@ -1,4 +1,5 @@
-//! The state that handlers share, grouped by subject in `parts`, and the queries that span several groups.
+//! The state that all request handlers share, whose parts are defined in the `parts` module, and the queries that span
+//! several parts.
 
 mod parts;
 mod role;
@@ -47,12 +48,12 @@ pub(crate) struct Broker {
 }
 
 impl Broker {
-    /// Bytes of pooled chunks and read windows that are idle.
+    /// The bytes of idle buffers in the pools of message chunks and of connection read buffers.
     pub(crate) fn idle_chunk_bytes(&self) -> u64 {
         self.memory.chunk_pool.idle_bytes() + self.memory.window_pool.idle_bytes()
     }
 
-    /// The id of the log directory in which the metadata has this broker's replica.
+    /// The id of the log directory to which the cluster metadata assigns this broker's replica of a partition.
     pub(crate) fn recorded_directory(&self, log: &Log) -> Option<weir_protocol::wire::Uuid> {
         let image = self.metadata.image.load();
         image
@@ -80,7 +81,7 @@ impl Broker {
         self.metadata.image.load_full()
     }
 
-    /// The name of the listener with this index, for the log.
+    /// The name of the listener with the given index, for use in log messages.
     pub(crate) fn listener_name(&self, index: usize) -> &str {
         self.network.listeners.get(index).map_or("", |listener| listener.name.as_str())
     }
@@ -171,7 +172,7 @@ impl Broker {
         })
     }
 
-    /// Where a fetch finds records.
+    /// The storage in which a Fetch request looks for records.
     pub(crate) fn sources(&self) -> Sources<'_> {
         Sources {
             topics: &self.replicas.topics,

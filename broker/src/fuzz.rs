@@ -1,4 +1,5 @@
-//! Fuzz entries: each takes bytes from outside and must neither panic nor allocate beyond what they can justify.
+//! The broker's fuzz targets. Each takes untrusted bytes, and must neither panic nor allocate more memory than their size
+//! justifies.
 
 use crate::cluster::quorum::untrusted;
 

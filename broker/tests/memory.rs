@@ -42,7 +42,8 @@ const BLOCKING_THREADS: usize = 64;
 
 /// Runs `work` and returns the peak growth of the memory that no lease covers.
 fn unleased<R>(work: impl FnOnce() -> R) -> (u64, R) {
-    // Charges for state are upper bounds. Their surplus must not hide what `work` allocates.
+    // The memory leased for long-lived state is an upper bound. The unused part of those leases must not hide what the
+    // measured `work` allocates.
     let _surplus =
         std::hint::black_box(vec![0_u8; accounted_bytes().saturating_sub(allocated_bytes()) as usize]);
     let before = allocated_bytes().saturating_sub(accounted_bytes());
@@ -182,7 +183,7 @@ fn topics(server: &Running, runtime: &Handle) {
         }
         (bytes_between_jobs(runtime) - before) / COUNT
     };
-    // The first topics also fill the file cache, which is a term of its own in the plan.
+    // The first topics also fill the cache of open files, whose memory the memory plan lists separately.
     let with_file = create_and_write(0..COUNT);
     let each = create_and_write(COUNT..2 * COUNT);
     let allowed = PARTITION_BYTES - SEGMENT_BYTES + 1500;
@@ -396,7 +397,7 @@ fn commands(server: &Running) {
     attack(server, "DeleteRecords", 50, &bytes_of(&request, 2));
 }
 
-/// Small requests whose responses say much for each partition.
+/// Sends small requests whose responses are large for each partition.
 fn errors_that_repeat_a_name(server: &Running) {
     let name = "!".repeat(20_000);
     let indexes = || 0..2000;

@@ -46,7 +46,7 @@ pub(crate) struct Node {
     /// The configuration as it was at startup, without derived defaults and dynamic values.
     pub(crate) static_config: BrokerConfig,
     pub(crate) started: Instant,
-    /// The state of the generator of fetch session ids.
+    /// The state of the random number generator that produces fetch session ids.
     pub(crate) random_state: AtomicU64,
 }
 
@@ -153,7 +153,7 @@ pub(crate) struct Replicas {
 pub(crate) struct MetadataState {
     pub(crate) log: Arc<Log>,
     pub(crate) image: Arc<ArcSwap<MetadataImage>>,
-    /// The number of times that `image` was replaced by one with different content.
+    /// The number of times that the published metadata image was replaced by one with different content.
     pub(crate) image_changes: AtomicU64,
     /// This lock is held while the server applies a metadata change, or opens or closes a replica for another reason. Its
     /// holder may be waiting for a disk.
@@ -165,7 +165,7 @@ pub(crate) struct MetadataState {
 }
 
 impl MetadataState {
-    /// Creates the state with an empty image, to which startup then applies the first change.
+    /// Creates the broker's metadata state with an empty metadata image, to which startup then applies the first change.
     pub(crate) fn new(log: Arc<Log>) -> Self {
         Self {
             log,
@@ -183,11 +183,12 @@ impl MetadataState {
 /// Invariant: once `is_stopping` is true, log maintenance, background flushes and the final step of a log move no longer
 /// run, so shutdown can close the logs.
 pub(crate) struct Lifecycle {
-    /// Background work holds the read lock while it changes logs, so shutdown waits for that work when it sets the flag.
+    /// Whether the server is shutting down. Background work holds the read lock while it changes logs, so shutdown waits for
+    /// that work when it sets this flag.
     pub(crate) is_stopping: RwLock<bool>,
-    /// This is set once an essential component of the server has failed.
+    /// Records that an essential component of the server has failed.
     pub(crate) failure: Arc<Failure>,
     pub(crate) _watchdog: Watchdog,
-    /// On a combined node, this supervises Apache Kafka's controller.
+    /// The supervisor of Apache Kafka's controller process, which only a combined node (broker and controller) has.
     pub(crate) controller_process: Option<Supervisor>,
 }

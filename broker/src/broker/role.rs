@@ -27,7 +27,8 @@ pub(crate) enum Role {
 
 /// A server that is its own controller and has the only replica of each partition.
 pub(crate) struct StandaloneRole {
-    /// The controller in this process. It also charges the partitions that it creates.
+    /// The standalone server's controller, which runs in this process. It also reserves memory for the partitions that it
+    /// creates.
     pub(crate) controller: ControllerHandle,
     pub(crate) producer_ids: ProducerIds,
     pub(crate) broker_epoch: i64,
@@ -74,7 +75,7 @@ impl Role {
         self.member().is_some_and(|member| member.cluster.is_fenced(image))
     }
 
-    /// A producer id that was never used.
+    /// Returns a producer id that has never been issued before.
     pub(crate) async fn new_producer_id(&self, node_id: i32) -> Result<i64, ErrorCode> {
         match self {
             Role::Standalone(it) => it.producer_ids.next(&it.controller, node_id, it.broker_epoch).await,

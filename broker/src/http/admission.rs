@@ -1,4 +1,5 @@
-//! Admission to `http.listener`: silent connections give way to new ones, and a loopback listener checks `Host`.
+//! Admission of HTTP connections: one that has sent no request is closed to admit a new one, and a loopback listener checks
+//! the `Host` header.
 
 use std::collections::VecDeque;
 use std::net::IpAddr;
@@ -8,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
-/// Time that a new connection has for its request before it can be closed for another.
+/// How long a new HTTP connection has to send its request before it may be closed to admit another connection.
 const GRACE: Duration = Duration::from_millis(100);
 /// How often an HTTP connection that waits for a slot looks for a connection that has sent no request, to replace it.
 const RETRY: Duration = Duration::from_millis(10);
@@ -22,7 +23,7 @@ pub(super) struct Slot {
 }
 
 impl Slot {
-    /// Notes that a request has arrived. From now on the connection is not evicted.
+    /// Records that this HTTP connection has sent a request, so that it is no longer closed to admit another connection.
     pub(super) fn note_request(&self) {
         self.has_request.store(true, Ordering::Relaxed);
     }
@@ -36,7 +37,7 @@ impl Slot {
     }
 }
 
-/// A fixed number of connection slots.
+/// The fixed number of slots that limits how many HTTP connections are served at once.
 pub(super) struct Slots {
     free: Arc<Semaphore>,
     /// The connections that have sent no request, oldest first.
@@ -48,7 +49,7 @@ impl Slots {
         Slots { free: Arc::new(Semaphore::new(count)), without_request: VecDeque::with_capacity(count) }
     }
 
-    /// Waits for a slot. While none is free, closes the oldest connection that has sent no request.
+    /// Waits for a free HTTP connection slot. While none is free, closes the oldest connection that has sent no request.
     pub(super) async fn take(&mut self) -> Arc<Slot> {
         loop {
             self.without_request
@@ -70,8 +71,8 @@ impl Slots {
     }
 }
 
-/// Whether a `Host` header cannot come from a web page that has rebound its own DNS name to loopback: it is an address, a
-/// name without a domain, one under `localhost`, or the listener's `own` name. Input is untrusted.
+/// Whether a `Host` header is safe from DNS rebinding. It is safe if it is an IP address, a name without a domain, a name
+/// under `localhost`, or the listener's host name `own`. Input is untrusted.
 pub(super) fn is_local_host(header: &[u8], own: &str) -> bool {
     let Ok(authority) = hyper::http::uri::Authority::try_from(header) else { return false };
     let host = authority.host().trim_matches(['[', ']']).to_ascii_lowercase();

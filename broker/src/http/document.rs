@@ -1,5 +1,5 @@
-//! A text of limited size under a lease. The maximum size is leased before rendering, and the lease then shrinks to
-//! the actual size.
+//! An HTTP response body of limited size. Memory for the maximum size is leased before rendering, and the lease then shrinks
+//! to the actual size.
 
 use std::fmt;
 use std::io;
@@ -7,7 +7,7 @@ use std::io;
 use hyper::body::Bytes;
 use weir_budget::{Budget, BudgetError, Holder, Lease};
 
-/// The maximum size of one document. The lists in `/memory` and `/health` are limited to far less.
+/// The maximum size of one HTTP response body. The lists in `/memory` and `/health` are limited to far less.
 pub(crate) const MAX_BYTES: usize = 64 * 1024;
 
 /// The body of an HTTP response while it is being rendered.
@@ -23,14 +23,14 @@ impl Document {
         budget.lease(MAX_BYTES as u64, Holder::new("http document", 0)).await
     }
 
-    /// An empty document; `lease` covers [`MAX_BYTES`].
+    /// Creates an empty HTTP response body. The memory lease `lease` covers [`MAX_BYTES`].
     pub(crate) fn new(lease: Lease) -> Self {
         // The buffer's full capacity is reserved at once, so that it is never reallocated; pages that are not written take
         // no memory.
         Document { text: Vec::with_capacity(MAX_BYTES), lease }
     }
 
-    /// The finished text; its lease lives as long as the bytes do.
+    /// Returns the finished HTTP response body. Its memory stays leased until the returned bytes are dropped.
     pub(crate) fn into_bytes(mut self) -> Bytes {
         self.text.shrink_to_fit();
         self.lease.shrink_to(self.text.capacity() as u64);

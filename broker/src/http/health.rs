@@ -9,14 +9,14 @@ use serde_json::{Value, json};
 use super::document::Document;
 use crate::broker::Broker;
 
-/// The number of read-only logs that are named. The rest are only counted.
+/// The number of read-only logs that `/health` lists by name. The rest are only counted.
 const MAX_NAMED: usize = 20;
 
 /// The server's health status. The variants are ordered from best to worst.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Status {
     Ok,
-    /// The server refuses some work.
+    /// The server is degraded: it refuses some work.
     Degraded,
     Failed,
 }
@@ -36,7 +36,7 @@ impl Status {
     }
 }
 
-/// A check adds its fields to the document and returns the status that they imply.
+/// A health check: it adds its fields to the `/health` response and returns the health status that they imply.
 type Check = fn(&Broker, &mut Value) -> Status;
 
 const CHECKS: &[Check] = &[
@@ -52,7 +52,7 @@ const CHECKS: &[Check] = &[
     remote_storage,
 ];
 
-/// Writes the JSON document and returns its HTTP status.
+/// Writes the JSON body of the `/health` response and returns its HTTP status.
 pub(super) fn render(broker: &Broker, document: &mut Document) -> Result<StatusCode, std::fmt::Error> {
     let mut health = json!({
         "version": env!("CARGO_PKG_VERSION"),

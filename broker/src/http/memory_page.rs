@@ -30,7 +30,7 @@ use super::process::process_memory;
 use super::status::are_never_shown;
 use crate::broker::Broker;
 
-/// The number of oldest holders that are listed for each budget.
+/// The number of oldest memory leases that `/memory` lists for each budget.
 const OLDEST: usize = 5;
 
 /// Writes the JSON document that describes the broker's memory use.

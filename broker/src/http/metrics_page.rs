@@ -57,7 +57,7 @@ async fn traffic(page: &mut Page, broker: &Arc<Broker>) -> Written {
         ("totalfetchrequests", "Partition reads by fetch requests", |it| &it.fetches),
         ("failedfetchrequests", "Failed partition reads", |it| &it.failed_fetches),
     ];
-    // Confluent's dashboards use the first three of these metric families.
+    // Confluent's dashboards use the first three of the following metric families.
     let meters = families[..3].iter().map(|family| (family, Kind::Meter));
     let all: Vec<_> = families.iter().map(|family| (family, Kind::Counter)).chain(meters).collect();
     for ((name, help, figure), kind) in all {

@@ -57,13 +57,13 @@ use text::{PAGE_BYTES, Page};
 /// The most HTTP connections that are served at once. A further one replaces a connection that has sent no request, or
 /// waits.
 const MAX_CONNECTIONS: usize = 8;
-/// Connections that the kernel may keep waiting.
+/// The listen backlog of the HTTP listener: how many connections the kernel may queue before they are accepted.
 const BACKLOG: i32 = 32;
-/// Time from accept to the end of the connection.
+/// The longest time that an HTTP connection may stay open after it is accepted.
 const CONNECTION_DEADLINE: Duration = Duration::from_secs(15);
-/// Time that the headers of a request may take.
+/// How long a client may take to send the headers of an HTTP request.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time that a request may wait for the memory of its document.
+/// How long an HTTP request may wait for the memory for its response body.
 const MEMORY_TIMEOUT: Duration = Duration::from_secs(2);
 /// The size of a connection's buffer, which is the smallest that hyper accepts. Larger headers are refused.
 const HEADER_BYTES: usize = 8192;
@@ -73,7 +73,7 @@ const REST: Duration = Duration::from_millis(100);
 const HTML: &str = "text/html; charset=utf-8";
 const JSON: &str = "application/json";
 const TEXT: &str = "text/plain; charset=utf-8";
-/// Prometheus' text format.
+/// The HTTP content type of Prometheus' text format.
 const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// Binds the HTTP listener.
@@ -209,7 +209,7 @@ fn probe(verdict: probes::Verdict) -> Response<Content> {
     verdict.map_or_else(|reason| unavailable(TEXT, reason), |text| plain(StatusCode::OK, TEXT, text))
 }
 
-/// Begins to write the metrics, and sends them as they come.
+/// Starts to render the `/metrics` page, and streams it to the client while it is rendered.
 async fn metrics(broker: &Arc<Broker>, is_ready: bool) -> Response<Content> {
     let lease = broker.memory.budgets.http.lease(PAGE_BYTES, Holder::new("metrics", 0));
     let Ok(Ok(lease)) = tokio::time::timeout(MEMORY_TIMEOUT, lease).await else { return too_many() };
@@ -229,7 +229,7 @@ fn unavailable(content_type: &'static str, text: &'static str) -> Response<Conte
     refused
 }
 
-/// Renders a document under a lease of the `http` budget.
+/// Renders an HTTP response body in memory that is leased from the `http` memory budget.
 async fn rendered(
     broker: &Broker,
     content_type: &'static str,

@@ -13,7 +13,7 @@ pub(super) fn liveness(site: &Site) -> Verdict {
     }
 }
 
-/// Passes while clients can be served.
+/// The readiness probe, which passes while clients can be served.
 ///
 /// Neither a lost controller nor memory pressure fails it: they tend to affect all brokers at once, which keep serving.
 pub(super) fn readiness(site: &Site) -> Verdict {

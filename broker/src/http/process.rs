@@ -31,7 +31,7 @@ pub(crate) fn process_memory() -> Option<ProcessMemory> {
 /// 6.2; before that the size is 0, and the entries are counted.
 pub(crate) fn open_descriptors() -> Option<u64> {
     match std::fs::metadata("/proc/self/fd").ok()?.len() {
-        // One of the entries is the descriptor of the listing itself.
+        // One entry of the list of open file descriptors is the descriptor through which that list is being read.
         0 => Some(std::fs::read_dir("/proc/self/fd").ok()?.count().saturating_sub(1) as u64),
         count => Some(count),
     }

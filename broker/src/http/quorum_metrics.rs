@@ -12,7 +12,8 @@ use crate::runtime::now_ms;
 
 type Written = Result<(), Disconnected>;
 
-/// Kafka's `raft-metrics` as Confluent's and Strimzi's JMX exporter rules name them, each with its label for the state.
+/// The names that Confluent's and Strimzi's JMX exporter rules give Kafka's `raft-metrics`, each with the label that holds
+/// the node's Raft state.
 const RAFT: [(&str, &str); 2] =
     [("kafka_server_raft_metrics_", "state"), ("kafka_server_raftmetrics_", "current_state")];
 const CHILD_HELP: &str = "As Kafka's controller on this node reports it";
@@ -24,8 +25,8 @@ pub(super) async fn render(page: &mut Page, broker: &Broker) -> Written {
     }
 }
 
-/// A combined node has its controller's metrics. Other members have only `activecontrollercount`: sums over a cluster must
-/// not count the controllers' figures again.
+/// A combined node exports the metrics of its controller. Other brokers export only `activecontrollercount`, so that sums
+/// over a cluster do not count the controllers' metrics twice.
 async fn observer(page: &mut Page, broker: &Broker, member: &Member) -> Written {
     let controller =
         broker.lifecycle.controller_process.as_ref().map(Supervisor::metrics).unwrap_or_default();

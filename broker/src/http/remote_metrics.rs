@@ -54,7 +54,8 @@ pub(super) async fn render(page: &mut Page, broker: &Broker) -> Result<(), Disco
             page.value(&[("topic", topic)], figure(status)).await?;
         }
     }
-    // The equivalents in Confluent's own tiered storage, which its dashboards use.
+    // Also export the tiered storage metrics under the names of Confluent's own tiered storage, which Confluent's dashboards
+    // use.
     let failing = manager.problems().0;
     page.gauge("kafka_log_log_tiersize", "Bytes of remote segments", total.finished.bytes).await?;
     let help = "Bytes copied per second in the last minutes";

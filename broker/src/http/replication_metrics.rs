@@ -39,7 +39,7 @@ fn at_min_isr(partition: &Partition) -> u64 {
     led(partition, |it| it.isr_size == it.min_isr)
 }
 
-/// Counts over this broker's replicas.
+/// Counts of this broker's replicas by state, for the replication metrics.
 #[derive(Default)]
 struct Counts {
     replicas: u64,

@@ -21,7 +21,7 @@ impl Shown {
         Shown { image: broker.image(), most }
     }
 
-    /// The topic that follows `after` in the order of the page: the internal ones come last.
+    /// The topic that comes after the topic `after` on the metrics page, where internal topics are listed last.
     pub(super) fn next(&self, broker: &Broker, after: Option<&Topic>) -> Option<Arc<Topic>> {
         let from = after.map_or("", |topic| &topic.name);
         let mut internal = after.is_some_and(|topic| topic.internal);

@@ -20,7 +20,7 @@ use crate::runtime::failure::Failure;
 /// How long a request waits for a broker that is starting.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Where the server is between startup and exit.
+/// The stage of the server's lifecycle, from startup to exit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Stage {
     #[default]
@@ -41,10 +41,11 @@ pub(super) struct State {
 pub(super) struct Site {
     socket: Mutex<Option<TcpListener>>,
     state: watch::Sender<State>,
-    /// Requests that may wait for the broker. The other connections stay free for probes.
+    /// Limits how many HTTP requests may wait for the broker to start, so that the other connections stay free for health
+    /// probes.
     waiting: Semaphore,
     pub(super) failure: Arc<Failure>,
-    /// The host as `http.listener` names it.
+    /// The host name or address that is configured in `http.listener`.
     pub(super) host: String,
     pub(super) is_loopback: bool,
 }
@@ -115,7 +116,7 @@ impl HttpServer {
         self.site.state.send_modify(|state| state.stage = Stage::Stopping);
     }
 
-    /// The logs are about to be closed: only the probes are served from now on.
+    /// Records that the broker's logs are about to be closed. From now on, the HTTP listener serves only the health probes.
     pub(crate) fn detach(&self) {
         self.site.state.send_replace(State { stage: Stage::Stopping, broker: None });
     }

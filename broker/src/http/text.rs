@@ -11,9 +11,9 @@ use weir_budget::Lease;
 
 /// The metrics page is sent in pieces, each once it has this many bytes.
 const PIECE_BYTES: usize = 16 * 1024;
-/// The longest line that is written at once: a label of 249 bytes, escaped, and the rest.
+/// The maximum length of one line of the metrics page: an escaped label value of 249 bytes, plus the rest of the line.
 const MAX_LINE_BYTES: usize = 2048;
-/// The memory for a page: the piece being written, the piece in the channel, and the piece being sent.
+/// The memory for one `/metrics` response, which is sent in pieces: one piece being written, one queued, and one being sent.
 pub(super) const PAGE_BYTES: u64 = 3 * (PIECE_BYTES + MAX_LINE_BYTES) as u64;
 
 /// Quantiles that the JMX exporter gives for Kafka's histograms.
@@ -54,7 +54,7 @@ pub(super) struct Page {
     _lease: Lease,
 }
 
-/// Takes the text as a piece to send, and leaves an empty buffer. The bytes hold only their own memory.
+/// Takes the buffered metrics text out as one piece to send, and replaces it with a new, empty buffer.
 fn piece(text: &mut String) -> Bytes {
     let next = String::with_capacity(PIECE_BYTES + MAX_LINE_BYTES);
     Bytes::from(std::mem::replace(text, next).into_bytes())
@@ -67,7 +67,7 @@ impl Page {
         Page { text, name: String::new(), out, _lease: lease }
     }
 
-    /// Sends the accumulated text if it is enough for a piece.
+    /// Sends the buffered part of the metrics page once it is large enough to fill one piece of the response.
     pub(super) async fn send_if_full(&mut self) -> Result<(), Disconnected> {
         if self.text.len() < PIECE_BYTES {
             return Ok(());
@@ -85,7 +85,7 @@ impl Page {
         if self.text.is_empty() { Ok(()) } else { self.flush().await }
     }
 
-    /// Begins a family; `name` is without the suffix of counters.
+    /// Begins a Prometheus metric family. For a counter, `name` excludes the suffix, such as `_total`.
     pub(super) async fn family(&mut self, name: &str, help: &str, kind: Kind) -> Result<(), Disconnected> {
         self.send_if_full().await?;
         let (suffix, kind) = match kind {

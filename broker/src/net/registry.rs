@@ -69,7 +69,7 @@ impl Bound {
     }
 }
 
-/// What limits new connections; replaced as a whole when a property changes.
+/// The limits on new connections. They are replaced as a whole when a broker property changes.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ConnectionLimits {
     /// The limit on open connections: `max.connections`, but at most what the memory plan provides for.
@@ -83,7 +83,7 @@ pub(crate) struct ConnectionLimits {
     pub(crate) rate: u32,
 }
 
-/// The connections that may still be accepted in this second.
+/// Enforces a connection rate limit by counting the connections that were accepted in the current second.
 #[derive(Debug)]
 pub(crate) struct Allowance {
     since: Instant,
@@ -113,7 +113,7 @@ impl Allowance {
 struct Entry {
     state: Arc<ConnectionState>,
     task: Option<Task>,
-    /// The bytes charged for the connection's principal.
+    /// The bytes of memory that are leased for the name of the connection's principal.
     principal_bytes: u32,
     software: Place,
 }
@@ -123,7 +123,7 @@ struct Entry {
 pub(crate) struct ListenerRates {
     pub(crate) opened: Rate,
     pub(crate) closed: Rate,
-    /// Time during which a limit delayed the next connection.
+    /// The time for which a connection rate limit has delayed accepting new connections.
     pub(crate) blocked_us: Rate,
 }
 
@@ -167,7 +167,7 @@ pub(crate) struct Registered {
 }
 
 impl Registry {
-    /// An empty registry with its limits.
+    /// Creates a registry that has no connections yet and enforces the given connection limits.
     pub(crate) fn new(limits: ConnectionLimits, budget: &Budget) -> Arc<Self> {
         Arc::new(Registry {
             next_id: AtomicU64::new(1),
@@ -191,7 +191,7 @@ impl Registry {
         *self.limits.write() = limits;
     }
 
-    /// How long the next connection must wait so that no more than the rate are accepted in a second.
+    /// How long the next connection must wait so that the limit on new connections per second is not exceeded.
     pub(crate) fn pause(&self, now: Instant) -> Option<Duration> {
         let rate = self.limits.read().rate;
         self.allowance.lock().pause(rate, now)
@@ -250,7 +250,7 @@ impl Registry {
         }
     }
 
-    /// Open connections of the first `listeners` listeners by client software.
+    /// Counts the open connections of the first `listeners` listeners by client software name and version.
     pub(crate) fn count_by_software(&self, listeners: usize) -> Vec<(Software, u32)> {
         let open = self.open.lock();
         open.software.count(listeners, open.entries.values().map(|it| (it.state.listener, it.software)))
@@ -266,7 +266,7 @@ impl Registry {
         open.rates.iter().flat_map(|it| [&it.opened, &it.closed, &it.blocked_us]).for_each(|it| it.turn(now));
     }
 
-    /// Hands the registry the task to end when the connection is cut off.
+    /// Stores the task that serves a connection, so that the registry can close the connection by ending that task.
     pub(crate) fn runs(&self, id: u64, task: Task) {
         let mut open = self.open.lock();
         let is_closed = open.is_closed;
@@ -301,7 +301,7 @@ impl Registry {
         self.limits.read().total
     }
 
-    /// Open connections of each of the first `listeners` listeners.
+    /// The number of open connections on each of the first `listeners` listeners.
     pub(crate) fn count_by_listener(&self, listeners: usize) -> Vec<u64> {
         let mut counts = vec![0; listeners];
         for entry in self.open.lock().entries.values() {
@@ -328,7 +328,8 @@ impl Registry {
         drop(task);
     }
 
-    /// Ends the longest idle connection among those that `may_close`. Returns its id and peer.
+    /// Closes the connection that has been idle longest among those that the predicate `may_close` accepts. Returns its id
+    /// and peer.
     pub(crate) fn close_idlest(
         &self,
         may_close: impl Fn(&ConnectionState) -> bool,
@@ -351,7 +352,8 @@ impl Registry {
         drop(tasks);
     }
 
-    /// Closes idle connections, and stalled ones that hold one of the `contended` resources.
+    /// Closes idle connections, and stalled connections that hold a resource for which other requests are waiting
+    /// (`contended`).
     pub(crate) fn reap(
         &self,
         telemetry: &Telemetry,
@@ -407,7 +409,8 @@ impl Drop for Registered {
         let entry = open.entries.remove(&self.state.id);
         open.software.leave(entry.as_ref().map_or(Place::Unknown, |it| it.software));
         open.rates(self.state.listener).closed.inc_by(1);
-        // The tables keep their capacity while there are many connections, and release it after a flood.
+        // The hash tables of open connections keep their capacity while there are many connections, and shrink after a flood
+        // of connections has ended.
         if open.entries.capacity() > KEPT_ENTRIES && open.entries.len() < open.entries.capacity() / 8 {
             let keep = (2 * open.entries.len()).max(KEPT_ENTRIES / 2);
             open.entries.shrink_to(keep);

@@ -16,7 +16,7 @@ pub(super) enum Place {
     Slot(u8),
 }
 
-/// One client software on one listener.
+/// One combination of listener, client software name and version, for which connections are counted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Software {
     pub(crate) listener: usize,

@@ -7,10 +7,11 @@ use weir_net::tls::{TlsConfigError, TlsSettings};
 
 use crate::plan::TlsBudgets;
 
-/// The memory per byte of a store, for the copies that exist while it is decoded.
+/// The memory needed per byte of a TLS key store or trust store, for the copies that exist while it is decoded.
 const LOADING_BYTES_PER_BYTE: u64 = 8;
 
-/// Settings and their files. Files are distinguished by inode, size and change time, so links may be replaced.
+/// TLS settings and the versions of the files that they name. A version consists of inode, size and change time, so
+/// replacing a symbolic link counts as a change.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Source {
     pub(crate) settings: TlsSettings,
@@ -38,15 +39,15 @@ impl Source {
         Source { files: settings.files().map(stamp).collect(), settings }
     }
 
-    /// The size of the stores. A file is refused beyond 1 MiB.
+    /// The total size of the TLS key store and trust store. A file larger than 1 MiB is refused.
     pub(crate) fn file_bytes(&self) -> u64 {
         self.files.iter().flatten().map(|file| file.size_bytes.min(1 << 20)).sum()
     }
 
-    /// Reads the stores, which blocks. The lease covers `heap_bytes` of the result.
+    /// Reads the TLS key store and trust store, which blocks. The returned memory lease covers `heap_bytes` of the result.
     ///
-    /// Connections can fill the budget of sessions, and that must not keep a certificate from being renewed. The budget of
-    /// handshakes then stands in, because no connection keeps memory of it.
+    /// Connections can fill the memory budget for TLS sessions, and that must not keep a certificate from being renewed. The
+    /// memory is then leased from the budget for handshakes, of which no connection keeps any.
     pub(crate) fn load<T>(
         &self,
         budgets: &TlsBudgets,

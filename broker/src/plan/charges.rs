@@ -1,4 +1,4 @@
-//! The bytes that one unit of each kind of state is charged.
+//! The memory that is accounted for one connection, partition, segment or other unit of broker state.
 
 use weir_storage::{ProducerIdQuota, SegmentQuota};
 
@@ -15,8 +15,8 @@ pub(crate) const REPLICA_BYTES: u64 = PARTITION_BYTES + 448;
 pub const SEGMENT_BYTES: u64 = SegmentQuota::SEGMENT_BYTES;
 /// Bytes charged for one producer id on one partition, including its last five batches.
 pub const PRODUCER_ID_BYTES: u64 = ProducerIdQuota::ENTRY_BYTES;
-/// Bytes charged for one unit of a fetch session. A partition is one unit, and `fetch_sessions` counts the rest of a
-/// session in the same units.
+/// The bytes of memory charged for one partition in a fetch session. The rest of a session's memory is counted in multiples
+/// of this amount.
 pub const SESSION_PARTITION_BYTES: u64 = 160;
 /// Bytes charged for one waiting fetch request: its future, timer and watch. A request with many partitions and no
 /// session counts as several.

@@ -1,4 +1,4 @@
-//! The pool and the budgets of a running server.
+//! The shared memory pool and the memory budgets of a running server.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -8,7 +8,7 @@ use weir_net::tls::TlsMemory;
 
 use super::uses::Use;
 
-/// The budgets of a server with tiered storage.
+/// The memory budgets that only a server with tiered storage has.
 #[derive(Debug)]
 pub(crate) struct RemoteBudgets {
     pub(crate) segments: Budget,
@@ -22,9 +22,9 @@ pub(crate) struct RemoteBudgets {
 pub struct Budgets {
     /// The root budget, whose limit is `memory.budget.bytes`.
     pub root: Budget,
-    /// The budget for batches between the socket and the segment.
+    /// The memory budget for produced batches, from when they are read from the socket until they are written to a segment.
     pub receive: Budget,
-    /// The budget for control requests above 1 KiB.
+    /// The memory budget for requests other than Produce that are larger than 1 KiB.
     pub control: Budget,
     /// The budget for handlers' working memory, in addition to the memory of the requests themselves.
     pub work: Budget,
@@ -37,19 +37,19 @@ pub struct Budgets {
     pub fetch: Budget,
     /// The budget for the headers of all other fetch responses.
     pub large_fetch: Budget,
-    /// The budget for the read windows of connections.
+    /// The memory budget for the buffers through which connections read from their sockets.
     pub windows: Budget,
     /// The budget for decoding frames of up to 1 KiB.
     pub small: Budget,
-    /// The budget for the state that produce requests hold between their batches.
+    /// The memory budget for the state that a Produce request keeps between receiving one batch and the next.
     pub streams: Budget,
     /// The budget for requests that wait, such as delayed fetches.
     pub waiting: Budget,
-    /// The budget for the documents that `http.listener` serves. It is part of the plan's base term.
+    /// The memory budget for HTTP response bodies. It is part of the fixed base amount in the memory plan.
     pub http: Budget,
 }
 
-/// The budgets of a server with a TLS listener.
+/// The memory budgets that only a server with a TLS listener has.
 #[derive(Clone, Debug)]
 pub(crate) struct TlsBudgets {
     pub(crate) sessions: Budget,
@@ -59,7 +59,8 @@ pub(crate) struct TlsBudgets {
     pub(crate) memory: TlsMemory,
 }
 
-/// [`Budgets`], the budgets for long-lived state, and the pool behind them.
+/// All of a server's memory budgets: those in [`Budgets`], those for long-lived state, and the shared pool from which they
+/// borrow.
 #[derive(Debug)]
 pub(crate) struct Memory {
     pub(super) budgets: Budgets,
@@ -80,19 +81,20 @@ pub(crate) struct Memory {
     pub(crate) replication: Budget,
     /// The memory budget for the fetch sessions of followers.
     pub(crate) followers: Budget,
-    /// The budget for transaction markers and verifications on their way to other brokers, and for requests that find the
-    /// `waiting` budget full.
+    /// The memory budget for transaction markers and verifications on their way to other brokers, and for requests that find
+    /// the budget for waiting requests full.
     pub(crate) markers: Budget,
-    /// Requests to other brokers for share groups. These can stall, so they do not use `replication`. They do not use
-    /// `shares` either, because an acknowledgement must be written while that budget is full.
+    /// The memory budget for share groups' requests to other brokers. It is separate from the replication budget because
+    /// these requests can stall, and from the budget for share state because an acknowledgement must be written even while
+    /// that one is full.
     pub(crate) share_calls: Budget,
     /// The budget for existing groups and transactional ids that exceed the `groups` budget after a failover, and for the
     /// size estimates of those on other brokers.
     pub(crate) failover: Budget,
     /// The budget for share sessions, and for the share partitions that this broker leads.
     pub(crate) shares: Budget,
-    /// Connections to controllers, separate from `controller` so that a reconnection never waits behind a metadata
-    /// fetch.
+    /// The memory budget for connections to controllers. It is separate from the budget for controller requests, so that a
+    /// reconnection never waits behind a metadata fetch.
     pub(crate) controller_link: Budget,
     /// The budget for requests to the controller and their responses. No client request leases from it.
     pub(crate) controller: Budget,

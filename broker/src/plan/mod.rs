@@ -1,7 +1,8 @@
-//! The memory plan: `memory.budget.bytes` = fixed terms + reserves + one shared pool.
+//! The memory plan, which divides `memory.budget.bytes` into fixed overheads, reserved memory for each purpose, and one
+//! shared pool.
 //!
-//! Each use owns a small reserve and borrows the rest from the pool, charged by what it holds. A count property is an
-//! optional cap; it reserves nothing.
+//! Each purpose owns a small reserved amount and borrows the rest from the shared pool, according to what it holds. A
+//! property that limits a count is an optional cap; it reserves no memory.
 
 mod charges;
 mod memory;
@@ -31,11 +32,11 @@ use self::uses::{USES, Use};
 const KIB: u64 = 1 << 10;
 const MIB: u64 = 1 << 20;
 
-/// The base term: code, static data, the table of properties, the allocator's own structures, and [`HTTP_BYTES`] for the HTTP
-/// server.
+/// The fixed base amount of the memory plan: code, static data, the table of properties, the allocator's own structures, and
+/// [`HTTP_BYTES`] for the HTTP server.
 const BASE_BYTES: u64 = 9 * MIB / 2;
-/// The part of the base term for documents that `http.listener` is sending. Its eight connections with their 8 KiB buffers
-/// are in the rest of the base term.
+/// The part of the memory plan's fixed base amount that is for HTTP response bodies. The eight HTTP connections with their 8
+/// KiB buffers are in the rest of that amount.
 const HTTP_BYTES: u64 = 768 * KIB;
 /// Part of [`HTTP_BYTES`]: the memory history and the table of largest requests, which have fixed sizes.
 pub(crate) const STATUS_BYTES: u64 = 224 * KIB;
@@ -43,9 +44,10 @@ pub(crate) const STATUS_BYTES: u64 = 224 * KIB;
 pub(crate) const THREAD_BYTES: u64 = 128 * KIB;
 /// The threads outside the runtime: the controller's, the socket watchdog's, the main thread, and the allocator's own.
 const OTHER_THREADS: u64 = 5;
-/// What the allocator may hold beyond live bytes, per byte of budget: 1/12.
+/// The memory plan sets aside 1/12 of the total budget for memory that the allocator holds beyond live allocations.
 const FRAGMENTATION_DIVISOR: u64 = 12;
-/// The smallest pool. Together with the receive reserve, it is enough to decompress a zstd batch of the default level.
+/// The minimum size of the shared memory pool. Together with the memory reserved for receiving batches, it is enough to
+/// decompress a zstd batch of the default level.
 const MIN_POOL_BYTES: u64 = 3 * MIB;
 /// The memory that a budget may hold beyond its configured cap, for spare segments and rounding.
 const CAP_SLACK_BYTES: u64 = MIB / 2;
@@ -79,7 +81,8 @@ pub struct PlanInputs {
     pub processors: u64,
 }
 
-/// The cap of each kind of state or, where none is set, the most that fits while the pool is otherwise free.
+/// The limits on connections, partitions and other counted state. Each is the configured cap or, if none is set, the most
+/// that fits in an otherwise empty memory pool.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Counts {
     /// The maximum number of open connections.
@@ -100,7 +103,7 @@ pub struct Counts {
     pub open_files: u64,
 }
 
-/// Threads of the runtime that the plan charges.
+/// The numbers of runtime threads for which the memory plan provides memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Threads {
     /// The number of worker threads, which run async tasks.
@@ -109,7 +112,7 @@ pub struct Threads {
     pub blocking: usize,
 }
 
-/// The plan of a server and the counts that it allows.
+/// A server's memory plan, and the limits on connections, partitions and threads that follow from it.
 #[derive(Clone, Debug)]
 pub struct Layout {
     /// The itemized memory plan: each amount of memory with the reason for it.
@@ -122,7 +125,7 @@ pub struct Layout {
     pub pool_bytes: u64,
     /// Total of the kernel's socket buffers, which is outside the budget.
     pub socket_buffer_bytes: u64,
-    /// The child processes, which are outside the budget too.
+    /// The server's child processes, whose memory is not part of `memory.budget.bytes`.
     pub children: Vec<ChildPlan>,
     pub(crate) thread_plan: ThreadPlan,
     /// The bytes of the shared memory pool that long-lived state may borrow.
@@ -140,7 +143,7 @@ pub struct ChildPlan {
     pub description: String,
     /// The child's memory limit. A child that exceeds it is restarted.
     pub bytes: u64,
-    /// The JVM heap size, which is included in `bytes`.
+    /// The child JVM's heap size, which is included in its memory limit.
     pub heap_bytes: u64,
     /// The broker property that sets the heap size of this child JVM.
     pub property: &'static str,
@@ -174,7 +177,8 @@ impl PlanInputs {
         }
     }
 
-    /// Rejects caps that the budget could never reach in addition to the `fixed` terms. Returns the bytes of all caps.
+    /// Rejects configured limits, such as `max.partitions`, whose memory does not fit in the total budget beside the fixed
+    /// overheads in `fixed`. Returns the memory that all these limits need.
     fn check_caps(&self, fixed: &Plan) -> Result<u64, PlanError> {
         let mut plan = fixed.clone();
         for row in USES {
@@ -187,13 +191,13 @@ impl PlanInputs {
 }
 
 impl Layout {
-    /// Divides the budget. Fails, naming the property to change and a budget that is enough, when the reserves or the caps
-    /// do not fit.
+    /// Divides `memory.budget.bytes` into a memory plan. If the reserved amounts or the configured limits do not fit, the
+    /// error names the property to change and a budget that is enough.
     pub fn new(inputs: &PlanInputs) -> Result<Layout, PlanError> {
         Self::with_features(inputs, &[])
     }
 
-    /// Like [`Layout::new`], with the uses of `features` too.
+    /// Like [`Layout::new`], but the memory plan also includes the budgets that the optional `features` need.
     pub(crate) fn with_features(inputs: &PlanInputs, features: &[Feature]) -> Result<Layout, PlanError> {
         Self::of(inputs, features, 0).map_err(|error| PlanError {
             enough: Self::sufficient_budget(inputs, features, error.needed),
@@ -201,8 +205,8 @@ impl Layout {
         })
     }
 
-    /// Finds a budget of at least `needed` bytes, in whole mebibytes, in which the same properties fit. Some terms grow with
-    /// the budget, so adding the shortfall of a smaller budget is not enough.
+    /// Finds a total memory budget of at least `needed` bytes, in whole mebibytes, in which the same properties fit. Some
+    /// overheads grow with the budget, so adding the shortfall of a smaller budget is not enough.
     fn sufficient_budget(inputs: &PlanInputs, features: &[Feature], needed: u64) -> u64 {
         let mut budget_bytes = needed;
         loop {
@@ -216,8 +220,9 @@ impl Layout {
         }
     }
 
-    /// The plan of `inputs` with its budget raised to `raised_bytes`, if that is more. What cannot change while a server runs
-    /// stays: threads, open files, reserves and socket buffers. The difference goes to the allocator's term and the pool.
+    /// The memory plan for `inputs` with its total budget raised to `raised_bytes`, if that is more. Threads, open files,
+    /// reserved amounts and socket buffers cannot change while a server runs, so the added memory goes to the allocator's
+    /// overhead and the shared pool.
     pub(crate) fn of(
         inputs: &PlanInputs,
         features: &[Feature],
@@ -292,7 +297,8 @@ impl Layout {
             let (property, unit_bytes) = row.key.cap().unwrap_or((BUDGET, 1));
             let count = inputs.cap(row.key).unwrap_or(limit_bytes / unit_bytes);
             limit_bytes = match row.key {
-                // The limit on waiting requests is enforced only through their memory, so their budget gets no slack.
+                // The limit on waiting requests is enforced only through their memory budget, so that budget gets no margin
+                // beyond the limit.
                 Use::Waiting => count * unit_bytes,
                 _ => limit_bytes
                     .max(inputs.cap(row.key).map_or(0, |cap| cap * unit_bytes + CAP_SLACK_BYTES))
@@ -346,13 +352,14 @@ impl Layout {
         self.children.iter().map(|child| child.bytes).fold(own, u64::saturating_add)
     }
 
-    /// The page cache to allow for beyond [`Layout::container_bytes`]: 30 s of writes at 32 MiB/s, or the read-ahead of a few
-    /// hundred backlog readers.
+    /// The page cache to allow for beyond the container limit in [`Layout::container_bytes`]: enough for 30 s of writes at
+    /// 32 MiB/s, or for the read-ahead of a few hundred consumers that read old records.
     pub fn page_cache_bytes(&self) -> u64 {
         1024 * MIB
     }
 
-    /// Creates the budgets. The reserves sum to less than the root, so this fails only if the table of uses is wrong.
+    /// Creates the memory budgets of this plan. Their reserved amounts sum to less than the total budget, so this fails only
+    /// if the table that defines the budgets is wrong.
     pub fn budgets(&self) -> Result<Budgets, BudgetError> {
         Ok(self.memory()?.budgets)
     }
@@ -367,7 +374,8 @@ impl Layout {
         Memory::new(Budget::root("memory", self.plan.limit), pool, uses, HTTP_BYTES - STATUS_BYTES)
     }
 
-    /// Raises the limits of `memory` to those of this plan. `memory` must come from a smaller plan with the same features.
+    /// Raises the limits of the running server's memory budgets, `memory`, to those of this plan. They must come from a
+    /// smaller plan with the same features.
     pub(crate) fn enlarge(&self, memory: &Memory) {
         memory.root.raise_limit(self.plan.limit);
         memory.pool.allow_overhead(self.overhead_bytes());
@@ -375,7 +383,7 @@ impl Layout {
         self.uses().zip(&memory.uses).for_each(|(plan, budget)| budget.raise_limit(plan.limit_bytes));
     }
 
-    /// What may be resident without being allocated: fragmentation, stacks and static data.
+    /// The memory that may be resident without being allocated on the heap: fragmentation, stacks and static data.
     fn overhead_bytes(&self) -> u64 {
         self.plan.limit / FRAGMENTATION_DIVISOR + BASE_BYTES / 2
     }

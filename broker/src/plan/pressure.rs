@@ -15,7 +15,7 @@ fn borrowed(budget: &Budget) -> u64 {
 }
 
 impl Memory {
-    /// The bytes of the pool's state that are taken to be evictable.
+    /// The bytes of long-lived state in the shared memory pool that could be freed by eviction.
     fn evictable_bytes(&self) -> u64 {
         let ids = self.evictable_id_lease_bytes().min(borrowed(&self.groups));
         match self.eviction_is_exhausted.load(Ordering::Relaxed) {
@@ -30,7 +30,8 @@ impl Memory {
         self.evictable_id_bytes.load(Ordering::Relaxed) / 8 * 9
     }
 
-    /// The most that groups and transactional ids could hold after a failover, while all other state stays.
+    /// The most memory that groups and transactional ids could hold after a failover, assuming that all other state keeps
+    /// its memory.
     pub(crate) fn coordinator_capacity_bytes(&self) -> u64 {
         let pool = self.pool.report();
         let own = borrowed(&self.groups) + borrowed(&self.failover);
@@ -39,17 +40,19 @@ impl Memory {
         attainable.min(self.groups.limit() + self.failover.limit())
     }
 
-    /// The bytes of the pool that are given up when something else needs them.
+    /// The bytes of the shared memory pool that are freed on demand when something else needs them.
     pub(crate) fn reclaimable_bytes(&self) -> u64 {
         borrowed(&self.cache) + self.evictable_bytes()
     }
 
-    /// The used share of each limit at which new state is refused: `all` for the pool's, then each use's own.
+    /// For each memory limit at which new state is refused, the fraction that is in use: first that of the shared pool,
+    /// named `all`, then that of each budget.
     pub(crate) fn pressure(&self, layout: &Layout) -> Vec<(&'static str, f64)> {
         let ratio = |used: u64, limit: u64| used as f64 / limit.max(1) as f64;
         let pool = self.pool.report();
         let pinned = (pool.state_used + pool.fragmented).saturating_sub(self.evictable_bytes());
-        // Producer entries and fetch sessions are not refused at their own limits, but evicted or not created.
+        // Reaching the limit on producer entries or on fetch sessions refuses no request: entries are evicted, or no session
+        // is created.
         let is_evictable = |it: &Budget| [self.producers.name(), self.sessions.name()].contains(&it.name());
         let own = layout
             .uses()

@@ -21,7 +21,8 @@ impl Wake for Woken {
     }
 }
 
-/// A request that leases from budgets in the broker's order, and keeps each lease while it waits for the next.
+/// A simulated request that leases memory from budgets in the same order as the broker does, and keeps each lease while it
+/// waits for the next.
 struct Request {
     stages: Vec<(Budget, u64)>,
     held: Vec<Lease>,
@@ -54,7 +55,7 @@ impl Request {
         self.woken.0.load(Ordering::Relaxed)
     }
 
-    /// Takes one step. Returns whether the request has ended.
+    /// Advances the simulated request by one step. Returns whether the request has ended.
     fn step(&mut self) -> bool {
         let Some((budget, bytes)) = self.stages.get(self.held.len()) else { return true };
         if !self.woken.0.swap(false, Ordering::Relaxed) {

@@ -12,8 +12,8 @@ const PROBES_PER_THREAD: usize = 4;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct CallLimit {
     pub(crate) per_dir: usize,
-    /// The limit for all directories together. With several directories it is twice `per_dir`, so that one hung
-    /// directory leaves the others their full number.
+    /// The limit on concurrent disk calls for all log directories together. With several directories it is twice the limit
+    /// per directory, so that one hung directory leaves the others their full number.
     pub(crate) total: usize,
 }
 
@@ -27,7 +27,7 @@ pub(crate) struct ThreadPlan {
     pub(crate) inline: CallLimit,
     /// The limit on disk calls that run on a blocking thread.
     pub(crate) blocking: CallLimit,
-    /// The charge for the directory probes, in whole threads.
+    /// The memory for the threads that probe the log directories, expressed as a number of ordinary threads.
     pub(super) probes: usize,
 }
 
@@ -50,7 +50,7 @@ impl ThreadPlan {
         Self { runtime, cores, inline, blocking, probes }
     }
 
-    /// Whether threads stay free while all admitted disk calls hang.
+    /// Whether some threads remain available even if all disk calls that may run at once hang.
     pub(crate) fn has_spares(&self) -> bool {
         self.runtime.workers > self.inline.total
             && self.runtime.blocking >= self.blocking.total + BLOCKING_THREADS

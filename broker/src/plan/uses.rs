@@ -1,4 +1,4 @@
-//! The table of memory budgets: each one's reserve, and how much of the shared pool it may borrow.
+//! The table of memory budgets: how much memory is reserved for each, and how much of the shared pool it may borrow.
 
 use weir_budget::Lifetime::{self, Cache, State, Transient};
 
@@ -56,7 +56,7 @@ pub(crate) enum Feature {
     Remote,
     /// The number of directories in `log.dirs`. Without this feature it is 1.
     LogDirs(usize),
-    /// The terms of tiered storage that depend on the store and on the size of its cache.
+    /// The memory amounts for tiered storage that depend on the kind of remote store and on the size of its cache.
     RemoteStore {
         scheme: &'static str,
         store_bytes: u64,
@@ -69,7 +69,8 @@ pub(super) struct Row {
     pub(super) key: Use,
     pub(super) name: &'static str,
     pub(super) lifetime: Lifetime,
-    /// The reserve for budgets below 256 MiB. Larger budgets get a multiple.
+    /// The memory reserved for this budget, in KiB, if the server's total budget is below 256 MiB. With a larger total, a
+    /// multiple is reserved.
     pub(super) reserve_kib: u64,
     /// The most that this memory budget may borrow, in eighths of the shared pool.
     pub(super) pool_eighths: u64,

@@ -13,7 +13,7 @@ use std::sync::{Arc, OnceLock};
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
-/// Panics of this process since [`log_panics`].
+/// The number of panics in this process since [`log_panics`] installed the panic hook.
 static PANICS: AtomicU64 = AtomicU64::new(0);
 
 /// Installs a panic hook that counts each panic of the process, and writes it to the log instead of standard error.
@@ -76,7 +76,7 @@ impl Failure {
         }
     }
 
-    /// Runs a task; if it panics, the server has failed.
+    /// Runs an essential task, and marks the server as failed if the task panics.
     pub(crate) fn watch(
         self: &Arc<Self>,
         part: &'static str,

@@ -11,8 +11,8 @@ use tokio::time::{sleep, timeout};
 use weir_budget::{Budget, BudgetError, Holder, Lease};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// A request that holds this many bytes counts as a large holder. A Produce response of this size has about 2,000
-/// partitions.
+/// A request that holds this many bytes of memory counts as a large holder, which gives up sooner when it waits for more. A
+/// Produce response of this size has about 2,000 partitions.
 const LARGE_HOLDER_BYTES: u64 = 64 << 10;
 const LARGE_HOLDER_TIMEOUT: Duration = Duration::from_millis(500);
 const RETRY_EVERY: Duration = Duration::from_millis(50);
@@ -44,8 +44,9 @@ pub(crate) fn lease_with_timeout(
     lease_while_holding(budget, 0, bytes, holder)
 }
 
-/// As [`lease_with_timeout`], for a request that holds `held_bytes` of the budget. A large holder gives up soon while others
-/// wait, because each timeout frees only one of those that block each other.
+/// Leases more memory like [`lease_with_timeout`], for a request that already holds `held_bytes` of the budget. A request
+/// that holds much gives up soon while others wait, because each timeout ends only one of the requests that block each
+/// other.
 pub(crate) async fn lease_while_holding(
     budget: &Budget,
     held_bytes: u64,

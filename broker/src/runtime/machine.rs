@@ -80,7 +80,8 @@ fn missing_mount_in(fstab: &str, mounted: &str, path: &Path) -> Option<PathBuf> 
         .find(|point| !mounted.contains(point))
 }
 
-/// Decodes a path from either table, in which a field separator is written as `\\` and three octal digits.
+/// Decodes a path from `/etc/fstab` or the kernel's mount table, in which a field separator is written as `\\` and three
+/// octal digits.
 fn unescaped(field: &str) -> PathBuf {
     let mut path = String::new();
     let mut rest = field;

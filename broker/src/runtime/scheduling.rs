@@ -66,7 +66,7 @@ pub(crate) fn release_lifo_slot() {
 }
 
 pin_project_lite::pin_project! {
-    /// A task that notes the yields which Tokio's cooperative budget forces.
+    /// A task wrapper that tells the watchdog when Tokio's cooperative scheduling forces the task to yield.
     pub(super) struct Watched<F> {
         #[pin]
         future: F,
@@ -287,7 +287,8 @@ mod tests {
         // Wait until all workers are idle, because one that is about to poll the sockets would poll them again.
         std::thread::sleep(Duration::from_millis(200));
         peers[0].write_all(&[1]).unwrap();
-        // Alone on the socket's worker: nothing else makes the runtime wake another one.
+        // The blocking task is alone on the worker that polled the socket, so nothing else makes the runtime wake another
+        // worker.
         stuck.recv_timeout(TIMEOUT).unwrap();
         peers[1].set_read_timeout(Some(TIMEOUT)).unwrap();
         for byte in 0..100 {

@@ -76,7 +76,7 @@ impl Authorizer {
         }
     }
 
-    /// What the peer of `connection` may do now.
+    /// Returns the permissions that the client of `connection` has under the current ACLs.
     pub(crate) fn access(&self, connection: &ConnectionState, api: ApiKey) -> Access {
         Access(self.0.as_ref().and_then(|policy| {
             let (policy, principal) = (policy.load_full(), connection.principal());
@@ -136,8 +136,8 @@ impl Client {
     }
 }
 
-/// What one client may do, by a snapshot of the ACLs: the same question always gets the same result, so a response can be
-/// encoded twice. Drop it before a long wait. Empty for a super user and without an authorizer.
+/// The permissions of one client, from a snapshot of the ACLs. The same check always gets the same result, so a response can
+/// be encoded twice. Drop it before a long wait. It holds no snapshot for a super user, or without an authorizer.
 #[derive(Clone)]
 #[must_use]
 pub(crate) struct Access(Option<Client>);
@@ -162,7 +162,8 @@ impl Access {
         self.0.as_ref().is_none_or(|client| client.allows(operation, resource))
     }
 
-    /// Audits the denials among `resources` once, for a response whose encoder asks [`Access::allows`].
+    /// Writes each denied resource among `resources` to the audit log once. This is for responses whose encoder checks
+    /// access with [`Access::allows`], which logs nothing.
     pub(crate) async fn audit<'a>(
         &self,
         operation: Operation,
@@ -179,7 +180,8 @@ impl Access {
 
     /// Whether the client may do `operation` on at least one topic.
     pub(crate) fn allows_on_some_topic(&self, operation: Operation) -> bool {
-        // Kafka checks this topic name first, which decides the result if `allow.everyone.if.no.acl.found` is set.
+        // Kafka first authorizes this hard-coded topic name, and that check decides the result if
+        // `allow.everyone.if.no.acl.found` is set.
         self.0.as_ref().is_none_or(|client| {
             client.allows(operation, Resource::Topic("hardcode"))
                 || client.policy.acls.allows_on_some_topic(client.requester(), operation)

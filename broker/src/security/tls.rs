@@ -216,7 +216,7 @@ impl Tls {
         self.listeners.iter().flatten()
     }
 
-    /// The budget of the listener's sessions; `None` for a listener without TLS.
+    /// The memory budget for the listener's TLS sessions, or `None` for a listener without TLS.
     pub(crate) fn sessions_of(&self, listener: usize) -> Option<&Budget> {
         self.listeners.get(listener)?.as_ref().map(|_| &self.budgets.sessions)
     }
@@ -245,7 +245,8 @@ impl Tls {
         }
     }
 
-    /// Refuses a dynamic change from `current` to `proposed` that would not load. It blocks.
+    /// Refuses a dynamic config change from `current` to `proposed` if the resulting TLS configuration would not load. It
+    /// blocks.
     pub(crate) fn check_change(&self, current: &BrokerConfig, proposed: &BrokerConfig) -> Result<(), String> {
         for it in self.listeners() {
             let source = source_of(proposed, &it.listener);
@@ -343,7 +344,8 @@ mod tests {
 
     #[test]
     fn a_handshake_before_its_admission_fits_in_the_buffer_that_its_connection_does_not_use_yet() {
-        /// The memory for a handshake's entry in the acceptor's half-full tree.
+        /// The memory for a TLS handshake's entry in the acceptor's tree of handshakes, assuming that the tree's nodes are
+        /// half full.
         const ENTRY_BYTES: usize = 96;
         let future = size_of_handshake(Tls::handshake);
         assert!(future + ENTRY_BYTES <= weir_net::SMALL_BYTES, "{future}");

@@ -24,7 +24,7 @@ const IDLE_DIVISOR: u64 = 10;
 const IDLE_SEARCH_EVERY: Duration = Duration::from_millis(250);
 /// The memory that a connection may still need after it is accepted: its TLS session, certificates and principal.
 const LOGIN_BYTES: u64 = 16 * 1024;
-/// The most connections that are closed for one connection's login.
+/// The most existing connections that are closed to free memory for one new connection's TLS session and login.
 const MAX_DISPLACED_PER_LOGIN: usize = 4;
 
 const RATE: Key<i32> = keys::MAX_CONNECTION_CREATION_RATE;

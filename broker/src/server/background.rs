@@ -26,12 +26,13 @@ const REAP_EVERY: Duration = Duration::from_millis(250);
 const RECLAIM_EVERY: Duration = Duration::from_millis(500);
 /// How often unused pooled buffers are freed.
 const TRIM_EVERY: Duration = Duration::from_secs(5);
-/// The length of one measuring interval. Quantiles of request times cover the last one to two intervals.
+/// The length of one interval over which request times are measured. Their quantiles cover the last one to two intervals.
 const METRICS_WINDOW: Duration = Duration::from_secs(60);
 /// How often log maintenance runs.
 const LOGS_EVERY: Duration = Duration::from_millis(500);
 
-/// While a disk is nearly full, retention runs this often. It also pauses for this multiple of the time that it took.
+/// While a disk is nearly full, retention runs at this interval. After each run it also pauses for a multiple of the time
+/// that the run took.
 const URGENT_RETENTION_EVERY: (Duration, u32) = (Duration::from_secs(1), 10);
 
 /// How often the disk usage of the `-stray` partition directories is measured.

@@ -36,7 +36,8 @@ fn ceiling_bytes() -> u64 {
     machine::memory_limit().map_or(u64::MAX, |limit| limit.bytes)
 }
 
-/// The plan to start with: that of the properties, raised as it was when the broker last ran. `config` has no dynamic values.
+/// The memory plan to use at startup: that of the broker properties, with the budget raised as it was when the broker last
+/// ran. `config` has no dynamic values.
 pub(super) fn startup_plan(config: &BrokerConfig) -> Result<Layout, PlanError> {
     let is_ignored =
         config.get(keys::DYNAMIC_CONFIG_IGNORE).iter().any(|it| it == keys::MEMORY_BUDGET_BYTES.name);
@@ -44,7 +45,7 @@ pub(super) fn startup_plan(config: &BrokerConfig) -> Result<Layout, PlanError> {
     raised_plan(config, raised.unwrap_or(0))
 }
 
-/// `config` with the defaults and the bounds of dynamic values that follow from `layout`.
+/// Returns `config` with the defaults, and the upper bounds for dynamic configs, that follow from the memory plan `layout`.
 pub(super) fn with_limits(config: &BrokerConfig, layout: &Layout) -> BrokerConfig {
     let limits = layout.limits().map(|(name, limit)| (name, i64::try_from(limit).unwrap_or(i64::MAX)));
     let mut ceilings = config.ceilings();
@@ -56,7 +57,8 @@ pub(super) fn with_limits(config: &BrokerConfig, layout: &Layout) -> BrokerConfi
 }
 
 impl Broker {
-    /// Applies the budget of `config`, which has the newest dynamic values. Returns `config` with the limits that follow.
+    /// Applies the `memory.budget.bytes` of `config`, which has the newest dynamic configs. Returns `config` with the limits
+    /// that follow from that budget.
     pub(super) fn follow_budget(&self, config: BrokerConfig) -> BrokerConfig {
         let (wanted, running) = (config.memory_budget_bytes(), self.layout().plan.limit);
         let configured = self.node.static_config.memory_budget_bytes();

@@ -12,7 +12,7 @@ use crate::plan::ChildPlan;
 
 const MIB: u64 = 1 << 20;
 
-/// A plug-in's settings have no types, so secrets are recognized by their names.
+/// The storage plug-in's settings have no declared types, so secret settings are recognized by their names.
 const SECRET_WORDS: [&str; 15] = [
     "password",
     "secret",
@@ -43,8 +43,8 @@ fn heap(config: &BrokerConfig, program: Program) -> (u64, &'static str) {
     )
 }
 
-/// The heap for the buffers of all concurrent calls. The sizes and the settings that raise them are those of Aiven's
-/// plug-in; without such settings the result is the property's default.
+/// The JVM heap that the storage plug-in needs for the buffers of all concurrent calls. The sizes, and the settings that
+/// raise them, are those of Aiven's plug-in; without such settings the result is the default heap size.
 fn plugin_heap_bytes(settings: &BTreeMap<String, String>) -> u64 {
     /// The heap for class data, the store's client, and the caches of manifests and indexes.
     const BASE_BYTES: u64 = 64 * MIB;
@@ -59,7 +59,8 @@ fn plugin_heap_bytes(settings: &BTreeMap<String, String>) -> u64 {
     };
     let chunk = size("chunk.size").max(4 * MIB);
     let upload_buffer = UPLOAD_BUFFERS.into_iter().map(size).fold(25 * MIB, u64::max);
-    // A client may copy its buffer, and compression and encryption each copy a chunk.
+    // Allow for copies of each buffer: the remote store's client may copy its buffer, and compression and encryption each
+    // copy a chunk.
     let copy = 2 * (upload_buffer + chunk);
     let read = size("fetch.chunk.cache.prefetch.max.size").max(4 * chunk);
     let is_on_heap = settings.get("fetch.chunk.cache.class").is_some_and(|it| it.contains("Memory"));

@@ -58,7 +58,7 @@ fn audit(denial: &Denial<'_>) {
     }
 }
 
-/// Returns once the controller listens. `None` on any other kind of node.
+/// Starts the controller process of a combined node, and returns once it listens. Returns `None` on any other kind of node.
 pub(super) async fn start_controller(
     config: &BrokerConfig,
     logs: &LogManager,

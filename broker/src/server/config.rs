@@ -22,7 +22,7 @@ pub fn plan_of(config: &BrokerConfig) -> Result<Layout, PlanError> {
     raised_plan(config, 0)
 }
 
-/// Like [`plan_of`], with the budget raised to `raised_bytes` if that is more.
+/// Computes the memory plan like [`plan_of`], with the total budget raised to `raised_bytes` if that is more.
 pub(super) fn raised_plan(config: &BrokerConfig, raised_bytes: u64) -> Result<Layout, PlanError> {
     let inputs = PlanInputs {
         budget_bytes: config.memory_budget_bytes(),
@@ -105,7 +105,7 @@ pub(super) fn log_manager_config(
     }
 }
 
-/// The limits of connections as the properties have them now, within what the plan charges.
+/// The connection limits from the current broker properties, capped at what the memory plan provides for.
 pub(crate) fn connection_limits(config: &BrokerConfig, layout: &Layout) -> ConnectionLimits {
     let planned = u32::try_from(layout.counts.connections).unwrap_or(u32::MAX);
     let wanted = u32::try_from(config.get(keys::MAX_CONNECTIONS)).unwrap_or(0);
@@ -153,7 +153,8 @@ pub(super) fn group_config(config: &BrokerConfig, layout: &Layout) -> GroupConfi
         offset_metadata_max_bytes: config.get(keys::OFFSET_METADATA_MAX_BYTES).max(0) as usize,
         offsets_retention_ms: i64::from(config.get(keys::OFFSETS_RETENTION_MINUTES)) * 60_000,
         offsets_retention_check_interval_ms: config.get(keys::OFFSETS_RETENTION_CHECK_INTERVAL_MS),
-        // The coordinator builds its batches in memory. The offsets topic's limit applies too.
+        // The group coordinator builds its batches in memory, so their size is limited by the size of the memory pool. The
+        // offsets topic's own limit applies too.
         max_append_bytes: (layout.pool_bytes as usize / 8).max(2 << 20),
         ..GroupConfig::default()
     }

@@ -1,4 +1,5 @@
-//! Marks the log directories of `cordoned.log.dirs`. New logs, moves and a member's heartbeats read the marks.
+//! Marks the log directories in `cordoned.log.dirs` as cordoned. Log creation, replica moves and broker heartbeats read that
+//! mark.
 
 use std::path::Path;
 

@@ -43,7 +43,8 @@ impl Descriptors {
             return Err(ServerError::TooFewDescriptors { limit, least: MIN_DESCRIPTORS });
         }
         let reserved = RESERVED_DESCRIPTORS.min(limit / 4);
-        // Spools get a quarter of the reserve, and more where descriptors are plentiful.
+        // Spool files, which hold large batches while they are received, get a quarter of the file descriptors that are set
+        // aside from connections and segments, and more if descriptors are plentiful.
         let extra_spools = (limit.saturating_sub(4096) / 8).min(4096);
         let (spools, reserved) = (reserved / 4 + extra_spools, reserved + extra_spools);
         let files =
@@ -62,7 +63,8 @@ impl Descriptors {
         Ok(Self { files, connections, for_connections, spools })
     }
 
-    /// The size of the file cache. Unsent responses can keep as many evicted files open again, and a fraction more.
+    /// The number of log files that the file cache keeps open. Unsent responses can keep the same number of evicted files
+    /// open, and a fraction more.
     pub(super) fn cached_files(&self) -> u64 {
         let divisor = EVICTED_FILES_DIVISOR as u64;
         (self.files * divisor / (2 * divisor + 1)).max(MIN_FILES)

@@ -23,9 +23,10 @@ use crate::cluster::{Assignment, random_uuid};
 use crate::runtime::machine;
 use crate::runtime::now_ms;
 
-/// The number of partitions of a missing directory that are named. The rest are only counted.
+/// The number of partitions of a missing log directory that a message lists by name. The rest are only counted.
 const MAX_NAMED: usize = 5;
-/// A key that stays in `meta.properties` until [`confirm_format`] has passed.
+/// The key in `meta.properties` that marks a newly formatted directory until [`confirm_format`] has checked it against the
+/// cluster.
 const UNCONFIRMED: &str = "weir.format.unconfirmed";
 
 /// The cluster that the log directories belong to.
@@ -90,7 +91,8 @@ pub(crate) fn identify(logs: &LogManager, config: &BrokerConfig) -> Result<Ident
     identify_as(logs, config, configured.as_deref().map(|id| (id, "the property cluster.id names")))
 }
 
-/// As [`identify`]. `expected` is the id that the cluster must have, with its source for the error message.
+/// Identifies the log directories as [`identify`] does. `expected` is the id that the cluster must have, with its source for
+/// the error message.
 pub(super) fn identify_as(
     logs: &LogManager,
     config: &BrokerConfig,
@@ -337,7 +339,8 @@ pub(crate) fn settle(
     let is_reported = |id: &Uuid| config.is_cluster_member() && *id == directory_id::LOST && gone.is_empty();
     for (id, (count, names)) in &missing {
         if is_reported(id) {
-            // These replicas matter only if there is an unformatted directory, whose offline reason names them.
+            // Replicas that were reported as offline matter only if a log directory is unformatted; the reason why that
+            // directory stays offline then names them.
             continue;
         }
         if is_replaced {
@@ -383,7 +386,7 @@ pub(crate) fn settle(
                 .and_then(|()| format(dir, &identity.cluster_id, config, BTreeMap::new()))
             {
                 Ok(()) => tracing::info!(dir = %dir.path().display(), "formatted a new log directory"),
-                // As with an existing directory that cannot be used, the other directories keep serving.
+                // If a new log directory cannot be created, it goes offline and the other directories keep serving.
                 Err(error @ (ServerError::Storage(StorageError::Io { .. }) | ServerError::System { .. })) => {
                     dir.mark_offline(error.to_string())
                 }

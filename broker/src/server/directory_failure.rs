@@ -15,7 +15,8 @@ use crate::cluster::directory_assignments;
 use crate::cluster::member::Member;
 
 const CHECK_EVERY: Duration = Duration::from_millis(250);
-/// Write errors that last this long fail a directory. Shorter ones, such as a full disk that retention frees, do not.
+/// Write errors that last this long mark a log directory as failed. Shorter ones, such as a full disk that retention frees,
+/// do not.
 const FAIL_AFTER: Duration = Duration::from_secs(5);
 /// Write errors less than this far apart count as one lasting failure, because a full disk passes a log's probe and fails
 /// its next append.
@@ -24,14 +25,14 @@ const MAX_GAP: Duration = Duration::from_secs(3);
 /// What is known about the health of one log directory.
 #[derive(Clone, Debug, Default)]
 struct Health {
-    /// When the current run of errors was first and last seen.
+    /// When the log directory's current series of errors was first and last seen.
     errors: Option<(Instant, Instant)>,
     failed_opens: u64,
     is_retired: bool,
 }
 
 impl Health {
-    /// Notes an error. Returns whether the directory has failed.
+    /// Records a write error in a log directory. Returns whether the directory now counts as failed.
     fn note_error(&mut self, now: Instant) -> bool {
         let first = self.errors.filter(|(_, last)| now - *last <= MAX_GAP).map_or(now, |(first, _)| first);
         self.errors = Some((first, now));
@@ -39,7 +40,8 @@ impl Health {
     }
 }
 
-/// Reports where replicas are and watches the directories until it is aborted.
+/// Reports the log directory of each replica to the controller, and watches the directories for failures, until the task is
+/// aborted.
 pub(super) async fn run(broker: Arc<Broker>, member: Arc<Member>) {
     let assignments = directory_assignments::run(
         &member,
@@ -73,8 +75,8 @@ async fn watch(broker: &Arc<Broker>, member: &Arc<Member>) {
     }
 }
 
-/// Retires a directory, with a timeout. Retiring waits for the publisher, and if the publisher hangs in that directory,
-/// this broker would continue with stale metadata.
+/// Takes a failed log directory out of service, with a timeout. That waits for the thread that applies metadata changes, and
+/// if that thread hangs in the failed directory, this broker would continue with stale metadata.
 async fn retire_in_time(broker: &Arc<Broker>, member: &Arc<Member>, dir: &Arc<LogDir>) {
     let timeout =
         Duration::from_millis(broker.config.load().get(keys::LOG_DIR_FAILURE_TIMEOUT_MS).max(0) as u64);
@@ -100,7 +102,8 @@ fn has_read_only_log(broker: &Broker, dir: &Arc<LogDir>) -> bool {
         let state = image.topics().by_name(name.topic()).and_then(|it| it.partition(name.partition()));
         state.is_some_and(|state| state.leader == broker.node.id && state.isr.len() > 1)
     };
-    // Nothing could free the space of a failed directory. A full one is therefore given up only to move a leadership.
+    // A full log directory is marked as failed only if that lets a partition's leadership move, because nothing could free
+    // its space afterwards.
     is_affected(&broker.metadata.log)
         || broker
             .replicas

@@ -34,10 +34,10 @@ pub enum ServerError {
     /// Startup was ended on request while it waited for the controllers.
     #[error("startup was interrupted")]
     Interrupted,
-    /// Tiered storage is misconfigured, or the directory has remote segments that could not be read.
+    /// Tiered storage is misconfigured, or a log directory has remote segments that could not be read.
     #[error("{0}")]
     RemoteStorage(String),
-    /// The directory belongs to another node, another cluster, or newer software.
+    /// A log directory belongs to another node or another cluster, or was written by newer software.
     #[error("{0}")]
     Identity(String),
     /// The metadata on disk exceeds a configured limit.
@@ -60,7 +60,7 @@ pub enum ServerError {
     TooFewDescriptors {
         /// The process's current limit on file descriptors.
         limit: u64,
-        /// The smallest limit with which the server starts.
+        /// The smallest file descriptor limit with which the server starts.
         least: u64,
     },
     /// A listener cannot be opened.

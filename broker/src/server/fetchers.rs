@@ -51,7 +51,7 @@ impl MemberRole {
     }
 }
 
-/// The fetchers' view of what changes while they run.
+/// Gives the replica fetchers access to the broker state that changes while they run.
 struct Current {
     broker: Arc<Broker>,
     member: Arc<MemberRole>,

@@ -42,7 +42,7 @@ impl Probe {
         Ok(Self { begin, ended, is_running: false, age: Duration::ZERO })
     }
 
-    /// Returns for how long the disk has not responded.
+    /// Returns for how long the log directory's disk has not responded to its probe.
     fn tick(&mut self) -> Duration {
         self.age += TICK;
         self.is_running &= self.ended.try_recv().is_err();
@@ -91,8 +91,8 @@ pub(super) async fn watch(broker: Arc<Broker>, mut probes: Vec<Probe>) {
     }
 }
 
-/// Waits for `round`, which works on all directories, until one of them becomes hung. The round may be stuck there, and
-/// the next one skips that directory.
+/// Waits for `round`, a pass of log maintenance over all log directories, but stops waiting if one of them becomes hung. The
+/// pass may be stuck there, and the next one skips that directory.
 pub(super) async fn unless_one_hangs<T>(broker: &Broker, round: impl Future<Output = T>) -> Option<T> {
     let (mut round, before) = (std::pin::pin!(round), broker.replicas.disks.hung_count());
     while broker.replicas.disks.hung_count() <= before

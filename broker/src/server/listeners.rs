@@ -81,7 +81,8 @@ pub(super) async fn start_http(
 pub(super) enum HeldListener {
     /// The listener is bound but does not accept yet, so new connections wait in the kernel's backlog.
     Queueing(TcpListener),
-    /// A task closes new connections, so that clients try another broker at once, until the sender is dropped.
+    /// A task closes each new connection, so that clients try another broker at once. The task ends when this channel sender
+    /// is dropped.
     Refusing(oneshot::Sender<()>, JoinHandle<TcpListener>),
 }
 

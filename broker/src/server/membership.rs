@@ -29,7 +29,7 @@ pub(super) fn descriptors(config: &BrokerConfig, limit: u64) -> u64 {
     if config.is_cluster_member() { (limit / 16).min(4096) } else { 0 }
 }
 
-/// Ends the member's threads when it is dropped.
+/// A guard that stops the cluster member's threads when it is dropped.
 pub(super) struct Membership(Arc<Member>);
 
 impl std::ops::Deref for Membership {
@@ -96,7 +96,7 @@ impl Joining {
         Ok((Self { membership, image, log }, identity))
     }
 
-    /// Returns once the image has the registration.
+    /// Registers this broker with the controller, and returns once the metadata image contains the registration.
     pub(super) async fn register(
         &mut self,
         config: &BrokerConfig,
@@ -122,7 +122,7 @@ impl Joining {
         };
         let member = Arc::clone(&self.membership);
         member.spawn("weir-heartbeat", move |member| registration.run(member)).map_err(no_thread)?;
-        // Drop the old image, or it would keep a copy of whatever changes meanwhile.
+        // Drop the old metadata image, or it would keep a copy of all metadata that changes meanwhile.
         self.image = MetadataImage::empty();
         // Find the registration by its broker epoch. That epoch is not always the registration record's offset, because a
         // dynamic quorum may put a control record there.
@@ -210,7 +210,7 @@ async fn wait_until_caught_up(member: &Member, config: &BrokerConfig) -> Result<
     }
 }
 
-/// Asks to be unfenced, and waits until the published metadata says so.
+/// Asks the controller to unfence this broker, and waits until the published metadata shows it as unfenced.
 pub(super) async fn unfence(broker: &Broker, member: &Member) -> Result<(), ServerError> {
     member.enter(Phase::Running);
     member.wait_for(|_| !member.is_fenced(&broker.image())).await.map(drop).map_err(ServerError::Cluster)

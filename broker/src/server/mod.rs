@@ -150,7 +150,8 @@ impl Server {
         // Stop the children last: the controlled shutdown may need this node's controller, which also holds a directory's
         // lock.
         broker.children().for_each(Supervisor::stop);
-        // Report this error first, because a failed directory also keeps logs from being closed.
+        // Report the cluster membership error before any error from closing the logs, because a failed log directory causes
+        // both.
         if let Some(reason) = member.and_then(|member| member.status().failure) {
             return Err(ServerError::Cluster(reason));
         }

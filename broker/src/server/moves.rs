@@ -33,7 +33,7 @@ pub(super) async fn run(broker: Arc<Broker>) {
             while let Some(planned) = next(&own).filter(|_| !is_stopping(&own)) {
                 move_one(&own, &planned, &quota);
             }
-            // The send may fail, because during shutdown nobody waits for the result.
+            // Sending the result of the replica move may fail, because during shutdown nobody waits for it.
             let _ = done.send(());
         });
         match spawned {

@@ -50,7 +50,7 @@ pub(super) fn replica_limits(config: &BrokerConfig, image: &MetadataImage) -> Li
 }
 
 impl Broker {
-    /// Whether a cluster member may open the log of `name`, for which it then has the memory.
+    /// Whether a cluster member may open the log of the partition `name`. If so, the memory for that log has been reserved.
     pub(super) fn admit_replica(
         &self,
         member: &MemberRole,
@@ -78,7 +78,8 @@ impl Broker {
         }
         let recorded = state.directory_of(node_id);
         let directory = match self.replicas.logs.get(&TopicPartition::new(Arc::clone(&topic.name), index)) {
-            // A directory that has failed is reported by the heartbeats.
+            // A replica in a failed log directory needs no report of its own, because the broker's heartbeats report the
+            // directory.
             Some(log) => {
                 // The controller holds a leader election with each directory assignment, but bases it on the directory that
                 // the replica had before.
@@ -105,7 +106,8 @@ impl Broker {
         if !self.metadata.has_offline_replicas.load(Ordering::Acquire) {
             return;
         }
-        // The publisher may be waiting for a hung directory, and retention must not wait with it.
+        // Wait only briefly for the lock on metadata changes: its holder may be waiting for a hung log directory, and
+        // retention must not be blocked by that.
         let Some(_turn) = self.metadata.apply_lock.try_lock_for(Duration::from_secs(1)) else { return };
         self.metadata.has_offline_replicas.store(false, Ordering::Release);
         let (image, topics) = (self.image(), self.replicas.topics.all());

@@ -17,7 +17,7 @@ use crate::cluster::quorum::{StoredQuorum, stored_quorum};
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 const LOOKUP_BACKOFF: Duration = Duration::from_millis(250);
 
-/// What the machine knows of names and addresses.
+/// The machine's host name and name resolution, as the quorum checks use them.
 struct Host<'a> {
     name: &'a str,
     resolve: &'a dyn Fn(&str) -> Vec<IpAddr>,
@@ -43,7 +43,8 @@ fn check_server(
     host: &Host<'_>,
     timeout: Duration,
 ) -> Result<(), String> {
-    // As in Kafka, an existing quorum decides. A change in DNS must not keep its only voter from restarting.
+    // As in Kafka, a quorum that is already established on disk takes precedence over the properties. A change in DNS must
+    // not keep its only voter from restarting.
     if stored == StoredQuorum::Established {
         if is_this_node(server, host) != Some(true) {
             warn_of(server);
@@ -73,7 +74,7 @@ fn warn_of(server: &UnidentifiedServer) {
     );
 }
 
-/// As [`check`] for the takeover report, without a name lookup.
+/// Checks the node's quorum settings like [`check`], but for the takeover report and without a DNS lookup.
 pub(super) fn report(config: &BrokerConfig, report: &mut Report) {
     match (check_directory(config), unidentified_server(config)) {
         (Err(reason), _) => report.blockers.push(Finding::new("quorum", reason)),
@@ -103,7 +104,7 @@ fn check_directory(config: &BrokerConfig) -> Result<StoredQuorum, String> {
     }
 }
 
-/// Whether one name is the other, or the other with further labels.
+/// Whether two host names are equal, or one is the other followed by further DNS labels.
 fn is_same_name(first: &str, second: &str) -> bool {
     first.split('.').zip(second.split('.')).all(|(first, second)| first.eq_ignore_ascii_case(second))
 }

@@ -1,4 +1,5 @@
-//! Frees memory before it runs out: idle state in the pool, and the kernel's socket queues.
+//! Frees memory before it runs out, by evicting idle state from the shared memory pool and by limiting the kernel's socket
+//! queues.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -13,14 +14,14 @@ use crate::runtime::task::block_in_place;
 
 /// A producer that has been idle this long has no retry left with the default delivery timeout of Java or librdkafka.
 const PRODUCER_IDLE_MS: i64 = 5 * 60 * 1000;
-/// A connection that made progress more recently is never closed for its socket queues.
+/// A connection that has made progress within this time is never closed to free the memory of its socket queues.
 const STALLED: Duration = Duration::from_secs(1);
 const EVICT_IDS_EVERY: Duration = Duration::from_millis(250);
 /// Reclaiming group memory visits all groups, so it then pauses for this multiple of the time that it took.
 const RECLAIM_GROUPS_EVERY: (Duration, u32) = (Duration::from_secs(2), 50);
 const REPORT_GROUPS_EVERY: Duration = Duration::from_secs(60);
 
-/// Evicts idle fetch sessions and producers while less than a quarter of the pool's state limit is free.
+/// Evicts idle fetch sessions and producers while less than a quarter of the memory that long-lived state may use is free.
 pub(super) fn reclaim_idle_state(broker: &Broker) {
     let pool = broker.memory.budgets.pool.report();
     if pool.fragmented > 0 {
@@ -61,7 +62,8 @@ pub(super) async fn reclaim_coordinator_state(broker: Arc<Broker>) {
     }
 }
 
-/// Rebalances the socket buffers. If the queues still exceed their total, closes the stalled connections that hold most.
+/// Redistributes the kernel's socket buffer memory among connections. If the socket queues still exceed their total limit,
+/// closes the stalled connections that hold the most.
 pub(super) fn limit_socket_buffers(broker: &Broker) {
     let connections = broker.network.registry.states();
     let must_measure = broker.network.socket_buffers.is_overcommitted(connections.len());

@@ -30,7 +30,7 @@ use crate::runtime::now_ms;
 use crate::telemetry::audit::Caller;
 use crate::telemetry::quorum::ControllerMetrics;
 
-/// Partitions whose directories are noted by one batch of records.
+/// The most partitions whose log directory assignments are recorded in one batch of metadata records.
 const ASSIGNED_AT_ONCE: usize = 500;
 
 /// Publishes what a standalone server's controller commits.
@@ -92,7 +92,7 @@ impl Publisher for ServerPublisher {
 }
 
 impl Broker {
-    /// Follows the metadata from `old` to `new`; returns the difference.
+    /// Applies the change from the metadata image `old` to `new` to this broker, and returns the difference between them.
     pub(crate) fn follow(&self, old: &MetadataImage, new: &MetadataImage) -> MetadataDelta {
         let _turn = self.metadata.apply_lock.lock();
         let delta = MetadataDelta::between(old, new);
@@ -105,7 +105,8 @@ impl Broker {
         let reads_references = new.configs().has_broker_records_since(old.configs())
             && self.config.load().has_dynamic_references();
         if delta.is_empty() && !has_new_release && !reads_references {
-            // An idle controller writes a no-op record twice a second; responses in progress stay valid.
+            // An idle controller writes a no-op record twice a second. Such a record changes no metadata, so responses in
+            // progress stay valid.
             self.metadata.image.store(Arc::new(new.clone()));
             return delta;
         }
@@ -179,7 +180,7 @@ impl Broker {
         let (config, notes) =
             self.config.load().with_dynamic(&configs.broker_default(), &configs.broker(self.node.id));
         for note in notes {
-            // The logged text may repeat a config value that a client wrote.
+            // Remove control characters before logging a config warning, because it may repeat a value that a client wrote.
             tracing::warn!(property = note.property, "{}", note.text.replace(char::is_control, " "));
         }
         release::warn_of_broker(&config);
@@ -250,7 +251,8 @@ impl Broker {
         if let Role::Member(member) = &self.role {
             member.replica_charge.lock().forget(&name);
         }
-        // The next startup finds that the metadata no longer has the partition.
+        // Do not touch the files of a deleted partition in a hung, offline log directory. The next startup finds that the
+        // metadata no longer has the partition.
         if partition.is_none()
             && self
                 .replicas
@@ -323,7 +325,8 @@ impl Broker {
         }
     }
 
-    /// Ends both roles of the replicas in a failed directory, and returns their number. Their files stay as they are.
+    /// Stops the replicas in a failed log directory from leading and following, and returns their number. Their files stay
+    /// as they are.
     pub(super) fn stop_replicas_in(&self, dir: &Arc<LogDir>) -> usize {
         let _turn = self.metadata.apply_lock.lock();
         let mut count = 0;

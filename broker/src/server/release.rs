@@ -46,7 +46,7 @@ pub(super) fn configure(config: &BrokerConfig, image: &MetadataImage) -> Result<
     }
 }
 
-/// As [`configure`], at startup.
+/// Adapts the configuration to the Kafka release that the node follows, as [`configure`] does, at startup.
 pub(super) fn adopt(config: BrokerConfig, image: &MetadataImage) -> Result<BrokerConfig, ServerError> {
     let config = configure(&config, image).map_err(ServerError::Identity)?;
     if config.release() == Release::Kafka3_9 {

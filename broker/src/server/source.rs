@@ -1,4 +1,5 @@
-//! Where the metadata comes from: the controller in this process, or a cluster's. All else in startup is the same for both.
+//! The source of cluster metadata: the controller in this process, or a cluster's controllers. The rest of startup is the
+//! same for both.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -145,11 +146,12 @@ impl MetadataSource {
 }
 
 impl PendingSource {
-    /// Starts the thread that publishes what follows [`Registered::image`], which `broker` must have.
+    /// Starts the thread that applies the metadata changes after [`Registered::image`] to `broker`, which must already have
+    /// applied that image.
     pub(super) fn run(self, broker: &Arc<Broker>) -> Result<RunningSource, ServerError> {
         match self {
             Self::Standalone { role, log, queue, charge } => {
-                // The startup survey of transactions treats every one without a local coordinator as abandoned, which is
+                // The startup scan for open transactions treats each one without a local coordinator as abandoned, which is
                 // true only on a standalone server.
                 broker.coordinators.transactions.survey(&broker.replicas.topics);
                 let policy = SnapshotPolicy::of(&broker.config.load());
@@ -169,7 +171,7 @@ impl PendingSource {
 }
 
 impl RunningSource {
-    /// Stops the source. Nothing is published or written to the metadata log afterwards.
+    /// Stops the source of cluster metadata. Nothing is published or written to the metadata log afterwards.
     pub(super) async fn stop(self, node_id: i32) {
         match self {
             Self::Standalone(role, thread) => {

@@ -15,7 +15,7 @@ use crate::cluster::random_uuid;
 use crate::plan::Layout;
 use crate::runtime::now_ms;
 
-/// Refuses to start with more than the plan allows.
+/// Refuses startup if the stored metadata exceeds a limit of the memory plan.
 pub(super) fn check_fits(
     layout: &Layout,
     image: &MetadataImage,
@@ -105,7 +105,8 @@ pub(super) fn lead(
     };
     log.lead(node_id, voter.as_ref(), now_ms())?;
     let mut records = activation_records(log.replay(), &bootstrap);
-    // Kafka 4.4 formats into the snapshot at offset 0, and ignores that once the log has records.
+    // Kafka 4.4's storage tool writes the bootstrap records into the snapshot at offset 0, and Kafka ignores that snapshot
+    // once the metadata log has records.
     if log.lacks_bootstrap() && !log.image().is_empty() {
         records.extend(super::bootstrap::records_of(log.image()));
     }

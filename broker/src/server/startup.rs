@@ -76,8 +76,8 @@ impl Server {
 
 /// The startup phase in which memory and file descriptors have been divided. Nothing is locked or written yet.
 struct Planned {
-    /// The configuration, with the defaults that follow from the plan. Reading the metadata adds the Kafka release and the
-    /// check of TLS changes.
+    /// The configuration, with the defaults that follow from the memory plan. Once the metadata is read, it also names the
+    /// Kafka release to follow and validates dynamic TLS changes.
     config: BrokerConfig,
     static_config: BrokerConfig,
     descriptors: Descriptors,
@@ -103,8 +103,8 @@ struct Locked {
     planned: Planned,
 }
 
-/// The metadata is read, and the key stores and the remote store are checked against it. No partition and no
-/// clean-shutdown marker has changed.
+/// The startup phase in which the metadata has been read, and the key stores and the remote store have been checked against
+/// it. No partition and no clean-shutdown marker has changed.
 struct Checked {
     source: MetadataSource,
     identity: Identity,
@@ -348,8 +348,8 @@ impl Assembled {
         let Self { idle, image } = self;
         let broker = &idle.broker;
         broker.follow(&MetadataImage::empty(), &image);
-        // The config provider references were resolved again, perhaps long after their first check. Retention has not
-        // started yet.
+        // Check the config provider references again: they have just been resolved anew, perhaps long after their first
+        // check, and retention has not started yet.
         references::check(&broker.config.load()).map_err(ServerError::Metadata)?;
         if broker.layout().plan.limit > broker.config.load().memory_budget_bytes() {
             // The broker started with a raised memory budget whose dynamic config was deleted or lowered meanwhile.

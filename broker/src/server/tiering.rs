@@ -24,7 +24,7 @@ use crate::broker::Broker;
 use crate::plan::{Feature, Memory};
 use crate::replica::remote::{self, Loaded, Opened, Tables};
 
-/// The number of topics that a refusal names. The rest are only counted.
+/// The number of topics that a startup error about tiered storage lists by name. The rest are only counted.
 const MAX_NAMED: usize = 20;
 /// How long startup waits to learn whether the store has Kafka's segments.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -34,8 +34,8 @@ const PLUGIN_START_WAIT: Duration = Duration::from_secs(30);
 const TASK_BYTES: u64 = 128 * 1024;
 /// File descriptors for the segments that are being copied.
 const COPY_DESCRIPTORS: u64 = 24;
-/// File descriptors for each copy on borrowed memory: its segment's files, and its connections or the file that it
-/// writes.
+/// The file descriptors for each additional segment upload, which borrows its memory from the shared pool: the segment's
+/// files, and the upload's connections or the file that it writes.
 const BORROWED_COPY_DESCRIPTORS: u64 = 9;
 const MAX_BORROWED_COPIES: u64 = 60;
 
@@ -54,7 +54,7 @@ fn store_kind(config: &BrokerConfig) -> Option<StoreKind> {
     })
 }
 
-/// The cache takes at most a sixth of `descriptors`.
+/// The settings of the cache of remote segments, which takes at most a sixth of the `descriptors` file descriptors.
 fn cache_config(config: &BrokerConfig, descriptors: u64) -> CacheConfig {
     let dir = config.get(keys::REMOTE_LOG_CACHE_DIR).or_else(|| config.log_dirs().into_iter().next());
     let mut cache =
@@ -95,7 +95,8 @@ pub(super) fn features(config: &BrokerConfig) -> Vec<Feature> {
     ]
 }
 
-/// How many copies may run on borrowed memory: they take at most a sixteenth of `descriptors`.
+/// How many additional segment uploads may run on memory borrowed from the shared pool. They take at most a sixteenth of the
+/// `descriptors` file descriptors.
 fn max_borrowed_copies(descriptors: u64) -> u64 {
     (descriptors / 16 / BORROWED_COPY_DESCRIPTORS).min(MAX_BORROWED_COPIES)
 }
@@ -250,8 +251,8 @@ fn refuse_unrecorded_history(
     if topics.is_empty() { Ok(()) } else { Err(refusal(topics.iter().map(|name| &**name), &reason)) }
 }
 
-/// Why the store cannot be used, if it has none of a sample of the recorded segments. A store that does not respond
-/// passes this check, and so does a plug-in.
+/// Looks for a sample of the recorded remote segments in the remote store, and returns an error text if it has none of them.
+/// A store that does not respond passes this check, and so does a plug-in.
 async fn other_layout(store: &Store, loaded: &Loaded) -> Option<String> {
     if store.child().is_some() {
         return None;

@@ -12,16 +12,17 @@ use crate::broker::Broker;
 use crate::plan::{Layout, Memory};
 use crate::security::tls::{Tls, check_tls};
 
-/// How often the stores' files are checked for a change.
+/// How often the TLS key store and trust store files are checked for a change.
 const RELOAD_EVERY: Duration = Duration::from_secs(2);
 
-/// Checks the stores before a directory is created. On a later startup, dynamic configs may name other stores.
+/// Checks the TLS key stores and trust stores before a log directory is created. On a later startup, dynamic configs may
+/// name other stores.
 pub(super) fn check_first_start(paths: &[PathBuf], config: &BrokerConfig) -> Result<(), ServerError> {
     if is_first_start(paths) { check_tls(config).map(drop).map_err(ServerError::Tls) } else { Ok(()) }
 }
 
-/// Loads the stores that `stored`, which is `config` with its dynamic configs, names. The returned configuration refuses
-/// dynamic changes that would not load.
+/// Loads the TLS key stores and trust stores named in `stored`, which is `config` with its dynamic configs. The returned
+/// configuration refuses dynamic changes that would not load.
 pub(super) fn load(
     config: BrokerConfig,
     stored: &BrokerConfig,
@@ -42,7 +43,7 @@ pub(super) fn load(
 pub(super) async fn watch_files(broker: Arc<Broker>, tls: Arc<Tls>) {
     loop {
         let (broker, tls) = (Arc::clone(&broker), Arc::clone(&tls));
-        // After a panic, which is logged, the previous configuration stays.
+        // If reloading panics, the panic is logged and the previous TLS configuration stays in use.
         let reload = move || {
             tls.reload(&broker.config);
             tls.report_crls(&broker.telemetry);

@@ -31,8 +31,8 @@ const RETRY_AFTER: Duration = Duration::from_millis(250);
 const COPY_TIMEOUT: Duration = Duration::from_secs(30);
 /// A batch of dead letters takes no further record once it has this many bytes.
 const BATCH_BYTES: usize = 64 * 1024;
-/// The memory for an attempt while it waits for a connection or for replication. A slow topic can make one wait in
-/// each partition.
+/// The memory for one attempt to write dead letters while it waits for a connection or for replication. A slow dead-letter
+/// topic can make one attempt wait for each share partition.
 const WAITING_BYTES: u64 = 1536;
 /// The memory for the future that builds and sends a batch, with its request.
 const WRITING_BYTES: u64 = 16 * 1024;
@@ -74,7 +74,8 @@ pub(super) async fn run(broker: &Broker, leader: &ShareLeader) -> Result<Infalli
             Err(error) => Err(error.into()),
         };
         let (first, group_id) = (range.first_offset, &leader.key.group_id);
-        // After one range is given up, those that have waited behind it get one attempt with a copy and one without.
+        // After the dead letters of one offset range have been given up, each range that was queued behind it gets only two
+        // attempts: one with a copy of its records and one without.
         failing_since.take_if(|_| result.is_ok());
         let last = match result {
             Ok(last) => last,
@@ -147,7 +148,8 @@ async fn committed(uncommitted: &Uncommitted) -> Result<(), ErrorCode> {
     }
 }
 
-/// Builds the batch, and sends it in its `turn` or appends it here. Returns the last offset that it covers.
+/// Builds a batch of dead letters, and sends it over the reserved connection `turn` or appends it on this broker. Returns
+/// the last offset that it covers.
 async fn write(
     broker: &Broker,
     leader: &ShareLeader,
@@ -261,8 +263,8 @@ struct DeadLetterBatch<'a> {
 }
 
 impl DeadLetterBatch<'_> {
-    /// Adds the next offset's dead letter; false if there is none or it does not fit. A record that is too large for
-    /// the topic is not copied.
+    /// Adds the dead letter for the next offset to the batch. Returns false if no offset is left or the dead letter does not
+    /// fit. A record that is too large for the dead-letter topic is not copied.
     fn add(&mut self, key: Option<&[u8]>, value: Option<&[u8]>) -> Result<bool, Failure> {
         let (leader, rest) = (self.leader, self.rest);
         if rest.first_offset > rest.last_offset || self.size_bytes >= BATCH_BYTES {
@@ -310,7 +312,7 @@ impl DeadLetterBatch<'_> {
             |bytes| Ok::<_, Failure>(lease.try_cover(bytes)?),
             |batch| {
                 batch.for_each_record(&what, |record| {
-                    // Compaction may have removed records.
+                    // Compaction may have removed records from the source batch, so its offsets can have gaps.
                     while self.rest.first_offset < record.offset && self.add(None, None)? {}
                     if self.rest.first_offset == record.offset
                         && !batch.header.is_control()

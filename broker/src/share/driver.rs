@@ -17,7 +17,8 @@ use crate::replica::remote::find_timestamp;
 use crate::replica::share::{PartitionId, Session, ShareLeader, ShareLeaders};
 use crate::runtime::now_ms;
 
-/// No record lock is shorter than this, so the timer need not be notified of new locks.
+/// How often a share partition checks for expired record locks. No lock is shorter than this, so the timer need not be
+/// notified of new locks.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
 /// The bytes that Tokio allocates for a task in addition to its future.
@@ -55,7 +56,8 @@ async fn drive(broker: Arc<Broker>, leader: Arc<ShareLeader>, _counted: Arc<()>)
         Err(code) = persist(&broker, &leader) => code,
         Err(_) = expire_locks(&broker, &leader) => return,
         Err(_) = dead_letters::run(&broker, &leader) => return,
-        // No state version is that high, so this wait ends only when the share partition is closed.
+        // Wait for a version of the share state that is never reached, so that the wait ends only when the share partition
+        // is closed.
         _ = leader.written(u64::MAX) => return,
     };
     let is_fenced = matches!(

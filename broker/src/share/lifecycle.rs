@@ -28,7 +28,8 @@ pub(crate) fn lease_calls(broker: &Broker, group_id: &str, partitions: usize) ->
     lease.map_err(|_| ErrorCode::COORDINATOR_LOAD_IN_PROGRESS)
 }
 
-/// The second phase of an initialization. It does not hold the broker, so it can outlive its request.
+/// The second phase of initializing a share group's state. It holds no reference to the broker, so it can outlive its
+/// request.
 pub(crate) struct Initialization {
     groups: Arc<Groups>,
     states: Arc<ShareStates>,
@@ -39,7 +40,7 @@ pub(crate) struct Initialization {
 }
 
 impl Initialization {
-    /// Prepares an initialization. The first initialization creates `__share_group_state`.
+    /// Prepares to initialize a share group's state. The first initialization creates `__share_group_state`.
     pub(crate) async fn prepare(
         broker: &Broker,
         slot: Arc<Slot>,
@@ -58,7 +59,7 @@ impl Initialization {
         Ok(Initialization { groups, states, slot, group_id: group_id.into(), change, _lease })
     }
 
-    /// Returns the partitions that have failed.
+    /// Initializes the share state of the partitions, and returns the error code of each one that failed.
     pub(crate) async fn run(
         self,
         start_offset: impl Fn(&StateChange, PartitionId) -> i64,

@@ -8,10 +8,10 @@ use super::range::Range;
 
 /// The most points that the history keeps for one time range.
 const MAX_POINTS: usize = 360;
-/// Memory of a [`History`].
+/// The bytes that a [`History`] of memory samples occupies.
 pub(super) const HISTORY_BYTES: usize = Range::ALL.len() * MAX_POINTS * size_of::<Point>();
 
-/// One sample, or the maxima of the samples of one step.
+/// One point of the memory history: a single sample, or the maxima of the samples in one time step.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Point {
     pub(crate) uptime_seconds: u32,
@@ -24,7 +24,7 @@ pub(crate) struct Point {
 
 #[derive(Debug)]
 pub(crate) struct History {
-    /// One ring for each range, with the oldest point first.
+    /// The memory history: one ring buffer of points for each time range, with the oldest point first.
     rings: [VecDeque<Point>; Range::ALL.len()],
 }
 

@@ -20,13 +20,14 @@ use super::range::Range;
 
 /// Requests smaller than this are recorded in the table of largest requests only if a limit rejects them.
 pub(crate) const MIN_BYTES: usize = 1024;
-/// Every request of this size or more is recorded.
+/// Every request of this size or more is recorded in the table of largest requests; smaller ones are only sampled.
 pub(crate) const COUNTED_BYTES: usize = 256 * 1024;
-/// Longer client ids and principals are truncated.
+/// Client ids and principals longer than this many bytes are truncated in the table of largest requests.
 pub(crate) const NAME_BYTES: usize = 128;
 /// Kafka's limit on the length of a topic name.
 const TOPIC_BYTES: usize = 249;
-/// The maximum rows of one period, for received requests and for failed requests.
+/// The maximum number of rows that the table of largest requests keeps per period, separately for received and for failed
+/// requests.
 const MAX_ROWS: [usize; 2] = [24, 12];
 /// The memory for a row whose sender has the longest names and is shared with no other row, including the allocator's
 /// rounding.
@@ -51,10 +52,10 @@ pub(crate) enum Outcome {
     Interrupted,
 }
 
-/// One request. Its names are untrusted and may have any length.
+/// One request to record in the table of largest requests. Its names are untrusted and may have any length.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Observation<'a> {
-    /// `None` if the header of an oversized request had not arrived or names no supported API.
+    /// The request's API, or `None` if the header of an oversized request had not arrived or names no supported API.
     pub(crate) api: Option<ApiKey>,
     pub(crate) outcome: Outcome,
     pub(crate) client_id: &'a str,
@@ -106,8 +107,8 @@ pub(crate) struct Sizes {
     pub(crate) batch_bytes: u32,
     /// When the largest request came.
     pub(crate) largest_at_ms: i64,
-    /// The number of the sender's requests of at least [`Sizes::count_min_bytes`]. Counting all would hide how rare the
-    /// large ones are.
+    /// The number of the sender's requests of at least [`Sizes::count_min_bytes`] bytes. Counting smaller requests too would
+    /// hide how rare the large ones are.
     pub(crate) count: u64,
     /// When the last counted request arrived.
     pub(crate) last_at_ms: i64,
@@ -226,7 +227,7 @@ impl LargestRequests {
         LargestRequests { threshold_bytes: Threshold(AtomicUsize::new(MIN_BYTES)), table: Mutex::default() }
     }
 
-    /// Whether a request of this size is to be recorded.
+    /// Whether a request of this size is large enough to be recorded in the table of largest requests.
     #[inline]
     pub(crate) fn admits(&self, request_bytes: usize) -> bool {
         let threshold = self.threshold_bytes.0.load(Ordering::Relaxed);
@@ -260,7 +261,8 @@ impl LargestRequests {
         }
     }
 
-    /// Ages the rows and lowers the threshold. Returns the size of the largest request recorded since the last tick.
+    /// Expires old rows of the table of largest requests, and lowers the size from which requests are recorded. Returns the
+    /// size of the largest request recorded since the last call.
     pub(super) fn tick(&self, uptime_seconds: u32) -> u32 {
         self.threshold_bytes.0.store(MIN_BYTES, Ordering::Relaxed);
         let mut table = self.table.lock();

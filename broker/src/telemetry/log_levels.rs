@@ -70,7 +70,7 @@ impl Control {
         Control { loggers, reload }
     }
 
-    /// The level of the longest prefix that has one.
+    /// The log level of a logger, which is that of the longest prefix of its name that has a level set.
     fn effective(&self, name: &str) -> LevelFilter {
         let prefixes = self.loggers.iter().rev().filter(|(prefix, _)| name.starts_with(*prefix));
         let mut levels = prefixes.map(|(_, level)| level).chain(self.loggers.get(ROOT_LOGGER));

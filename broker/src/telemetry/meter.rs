@@ -26,12 +26,13 @@ pub(crate) struct Sample {
     sum: f64,
 }
 
-/// What one client used recently. Quotas are amounts per second.
+/// Measures one client's recent usage for a quota. Quotas are amounts per second.
 #[derive(Debug, Default)]
 pub(crate) struct Meter {
-    /// The samples, oldest first. They start at least a window apart, so at most `Windows::count` are live.
+    /// The usage samples, oldest first. They start at least one quota window apart, so at most `quota.window.num` of them
+    /// are unexpired.
     samples: VecDeque<Sample>,
-    /// In a token bucket, the tokens missing from a full bucket as of `spent_at_ms`.
+    /// When the meter is used as a token bucket, the number of tokens missing from a full bucket at the time `spent_at_ms`.
     spent: f64,
     spent_at_ms: u64,
     /// The time from which the meter is equivalent to a new one, because all recorded usage has expired.
@@ -57,20 +58,21 @@ impl Meter {
         }
     }
 
-    /// The amount in the live samples.
+    /// The client's total usage in the samples that have not expired.
     pub(crate) fn sum(&mut self, windows: Windows, now_ms: u64) -> f64 {
         self.purge(windows, now_ms);
         self.samples.iter().map(|sample| sample.sum).sum()
     }
 
-    /// The amount per second since the oldest live sample began, over at least one window: Kafka's `SimpleRate`.
+    /// The client's usage per second since the oldest unexpired sample began, averaged over at least one quota window, like
+    /// Kafka's `SimpleRate`.
     pub(crate) fn rate(&mut self, windows: Windows, now_ms: u64) -> f64 {
         let sum = self.sum(windows, now_ms);
         let age_ms = self.samples.front().map_or(0, |oldest| now_ms - oldest.start_ms);
         sum * 1000.0 / age_ms.max(windows.size_ms) as f64
     }
 
-    /// How long the client would have to pause, after `more`, for its rate to fall to `quota`.
+    /// How long the client would have to pause, after using the further amount `more`, for its rate to fall to `quota`.
     pub(crate) fn delay_ms(&mut self, more: f64, quota: f64, windows: Windows, now_ms: u64) -> f64 {
         let sum = self.sum(windows, now_ms) + more;
         let age_ms = self.samples.front().map_or(0, |oldest| now_ms - oldest.start_ms);
@@ -78,8 +80,8 @@ impl Meter {
         (sum / quota * 1000.0 - padded_ms as f64).max(0.0)
     }
 
-    /// Takes `amount` tokens from a bucket of `quota` × the windows' span, which may go into debt. Returns how long the debt
-    /// lasts.
+    /// Takes `amount` tokens from a token bucket whose capacity is `quota` times the total length of the quota windows. The
+    /// balance may become negative; returns how long it takes to refill to zero.
     pub(crate) fn spend(&mut self, amount: f64, quota: f64, windows: Windows, now_ms: u64) -> f64 {
         let refilled = (now_ms - self.spent_at_ms) as f64 / 1000.0 * quota;
         (self.spent, self.spent_at_ms) = ((self.spent - refilled).max(0.0) + amount, now_ms);

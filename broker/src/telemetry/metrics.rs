@@ -37,7 +37,7 @@ pub(crate) struct Traffic {
 }
 
 impl Traffic {
-    /// Makes [`Traffic::appended`] count in `total` too.
+    /// Makes [`Traffic::appended`] also add this topic's traffic to the broker-wide counters `total`.
     pub(crate) fn count_in(&self, total: &Arc<Traffic>) {
         self.total.get_or_init(|| Arc::clone(total));
     }
@@ -110,7 +110,7 @@ pub(crate) struct Metrics {
     limits: [AtomicU64; LIMITS.len()],
     /// The recent idle fraction of the runtime's threads, in thousandths.
     pub(crate) idle_thousandths: AtomicU64,
-    /// The one-minute moving average of the idle fraction, in millionths.
+    /// The one-minute moving average of the fraction of time that the runtime's threads are idle, in millionths.
     pub(crate) idle_minute_millionths: AtomicU64,
     /// The metrics of a standalone server's controller.
     pub(crate) controller: ControllerMetrics,
@@ -149,7 +149,7 @@ impl Metrics {
         self.produce_batches.inc();
     }
 
-    /// Notes a batch that was refused; `topic` if there is one.
+    /// Counts a produced batch that was refused, also in the counters of its topic if `topic` is given.
     pub(crate) fn failed_produce(&self, topic: Option<&Traffic>, bytes: usize) {
         for traffic in [Some(&*self.traffic), topic].into_iter().flatten() {
             traffic.produces.inc();
@@ -255,12 +255,13 @@ impl Apis {
         self.rows.iter().find(|row| row.key == key)
     }
 
-    /// Every API that was asked for since startup.
+    /// The request metrics of every API that has received a request since startup.
     pub(crate) fn used(&self) -> impl Iterator<Item = &Api> {
         self.rows.iter().filter(|row| row.is_used())
     }
 
-    /// [`Apis::used`] under Kafka's names for requests. Without followers, all fetches are those of consumers.
+    /// The request metrics of [`Apis::used`], under Kafka's names for requests. On a server without followers, all fetches
+    /// count as consumer fetches.
     pub(crate) fn named(&self, has_followers: bool) -> impl Iterator<Item = (&'static str, &Api)> {
         let all_fetches = self.row(ApiKey::Fetch).filter(|row| !has_followers && row.is_used());
         let rows = self.used().chain(self.fetches.iter().filter(|row| row.is_used()));
@@ -284,7 +285,7 @@ impl Apis {
         row.note(took);
     }
 
-    /// Counts a cluster member's fetch once more, by its sender.
+    /// Counts a Fetch request on a cluster member a second time, as either a consumer fetch or a follower fetch.
     pub(crate) fn fetch_ended(&self, is_follower: bool, version: i16, took: RequestTimes) {
         if let Some(row) = self.fetches.get(usize::from(is_follower)) {
             row.count(version);

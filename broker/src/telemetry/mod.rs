@@ -82,7 +82,8 @@ impl Telemetry {
         }
     }
 
-    /// Like [`Telemetry::limit_reached`], for new state that was refused. It degrades `/health` for a while.
+    /// Records that a limit was reached, like [`Telemetry::limit_reached`], when the limit made the broker refuse new state.
+    /// It degrades `/health` for a while.
     pub(crate) fn state_refused(&self, property: &'static str, what: &dyn std::fmt::Display) {
         self.metrics.state_refusals.inc();
         self.refusals.lock().insert(property, Instant::now());
@@ -104,7 +105,7 @@ impl Telemetry {
         self.history.lock().record(point);
     }
 
-    /// The properties that refused new state recently.
+    /// The names of the broker properties whose limits have recently made the broker refuse new state.
     pub(crate) fn recent_refusals(&self) -> Vec<&'static str> {
         const RECENT: Duration = Duration::from_secs(60);
         self.refusals

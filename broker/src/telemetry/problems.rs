@@ -21,7 +21,7 @@ impl Problems {
         self.0.lock().insert(kind, reason).is_none()
     }
 
-    /// Ends the problem of this kind. Returns whether there was one.
+    /// Clears the health problem of this kind. Returns whether there was one.
     pub(crate) fn clear(&self, kind: &'static str) -> bool {
         self.0.lock().remove(kind).is_some()
     }

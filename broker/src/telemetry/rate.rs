@@ -13,7 +13,7 @@ const MIN_SPAN: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(crate) struct Rate {
     total: AtomicU64,
-    /// When the previous and the current window began, and the total at that time.
+    /// When the previous and the current measuring interval began, each with the counter's total at that time.
     starts: Mutex<[(Instant, u64); 2]>,
 }
 

@@ -33,7 +33,7 @@ pub(crate) struct ReplicationMetrics {
 }
 
 impl ReplicationMetrics {
-    /// The gauges of a new replica fetcher. They count until the fetcher drops them.
+    /// Registers the gauges of a new replica fetcher. They are included in the metrics until the fetcher drops them.
     pub(crate) fn fetcher(&self) -> Arc<FetcherStatus> {
         let status = Arc::default();
         let mut fetchers = self.fetchers.lock();

@@ -55,7 +55,8 @@ impl Times {
         self.since_start().0.iter().sum()
     }
 
-    /// Quantile `q` of the last one to two minutes in milliseconds, between the bounds of its bucket; 0 without any.
+    /// Quantile `q` of the durations recorded in the last one to two minutes, in milliseconds, interpolated within its
+    /// bucket. It is 0 if none was recorded.
     pub(crate) fn recent_quantile_ms(&self, q: f64) -> f64 {
         let recent = |bucket: &Bucket| bucket.recent.iter().map(|count| count.load(Ordering::Relaxed)).sum();
         quantile_ms(&self.counts(recent), bucket_us, q)

@@ -86,7 +86,7 @@ async fn the_metrics_are_prometheus_text_in_kafkas_names_without_a_series_twice(
     let dir = tempfile::tempdir().unwrap();
     let (server, address) = start(&dir).await;
     let broker = server.addresses()[0];
-    // ApiVersions 0, correlation id 7, client id "t".
+    // The bytes of an ApiVersions v0 request with correlation id 7 and client id "t".
     let request = [0, 0, 0, 11, 0, 18, 0, 0, 0, 0, 0, 7, 0, 1, b't'];
     tokio::task::spawn_blocking(move || {
         let mut stream = TcpStream::connect(broker).unwrap();
@@ -94,7 +94,7 @@ async fn the_metrics_are_prometheus_text_in_kafkas_names_without_a_series_twice(
         let mut size = [0; 4];
         stream.read_exact(&mut size).unwrap();
         stream.read_exact(&mut vec![0; u32::from_be_bytes(size) as usize]).unwrap();
-        // Fetch 4 of nothing by a consumer.
+        // The bytes of a consumer's Fetch v4 request for no partitions.
         let mut fetch = vec![0, 0, 0, 32, 0, 1, 0, 4, 0, 0, 0, 8, 0, 1, b't', 0xff, 0xff, 0xff, 0xff];
         fetch.resize(4 + 32, 0);
         stream.write_all(&fetch).unwrap();

@@ -115,7 +115,7 @@ fn max_connections_per_ip_and_its_exceptions() {
     lives(&mut first);
     assert!(is_closed(&mut TcpStream::connect(server.address()).unwrap()));
     reached(&server, "max.connections.per.ip", &[]);
-    // The limit is dynamic, and so are the exceptions from it.
+    // The connection limit per IP address is dynamic, and so are its overrides.
     assert_eq!(set(&mut first, "max.connections.per.ip.overrides", "127.0.0.1:2"), ErrorCode::NONE);
     let mut second = server.client();
     lives(&mut second);
@@ -293,7 +293,7 @@ fn max_segments() {
     let segments = || server.metric("weir_storage_segments_beside_active");
     assert_eq!(segments(), 3);
     reached(&server, "max.segments", &[]);
-    // Once there is capacity again, segments are rolled again.
+    // Once the number of segments is below its limit again, logs roll new segments again.
     let partition = DeleteRecordsPartition { partition_index: 0, offset: 2, ..Default::default() };
     let topic =
         DeleteRecordsTopic { name: "t".to_string(), partitions: vec![partition], ..Default::default() };
@@ -479,7 +479,7 @@ fn limits_of_members() {
 fn memory_budget_bytes() {
     let server = start("");
     let mut client = server.client();
-    // A control request that can never fit: the response is the end of the connection.
+    // The broker closes the connection for a non-Produce request that can never fit in its memory budget.
     let topics =
         (0..300_000).map(|_| MetadataRequestTopic { name: Some("x".to_string()), ..Default::default() });
     let request = MetadataRequest { topics: Some(topics.collect()), ..MetadataRequest::default() };
@@ -624,7 +624,8 @@ fn socket_buffers_max_bytes() {
     let server = start("socket.buffers.max.bytes=1MiB");
     let mut client = server.client();
     client.create(&[("t", 1, &[])]);
-    // Bytes that follow a delayed fetch stay in the socket: 100 minimum buffers are more than the total.
+    // Bytes sent after a delayed fetch stay in the socket, and 100 socket buffers of the minimum size exceed the limit on
+    // all socket buffers.
     let topic =
         FetchTopic { topic: "t".to_owned(), partitions: vec![Default::default()], ..Default::default() };
     let fetch =

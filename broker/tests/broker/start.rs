@@ -225,7 +225,7 @@ fn an_emptied_directory_is_no_first_start_where_formatting_must_be_asked_for() {
 #[test]
 fn a_directory_that_vanishes_takes_no_writes_and_the_others_go_on_until_it_is_back() {
     support::errors::expect("the directory no longer exists");
-    // A write that comes before the broker notices fails on its own file.
+    // A write that arrives before the broker has noticed the failed log directory fails with an I/O error on its own file.
     support::errors::expect("/b/t-");
     let root = tempfile::tempdir().unwrap();
     let (a, b) = (root.path().join("a"), root.path().join("b"));

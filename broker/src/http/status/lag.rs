@@ -19,7 +19,7 @@ use crate::replica::Topic;
 use crate::runtime::now_ms;
 use crate::telemetry::largest::{NAME_BYTES, truncated};
 
-/// One group's offsets of one topic.
+/// The committed offsets of one consumer group for one topic, summarized for the lag report.
 #[derive(Default)]
 struct Lag {
     /// The number of partitions with a committed offset.
@@ -56,7 +56,8 @@ struct Group {
     members: usize,
 }
 
-/// Lag, group id, topic, and the row's number in the scan, which distinguishes group ids that are equal once truncated.
+/// The sort key of a row in the lag report: lag, group id, topic, and the row's sequence number, which distinguishes group
+/// ids that are equal once truncated.
 type Key = (Reverse<u64>, Box<str>, Arc<str>, usize);
 
 fn for_each_group(shard: &Shard, mut visit: impl FnMut(&str, Group)) {
@@ -66,7 +67,8 @@ fn for_each_group(shard: &Shard, mut visit: impl FnMut(&str, Group)) {
     for group in shard.consumer_groups() {
         visit(group.group_id(), Group { state: group.state().as_str(), members: group.members().len() });
     }
-    // Fails only for a shard that is not loaded, and those are counted in the response.
+    // Reading a group coordinator shard fails only if the shard is not loaded, and the response counts such shards
+    // separately.
     let _ = shard.visit_groups(&GroupFilter::new(&[], &[]), |group| {
         let members = shard.view_group(&group.group_id, 0).map_or(0, |view| view.member_count());
         visit(&group.group_id, Group { state: group.state.as_str(), members });

@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use crate::http::document::{Document, MAX_BYTES};
 
-/// Rows that a [`TopRows`] keeps.
+/// The maximum number of rows that a [`TopRows`] list keeps for the status page.
 const MAX_ROWS: usize = 100;
 /// The maximum size of the JSON of all rows in a status response. The rest of the response's memory lease covers the other
 /// fields and the rows in memory.

@@ -24,7 +24,7 @@ use crate::broker::Broker;
 use crate::runtime::now_ms;
 use crate::telemetry::range::Range;
 
-/// The two ends of an HTTP connection.
+/// What the status page knows of an HTTP connection: the client's address, and whether the listener is on loopback.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Endpoints {
     pub(super) listener_is_loopback: bool,
@@ -70,7 +70,7 @@ async fn json(broker: &Broker, render: impl FnOnce(&mut Document) -> fmt::Result
     rendered(broker, JSON, |document| render(document).map(|()| StatusCode::OK)).await
 }
 
-/// The `range` parameter, an hour by default; `None` if it is invalid.
+/// Parses the time range in the URL's `range` parameter, which is an hour by default. Returns `None` if it is invalid.
 fn range_of(query: Option<&str>) -> Option<Range> {
     match query.unwrap_or_default().split('&').find_map(|pair| pair.strip_prefix("range=")) {
         Some(name) => Range::ALL.into_iter().find(|range| range.name() == name),
@@ -78,7 +78,8 @@ fn range_of(query: Option<&str>) -> Option<Range> {
     }
 }
 
-/// One response with the style sheet and the script inline. The policy allows only those two, and no markup from strings.
+/// The status page as one response, with its style sheet and script inline. Its content security policy allows only those
+/// two, and forbids building markup from strings.
 async fn page(broker: &Broker) -> Response<Content> {
     let nonce = uuid::Uuid::new_v4().simple();
     let mut response = rendered(broker, HTML, |document| {

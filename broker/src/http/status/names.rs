@@ -27,7 +27,7 @@ impl Names {
         Names { are_shown }
     }
 
-    /// `name`, or `None` while names are hidden.
+    /// Returns `name` if the status page may show names to this client, and `None` otherwise.
     pub(super) fn show<T>(self, name: T) -> Option<T> {
         self.are_shown.then_some(name)
     }
@@ -38,8 +38,8 @@ pub(in crate::http) fn are_never_shown(config: &BrokerConfig) -> bool {
     config.get(keys::HTTP_SHOW_NAMES) == "never"
 }
 
-/// A loopback peer is not enough: on a listener that others can reach, it may be a sidecar proxy, and with a foreign `Host`
-/// it may be a browser whose page has rebound its DNS name.
+/// A connection from a loopback address is not enough to show names. On a listener that other hosts can reach, the peer may
+/// be a sidecar proxy, and with a foreign `Host` header it may be a browser under a DNS rebinding attack.
 fn is_local(headers: &HeaderMap, endpoints: Endpoints) -> bool {
     endpoints.listener_is_loopback
         && endpoints.peer.to_canonical().is_loopback()

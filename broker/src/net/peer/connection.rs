@@ -12,11 +12,12 @@ use weir_rpc::{Connection, Sent};
 use super::{Dialer, Endpoint, PeerError, PeerRequest, within};
 use crate::runtime::lease_or_retry;
 
-/// The memory for the socket, the peer's versions, the small read buffer, and [`INCLUDED_BYTES`].
+/// The memory for one connection to another node: its socket, the node's API versions, a small read buffer, and
+/// [`INCLUDED_BYTES`] for small messages.
 pub(super) const CONNECTION_BYTES: u64 = 6 * 1024;
 /// A message up to this size needs no lease, so a heartbeat never waits for memory.
 const INCLUDED_BYTES: usize = 2 * 1024;
-/// A request's size and header, with the longest client id that a dialer makes.
+/// The bytes allowed for a request's size prefix and header, assuming the longest client id that this broker sends.
 const HEADER_BYTES: usize = 128;
 /// The bytes first leased for a response and its decoded form, per byte on the wire. The lease grows if that is too
 /// little.
@@ -68,12 +69,12 @@ impl PeerConnection {
         self.raw.reader.is_usable()
     }
 
-    /// The peer's versions of an API.
+    /// The range of versions of an API that the other node supports.
     pub(crate) fn versions(&self, key: ApiKey) -> Option<RangeInclusive<i16>> {
         self.raw.writer.versions(key)
     }
 
-    /// The highest version that both sides support.
+    /// The highest version of an API that both this broker and the other node support.
     pub(crate) fn version<R: PeerRequest>(&self) -> Result<i16, PeerError> {
         const { assert!(*R::BROKER_VERSIONS.end() >= 0, "the API list has no broker versions of this API") };
         let ours = R::BROKER_VERSIONS;

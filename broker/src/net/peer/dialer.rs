@@ -1,4 +1,5 @@
-//! Opens connections to one listener of other nodes, with its security and under its budgets.
+//! Opens connections to one listener of other nodes, using that listener's security settings and leasing their memory from
+//! budgets.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -91,13 +92,13 @@ impl Dialer {
         Self { client_id: format!("broker-{}-{purpose:.64}", self.shared.node_id).into(), ..self.clone() }
     }
 
-    /// A dialer whose connections lease their messages from `budget`. Requests on behalf of clients must not use a
-    /// reserve.
+    /// Returns a dialer whose connections lease the memory for their messages from `budget`. Requests on behalf of clients
+    /// must not use the memory that is reserved for replication or for the controller.
     pub(crate) fn charging(&self, budget: &Budget) -> Self {
         Self { messages: budget.clone(), ..self.clone() }
     }
 
-    /// A dialer whose connections count their requests and responses, except those of the login.
+    /// Returns a dialer whose connections count their requests and responses in metrics, except those for authentication.
     pub(crate) fn counting(self, metrics: &Arc<ChannelMetrics>) -> Self {
         Self { metrics: Some(Arc::clone(metrics)), ..self }
     }
@@ -123,7 +124,7 @@ impl Dialer {
         &self.shared.security.listener
     }
 
-    /// Loads the stores and credentials again if they have changed, for new connections. It blocks.
+    /// Reloads the TLS stores and SASL credentials for new connections if they have changed. It blocks the thread.
     pub(crate) fn reload(&self, config: &BrokerConfig) {
         self.shared.security.reload(config);
     }

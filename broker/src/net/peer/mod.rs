@@ -49,7 +49,7 @@ pub(crate) enum PeerError {
     Timeout(Duration),
     #[error("{0}; raise memory.budget.bytes")]
     Memory(#[from] BudgetError),
-    /// No version in common, or a message that cannot be encoded or decoded.
+    /// This broker and the peer have no API version in common, or a message cannot be encoded or decoded.
     #[error("{0}")]
     Protocol(String),
     #[error("broker {0} is not registered with the inter-broker listener")]

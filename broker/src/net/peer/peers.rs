@@ -13,7 +13,7 @@ use super::{Dialer, Endpoint, PeerConnection, PeerError, PeerRequest, PeerRespon
 /// The number of shared connections to one broker. Further requests wait for one of them. Stalled transactions can occupy
 /// ten.
 const CONNECTIONS_PER_BROKER: usize = 16;
-/// The most lanes to one broker at a time. A lane is an extra connection for requests that stall together; see
+/// The limit on extra connections to one broker. Each serves one lane, which is a set of requests that stall together; see
 /// [`Peers::turn`].
 const LANES_PER_BROKER: usize = 64;
 

@@ -1,7 +1,8 @@
 //! Client quotas: finds a client's quota, meters its usage and computes how long it must pause.
 //!
-//! Meters are leased from the budget of sessions and expire once they are idle. Those whose number clients control get a
-//! quarter of it; beyond that, new client ids share one meter, so rotating ids gains neither memory nor quota.
+//! A meter records one client's usage. Its memory is leased from the budget for sessions, and it expires once it is idle.
+//! Meters whose number clients control get a quarter of that budget; beyond that, new client ids share one meter, so
+//! rotating ids gains neither memory nor quota.
 
 mod rules;
 
@@ -100,7 +101,8 @@ pub(crate) struct Quotas {
 }
 
 impl Quotas {
-    /// Creates the state without any quota. Meters are leased from `budget`.
+    /// Creates the broker's quota state, with no quota set yet. The memory for measuring each client's usage is leased from
+    /// `budget`.
     pub(crate) fn new(config: &BrokerConfig, budget: &Budget, telemetry: &Arc<Telemetry>) -> Arc<Self> {
         let windows = |count: Key<i32>, seconds: Key<i32>| Windows {
             count: config.get(count).max(1) as u64,
@@ -123,7 +125,7 @@ impl Quotas {
         })
     }
 
-    /// The quotas of `image` apply from now on. Meters keep what they have measured.
+    /// Applies the quotas of the metadata image `image` from now on. The usage that has been measured so far is kept.
     pub(crate) fn follow(&self, image: &MetadataImage) {
         let rules = Rules::of(image.security(), &self.names);
         let is_active = Kind::ALL.into_iter().any(|kind| kind != Kind::Connection && rules.has(kind));
@@ -149,7 +151,8 @@ impl Quotas {
         self.throttle(Kind::Produce, delay_ms.unwrap_or(0.0))
     }
 
-    /// Records the time that a thread worked for the client. Returns the delay in ms, which is at most one window.
+    /// Records the time that a thread worked for the client. Returns the throttle time in ms, which is at most one quota
+    /// window.
     pub(crate) fn worked(&self, client: Client, busy: Duration) -> u32 {
         let delay_ms = self.with_meter(Kind::Request, client, |meter, percent, now_ms| {
             meter.record(busy.as_secs_f64() * 100.0, self.windows, now_ms);
@@ -164,18 +167,20 @@ impl Quotas {
         rule.map_or(u64::MAX, |rule| (rule.per_second * self.windows.min_span_ms() as f64 / 1000.0) as u64)
     }
 
-    /// Asks to send `bytes` of records. `Ok`: they are recorded. `Err`: the response must be empty. Both hold the delay in ms.
+    /// Checks whether the client's fetch quota allows sending `bytes` of records. With `Ok` they count as used; with `Err`
+    /// the response must be empty. Both hold the throttle time in ms.
     pub(crate) fn fetch(&self, client: Option<Client>, bytes: u64) -> Result<u32, u32> {
         let Some(client) = client else { return Ok(0) };
         let outcome = self.with_meter(Kind::Fetch, client, |meter, quota, now_ms| {
             let delay_ms = meter.delay_ms(bytes as f64, quota, self.windows, now_ms);
-            // A batch above `max_fetch_bytes` passes once the meter is empty. In Kafka it never does.
+            // A batch larger than the fetch quota could ever admit is still sent once the client has no recorded usage left.
+            // Kafka never sends it.
             let is_admitted = delay_ms < 1.0 || meter.sum(self.windows, now_ms) == 0.0;
             if is_admitted {
                 meter.record(bytes as f64, self.windows, now_ms);
                 return (true, delay_ms);
             }
-            // The delay is capped at the time when the meter is empty.
+            // Throttle the client no longer than until all of its recorded usage has expired.
             (false, delay_ms.min(meter.expires_ms.saturating_sub(now_ms) as f64).max(1.0))
         });
         let (is_admitted, delay_ms) = outcome.unwrap_or((true, 0.0));
@@ -183,7 +188,8 @@ impl Quotas {
         if is_admitted { Ok(delay_ms) } else { Err(delay_ms) }
     }
 
-    /// Charges a share fetch, whose records are locked and cannot be withheld, and returns the delay.
+    /// Counts a share fetch against the client's quota, and returns the throttle time. Its records are already locked, so
+    /// they cannot be withheld.
     pub(crate) fn share_fetch(&self, client: Option<Client>, bytes: u64) -> u32 {
         let Some(client) = client else { return 0 };
         let delay_ms = self.with_meter(Kind::Fetch, client, |meter, quota, now_ms| {
@@ -213,7 +219,8 @@ impl Quotas {
         is_admitted.unwrap_or(true)
     }
 
-    /// The mutation quota of one request. A strict one refuses mutations while the client is in debt; otherwise it only delays.
+    /// The controller mutation quota for one request. In strict mode, mutations are refused while the client is over its
+    /// quota; otherwise the client is only throttled.
     pub(crate) fn mutations(self: &Arc<Self>, client: Option<Client>, is_strict: bool) -> Arc<Mutations> {
         let quotas = AssertUnwindSafe(Arc::clone(self));
         Arc::new(Mutations { quotas, client, is_strict, delay_ms: AtomicU32::new(0) })
@@ -223,7 +230,7 @@ impl Quotas {
         self.meters.lock().by_key.len()
     }
 
-    /// Frees the meters that hold nothing any more.
+    /// Frees the quota meters whose recorded usage has all expired.
     pub(crate) fn expire(&self) {
         self.expire_at(self.now_ms());
     }
@@ -287,7 +294,7 @@ impl Quotas {
         is_placed.then_some(shared)
     }
 
-    /// Rounds a delay to what a response can hold, and counts it.
+    /// Rounds a throttle time to a value that a response can hold, and adds it to the throttling metrics.
     fn throttle(&self, kind: Kind, delay_ms: f64) -> u32 {
         let delay_ms = (delay_ms as i32).max(0) as u32;
         if delay_ms > 0 {
@@ -308,7 +315,7 @@ pub(crate) struct Mutations {
 }
 
 impl Mutations {
-    /// The delay for the response, in ms. Call it only once.
+    /// The throttle time for the response, in ms. Call it only once per request.
     pub(crate) fn delay_ms(&self) -> u32 {
         self.quotas.throttle(Kind::Mutation, self.delay_ms.load(Ordering::Relaxed).into())
     }

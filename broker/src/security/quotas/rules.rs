@@ -32,7 +32,8 @@ impl Names {
         self.of(address.to_canonical()).get()
     }
 
-    /// The user and the client id or address. `None` for an entity that no client can match.
+    /// Returns the user, and the client id or IP address, that a quota entity names. Returns `None` for an entity that no
+    /// client can match.
     fn of_entity(&self, entity: &QuotaEntity) -> Option<(u64, u64)> {
         let (mut user, mut client) = (ABSENT, ABSENT);
         for (entity_type, name) in entity {
@@ -58,7 +59,7 @@ pub(super) struct Rule {
     pub(super) is_per_client: bool,
 }
 
-/// Quotas by kind and entity. Its memory is charged with the metadata image.
+/// A table of the configured quotas by kind and entity. Its memory is accounted for together with the metadata image.
 #[derive(Debug, Default)]
 pub(super) struct Rules([HashMap<(u64, u64), f64>; Kind::ALL.len()]);
 

@@ -1,11 +1,11 @@
-//! Precedence, the sharing of meters and their memory.
+//! Tests of the precedence among quotas, of clients that share a quota meter, and of the meters' memory.
 
 use weir_net::Principal;
 use weir_protocol::messages::{ClientQuotaRecord, ClientQuotaRecordEntityData};
 
 use super::*;
 
-/// Entity types and names; `None` is the default.
+/// A quota entity as pairs of entity type and name, in which `None` names the default entity.
 type Entity<'a> = &'a [(&'a str, Option<&'a str>)];
 
 /// Quotas are measured over intervals of an hour, so that no sample expires during a test.
@@ -35,7 +35,7 @@ fn client(quotas: &Quotas, user: &str, id: &str) -> Option<Client> {
     quotas.client(&connection, id)
 }
 
-/// What a quota of one per second admits at once.
+/// The burst that a quota of one unit per second admits without throttling.
 const BURST: usize = 36_000;
 
 #[test]

@@ -17,7 +17,7 @@ use crate::security::tokens;
 /// too.
 const MAX_TOKEN_BYTES: usize = 64 << 10;
 
-/// What a mechanism remembers between a client's messages.
+/// The state that a SASL mechanism keeps between a client's messages.
 #[derive(Debug, Default)]
 pub(crate) struct Exchange {
     scram: Option<Box<scram::Server>>,

@@ -15,7 +15,8 @@ use weir_net::sasl::oauthbearer::{Endpoint, FETCH_BYTES, KeySet};
 use crate::plan::Memory;
 use crate::runtime::lease_with_timeout;
 
-/// Anybody can send a token with an unknown key, so the provider is asked at most this often.
+/// The minimum interval between requests for the OAuth provider's key set, because anybody can trigger one by sending a
+/// token with an unknown key.
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
 const HOLDER: &str = "OAuth keys";
 
@@ -23,7 +24,7 @@ const HOLDER: &str = "OAuth keys";
 pub(super) struct Keys {
     endpoint: Endpoint,
     refresh_every: Duration,
-    /// The first pause between attempts at startup, and how long the attempts continue.
+    /// The first pause between attempts to load the OAuth key set at startup, and how long the attempts continue.
     backoff: Range<Duration>,
     pub(super) current: ArcSwap<(KeySet, Option<Lease>)>,
     wanted: Notify,

@@ -103,7 +103,7 @@ impl SaslListener {
     }
 }
 
-/// The properties as one listener, and perhaps one of its mechanisms, sees them.
+/// A view of the broker properties that apply to one listener, and optionally to one of its SASL mechanisms.
 #[derive(Clone, Copy)]
 struct Settings<'a> {
     config: &'a BrokerConfig,

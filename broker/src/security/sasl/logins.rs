@@ -15,7 +15,8 @@ use crate::net::registry::Registry;
 use crate::plan::CONNECTION_BYTES;
 use crate::telemetry::Telemetry;
 
-/// The memory for a login's future, its entries in these tables and a small response.
+/// The base memory for one SASL login in progress: its future, its entries in the tables of pending logins, and a small
+/// response.
 pub(crate) const LOGIN_BYTES: u64 = 3072;
 const FIRST_BYTES: u64 = CONNECTION_BYTES + LOGIN_BYTES;
 /// A login that holds more memory than this may be closed at once to admit a smaller one. No real client's login needs this much.
@@ -32,7 +33,7 @@ pub(crate) struct Logins {
 
 #[derive(Debug, Default)]
 struct Pending {
-    /// The start and the bytes of each login, by connection id and therefore by age.
+    /// The start time and the memory of each SASL login in progress, ordered by connection id and therefore by age.
     by_age: BTreeMap<u64, (Instant, u64)>,
     /// The size and connection id of each login above [`LARGE_BYTES`].
     large: BTreeSet<(u64, u64)>,
@@ -77,7 +78,8 @@ impl Logins {
         self.pending.lock().by_age.len()
     }
 
-    /// Waits until a new connection neither exceeds the logins' share, if it `is_login`, nor is refused for their sake.
+    /// Waits until logins in progress no longer keep a new connection out, either by filling the connection limit or, if it
+    /// needs a SASL login too (`is_login`), by using up the memory for logins.
     pub(crate) async fn admit(&self, is_login: bool, registry: &Registry, telemetry: &Telemetry) {
         while self.count() > 0 {
             let is_full = registry.count() >= registry.limit() as usize;
@@ -108,13 +110,14 @@ impl Logins {
         Some(id)
     }
 
-    /// Counts a connection until it has authenticated.
+    /// Registers a connection as a SASL login in progress until it has authenticated.
     pub(crate) fn begin(self: &Arc<Self>, id: u64) -> Login {
         self.pending.lock().insert(id, Instant::now(), FIRST_BYTES);
         self.resume(id)
     }
 
-    /// Begins a re-authentication, which is leased but never evicted.
+    /// Begins a SASL re-authentication. It leases memory like a first login, but is never closed to admit another
+    /// connection.
     pub(crate) fn resume(self: &Arc<Self>, id: u64) -> Login {
         Login { logins: Arc::clone(self), id, lease: self.budget.empty_lease(Holder::new("login", id)) }
     }
@@ -129,7 +132,7 @@ pub(crate) struct Login {
 }
 
 impl Login {
-    /// Grows the lease to at least `bytes`. It may wait without end, so the caller sets a timeout.
+    /// Grows this SASL login's memory lease to at least `bytes`. It may wait forever, so the caller sets a timeout.
     pub(crate) async fn cover(
         &mut self,
         bytes: u64,

@@ -35,7 +35,7 @@ impl Sasl {
         Ok(sasl)
     }
 
-    /// Like [`Sasl::new`], but loads no key set, so it contacts nobody.
+    /// Builds the SASL state like [`Sasl::new`], but loads no OAuth key set, so it makes no network request.
     pub(crate) fn offline(config: &BrokerConfig, memory: &Memory) -> Result<Self, String> {
         let mut sasl =
             Self { listeners: Vec::new(), keys: Vec::new(), logins: Logins::new(&memory.connections) };
@@ -73,7 +73,8 @@ impl Sasl {
     }
 }
 
-/// The controller's [`ScramKeys`](weir_metadata::controller::ScramKeys).
+/// Derives the two SCRAM keys from a salted password. The controller uses this function as its
+/// [`ScramKeys`](weir_metadata::controller::ScramKeys).
 pub(crate) fn scram_keys(mechanism: i8, salted_password: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
     Hash::from_id(mechanism).map(|hash| hash.keys(salted_password))
 }

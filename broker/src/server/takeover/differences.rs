@@ -40,7 +40,7 @@ pub(super) fn list(config: &BrokerConfig, image: &MetadataImage, report: &mut Re
     report.warn("metrics", "there is no JMX; metrics are served on http.listener at /metrics");
 }
 
-/// The properties that are set and not honoured, by reason.
+/// Lists the properties that are set but that weir does not honour, grouped by the reason.
 fn broker_configs(config: &BrokerConfig, report: &mut Report) {
     // Skip the properties that already cause a warning when the properties file is parsed, because the caller reports those.
     let notes = BrokerConfig::from_properties(config.written()).map(|it| it.notes).unwrap_or_default();
@@ -140,7 +140,7 @@ fn kafka_3_9(config: &BrokerConfig, image: &MetadataImage, report: &mut Report) 
     }
 }
 
-/// The requests and versions that `replaced` serves and weir does not.
+/// Lists the APIs and versions that the Kafka release being replaced supports and weir does not.
 fn requests(replaced: Release, is_member: bool, report: &mut Report) {
     let (mut versions, mut missing) = (Vec::new(), Vec::new());
     for key in ApiKey::all().filter(|key| key.is_on_broker() && !OF_ZOOKEEPER_MODE.contains(key)) {

@@ -81,11 +81,12 @@ pub struct Node {
     pub segments: u64,
     /// The total size of the local segments.
     pub log_bytes: u64,
-    /// Entries in each partition's newest producer snapshot.
+    /// The number of producer entries in the newest producer snapshots of the node's partitions.
     pub producer_entries: u64,
     /// Estimated memory of the groups, offsets and transactional ids in the local coordinator partitions.
     pub coordinator_bytes: u64,
-    /// The part of `coordinator_bytes` for idle transactional ids that a smaller budget would evict, without the margin.
+    /// The part of the estimated coordinator memory that is for idle transactional ids, which a smaller budget would evict.
+    /// It includes no safety margin.
     evictable_id_bytes: u64,
 }
 
@@ -101,7 +102,7 @@ pub struct Report {
     pub blockers: Vec<Finding>,
     /// Behaviour that will differ from Kafka's.
     pub warnings: Vec<Finding>,
-    /// Things that only startup can check.
+    /// The checks that the takeover report could not make, because only a real startup can.
     pub not_checked: Vec<Finding>,
     /// Checks that were run on request and passed.
     pub verified: Vec<Finding>,
@@ -178,7 +179,7 @@ pub fn stored_release(config: &BrokerConfig) -> Option<Release> {
     release::of_kafka(config, &image).or((!image.is_empty()).then_some(Release::Kafka4))
 }
 
-/// The first few of `items`, and the number of the others.
+/// Formats a list for a message: the first few of `items`, and the number of the others.
 fn abbreviated_list(items: impl IntoIterator<Item = impl ToString>) -> String {
     let mut items = items.into_iter();
     let named: Vec<String> = items.by_ref().take(MAX_NAMED).map(|item| item.to_string()).collect();
@@ -318,7 +319,7 @@ fn check_security(config: &BrokerConfig, dynamic: &BrokerConfig, report: &mut Re
         Ok(warnings) => warnings.into_iter().for_each(|warning| report.warn("tls", dynamic.hide(&warning))),
         Err(reason) => report.block("tls", dynamic.hide(&reason)),
     }
-    // A budget that is too small is reported by `sizing`, and must not hide this check.
+    // A memory budget that is too small is reported separately, and must not prevent the check of the SASL settings.
     let layout = plan_of(config).ok().or_else(|| sizing::layout(config, sizing::MAX_BUDGET_BYTES));
     let Some(memory) = layout.and_then(|layout| layout.memory().ok()) else { return };
     match Sasl::offline(config, &memory) {

@@ -1,4 +1,4 @@
-//! Finds the budget that a node's state needs, by leasing that state from real memory plans.
+//! Finds the memory budget that a Kafka node's state needs, by reserving memory for that state under real memory plans.
 
 use weir_budget::Holder;
 use weir_metadata::image::MetadataImage;
@@ -23,10 +23,11 @@ const CONNECTIONS: u64 = 2000;
 pub struct Budget {
     /// The `memory.budget.bytes` that the node is configured with.
     pub configured_bytes: u64,
-    /// The smallest budget, in whole MiB, that holds the current state, without the transactional ids that can
+    /// The smallest memory budget, in whole MiB, that holds the node's current state, without the transactional ids that can
     /// be evicted.
     pub minimum_bytes: u64,
-    /// The smallest power of two from 64 MiB that holds that state twice, the producers, and 2,000 connections.
+    /// The recommended memory budget: the smallest power of two, from 64 MiB, that holds twice the node's current state, its
+    /// producers, and 2,000 connections.
     pub recommended_bytes: u64,
     /// The container limit for the recommended budget.
     pub container_bytes: u64,
@@ -53,13 +54,13 @@ impl State<'_> {
         })
     }
 
-    /// Why the state does not fit in `layout`, if it does not.
+    /// Checks whether the node's state fits in the memory plan `layout`, and returns the reason if it does not.
     fn check(&self, layout: &Layout, with_headroom: bool) -> Result<(), String> {
         let memory = layout.memory().map_err(|error| error.to_string())?;
         let charge = MetadataCharge::new(&memory.partitions, &memory.metadata);
         let mut member_charge = ImageCharge::new(&memory.metadata, &memory.controller, |_| false);
-        // Only a cluster member leases its replicas separately. On a standalone server, the memory charged for the metadata
-        // includes the partitions.
+        // Only a cluster member reserves memory for its replicas in addition to the memory for the metadata. On a standalone
+        // server, the memory for the metadata already includes the partitions.
         let replicas = if self.node.is_member { self.node.partitions } else { 0 };
         if !self.node.is_member {
             check_fits(layout, self.image, &charge).map_err(|error| error.to_string())?;
@@ -109,8 +110,8 @@ pub(super) fn size(config: &BrokerConfig, state: &State<'_>, report: &mut Report
         layout(config, budget_bytes).filter(|layout| state.check(layout, with_headroom).is_ok())
     };
     let powers = || (MIN_RECOMMENDED_BYTES.ilog2()..=MAX_BUDGET_BYTES.ilog2()).map(|power| 1_u64 << power);
-    // If no budget leaves headroom, search again without it: a property that caps a count may rule out the headroom,
-    // whatever the budget.
+    // If no memory budget fits the node's state with headroom for growth, search again without headroom: a property that
+    // caps a count may rule it out, whatever the budget.
     let recommended = [true, false].into_iter().find_map(|it| powers().find_map(|bytes| fitting(bytes, it)));
     report.budget = recommended.map(|recommended| {
         let (mut too_small, mut enough) = (0_u64, recommended.plan.limit / MIB);

@@ -20,12 +20,14 @@ use crate::runtime::now_ms;
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
 const SHARE_STATE_TOPIC: &str = "__share_group_state";
 const TRANSACTIONS_TOPIC: &str = "__transaction_state";
-/// The number of segments that the memory charged for a partition itself covers.
+/// The number of segments whose memory is already included in the fixed memory cost of a partition.
 const PREPAID_SEGMENTS: u64 = 2;
-/// Keys that the estimate of a coordinator partition keeps; with more keys, its error is about 1 %.
+/// The number of keys that are sampled to estimate the memory of a coordinator partition. For a partition with more keys,
+/// the estimate's error is about 1 %.
 const SAMPLES: usize = 8192;
 
-/// Adds the partitions to `node`. Returns the segments that are charged beyond their partitions.
+/// Adds the counts and sizes of the node's partitions to `node`. Returns the number of segments that need memory beyond the
+/// fixed cost of their partitions.
 pub(super) fn partitions(
     config: &BrokerConfig,
     image: &MetadataImage,
@@ -68,7 +70,7 @@ pub(super) fn partitions(
                 let estimate = || coordinator_state(&dir, partition.topic());
                 match (1..ATTEMPTS).fold(estimate(), |result, _| result.or_else(|_| estimate())) {
                     Ok(state) => {
-                        // Add the margin that the coordinators' leases include.
+                        // Add the safety margin that the coordinators include when they lease memory for their state.
                         let (all, pinned) = (state.bytes(), state.pinned_bytes(idle_before_ms));
                         node.coordinator_bytes += all + all / 8;
                         node.evictable_id_bytes += all - pinned;
@@ -114,7 +116,8 @@ fn count_files(dir: &Path, node: &mut Node) -> io::Result<u64> {
     Ok(segments.len() as u64)
 }
 
-/// Reads a partition of `topic`, one of the coordinators' two.
+/// Estimates the coordinator state in one partition of `topic`, which is the internal topic of the group, transaction or
+/// share coordinator.
 fn coordinator_state(dir: &Path, topic: &str) -> Result<StateEstimate, ReplayError> {
     let mut estimate = StateEstimate::new(SAMPLES);
     let add = match topic {

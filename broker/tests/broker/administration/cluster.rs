@@ -1,4 +1,5 @@
-//! The cluster, its quorum, its disks, its features, and the security that is not there yet.
+//! Tests of the admin APIs for the cluster, its quorum, its disks and its features, and of the security APIs while security
+//! is not configured.
 
 use weir_protocol::messages::api_key::VersionRange;
 use weir_protocol::messages::*;

@@ -147,7 +147,7 @@ fn altered_configs_are_described_with_their_new_source_and_survive_a_restart() {
                 (Some(value), source)
             );
         }
-        // The topic inherits what the broker was told and does not override.
+        // A topic inherits the broker's dynamic configs that it does not override.
         let topic = describe_in(&mut client, 4, TOPIC, "t");
         assert_eq!(find(&topic, "max.message.bytes").value.as_deref(), Some("80000"));
         running.restart();

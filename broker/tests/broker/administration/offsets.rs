@@ -1,4 +1,4 @@
-//! Offsets and producer ids.
+//! Tests of the requests that look up offsets, delete records and issue producer ids.
 
 use std::io::IoSlice;
 

@@ -68,7 +68,7 @@ fn acl(
     }
 }
 
-/// The first set is empty and the second allows everything, so that each API is seen both ways.
+/// The first set of ACLs is empty and the second allows everything, so that each API is tested both denied and allowed.
 fn generate(random: &mut fastrand::Rng, set: usize) -> Vec<AclCreation> {
     if set < 2 {
         return (2..=5)
@@ -123,7 +123,7 @@ fn settle(admins: &mut Both<Side>) {
     wait_until(&format!("Kafka to have the topics {expected:?}"), || names(&mut admins.kafka) == expected);
 }
 
-/// Brings back the topics and groups that the probes of the last set deleted.
+/// Recreates the topics and groups that the test requests deleted under the previous set of ACLs.
 fn restore(admin: &mut Side) {
     let existing = topic_ids(admin);
     let missing = TOPICS[..3].iter().filter(|name| !existing.contains_key(**name));
@@ -145,7 +145,8 @@ fn restore(admin: &mut Side) {
     }
 }
 
-/// Gives the probes something to describe: open transactions on all topics, and consumer groups with one topic each.
+/// Creates state for the authorization test requests to describe: open transactions on all topics, and consumer groups with
+/// one topic each.
 fn populate(admin: &mut Side) {
     for name in &GROUPS[..3] {
         let id = probes::in_use(name);
@@ -194,7 +195,7 @@ fn reduce(value: &mut Value, only_denials: bool) {
     match value {
         Value::Text(_) => {}
         Value::List(values) => {
-            // Kafka has created its other internal topics at its own times.
+            // Kafka creates its other internal topics at unpredictable times, so they are not compared.
             values.retain(|value| {
                 !["__transaction_state", "__share_group_state"]
                     .iter()

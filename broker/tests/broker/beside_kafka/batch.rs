@@ -25,7 +25,7 @@ pub(crate) fn batch(codec: Codec, timestamps: &[i64]) -> Vec<u8> {
     builder(codec, timestamps).build().unwrap()
 }
 
-/// A batch with records of this size each.
+/// Builds a batch whose records all have the given size.
 pub(crate) fn sized(codec: Codec, count: usize, value_bytes: usize) -> Vec<u8> {
     let mut builder = BatchBuilder::new(codec);
     for index in 0..count {

@@ -42,7 +42,7 @@ impl Scene<'_> {
                 member_epoch: epoch,
                 rebalance_timeout_ms: 60_000,
                 subscribed_topic_names: Some(vec![TOPIC.to_string()]),
-                // The uniform assignors may choose different partitions.
+                // Kafka's and weir's uniform assignors may assign different partitions to a member.
                 server_assignor: Some("range".to_string()),
                 topic_partitions: Some(if owned.is_empty() { Vec::new() } else { vec![topic] }),
                 ..Default::default()
@@ -53,7 +53,7 @@ impl Scene<'_> {
         self.pair.ask_each(self.version, &requests);
     }
 
-    /// A heartbeat, and what administrators see after it.
+    /// Sends a consumer group heartbeat, then compares how Kafka and weir describe the group.
     fn step(&mut self, scene: &str, member: (&str, i32), owned: &[i32]) {
         self.beat(scene, member, owned, |_| {});
         self.describe();

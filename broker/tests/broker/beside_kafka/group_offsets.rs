@@ -191,7 +191,7 @@ fn ask_fetch_all(pair: &mut Pair, group: &str) {
     pair.on(0).ask(5, &request);
 }
 
-/// Groups and what is asked of each: topics with partitions, or all.
+/// The groups of an OffsetFetch request, each with the topics and partitions to fetch, or with all of them.
 type Wanted<'a> = &'a [(&'a str, Option<&'a [(&'a Topic, &'a [i32])]>)];
 
 fn ask_fetch(pair: &mut Pair, version: i16, wanted: Wanted<'_>, member: (Option<&str>, i32), stable: bool) {

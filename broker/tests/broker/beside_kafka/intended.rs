@@ -45,7 +45,7 @@ pub(crate) struct Intended {
 }
 
 impl Intended {
-    /// Whether Kafka is known not to respond.
+    /// Whether Kafka is known to send no response to this test request.
     pub(crate) fn is_silence(&self, api: ApiKey, scene: &str) -> bool {
         self.api == api && scene.starts_with(self.scene) && self.kafka == "does not respond"
     }
@@ -89,7 +89,7 @@ pub(crate) static MASKED: &[Place] = &[
     place(ApiKey::DescribeQuorum, "topics[].partitions[].current_voters[].last_fetch_timestamp"),
     place(ApiKey::DescribeQuorum, "topics[].partitions[].current_voters[].last_caught_up_timestamp"),
     place(ApiKey::DescribeQuorum, "topics[].partitions[].leader_epoch"),
-    // Two servers do not append in the same millisecond.
+    // Append times are not compared, because Kafka and weir do not append in the same millisecond.
     Place {
         api: ApiKey::ListOffsets,
         scene: "offsets-append-time at ",

@@ -1,4 +1,4 @@
-//! What differs from Kafka 3.9 beside what differs from 4.4: weir has the configs and defaults of 4.4.
+//! The additional intended differences from Kafka 3.9, which arise because weir has the configs and defaults of Kafka 4.4.
 
 use weir_protocol::messages::ApiKey;
 

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use tempfile::TempDir;
 use weir_testkit::free_port;
 
-/// How long a start may take on a busy machine.
+/// How long the Kafka node may take to start on a busy machine.
 const START_LIMIT: Duration = Duration::from_secs(240);
 
 /// A shell script that runs a command and kills it when standard input is closed.
@@ -31,7 +31,8 @@ impl Kafka {
         let dir = tempfile::tempdir().unwrap();
         let (port, controller_port) = (free_port(), free_port());
         let file = dir.path().join("server.properties");
-        // The level of weir in these tests, and the default of 4.x: DescribeConfigs reports it.
+        // Set Kafka's root log level to ERROR, because DescribeConfigs reports it. That is weir's level in these tests, and
+        // the default of Kafka 4.x.
         let logging = dir.path().join("log4j.properties");
         let lines = "log4j.rootLogger=ERROR,out\nlog4j.appender.out=org.apache.log4j.ConsoleAppender\n\
                      log4j.appender.out.layout=org.apache.log4j.SimpleLayout\n";

@@ -1,5 +1,5 @@
-//! Metadata and DescribeTopicPartitions: what is there, in all, by name and by id, and what is created by being asked
-//! for.
+//! Compares Kafka's and weir's responses to Metadata and DescribeTopicPartitions: for all topics, by name and by id, and
+//! with automatic topic creation.
 
 use weir_protocol::messages::*;
 use weir_protocol::wire::Uuid;

@@ -46,7 +46,7 @@ pub(crate) fn compare(pair: &mut Pair) {
     }
 }
 
-/// Partitions with a timestamp and a current leader epoch.
+/// The partitions of a ListOffsets request, each with a timestamp and a current leader epoch.
 type Asked<'a> = &'a [(&'a str, &'a [(i32, i64, i32)])];
 
 fn ask_list(pair: &mut Pair, version: i16, scene: &str, isolation_level: i8, asked: Asked<'_>) {
@@ -74,7 +74,8 @@ fn ask_list(pair: &mut Pair, version: i16, scene: &str, isolation_level: i8, ask
     pair.ask(version, &request);
 }
 
-/// Version 0. Kafka compares a timestamp with the times of the files, so only the ends and the distant future are asked for.
+/// Compares ListOffsets v0. Kafka compares a timestamp with the modification times of its files, so only the log's ends and
+/// the distant future are requested.
 fn list_segments(pair: &mut Pair) {
     for name in ["offsets-a", "offsets-empty", "offsets-cut", "no-such-topic"] {
         for (timestamp, max_num_offsets) in [(-1, 1), (-1, 9), (-2, 1), (-2, 9), (i64::MAX, 9), (-1, 0)] {

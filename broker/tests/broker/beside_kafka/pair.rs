@@ -71,7 +71,7 @@ pub(crate) enum Release {
     Kafka3_9,
 }
 
-/// The two brokers, a few connections to each, and what has been found so far.
+/// A Kafka broker and a weir broker under comparison, a few connections to each, and the differences found so far.
 pub(crate) struct Pair {
     pub(crate) release: Release,
     kafka: Kafka,
@@ -219,14 +219,14 @@ impl Pair {
         }
     }
 
-    /// Sends the same request to both and does not wait.
+    /// Sends the same request to Kafka and weir without waiting for the responses.
     pub(crate) fn send<C: Call>(&mut self, version: i16, requests: &Both<C>) {
         let client = self.client();
         client.kafka.send(&requests.kafka, version, &[]).unwrap();
         client.weir.send(&requests.weir, version, &[]).unwrap();
     }
 
-    /// Waits for the responses to what was sent last by this connection.
+    /// Waits for Kafka's and weir's responses to the last request sent on the current pair of connections.
     pub(crate) fn receive<C: Call>(&mut self, version: i16) -> Both<Option<C::Response>> {
         let client = self.client();
         let responses = Both {
@@ -260,7 +260,8 @@ impl Pair {
         }
     }
 
-    /// Creates topics with this many partitions and waits until they can be used. Their ids count as `id of NAME`.
+    /// Creates topics on Kafka and weir, and waits until they can be used. Comparisons replace each topic's id with `id of
+    /// NAME`.
     pub(crate) fn create(
         &mut self,
         topics: &[crate::support::NewTopic<'_>],
@@ -287,7 +288,7 @@ impl Pair {
         self.settle(4, &Both::same(features()), |response| has_level(response, feature, level));
     }
 
-    /// Produces a batch, which both must take.
+    /// Produces a batch to Kafka and weir, which must both accept it.
     pub(crate) fn produce(&mut self, topic: &str, index: i32, batch: Vec<u8>) {
         let client = self.client();
         client.kafka.produce_batch(topic, index, batch.clone());
@@ -308,7 +309,7 @@ impl Pair {
         self.ask(2, &request);
     }
 
-    /// Deletes a topic and waits until nobody knows it.
+    /// Deletes a topic on Kafka and weir, and waits until neither reports it.
     pub(crate) fn delete_topic(&mut self, topic: &str) {
         let request = DeleteTopicsRequest {
             topic_names: vec![topic.to_string()],

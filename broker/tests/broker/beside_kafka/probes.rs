@@ -138,8 +138,8 @@ pub(crate) fn commit(side: &mut Side, group: &str) -> OffsetCommitResponse {
     ask!(side, OffsetCommitResponse, OffsetCommitRequest { group_id: group.into(), topics })
 }
 
-/// Sends the requests of `api`. Returns how many of the responses are compared in full; of the others, which depend on
-/// timing or on features, only the denials are.
+/// Sends the authorization test requests for `api`. Returns how many of the responses are compared in full. The others
+/// depend on timing or on features, so only their authorization errors are compared.
 pub(crate) fn probe(side: &mut Side, api: ApiKey, set: usize, random: &mut fastrand::Rng) -> usize {
     let is_stable =
         data(side, api, set) || groups(side, api) || topics(side, api, random) || cluster(side, api, random);
@@ -191,7 +191,7 @@ fn data(side: &mut Side, api: ApiKey, set: usize) -> bool {
                 partitions: partitions.clone()
             });
             ask!(side, FetchResponse, FetchRequest { topics: topics.clone() });
-            // A follower that is not denied finds no such partition.
+            // A follower's fetch that passes authorization gets an error for an unknown partition.
             let topics = each!([TOPICS[3]], |t| FetchTopic {
                 topic: t.into(),
                 topic_id: side.id(t),
@@ -214,7 +214,7 @@ fn data(side: &mut Side, api: ApiKey, set: usize) -> bool {
             let named =
                 |names: &[&str]| Some(each!(names, |t| MetadataRequestTopic { name: Some(t.into()) }));
             let by_id = Some(each!(TOPICS, |t| MetadataRequestTopic { name: None, topic_id: side.id(t) }));
-            // Before version 4 every request may create topics.
+            // Before version 4, every Metadata request may create topics automatically.
             let mut asked = vec![
                 ((version == 0).then(Vec::new), version < 4),
                 (named(&TOPICS[..3 + usize::from(version >= 4)]), version < 4),
@@ -255,7 +255,7 @@ fn data(side: &mut Side, api: ApiKey, set: usize) -> bool {
                     InitProducerIdResponse,
                     InitProducerIdRequest { transactional_id, transaction_timeout_ms: 60_000 }
                 );
-                // Kafka loads its first block of ids in the background.
+                // Kafka loads its first block of producer ids in the background.
                 side.responses.last_mut().unwrap().at("error_code", &mut |it| {
                     if *it == Value::Text(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS.to_string()) {
                         *it = Value::Text(ErrorCode::NONE.to_string());
@@ -317,7 +317,7 @@ fn groups(side: &mut Side, api: ApiKey) -> bool {
 fn one_group(side: &mut Side, api: ApiKey, group_id: String) -> bool {
     let (version, member_id) = (side.version, "nobody".to_owned());
     match api {
-        // The session timeout is invalid, so that nobody joins.
+        // Send an invalid session timeout, so that no member actually joins the group.
         ApiKey::JoinGroup => drop(ask!(
             side,
             JoinGroupResponse,
@@ -631,7 +631,7 @@ fn subscribe_by_regex(side: &mut Side, group_id: String) {
     if !response.error_code.is_ok() {
         return;
     }
-    // Kafka resolves the expression in the background.
+    // Kafka resolves a subscription's regular expression in the background.
     wait_until("the topics of an expression", || {
         let topics = response.assignment.iter().flat_map(|it| &it.topic_partitions);
         let assigned: BTreeSet<_> = topics.map(|topic| topic.topic_id).collect();

@@ -11,7 +11,7 @@ use super::pair::{Both, Pair};
 
 const HOUR_MS: i64 = 3_600_000;
 
-/// A topic by its name and by its ids.
+/// A test topic's name, and its ids on Kafka and on weir.
 #[derive(Debug, Clone)]
 pub(crate) struct Topic {
     pub(crate) name: String,
@@ -398,7 +398,7 @@ fn idempotence(pair: &mut Pair) {
     ask(pair, first, 2, 1, 1);
     ask(pair, first, i16::MAX, 0, 1);
     ask(pair, first, i16::MAX, 1, 1);
-    // Sequences wrap around.
+    // Producer sequence numbers wrap around after their maximum.
     ask(pair, second, 0, i32::MAX - 1, 2);
     ask(pair, second, 0, 0, 2);
     ask(pair, second, 0, 2, 1);

@@ -5,7 +5,7 @@ use weir_protocol::messages::*;
 use super::pair::{Both, Pair};
 
 type Entity<'a> = &'a [(&'a str, Option<&'a str>)];
-/// Keys and values; `None` removes.
+/// Quota keys with their new values. A value of `None` removes the quota.
 type Operations<'a> = &'a [(&'a str, Option<f64>)];
 
 const RATE: &str = "producer_byte_rate";
@@ -34,7 +34,7 @@ fn alter(pair: &mut Pair, version: i16, entity: Entity<'_>, operations: Operatio
     );
 }
 
-/// Sets quotas, compares what `describe` is told about them, and removes them.
+/// Sets quotas on Kafka and weir, compares how the two describe them, and removes them.
 pub(crate) fn compare(pair: &mut Pair, version: i16, describe: fn(&mut Pair, i16)) {
     let user = ("user", Some("u"));
     for value in [0.0, -1.0, 1.5, 1e30, f64::INFINITY] {

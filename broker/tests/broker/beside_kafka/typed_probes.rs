@@ -7,7 +7,7 @@ use super::probes::{GROUPS, Side, TOPICS, ask, each, new};
 /// Sends the authorization test requests for `api`. Returns false if it is not an API of share groups, streams groups or
 /// delegation tokens.
 pub(crate) fn probe(side: &mut Side, api: ApiKey) -> bool {
-    // These groups exist as classic groups.
+    // The group ids in these requests belong to existing classic groups.
     GROUPS.into_iter().zip(["b", "a", "ab"]).all(|(topic, group)| {
         members(side, api, group, topic)
             || administration(side, api, group, topic)

@@ -10,7 +10,7 @@ use weir_protocol::records::{BatchHeader, InflateLimits, RecordCursor, Scratch, 
 pub(crate) enum Value {
     /// A number, a name, or a string with its quotes; `null` for what is absent.
     Text(String),
-    /// A list.
+    /// A list of values in a response.
     List(Vec<Value>),
     /// A struct's fields.
     Struct(Vec<(String, Value)>),
@@ -48,7 +48,7 @@ pub(crate) struct Difference {
 }
 
 impl Value {
-    /// The tree of something that derives `Debug`.
+    /// Parses the `Debug` output of a value into a tree that can be compared.
     pub(crate) fn of(value: &impl std::fmt::Debug) -> Value {
         let text = format!("{value:?}");
         let mut parser = Parser { text: text.as_bytes(), at: 0 };
@@ -57,7 +57,7 @@ impl Value {
         value
     }
 
-    /// Does something to every value at a path, such as `topics[].partitions`.
+    /// Applies a function to every value of a response at a path, such as `topics[].partitions`.
     pub(crate) fn at(&mut self, path: &str, change: &mut dyn FnMut(&mut Value)) {
         if path.is_empty() {
             return change(self);
@@ -110,7 +110,7 @@ impl Value {
         }
     }
 
-    /// A list of bytes, if it is one.
+    /// Returns this value as bytes, if it is a list of bytes.
     pub(crate) fn bytes(&self) -> Option<Vec<u8>> {
         let Value::List(values) = self else { return None };
         let byte = |value: &Value| match value {
@@ -243,7 +243,7 @@ pub(crate) fn batches(mut bytes: &[u8]) -> Value {
         let body = [IoSlice::new(&batch[batch.len() - header.body_size_bytes()..])];
         let mut scratch = Scratch::default();
         let mut records = Vec::new();
-        // Two servers do not append at the same time.
+        // Append times are not compared, because Kafka and weir do not append at the same time.
         let append_time = header.timestamp_type() == TimestampType::LogAppendTime;
         if let Ok(mut cursor) =
             RecordCursor::new(&header, &body, 1 << 20, &InflateLimits::default(), &mut scratch)

@@ -1,4 +1,4 @@
-//! Requests that promise little and cost much: refused or cut off, and nothing of them stays.
+//! Tests that small group requests which would need much memory are refused or disconnected, and leave no memory in use.
 
 use weir_protocol::messages::*;
 use weir_testkit::wait_until;
@@ -41,7 +41,7 @@ fn a_commit_whose_records_would_repeat_a_long_name_very_often_is_refused() {
         partitions: vec![OffsetDeleteRequestPartition { partition_index: 0 }; 100_000],
     };
     client.find_coordinator("h");
-    // Refused or disconnected, but not carried out in memory.
+    // The broker may refuse the oversized request or close the connection, but must not process it in memory.
     let _ = client.try_call(&OffsetDeleteRequest { group_id: "h".to_string(), topics: vec![topic] }, 0);
     assert_at_rest(&server);
 }

@@ -20,7 +20,7 @@ pub(crate) struct Member {
 }
 
 impl Member {
-    /// Looks the coordinator up and connects; has not joined.
+    /// Creates a group member that is connected to its coordinator but has not joined yet.
     pub(crate) fn new(server: &Running, group: &str) -> Member {
         let mut client = server.client();
         client.find_coordinator(group);
@@ -55,7 +55,7 @@ impl Member {
         }
     }
 
-    /// Joins; a new id is taken up as a client does (KIP-394).
+    /// Joins the group. If the coordinator assigns a new member id, joins again with it, as a client does (KIP-394).
     pub(crate) fn join(&mut self, version: i16) -> JoinGroupResponse {
         loop {
             let request = self.join_request(version);
@@ -73,7 +73,7 @@ impl Member {
         }
     }
 
-    /// Syncs with these assignments.
+    /// Sends a SyncGroup request with the given assignments.
     pub(crate) fn sync(&mut self, version: i16, assignments: &[(&str, &[u8])]) -> SyncGroupResponse {
         let assignments = assignments.iter().map(|(id, assignment)| SyncGroupRequestAssignment {
             member_id: (*id).to_string(),
@@ -93,7 +93,8 @@ impl Member {
         self.client.call(&request, version)
     }
 
-    /// Joins and syncs until it is in a stable generation; as the leader it assigns to each member its id.
+    /// Joins and syncs until this member is in a stable generation. As the group's leader, it gives each member its own id
+    /// as the assignment.
     pub(crate) fn settle(&mut self) -> SyncGroupResponse {
         self.try_settle().unwrap_or_else(|code| panic!("{code:?}"))
     }

@@ -6,7 +6,7 @@ use weir_testkit::wait_until;
 use super::member::{Member, QUICK, all_offsets, commit_topic, delete, describe, groups_share};
 use crate::support::{Client, Running};
 
-/// A commit from outside of any generation.
+/// Commits an offset without being a member of any generation of the group.
 fn commit_as_administrator(
     client: &mut Client,
     group: &str,
@@ -96,7 +96,7 @@ fn offsets_can_be_deleted_one_by_one_unless_the_group_consumes_the_topic() {
     let request = OffsetDeleteRequest { group_id: "nobody".to_string(), ..request };
     assert_eq!(client.call(&request, 0).error_code, ErrorCode::GROUP_ID_NOT_FOUND);
 
-    // A live group that says what it consumes: version 0 of the consumer protocol, one topic, no user data.
+    // Create a live group whose member sends a subscription: version 0 of the consumer protocol, one topic, no user data.
     let mut member = Member::new(&server, "g");
     member.metadata = b"\0\0\0\0\0\x01\0\x06orders\xff\xff\xff\xff".to_vec();
     member.settle();

@@ -1,4 +1,4 @@
-//! Groups beside other state in a full pool, and after a restart.
+//! Tests of groups while the shared memory pool is full of other state, and after a restart.
 
 use weir_coordinator::partition_for;
 use weir_protocol::messages::*;

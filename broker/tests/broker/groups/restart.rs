@@ -1,4 +1,4 @@
-//! What the log of the offsets topic brings back.
+//! Tests of the group state that a restarted broker restores from `__consumer_offsets`.
 
 use weir_protocol::messages::*;
 use weir_testkit::wait_until;

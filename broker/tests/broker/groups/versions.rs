@@ -202,7 +202,7 @@ fn fetch(client: &mut Client, group: &str, version: i16, id: Uuid) {
         assert_eq!(response.groups.len(), 2);
         let codes: Vec<_> = response.groups[0].topics.iter().map(|it| it.partitions[0].error_code).collect();
         let at = match version {
-            // A topic id that is not known comes last; a name that is not known has no offset.
+            // In the OffsetFetch response, an unknown topic id comes last, and an unknown topic name has no offset.
             10.. => {
                 assert_eq!(codes, [ErrorCode::NONE, ErrorCode::UNKNOWN_TOPIC_ID]);
                 assert_eq!(response.groups[0].topics[0].topic_id, id);

@@ -40,7 +40,7 @@ fn batch(value_bytes: usize) -> Vec<u8> {
     builder.build().unwrap()
 }
 
-/// The batch with a header changed by `change`, and the CRC of that.
+/// Returns the batch with its header modified by `change`, and with a matching CRC.
 fn with_header(bytes: &[u8], change: impl FnOnce(&mut BatchHeader)) -> Vec<u8> {
     let (header, body) = bytes.split_first_chunk::<HEADER_SIZE_BYTES>().unwrap();
     let mut header = BatchHeader::parse(header).unwrap();
@@ -49,7 +49,7 @@ fn with_header(bytes: &[u8], change: impl FnOnce(&mut BatchHeader)) -> Vec<u8> {
     [&header.to_bytes()[..], body].concat()
 }
 
-/// Sends the batch several times; all the responses.
+/// Produces the same batch several times, and returns all the responses.
 fn produce(client: &mut Client, topic: &str, batch: &[u8]) -> Vec<PartitionProduceResponse> {
     let request = produce_request(topic, 0, batch.to_vec());
     for _ in 0..AT_ONCE {

@@ -149,7 +149,7 @@ impl Running {
         Running { runtime, server: Some(server), address, dir, properties: properties.to_string() }
     }
 
-    /// Stops and starts again on the same directory.
+    /// Stops the test server and starts it again on the same directory.
     pub(crate) fn restart(&mut self) {
         self.stop();
         let (server, address) = start(&self.runtime, self.dir.path(), &self.properties);
@@ -217,7 +217,7 @@ impl Running {
         self.wait_until("still leased", || self.budgets().iter().all(|budget| budget.used == 0));
     }
 
-    /// Waits until `condition` holds, or fails with `otherwise` and the budgets.
+    /// Waits until `condition` holds. On a timeout, fails with the message `otherwise` and the state of the memory budgets.
     pub(crate) fn wait_until(&self, otherwise: &str, condition: impl FnMut() -> bool) {
         weir_testkit::wait_until_or(condition, || format!("{otherwise}: {:?}", self.budgets()));
     }
@@ -330,8 +330,8 @@ impl Client {
         self.receive::<C>(version)
     }
 
-    /// Sends a request with these bytes behind its header, in a version that need not exist, and waits for the bytes
-    /// behind the response's correlation id; `None` if the server cut the connection.
+    /// Sends a request with a raw body, in a version that need not exist, and returns the response's bytes after the
+    /// correlation id. Returns `None` if the server closed the connection.
     pub(crate) fn call_raw(&mut self, (key, version): (i16, i16), body: &[u8]) -> Option<Vec<u8>> {
         self.correlation_id += 1;
         let header = RequestHeader {
@@ -354,7 +354,7 @@ impl Client {
         Some(body)
     }
 
-    /// Waits for the response to what [`Client::send_only`] sent.
+    /// Waits for the response to the request that [`Client::send_only`] sent.
     pub(crate) fn read_response<C: Call>(&mut self, version: i16) -> C::Response {
         self.correlation_id += 1;
         self.receive::<C>(version).unwrap()
@@ -432,7 +432,7 @@ impl Client {
         self.produce_batch(topic, index, batch.build().unwrap()).base_offset
     }
 
-    /// Produces a finished batch, which must be taken.
+    /// Produces a batch that is already encoded, which the server must accept.
     pub(crate) fn produce_batch(
         &mut self,
         topic: &str,
