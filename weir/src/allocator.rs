@@ -63,7 +63,7 @@ pub(crate) fn purge() -> u64 {
     anonymous_bytes("/proc/self/status").unwrap_or(0).saturating_sub(weir_budget::allocated_bytes())
 }
 
-/// `RssAnon` in a process's status file.
+/// Reads the resident anonymous memory (`RssAnon`) from a process's status file.
 pub(crate) fn anonymous_bytes(status: impl AsRef<Path>) -> Option<u64> {
     let status = std::fs::read_to_string(status).ok()?;
     let (_, rest) = status.split_once("RssAnon:")?;
@@ -86,7 +86,7 @@ mod tests {
     #[test]
     fn huge_pages_are_off() {
         hold_no_huge_pages();
-        // The query can fail on a kernel without huge pages.
+        // Querying the transparent huge page setting can fail on a kernel without huge pages.
         if let Ok(disabled) = rustix::thread::transparent_huge_pages_are_disabled() {
             assert!(disabled);
         }

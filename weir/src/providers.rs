@@ -45,7 +45,8 @@ pub(crate) fn resolve(properties: &mut PropertySet) -> Result<(), String> {
     for name in properties.unresolved().map(str::to_owned).collect::<Vec<_>>() {
         let lookup = |reference: &Reference<'_>| match providers.get(reference.provider) {
             Some(provider) => provider.get(reference),
-            // The reference's text is not repeated, because it may be part of a literal password.
+            // The error message does not repeat the text of the config provider reference, because it may be part of a
+            // literal password.
             None => {
                 Err("it has a reference ${provider:...} whose provider is not in config.providers".to_owned())
             }
@@ -146,7 +147,7 @@ impl ConfigProvider for Provider {
 }
 
 impl AllowedPaths {
-    /// Links and `..` are resolved first, so that they cannot lead outside.
+    /// Resolve symbolic links and `..` first, so that a path cannot lead outside the allowed directories.
     fn read(&self, path: &Path) -> Result<String, String> {
         if !self.paths.is_empty() {
             let real = real_path(path)?;

@@ -49,7 +49,7 @@ struct Position {
     end: i64,
 }
 
-/// Runs the consumers over what the topic holds when they begin.
+/// Runs the benchmark's consumers over the records that the topic holds when they start.
 ///
 /// # Errors
 /// If the topic or a broker cannot be reached. Later failures are in the report.
@@ -176,7 +176,7 @@ fn take(response: FetchResponse, positions: &mut [Position], topic: &str) -> Res
         }
         let Some(position) = positions.iter_mut().find(|position| position.index == index) else { continue };
         let mut rest = partition.records.as_deref().unwrap_or_default();
-        // The last batch may be truncated.
+        // The last batch of a Fetch response may be truncated.
         while let Some(header) = BatchHeader::parse_prefix(rest).transpose()?
             && let Some(after) = rest.get(header.size_bytes()..)
         {

@@ -56,7 +56,8 @@ impl ProduceOptions {
             .max_in_flight(self.in_flight)
     }
 
-    /// Enough unacknowledged records to fill every request in flight and the next one. More would only add latency.
+    /// The limit on a producer's unacknowledged records: enough to fill every request in flight and the next one. More would
+    /// only add latency.
     fn window_records(&self, partitions: usize) -> usize {
         let per_batch = self.batch_size_bytes.div_ceil(self.record_size_bytes.max(1));
         (per_batch * partitions).saturating_mul(self.in_flight as usize + 1).clamp(1, MAX_WINDOW_RECORDS)

@@ -1,11 +1,11 @@
-//! The topic that a run loads, and the ends of its partitions.
+//! The topic that a benchmark uses, and the start and end offsets of its partitions.
 
 use weir_client::{
     Admin, ClientConfig, ErrorCode, IsolationLevel, NewTopic, OffsetSpec, PartitionDescription,
     TopicPartition,
 };
 
-/// A topic that exists.
+/// The existing topic that a benchmark produces to or fetches from.
 pub(super) struct Target {
     pub(super) admin: Admin,
     topic: String,

@@ -59,7 +59,8 @@ impl Folder {
         statat(&self.0, name, AtFlags::SYMLINK_NOFOLLOW).map_or(0, |stat| stat.st_size.unsigned_abs())
     }
 
-    /// Lends [`INBOX`] to the user `uid` while `write` runs, then moves that user's file `name` from it into this folder.
+    /// Gives the user `uid` ownership of the subfolder [`INBOX`] while `write` runs, then moves that user's file `name` from
+    /// there into the capture folder.
     pub(super) fn receive(
         &self,
         name: &str,

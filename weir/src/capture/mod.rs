@@ -147,13 +147,13 @@ impl<'t> Capture<'t> {
         Some(DumpEstimate { heap_bytes, pause })
     }
 
-    /// The reason why the disk has no space for the dump, or `None` if it fits or there is no estimate.
+    /// The reason why the disk has no space for the heap dump, or `None` if it fits or its size is unknown.
     pub(crate) fn space_shortage(&self, estimate: Option<DumpEstimate>) -> Option<String> {
         let heap_bytes = estimate?.heap_bytes;
         self.place.space_shortage_for(heap_bytes, self.target)
     }
 
-    /// Takes the dump. The JVM itself writes it.
+    /// Takes the heap dump, whose file the JVM itself writes.
     pub(crate) fn dump(&self, estimate: Option<DumpEstimate>) -> FileOutcome {
         let began = Instant::now();
         // `-all` spares the broker a full GC, and keeps unreferenced buffers that still hold memory visible
@@ -169,14 +169,14 @@ impl<'t> Capture<'t> {
         let outcome = self.place.folder.receive(DUMP, self.target.uid, || {
             match jcmd::call(&self.jcmd, self.target, &words, timeout) {
                 Ok(output) if output.contains("Heap dump file created") => Ok(()),
-                // The JVM reports a failure only in its output.
+                // The JVM reports a failed heap dump only in the output of `jcmd`.
                 Ok(reason) | Err(reason) => Err(io::Error::other(reason)),
             }
         });
         self.note(DUMP, &words, began, outcome.map_err(|error| error.to_string()))
     }
 
-    /// Runs the command and saves its output.
+    /// Runs one `jcmd` command and saves its output in the capture folder.
     fn ask(&mut self, question: &JcmdCommand) -> FileOutcome {
         let began = Instant::now();
         let outcome = jcmd::call(&self.jcmd, self.target, question.words, self.timeout).and_then(|output| {
@@ -200,7 +200,8 @@ impl<'t> Capture<'t> {
         self.place.folder.write(name, text).map_err(|error| format!("{name}: {error}"))
     }
 
-    /// Reports a file's outcome; the reason of a failure takes its place in the folder.
+    /// Reports the outcome of capturing one file. If it failed, the error text is saved in the capture folder instead of the
+    /// file's content.
     fn note(&self, name: &str, words: &[&str], began: Instant, outcome: Result<(), String>) -> FileOutcome {
         let took = began.elapsed();
         let (file, failure) = match outcome {
@@ -213,7 +214,8 @@ impl<'t> Capture<'t> {
                 } else {
                     format!("jcmd {} {}", self.target.pid, words.join(" "))
                 };
-                // The folder itself may be the cause; the failure is still reported to the caller.
+                // Saving the error text may fail too, if the capture folder caused the error. The caller is still told of
+                // the failure.
                 let _ = self.write(&file, &format!("{CAPTURE_FAILED}{what}\n{reason}\n"));
                 let mut reason =
                     reason.lines().map(str::trim).filter(|line| !line.is_empty() && !line.ends_with(':'));

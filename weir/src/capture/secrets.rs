@@ -33,7 +33,7 @@ pub(super) fn jvm(command: &str, text: &str) -> Result<String, String> {
     Ok(format!("{process}\n{cleaned}"))
 }
 
-/// Lines without a known label continue a multi-line argument and are dropped.
+/// In `jcmd` output, a line without a known label continues a multi-line JVM argument, and is dropped.
 fn command_line(line: &str) -> Option<String> {
     match line.split_once(':')? {
         (label @ ("jvm_args" | "java_command"), words) => Some(format!("{label}: {}", arguments(words))),

@@ -89,7 +89,7 @@ pub(crate) struct Arguments {
 }
 
 fn principal(text: &str) -> Result<String, String> {
-    // Trim as Java does, which keeps Unicode white space.
+    // Trim strings as Java's `String.trim` does, which keeps Unicode white space.
     let text = weir_protocol::java::trim(text);
     match text.split_once(':') {
         Some((kind, name)) if !kind.is_empty() && !name.is_empty() => Ok(text.to_owned()),
@@ -257,7 +257,7 @@ impl Arguments {
                 return Ok(found);
             }
             confirm(&found)?;
-            // Delete only the ACLs that were confirmed.
+            // Delete only the ACLs whose removal the user has confirmed.
             filters = found.into_iter().map(AclFilter::from).collect();
         }
         Ok(admin.delete_acls(&filters).await?)

@@ -163,7 +163,7 @@ impl Arguments {
         }
     }
 
-    /// The new values by name. `None` deletes.
+    /// The new config values by config name. A value of `None` deletes the config.
     fn changes(&self) -> Result<BTreeMap<String, Option<String>>, String> {
         let from_file = self.add_config_file.as_deref().map(read_properties).transpose()?.unwrap_or_default();
         let added = from_file.into_iter().chain(self.add_config.concat());

@@ -8,7 +8,8 @@ use clap::Args;
 use weir_client::{ClientConfig, Error};
 use weir_metadata::properties::{Origin, PropertySet};
 
-/// A properties file is small; the limit stops a wrong path, such as that of a log segment.
+/// The size limit of a client properties file. Such a file is small, so the limit catches a wrong path, such as that of a
+/// log segment.
 const MAX_PROPERTIES_BYTES: u64 = 1 << 20;
 
 /// How to reach a cluster.

@@ -101,7 +101,7 @@ impl Arguments {
         let mut given = std::collections::BTreeMap::new();
         let mut set = |name: &str, value: &str| {
             config.set(name, value)?;
-            // The admin client has only the common properties, and rejects the others.
+            // The admin client gets only the properties that all clients share, because it rejects consumer properties.
             let _ = admin_config.set(name, value);
             given.insert(name.to_owned(), value.trim_ascii().to_owned());
             Ok(())
@@ -146,7 +146,7 @@ impl Arguments {
                 );
             }
             (None, _) if has_reset => config,
-            // Partitions that appear later are read in full.
+            // Partitions that are created after the command starts are read from their beginning.
             (None, _) => config.auto_offset_reset(OffsetReset::Earliest),
         };
         Ok(Options {

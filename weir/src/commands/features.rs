@@ -48,7 +48,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), String> {
         }
         let mut rows = Vec::new();
         for feature in admin.describe_features().await? {
-            // The broker that responds may not have learnt of the change yet.
+            // The broker that describes the features may not have learnt of the new feature levels yet.
             let level = arguments
                 .feature
                 .iter()

@@ -63,7 +63,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), String> {
             Err(format!("no Kafka log files found in {}", places.join(", ")))
         }
         Ok(_) => Ok(()),
-        // The reader has closed the pipe.
+        // The process that reads standard output has closed the pipe.
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
         Err(error) => Err(format!("cannot write: {error}")),
     }

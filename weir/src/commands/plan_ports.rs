@@ -80,8 +80,8 @@ fn is_visible(pid: Pid) -> bool {
     read_link(format!("/proc/{}/ns/net", pid.as_raw_nonzero())).is_ok_and(|theirs| Some(theirs) == own)
 }
 
-/// Whether the lock's holder, or a weir process that is its parent, has the socket open. On a combined node,
-/// weir passes the lock to its controller.
+/// Whether the socket is held open by the process that locks the node's directory, or by a weir process that is its parent.
+/// On a combined node, weir passes that lock to its controller.
 fn is_in_node(holder: Pid, inode: u64) -> bool {
     let (holder, socket) = (holder.as_raw_nonzero().to_string(), format!("socket:[{inode}]"));
     let status = read_to_string(format!("/proc/{holder}/status")).unwrap_or_default();

@@ -18,7 +18,7 @@ Examples:
 Reader properties: parse.key, key.separator, parse.headers, headers.delimiter, headers.separator, headers.key.separator,
 null.marker, ignore.error.";
 
-/// A missing topic should not take the library's minute to be reported.
+/// How long to wait for the topic to exist. The client library's default of a minute would report a missing topic too late.
 const TOPIC_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Arguments of `weir produce`.

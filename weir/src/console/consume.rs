@@ -25,7 +25,8 @@ const TICK: Duration = Duration::from_millis(100);
 const LAST_WRITE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long committing and leaving the group may take after a signal.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
-/// How long the leaders may take to show that they are up. It exceeds the default timeout for a connection.
+/// How long `weir consume` waits to learn whether the partition leaders are reachable. It exceeds the default connection
+/// timeout.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// What to read and when to stop.

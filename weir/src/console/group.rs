@@ -10,7 +10,8 @@ use weir_client::{ConsumerHandle, Offsets, RebalanceListener, TopicPartition};
 use super::printer::Printer;
 use crate::commands::connection::warn;
 
-/// How long a rebalance or the exit waits for a write that has begun. If it ends later, its records are printed again.
+/// How long a rebalance or the exit waits for a write to standard output that is in progress. If the write ends later, its
+/// records are printed again.
 const WRITE_GRACE: Duration = Duration::from_secs(1);
 
 /// The commit settings from the properties.

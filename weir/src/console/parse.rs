@@ -35,7 +35,8 @@ pub(crate) struct Parser {
     headers_separator: Vec<u8>,
     headers_key_separator: Vec<u8>,
     pub(crate) null_marker: Option<Vec<u8>>,
-    /// Whether the carriage return of a CRLF, and a byte order mark, are data.
+    /// Whether the carriage return of a CRLF, and a byte order mark, are kept as part of the record instead of being
+    /// removed.
     pub(crate) keeps_bytes: bool,
 }
 
@@ -114,7 +115,7 @@ impl Parser {
         }
     }
 
-    /// Whether the first line looks like several that end with a carriage return alone.
+    /// Whether the first input line seems to be several lines that each end with a carriage return and no line feed.
     pub(crate) fn has_cr_endings(&self, line: &[u8]) -> bool {
         let inner = line.split_last().map_or(line, |(_, inner)| inner);
         !self.keeps_bytes
@@ -256,7 +257,8 @@ mod tests {
         Some(text.as_bytes().into())
     }
 
-    /// The first byte selects the format. No input may cause a panic, an error of several lines or an overlong line.
+    /// The fuzz target of the input parser, whose first byte selects the input format. No input may cause a panic, a
+    /// multi-line error or an overlong line.
     fn fuzz_console_input(data: &[u8]) {
         let Some((&options, mut input)) = data.split_first() else { return };
         let parser = Parser {

@@ -32,9 +32,9 @@ struct Shared {
 #[derive(Default)]
 struct State {
     queue: VecDeque<Record>,
-    /// The unwritten records that the thread has taken. `None` for those of revoked partitions.
+    /// The records that the printer thread has taken but not yet written. An entry is `None` if its partition was revoked.
     taken: VecDeque<Option<(TopicPartition, i64)>>,
-    /// How many more records the thread may take.
+    /// How many more records the printer thread may take before it reaches the record limit.
     remaining: u64,
     failure: Option<io::Error>,
 }
@@ -79,7 +79,7 @@ impl Printer {
         self.0.has_work.notify_one();
     }
 
-    /// Takes no more records; those already taken are still written.
+    /// Makes the printer accept no more records. Those that it has already accepted are still written.
     pub(super) fn stop(&self) {
         self.0.state.lock().remaining = 0;
     }

@@ -14,7 +14,7 @@ use super::source::require_partition;
 use super::{Parser, Signals, show_warnings};
 use crate::commands::connection::warn;
 
-/// Bounds the deliveries that wait to be checked to about 4 MiB.
+/// The most sent records whose delivery results wait to be checked. It bounds their memory to about 4 MiB.
 const MAX_PENDING_RECORDS: usize = 1 << 16;
 const READ_BUFFER_BYTES: usize = 64 << 10;
 

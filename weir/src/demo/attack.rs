@@ -21,7 +21,7 @@ use crate::load::produce::{Produce, batch_of};
 
 const FLOODED: &str = "flood";
 const BEHAVED: &str = "orders";
-/// The well-behaved producer generates new records at this interval, which is one beat.
+/// The demo's well-behaved producer generates new records at this interval.
 const PACE: Duration = Duration::from_millis(10);
 const RECORDS_A_BEAT: usize = 10;
 /// The most intervals' worth of records that the well-behaved producer puts in one request.
@@ -94,7 +94,7 @@ pub(super) fn now_ms() -> i64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64)
 }
 
-/// The attack and its outcome.
+/// The measured outcome of the demo's load of huge requests and stalled connections.
 #[derive(Clone, Debug)]
 pub(crate) struct Attacked {
     /// The counts, errors and latencies of the demo's huge produce requests.
@@ -128,7 +128,7 @@ impl Drop for Open<'_> {
     }
 }
 
-/// Everything that runs against one broker.
+/// All of the demo's clients that run against one broker.
 pub(super) struct Attack {
     address: SocketAddr,
     plan: Plan,

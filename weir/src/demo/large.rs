@@ -42,8 +42,8 @@ pub(super) struct LargeBatches {
 }
 
 impl LargeBatches {
-    /// Creates the topic and a batch as large as a request of the plan. The batches take at most a third of
-    /// `free_disk_bytes`, because the spool and the first load need space too.
+    /// Creates the topic, and one batch as large as a huge request of the demo's first load. The batches take at most a
+    /// third of `free_disk_bytes`, because the broker's spool files and the first load need disk space too.
     pub(super) async fn prepare(
         address: SocketAddr,
         plan: Plan,

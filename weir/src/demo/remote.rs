@@ -114,7 +114,7 @@ impl RemoteReads {
     }
 }
 
-/// Fills the segments, opens another one, and returns the batch.
+/// Produces one batch repeatedly to fill the topic's segments and start a new one, and returns that batch.
 async fn write(address: SocketAddr, batches: i64) -> Result<Vec<u8>, LoadError> {
     let segment_bytes = (batches << 20).to_string();
     let configs = [

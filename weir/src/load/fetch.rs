@@ -111,7 +111,7 @@ pub(crate) async fn fetch(
     let records = fetch_bytes(client, topic, partition, offset).await?;
     let mut next_offset = offset;
     let mut rest = &records[..];
-    // The last batch may be truncated.
+    // The last batch of a Fetch response may be truncated.
     while let Some(Ok(header)) = BatchHeader::parse_prefix(rest)
         && let Some(body) = rest.get(HEADER_SIZE_BYTES..header.size_bytes())
     {

@@ -15,7 +15,7 @@ use super::client::Client;
 
 /// The Produce version that is sent. It uses the flexible encoding and identifies topics by name.
 const VERSION: i16 = 9;
-/// Up to this size a batch is sent in one write with what precedes it.
+/// A batch up to this size is sent in the same socket write as the request bytes that precede it.
 const SMALL_BATCH_BYTES: usize = 16 * 1024;
 
 /// The same batch for the partitions 0 to `partitions` - 1 of a topic.

@@ -46,8 +46,8 @@ impl<const N: usize> Entries<N> {
         self.source.read_exact(&mut entry)?;
         let position = self.position;
         self.position += N as u64;
-        // A first entry of zeros may be valid. Later entries must increase, so zeros there may be
-        // preallocated space.
+        // An index's first entry may validly be all zeros. Later entries must increase, so zeros there may be preallocated
+        // space.
         if entry == [0; N] && (position > 0 || left > N as u64) && self.rest_is_zeros()? {
             return Ok(Next::Zeros(left));
         }
@@ -71,7 +71,7 @@ impl<const N: usize> Entries<N> {
     }
 }
 
-/// Walks the entries; `each` shows one and returns what is wrong with it.
+/// Iterates over the entries of an index file. The callback `each` prints one entry and returns what is wrong with it.
 fn walk<const N: usize>(
     path: &Path,
     kind: &'static str,

@@ -111,7 +111,7 @@ fn directory(path: &Path, options: &Options, printer: &mut Printer<'_>, depth: u
     entries.sort();
     for (path, is_dir) in entries {
         if !is_dir {
-            // A directory may hold anything besides; only what is Kafka's is shown.
+            // A directory may also hold unrelated files; only the files that Kafka uses are shown.
             file(&path, options, printer)?;
         } else if depth < MAX_DEPTH {
             directory(&path, options, printer, depth + 1)?;

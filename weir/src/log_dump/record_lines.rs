@@ -11,13 +11,14 @@ use super::print::Field::{Bytes, Number, Prefix, Text};
 use super::print::Printer;
 use super::records::{self, Content};
 
-/// The initial decompression memory. It doubles for a batch whose matches reach back further.
+/// The initial size of the decompression buffer. It doubles for a batch whose compressed data refers further back than the
+/// buffer holds.
 const FIRST_SCRATCH_BYTES: usize = 9 << 20;
 /// The most decompression memory for one batch. It is enough for the largest zstd window that Kafka reads, 128 MiB.
 const MAX_SCRATCH_BYTES: usize = 144 << 20;
 /// What is kept of the key, the value and the headers of a record above [`MAX_RECORD_BYTES`].
 const TRUNCATED_BYTES: usize = 1 << 20;
-/// The limits are loose, so that only the size of the scratch buffer limits decompression.
+/// The decompression limits are set high, so that only the size of the scratch buffer limits decompression.
 const LIMITS: InflateLimits = InflateLimits {
     max_inflated_bytes: u64::MAX,
     max_zstd_window_log: 27,

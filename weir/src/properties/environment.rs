@@ -95,7 +95,8 @@ pub(super) fn read(
     let mut found: Vec<_> = (environment.filter(|(name, _)| configures_server(name)))
         .map(|(name, value)| (name.to_string_lossy().escape_debug().to_string(), value))
         .collect();
-    // Of two variables for one property the first wins: the more specific one, whatever the environment's order.
+    // If two environment variables set the same property, the more specific one wins, whatever their order in the
+    // environment.
     found.sort_by_key(|(name, _)| (!name.starts_with(BITNAMI_PREFIX), !is_secret_file(name), name.clone()));
     let (mut applied, mut notes) = (BTreeMap::<String, Variable>::new(), Vec::new());
     for (name, value) in found {
@@ -201,7 +202,8 @@ fn value_of(name: &str, property: &str, value: &OsStr) -> Result<String, String>
     Ok(text.trim_end_matches('\n').to_owned())
 }
 
-/// The images copy a value into a properties file, so escapes and continuation lines work. Other line breaks are kept.
+/// Kafka's container images copy a variable's value into a properties file, so escapes and continuation lines work in it.
+/// Other line breaks are kept.
 fn unescape(value: &str) -> Option<String> {
     let mut text = "value=".to_owned();
     let mut lines = value.lines().peekable();

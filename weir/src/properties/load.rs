@@ -78,7 +78,7 @@ impl PropertyArguments {
         dirs
     }
 
-    /// Where the data is while nothing sets `log.dirs`.
+    /// The data directory that is used if `log.dirs` is not set.
     fn default_log_dir(&self) -> String {
         match self.file() {
             Some(_) => environment::row(keys::LOG_DIR.name).and_then(|row| row.default).map(str::to_owned),

@@ -12,7 +12,8 @@ use weir_storage::{DirName, MetaProperties, parse_dir_name};
 use super::environment::{Variable, row};
 use crate::commands::connection::read_text;
 
-/// How the first release began `meta.properties`. Kafka and later releases write two comment lines.
+/// The text with which weir's first release began `meta.properties`. Kafka and later releases of weir write two comment
+/// lines.
 const FIRST_RELEASE_HEADER: &[u8] = b"#\ncluster.id=";
 /// Where the apache/kafka, Confluent and Bitnami images keep their data while nothing sets `log.dirs`.
 pub(super) const IMAGE_DIRS: [&str; 4] =

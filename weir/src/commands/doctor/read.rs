@@ -117,7 +117,7 @@ fn show(file: &Path, bar: &ProgressBar, progress: &Progress, done: &AtomicBool) 
     while !done.load(Ordering::Acquire) {
         let (pass, now, total) = progress.now();
         if pass == 0 {
-            // Reading has not begun, so there is nothing to show.
+            // Reading the heap dump has not begun, so there is no progress to show.
             std::thread::sleep(Duration::from_millis(10));
             continue;
         }

@@ -1,4 +1,4 @@
-//! The report: the findings, the account of each dump, and what each file is.
+//! The report of `weir doctor`: the findings, the memory breakdown of each heap dump, and the kind of each evidence file.
 
 use std::process::ExitCode;
 

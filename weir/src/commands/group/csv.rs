@@ -34,7 +34,7 @@ pub(super) fn parse(text: &str) -> Result<Plans, String> {
     Ok(plans)
 }
 
-/// Splits from the right, because only a group's id can contain a comma.
+/// Splits a CSV line into fields from the right, because only the group id, which comes first, can contain a comma.
 fn fields(line: &str) -> Option<(Option<String>, TopicPartition, i64)> {
     let mut fields = line.rsplitn(4, ',').map(|field| {
         let field = field.trim();

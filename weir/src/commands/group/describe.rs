@@ -174,7 +174,8 @@ async fn offsets(admin: &Admin, group: &GroupDescription, item: &mut Value) -> O
     Ok(rows)
 }
 
-/// Leaves out partitions that are offline or deleted: an outage is when the lag of the others matters most.
+/// Looks up log end offsets, leaving out partitions that are offline or deleted, because the lag of the other partitions
+/// matters most during an outage.
 async fn log_end_offsets(
     admin: &Admin,
     partitions: BTreeSet<&TopicPartition>,

@@ -230,7 +230,7 @@ impl ResetArgs {
         Ok(plan)
     }
 
-    /// Reports the plan as JSON and CSV, and returns its rows for the table.
+    /// Reports the planned offset reset as JSON and CSV, and returns its rows for the text table.
     fn show(
         &self,
         group: &str,
