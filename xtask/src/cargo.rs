@@ -8,7 +8,8 @@ use std::process::Command;
 pub(crate) fn command(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
     command.current_dir(crate::generate::root());
-    // `cargo run` sets these for xtask. Some build scripts watch them, so a nested Cargo would rebuild their crates.
+    // `cargo run` sets these environment variables for xtask. Some build scripts watch them, so a nested Cargo that
+    // inherited them would rebuild those crates.
     for (name, _) in std::env::vars_os() {
         if name.to_str().is_some_and(|it| it.starts_with("CARGO_PKG_") || it.starts_with("CARGO_MANIFEST_")) {
             command.env_remove(name);

@@ -130,7 +130,7 @@ impl Emitter<'_> {
         }
     }
 
-    /// A Rust condition for "has its default value".
+    /// Generates the Rust condition that is true if a field has its default value.
     fn is_default(&self, field: &Field) -> String {
         let this = format!("self.{}", ident(&field.name));
         let default = self.default(field);
@@ -189,7 +189,7 @@ impl Emitter<'_> {
         }
     }
 
-    /// An expression that reads the field's value with `r`.
+    /// Generates the Rust expression that reads a field's value from the reader `r`.
     fn read(&self, field: &Field) -> String {
         let flexible = self.flexible(field);
         let nullable = self.condition(field.nullable);
@@ -239,7 +239,7 @@ impl Emitter<'_> {
         }
     }
 
-    /// Statements that write the field's value to `w`.
+    /// Generates the Rust statements that write a field's value to the writer `w`.
     fn write(&self, field: &Field) -> String {
         let flexible = self.flexible(field);
         let this = format!("self.{}", ident(&field.name));

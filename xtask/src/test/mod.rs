@@ -171,7 +171,7 @@ mod tests {
         assert_eq!(Options::parse(&["--help"]), None);
     }
 
-    /// The last test of a bare `cargo test`, whose output thus shows what it left out.
+    /// This test runs last in a plain `cargo test`, so that the output ends by showing which tests were left out.
     #[test]
     #[ignore = "`cargo test` omits the process tests: run `cargo xtask test`"]
     fn the_process_tests_pass() {

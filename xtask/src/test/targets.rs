@@ -49,7 +49,8 @@ fn collect_names(path: &Path, names: &mut String) -> io::Result<()> {
     Ok(())
 }
 
-/// The names of the modules and tests in `source`; all of it if a macro names a test.
+/// The names of the modules and tests in the Rust file `source`, or the whole text of the file if a macro generates a test's
+/// name.
 fn names_in(source: &str) -> String {
     let (mut names, mut is_test) = (String::new(), false);
     for line in source.lines().map(str::trim).filter(|line| !line.starts_with("//")) {
