@@ -33,7 +33,7 @@ pub fn seeds(count: u64) -> impl Iterator<Item = u64> {
     (0..rounds(count)).map(move |index| print(first.wrapping_add(index)))
 }
 
-/// `count` times `WEIR_ROUNDS`.
+/// The number of random cases to run: `count` multiplied by the environment variable `WEIR_ROUNDS`.
 pub fn rounds(count: u64) -> u64 {
     count * number("WEIR_ROUNDS", 1).max(1)
 }

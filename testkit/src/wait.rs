@@ -11,7 +11,7 @@ pub fn wait_until(what: &str, condition: impl FnMut() -> bool) {
     wait_until_or(condition, || what.to_owned());
 }
 
-/// As [`wait_until`], with a message that is built at the timeout.
+/// Blocks until a condition holds, like [`wait_until`], but builds the failure message only at the timeout.
 #[track_caller]
 pub fn wait_until_or(mut condition: impl FnMut() -> bool, message: impl FnOnce() -> String) {
     let start = Instant::now();
@@ -21,7 +21,7 @@ pub fn wait_until_or(mut condition: impl FnMut() -> bool, message: impl FnOnce()
     }
 }
 
-/// As [`wait_until`], for an asynchronous test.
+/// Waits until a condition holds, like [`wait_until`], in an asynchronous test.
 pub async fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
     let start = Instant::now();
     while !condition() {
