@@ -5,8 +5,8 @@ use std::io::{IoSlice, IoSliceMut};
 use crate::chunk::{CHUNK_BYTES, Chunk, ChunkPool};
 use crate::lease::Lease;
 
-/// Up to `capacity` bytes in recycled chunks. Chunks are taken from the pool only when bytes are about to be put
-/// into them; the lease covers the whole capacity from the start, so filling never waits.
+/// A buffer of up to `capacity` bytes, made of recycled chunks. A chunk is taken from the chunk pool only when bytes are
+/// about to be put into it. The buffer's memory lease covers the whole capacity from the start, so filling never waits.
 #[derive(Debug)]
 pub struct ChunkChain {
     pool: ChunkPool,

@@ -106,7 +106,8 @@ impl ChunkPool {
         self.free(|idle| idle.fewest);
     }
 
-    /// Frees `count` idle chunks. A cache pool's lease shrinks only here, so recycling a chunk does not touch the budget.
+    /// Frees as many idle chunks as `count` returns. If a memory lease covers the idle chunks, it shrinks only here, so that
+    /// recycling a chunk does not touch the memory budget.
     fn free(&self, count: fn(&Idle) -> usize) {
         let unneeded = {
             let mut idle = lock(&self.0.idle);

@@ -66,8 +66,8 @@ impl Budget {
         Budget(Arc::new(Node { name: name.to_string(), limit, ledger, index, children: Mutex::default() }))
     }
 
-    /// Creates a child budget with its own limit. Fails when the reserves of all children would exceed this budget's
-    /// limit.
+    /// Creates a child budget with its own limit. Fails when the memory guaranteed to all children together would exceed
+    /// this budget's limit.
     pub fn child(&self, name: &str, limit: u64) -> Result<Budget, BudgetError> {
         self.add_child(name, Budget::root(&format!("{}/{name}", self.0.name), limit))
     }
@@ -128,7 +128,8 @@ impl Budget {
         self.ledger().available(self.0.index, 0, true)
     }
 
-    /// The most bytes that this budget can hold while the [`Lifetime::State`] of all other budgets stays as it is.
+    /// The most bytes that this budget can hold as long as the other budgets of its memory pool keep their long-lived memory
+    /// ([`Lifetime::State`]).
     pub fn attainable(&self) -> u64 {
         self.ledger().attainable(self.0.index)
     }
@@ -138,8 +139,8 @@ impl Budget {
         !self.ledger().accounts[self.0.index].queue.is_empty()
     }
 
-    /// Whether others need what this budget holds: a request is waiting for it, or it borrows from a pool that is short of
-    /// memory.
+    /// Whether this budget's memory is in demand: a request is waiting for the budget, or the budget borrows from a shared
+    /// pool that is short of memory.
     pub fn is_contended(&self) -> bool {
         let ledger = self.ledger();
         let account = &ledger.accounts[self.0.index];
@@ -175,8 +176,8 @@ impl Budget {
         lock(&self.0.ledger)
     }
 
-    /// Locks the accounting state. First makes the allocator return its free pages if lending `more` bytes could otherwise
-    /// add to freed memory that is still resident.
+    /// Locks the budgets' accounting state before `more` bytes are lent. If the allocator may still keep those bytes
+    /// resident from an earlier use, it is first made to return its free pages to the kernel.
     fn purged_ledger(&self, more: u64) -> MutexGuard<'_, Ledger> {
         let mut ledger = self.ledger();
         if !ledger.take_purge_due(more) {

@@ -47,7 +47,7 @@ pub(crate) struct Ledger {
     /// The bytes of allocator overhead (resident but not allocated) that the application has budgeted outside the pool.
     pub(crate) allowed_overhead: u64,
     /// The bytes of allocator overhead (resident but not allocated) beyond `allowed_overhead`, measured when free pages were
-    /// last returned to the kernel. They reduce the pool like long-lived state does.
+    /// last returned to the kernel. The memory pool lends that much less.
     pub(crate) fragmented: u64,
     /// The number of waiting requests in all queues.
     pub(crate) waiters: usize,
@@ -190,7 +190,8 @@ impl Ledger {
         (self.pool_bytes - self.borrowed()).saturating_sub(self.fragmented)
     }
 
-    /// The pool's bytes that waiting cannot free: state and fragmentation.
+    /// The bytes of the memory pool that do not become free by waiting: long-lived leases, and memory lost to allocator
+    /// fragmentation.
     fn pinned(&self) -> u64 {
         self.borrowed_for(Lifetime::State) + self.fragmented
     }
@@ -210,7 +211,7 @@ impl Ledger {
         (account.reserve.saturating_sub(account.used) + from_pool).min(account.limit - account.used)
     }
 
-    /// The most that the budget can hold while the state of all other budgets is unchanged.
+    /// The most bytes that a budget can hold as long as the other budgets of its memory pool keep their long-lived memory.
     pub(crate) fn attainable(&self, index: usize) -> u64 {
         let account = &self.accounts[index];
         let ceiling = match account.lifetime {
@@ -239,7 +240,8 @@ impl Ledger {
         self.peak_borrowed = self.peak_borrowed.max(self.borrowed());
     }
 
-    /// Whether lending `more` would reuse bytes that the allocator may not have returned to the kernel yet.
+    /// Whether lending `more` bytes from the memory pool would reuse freed bytes that the allocator may not have returned to
+    /// the kernel yet.
     pub(crate) fn take_purge_due(&mut self, more: u64) -> bool {
         let is_due = self.unpurged > self.free().saturating_sub(more);
         if is_due {
@@ -248,7 +250,8 @@ impl Ledger {
         is_due
     }
 
-    /// Grants what the queues' order and the free bytes allow. Returns the wakers to call after unlocking.
+    /// Grants waiting memory requests as far as their order and the free bytes allow. Returns their tasks' wakers, which the
+    /// caller calls after unlocking.
     pub(crate) fn grant(&mut self) -> Vec<Waker> {
         let mut wakers = Vec::new();
         for index in 0..self.accounts.len() {

@@ -37,8 +37,8 @@ pub struct PlanError {
     pub needed: u64,
     /// The memory limit in bytes that the plan exceeds.
     pub limit: u64,
-    /// A limit that the plan fits in. [`Plan::check`] knows only the sum; a caller whose terms grow with the limit
-    /// must raise this value.
+    /// A memory limit in bytes that is large enough for the memory plan. [`Plan::check`] sets it to the plan's sum; a caller
+    /// whose plan grows with the limit must raise this value.
     pub enough: u64,
     /// The name of the memory plan's largest term that a configuration property can lower.
     pub name: &'static str,

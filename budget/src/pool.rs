@@ -6,11 +6,12 @@ use std::sync::{Arc, Mutex};
 use crate::lease::{Budget, grant, purge};
 use crate::ledger::{Ledger, Lifetime, lock};
 
-/// A shared pool. Its budgets together never hold more than their reserves plus its size. Clones share the pool.
+/// A memory pool that several budgets share. Together they never hold more than the bytes reserved for each of them plus the
+/// pool's size. Clones refer to the same pool.
 #[derive(Clone)]
 pub struct Pool(Arc<Mutex<Ledger>>);
 
-/// A snapshot of a pool's use, in bytes. Reserves are not included.
+/// A snapshot of a memory pool's use, in bytes. It excludes the memory that is reserved for individual budgets.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct PoolReport {
@@ -29,17 +30,19 @@ pub struct PoolReport {
 }
 
 impl Pool {
-    /// A pool of `bytes`, of which [`Lifetime::State`] may take `state_limit`.
+    /// Creates a memory pool of `bytes`, of which long-lived leases ([`Lifetime::State`]) may take at most `state_limit`.
     pub fn new(bytes: u64, state_limit: u64) -> Self {
         Pool(Arc::new(Mutex::new(Ledger::new(bytes, state_limit.min(bytes)))))
     }
 
-    /// A budget that owns `reserve` bytes outside the pool and borrows up to a total of `limit`.
+    /// Creates a budget that has `reserve` bytes of its own, and borrows further memory from this pool until it holds
+    /// `limit` bytes in total.
     pub fn budget(&self, name: &str, lifetime: Lifetime, reserve: u64, limit: u64) -> Budget {
         Budget::open(&self.0, name, lifetime, reserve.min(limit), limit)
     }
 
-    /// Enlarges the pool and its state limit, and grants the requests that then fit. Lower values change nothing.
+    /// Raises the memory pool's size and its limit for long-lived leases, and grants the waiting requests that then fit.
+    /// Lower values change nothing.
     pub fn enlarge(&self, bytes: u64, state_limit: u64) {
         let mut ledger = lock(&self.0);
         ledger.pool_bytes = ledger.pool_bytes.max(bytes);

@@ -29,9 +29,9 @@ pub struct BudgetReport {
     pub used: u64,
     /// The most bytes leased at once since startup. For a parent, this is at least the largest peak of its children.
     pub peak: u64,
-    /// The number of requests waiting now.
+    /// The number of memory requests that are waiting for this budget now.
     pub waiters: usize,
-    /// The number of requests that have had to wait.
+    /// The number of memory requests that have had to wait for this budget.
     pub waited: u64,
     /// The total time during which at least one request was waiting.
     pub dry: Duration,
