@@ -9,13 +9,14 @@ use bytes::{Buf, BufMut};
 
 /// The largest payload of a response.
 pub const MAX_PAYLOAD_BYTES: usize = 16 * 1024;
-/// The id of the first request, which has the properties. Its response ends the child's startup.
+/// The id of the first request to a child JVM, which carries its configuration properties. The response to it ends the
+/// child's startup.
 pub(crate) const START_ID: u64 = 0;
-/// The id of the response that a child sends once a second without a request.
+/// The id of the heartbeat frame, which a child JVM sends once a second without a request.
 pub(crate) const HEARTBEAT_ID: u64 = u64::MAX;
-/// The id of the controller's [`crate::Metrics`], which it sends once a second.
+/// The id of the frame with the controller's [`crate::Metrics`], which the controller sends once a second.
 pub(crate) const METRICS_ID: u64 = u64::MAX - 1;
-/// The id of a [`crate::Denial`].
+/// The id of the frame that reports an operation that the controller's authorizer has denied ([`crate::Denial`]).
 pub(crate) const DENIAL_ID: u64 = u64::MAX - 2;
 
 /// How a call ended. The payload of a failure is its message.

@@ -41,7 +41,7 @@ const OPTIONS: [&str; 9] = [
 const AUXILIARY_JARS: [&str; 6] =
     ["-test.jar", "-test-sources.jar", "-src.jar", "-scaladoc.jar", "-javadoc.jar", "jar.asc"];
 
-/// The most anonymous memory of a child with this heap. A child that exceeds it is restarted.
+/// The limit on the anonymous memory of a child JVM whose heap has `heap_bytes`. A child that exceeds it is restarted.
 pub fn memory_bytes(heap_bytes: u64) -> u64 {
     heap_bytes.saturating_add(direct_bytes(heap_bytes)).saturating_add(OVERHEAD_BYTES)
 }
@@ -101,7 +101,7 @@ fn variable(name: &str) -> Option<OsString> {
 pub enum Program {
     /// Runs Kafka's controller.
     Controller,
-    /// Formats log directories with Kafka's storage tool. Its startup is all of its work.
+    /// Formats log directories with Kafka's storage tool. The child JVM does all of this work during its startup.
     StorageTool,
     /// Serves calls to a RemoteStorageManager.
     Plugin,
@@ -194,7 +194,7 @@ impl Launch {
         Ok(vec![format!("@{}", path.display())])
     }
 
-    /// A child's message on one line, without secrets.
+    /// Formats a message from the child JVM as one line, with secrets redacted.
     pub fn redact(&self, message: &[u8]) -> String {
         // Output is read line by line, so redact each line of a secret separately.
         let mut lines = Vec::from_iter(self.secrets.iter().flat_map(|secret| secret.lines()).map(str::trim));
@@ -237,8 +237,8 @@ impl Launch {
     }
 }
 
-/// The files of `libs` by name, as Kafka's scripts list them; a JVM expands `*` in the directory's order. Those that the
-/// scripts leave out come last, where they hide no class.
+/// Builds the class path from the files in `libs`, sorted by name as in Kafka's scripts, because a JVM would expand `*` in
+/// directory order. Files that the scripts leave out come last, where they hide no class.
 fn class_path_of(libs: &Path) -> io::Result<Vec<PathBuf>> {
     let mut names = Vec::new();
     for entry in libs.read_dir()? {

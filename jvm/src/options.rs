@@ -49,23 +49,25 @@ pub fn is_agent_option(option: &str) -> bool {
     starts_with_any(option, &AGENTS)
 }
 
-/// `options` with exactly one collector, since a JVM refuses two: the last one listed, or else the one that uses the
-/// least memory.
+/// Returns the JVM `options` with exactly one garbage collector, since a JVM refuses two: the last one listed, or else the
+/// one that uses the least memory.
 pub(crate) fn with_one_collector(options: &[String]) -> impl Iterator<Item = &str> {
     let options = options.iter().map(String::as_str);
     let collector = options.clone().rfind(|it| is_collector(it)).unwrap_or("-XX:+UseSerialGC");
     std::iter::once(collector).chain(options.filter(|it| !is_collector(it)))
 }
 
-/// Splits `text` as a shell does, and replaces each file with its options. Sets `has_files` if there was one.
+/// Splits `text` into JVM options at white space, and replaces each reference to an options file with that file's options.
+/// Sets `has_files` if there was such a reference.
 pub(crate) fn of_command_line(text: &str, has_files: &mut bool) -> Vec<String> {
     let expand =
         |word: &str| options_in(word).inspect(|_| *has_files = true).unwrap_or_else(|| vec![word.to_owned()]);
     text.split_whitespace().flat_map(expand).collect()
 }
 
-/// What a child gets of [`SCRIPT_VARIABLES`]: nothing that sizes a broker's JVM, opens its ports or names its log files.
-/// Apart from `KAFKA_OPTS` these are only system properties, which weir reads too.
+/// The options that a child JVM inherits from the environment variables of Kafka's scripts ([`SCRIPT_VARIABLES`]). Options
+/// that size a broker's JVM, open its ports or name its log files are dropped. From variables other than `KAFKA_OPTS`, only
+/// system properties are kept, which weir reads too.
 pub(crate) fn of_scripts(variable: impl Fn(&str) -> Option<String>, has_files: &mut bool) -> Vec<String> {
     let mut options = Vec::new();
     for name in SCRIPT_VARIABLES {
@@ -76,7 +78,8 @@ pub(crate) fn of_scripts(variable: impl Fn(&str) -> Option<String>, has_files: &
     options
 }
 
-/// One of [`JVM_VARIABLES`] without a collector and sizes. It stays a variable, because it may hold secrets.
+/// Removes the garbage collector and memory size options from an environment variable that a JVM reads by itself
+/// ([`JVM_VARIABLES`]). The result is still passed in the environment, because it may hold secrets.
 pub(crate) fn of_jvm_variable(text: &str, keeps_agents: bool) -> String {
     let expand = |word: &str| match options_in(&unquote(word)) {
         Some(options) => options.iter().map(|it| quote(it)).collect(),

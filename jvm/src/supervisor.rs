@@ -20,13 +20,15 @@ use crate::{Denial, Launch, Metrics, Program, Session, memory_bytes, output};
 
 const FIRST_BACKOFF: Duration = Duration::from_millis(250);
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
-/// A failure is reported, and raises the backoff, until a child has run for this long.
+/// After a failure, a child JVM must run for this long before the failure is no longer reported and no longer raises the
+/// restart backoff.
 const STABLE_AFTER: Duration = Duration::from_secs(30);
 /// How long a child gets between SIGTERM and SIGKILL.
 const STOP_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long a child that has closed its socket gets to exit, and its last output to arrive.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(1);
-/// The exit code of `-XX:+ExitOnOutOfMemoryError` and of `Parent.java`. Another thread may print after the error.
+/// The exit code of a child JVM that ran out of memory, used by `-XX:+ExitOnOutOfMemoryError` and by `Parent.java`. The last
+/// output line is no reliable sign, because another thread may print after the error.
 const OUT_OF_MEMORY_CODE: i32 = 3;
 /// Metrics older than this come from a hung child and are not reported.
 const METRICS_LIFETIME: Duration = Duration::from_secs(15);
@@ -45,7 +47,7 @@ pub struct Health {
     pub problem: Option<String>,
     /// How often the child has exited without being stopped.
     pub failures: u64,
-    /// How many of those failures were for lack of memory.
+    /// How many of the child JVM's unexpected exits were for lack of memory.
     pub memory_failures: u64,
     /// How many operations a controller has denied.
     pub denials: u64,
@@ -209,7 +211,7 @@ impl Shared {
     /// Delivers responses until the socket ends. An error is a reason to kill the child.
     fn serve(&self, session: &Session, child: &Child, jar_dir: TempDir) -> Result<(), String> {
         let (began, timeout, mut starting) = (Instant::now(), self.launch.timeout, Some(jar_dir));
-        // A controller first loads its metadata, for which Kafka has no time limit.
+        // Do not time out a controller's startup: it first loads its metadata, for which Kafka has no time limit.
         let has_start_limit = self.launch.program != Program::Controller;
         session.send(START_ID, &self.start_request());
         while !self.is_stopping() {
