@@ -6,9 +6,10 @@
 
 use crate::EpochEnd;
 
-/// The offset to truncate to after a response with the `DivergingEpoch` `leader` (KIP-595).
+/// The offset to which a follower truncates its log after a Fetch response with a `DivergingEpoch`, given as `leader`
+/// (KIP-595).
 ///
-/// `own` is the end of `leader.epoch` in the follower's log. The next fetch may report an earlier divergence.
+/// `own` is where that epoch ends in the follower's log. The next fetch may report an earlier divergence.
 pub fn truncation_offset(leader: EpochEnd, own: Option<EpochEnd>, log_end: i64, high_watermark: i64) -> i64 {
     if leader.end_offset < 0 {
         return high_watermark.min(log_end);
@@ -25,11 +26,12 @@ pub enum Verdict {
     /// The batch is from a later leader epoch than the request's, so it was not checked for divergence (KAFKA-18723). Drop
     /// it, the rest of the partition's records, and the response's high watermark.
     LaterEpoch,
-    /// The batch begins below the log end. Unless the log is empty and can restart at its base offset, this is an error.
+    /// The fetched batch begins below the follower's log end. This is an error, unless the log is empty and can restart at
+    /// the batch's base offset.
     Overlaps,
 }
 
-/// Judges a batch of a response to a request whose `CurrentLeaderEpoch` was `request_epoch`.
+/// Decides what a follower does with a fetched batch. `request_epoch` is the `CurrentLeaderEpoch` of the Fetch request.
 pub fn check_batch(request_epoch: i32, log_end: i64, batch_epoch: i32, base_offset: i64) -> Verdict {
     if batch_epoch > request_epoch {
         Verdict::LaterEpoch

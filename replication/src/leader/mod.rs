@@ -48,7 +48,8 @@ pub struct Moment {
     pub max_lag_ms: i64,
 }
 
-/// A follower's position from its fetch, once it has passed [`divergence`].
+/// A follower's position according to its Fetch request, after [`divergence`] has found that its log agrees with the
+/// leader's.
 #[derive(Clone, Copy, Debug)]
 pub struct Position {
     /// The follower's broker id.
@@ -117,7 +118,8 @@ impl Follower {
         self.log_end >= at.log_end || at.now_ms.saturating_sub(self.caught_up_ms) <= at.max_lag_ms
     }
 
-    /// The broker epoch under which the follower may join the ISR, given the epoch of its active registration.
+    /// The broker epoch under which the follower may join the ISR: that of its active registration, unless its last fetch
+    /// carried a different one.
     fn eligible_epoch(&self, active_epoch: Option<i64>) -> Option<i64> {
         active_epoch.filter(|epoch| self.broker_epoch == UNKNOWN || self.broker_epoch == *epoch)
     }
@@ -174,7 +176,8 @@ impl Leader {
         leader
     }
 
-    /// Applies a record of the metadata log within this leader epoch. An AlterPartition response may have overtaken it.
+    /// Applies a partition change from the metadata log within this leader epoch. An AlterPartition response may already
+    /// have delivered a newer state.
     pub fn update(&mut self, state: PartitionState<'_>, now_ms: i64) {
         debug_assert_eq!(state.leader_epoch, self.leader_epoch);
         for id in state.replicas {
@@ -183,7 +186,8 @@ impl Leader {
         if state.partition_epoch > self.partition_epoch {
             self.commit(state.partition_epoch, state.isr, now_ms);
             if state.is_recovering {
-                // Report the recovery at once, because a log is always recovered before it is opened.
+                // After an unclean election, report to the controller at once that the leader has recovered, because a log
+                // is always recovered before it is opened.
                 self.propose(Change::Recover, |_| true, None);
             }
         }
@@ -200,7 +204,8 @@ impl Leader {
         }
     }
 
-    /// Adopts the controller's ISR. A pending proposal was for an older partition epoch, so it is decided.
+    /// Adopts the ISR that the controller has committed. Any pending ISR change is dropped, because it was based on an older
+    /// partition epoch.
     fn commit(&mut self, partition_epoch: i32, isr: &[i32], now_ms: i64) {
         (self.partition_epoch, self.pending) = (partition_epoch, None);
         for id in isr {
@@ -246,7 +251,8 @@ impl Leader {
         if fetch_offset >= at.log_end {
             follower.caught_up_ms = follower.caught_up_ms.max(at.now_ms);
         } else if fetch_offset >= follower.leader_end_at_last_fetch {
-            // Under steady load a follower never reaches the log end, only the log end as of its previous fetch.
+            // Under steady load a follower never reaches the current log end, so it also counts as caught up if it reaches
+            // the log end as of its previous fetch.
             follower.caught_up_ms = follower.caught_up_ms.max(follower.last_fetch_ms);
         }
         (follower.last_fetch_ms, follower.leader_end_at_last_fetch) = (at.now_ms, at.log_end);
@@ -267,8 +273,8 @@ impl Leader {
         Ok(true)
     }
 
-    /// Proposes to remove the followers that lag, and stops waiting for those that will not join. `active_epoch` is as for
-    /// [`Leader::fetched`], by broker id.
+    /// Proposes to remove lagging followers from the ISR, and stops holding back the high watermark for followers that will
+    /// not join it. `active_epoch` maps a broker id to its broker epoch, as for [`Leader::fetched`].
     pub fn check_lag(&mut self, at: Moment, active_epoch: impl Fn(i32) -> Option<i64>) {
         for follower in self.followers.iter_mut().filter(|it| it.is_joining) {
             follower.is_joining =

@@ -76,7 +76,8 @@ impl Leader {
         self.pending.as_ref().filter(|pending| !pending.awaits_metadata).map(|pending| &pending.proposal)
     }
 
-    /// Notes that the controller has refused `sent`, or the whole request with it. The proposal stays pending.
+    /// Records that the controller has refused the ISR change `sent`, or the whole AlterPartition request that carried it.
+    /// The change stays pending.
     pub fn note_refusal(&mut self, sent: &Proposal, error: ErrorCode, now_ms: i64) {
         if let Some(pending) = self.pending.as_mut().filter(|pending| pending.proposal == *sent) {
             pending.refusal = Some((error, pending.refusal.map_or(now_ms, |(_, first_ms)| first_ms)));

@@ -22,7 +22,7 @@ fn position(replica_id: i32, fetch_offset: i64) -> Position {
     Position { replica_id, broker_epoch: BROKER_EPOCH, fetch_offset, log_start_offset: 0 }
 }
 
-/// Returns the high watermark.
+/// Simulates a fetch of follower `id` at `offset`, and returns the leader's new high watermark.
 fn fetch(leader: &mut Leader, id: i32, offset: i64, at: Moment) -> i64 {
     leader.fetched(position(id, offset), at, || Some(BROKER_EPOCH)).unwrap();
     leader.advance(at.log_end);

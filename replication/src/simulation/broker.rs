@@ -64,7 +64,8 @@ impl Broker {
         Moment { log_end: self.log_end(), now_ms, max_lag_ms: LAG_MS }
     }
 
-    /// The lookup of a log's epoch cache. A leader's own epoch is known before its first record.
+    /// Finds where a leader epoch ends in the simulated log, as a real log's epoch cache does. A leader knows its own epoch
+    /// even before it has written a record.
     fn epoch_end(&self, epoch: i32) -> Option<EpochEnd> {
         let latest = self.leader.as_ref().map(Leader::epoch).or(self.log.last().map(|it| it.epoch))?;
         let end = self.log.partition_point(|record| record.epoch <= epoch);
@@ -107,7 +108,7 @@ impl Broker {
         Some(record)
     }
 
-    /// Advances the high watermark, and returns what that acknowledges.
+    /// Advances the high watermark, and returns the writes that can now be acknowledged to their producers.
     pub(super) fn acknowledge(&mut self) -> Vec<(i64, Record)> {
         let log_end = self.log_end();
         if let Some(high_watermark) = self.leader.as_mut().and_then(|leader| leader.advance(log_end)) {

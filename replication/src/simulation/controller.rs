@@ -70,7 +70,8 @@ impl Controller {
             self.image.version += 1;
             self.brokers
                 .insert(id, Registration { incarnation, epoch: self.image.version, heard_ms: now_ms });
-            // A clean shutdown counts only if it ended the incarnation that was registered.
+            // The controller trusts a broker's claim of a clean shutdown only if that shutdown ended the incarnation that
+            // was registered.
             if known.is_some_and(|known| !was_clean || known + 1 != incarnation) {
                 self.remove_from_isr(id);
                 self.image.elr.retain(|other| *other != id);

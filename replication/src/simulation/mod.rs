@@ -20,7 +20,7 @@ const CONTROLLER: i32 = 0;
 const MIN_ISR: usize = 2;
 const SESSION_MS: i64 = 80;
 const LAG_MS: i64 = 50;
-/// The faults end at the first of these times, the producers at the second, and the run at the third.
+/// The simulated times at which fault injection stops, the producers stop, and the run ends, in that order.
 const PHASES_MS: [i64; 3] = [2000, 2700, 2900];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,7 +63,7 @@ struct Simulation {
     acknowledged: Vec<(i64, Record)>,
     /// The records that have been below any replica's high watermark.
     committed: Vec<Record>,
-    /// How much of each log has been compared with `committed`.
+    /// How much of each broker's log has been compared with the records known to be committed.
     compared: BTreeMap<i32, usize>,
 }
 
@@ -172,7 +172,7 @@ impl Simulation {
         self.network.send(&mut self.rng, CONTROLLER, from, response, self.now_ms);
     }
 
-    /// One millisecond of a broker, and the checks of its state.
+    /// Simulates one millisecond of a broker, and checks the replication invariants on its state.
     fn step(&mut self, id: i32, produces: bool) -> Result<(), Violation> {
         let broker = self.brokers.get_mut(&id).unwrap();
         let compared = self.compared.entry(id).or_default();

@@ -24,7 +24,7 @@ pub(super) enum Fetched {
     OutOfRange { log_end: i64 },
 }
 
-/// A leading `u64` is a correlation id.
+/// A message between simulated nodes. If its first field is a `u64`, that is a correlation id.
 #[derive(Clone, Debug)]
 pub(super) enum Message {
     Heartbeat {
@@ -54,7 +54,7 @@ pub(super) struct Envelope {
 pub(super) struct Network {
     /// The messages by arrival time.
     in_transit: BTreeMap<i64, Vec<Envelope>>,
-    /// Until when nothing passes from one node to another.
+    /// For each cut link from one node to another, the time until which it drops all messages.
     cuts: BTreeMap<(i32, i32), i64>,
     /// The chance of a loss, of a duplicate, and of a long delay.
     pub(super) fault_percent: u32,
