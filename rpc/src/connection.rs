@@ -99,7 +99,8 @@ impl Connection {
         Err(self.reader.invalid("it supports no version of ApiVersions"))
     }
 
-    /// Sends the request that `build` makes for a client's highest version, and receives its response.
+    /// Sends a request and receives its response. `build` creates the request for the highest version that both a client and
+    /// the peer support.
     pub async fn call<R: Request>(&mut self, build: impl FnOnce(i16) -> R) -> Result<R::Response> {
         let version = self.writer.version::<R>()?;
         let sent = self.writer.send(&build(version), version).await?;

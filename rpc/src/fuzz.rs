@@ -30,8 +30,9 @@ pub fn with_frame<T>(bytes: &[u8], read: impl AsyncFnOnce(&mut Frame<'_>) -> T) 
     runtime.block_on(run).expect("a loopback connection")
 }
 
-/// A byte that selects the version, then the body of a Fetch response. Whatever the generated decoder accepts is streamed
-/// with the same values, unless a name exceeds the limit of a [`Frame`].
+/// Fuzzes the streaming Fetch decoder. The input is a byte that selects the version, then the body of a Fetch response. If
+/// the generated decoder accepts the body, the streaming one must yield the same values, unless a name exceeds the limit of
+/// a [`Frame`].
 pub fn fuzz_fetch_stream(bytes: &[u8]) {
     let Some((version, body)) = bytes.split_first() else { return };
     let (version, mut reader) = (4 + i16::from(version % 15), Reader::new(body, 1 << 20));

@@ -10,8 +10,8 @@ use weir_protocol::messages::{ErrorCode, SaslAuthenticateRequest, SaslHandshakeR
 use crate::address::host_of;
 use crate::{Connection, Error, Result};
 
-/// The fraction of a session's lifetime after which it is renewed. It exceeds the fraction after which a
-/// token is replaced.
+/// The fraction of a SASL session's lifetime after which the connection authenticates again. It is larger than the fraction
+/// of a token's lifetime after which the token is replaced.
 const RENEW_AFTER: f64 = 0.85;
 /// The longest session lifetime: about 30 years, which an [`Instant`] can hold.
 const MAX_SESSION: Duration = Duration::from_secs(1 << 30);
@@ -29,7 +29,8 @@ impl Connection {
         self.authenticate(mechanism, message, move |response: &[u8]| exchange.step(response)).await
     }
 
-    /// Like [`Connection::log_in`]: sends `message`, and then what `step` makes of each response, until that is `None`.
+    /// Like [`Connection::log_in`], with a custom SASL exchange: sends `message`, then passes each response to `step` and
+    /// sends its result, until `step` returns `None`.
     pub async fn authenticate(
         &mut self,
         mechanism: &'static str,

@@ -10,7 +10,7 @@ use weir_protocol::messages::ApiKey;
 
 use crate::Address;
 
-/// Is told what the connections of one [`Options`](crate::Options) do. Its methods must not block.
+/// Receives the traffic events of all connections opened with one [`Options`](crate::Options). Its methods must not block.
 pub trait Observer: Debug + Send + Sync + RefUnwindSafe {
     /// A TCP connection is established.
     fn connected(&self, transport: &Arc<Transport>);

@@ -8,7 +8,7 @@ use weir_net::{SocketBuffers, WINDOW_BYTES};
 
 use crate::Observer;
 
-/// Read windows that connections share. A connection that gets none reads through 1 KiB of its own.
+/// The number of read buffers that connections share. A connection that gets none reads through a 1 KiB buffer of its own.
 const WINDOWS: usize = 8;
 
 /// The settings of a connection. Connections that are opened with the same options share their memory.
@@ -25,7 +25,7 @@ pub struct Options {
     pub send_buffer_bytes: Option<usize>,
     /// A memory limit that this connection's kernel socket buffers share with those of other sockets.
     pub sockets: Option<Arc<SocketBuffers>>,
-    /// What is told of the connections' traffic.
+    /// The observer that is notified of the connections' traffic, for metrics.
     pub observer: Option<Arc<dyn Observer>>,
     pub(crate) client_id: String,
     pub(crate) windows: Budget,
@@ -42,8 +42,8 @@ impl Options {
         Self::with_budgets(client_id, windows, ChunkPool::of(WINDOW_BYTES), responses)
     }
 
-    /// Creates options with the caller's budgets. Read windows are `chunks`, leased from `windows`. The limit
-    /// of `responses` applies to every response except a streamed Fetch response.
+    /// Creates options with the caller's memory budgets. Read buffers come from `chunks`, and are charged to the budget
+    /// `windows`. The limit of the budget `responses` applies to every response except a streamed Fetch response.
     pub fn with_budgets(client_id: &str, windows: Budget, chunks: ChunkPool, responses: Budget) -> Self {
         Self {
             tls: None,

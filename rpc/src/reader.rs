@@ -23,7 +23,7 @@ pub struct ResponseReader {
 }
 
 impl ResponseReader {
-    /// Receives and decodes a whole response, under a lease that ends with the call.
+    /// Receives and decodes a whole response. Its memory is charged to the budget for responses only until the call returns.
     pub async fn receive<R: Request>(&mut self, sent: Sent) -> Result<R::Response> {
         self.receive_with(sent, R::read).await
     }

@@ -75,7 +75,8 @@ impl RequestWriter {
         self.renew_at.is_some_and(|at| at <= Instant::now())
     }
 
-    /// Moves the socket's buffers toward their share of [`Options::sockets`](crate::Options::sockets).
+    /// Resizes the socket's kernel buffers toward its share of the memory limit for all sockets,
+    /// [`Options::sockets`](crate::Options::sockets).
     pub fn rebalance_buffers(&self) {
         self.transport.rebalance_buffers();
     }
@@ -85,7 +86,7 @@ impl RequestWriter {
         self.versions.get(&key.code()).cloned()
     }
 
-    /// The highest of `ours` that the peer supports.
+    /// The highest API version in `ours` that the peer supports.
     pub fn common_version(&self, key: ApiKey, ours: RangeInclusive<i16>) -> Result<i16> {
         let (address, name) = (&self.address, key.name());
         let Some(theirs) = self.versions(key) else {

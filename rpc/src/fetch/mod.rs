@@ -1,4 +1,5 @@
-//! What consumers, replica fetchers and the metadata observer share: the Fetch decoder, the session epoch and the timeout.
+//! Fetch code that consumers, replica fetchers and the metadata observer share: the response decoder, the fetch session's
+//! epoch and the fetch timeout.
 
 mod session;
 mod stream;

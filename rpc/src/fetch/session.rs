@@ -18,7 +18,7 @@ impl SessionEpoch {
         self.epoch == 0
     }
 
-    /// Applies a response. Returns its error, unless that only concerns the session.
+    /// Updates the fetch session from a response. Returns the response's error, unless that error concerns only the session.
     pub fn advance(&mut self, error: ErrorCode, id: i32) -> ErrorCode {
         match error {
             ErrorCode::NONE if id != 0 => *self = Self { id, epoch: self.epoch.checked_add(1).unwrap_or(1) },

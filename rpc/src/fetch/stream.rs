@@ -49,7 +49,8 @@ pub struct PartitionHeader {
     pub last_stable_offset: i64,
     /// The log start offset; -1 if unknown.
     pub log_start_offset: i64,
-    /// First offsets and producer ids of aborted transactions; `None` if there are more than were asked for.
+    /// The first offset and the producer id of each aborted transaction; `None` if the response lists more than the caller's
+    /// limit.
     pub aborted: Option<Vec<(i64, i64)>>,
     /// The replica that the consumer should fetch from (KIP-392); -1 for none.
     pub preferred_replica: i32,

@@ -38,7 +38,7 @@ impl PartitionTags {
     }
 }
 
-/// The pair of values, or `None` if both have their default of -1.
+/// Returns the two values of a tagged field as a pair, or `None` if both have their default of -1.
 fn known<A: Copy + Into<i64>, B: Copy + Into<i64>>(first: A, second: B) -> Option<(A, B)> {
     ((first.into(), second.into()) != (-1, -1)).then_some((first, second))
 }
