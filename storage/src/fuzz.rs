@@ -138,7 +138,7 @@ pub fn fuzz_partition_directory(data: &[u8]) {
     let _ = std::fs::remove_dir_all(&root);
 }
 
-/// The second startup is followed by a follower's append of `fetched`.
+/// Opens a fuzzed partition directory twice and checks the log, then appends `fetched` to it as a follower would.
 fn check_directory(root: &Path, dir: &Path, fetched: &[u8]) {
     let disk = Disk::new();
     let Ok(log_dir) = LogDir::lock(&disk, root) else { return };

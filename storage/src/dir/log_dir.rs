@@ -193,7 +193,8 @@ fn acquire(disk: &Disk, path: &Path) -> Result<Lock, StorageError> {
     made.context("create", path)?;
     let lock_path = path.join(LOCK_FILE);
     let identity = identity(path).context("stat", path)?;
-    // Check the table first: opening and closing the file would drop the lock that this process may hold.
+    // Check this process's own list of locked directories first, because opening and closing the lock file would release a
+    // POSIX lock that this process already holds on it.
     if !LOCKED.lock().insert(identity) {
         return Err(StorageError::DirLocked { path: path.to_path_buf() });
     }
@@ -389,15 +390,15 @@ impl LogDir {
         Ok((stat.f_blocks.saturating_mul(stat.f_frsize), stat.f_bavail.saturating_mul(stat.f_frsize)))
     }
 
-    /// While the guard lives, this thread's writes take their space from the directory's reserve if the disk is full. It is
-    /// for work that frees space, or that a startup needs.
+    /// While the returned guard lives, this thread's writes may use the directory's reserved disk space if the disk is full.
+    /// Use it for work that frees space, or that a startup needs.
     pub fn use_reserve(&self) -> ReserveGuard {
         self.reserve.enter(Need::Essential)
     }
 
-    /// Whether the free space was smaller than the reserve at the last
-    /// [`LogManager::maintain_reserves`](crate::LogManager::maintain_reserves), or a log's write lacked space in the
-    /// last few seconds.
+    /// Whether the directory's disk is nearly full: its free space was smaller than its reserved disk space at the last
+    /// [`LogManager::maintain_reserves`](crate::LogManager::maintain_reserves), or a log's write lacked space in the last
+    /// few seconds.
     pub fn is_nearly_full(&self) -> bool {
         self.reserve.is_nearly_full()
     }
@@ -682,7 +683,7 @@ impl LogDir {
         self.disk.replace(&path, json.as_bytes(), true).context("write", &path)
     }
 
-    /// Lets a child process take the lock. This process goes on using the directory.
+    /// Releases the log directory's file lock so that a child process can take it. This process goes on using the directory.
     ///
     /// # Errors
     /// [`StorageError::Io`].

@@ -76,8 +76,8 @@ pub(crate) struct HandleSlot {
     queued: AtomicBool,
     /// Set once the file must never be reopened. It changes only under the lock on the slot's open handle.
     retired: AtomicBool,
-    /// Set when the cache closed a writable handle of this file. A later sync may then miss a write-back error, which the
-    /// kernel forgets once it evicts the inode.
+    /// Set when the cache of open files closed a writable handle of this file. A later sync may then miss a write-back
+    /// error, which the kernel forgets once it evicts the inode.
     has_evicted_writes: AtomicBool,
 }
 
@@ -160,8 +160,8 @@ impl FileHandles {
         self.open_count() * (std::mem::size_of::<FileHandle>() + 128) + self.hand.lock().capacity() * 8
     }
 
-    /// Returns the handle of `slot`, opening the file if needed. A reader can use a writable handle; a writer
-    /// replaces a read-only one. Fails with [`io::ErrorKind::NotFound`] for a retired slot.
+    /// Returns the handle of the file in `slot`, opening the file if needed. A reader can use a writable handle; a writer
+    /// replaces a read-only one. Fails with [`io::ErrorKind::NotFound`] if the file was closed permanently.
     pub(crate) fn get(
         &self,
         slot: &Arc<HandleSlot>,

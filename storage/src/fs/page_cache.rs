@@ -19,16 +19,20 @@ use rustix::io::{Errno, ReadWriteFlags};
 use super::file_handles::FileHandle;
 use super::no_wait;
 
-/// Enough read-ahead for one default fetch of a partition, plus the next fetch's lookup.
+/// The bytes to read ahead from a segment: enough for one default-sized fetch of a partition, plus the offset lookup of the
+/// next fetch.
 const READ_AHEAD_BYTES: u64 = (1 << 20) + ADVICE_STEP_BYTES;
 /// The bytes requested per `fadvise` call. The kernel limits one call to the device's read-ahead or request size, which is
 /// usually at least this.
 const ADVICE_STEP_BYTES: u64 = 128 << 10;
-/// The bytes left cached before a backlog reader's position, for a partly sent batch and for a reader slightly behind.
+/// The bytes that stay in the page cache before the position of a consumer that reads old records. They serve a partly sent
+/// batch, and another consumer slightly behind.
 const KEPT_BYTES: u64 = 1 << 20;
-/// How far before the reader's position pages are evicted. Pages that are still in a socket buffer stay until a later miss.
+/// How many bytes before a lagging consumer's position are evicted from the page cache. Pages that are still in a socket
+/// buffer stay until a later cache miss evicts them.
 const EVICTED_BYTES: u64 = 16 << 20;
-/// How far ahead a read-ahead mark may trigger reads: twice the largest read-ahead of a device that `load` accepts.
+/// How many bytes beyond a read the kernel's read-ahead may request from the disk: twice the largest device read-ahead
+/// setting that this module accepts.
 const REACH_BYTES: u64 = 2 << 20;
 
 /// The read-ahead of a block device, or of the disk of a partition.
@@ -98,7 +102,8 @@ impl FileHandle {
         }
     }
 
-    /// How many bytes from `position` a read of `length` may request from the disk.
+    /// How many bytes from `position` the kernel may request from the disk for a read of `length` bytes, including its
+    /// read-ahead.
     fn reach(&self, position: u64, length: u64) -> u64 {
         let marked_bytes = self.marked_below.load(Ordering::Relaxed).saturating_sub(position);
         marked_bytes.clamp(length, length.saturating_add(REACH_BYTES))

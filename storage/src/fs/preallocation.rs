@@ -23,8 +23,8 @@ const MOST_BYTES: u64 = 16 << 20;
 /// Preallocation always leaves this much of a file system free.
 const KEPT_FREE_BYTES: u64 = 4 << 30;
 
-/// A file with this many bytes of excess blocks has been preallocated. File systems count a few
-/// blocks of their own.
+/// A file counts as preallocated if its disk blocks exceed its length by this many bytes. A smaller excess may be the file
+/// system's own metadata blocks.
 const NOTABLE_BYTES: u64 = SMALLEST_SEGMENT_BYTES / 2;
 
 /// The preallocation quota of all logs of a process.

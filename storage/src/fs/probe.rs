@@ -12,7 +12,7 @@ struct Block([u8; 4096]);
 ///
 /// It writes one block of an unlinked file past the page cache, and forces no journal commit. An error is a response too.
 pub fn probe_device(dir: &Path) {
-    // NFS has no `O_TMPFILE`, but `statvfs` makes it contact its server.
+    // On NFS, which has no `O_TMPFILE` for the test write, `statvfs` serves as the probe because it contacts the server.
     let _ = rustix::fs::statvfs(dir);
     let flags = OFlags::TMPFILE | OFlags::WRONLY | OFlags::DIRECT | OFlags::CLOEXEC;
     if let Ok(file) = rustix::fs::open(dir, flags, Mode::WUSR) {

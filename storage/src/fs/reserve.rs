@@ -40,12 +40,12 @@ thread_local! {
     static CURRENT: RefCell<Option<(Arc<Reserve>, Need)>> = const { RefCell::new(None) };
 }
 
-/// How much of the reserve a thread may use.
+/// How much of a log directory's reserved disk space a thread may use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Need {
-    /// The whole reserve, for work that frees space or that a startup needs.
+    /// The thread may use all of the reserved disk space, for work that frees space or that a startup needs.
     Essential,
-    /// Three quarters of the reserve, for work that may not free the space it uses.
+    /// The thread may use three quarters of the reserved disk space, for work that may not free the space it uses.
     Helpful,
 }
 
@@ -63,7 +63,7 @@ impl ReserveGuard {
         Self { outer: CURRENT.replace(scope), not_send: PhantomData }
     }
 
-    /// Suspends the thread's use of a reserve.
+    /// Prevents this thread from using reserved disk space while the returned guard lives.
     pub(crate) fn none() -> Self {
         Self::enter(None)
     }
@@ -80,7 +80,7 @@ impl Drop for ReserveGuard {
     }
 }
 
-/// Whether this thread may use a reserve.
+/// Whether this thread may use a log directory's reserved disk space.
 pub(crate) fn is_in_use() -> bool {
     CURRENT.with_borrow(Option::is_some)
 }
@@ -104,19 +104,20 @@ pub(super) fn with_space<T>(mut call: impl FnMut() -> io::Result<T>) -> io::Resu
 }
 
 fn release(bytes: u64) -> bool {
-    // Clear the thread's reserve meanwhile, so that the reserve's own file operations do not recurse.
+    // Suspend this thread's access to the reserved disk space while some is released, so that operations on the reserve file
+    // do not recurse.
     let Some((reserve, need)) = CURRENT.take() else { return false };
     let is_released = reserve.release(&mut reserve.state.lock(), bytes, need);
     CURRENT.set(Some((reserve, need)));
     is_released
 }
 
-/// The reserve of one log directory.
+/// The disk space that one log directory reserves in a file, for use when the disk is full.
 #[derive(Debug)]
 pub(crate) struct Reserve {
     disk: Disk,
     status: Arc<Status>,
-    /// The reserves of the broker's other log directories.
+    /// The reserved disk space of the broker's other log directories.
     others: OnceLock<Vec<Arc<Status>>>,
     state: Mutex<State>,
     is_maintained: AtomicBool,
@@ -168,18 +169,21 @@ impl Reserve {
         ReserveGuard::enter(Some((Arc::clone(self), need)))
     }
 
-    /// Tells this reserve about the reserves of all log directories. Only the first call has an effect.
+    /// Links this directory's disk space reserve to those of all log directories, which may share its file system. Only the
+    /// first call has an effect.
     pub(crate) fn link<'a>(&self, all: impl Iterator<Item = &'a Self>) {
         let others = all.map(|it| &it.status).filter(|status| !Arc::ptr_eq(status, &self.status));
         self.others.get_or_init(|| others.cloned().collect());
     }
 
-    /// Stops refusing writes until the next [`Self::maintain`]. Nothing refills the reserve of an offline directory.
+    /// Stops refusing writes for lack of reserved disk space, until the next [`Self::maintain`]. It is for an offline
+    /// directory, whose reserve file is never refilled.
     pub(crate) fn abandon(&self) {
         self.status.is_short.store(false, Ordering::Relaxed);
     }
 
-    /// Refuses a write while a reserve on this file system is below its target, unless this thread may use a reserve.
+    /// Refuses a write while a reserve file on this file system is below its target size, unless this thread may use
+    /// reserved disk space.
     pub(crate) fn admit(&self) -> io::Result<()> {
         let mut others = self.others.get().into_iter().flatten();
         let is_short = self.status.is_short.load(Ordering::Relaxed)
@@ -211,7 +215,7 @@ impl Reserve {
         }
     }
 
-    /// The disk space that could be written now, including the part of the reserve that `need` may use.
+    /// The disk space that could be written now: the free space, plus the part of the reserved space that `need` allows.
     pub(crate) fn available_bytes(&self, need: Need) -> u64 {
         let floor_bytes = self.state.lock().floor_bytes(need);
         self.length()
@@ -387,7 +391,8 @@ mod tests {
 
     #[test]
     fn a_file_system_without_a_size_is_not_full() {
-        // procfs reports no size. The hook keeps the reserve from creating a file there.
+        // procfs stands in for a file system that reports no size. The fault hook prevents the creation of a reserve file
+        // there.
         let faults = Faults::new();
         faults.fail(&[Op::OpenWrite], "", EROFS, 0);
         let reserve = Reserve::new(&Disk::with_hook(Arc::new(faults)), Path::new("/proc"));

@@ -225,8 +225,9 @@ impl Log {
         })
     }
 
-    /// Indexes the transaction that a written marker aborts. If that fails, the marker and all after it are truncated:
-    /// without the entry, `read_committed` would return the aborted records.
+    /// If a transaction marker that was just written is an abort, adds the transaction to the transaction index. If that
+    /// fails, the log is truncated before the marker, because `read_committed` consumers would otherwise get the aborted
+    /// records.
     pub(super) fn index_abort(
         &self,
         writer: &mut Writer,

@@ -65,8 +65,8 @@ impl Loader<'_> {
         Ok(!self.is_contiguous())
     }
 
-    /// Whether recovery continues after a gap between `segments[index]` and the next. Without a recovery point nothing
-    /// shows that this broker wrote them, and a compacted segment may have lost just its last records.
+    /// Whether recovery accepts an offset gap between `segments[index]` and the next segment. Without a recovery point it
+    /// always does: the segments may come from another broker, and compaction may have removed just the last records of one.
     pub(super) fn allows_gap_after(
         &self,
         segments: &[Arc<Segment>],

@@ -330,7 +330,8 @@ impl Log {
             }
         }
         self.writer.lock().closed = true;
-        // The removal lock, which the end of service takes, comes before the sync turn in the lock order.
+        // Release the sync lock before taking the log out of service. That step takes the lock for removing files, which
+        // comes earlier in the lock order.
         drop(turn);
         self.lifecycle.end_service();
         for segment in self.all_segments() {

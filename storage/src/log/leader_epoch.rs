@@ -35,8 +35,8 @@ pub struct LeaderEpochs {
     is_last_unwritten: bool,
     /// Whether a readable checkpoint file exists, although it may be out of date.
     has_file: bool,
-    /// The checkpoint file's last epoch, if that is the only one missing from memory. Every startup drops an epoch without a
-    /// batch and begins it again, which should not cause a write of the file.
+    /// The last leader epoch in the checkpoint file, if it is the only one missing from memory. It is remembered to avoid
+    /// rewriting the file when a startup drops an epoch that has no batch and then begins the same epoch again.
     removed_last_entry: Option<EpochEntry>,
 }
 
@@ -347,7 +347,8 @@ mod tests {
         };
         assert_eq!(begun(&[(0, 0)], &[(0, 0)], 0), (false, true));
         assert_eq!(begun(&[(0, 0), (2, 50)], &[(2, 50)], 50), (false, true));
-        // Any difference from the file causes the whole file to be written.
+        // Any difference between the leader epochs in memory and those in the checkpoint file causes the whole file to be
+        // written.
         assert_eq!(begun(&[(0, 0), (2, 50)], &[(3, 50)], 50), (true, true));
         assert_eq!(begun(&[(0, 0), (2, 50)], &[(2, 50), (3, 60)], 50), (true, true));
         assert_eq!(begun(&[(0, 0), (2, 50)], &[], 50), (true, true));

@@ -130,9 +130,9 @@ impl Log {
         removed.map(|()| retained)
     }
 
-    /// While a segment roll is postponed for lack of capacity, applies `retention.bytes` as soon as that frees a segment.
-    /// Otherwise the active segment would take everything written until the next retention check, and could then not be
-    /// deleted.
+    /// Applies `retention.bytes` early, as soon as it frees a segment, while the limit on segments is postponing a roll.
+    /// Otherwise the active segment, which cannot be deleted without a roll, would keep growing until the next retention
+    /// check.
     pub(super) fn free_segment_for_deferred_roll(&self, config: &LogConfig, now_ms: i64) {
         if !self.segment_account.is_deferring() || !config.delete {
             return;
@@ -146,8 +146,8 @@ impl Log {
         }
     }
 
-    /// Removes the segments that are due for deletion from the list, the active one only with `may_roll`. Returns whether the
-    /// active segment was due.
+    /// Removes the segments that retention should delete from the log's segment list; the active segment only if `may_roll`
+    /// is set. Returns whether the active segment was due for deletion.
     fn take_due_segments(
         &self,
         config: &Arc<LogConfig>,
@@ -223,13 +223,14 @@ impl Log {
         self.log_dir.set_log_start(&self.topic_partition, Some(self.log_start_offset().get()));
     }
 
-    /// Removes the files of the segments that were taken out of the list. What cannot be removed now is tried again by the
-    /// next call.
+    /// Deletes the files of the segments that retention has removed from the log. A file that cannot be deleted now is tried
+    /// again by the next call.
     fn delete_pending_segments(&self, retained: &mut Retained) -> Result<(), StorageError> {
         let outcome = loop {
             let _removing = self.lifecycle.lock_removal();
             if self.is_out_of_service() {
-                // The remaining files are removed with the directory, or at the next startup.
+                // Stop deleting segment files once the log is closed. The remaining ones are removed with the partition's
+                // directory, or at the next startup.
                 break Ok(());
             }
             let Some(segment) = self.segments.pop_pending_delete() else { break Ok(()) };

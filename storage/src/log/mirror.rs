@@ -38,7 +38,8 @@ pub(crate) type Pace<'a> = &'a mut dyn FnMut(u64) -> bool;
 /// A file of the log at one moment.
 #[derive(Debug, Default)]
 struct Version {
-    /// The file's inode, length and change time, or `None` if equal values would not prove equal content.
+    /// The file's inode, length and change time, by which a later pass detects changes. `None` if the file could change
+    /// without changing them.
     stamp: Option<Stamp>,
     /// For a `.log` file, its segment and the log's truncation count.
     segment: Option<(Weak<Segment>, u64)>,
@@ -104,7 +105,7 @@ impl Mirror {
         for name in names {
             let before = self.files.remove(&name).unwrap_or_default();
             let version = match self.copy_file(&name, &before, pace) {
-                // The file was deleted or truncated meanwhile.
+                // Ignore a file that the open log deleted or truncated while it was being copied.
                 Err(error)
                     if !is_closed
                         && matches!(error.kind(), ErrorKind::NotFound | ErrorKind::UnexpectedEof) =>
@@ -125,7 +126,7 @@ impl Mirror {
         let segment =
             base_offset.map(|it| self.log.segment_for(it).0).filter(|it| Some(it.base_offset) == base_offset);
         let found = file.metadata()?;
-        // Bytes after a segment's size belong to an append that may yet fail.
+        // Copy a segment only up to its recorded size, because any later bytes belong to an append that may yet fail.
         let length = segment.as_ref().map_or(found.len(), |it| it.size_bytes().min(found.len()));
         let now_seconds = UNIX_EPOCH.elapsed().map_or(0, |it| it.as_secs() as i64);
         let is_settled = length == found.len() && now_seconds - found.ctime() >= SETTLED_SECONDS;

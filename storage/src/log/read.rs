@@ -259,8 +259,8 @@ impl Log {
         }
     }
 
-    /// How many of the `length` bytes from `first` lie after the last indexed batch start. The index entry needs no check,
-    /// because a range may end anywhere after its first batch.
+    /// How many bytes at the end of a read of `length` bytes from the batch `first` lie after the last batch start in the
+    /// offset index. The index entry is not verified, because a read may end anywhere after its first batch.
     fn cut_batch_bytes(&self, segment: &Segment, first: Located, length: u32) -> Option<u32> {
         let end = first.position + u64::from(length);
         let entry = segment.offset_index.last_at(self.place(segment.base_offset), end).ok().flatten()?;
@@ -478,7 +478,7 @@ impl Log {
         }
     }
 
-    /// Ends a range before the first corrupt batch after its beginning.
+    /// Shortens the byte range of a read so that it ends before the next batch that is known to be corrupt.
     fn end_before_corruption(&self, segment: &Segment, start: u64, end: u64) -> u64 {
         let Some(damages) = self.integrity.lock_damages() else { return end };
         damages

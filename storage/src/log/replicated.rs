@@ -149,7 +149,8 @@ impl Log {
         now_ms: i64,
     ) -> Result<parking_lot::MutexGuard<'_, Writer>, StorageError> {
         let log_end = self.log_end_offset().get();
-        // DeleteRecords can leave the leader's log start, where an empty follower begins, inside a batch.
+        // An empty follower starts at the leader's log start offset, which DeleteRecords can leave inside a batch. The first
+        // fetched batch may therefore begin below the follower's log end.
         if (first.base_offset + 1..first.next_offset()).contains(&log_end)
             && self.log_start_offset().get() == log_end
         {

@@ -1,7 +1,8 @@
 //! Decides when a log starts a new segment, and starts it.
 //!
-//! Without capacity in the segment quota a roll is deferred and the active segment keeps growing. Retention still
-//! works then, in coarser steps: it alternates between the active segment and the log's prepaid spare.
+//! If the limit on the segments of all logs is reached, a roll is deferred and the active segment keeps growing. Retention
+//! still works then, in coarser steps, because each log has memory set aside for one spare segment: retention can roll to a
+//! new segment and delete the old one.
 
 use std::io;
 use std::sync::Arc;
@@ -162,7 +163,7 @@ impl Log {
         if waited > config.segment_ms.saturating_sub(writer.jitter_ms) {
             return true;
         }
-        // Check the indexes only if the segment is large enough to have filled one.
+        // Check whether a full index requires a roll only if the segment is large enough to have filled an index.
         if !may_fill_index(size, config) {
             return false;
         }

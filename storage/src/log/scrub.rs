@@ -59,7 +59,8 @@ struct Cursor {
     last_entry: u64,
     /// The offset in the last index entry read.
     entry_offset: Option<i64>,
-    /// The offset of an index entry that points to an earlier batch than the one that ends with this offset.
+    /// The offset of an index entry that points to an earlier batch than the one that ends with this offset. The scrub has
+    /// yet to reach that later batch.
     pending_offset: Option<i64>,
     largest_timestamp: i64,
     is_index_corrupt: bool,

@@ -148,7 +148,8 @@ impl Log {
         }
     }
 
-    /// While segments are copied, the offset above which retention must keep them.
+    /// If segments are being copied to remote storage, the offset from which they are not copied yet, so that retention must
+    /// keep them.
     pub(super) fn deletable_end(&self) -> Option<i64> {
         let copied_end = self.tier.copied_end.load(Ordering::Acquire);
         matches!(self.tiering(), Tiering::Copying { .. })
@@ -181,7 +182,8 @@ impl Log {
         };
         self.flush_to(next_offset, now_ms)?;
         let (disk, place) = (self.shared.handles.disk(), self.place(segment.base_offset));
-        // Each of these three lookups rebuilds an index of the segment if it is missing or corrupt.
+        // Look up each of the segment's three indexes before the copy to remote storage, because a lookup rebuilds an index
+        // that is missing or corrupt.
         let (timestamp, _) = self.max_timestamp_of(&segment)?;
         self.check_transaction_index(&segment)?;
         self.find_in(&segment, next_offset - 1, segment.size_bytes())?;
@@ -259,8 +261,9 @@ impl Log {
         }
     }
 
-    /// Puts the epochs of the remote part, oldest first, before the known ones: a checkpoint that was lost is rebuilt
-    /// from local batches only, and Kafka deletes remote segments whose epochs it does not know.
+    /// Adds the leader epochs of the log's remote segments, oldest first, before the epochs that the log knows. This is
+    /// needed because a lost epoch checkpoint is rebuilt from local batches only, and Kafka deletes remote segments whose
+    /// epochs it does not know.
     ///
     /// # Errors
     /// [`StorageError::Io`] when the checkpoint cannot be written.

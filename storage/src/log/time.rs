@@ -143,8 +143,8 @@ impl Log {
         Ok(found)
     }
 
-    /// The largest timestamp of the batches of a segment that are after `log_start`, and the last offset of the first
-    /// batch that has it; `at_start` becomes an offset of the batch around `log_start`.
+    /// Scans a segment's batches after `log_start`, and returns their largest timestamp with the last offset of the first
+    /// batch that has it. If the log starts inside a batch, `at_start` is set to an offset of that batch.
     fn max_timestamp_from(
         &self,
         segment: &Segment,

@@ -120,7 +120,8 @@ impl Log {
         Ok(())
     }
 
-    /// The truncation to the first batch that ends at or after `offset`, and that batch's position in its segment.
+    /// Plans a truncation that removes everything from the first batch that ends at or after `offset`. Also returns that
+    /// batch's position in its segment.
     fn find_cut(&self, offset: i64) -> Result<(Truncation, u64), StorageError> {
         let segment = self.segment_for(offset).0;
         let (place, size) = (self.place(segment.base_offset), segment.size_bytes());
@@ -135,8 +136,8 @@ impl Log {
         )
     }
 
-    /// Lowers the checkpoints to `end_offset`. `cleaned` is the cleaner's former checkpoint; `None` when an earlier attempt
-    /// has lowered the offsets in memory.
+    /// Lowers the log's checkpointed offsets to `end_offset` for a truncation. `cleaned` is the cleaner's checkpoint before
+    /// the truncation, or `None` if an earlier attempt has already lowered the offsets in memory.
     fn lower_checkpoints(
         &self,
         writer: &mut Writer,
@@ -216,7 +217,8 @@ impl Log {
         Ok(())
     }
 
-    /// Forgets the epochs that begin at `end_offset` or later, in the file too: a recovery only adds newer ones to it.
+    /// Removes the leader epochs that begin at `end_offset` or later. It also updates their checkpoint file, because
+    /// recovery only adds epochs to that file and never removes any.
     pub(super) fn truncate_epochs(&self, writer: &mut Writer, end_offset: i64) -> Result<(), StorageError> {
         self.epochs.lock().truncate_from_end(end_offset);
         writer.current_epoch = self.latest_epoch().unwrap_or(-1);

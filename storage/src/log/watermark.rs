@@ -30,15 +30,17 @@ impl Log {
         moved
     }
 
-    /// Whether the last stable offset may still have to follow the high watermark, because the writer was busy when that moved.
-    /// It then moves without an append, so a reader that waits for it must poll. Call this before [`Self::last_stable_offset`].
+    /// Whether the last stable offset may be out of date, because the log's writer lock was busy when the high watermark
+    /// advanced. It then advances later without an append, so a reader that waits for it must poll. Call this before
+    /// [`Self::last_stable_offset`].
     #[doc(hidden)]
     pub fn is_last_stable_offset_late(&self) -> bool {
         self.refresh_first_unstable();
         self.offsets.is_first_unstable_stale()
     }
 
-    /// Completes an advance of the high watermark that could not wait for the writer.
+    /// Updates the first unstable offset after an advance of the high watermark that could not do so, because the log's
+    /// writer lock was busy.
     pub(super) fn refresh_first_unstable(&self) {
         if self.offsets.is_first_unstable_stale()
             && let Some(mut writer) = self.writer.try_lock()

@@ -11,7 +11,8 @@ use crate::segment::LOG_SUFFIX;
 use crate::segment::quota::{FULL_SEGMENT_BYTES, PREPAID_SEGMENTS, SegmentQuota};
 use crate::topic_partition::TopicPartition;
 
-/// Calls `found` with the path of each segment of a partition. `load` reports a partition that cannot be listed.
+/// Calls `found` with the path of each segment of a partition. A directory that cannot be listed is ignored here, and
+/// reported later when the logs are opened.
 fn for_each_segment(dir: &LogDir, partition: &TopicPartition, mut found: impl FnMut(&std::path::Path)) {
     let path = dir.path().join(partition.dir_name());
     let _ = dir.disk().visit_entries(&path, |name, is_dir| {

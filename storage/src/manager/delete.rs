@@ -47,7 +47,7 @@ impl LogManager {
         self.rename_stray(&path, name)
     }
 
-    /// Drops a log of a failed directory from the table, without touching it or its files.
+    /// Removes a log whose log directory has failed from the manager, without touching the log or its files.
     pub fn forget(&self, name: &TopicPartition) {
         let _log = self.logs.write().remove(name);
     }
@@ -75,8 +75,8 @@ impl LogManager {
         Ok((dir, path, delay_ms))
     }
 
-    /// Removes the oldest pending directories while more than `max_pending_deletes` are waiting, so that deletions cannot outpace the disk.
-    /// Directories that could not be renamed stay.
+    /// Removes the oldest directories of deleted partitions early while more than `max_pending_deletes` await removal, so
+    /// that deletions cannot outpace the disk. Directories that could not be renamed to `-delete` stay.
     fn delete_beyond_limit(&self) {
         loop {
             let oldest = {
@@ -95,8 +95,8 @@ impl LogManager {
         }
     }
 
-    /// Renames the directories of deleted partitions that could not be renamed before: those that are due, or the ones
-    /// at `path`. The caller holds `changes`.
+    /// Retries the failed renames of deleted partitions' directories: those whose retry is due, or those at `path`. The
+    /// caller holds the lock that serializes log creation and deletion.
     pub(super) fn retry_renames(&self, now: Instant, path: Option<&Path>) -> Result<(), StorageError> {
         let is_wanted = |delete: &PendingDelete| {
             delete.named.is_some() && path.map_or(delete.due <= now, |path| delete.path == path)

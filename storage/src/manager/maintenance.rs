@@ -11,8 +11,8 @@ use crate::log::scrub::{ScrubReport, Scrubber, VISIT_BYTES};
 
 /// A log without an append for this long frees the memory that only a busy log needs.
 const IDLE_MS: i64 = 60_000;
-/// The most time that one maintenance run spends syncing the `partition.metadata` of new replicas, so that their first
-/// append need not.
+/// The most time that one maintenance run spends syncing the `partition.metadata` files of new replicas. Syncing them early
+/// spares each replica's first append that wait.
 const TOPIC_ID_SYNC_TIME: Duration = Duration::from_millis(100);
 /// The most failures logged per retention pass, which a full disk repeats every second.
 const MAX_LOGGED_FAILURES: usize = 5;
@@ -65,7 +65,7 @@ impl LogManager {
             if log.is_flush_due(now_ms) {
                 match log.flush(now_ms) {
                     Ok(_) => flushed += 1,
-                    // The partition was deleted meanwhile.
+                    // Ignore a flush that failed because the partition was deleted meanwhile.
                     Err(StorageError::Closed { .. }) => {}
                     Err(error) => tracing::warn!(partition = %log.topic_partition(), %error, "flush failed"),
                 }
@@ -105,7 +105,8 @@ impl Scrubber {
     /// # Errors
     /// [`StorageError::Io`]: the log is skipped in this pass.
     pub fn step(&mut self, manager: &LogManager, max_bytes: u64) -> Result<ScrubReport, StorageError> {
-        // Fetch one more log than the step can finish, so that the end of this list is not mistaken for the end of the pass.
+        // List one more log than this scrub step can finish, so that the scrub does not mistake the end of this partial list
+        // for the end of all logs.
         let most = usize::try_from(max_bytes.div_ceil(VISIT_BYTES) + 1).unwrap_or(usize::MAX);
         self.step_over(&manager.logs_from(self.current_log(), most), max_bytes)
     }

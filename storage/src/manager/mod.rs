@@ -83,7 +83,8 @@ impl Default for LogManagerConfig {
 struct PendingDelete {
     path: PathBuf,
     due: Instant,
-    /// Set while the directory still has the name of its partition, because it could not be renamed.
+    /// The log directory and the name of a deleted partition whose directory could not be renamed to `-delete` yet; `None`
+    /// once it is renamed.
     named: Option<(Arc<LogDir>, TopicPartition)>,
 }
 

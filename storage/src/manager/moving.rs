@@ -27,7 +27,8 @@ use crate::topic_partition::TopicPartition;
 const SWITCH_BYTES: u64 = 16 << 20;
 /// The space that a move leaves free in its target directory.
 const RESERVE_BYTES: u64 = 16 << 20;
-/// The memory for the names of a segment's five files, in a directory listing and in the copy's table.
+/// The memory that a replica move needs per segment: the names of its five files, in a directory listing and in the map of
+/// copied files.
 const MEMORY_BYTES_PER_SEGMENT: u64 = 2048;
 
 /// The copy of a replica that is moving to another log directory. Unless it replaces the original, it is deleted after this
@@ -170,7 +171,7 @@ impl MovingLog<'_> {
             place_in(log.log_dir());
             planned.target.set_log_start(name, None);
         }
-        // Until the log is removed from the manager here, the source directory's checkpoints also name it.
+        // Remove the old log from the manager. Until then, the checkpoints of the move's source directory still list it.
         manager.logs.write().remove(name);
         manager.note_deleted(if switched.is_ok() { log.log_dir() } else { &planned.target }, name);
         manager.forget_move(&planned);

@@ -52,8 +52,9 @@ impl LogManager {
         Ok(partition_metadata::read(dir.disk(), &path)?.is_none_or(|found| found == topic_id))
     }
 
-    /// Whether a cluster member must not open the directory of `name` in `dir` for the topic with this id: it names another
-    /// one, or it has segments and no id and `adopts` is false. Opening the log reports a file that cannot be read.
+    /// Whether a cluster member must not open the directory of partition `name` in `dir` for the topic with this id. That is
+    /// so if its `partition.metadata` names another topic id, or if it has segments but no topic id and `adopts` is false.
+    /// An unreadable file is reported later, when the log is opened.
     pub(super) fn is_foreign(
         &self,
         dir: &LogDir,
@@ -81,9 +82,9 @@ impl LogManager {
             .is_some_and(|home| home.path().join(name.dir_name()).is_dir())
     }
 
-    /// Reports the partitions whose directory was removed externally although the checkpoint shows that they had records.
-    /// It ignores the entry of a deleted predecessor, which remains if a crash came before the new partition's directory
-    /// was created.
+    /// Reports the partitions whose directory was removed externally although the checkpoint shows that they had records. It
+    /// ignores a checkpoint entry left by a deleted partition of the same name, which remains after a crash before the new
+    /// partition's directory was created.
     pub(crate) fn note_missing(
         &self,
         topics: &dyn LogTopics,

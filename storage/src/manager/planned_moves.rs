@@ -194,8 +194,8 @@ impl LogManager {
         dir.disk().sync_dir(dir.path()).context("sync", dir.path())
     }
 
-    /// Finds the `-future` directories, before the logs are opened. A future log of Kafka that had already replaced its log
-    /// gets that log's name.
+    /// Finds the `-future` directories, before the logs are opened. If Kafka had already replaced a log by its future log,
+    /// the future log's directory gets the partition's name.
     pub(super) fn find_futures(&self, topics: &dyn LogTopics) -> Result<Vec<Future>, StorageError> {
         let (online, mut futures) = (|| self.partition_dirs().filter(|dir| dir.is_online()), Vec::new());
         for dir in online() {

@@ -168,8 +168,9 @@ impl ProducerIdQuota {
         self.lock().table.get(key).map(|slot| slot.entry.clone())
     }
 
-    /// Checks that a new producer may be added; the error is the limit reached. Lack of memory refuses only a new
-    /// transaction, and only when open transactions hold all of it.
+    /// Checks that a new producer entry may be added; the error is the number of entries at which the limit was reached.
+    /// Lack of memory refuses only a transactional producer, and only if no entry can be evicted because all have open
+    /// transactions.
     pub(super) fn admit(&self, is_transactional: bool) -> Result<(), usize> {
         let mut inner = self.lock();
         let used = inner.table.len();
@@ -204,7 +205,8 @@ impl ProducerIdQuota {
         result
     }
 
-    /// Maps the entries of one log in order of producer id, taking the lock a page at a time.
+    /// Applies `map` to the producer entries of one log in order of producer id. The lock on all logs' entries is held for
+    /// only a limited number of entries at a time.
     pub(super) fn entries<T>(&self, log: u64, map: impl Fn(i64, &Slot) -> T) -> impl Iterator<Item = T> {
         let mut next = Some(i64::MIN);
         std::iter::from_fn(move || {

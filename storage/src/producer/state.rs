@@ -130,7 +130,8 @@ impl ProducerState {
         self.quota.get((self.log, producer_id))
     }
 
-    /// Whether this is the last data batch of a known producer or, if its epoch has none, a marker of that epoch.
+    /// Whether `header` belongs to the last data batch of a known producer. If the producer has no data batch in its current
+    /// epoch, a transaction marker of that epoch counts instead.
     pub(crate) fn is_last_batch(&self, header: &BatchHeader) -> bool {
         self.get(header.producer_id).is_some_and(|entry| match entry.batches().last() {
             Some(last) => last.last_offset == header.last_offset(),
@@ -349,7 +350,7 @@ impl ProducerState {
         })
     }
 
-    /// Ended transactions below the high watermark no longer hold back the last stable offset.
+    /// Forgets the ended transactions below the high watermark, which no longer hold back the last stable offset.
     pub(crate) fn on_high_watermark(&mut self, high_watermark: i64) {
         if !self.unreplicated.is_empty() {
             self.unreplicated.retain(|_, last_offset| *last_offset >= high_watermark);

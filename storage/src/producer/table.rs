@@ -114,8 +114,9 @@ impl Table {
         }
     }
 
-    /// The next entry to evict among those idle for `min_idle_ms`, and its idle time. That is the longest idle one,
-    /// except that a repeating producer that may still retry is spared while one-shot producers are the majority.
+    /// Returns the next producer entry to evict among those idle for `min_idle_ms`, and its idle time. The longest idle
+    /// entry is chosen, with one exception: while most producers have written only once, a producer that has written
+    /// repeatedly and may still retry is spared.
     pub(super) fn victim(&self, min_idle_ms: i64, now_ms: i64) -> Option<(Key, i64)> {
         let [one_shot, repeating] = self.queues.each_ref().map(|queue| {
             let (rank, key) = queue.first_key_value()?;

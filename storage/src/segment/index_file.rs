@@ -266,7 +266,8 @@ impl<const N: usize> IndexFile<N> {
         self.slot.close();
     }
 
-    /// The last entry for which `at_most` holds, with its slot. Entries for which it holds come first.
+    /// The last index entry that satisfies the predicate `at_most`, with its number. All entries that satisfy it must
+    /// precede those that do not.
     pub(crate) fn last_where(
         &self,
         place: Place<'_>,

@@ -78,7 +78,7 @@ impl From<io::Error> for FindError {
     }
 }
 
-/// The state at the end of a segment.
+/// What a scan to the end of a segment found: the next offset, the largest timestamp and the last leader epoch.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct SegmentEnd {
     /// The offset after the last record.
@@ -155,7 +155,7 @@ impl Segment {
         place.handles.get(&self.slot, access, || place.path(LOG_SUFFIX))
     }
 
-    /// Whether the `.log` file was closed for lack of handles after a write, since the last call.
+    /// Whether, since the last call, the `.log` file was closed after a write because too many files were open.
     pub(crate) fn take_evicted_writes(&self) -> bool {
         self.slot.take_evicted_writes()
     }
@@ -313,8 +313,9 @@ impl Segment {
         }
         let mut window = vec![0; SCAN_WINDOW_BYTES];
         let handle = self.handle(place, Access::Read).map_err(FindError::Io)?;
-        // Check the batches first. Entries after a corrupt batch cannot be rebuilt, so the old index must stay. If no
-        // entry after it leads to a batch, the segment effectively ends at the corruption.
+        // Verify the batches before rebuilding the indexes. Entries after a corrupt batch cannot be rebuilt, so the old
+        // index is then kept. If none of its entries after the corruption points to a batch, the segment effectively ends
+        // there.
         let end = match self.walk(place, &handle, &mut window, end, |_| Ok(())) {
             Ok(()) => end,
             Err(FindError::Bad { position, .. })
@@ -341,7 +342,8 @@ impl Segment {
     /// Closes all files permanently and prevents index rebuilds. The files are about to be removed or the directory
     /// renamed, and another log may reuse the paths while this segment is still referenced.
     pub(crate) fn end(&self) {
-        // Retire the files first, so that a rebuild in progress finds a file missing and ends soon.
+        // Close the segment's files permanently first, so that an index rebuild in progress fails to open them and ends
+        // soon.
         self.slot.retire();
         self.offset_index.0.retire();
         self.time_index.0.retire();

@@ -1,7 +1,8 @@
 //! Limits the segments of all logs by a memory budget and by `max.segments`.
 //!
-//! Each log has two prepaid segments, the active one and a spare, so retention can always roll and delete. Every
-//! further segment is charged. The charge depends only on the files, so what fitted while running fits at startup.
+//! The fixed memory of each log covers two segments, the active one and a spare, so retention can always roll and delete.
+//! Every further segment is charged to the budget. The charge depends only on the files, so what fitted while running fits
+//! at startup.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -22,7 +23,8 @@ const WARN_INTERVAL_MS: i64 = 10_000;
 pub(crate) enum RollReason {
     /// The log rolls because of `segment.bytes`, `segment.ms` or a full index.
     Settings,
-    /// Retention needs the roll to delete records. The log may use its prepaid spare segment even if `max.segments` is reached.
+    /// Retention needs the roll to delete records. Even if `max.segments` is reached, the log may use the one spare segment
+    /// that its fixed memory covers.
     Retention,
     /// The active segment of a log with retention has reached the largest possible size. This roll may exceed `max.segments`
     /// and use the spare leased memory.
@@ -51,8 +53,8 @@ struct Inner {
     warned_ms: i64,
 }
 
-/// The number of segments that the lease covers: the charged ones, plus spares for [`RollReason::Full`]. Each spare admits
-/// up to 2 GiB of records.
+/// The number of segments to lease memory for: the `charged` ones, plus spares for logs whose active segment reaches the
+/// largest possible size ([`RollReason::Full`]). Each spare admits up to 2 GiB of records.
 fn with_headroom(charged: usize) -> usize {
     if charged == 0 { 0 } else { charged + (16 + charged / 8).min(1024) }
 }
@@ -73,7 +75,8 @@ impl Inner {
 }
 
 impl SegmentQuota {
-    /// Bytes per segment, without its open files. The owner of a log pays for two; the others are charged to the budget.
+    /// The memory per segment in bytes, without its open files. The fixed memory of a log covers two segments; the others
+    /// are charged to the memory budget for segments.
     pub const SEGMENT_BYTES: u64 = 512;
 
     /// Creates a quota of `limit` segments besides the active ones, except for rolls that retention needs.
@@ -124,7 +127,7 @@ impl SegmentQuota {
         self.lock().deferred_rolls
     }
 
-    /// Whether some log is waiting for capacity to roll.
+    /// Whether some log is waiting to roll a segment because the limit on segments is reached.
     pub fn is_deferring_rolls(&self) -> bool {
         self.deferring_logs.load(Ordering::Relaxed) > 0
     }
@@ -193,7 +196,7 @@ impl SegmentAccount {
         self.count(&mut self.quota.lock())
     }
 
-    /// Counts the new segment of a roll, if there is capacity.
+    /// Counts the new segment of a roll toward the limit on segments, if that limit allows the roll.
     pub(crate) fn try_add(self: &Arc<Self>, reason: RollReason) -> Option<Counted> {
         let mut inner = self.quota.lock();
         let has_spare = self.segments.load(Ordering::Relaxed) < PREPAID_SEGMENTS;

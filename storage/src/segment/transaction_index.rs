@@ -147,7 +147,7 @@ pub(crate) fn append(place: Place<'_>, txn: &AbortedTxn) -> Result<(), StorageEr
     let length = file.metadata().context("stat", &path)?.len();
     let end = length - length % TXN_ENTRY_BYTES as u64;
     disk.write_all_at(&file, &path, &txn.encode(), end).context("write", &path).inspect_err(|_| {
-        // If this fails too, the next entry overwrites the partial one.
+        // Truncate the partly written index entry. If the truncation fails too, the next entry overwrites it.
         let _ = disk.set_length(&file, &path, end);
     })
 }

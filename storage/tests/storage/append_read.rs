@@ -330,7 +330,8 @@ fn readers_during_retention_see_deleted_records_as_gone_and_never_as_corrupt() {
     let opened = home.open(false);
     let log: &Log = &opened;
     let done = std::sync::atomic::AtomicBool::new(false);
-    // Each reader has one round before retention starts. `beside.rs` forces a deletion in the middle of a read.
+    // Each reader completes one round of reads before retention starts. A deletion in the middle of a read is tested in
+    // `beside.rs`.
     let first_round = std::sync::Barrier::new(3);
     Batch::new(1, 200, NOW - 1000).append(log).unwrap();
     std::thread::scope(|scope| {

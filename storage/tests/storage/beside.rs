@@ -46,7 +46,8 @@ impl Gate {
         self.shut.lock().unwrap().take()
     }
 
-    /// Pauses the next disk access of the gate's kind. Returns a channel that reports the pause, and one that ends it.
+    /// Pauses the next disk access of the kind that this hook watches. Returns a channel that reports the pause, and one
+    /// that ends it.
     fn shut(&self) -> (Receiver<()>, Sender<()>) {
         let ((arrived, has_arrived), (go, may_go)) = (channel(), channel());
         *self.shut.lock().unwrap() = Some((arrived, may_go));

@@ -167,7 +167,8 @@ impl Model {
         seal(log);
     }
 
-    /// Nothing is invented or changed, and every key has its latest value.
+    /// Checks that every record in the compacted log was committed with the same content, and that every key has its latest
+    /// value.
     fn check(&self, log: &Log) -> Records {
         let (found, mut expected) = (consume(log), self.committed.clone());
         expected.split_off(&log.last_stable_offset().get());
@@ -294,7 +295,7 @@ fn a_crash_at_any_step_of_a_pass_or_of_the_next_startup_loses_nothing() {
     }
 }
 
-/// Fails one change of the disk, when the count reaches zero.
+/// A disk hook that counts down on each disk modification, and fails the one at which the count is zero.
 struct FailOnce(AtomicI64);
 
 impl FaultHook for FailOnce {
@@ -458,7 +459,7 @@ fn truncation_and_retention_interrupt_a_pass() {
         let mut calls = 0;
         let result = log.clean(&with_map(1000), &Budget::root("cleaner", 1 << 20), NOW, &mut |_| {
             calls += 1;
-            // By the third call, the cleaner has added both records to its key map.
+            // By the third call of this pacing callback, the cleaner has added both records to its key map.
             if calls == 3 && truncates {
                 log.truncate_to(1, NOW).unwrap();
             } else if calls == 3 {

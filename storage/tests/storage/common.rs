@@ -86,7 +86,7 @@ impl Batch {
         log.append_as_leader(&self.header, &body, &AppendOptions { leader_epoch, origin, now_ms })
     }
 
-    /// What the log stores when it is appended at `offset` in `leader_epoch`.
+    /// The bytes that a log stores when this batch is appended at `offset` in `leader_epoch`.
     pub(crate) fn stored(&self, offset: i64, leader_epoch: i32) -> Vec<u8> {
         let mut header = self.header;
         header.base_offset = offset;
@@ -204,7 +204,7 @@ pub(crate) fn read_all(log: &Log, mut offset: i64) -> Result<Vec<u8>, StorageErr
     while offset < log.log_end_offset().get() {
         let read = log.read(offset, 64 * 1024, true, Isolation::LogEnd)?;
         let mut bytes = bytes_of(read.range.as_ref().expect("records below the log end"));
-        // Whole batches only: the last one may be cut.
+        // Keep only whole batches, because a read may end in the middle of its last batch.
         let mut end = 0;
         while let Some(Ok(header)) = bytes.get(end..).and_then(BatchHeader::parse_prefix) {
             if end + header.size_bytes() > bytes.len() {

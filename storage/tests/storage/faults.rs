@@ -250,7 +250,7 @@ fn sealed(home: &Home) -> Vec<(i64, u64)> {
     segments
 }
 
-/// Offsets, from the segment's on, and positions of an offset index.
+/// Parses an offset index into pairs of relative offset and file position.
 fn entries(bytes: &[u8]) -> Vec<(u32, u32)> {
     let number = |bytes: &[u8]| u32::from_be_bytes(bytes.try_into().unwrap());
     bytes.chunks_exact(8).map(|entry| (number(&entry[..4]), number(&entry[4..]))).collect()
@@ -272,7 +272,7 @@ fn a_corrupt_index_of_a_flushed_segment_hides_no_record() {
             2 => bytes.truncate(random.usize(..bytes.len().max(1))),
             3 => bytes.clear(),
             4 => bytes.chunks_mut(if suffix == ".index" { 8 } else { 12 }).for_each(<[u8]>::reverse),
-            // The offset of the fifth entry becomes that of the sixth.
+            // Corrupt the index by incrementing the offset of its fifth entry, so that it equals the offset of the sixth.
             5 => bytes[if suffix == ".index" { 35 } else { 59 }] += 1,
             _ => {
                 let at = random.usize(..bytes.len().max(1));
@@ -349,7 +349,7 @@ fn a_segment_cut_short_is_noticed_at_the_start_and_its_hole_is_an_error() {
         let log = home.open(true);
         assert_eq!(log.shared.counters.gaps_found.load(Ordering::Relaxed), 1);
         let lost = segments[2].0 - if at_a_batch { 3 } else { 4 };
-        // Whoever meets the corruption first, valid records stay readable.
+        // Valid records stay readable even if retention or a failed read encounters the corruption first.
         log.apply_retention(NOW).unwrap();
         assert!(log.read(lost + 1, 1, true, Isolation::LogEnd).is_err());
         for offset in 0..80 {

@@ -59,7 +59,8 @@ impl Kafka {
         let list = list.join(",");
         let args = [&["org.apache.kafka.tools.DumpLogSegments", "--files", &list], options].concat();
         let (output, errors) = self.run(&args);
-        // A known false complaint of 4.4: every segment that does not begin with offset 0.
+        // Ignore a false warning about non-consecutive offsets, which Kafka 4.4's dump tool prints for every segment that
+        // does not begin with offset 0.
         let errors: Vec<&str> = errors
             .lines()
             .filter(|line| {
@@ -119,7 +120,7 @@ fn dump_log_segments_reads_every_file_that_was_written() {
         let count = 1 + random.i32(0..20);
         for record in 0..count {
             let value = vec![record as u8; random.usize(..400)];
-            // Timestamps that go back and forth.
+            // Add random jitter, so that the record timestamps are not in increasing order.
             let timestamp = NOW + n * 10 + random.i64(0..500);
             builder.append(timestamp, Some(b"key"), Some(&value), &[]).unwrap();
         }
@@ -317,7 +318,7 @@ fn open(data: &Path) -> (LogManager, Arc<Log>) {
     (manager, log)
 }
 
-/// What must agree between a log and the files that a broker wrote.
+/// Checks that a log opened by weir agrees with the files that a Kafka broker wrote.
 fn compare_with_files(manager: &LogManager, log: &Log, clean: bool) {
     let stored: Vec<u8> =
         files_of(log.dir(), "log").iter().flat_map(|path| std::fs::read(path).unwrap()).collect();
@@ -331,7 +332,7 @@ fn compare_with_files(manager: &LogManager, log: &Log, clean: bool) {
     let first_epoch = headers[0].partition_leader_epoch;
     assert_eq!(log.leader_epochs().entries()[0].epoch, first_epoch);
     if clean {
-        // The snapshot is the broker's own account of its producers.
+        // Compare the producer state with the producer snapshot that the Kafka broker wrote.
         let path = files_of(log.dir(), "snapshot").pop().unwrap();
         assert!(path.to_str().unwrap().contains(&format!("{:020}", log.log_end_offset().get())));
         let snapshot = producer_snapshot::parse(&std::fs::read(&path).unwrap(), &path).unwrap();

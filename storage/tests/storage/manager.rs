@@ -344,7 +344,8 @@ fn retention_by_time_and_size_keeps_what_it_must() {
     let compact = fill("compact", with(0, 0, false));
     let all = fill("all", with(0, -1, true));
     let retained = manager.apply_retention(NOW + 15_500);
-    // Segments whose newest record is older than NOW + 10,500: records 0 to 9.
+    // Time-based retention has deleted the segments whose newest record is older than `NOW` + 10,500 ms, which hold records
+    // 0 to 9.
     assert_eq!((by_time.log_start_offset().get(), by_time.segment_count()), (10, 5));
     assert!(by_size.size_bytes() >= 3000 && by_size.size_bytes() < 4000, "{}", by_size.size_bytes());
     assert_eq!((forever.segment_count(), compact.segment_count()), (10, 10));
@@ -453,7 +454,7 @@ fn a_partition_made_anew_does_not_inherit_the_log_start_of_its_predecessor() {
     let log = manager.get(&name("t", 0)).unwrap();
     assert_eq!((log.log_start_offset().get(), log.log_end_offset().get()), (0, 5));
     drop(log);
-    // Repeat the check with a crash that comes right after the partition's deletion.
+    // Recreate the partition once more, this time after a crash that comes right after its deletion.
     let log = manager.get(&name("t", 0)).unwrap();
     log.delete_records(5).unwrap();
     drop(log);

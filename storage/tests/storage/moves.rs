@@ -17,7 +17,7 @@ use crate::common::{Batch, NOW, read_all};
 const TOPIC_ID: Option<Uuid> = Some(Uuid([9; 16]));
 const DIR_IDS: [Uuid; 2] = [Uuid([1; 16]), Uuid([2; 16])];
 
-/// The metadata, with the index of the partition's directory.
+/// Stub cluster metadata that assigns the partition to the log directory with this index.
 struct Home(usize);
 
 impl LogTopics for Home {
@@ -54,7 +54,7 @@ fn log_of(manager: &LogManager) -> Arc<Log> {
     manager.get_or_create(&TopicPartition::new("t", 0), TOPIC_ID, Some(DIR_IDS[0]), config(), NOW).unwrap()
 }
 
-/// Two segments, a start within the first, and an open transaction.
+/// Fills a log with two segments and an open transaction, and moves its log start offset into the first segment.
 fn fill(log: &Log) {
     for batch in [Batch::new(1, 900, NOW), Batch::new(1, 900, NOW), Batch::transactional(2, 7, 0, 0)] {
         batch.append(log).unwrap();

@@ -99,7 +99,8 @@ fn a_crash_at_any_change_of_the_disk_loses_nothing_that_was_acknowledged() {
         let acknowledged = writer.bytes();
         let with_last = [acknowledged.as_slice(), writer.in_doubt.as_deref().unwrap_or_default()].concat();
         assert!(found == acknowledged || found == with_last, "seed {seed}, crash at {crash_at}");
-        // The log goes on as if nothing had happened: the same batches are recognised, the next ones are taken.
+        // The recovered log must accept each producer's next batches, continuing from the sequence numbers that survived the
+        // crash.
         writer.sequences = [0; 3];
         for header in headers(&found).iter().filter(|header| header.has_producer_id() && !header.is_control())
         {
@@ -660,7 +661,7 @@ fn retention_keeps_fresh_records_after_a_power_cut_shortened_the_time_index() {
         for timestamp in [OLD, OLD, NOW, NOW, OLD, OLD, OLD] {
             Batch::new(1, 5000, timestamp).append(&log).unwrap();
         }
-        // The span of the timestamps has not rolled the segment.
+        // The log still has one segment: the wide range of its record timestamps has not caused a time-based roll.
         assert_eq!(log.segment_count(), 1);
         home.recovery_point = log.flush(NOW).unwrap().get();
         drop(log);

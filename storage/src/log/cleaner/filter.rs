@@ -151,8 +151,9 @@ impl<'a> Filter<'a> {
         Ok(())
     }
 
-    /// Passes up to 64 records at a time to `retains`, which returns a bit for each, and saves those bits for
-    /// [`Self::rewrite`]. Starts again at the first record if decompression needs more memory.
+    /// Selects the records of a batch to keep, and saves the selection for [`Self::rewrite`]. The callback `retains` gets up
+    /// to 64 records at a time and returns a bit for each. Selection restarts at the first record if decompression needs
+    /// more memory.
     pub(super) fn select(
         &mut self,
         header: &BatchHeader,

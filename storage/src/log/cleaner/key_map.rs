@@ -26,8 +26,8 @@ pub(super) fn random_hasher() -> SipHasher13 {
 }
 
 impl KeyMap {
-    /// A map of at most `max_bytes` for up to `keys` keys with offsets from `base_offset` on. Calls `reserve` with its size
-    /// before it allocates. It can hold at least one key.
+    /// Creates a key map of at most `max_bytes`, for up to `keys` keys with offsets from `base_offset` on. The callback
+    /// `reserve` gets the map's size in bytes before it is allocated. The map can hold at least one key.
     pub(super) fn new<E>(
         base_offset: i64,
         keys: u64,

@@ -128,7 +128,8 @@ impl Log {
         Some(self.cleaning.checkpoint.load(Ordering::Acquire)).filter(|offset| *offset >= 0)
     }
 
-    /// When cleaning last failed, unless it has succeeded since. The scheduler of the passes keeps this up to date.
+    /// When cleaning of this log last failed, unless it has succeeded since. The code that schedules the cleaner's passes
+    /// sets it.
     pub fn uncleanable_since_ms(&self) -> Option<i64> {
         Some(self.cleaning.failed_ms.load(Ordering::Relaxed)).filter(|ms| *ms >= 0)
     }

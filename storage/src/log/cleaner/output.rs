@@ -188,7 +188,8 @@ impl<'a> Output<'a> {
         if self.aborted.len() > 0 { all } else { &all[..3] }
     }
 
-    /// Makes the files durable. Retention ages a segment without timestamps by `modified`.
+    /// Makes the cleaned segment's files durable. `modified` becomes the segment's modification time, which retention uses
+    /// if its records have no timestamps.
     pub(super) fn seal(&mut self, modified: SystemTime) -> Result<(), StorageError> {
         self.index_largest_timestamp()?;
         for out in [&mut self.batches, &mut self.offsets, &mut self.times, &mut self.aborted] {

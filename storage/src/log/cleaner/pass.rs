@@ -25,8 +25,8 @@ use crate::segment::{Find, LOG_SUFFIX, Segment, transaction_index};
 
 /// A batch up to this size is read into memory once and processed there.
 const WINDOW_BYTES: usize = 128 << 10;
-/// The total buffer memory of a cleaner pass. Two segment scans can be open at once, one with the smaller buffer, and a
-/// batch too large for its scan's buffer needs another.
+/// The total buffer memory of a cleaner pass. It covers two segment scans at once (one with a small buffer), one more read
+/// buffer for a batch too large for its scan's buffer, and the buffers for staging and output.
 const BUFFER_BYTES: usize = WINDOW_BYTES + 2 * READ_WINDOW_BYTES + STAGING_BYTES + OUTPUT_BYTES;
 /// The most segments merged into one. It bounds the number of renames during which readers and writers must wait.
 const MAX_GROUP_SEGMENTS: usize = 128;
@@ -51,7 +51,8 @@ impl Log {
             let reason = "a segment swap failed halfway; fix the disk and restart the broker to complete it";
             return Err(StorageError::corrupt(&self.dir, reason).into());
         }
-        // Read the truncation count under the lock, so that it includes no truncation that is still in progress.
+        // Read the log's truncation count under the lock that a truncation holds, so that the count includes no truncation
+        // that is still in progress.
         let truncations =
             self.lock_paths().map(|_paths| self.cleaning.truncations.load(Ordering::Acquire))?;
         let backlog = self.cleaner_backlog(config, now_ms)?;
@@ -271,7 +272,8 @@ impl<'a> Pass<'a> {
                     Verdict::Empty => output.append(|_| Ok(emptied(&batch.header)))?,
                     Verdict::Drop => {}
                 }
-                // An index entry stays exactly as long as its marker, which tells consumers where the abort ends.
+                // Keep an aborted transaction in the transaction index exactly as long as its abort marker is kept, because
+                // the marker tells consumers where the transaction ends.
                 if let (Verdict::Copy | Verdict::Rewrite(..), Some(txn)) = (verdict, ended.aborted) {
                     output.append_aborted(&txn)?;
                 }
@@ -290,7 +292,7 @@ impl<'a> Pass<'a> {
         Ok(Some(output))
     }
 
-    /// Starts the output of a single segment with the unchanged batches before `first_changed`.
+    /// Starts the cleaned copy of a single segment by copying the unchanged batches before `first_changed`.
     fn copy_prefix(&mut self, first_changed: &Batch<'_>) -> Result<Output<'a>, CleanerError> {
         let (log, segment, end_offset) = (self.log, first_changed.segment, first_changed.header.base_offset);
         let mut output = Output::create(log, segment.base_offset)?;
@@ -343,8 +345,8 @@ impl<'a> Pass<'a> {
             }),
         };
         let selected = selected.map_err(|error| batch.error(self.log, error))?;
-        // Set a batch's delete horizon only if the pass has mapped all of the batch, so that the values that its tombstones
-        // delete are gone first.
+        // Set a batch's delete horizon only if all of its keys are in the cleaner's key map, so that older values are
+        // removed before the tombstones that delete them.
         let needs_horizon = (selected.has_tombstone || header.is_control())
             && header.delete_horizon().is_none()
             && header.next_offset() <= end_offset;

@@ -155,7 +155,7 @@ pub(super) enum StoredBody<'a> {
 }
 
 impl StoredBody<'_> {
-    /// Calls `use_body` with the bytes from `position` on.
+    /// Calls `use_body` with the batch's body from byte `position` on.
     pub(super) fn with_rest<T>(self, position: u64, use_body: impl FnOnce(Body<'_>) -> T) -> T {
         match self {
             Self::Memory(bytes) => use_body(Body::from_slices(&[IoSlice::new(&bytes[position as usize..])])),
@@ -167,7 +167,7 @@ impl StoredBody<'_> {
     }
 }
 
-/// The uncompressed bytes of a body in a file.
+/// A reader of an uncompressed batch body that is in a file.
 pub(super) struct FileReader<'a> {
     pub(super) read: &'a ReadAt<'a>,
     pub(super) unread: std::ops::Range<u64>,
@@ -182,7 +182,7 @@ impl Read for FileReader<'_> {
     }
 }
 
-/// The decompressed bytes of a body.
+/// A reader that decompresses a batch's body.
 pub(super) struct Decompressed<'a> {
     decompressor: &'a mut Decompressor,
     body: StoredBody<'a>,

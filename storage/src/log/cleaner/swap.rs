@@ -21,7 +21,8 @@ impl Log {
         self.cleaning.has_stuck_swap.load(Ordering::Acquire)
     }
 
-    /// Replaces `group` by `output`, which is sealed, unless the log was truncated since `truncations` was read.
+    /// Replaces the segments in `group` by their finished cleaned copy `output`, unless the log's truncation count has
+    /// changed from `truncations`.
     pub(super) fn swap_in(
         &self,
         group: &[Arc<Segment>],
@@ -70,7 +71,8 @@ impl Log {
         found.iter().zip(group).all(|(a, b)| Arc::ptr_eq(a, b)).then_some(first)
     }
 
-    /// Renames one file of a segment from one state's suffix to another's. Returns false if it does not exist.
+    /// Renames one file of a segment by changing its extra suffix, such as `.cleaned` to `.swap`. Returns false if the file
+    /// does not exist.
     fn rename_file(
         &self,
         base_offset: i64,
@@ -175,7 +177,8 @@ impl Log {
             // takes long.
             let _open = (suffix == LOG_SUFFIX).then(|| disk.open_read(&path));
             let _paths = self.lock_paths()?;
-            // After a truncation, a new segment may have the name of one that was merged away.
+            // Do not remove the files of a merged segment if a truncation has since created a new segment with the same base
+            // offset.
             if state.is_empty() && self.segment_for(segment.base_offset).0.base_offset == segment.base_offset
             {
                 return Ok(());

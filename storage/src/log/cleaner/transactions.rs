@@ -12,7 +12,7 @@ use crate::error::StorageError;
 use crate::log::Log;
 use crate::segment::transaction_index::{self, AbortedTxn};
 
-/// The memory per entry in either B-tree, whose nodes may be half empty.
+/// The memory per entry in the cleaner's B-trees of aborted and of open transactions, whose nodes may be half empty.
 const ENTRY_BYTES: u64 = 112;
 /// The minimum number of transaction index entries that the cleaner reads at a time.
 const PORTION: usize = 1024;
@@ -31,11 +31,12 @@ pub(super) struct Transactions<'a> {
     log: &'a Log,
     /// Aborted transactions, keyed by producer id and marker offset.
     aborted: BTreeMap<(i64, i64), AbortedTxn>,
-    /// Producers with batches since their last marker, and whether those had visible records.
+    /// The producers that have written batches since their last transaction marker, each with whether any of those records
+    /// were treated as committed.
     open: BTreeSet<(i64, bool)>,
     /// Every aborted transaction that begins below this offset has been read.
     known_below: i64,
-    /// Index entries with markers below this offset have been read.
+    /// The cleaner has read the transaction index entries of all abort markers below this offset.
     next_marker: i64,
     lease: Lease,
 }

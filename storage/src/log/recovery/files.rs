@@ -130,7 +130,8 @@ fn finish_swaps(disk: &Disk, dir: &Path, listed: &[(String, bool)]) -> Result<bo
     if swaps.is_empty() {
         return Ok(false);
     }
-    // A swap file at or above a partly written (`.cleaned`) one belongs to a step that was not finished.
+    // Find the lowest offset of a partly written `.cleaned` file. Any `.swap` file at or above that offset belongs to a
+    // compaction step that was not finished.
     let unfinished = listed
         .iter()
         .filter(|(name, _)| name.ends_with(CLEANED_SUFFIX))

@@ -284,7 +284,7 @@ impl<'a> Loader<'a> {
         Ok(index)
     }
 
-    /// Every sealed segment that needs no check must end where the next one begins.
+    /// Checks that each sealed segment whose batches recovery does not verify ends at the base offset of the next segment.
     fn check_segment_gaps(
         &self,
         segments: &[Arc<Segment>],
@@ -321,8 +321,8 @@ impl<'a> Loader<'a> {
         Ok(())
     }
 
-    /// Loads the producers and, for segments that were checked, rewrites the transaction index from `checked_from`.
-    /// Returns whether those hold an aborted transaction.
+    /// Loads the producer state, and rewrites the transaction indexes of the segments that recovery verified, from offset
+    /// `checked_from` on. Returns whether those segments hold an aborted transaction.
     fn load_producers(
         &self,
         producers: &mut ProducerState,

@@ -172,7 +172,8 @@ impl Loader<'_> {
         Ok(())
     }
 
-    /// Checks the batches from the recovery point on, which is in segment number `flushed`, and truncates the log at the first bad one.
+    /// Verifies the batches from the recovery point on, and truncates the log at the first invalid one. `flushed` is the
+    /// index of the segment that contains the recovery point.
     fn recover_tail(
         &self,
         log: &mut Recovery,

@@ -287,7 +287,8 @@ impl Loader<'_> {
         if start > 0 {
             segment.offset_index.truncate_to_position(place, start).map_err(failed)?;
             let mut small = [0; LOOKUP_WINDOW_BYTES];
-            // Either the batch at the recovery point begins at `start`, or the file ends there.
+            // Expect the recovery point as the next offset: either its batch begins where this scan starts, or the segment
+            // file ends there.
             expected = recovery_point;
             match segment.find_end(place, start, self.is_contiguous(), &mut small) {
                 Ok(end) => index.largest = end.largest,

@@ -40,10 +40,10 @@ impl Damage {
 
 /// What is known about a log's corrupt batches and the gaps in its offsets.
 ///
-/// Invariant: both lists have at most `MAX_CORRUPT_RANGES` entries. Neither flag is ever cleared, so reads of a log that never
-/// had a corrupt batch take no lock here.
+/// Invariant: at most `MAX_CORRUPT_RANGES` corrupt ranges, and as many gaps, are remembered. The flags that mark the log as
+/// corrupt or as compacted are never cleared. Reads of a log that never had a corrupt batch take no lock here.
 ///
-/// No other lock of the log is taken while one of these locks is held.
+/// No other lock of the log is taken while a lock of this type is held.
 #[derive(Debug)]
 pub(in crate::log) struct Integrity {
     damages: Mutex<Vec<Damage>>,
@@ -86,7 +86,7 @@ impl Integrity {
         self.damages.lock().retain(keep);
     }
 
-    /// Calls `log` unless the gap at `offset` was logged before, or too many others were.
+    /// Calls `log` to report the offset gap at `offset`, unless that gap was reported before or too many others were.
     pub(in crate::log) fn log_gap_once(&self, offset: i64, log: impl FnOnce()) {
         let mut logged = self.logged_gaps.lock();
         if !logged.contains(&offset) && logged.len() < MAX_CORRUPT_RANGES {

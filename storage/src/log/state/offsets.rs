@@ -57,7 +57,8 @@ impl Offsets {
         self.log_end.load(Ordering::Acquire)
     }
 
-    /// Returns the log end to the holder of the writer's lock, which already orders the load.
+    /// Returns the log end offset to a caller that holds the log's writer lock. That lock provides the memory ordering, so
+    /// the atomic load needs none.
     pub(in crate::log) fn log_end_relaxed(&self) -> i64 {
         self.log_end.load(Ordering::Relaxed)
     }
@@ -80,7 +81,8 @@ impl Offsets {
     pub(in crate::log) fn truncate(&self, end_offset: i64, copied_end: &AtomicI64) {
         let _no_advance = self.watermark_update.lock();
         self.lower_high_watermark(end_offset);
-        // The records that replace the truncated ones are not in remote storage.
+        // Lower the offset up to which the log counts as copied to remote storage, because the records that will replace the
+        // truncated ones have not been copied.
         copied_end.fetch_min(end_offset, Ordering::AcqRel);
         self.log_end.store(end_offset, Ordering::Release);
         self.written_end.store(end_offset, Ordering::Release);
@@ -139,7 +141,8 @@ impl Offsets {
         self.is_first_unstable_stale.store(is_stale, Ordering::Release);
     }
 
-    /// Notes that the first unstable offset is current for `high_watermark`. It stays stale if the high watermark has moved on.
+    /// Records that the first unstable offset was updated for `high_watermark`. It stays marked as out of date if the high
+    /// watermark has advanced since.
     pub(in crate::log) fn mark_first_unstable_current(&self, high_watermark: i64) {
         self.is_first_unstable_stale.swap(false, Ordering::AcqRel);
         if self.high_watermark() != high_watermark {

@@ -20,7 +20,7 @@ pub(in crate::log) struct SegmentList {
     list: RwLock<Vec<Arc<Segment>>>,
     removals: AtomicU64,
     truncations: RecursiveRwLock<u64>,
-    /// Retention has removed these segments from the list, but their files still exist.
+    /// The segments that retention has removed from the log, but whose files are not deleted yet.
     pending_deletes: Mutex<VecDeque<Arc<Segment>>>,
 }
 

@@ -11,7 +11,7 @@ use crate::error::StorageError;
 /// Invariant: every record below the recovery point is on the disk. The recovery point moves down only in a truncation, and
 /// a failed sync of metadata leaves that metadata marked as unsynced.
 ///
-/// A thread takes its sync turn before the writer's lock, and does not hold the writer's lock during an ordinary sync.
+/// A thread takes the log's sync lock before its writer lock, and does not hold the writer lock during an ordinary sync.
 #[derive(Debug)]
 pub(in crate::log) struct Unsynced {
     recovery_point: AtomicI64,
