@@ -9,7 +9,8 @@ const KIB: u64 = 1024;
 const MIB: u64 = 1024 * KIB;
 /// The unit in which batch headers are downloaded.
 pub(super) const BLOCK_BYTES: u64 = 16 * KIB;
-/// The memory of one cache entry and one reader's claim on entries, with a key for the longest topic name.
+/// The memory of one cache entry plus one reader's reservation of entries, each with an object key for the longest topic
+/// name.
 const ENTRY_BYTES: u64 = 1536;
 
 /// Where the cache lives and how large it may grow.
@@ -23,7 +24,7 @@ pub struct CacheConfig {
     /// The most files in the cache. Each holds a descriptor. Lower it if descriptors are scarce; values below 32 count as
     /// 32.
     pub max_entries: usize,
-    /// How long a finished download is kept for a reader that has not come for it, while others need the space.
+    /// How long the cache keeps a finished download that its reader has not fetched yet, while other readers need the space.
     pub grace: Duration,
 }
 
@@ -31,7 +32,8 @@ impl CacheConfig {
     /// The smallest allowed capacity of the cache, in bytes.
     pub const MIN_CAPACITY_BYTES: u64 = 4 * MIB;
 
-    /// A cache of `capacity_bytes` in `dir`, with 1,024 files up to 2 GiB and at most 8,192.
+    /// Configures a cache of `capacity_bytes` in `dir`. It allows one file per 2 MiB of capacity, but at least 1,024 and at
+    /// most 8,192 files.
     pub fn new(dir: impl Into<PathBuf>, capacity_bytes: u64) -> Self {
         let max_entries = (capacity_bytes / (2 * MIB)).clamp(1024, 8192) as usize;
         CacheConfig { dir: dir.into(), capacity_bytes, max_entries, grace: Duration::from_secs(10) }
@@ -54,8 +56,8 @@ impl CacheConfig {
         };
         let blocks = (capacity / 32).min(quarter as u64 * BLOCK_BYTES);
         let records = capacity - capacity / 8 - blocks;
-        // A chunk is small enough that many readers fit, and large enough to amortize a request's latency and to save
-        // descriptors.
+        // Chooses the size of the chunks in which records are downloaded: small enough that many readers fit in the cache,
+        // and large enough to amortize a request's latency and to save file descriptors.
         let chunk = (capacity / 64).clamp(256 * KIB, 4 * MIB).max((capacity / 256).min(8 * MIB));
         let chunk = chunk.max(records / (2 * quarter as u64));
         [

@@ -205,7 +205,8 @@ impl Shared {
             _ => IDLE_TICK,
         };
         drop(guard);
-        // Closing a file frees its disk space for the downloads below, but may hang on a mount.
+        // Close evicted files before starting downloads, to free their disk space. A `file://` store's files are closed on
+        // another thread, because that may hang on a mount.
         if is_direct && !files_to_close.is_empty() {
             tokio::task::spawn_blocking(move || drop(files_to_close));
         } else {
@@ -266,7 +267,7 @@ impl State {
 async fn drive(shared: Weak<Shared>, wakeup: Arc<Notify>) {
     while let Some(tick) = shared.upgrade().map(|shared| shared.step()) {
         let _ = tokio::time::timeout(tick, wakeup.notified()).await;
-        // Lets downloads and timers run, however often readers wake the driver.
+        // Yield so that downloads and timers can run, however often readers wake this task.
         tokio::task::yield_now().await;
     }
 }

@@ -206,12 +206,13 @@ impl Lane {
         self.claims.insert(id, claim);
     }
 
-    /// The most read-ahead that one more reader gets.
+    /// The most bytes that the cache reads ahead for one additional reader, given how many readers it has now.
     fn share(&self) -> u64 {
         self.shape.capacity_bytes / (2 * (self.claims.len() as u64 + 1)).max(4)
     }
 
-    /// The cached bytes from the start of `need` up to `end`, if they include all of `need`.
+    /// Returns an object's cached bytes from the start of the range `need` up to at most `end`, or `None` unless all of
+    /// `need` is cached.
     pub(super) fn cached(
         &mut self,
         key: &Arc<str>,
@@ -287,8 +288,8 @@ impl Lane {
             }
         }
         self.misses += u64::from(!claim.is_waiting);
-        // Even under contention, give a reader a large share of the cache at once, so that downloading its last chunk again
-        // for its next read costs little.
+        // Reserve a large part of the cache for a reader at once, even under contention. Its next read may have to download
+        // its last chunk again, and that cost should be small in comparison.
         let share = self.shape.capacity_bytes / (2 * (self.claims.len() as u64 + 1)).clamp(4, 16);
         claim.want_end = self.read_ahead_end(&claim, request, request.need.start, share).max(need.end);
         (claim.need, claim.is_waiting, claim.requested_at) = (need, true, now);
@@ -326,7 +327,8 @@ impl Lane {
         }
     }
 
-    /// Whether the table of readers' claims on cache space can take one more, after dropping one for which nobody waits.
+    /// Whether the cache can track one more reader's reservation of space. If it is at its limit, it first drops a
+    /// reservation for which no reader waits.
     fn make_claim_slot(&mut self) -> bool {
         if self.claims.len() < self.shape.max_entries {
             return true;
@@ -384,8 +386,8 @@ impl Lane {
         }
     }
 
-    /// Expires readers' claims on cache space, evicts files, admits queued readers and reads ahead. No more are admitted
-    /// while `backlog` downloads have not started.
+    /// Expires readers' reservations of cache space, evicts files, admits queued readers and reads ahead. No further reader
+    /// is admitted while `backlog` downloads are still waiting to start.
     pub(super) fn schedule(&mut self, backlog: usize, now: Instant) {
         for range in self.retired.extract_if(.., |range| !is_pinned(range)) {
             self.used_bytes -= u64::from(range.length);
@@ -470,8 +472,8 @@ impl Lane {
         let units = if self.evict_for(&id.0, claim.size_bytes, wanted.clone()) {
             Some(wanted)
         } else if is_alone {
-            // Only open responses and abandoned downloads hold cache space now. Admitting this reader anyway exceeds the
-            // capacity by at most one batch.
+            // Decide whether to admit a reader that does not fit. Only open responses and abandoned downloads hold cache
+            // space now, and admitting the reader exceeds the cache's capacity by at most one batch.
             let never_fits = !self.fits(self.missing(None, claim.size_bytes, need.clone()));
             let is_overdue = matches!(claim.state, State::Queued { since } if now > since + self.shape.grace);
             let (bytes, count) = self.missing(Some(&id.0), claim.size_bytes, need.clone());
@@ -492,7 +494,8 @@ impl Lane {
         is_admitted
     }
 
-    /// The total size and number of the `units` that are not cached for `key`. Without a key, all units count.
+    /// The total size and number of the chunks in `units` that are not cached for the object `key`. Without a key, all of
+    /// the chunks count.
     fn missing(&self, key: Option<&Arc<str>>, size_bytes: Option<u64>, units: Range<u64>) -> (u64, usize) {
         let missing =
             units.filter(|unit| key.is_none_or(|key| !self.entries.contains_key(&(Arc::clone(key), *unit))));
@@ -504,7 +507,7 @@ impl Lane {
             && count <= self.shape.max_entries
     }
 
-    /// Evicts the least recently used files until `units` fit, and returns whether they do.
+    /// Evicts the least recently used cache files until the chunks in `units` fit, and returns whether they do.
     fn evict_for(&mut self, key: &Arc<str>, size_bytes: Option<u64>, units: Range<u64>) -> bool {
         let (bytes, count) = self.missing(Some(key), size_bytes, units.clone());
         if count == 0 && !units.is_empty() {
@@ -531,7 +534,8 @@ impl Lane {
         idle.map(|(id, _)| id.clone()).collect::<Vec<_>>().iter().for_each(|id| self.remove_entry(id));
     }
 
-    /// Temporarily shrinks the lane to three quarters of what it has stored, after the disk was full.
+    /// Temporarily reduces the capacity of this part of the cache to three quarters of what it has stored, after the disk
+    /// was full.
     pub(super) fn shrink_after_full_disk(&mut self, now: Instant) {
         let stored = self.entries.values().filter(|entry| matches!(entry.content, Content::Ready(_)));
         let bytes = stored.map(|entry| entry.bytes).sum::<u64>() / 4 * 3;
@@ -564,7 +568,7 @@ impl Lane {
         let id = (Arc::clone(key), unit);
         let is_current = |entry: &&mut Entry| matches!(entry.content, Content::Loading(number) if number == download.number);
         let Some(entry) = self.entries.get_mut(&id).filter(is_current) else {
-            // The entry was invalidated during the download.
+            // Discard this download, because its cache entry was invalidated while it ran.
             self.used_bytes -= download.range.end - download.range.start;
             return;
         };

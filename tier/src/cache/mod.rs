@@ -125,8 +125,9 @@ impl Cache {
         Shared::open(store, config).map(Cache)
     }
 
-    /// A whole object of less than 4 GiB, such as an index. `length` is its size; read it with [`FileRange::read_at`],
-    /// since `position` need not be 0. A missing object gives [`crate::store::ErrorKind::NotFound`].
+    /// Reads a whole remote object of less than 4 GiB, such as an index, through the cache. The returned range's `length` is
+    /// the object's size; read it with [`FileRange::read_at`], since its `position` need not be 0. A missing object gives
+    /// [`crate::store::ErrorKind::NotFound`].
     pub fn whole(&self, key: &str) -> Lookup<FileRange> {
         self.0.whole(key)
     }

@@ -36,7 +36,7 @@ struct Reader {
     sending: Option<(Vec<FileRange>, u32)>,
 }
 
-/// Returns the bytes downloaded for each byte read.
+/// Runs the cache simulation, and returns the ratio of bytes downloaded to bytes read.
 fn run(load: &Load, seed: u64) -> f64 {
     println!("seed {seed}");
     let shape = CacheConfig::new("", load.cache_bytes).shapes()[2];

@@ -102,7 +102,8 @@ pub struct Described {
     pub segment: RemoteSegment,
     /// The segment's leader epochs, in order.
     pub epochs: Vec<EpochEntry>,
-    /// The metadata for a plug-in. It has default values unless the segment's table keeps annotations.
+    /// The extra segment metadata that only a storage plug-in needs. It has default values unless the partition's list of
+    /// remote segments was created to keep it.
     pub annotation: Annotation,
 }
 
@@ -118,7 +119,8 @@ pub struct RemoteSegment {
     pub end_offset: i64,
     /// The largest timestamp in the segment.
     pub max_timestamp_ms: i64,
-    /// An offset in the metadata partition. No record below it is needed for this segment.
+    /// An offset in this segment's partition of `__remote_log_metadata`. No record below it is needed to rebuild the
+    /// segment's metadata.
     pub record_offset: i64,
     /// The size of the segment's log object.
     pub size_bytes: u32,

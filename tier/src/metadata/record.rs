@@ -137,7 +137,7 @@ pub fn encode(
     encode_annotated(partition, change, Annotation::new(broker_id, now_ms, None))
 }
 
-/// As [`encode`]. Only a change of state has custom metadata.
+/// Like [`encode`], with a plug-in's custom metadata. Only a record that changes a segment's state carries that metadata.
 ///
 /// # Errors
 /// As [`encode`].

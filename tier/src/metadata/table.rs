@@ -12,7 +12,8 @@ use weir_storage::leader_epoch::EpochEntry;
 use super::record::{Change, Record};
 use super::{Annotation, Described, PartitionId, RemoteSegment, SegmentState};
 
-/// The fixed memory of a table: its owner, its name and its entries in maps and queues.
+/// The fixed memory of one partition's table of remote segments, including the struct that owns it, the partition's name,
+/// and its entries in maps and queues.
 const BASE_BYTES: usize = 1024;
 /// The memory per entry in the map of segments' leader epochs, whose B-tree nodes may be half empty.
 const EPOCHS_ENTRY_BYTES: usize = 96;
@@ -21,7 +22,7 @@ const ANNOTATION_BYTES: usize = 128;
 /// The memory of the root node of the B-tree that holds the segments' plug-in metadata.
 const ANNOTATIONS_BASE_BYTES: usize = 640;
 
-/// A segment and the offset below which it belongs to the log.
+/// A remote segment, and the offset up to which its records are part of the partition's current log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Readable {
@@ -61,7 +62,7 @@ fn epoch_at(epochs: &[EpochEntry], offset: i64) -> Option<i32> {
 }
 
 impl SegmentTable {
-    /// An empty table that grows `lease`.
+    /// Creates an empty table of remote segments, which charges its memory to `lease`.
     pub fn new(mut lease: Lease) -> Self {
         // Ignore a refused memory lease here, because adding the first segment then fails too.
         let _ = lease.try_cover(BASE_BYTES as u64);
@@ -99,8 +100,8 @@ impl SegmentTable {
                 Ok(true)
             }
             Change::Moved(id, state) => {
-                // Keep the annotation of the finished copy, because Kafka also passes that metadata when it deletes the
-                // segment.
+                // Keep the plug-in metadata from the record that finished the copy, because Kafka also passes it to the
+                // plug-in when it deletes the segment.
                 if state == SegmentState::CopyFinished {
                     self.annotate(id, record.annotation)?;
                 }
@@ -252,7 +253,7 @@ impl SegmentTable {
         }
     }
 
-    /// An unfinished copy of the same segment, which can be continued under its id.
+    /// Finds an unfinished remote copy of the same local segment, so that the upload can be continued under its segment id.
     pub fn unfinished_copy(&self, of: &RemoteSegment, epochs: &[EpochEntry]) -> Option<RemoteSegment> {
         let facts = |it: &RemoteSegment| (it.start_offset, it.end_offset, it.size_bytes, it.max_timestamp_ms);
         let later = self.segments.iter().rev().take_while(|it| it.start_offset >= of.start_offset);
@@ -267,8 +268,8 @@ impl SegmentTable {
         })
     }
 
-    /// The segment from `offset` on, if it is finished and agrees with the log there. An unknown epoch matches any
-    /// epoch.
+    /// Returns the part of a remote segment from `offset` on, if its copy is finished and its leader epoch at that offset
+    /// matches the log's. An unknown epoch matches any epoch.
     fn readable(&self, segment: &RemoteSegment, offset: i64, chain: &[EpochEntry]) -> Option<Readable> {
         if !segment.is_finished() || offset > segment.end_offset {
             return None;
@@ -329,8 +330,8 @@ impl SegmentTable {
         offset
     }
 
-    /// The leader epochs below `end`, oldest first, as the segments record them: going back, the highest one that is at
-    /// most `latest_epoch` wins.
+    /// Rebuilds the leader epochs below offset `end` from the remote segments, oldest first. It works backwards from `end`;
+    /// where segments disagree, it takes the highest epoch that is at most `latest_epoch`.
     pub fn epochs_below(&self, mut end: i64, mut latest_epoch: i32) -> Vec<EpochEntry> {
         let mut found: Vec<EpochEntry> = Vec::new();
         loop {

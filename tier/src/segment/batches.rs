@@ -86,7 +86,7 @@ struct Window<'a> {
 }
 
 impl Window<'_> {
-    /// At least `least` bytes from `position`, or all that are left.
+    /// Returns at least `least` bytes of the remote segment from `position`, or all that are left.
     fn at(&mut self, position: u64, least: usize) -> io::Result<&[u8]> {
         if position < self.held.start || (position + least as u64).min(self.length) > self.held.end {
             let count = (self.length - position).min(self.buffer.len() as u64);

@@ -94,7 +94,8 @@ impl AbortedSearch {
         self.is_complete
     }
 
-    /// Adds the next entry of an index, if it is a new transaction that overlaps the batches.
+    /// Adds a transaction index entry to the result, if its aborted transaction overlaps the batches being read and is not
+    /// there yet.
     pub fn offer(&mut self, entry: &AbortedTxn) {
         let is_new = self.found.last().is_none_or(|last| last.last_offset < entry.last_offset);
         let overlaps = entry.last_offset >= self.offsets.start && entry.first_offset < self.offsets.end;
@@ -113,7 +114,8 @@ impl AbortedSearch {
         self.found
     }
 
-    /// Offers the entries of a transaction index whose markers lie in `markers`.
+    /// Passes the entries of a transaction index to the search for aborted transactions, if their abort markers lie in the
+    /// offset range `markers`.
     pub(crate) fn scan(
         &mut self,
         read: &ReadAt<'_>,

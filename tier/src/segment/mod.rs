@@ -24,9 +24,10 @@ use crate::layout::{self, Part};
 use crate::metadata::{PartitionId, Readable};
 use crate::store::{ErrorKind, StoreError};
 
-/// Blocking threads that read cached files at once.
+/// The number of blocking threads that read the cached files of remote segments.
 const THREADS: usize = 2;
-/// The most that a read verifies while all threads are busy. Every other read and index lookup queues behind it.
+/// The most bytes that one remote read verifies while all reader threads are busy. It is limited because every other read
+/// and index lookup has to wait for it.
 const CONTENDED_READ_BYTES: u64 = 8 << 20;
 
 /// Fills `out` from a position in consecutive file ranges.
@@ -65,7 +66,7 @@ pub struct Segments {
 }
 
 impl Segments {
-    /// The memory of the reader threads' buffers, which the plan must charge.
+    /// The memory of the reader threads' buffers, which the caller must include in the process's memory plan.
     pub const MEMORY_BYTES: u64 = (THREADS * (WINDOW_BYTES + 32 * MAX_TRANSACTIONAL_BATCHES)) as u64;
 
     /// Reads through `cache`.
@@ -200,7 +201,8 @@ impl SegmentReader<'_> {
         Ok(Some(Located { position, size_bytes, header }))
     }
 
-    /// From `batch` on, the first one that is `wanted` and belongs to the log.
+    /// Scans from `batch` on, and returns the first batch that satisfies `wanted` and is part of the partition's current
+    /// log.
     pub async fn first_from(
         &self,
         mut batch: Option<Located>,
@@ -259,8 +261,8 @@ impl SegmentReader<'_> {
         self.first_from(first, |header| header.max_timestamp >= timestamp).await
     }
 
-    /// Reads `first` and the batches after it that are cached and fit in `max_bytes`; fewer while other reads wait.
-    /// `reader` is as for [`Cache::read`].
+    /// Reads the batch `first` and the following batches that are cached and fit in `max_bytes`. It reads fewer while other
+    /// reads are waiting. `reader` identifies the consumer, as for [`Cache::read`].
     pub async fn read(
         &self,
         reader: u64,

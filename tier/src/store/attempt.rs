@@ -1,4 +1,5 @@
-//! One attempt at a request: its slot, its lease, and the timeout that ends it when it stops making progress.
+//! One attempt at a request to the remote store: its concurrency slot, its leased memory, and the timeout that ends it when
+//! it stops making progress.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -17,19 +18,20 @@ pub(super) const STEP_BYTES: u64 = 4096;
 pub(super) struct Class {
     slots: Arc<Semaphore>,
     memory: Memory,
-    /// The bytes moved by all attempts of this class. Waiting for a slot does not time out while this grows.
+    /// The bytes transferred by all requests that share this concurrency limit. A request that waits for its turn does not
+    /// time out while this number grows.
     progress: Arc<AtomicU64>,
 }
 
 enum Memory {
     /// Each attempt leases this much of the store's budget.
     Reserved(&'static str, u64),
-    /// The borrowed memory lease of a request class that has a single slot outside the store's own budget.
+    /// The memory lease of an extra upload that runs beyond the store's own concurrency limit and memory budget.
     Borrowed(Arc<Lease>),
 }
 
-/// One attempt at a request. Clones share the slot and the lease, so that a system call that outlives its
-/// timeout keeps them.
+/// One attempt at a request to the remote store. Clones share its concurrency slot and memory lease, so that a system call
+/// that outlives its timeout still holds both.
 #[derive(Clone)]
 pub(crate) struct Attempt(Arc<Held>);
 
@@ -54,7 +56,7 @@ impl Class {
         Class { slots: Arc::new(Semaphore::new(1)), memory, progress: Arc::default() }
     }
 
-    /// Waits for a slot and its memory.
+    /// Waits until the concurrency limit allows another request, and leases that request's memory.
     pub(super) async fn begin(&self, budget: &Budget, timeout: Duration) -> Result<Attempt, Failure> {
         let wait = async {
             let slot = Arc::clone(&self.slots).acquire_owned().await.map_err(Failure::unavailable)?;
@@ -84,7 +86,7 @@ impl Attempt {
         self.0.class_progress.fetch_add(bytes, Relaxed);
     }
 
-    /// Whether the attempt uses a borrowed slot instead of the store's own slots and threads.
+    /// Whether this attempt is an extra upload, which runs outside the store's own concurrency limit and threads.
     pub(super) fn is_borrowed(&self) -> bool {
         self.0.is_borrowed
     }

@@ -1,4 +1,4 @@
-//! What each kind of store implements, and the local ends of uploads and downloads.
+//! The trait that each kind of remote store implements, and the local data sources of uploads and target files of downloads.
 
 use std::fmt;
 use std::fs::File;
@@ -17,7 +17,8 @@ use super::error::Failure;
 /// The most that an upload reads at once.
 pub(super) const WINDOW_BYTES: u64 = 64 * 1024;
 
-/// One attempt at each operation. The caller retries, times out and holds the lease; a backend reports its progress.
+/// The operations of one kind of remote store. Each call makes a single attempt and reports its progress; the caller handles
+/// retries, timeouts and the memory lease.
 #[async_trait]
 pub(crate) trait Backend: Send + Sync {
     async fn upload(&self, key: &str, source: &Source, attempt: &Attempt) -> Result<(), Failure>;

@@ -135,7 +135,7 @@ impl StoreConfig {
         self.options.get(name).map(String::as_str)
     }
 
-    /// Whether an option is set, and not only its environment variable.
+    /// Whether an option is set in the configuration itself, rather than taken from its environment variable.
     #[cfg(feature = "hdfs")]
     pub(super) fn is_written(&self, name: &str) -> bool {
         self.get(name).is_some() && !self.from_environment.contains(name)
@@ -157,7 +157,8 @@ impl StoreConfig {
         let mut message = words.collect::<Vec<_>>().join(" ");
         for option in OPTIONS.iter().filter(|option| option.value == Value::Secret) {
             let Some(secret) = self.get(option.name) else { continue };
-            // Connection strings, SAS tokens and JSON keys have parts that may be quoted alone.
+            // Redact the parts of a secret too, because a message may quote just one part of a connection string, a SAS
+            // token or a JSON key.
             let parts = secret
                 .split([';', '&', '"'])
                 .map(|part| part.split_once('=').map_or(part, |(_, value)| value));
@@ -171,7 +172,7 @@ impl StoreConfig {
     }
 }
 
-/// The authority and the decoded path.
+/// Splits a store's URL into its authority and its percent-decoded path.
 fn split_url(kind: StoreKind, text: &str) -> Result<(String, PathBuf), String> {
     let url = Url::parse(text).map_err(|error| format!("is malformed: {error}"))?;
     if !url.username().is_empty()

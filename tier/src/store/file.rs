@@ -63,8 +63,8 @@ impl Directory {
         if !is_borrowed {
             return tokio::task::spawn_blocking(call).await.map_err(Failure::unavailable)?;
         }
-        // Use a separate thread, because the store's threads serve only its own slots. It ends with the lease that covers
-        // it.
+        // Run an extra upload on a thread of its own, because the store's threads are only enough for its regular requests.
+        // The thread ends together with the memory lease that covers it.
         let (sender, result) = tokio::sync::oneshot::channel();
         let thread = std::thread::Builder::new().name("weir-remote".to_owned());
         thread.spawn(move || sender.send(call()).is_ok()).map_err(Failure::unavailable)?;

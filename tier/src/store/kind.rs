@@ -25,7 +25,8 @@ pub enum StoreKind {
     Plugin,
 }
 
-/// Concurrent requests, and the bytes that each one leases.
+/// The resource limits of one kind of store: its threads, its concurrent requests, and the bytes of memory that each request
+/// leases.
 pub(super) struct Limits {
     pub(super) workers: usize,
     pub(super) blocking_threads: usize,
@@ -78,7 +79,8 @@ impl StoreKind {
         }
     }
 
-    /// The reserve that the store's budget needs: all its concurrent requests. It never leases more.
+    /// The bytes that must be reserved for the store's memory budget: enough for all its concurrent requests. The store
+    /// never leases more.
     pub fn reserve_bytes(self) -> u64 {
         let limits = self.limits();
         limits.downloads as u64 * limits.download_bytes
@@ -86,7 +88,7 @@ impl StoreKind {
             + limits.delete_bytes
     }
 
-    /// How many uploads the reserve covers. Each further one needs an [`super::UploadSlot`].
+    /// How many concurrent uploads the store's reserved memory covers. Each further one needs an [`super::UploadSlot`].
     pub fn reserved_uploads(self) -> usize {
         self.limits().uploads
     }
@@ -98,7 +100,7 @@ impl StoreKind {
 
     /// The bytes that an [`super::UploadSlot`] leases.
     pub(super) fn upload_slot_bytes(self) -> u64 {
-        /// The memory of the task that uses the slot.
+        /// The memory of the task that runs an extra concurrent upload.
         const CALLER_BYTES: u64 = 32 * KIB;
         let thread_bytes = if self == StoreKind::File { THREAD_BYTES } else { 0 };
         self.limits().upload_bytes + thread_bytes + CALLER_BYTES

@@ -64,7 +64,8 @@ struct Shared {
     access: Access,
     config: StoreConfig,
     budget: Budget,
-    /// Each class of request has its own slots, and the budget's reserve covers them all: none can starve another.
+    /// Each class of request has its own concurrency limit, and the memory reserved for the store covers all classes at
+    /// once, so that none can starve another.
     uploads: Class,
     downloads: Class,
     deletes: Class,
@@ -78,7 +79,7 @@ enum Access {
     Plugin(Arc<Plugin>),
 }
 
-/// Memory for one upload at a time beyond the store's reserve. See [`Store::borrow_upload_slot`].
+/// Memory for one extra concurrent upload, beyond the memory reserved for the store. See [`Store::borrow_upload_slot`].
 pub struct UploadSlot(Arc<Class>);
 
 /// A runtime that can be dropped anywhere, also while one of its threads hangs in a system call.
@@ -189,12 +190,12 @@ impl Store {
         self.upload_in(None, key, source).await
     }
 
-    /// A slot for one more concurrent upload, if `pool` has the memory now and no other use needs it. Always `None` for a
-    /// plug-in, whose uploads take the child's memory.
+    /// Leases memory for one more concurrent upload, if `pool` has it now and nothing else needs it. Always `None` for a
+    /// plug-in, whose uploads use the memory of its child JVM.
     pub fn borrow_upload_slot(&self, pool: &Budget) -> Option<UploadSlot> {
         let bytes = self.kind().upload_slot_bytes();
-        // Check for free memory before asking for a lease, because a refused lease counts as a shortage and makes others
-        // give memory up.
+        // Check for free memory before asking for a lease, because a refused lease signals memory pressure, which makes
+        // other parts of the broker release memory.
         if self.plugin().is_some() || pool.available() < bytes || pool.is_contended() {
             return None;
         }

@@ -12,7 +12,7 @@ pub(super) enum Value {
     /// A value that is never shown. Options that give credentials are read from the environment only if none of
     /// them is set.
     Secret,
-    /// Identifies the client, or locates its credentials.
+    /// An option whose value identifies the client to the remote store, or says where its credentials are.
     Identity,
     Boolean,
     Number(u64, u64),
@@ -44,7 +44,8 @@ const ARCHIVE_CLASSES: [&str; 2] = ["GLACIER", "DEEP_ARCHIVE"];
 const ALL: &[StoreKind] = &[File, S3, Azure, Gcs, Hdfs];
 const HTTP: &[StoreKind] = &[S3, Azure, Gcs];
 
-/// Names are those of Aiven's plugin where it has the option; its `storage.` prefix is optional.
+/// The options of all kinds of remote store. Where Aiven's tiered storage plug-in has the same option, it has the same name
+/// here; that plug-in's `storage.` prefix is optional.
 #[rustfmt::skip]
 pub(super) const OPTIONS: &[StoreOption] = &[
     option("request.timeout.ms", ALL, Number(100, 3_600_000), &[]),
@@ -113,7 +114,7 @@ impl StoreOption {
             _ if self.name == "s3.storage.class" && ARCHIVE_CLASSES.iter().any(|it| it.eq_ignore_ascii_case(value)) => {
                 Err("names a class whose objects cannot be read until they are restored: use GLACIER_IR or STANDARD_IA".to_string())
             }
-            // These values go into HTTP headers and host names.
+            // Reject control characters, because option values are put into HTTP headers and host names.
             _ if self.name != "gcs.credentials.json" && value.contains(char::is_control) => {
                 Err("must not contain control characters".to_string())
             }

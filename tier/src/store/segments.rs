@@ -26,7 +26,8 @@ impl Store {
         self.plugin().map(|plugin| &plugin.child)
     }
 
-    /// Sets, once, where a plug-in's reads find the metadata of the segment that a key names.
+    /// Sets the catalog in which reads through a plug-in look up the segment metadata for an object key. It can be set only
+    /// once.
     pub fn set_catalog(&self, catalog: impl Fn(&Named) -> Option<Described> + Send + Sync + 'static) {
         if let Some(plugin) = self.plugin() {
             plugin.catalog.get_or_init(|| Box::new(catalog));
@@ -84,7 +85,7 @@ impl Store {
         }
     }
 
-    /// Calls a plug-in in a slot of `class`.
+    /// Calls the storage plug-in within the concurrency limit of the request class `class`.
     async fn call<T, F: Future<Output = Result<T, Failure>>>(
         &self,
         class: &Class,

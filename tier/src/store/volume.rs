@@ -20,7 +20,8 @@ impl Volume {
         Volume { root: root.to_owned(), mount_point: Mutex::new(None) }
     }
 
-    /// Fails if what is written now would be hidden when the volume returns. It may block.
+    /// Fails if the store's volume has been unmounted, because files written now would be hidden once it is mounted again.
+    /// It may block.
     pub(super) fn check(&self) -> Result<(), Failure> {
         self.check_with(|path| fs::metadata(path).ok().filter(|it| it.is_dir()).map(|it| it.dev()))
     }

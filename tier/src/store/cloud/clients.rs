@@ -37,7 +37,7 @@ fn flag(config: &StoreConfig, name: &str) -> Option<bool> {
     config.get(name).map(|value| value.eq_ignore_ascii_case("true"))
 }
 
-/// Fails unless the instance's own credentials may be used.
+/// Fails unless the configuration allows taking credentials from the cloud's instance metadata service.
 fn require_opt_in(config: &StoreConfig, alternatives: &str) -> Result<(), String> {
     if flag(config, "instance.credentials.enable") == Some(true) {
         return Ok(());

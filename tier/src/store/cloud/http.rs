@@ -41,7 +41,8 @@ const MAX_DOCUMENT_BYTES: usize = 32 * 1024;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// These bytes are never read. They only give a placeholder body its length.
+/// Filler bytes for the placeholder body that `object_store` signs in place of an upload's real body. They are never read;
+/// only their length matters.
 static ZEROS: [u8; 1 << 20] = [0; 1 << 20];
 
 /// One pool of connections, for the store and its token service.
@@ -131,8 +132,9 @@ fn http_error(error: &(dyn Error + 'static)) -> HttpError {
     HttpError::new_boxed(HttpErrorKind::Unknown, causes.collect::<Vec<_>>().join(": ").into())
 }
 
-/// The real body of a PUT. `object_store` takes only bodies in memory, so it signs a placeholder of the same length (no
-/// signature covers the content), and this travels in the request's extensions to replace it.
+/// The real body of a PUT request. `object_store` accepts only bodies in memory, so it is given a placeholder of the same
+/// length to sign; no signature covers the content. This value is passed in the request's extensions, and replaces the
+/// placeholder when the request is sent.
 pub(super) struct Upload {
     source: Source,
     attempt: Attempt,

@@ -80,7 +80,7 @@ impl<S: ObjectStore + PaginatedListStore> Backend for Bucket<S> {
         }
         let options = GetOptions { range: Some(range.into()), ..GetOptions::default() };
         let response = match self.client.get_opts(&self.path(key)?, options).await.map_err(failure) {
-            // The range begins beyond the end of the object.
+            // The store refused the read because the requested byte range begins beyond the end of the object.
             Err(failure) if failure.detail.contains("416 Range Not Satisfiable") => {
                 Failure::check_size(self.size(key, attempt).await?, size_bytes)?;
                 return Err(failure);

@@ -16,7 +16,8 @@ fn open(config: &StoreConfig) -> Result<Store, String> {
         .map_err(|error| error.to_string())
 }
 
-/// Gives one response to each connection. Returns its URL, and the header and the body of each request.
+/// Starts a test HTTP server that gives one response to each connection. Returns its URL, and the header and the body of
+/// each request.
 fn serve(responses: Vec<String>) -> (String, Receiver<(String, Vec<u8>)>) {
     let (listener, (sender, requests)) = (TcpListener::bind("127.0.0.1:0").unwrap(), channel());
     let url = format!("http://{}", listener.local_addr().unwrap());

@@ -35,7 +35,7 @@ pub(super) struct Configuration<'a> {
 }
 
 impl<'a> Configuration<'a> {
-    /// Reads the two files of `dir`, each of which may be missing. Input is untrusted.
+    /// Reads `core-site.xml` and `hdfs-site.xml` in `dir`, each of which may be missing. Input is untrusted.
     pub(super) fn load(dir: Option<&Path>, env: Environment<'a>) -> Result<Self, String> {
         let read = |path: &Path| {
             let mut bytes = Vec::new();
@@ -147,7 +147,8 @@ impl Loader<'_, '_> {
     fn file(&mut self, path: &Path, depth: usize) -> Result<bool, String> {
         let Some(text) = self.text(path)? else { return Ok(false) };
         let refuse = |why: &dyn std::fmt::Display| format!("{}: {why}", path.display());
-        // The parser borrows the text of an external entity, so each one is read between two attempts.
+        // Read the file of each external XML entity between two parse attempts, because the parser borrows the entity's text
+        // and so needs it in advance.
         let mut entities = BTreeMap::<String, String>::new();
         loop {
             let left_bytes = left_after_expansion(&text, &entities, self.left_bytes).ok_or_else(|| {
@@ -203,7 +204,7 @@ impl Loader<'_, '_> {
     }
 
     fn property(&mut self, element: Node<'_, '_>) {
-        // An element with text takes precedence over the attribute.
+        // A property's field given as a child element with text takes precedence over the XML attribute of the same name.
         let field = |name: &str| {
             let texts = element.children().filter(|it| it.tag_name().name() == name).map(|field| {
                 field.descendants().filter(Node::is_text).filter_map(|it| it.text()).collect::<String>()

@@ -42,7 +42,7 @@ fn declaration<'a>(rest: &'a str, external: &'a BTreeMap<String, String>) -> Opt
     Some((name, external.get(uri)?.as_str()))
 }
 
-/// The quoted text at the start, and what follows it.
+/// Splits the input into the quoted string at its start and the text after that string.
 fn literal(text: &str) -> Option<(&str, &str)> {
     ['"', '\''].into_iter().find_map(|quote| text.trim_ascii_start().strip_prefix(quote)?.split_once(quote))
 }

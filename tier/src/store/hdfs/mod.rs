@@ -31,7 +31,7 @@ use super::file::PARTIAL_SUFFIX;
 const READ_RANGE_BYTES: u64 = 512 << 10;
 /// The most unacknowledged bytes of an upload. Each acknowledgement costs the DataNodes a sync.
 const WRITE_WINDOW_BYTES: u64 = 3 << 20;
-/// After this long without an acknowledgement the library ends a pipeline.
+/// After this long without an acknowledgement from the DataNodes, the HDFS library closes a write pipeline.
 const PIPELINE_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) struct Hdfs {
@@ -118,8 +118,9 @@ impl Backend for Hdfs {
     }
 }
 
-/// A writer that is only dropped keeps its pipeline and its queues. So this task outlives a cancelled upload, with its slot and
-/// its lease, until the file is closed or the library has had time to give the pipeline up.
+/// Writes a file in a task that outlives a cancelled upload, because an HDFS writer that is merely dropped keeps its
+/// pipeline and its packet queues. The task holds the upload's concurrency slot and memory lease until the file is closed or
+/// the library has had time to abandon the pipeline.
 async fn write_and_close(source: Source, mut writer: FileWriter, attempt: Attempt) -> Result<(), Failure> {
     let mut work = pin!(async {
         let copied = copy(&source, &mut writer, &attempt).await;

@@ -94,11 +94,13 @@ fn client(config: &StoreConfig, settings: &Settings, address: &str) -> Result<Cl
     properties.insert("dfs.client.failover.max.attempts".to_owned(), "0".to_owned());
     let mut builder = ClientBuilder::new()
         .with_url(format!("hdfs://{}", settings.name_service.as_deref().unwrap_or(address)))
-        // Name no real directory, so that the library reads no file itself.
+        // Give the HDFS library a configuration directory that does not exist, so that it reads no configuration file
+        // itself.
         .with_config_dir("/dev/null")
         .with_config(properties)
         .with_io_runtime(Handle::current());
-    // With Kerberos a user is a proxy user, and Hadoop ignores HADOOP_USER_NAME.
+    // With Kerberos, ignore a user name that comes from `HADOOP_USER_NAME`, as Hadoop does, because the HDFS library would
+    // treat it as a proxy user. A user name set in the configuration still applies.
     let user = config.get("hdfs.user").filter(|_| !settings.uses_kerberos || config.is_written("hdfs.user"));
     builder = user.into_iter().fold(builder, ClientBuilder::with_user);
     builder = config

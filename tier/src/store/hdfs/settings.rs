@@ -11,7 +11,7 @@ use crate::store::config::StoreConfig;
 
 const AUTHENTICATION: &str = "hadoop.security.authentication";
 const UMASK: &str = "fs.permissions.umask-mode";
-/// Hadoop accepts its default port after a name service.
+/// Hadoop's default NameNode port, which a URL may also carry after the name of a name service.
 const DEFAULT_PORT: &str = ":8020";
 
 pub(super) struct Settings {
@@ -21,7 +21,7 @@ pub(super) struct Settings {
     pub(super) name_nodes: Vec<String>,
     pub(super) file_mode: u32,
     pub(super) uses_kerberos: bool,
-    /// The properties that the library reads, in the only form that it understands.
+    /// The Hadoop properties that the HDFS client library reads, converted to the only format that it understands.
     pub(super) properties: BTreeMap<String, String>,
 }
 

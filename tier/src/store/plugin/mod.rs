@@ -32,7 +32,8 @@ use crate::metadata::Described;
 /// The slowest expected copy rate. A plug-in's copy reports no progress, so it gets the time that this rate would take, in
 /// addition to the timeout.
 const MIN_COPY_BYTES_PER_SECOND: u64 = 256 * 1024;
-/// The number of consecutive failed calls below which the plug-in's process is not restarted, however far apart they are.
+/// The least number of consecutive failed calls after which the plug-in's process may be restarted, however long the calls
+/// have been failing.
 const MIN_FAILURES: u32 = 3;
 
 /// A plug-in, and how to host it.
@@ -69,7 +70,7 @@ pub(super) struct Plugin {
     /// The prefix of the temporary name that a cache file has while the child writes it.
     download_prefix: String,
     cache_dir: Option<PathBuf>,
-    /// When the current run of failed calls began, and its length.
+    /// When the current series of consecutive failed plug-in calls began, and how many calls have failed in it.
     failures: Mutex<Option<(Instant, u32)>>,
     running_copies: AtomicUsize,
     /// The concurrency limits for copies and for reads.
@@ -81,7 +82,8 @@ enum Call {
     Copy {
         size_bytes: u64,
     },
-    /// A read. Any change of `target` counts as progress, and a byte count other than `expected` is a failure.
+    /// A call that reads from the plug-in into the file `target`. Any change of that file counts as progress, and a byte
+    /// count other than `expected` is a failure.
     Read {
         target: Option<File>,
         expected: Option<u64>,
@@ -183,8 +185,9 @@ impl Plugin {
         Ok(position + count)
     }
 
-    /// A file for a log's last byte. With a sparse index the child reads much of the log to reach that byte, and shows its
-    /// progress in the file's time. `None` on a full disk, where copies must still finish because they free space.
+    /// Creates the file into which the plug-in's process downloads a segment's last byte. With a sparse index it reads much
+    /// of the segment to get there, and shows its progress in this file's modification time. Returns `None` on a full disk,
+    /// where copies must still finish because they free space.
     fn progress_file(&self) -> Option<NamedTempFile> {
         let mut file = self.download_file(self.cache_dir.as_deref()?).ok()?;
         file.write_all(&[0]).ok().map(|()| file)
@@ -207,7 +210,8 @@ impl Plugin {
             |error| Failure::local(format!("cannot write to the cache in {}: {error}", cache_dir.display()));
         let (file, name) = self.download_file(cache_dir).map_err(local)?.into_parts();
         let length = range.end - range.start;
-        // One more byte shows whether the stream in which an index was counted had ended early.
+        // Try to read one byte beyond the index's counted size, to detect that the plug-in's stream ended early while the
+        // size was counted.
         let max_bytes = length + u64::from(part != Part::Log);
         let body = request::read(described, part, range.start, max_bytes, Some(&name));
         let call = Call::Read { target: Some(file.try_clone().map_err(local)?), expected: Some(length) };
