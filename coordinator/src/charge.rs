@@ -4,7 +4,7 @@
 //! half-filled nodes, but not the transient copy while a collection grows. A test compares them with real
 //! allocations.
 
-/// The cost of one heap block of `size_bytes`. An allocator's size classes waste up to an eighth, plus a few
+/// The memory cost in bytes of one heap block of `size_bytes`. An allocator's size classes waste up to an eighth, plus a few
 /// bytes.
 pub(crate) const fn block(size_bytes: usize) -> usize {
     size_bytes + size_bytes / 8 + 16

@@ -135,7 +135,7 @@ pub struct OffsetCommit {
     pub member_id: String,
     /// `group.instance.id` of a static member.
     pub group_instance_id: Option<String>,
-    /// Retention of these offsets (v2-4); -1 for the broker's.
+    /// How long to retain the committed offsets, in milliseconds (OffsetCommit v2-4); -1 for the broker's setting.
     pub retention_time_ms: i64,
     /// The offsets to commit, by topic.
     pub topics: Vec<OffsetCommitTopic>,
@@ -175,7 +175,8 @@ pub struct OffsetDelete {
 /// A DeleteGroups request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeleteGroups {
-    /// The groups to delete, all of this shard. A repeated id gets one result.
+    /// The ids of the groups to delete, which all belong to the shard that handles the request. A repeated id gets one
+    /// result.
     pub group_ids: Vec<String>,
 }
 

@@ -22,7 +22,7 @@ pub struct GroupConfig {
     pub offsets_retention_ms: i64,
     /// `offsets.retention.check.interval.ms`.
     pub offsets_retention_check_interval_ms: i64,
-    /// Largest sum of keys and values in one [`crate::Append`]: `max.message.bytes` of the offsets topic less the
+    /// The maximum bytes of keys and values in one [`crate::Append`]: `max.message.bytes` of the offsets topic less the
     /// overhead of a batch and its records.
     pub max_append_bytes: usize,
 }
@@ -55,7 +55,8 @@ pub struct Limits {
     pub pending_members: usize,
     /// The maximum number of committed offsets in all groups together.
     pub offsets: usize,
-    /// The maximum bytes of one member's protocols, metadata and names. Its assignment may be as large again.
+    /// The maximum bytes of one member's protocols, metadata and names together. The same limit applies separately to the
+    /// member's assignment.
     pub member_bytes: usize,
     /// The maximum bytes of all state together, as [`crate::Shard::memory_bytes`] counts them.
     pub state_bytes: usize,
@@ -130,7 +131,7 @@ impl Usage {
         Usage { memory: Some(memory), ..Usage::default() }
     }
 
-    /// Admits `more` bytes of state, or returns the limit that they exceed.
+    /// Checks that the coordinator's state may grow by `more` bytes, or returns the memory limit that it would exceed.
     pub(crate) fn admit(&self, more: usize, limit: usize, growth: Growth) -> Result<(), usize> {
         let reserved =
             if matches!(growth, Growth::Replay | Growth::Return) { 0 } else { self.reserved_bytes() };

@@ -13,7 +13,7 @@ pub enum GroupError {
     /// This broker no longer (or not yet) leads the group's partition. Retriable.
     #[error("this broker is not the coordinator of the group")]
     NotCoordinator,
-    /// A limit is reached or an append failed for now. Retriable.
+    /// The coordinator has reached a limit, or an append to its log has failed temporarily. Retriable.
     #[error("the coordinator is not available: {reason}")]
     CoordinatorNotAvailable {
         /// The limit or condition that makes the coordinator unavailable.
@@ -64,15 +64,15 @@ pub enum GroupError {
     /// A member's metadata or a group record exceeds its size limit.
     #[error("{size_bytes} bytes of group metadata exceed the limit of {limit_bytes} bytes")]
     MessageTooLarge {
-        /// The size of the data to be stored.
+        /// The size in bytes of the member metadata or group record that is too large.
         size_bytes: usize,
-        /// The maximum size that may be stored.
+        /// The maximum size in bytes of a member's metadata or a group record.
         limit_bytes: usize,
     },
     /// The metadata string of a committed offset is longer than `offset.metadata.max.bytes`.
     #[error("offset metadata of {length} characters exceeds offset.metadata.max.bytes={limit}")]
     OffsetMetadataTooLarge {
-        /// Length in UTF-16 units, as Kafka counts it.
+        /// The length of the committed offset's metadata string in UTF-16 units, as Kafka counts it.
         length: usize,
         /// `offset.metadata.max.bytes`.
         limit: usize,
@@ -97,7 +97,7 @@ pub enum GroupError {
     /// Offsets of a topic that the live group consumes cannot be deleted.
     #[error("the group is subscribed to the topic")]
     GroupSubscribedToTopic,
-    /// The log could not take the records, for a reason that a retry does not fix.
+    /// The group's records could not be written to `__consumer_offsets`, for a reason that a retry does not fix.
     #[error("the group's records could not be written")]
     UnknownServerError,
 }
@@ -125,7 +125,7 @@ pub enum Unavailable {
     /// The group is being deleted now.
     #[error("the group is being deleted")]
     GroupIsBeingDeleted,
-    /// The log refused the append for now.
+    /// `__consumer_offsets` cannot be written at the moment.
     #[error("the offsets topic cannot be written")]
     LogNotWritable,
     /// [`crate::Limits::groups`] is reached.
@@ -217,7 +217,7 @@ pub enum ReplayError {
     /// The partition holds more state than [`crate::Limits::state_bytes`] allows; the shard cannot be served.
     #[error("group state of {used} bytes exceeds the limit of {limit} bytes")]
     StateFull {
-        /// Bytes held by all shards.
+        /// The bytes of state that all coordinator shards hold together.
         used: usize,
         /// The maximum bytes of state.
         limit: usize,

@@ -76,7 +76,7 @@ impl StateEstimate {
             Err(_) => return,
         };
         self.put(hash_of(key), bytes);
-        // A group that outlives one of its tombstones is counted again with its next record.
+        // If a group still exists after one of its tombstones, its next record adds it to the memory estimate again.
         self.put(hash_of(&group), value.map(|_| Group::charge_bytes_of(&group)));
     }
 
@@ -95,13 +95,13 @@ impl StateEstimate {
         }
     }
 
-    /// The estimated bytes of all state.
+    /// The estimated memory in bytes that a coordinator needs for all state of the partition.
     pub fn bytes(&self) -> u64 {
         self.samples.iter().map(|it| self.weight(it)).sum()
     }
 
-    /// Bytes of the state that cannot be evicted. `idle_before_ms` is the wall clock's time less
-    /// `transaction.max.timeout.ms`.
+    /// The estimated memory in bytes of the partition's state that cannot be evicted. `idle_before_ms` is the wall clock
+    /// time less `transaction.max.timeout.ms`.
     pub fn pinned_bytes(&self, idle_before_ms: i64) -> u64 {
         let is_pinned = |it: &&Sample| it.idle_since_s > seconds(idle_before_ms).min(u32::MAX - 1);
         self.samples.iter().filter(is_pinned).map(|it| self.weight(it)).sum()

@@ -88,7 +88,7 @@ impl GroupOffsets {
         partitions.get(at).map(|(_, offset)| offset)
     }
 
-    /// The topic's name as it is stored, so that its bytes are shared.
+    /// Returns the stored copy of a topic's name, so that the caller can share it instead of allocating another.
     pub(crate) fn topic_name(&self, topic: &str) -> Option<Arc<str>> {
         self.topic(topic).map(|(name, _)| Arc::clone(name))
     }

@@ -23,9 +23,9 @@ const LEGACY_OFFSET_COMMIT: i16 = 0;
 const OFFSET_COMMIT: i16 = 1;
 const GROUP_METADATA: i16 = 2;
 
-/// The value version that the coordinator writes.
+/// The schema version in which the coordinator writes the values of offset and group records.
 const VALUE_VERSION: i16 = 3;
-/// The value version for an offset that has its own expiry time.
+/// The schema version of the record value for a committed offset that has its own expiry time.
 const EXPIRING_OFFSET_VERSION: i16 = 1;
 
 /// Longest string that a record can hold, in bytes.

@@ -43,8 +43,8 @@ pub(crate) trait GroupProtocol: Debug + Default {
     /// The bytes charged for a member's entries in the group's maps.
     const ENTRY_BYTES: usize = charge::tree_entry(size_of::<(Arc<str>, Box<u8>)>());
 
-    /// The bytes charged for a member's assignments. The current one counts as at least the target's size, so that the
-    /// member can always reach its target.
+    /// The memory in bytes accounted for a member's target and current assignments. The current assignment counts as at
+    /// least as large as the target, so that reconciliation never needs more memory.
     fn assignments_charge_bytes(target: &Self::Target, current: &Self::Current) -> usize {
         let target_bytes = target.charge_bytes();
         target_bytes + current.charge_bytes().max(target_bytes)

@@ -118,7 +118,7 @@ impl Sink {
     }
 }
 
-/// One test, because the allocator counts for the whole process.
+/// All memory checks run in one test, because the allocator counts the allocations of the whole process.
 #[test]
 fn charges_cover_what_is_allocated_and_are_not_wildly_above_it() {
     let mut many_partitions = Sink::new();
@@ -179,7 +179,7 @@ fn charges_cover_what_is_allocated_and_are_not_wildly_above_it() {
     pending.check("3000 ids given out in 50 groups");
     drop(pending);
 
-    // A topic takes seven bytes of a subscription, and many times that in a table.
+    // A topic name takes seven bytes in a subscription, but would take many times that in a hash table.
     let metadata = {
         let names: Vec<String> = (0..90_000).map(|index| format!("{index:05}")).collect();
         let names: Vec<&str> = names.iter().map(String::as_str).collect();

@@ -73,7 +73,7 @@ impl Default for ConsumerSettings<'_> {
     }
 }
 
-/// Settings and topics for the duration of one request.
+/// The consumer group settings and the view of the cluster's topics that apply to one request.
 pub(crate) struct Context<'a> {
     pub(crate) settings: ConsumerSettings<'a>,
     pub(crate) topics: Box<dyn TopicCatalog>,

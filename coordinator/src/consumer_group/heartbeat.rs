@@ -8,13 +8,13 @@ use super::{Assignment, Assignor, ResolvedRegex};
 use crate::error::GroupError;
 use crate::records::MAX_STRING_BYTES;
 
-/// The epoch of a member that joins.
+/// The member epoch that a member sends in a heartbeat to join the group.
 pub(crate) const JOIN_EPOCH: i32 = 0;
-/// The epoch of a member that leaves.
+/// The member epoch that a member sends in a heartbeat to leave the group.
 pub(crate) const LEAVE_EPOCH: i32 = -1;
-/// The epoch of a static member that leaves temporarily.
+/// The member epoch that a static member sends in a heartbeat to leave the group temporarily.
 pub(crate) const STATIC_LEAVE_EPOCH: i32 = -2;
-/// From this version on clients generate their member ids (KIP-1082).
+/// From this ConsumerGroupHeartbeat version on, clients generate their own member ids (KIP-1082).
 const CLIENT_GENERATED_ID_VERSION: i16 = 1;
 
 /// A ConsumerGroupHeartbeat request and what the broker knows about it. Input is untrusted.

@@ -63,7 +63,7 @@ impl TopicNames {
             + self.iter().map(|name| charge::block(name.len())).sum::<usize>()
     }
 
-    /// An upper bound of the encoded size of these names in a record.
+    /// An upper bound of the encoded size of a member's subscribed topic names in a record, in bytes.
     pub(crate) fn record_bytes(&self) -> usize {
         self.iter().map(|name| 3 + name.len()).sum()
     }

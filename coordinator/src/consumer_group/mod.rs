@@ -116,7 +116,8 @@ impl ConsumerGroup {
         self.journal_epoch();
     }
 
-    /// Installs the target assignment of the group's epoch: one entry for each member, in their order.
+    /// Sets the target assignment for the current group epoch. `targets` has one entry for each member, in the order of the
+    /// members.
     pub(crate) fn set_targets(&mut self, targets: Vec<Assignment>, metadata_hash: i64, wall_ms: i64) {
         if std::mem::replace(&mut self.metadata_hash, metadata_hash) != metadata_hash {
             self.journal_epoch();
@@ -154,7 +155,7 @@ impl ConsumerGroup {
         self.owned.contains(partition)
     }
 
-    /// Runs a change of the member `id`, and updates the indexes for it.
+    /// Applies a change to the member `id`, and updates the group's indexes of owned partitions and static members.
     fn change_member<R>(&mut self, id: &str, change: impl FnOnce(&mut Roster<Consumer>) -> R) -> R {
         if let Some(member) = self.roster.get(id) {
             for partition in member.current.partitions() {
@@ -199,7 +200,7 @@ impl ConsumerGroup {
             && self.change_member(id, |roster| roster.set_current(id, current))
     }
 
-    /// Moves the member one step towards its target, excluding topics that it has since unsubscribed from.
+    /// Moves the member one step towards its target assignment, excluding topics that it has since unsubscribed from.
     /// Returns whether anything changed.
     pub(crate) fn reconcile(
         &mut self,
@@ -239,7 +240,8 @@ impl ConsumerGroup {
         self.roster.touch(id, now_ms.saturating_add(i64::from(timeout_ms)));
     }
 
-    /// Gives the member one rebalance timeout from now to complete `step`. `None` cancels the deadline.
+    /// Gives the member one rebalance timeout from now to complete its next rebalance step. A `step` of `None` cancels the
+    /// deadline.
     pub(crate) fn expect(&mut self, id: &str, now_ms: i64, step: Option<Missed>) {
         let Some(member) = self.member(id) else { return };
         let deadline_ms = now_ms.saturating_add(i64::from(member.metadata.rebalance_timeout_ms.max(0)));

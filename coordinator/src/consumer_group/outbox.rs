@@ -10,7 +10,7 @@ use crate::command::{CoordinatorRecord, Reply, Token};
 
 /// Most bytes in a batch of several records.
 const BATCH_BYTES: usize = 128 * 1024;
-/// What a record takes in a batch besides its key and value.
+/// The bytes that a record takes in a batch besides its key and value.
 const FRAMING_BYTES: usize = 16;
 
 /// The bytes charged for a record of `size_bytes` while it waits in the outbox.
@@ -52,8 +52,8 @@ impl Outbox {
         self.retry_ms.is_some()
     }
 
-    /// Whether some queued records are not in flight or have failed, so that another append for the group could reach the
-    /// log before them.
+    /// Whether some of the group's queued records still have to be submitted to the log or retried. If so, a separate append
+    /// for the group could reach the log before them.
     pub(crate) fn has_backlog(&self) -> bool {
         self.is_failing() || self.in_flight < self.records.len()
     }
@@ -63,12 +63,13 @@ impl Outbox {
         self.retry_ms.filter(|_| self.in_flight == 0)
     }
 
-    /// Holds a response back until all records so far are written.
+    /// Holds a response back until all records that the group has queued so far are written to the log.
     pub(crate) fn hold(&mut self, token: Token, response: Reply) {
         self.waiting.push_back((self.written + self.records.len() as u64, token, response));
     }
 
-    /// The records to append now, if any. A retry begins with a single record, in case the batch was too large.
+    /// The group's next batch of queued records to append, if any. A retry begins with a single record, in case the failed
+    /// batch was too large.
     pub(crate) fn next_batch(&mut self, now_ms: i64, max_bytes: usize) -> Option<Vec<CoordinatorRecord>> {
         if self.in_flight > 0 || self.is_empty() || self.retry_ms.is_some_and(|retry_ms| now_ms < retry_ms) {
             return None;

@@ -104,8 +104,8 @@ pub struct ResolvedRegex {
 }
 
 impl ResolvedRegex {
-    /// Stores the matching topics that the member may describe. `version` is the
-    /// [`super::TopicCatalog::version`] they came from.
+    /// Creates the result of matching a subscribed regular expression: the matching topics that the member may describe.
+    /// `version` is the [`super::TopicCatalog::version`] they came from.
     pub fn new(topics: Vec<String>, version: i64) -> Self {
         ResolvedRegex { topics: TopicNames::new(topics), version, resolved_ms: i64::MIN }
     }

@@ -1,13 +1,13 @@
-//! Moves a member one step from what it owns towards its target assignment (KIP-848).
+//! Moves a member one step from the partitions it owns towards its target assignment (KIP-848).
 //!
-//! A member first revokes what its target lacks, and keeps its epoch until it confirms that. Then it gets the target's epoch,
-//! and each new partition as soon as no other member owns it.
+//! A member first revokes the partitions that are not in its target, and keeps its epoch until it confirms that. Then it
+//! gets the target's epoch, and each new partition as soon as no other member owns it.
 
 use super::assignment::{Assignment, Owned, TopicPartition};
 use super::member::{Current, MemberState};
 
-/// The next state of a member. `reported` is what it reports as owned, if anything; `is_taken` returns whether any member, this
-/// one included, owns a partition.
+/// Computes a member's next assignment and epoch on the way to its target assignment. `reported` holds the partitions that
+/// the member says it owns, if it sent any; `is_taken` returns whether any member, this one included, owns a partition.
 pub(crate) fn reconcile(
     current: &Current,
     target: &Assignment,

@@ -33,7 +33,7 @@ const REGEX: i16 = 16;
 
 const CHECKED: &str = "strings are checked before they become state";
 
-/// A decoded record; `None` is a tombstone.
+/// A decoded record of a consumer group. A value of `None` stands for a tombstone.
 #[derive(Debug)]
 pub(crate) enum Change {
     /// The group's epoch and the hash of its topics.
@@ -47,7 +47,7 @@ pub(crate) enum Change {
 }
 
 impl Change {
-    /// Whether the record shows that its group exists.
+    /// Whether the record has a value instead of being a tombstone, and so shows that its group exists.
     pub(crate) fn has_value(&self) -> bool {
         match self {
             Change::Epoch(value) => value.is_some(),
@@ -139,7 +139,7 @@ pub(super) fn decode_current(reader: &mut Reader<'_>, version: i16) -> Result<Cu
         state: match value.state {
             0 => MemberState::Stable,
             1 => MemberState::UnrevokedPartitions,
-            // An unknown member state is also decoded as this state, so that the member is reconciled again.
+            // Decode an unknown member state as `UnreleasedPartitions`, so that the member is reconciled again.
             _ => MemberState::UnreleasedPartitions,
         },
         assigned: owned(&value.assigned_partitions),

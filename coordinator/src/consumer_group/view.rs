@@ -14,9 +14,9 @@ pub enum ConsumerGroupState {
     Empty,
     /// The target assignment is outdated.
     Assigning,
-    /// Some members do not have their target yet.
+    /// Some members do not have their target assignment yet.
     Reconciling,
-    /// Every member has its target.
+    /// Every member has its target assignment.
     Stable,
 }
 

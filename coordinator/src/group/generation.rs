@@ -26,7 +26,8 @@ impl Group {
             })
     }
 
-    /// The protocol with the most votes among those that all members support; the first voted for on a tie.
+    /// Selects the group's protocol: the one with the most votes among those that all members support. On a tie, the first
+    /// to get a vote wins.
     pub(crate) fn select_protocol(&self) -> Option<Arc<str>> {
         let mut votes: Vec<(&Arc<str>, usize)> = Vec::new();
         for member in self.members.values() {

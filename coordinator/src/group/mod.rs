@@ -82,7 +82,7 @@ pub(crate) struct Group {
     pub(crate) new_member_added: bool,
     pub(crate) join_timer: Option<JoinTimer>,
     pub(crate) sync_deadline_ms: Option<i64>,
-    /// The generation whose assignment is being appended.
+    /// The generation whose assignment is being appended to `__consumer_offsets`, if any.
     pub(crate) sync_in_flight: Option<i32>,
     /// Whether the record with a rejoined static member's new member id is being appended.
     pub(crate) replacement_in_flight: bool,

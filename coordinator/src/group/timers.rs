@@ -11,8 +11,8 @@ use super::Group;
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct JoinTimer {
     pub(crate) deadline_ms: i64,
-    /// Set during an empty group's first rebalance, which may be extended: the current delay and the time
-    /// left for further delays, in milliseconds.
+    /// Set during an empty group's first rebalance, whose wait for more members may be extended: the current delay and the
+    /// time left for further delays, in milliseconds.
     pub(crate) initial: Option<(i32, i32)>,
 }
 

@@ -23,7 +23,7 @@ pub(super) const UNKNOWN_MEMBERS_BYTES: usize = 4096;
 struct Absence {
     /// When a member last left the group.
     since_ms: i64,
-    /// The group's memory in bytes, excluding its offsets: before members left, and now.
+    /// The group's memory in bytes before its members left, excluding offsets. `current_bytes` is the same figure now.
     former_bytes: usize,
     current_bytes: usize,
 }
@@ -39,8 +39,8 @@ impl Absence {
 pub(crate) struct Absences(HashMap<Arc<str>, Absence>);
 
 impl Absences {
-    /// Starts a reservation for a group that was active for `worked_ms` and shrank from `former_bytes` to
-    /// `current_bytes` when members left.
+    /// Reserves memory so that a group's departed members can rejoin. The group was active for `worked_ms`, and shrank from
+    /// `former_bytes` to `current_bytes` when they left.
     pub(super) fn begin(
         &mut self,
         (usage, limits): (&Usage, &Limits),
@@ -98,7 +98,7 @@ impl Absences {
         }
     }
 
-    /// Frees what is reserved for members that have not come back in time.
+    /// Frees the memory reserved for departed members that have not rejoined in time.
     pub(super) fn expire(&mut self, usage: &Usage, now_ms: i64) {
         self.0.retain(|_, absence| {
             let is_kept = now_ms.saturating_sub(absence.since_ms) < ABSENCE_MS;

@@ -38,7 +38,7 @@ impl Op {
     }
 }
 
-/// What happens to a group's volatile state when the append is done, besides its [`Op`]s.
+/// What the coordinator does when an append completes, besides applying its records' changes ([`Op`]s).
 #[derive(Debug)]
 pub(crate) enum FollowUp {
     Nothing,
@@ -85,11 +85,11 @@ pub(crate) struct Replaced {
 #[derive(Debug)]
 pub(crate) struct DeleteJob {
     pub(crate) token: Option<Token>,
-    /// The result for each group, including unfinished ones, in the order of the request.
+    /// The deletion result of each group, including groups whose deletion has not finished, in the order of the request.
     pub(crate) results: Vec<(String, Result<(), GroupError>)>,
     /// The groups to delete for which some tombstones have not been submitted to the log yet.
     pub(crate) remaining: VecDeque<Arc<str>>,
-    /// Groups whose last tombstone is in the append under way.
+    /// The groups being deleted whose last tombstone is in the append that is in flight.
     pub(crate) finishing: Vec<Arc<str>>,
 }
 
@@ -176,8 +176,9 @@ impl AppendQueue {
         }
     }
 
-    /// Removes the oldest append if its result is known, or else any failed one. A failed append changes no
-    /// state, and failures must not pile up after an append that is not being replicated.
+    /// Removes and returns the oldest pending append if its result is known, or else any failed append. Failed appends may
+    /// be taken out of order because they change no state, and must not pile up while an earlier append waits for
+    /// replication.
     pub(crate) fn pop_done(&mut self) -> Option<PendingAppend> {
         let position = match self.pending.front()?.result {
             Some(_) => 0,

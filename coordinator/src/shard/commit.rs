@@ -295,7 +295,7 @@ impl Turn<'_> {
     }
 }
 
-/// How many more offsets and bytes a request may commit.
+/// How many more offsets, and bytes of memory, an OffsetCommit request may add before it reaches the coordinator's limits.
 struct Allowance {
     offsets_limit: usize,
     offsets: usize,

@@ -24,9 +24,9 @@ impl Shard {
         }
     }
 
-    /// Reports that the high watermark is not about to advance. Groups with records above it are then served
-    /// their committed offsets too, as in Kafka. Those offsets are unstable for a client that requires stable
-    /// ones.
+    /// Tells a loading shard that its partition's high watermark is not about to advance. OffsetFetch then returns the
+    /// committed offsets even of groups that have records above the high watermark, as in Kafka. Those offsets count as
+    /// unstable for a client that requires stable ones.
     pub fn replication_stalled(&mut self) {
         if let Some(tail) = &mut self.tail {
             tail.is_stalled = true;

@@ -19,7 +19,7 @@ use crate::shard::append::{DeleteJob, FollowUp, Op};
 const MAX_TOMBSTONES: usize = 4_096;
 /// The delay before a deletion resumes after it was interrupted or its append failed.
 const RESUME_DELAY_MS: i64 = 1_000;
-/// Memory counts as short for this long after [`Shard::reclaim`].
+/// How long after a call to [`Shard::reclaim`] the shard assumes that memory is still short, in milliseconds.
 const SHORTAGE_MS: i64 = 60_000;
 
 /// Tombstones for one append.
@@ -152,8 +152,8 @@ impl Shard {
             if !tombstones.push_group(group) {
                 break;
             }
-            // An earlier commit that is still in flight becomes visible when this append completes, so check
-            // the group again then.
+            // If the group to delete has an append in flight, check the group again after this batch of tombstones is
+            // written: an earlier offset commit may have become visible by then.
             if group.appends_in_flight > 0 {
                 break;
             }
@@ -277,9 +277,9 @@ impl Shard {
         self.append_tombstones(tombstones, FollowUp::Delete(job), effects);
     }
 
-    /// Deletes the offsets committed so far for these deleted topics. A loading shard whose replay is paused at the high
-    /// watermark leaves that to [`Shard::retain_topics`]. Earlier in the replay, it cannot tell whether the log has offsets
-    /// of a newer topic of the same name.
+    /// Deletes the offsets committed so far for topics that have been deleted. A shard that is still loading does not delete
+    /// them. If its replay is paused at the high watermark, [`Shard::retain_topics`] does so later. Earlier in the replay,
+    /// the shard cannot tell whether the log has offsets of a newer topic of the same name.
     pub fn topics_deleted(&mut self, now_ms: i64, topics: impl IntoIterator<Item = String>) -> Effects {
         let mut effects = Effects::default();
         let deleted_at_ms = self.usage.wall_ms(now_ms);

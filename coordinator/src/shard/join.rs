@@ -408,8 +408,8 @@ impl Turn<'_> {
         self.park_join(group, &new_id, joining.token);
         let reason = format!("static member {new_id} replaced {old_id}; client reason: {}", joining.reason);
         match group.state() {
-            // The assignment stays valid as long as the protocol does: no rebalance, but the new id must be in the log
-            // before the member learns of it.
+            // A static member's rejoin needs no rebalance while the group's protocol stays the same, because the assignment
+            // stays valid. Its new member id must still be in the log before the member receives it.
             GroupState::Stable
                 if !group.replacement_in_flight
                     && group.select_protocol().as_ref() == group.protocol_name() =>
@@ -479,7 +479,8 @@ impl Turn<'_> {
         if replaced.can_skip_assignment {
             response.skip_assignment = is_leader;
         } else {
-            // An old client that saw itself as the leader would compute an assignment that nobody takes.
+            // Name the former leader in the response. A client before JoinGroup v9 that saw itself as the leader would
+            // compute an assignment that the group ignores.
             response.leader = replaced.old_leader;
         }
         self.release_join(group, new_id, response);

@@ -217,7 +217,7 @@ impl Turn<'_> {
         let response = Reply::LeaveGroup(Ok(results));
         match append {
             Some(id) => {
-                // The response waits until the record of the empty group is in the log.
+                // Hold the LeaveGroup response until the record of the now empty group is in the log.
                 self.queue.attach_response(id, token, response);
             }
             None => self.respond_now(token, response),

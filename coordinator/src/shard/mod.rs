@@ -95,9 +95,10 @@ pub struct Shard {
     usage: Arc<Usage>,
     consumers: Option<Arc<dyn ConsumerEnvironment>>,
     phase: Phase,
-    /// Set while the shard is loading and its committed state can be read.
+    /// What a loading shard knows about the records above the high watermark. It is set only while such a shard serves reads
+    /// of its committed state.
     tail: Option<UncommittedTail>,
-    /// Groups are boxed to keep the table's empty slots small.
+    /// The shard's groups by id. They are boxed to keep the hash map's empty slots small.
     groups: HashMap<Arc<str>, Box<Group>>,
     /// The times at which groups must be checked for expired timers: one per group, no later than its earliest deadline.
     /// Heartbeats only postpone timers and leave this set unchanged.
@@ -383,7 +384,8 @@ impl Shard {
         }
     }
 
-    /// Splits the shard into its groups and the context in which they are changed.
+    /// Borrows the shard as two parts: its map of groups, and the context (time, configuration and effects) needed to change
+    /// a group.
     fn turn<'a>(
         &'a mut self,
         now_ms: i64,
@@ -529,7 +531,8 @@ impl Shard {
             let protocol = Protocol { name, metadata: Arc::from(member.subscription) };
             let id: Arc<str> = Arc::from(member.member_id);
             let instance_id: Option<Arc<str>> = member.group_instance_id.map(Arc::from);
-            // No coordinator writes a member twice; a corrupt record must not upset the counts.
+            // Skip a member that the group's record lists twice. Only a corrupt record does that, and it must not make the
+            // group's counts wrong.
             let is_known = group.has_member(&id)
                 || instance_id.as_deref().is_some_and(|instance| group.static_member_id(instance).is_some());
             if is_known {
@@ -631,7 +634,7 @@ impl Drop for Shard {
     }
 }
 
-/// Shrinks a nearly empty table, because the memory charges assume that capacity is close to length.
+/// Shrinks a nearly empty hash map, because the memory accounting assumes that a map's capacity is close to its length.
 fn shrink_if_sparse<K: Eq + Hash, V>(table: &mut HashMap<K, V>) {
     if table.capacity() > 64 && table.len() < table.capacity() / 4 {
         table.shrink_to(table.len() * 2);
@@ -661,7 +664,7 @@ fn refusal(command: Command, error: GroupError) -> Reply {
     }
 }
 
-/// The longest string that a record made of the command would hold, in bytes.
+/// The length in bytes of the longest string that this request would put into a record of `__consumer_offsets`.
 fn longest_string(command: &Command) -> usize {
     let optional = |text: &Option<String>| text.as_ref().map_or(0, String::len);
     match command {

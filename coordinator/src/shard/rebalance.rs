@@ -73,7 +73,8 @@ impl Turn<'_> {
         self.complete_join(group)
     }
 
-    /// Forms the next generation of those who have joined. Static members stay in it even if they have not.
+    /// Forms the group's next generation from the members that have rejoined. Static members stay in the group even if they
+    /// have not rejoined.
     pub(crate) fn complete_join(&mut self, group: &mut Group) -> Option<AppendId> {
         group.cancel_join_timer();
         let absent: Vec<Arc<str>> = group
@@ -86,8 +87,8 @@ impl Turn<'_> {
             self.expired(group, &id, Missed::Rejoin);
         }
         if group.member_count() > 0 && !group.elect_joined_leader() {
-            // Only static members that have not rejoined are left, so their session timeouts decide. The
-            // minimum delay prevents a busy loop in a group whose rebalance timeout is zero.
+            // Only static members that have not rejoined are left, so keep waiting until they rejoin or their sessions
+            // expire. The minimum delay prevents a busy loop in a group whose rebalance timeout is zero.
             let deadline_ms = self.after(group.rebalance_timeout_ms().max(MIN_PAUSE_MS));
             group.set_join_timer(JoinTimer { deadline_ms, initial: None });
             return None;
@@ -97,7 +98,8 @@ impl Turn<'_> {
             self.effects
                 .notices
                 .push(Notice::Empty { group_id: Arc::clone(&group.id), generation_id: group.generation });
-            // A failed append leaves the last generation in the log; its members would time out after a restart.
+            // If the append of the now empty group's record fails, the log keeps the previous generation, whose members
+            // would time out after a restart.
             let record = records::group_metadata(group, |member| Arc::clone(&member.assignment)).ok()?;
             return Some(self.append(group, vec![record], Vec::new(), FollowUp::Nothing));
         }

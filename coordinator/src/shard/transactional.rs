@@ -24,7 +24,7 @@ struct Pending {
     producer_id: i64,
     /// The pending offset; `None` once a later record has superseded it.
     value: Option<CommittedOffset>,
-    /// The log offset of the record's batch if it was replayed, else -1.
+    /// The log offset of the batch from which this pending transactional offset was replayed; -1 if it was not replayed.
     log_offset: i64,
     bytes: usize,
 }
@@ -38,10 +38,10 @@ fn pending_bytes(group: &str, topic: &str, metadata_bytes: usize) -> usize {
         + charge::block(metadata_bytes)
 }
 
-/// The pending offsets of a shard.
+/// The offsets in a shard that were committed in transactions and still wait for their producer's marker.
 #[derive(Debug, Default)]
 pub(crate) struct PendingOffsets {
-    /// The pending offsets of each key, one per producer, in log order.
+    /// The pending transactional offsets of each group, topic and partition: one per producer, in log order.
     by_key: BTreeMap<Key, Vec<Pending>>,
     by_producer: BTreeSet<(i64, Key)>,
     bytes: usize,
@@ -58,7 +58,7 @@ impl PendingOffsets {
                 .is_some_and(|(key, _)| key.0 == *group)
     }
 
-    /// A committed record overrides the pending ones before it.
+    /// Marks a partition's pending transactional offsets as superseded when a later record sets or deletes the same offset.
     pub(crate) fn supersede(&mut self, op: &Op) {
         if let Op::Offset { group, topic, partition, .. } = op
             && !self.by_key.is_empty()
@@ -87,7 +87,8 @@ impl PendingOffsets {
         self.bytes += bytes;
     }
 
-    /// The first producer from `producer_id` on that has pending offsets, with its first key.
+    /// The lowest producer id, at or above `producer_id`, that has pending transactional offsets, with the key of the first
+    /// of them.
     fn first_from(&self, producer_id: i64) -> Option<&(i64, Key)> {
         self.by_producer.range((producer_id, (Arc::default(), Arc::default(), i32::MIN))..).next()
     }
@@ -165,8 +166,8 @@ impl Shard {
         Ok(Replayed::Applied)
     }
 
-    /// Replays a producer's marker, only while loading. It ends only records before `log_offset`, so a log can be
-    /// replayed in several passes.
+    /// Replays a producer's transaction marker while the shard is loading. The marker commits or aborts only the offsets
+    /// written before `log_offset`, so a log can be replayed in several passes.
     pub fn replay_marker(&mut self, producer_id: i64, log_offset: i64, commit: bool) {
         if self.phase == Phase::Loading {
             self.release_offsets(producer_id, log_offset, commit, 0);

@@ -134,7 +134,7 @@ impl Turn<'_> {
         admitted.map_err(|limit| self.limit(group_id, Unavailable::StateBytes { limit }))
     }
 
-    /// The group's record, unless it would be larger than a batch may be.
+    /// Encodes a classic group's record, or fails if the record would exceed the batch size limit.
     pub(crate) fn group_record(
         &self,
         group: &Group,

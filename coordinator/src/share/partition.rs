@@ -27,7 +27,8 @@ const RELEASE: i8 = 2;
 const REJECT: i8 = 3;
 const RENEW: i8 = 4;
 
-/// First offset, last offset, and one acknowledge type for all offsets or one for each.
+/// An acknowledgement of a range of records: the first offset, the last offset, and either one acknowledge type for all
+/// offsets or one for each.
 pub type Acknowledgement<'a> = (i64, i64, &'a [i8]);
 
 /// A record batch that a fetch has read from the log.
@@ -83,7 +84,7 @@ impl Default for DeliverySettings {
     }
 }
 
-/// What a fetch may still acquire.
+/// The member and the remaining limits with which a share fetch acquires records.
 #[derive(Debug, Clone, Copy, Default)]
 #[non_exhaustive]
 pub struct Acquisition {
@@ -148,7 +149,7 @@ impl Run {
         matches!(self.state, State::Acquired { owner, .. } if owner == member)
     }
 
-    /// Ends a delivery with any acknowledge type but a renewal.
+    /// Ends the delivery of a range of records according to its acknowledge type, which must not be a renewal.
     fn settle(&mut self, kind: i8, settings: &DeliverySettings, version: &mut u64) {
         self.state = match kind {
             ACCEPT => State::Acknowledged,
@@ -298,7 +299,8 @@ impl SharePartition {
         let (mut acquired, mut left) = (Vec::new(), fetch.max_records);
         for FetchedBatch { first_offset: first, last_offset, is_aborted } in batches {
             let end = last_offset.saturating_add(1);
-            // Records at the start offset are acquired without asking for memory, because finishing them frees some.
+            // Acquire the records at the start offset without reserving memory, because the share partition frees memory
+            // once they are finished.
             if left <= 0 || !(from <= self.start_offset || self.may_add(0, grow)) {
                 break;
             }
@@ -405,7 +407,8 @@ impl SharePartition {
             }
         }
         if splits > 0 && !self.may_add(splits, grow) {
-            // Finishing the first records only moves the start offset, which needs no memory.
+            // An acknowledgement that finishes the share partition's first records only advances the start offset, so it
+            // needs no memory.
             let finishes =
                 |kind| matches!(kind, GAP | ACCEPT) || (kind == REJECT && !settings.has_dead_letter_topic);
             let end = spans.try_fold(start_offset, |done, (first, end, kind)| {
@@ -454,7 +457,7 @@ impl SharePartition {
         self.runs.iter().filter_map(deadline).min()
     }
 
-    /// Forgets the records that retention has deleted.
+    /// Drops the share partition's in-flight state for the records that retention has deleted.
     pub fn skip_to(&mut self, log_start_offset: i64) {
         if log_start_offset > self.start_offset {
             let deleted = self.split_at(log_start_offset);
@@ -465,7 +468,7 @@ impl SharePartition {
         }
     }
 
-    /// The first records that are due for the dead-letter topic.
+    /// The first range of records that is ready to be written to the dead-letter topic.
     pub fn next_dead_letters(&self) -> Option<StateBatch> {
         self.runs
             .iter()
@@ -514,7 +517,8 @@ impl SharePartition {
         self.is_written(self.version) && self.runs.iter().all(|run| run.is_done() || run.is_available())
     }
 
-    /// The update that brings the share coordinator to [`SharePartition::version`], without its epochs.
+    /// The state update that the share coordinator needs in order to have all changes up to [`SharePartition::version`];
+    /// `None` if it has them. The update's epochs are not filled in.
     pub fn unwritten(&self) -> Option<ShareState> {
         (!self.is_written(self.version)).then(|| {
             let done: i64 = self.runs.iter().filter(|run| run.is_done()).map(Run::len).sum();

@@ -56,11 +56,12 @@ pub struct ShareEffects {
 struct Entry {
     state: ShareState,
     snapshot_epoch: i32,
-    /// The offset of the key's latest snapshot. The key needs no earlier record.
+    /// The log offset of this share partition's latest snapshot record. Its earlier records are no longer needed.
     snapshot_offset: i64,
     updates: u32,
     needs_snapshot: bool,
-    /// The start offset of the last initialization. The log does not have it, so it is `None` after a replay.
+    /// The start offset with which this share partition was last initialized. It is not stored in the log, so it is `None`
+    /// after a replay.
     initial_offset: Option<i64>,
 }
 
@@ -100,7 +101,7 @@ pub struct ShareShard {
     entries: BTreeMap<ShareKey, Box<Entry>>,
     pending: BTreeMap<AppendId, Box<Pending>>,
     next_append: u64,
-    /// The offset of the last committed batch.
+    /// The offset of the last committed batch in this shard's partition of `__share_group_state`.
     last_offset: i64,
     /// Whether any command has written a record since the last periodic snapshot pass began.
     has_grown: bool,
@@ -202,7 +203,7 @@ impl ShareShard {
                 self.append(key, (records::tombstone(key), false), Some((token, reply)), effects);
                 return Ok(());
             }
-            // A repeated request must not reset a partition that is in use by now.
+            // Do not reset the share partition for a repeated initialization request, because it may be in use by now.
             (&StateCommand::Initialize(epoch, offset), Some(known))
                 if entry.is_some_and(|entry| entry.is_initialized_with(epoch, offset)) =>
             {
@@ -226,7 +227,8 @@ impl ShareShard {
                 if sent.state_epoch > known.state_epoch {
                     return Err(ErrorCode::FENCED_STATE_EPOCH);
                 }
-                // An update that was overtaken must not move the start offset or the count of finished records back.
+                // An update that arrives after a newer one must not lower the share partition's start offset or its count of
+                // finished records.
                 let progress = |it: &ShareState| (it.start_offset, it.delivery_complete_count);
                 let newer = if progress(sent) < progress(known) { known } else { sent };
                 let batches = combine(&sent.batches, newer.start_offset);
@@ -285,7 +287,8 @@ impl ShareShard {
         self.refusal.is_none().then_some(self.next_tick_ms)
     }
 
-    /// One step of the maintenance pass, which deletes the keys of deleted topics and writes a snapshot of the others.
+    /// Runs one step of the share coordinator's periodic maintenance, which deletes the state of deleted topics and writes
+    /// snapshots of the other share partitions.
     pub fn tick(&mut self, now_ms: i64, topic_exists: impl Fn(Uuid) -> bool) -> ShareEffects {
         let mut effects = ShareEffects::default();
         if !self.is_in_pass && std::mem::take(&mut self.has_grown) {
@@ -402,7 +405,7 @@ impl Entry {
     }
 }
 
-/// Checks that neither epoch is fenced. An epoch of -1 skips its check.
+/// Checks that a request's leader epoch and state epoch are not below the stored ones. An epoch of -1 skips its check.
 fn check_epochs(known: &ShareState, leader_epoch: i32, state_epoch: i32) -> Result<(), ErrorCode> {
     if leader_epoch != -1 && leader_epoch < known.leader_epoch {
         Err(ErrorCode::FENCED_LEADER_EPOCH)

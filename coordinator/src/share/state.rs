@@ -19,7 +19,7 @@ pub struct ShareKey {
 }
 
 impl ShareKey {
-    /// The key of a group's partition.
+    /// Creates the key that identifies a share partition by group, topic id and partition index.
     pub fn new(group_id: &Arc<str>, (topic_id, partition): (Uuid, i32)) -> Self {
         ShareKey { group_id: Arc::clone(group_id), topic_id, partition }
     }
@@ -66,7 +66,7 @@ pub struct StateBatch {
     pub delivery_count: i16,
 }
 
-/// Implements conversions for the structs in which Kafka's messages repeat the same four fields.
+/// Implements conversions between `StateBatch` and the structs of Kafka's messages that have the same four fields.
 macro_rules! convert_batches {
     ($($message:ident),*) => {$(
         impl From<&weir_protocol::messages::$message> for StateBatch {
@@ -114,8 +114,8 @@ impl Default for ShareState {
     }
 }
 
-/// Sorted, disjoint batches from `start_offset` on. Where inputs overlap, the higher delivery count wins, and then the
-/// higher state, so the order of updates does not matter. Input is untrusted.
+/// Merges state batches into sorted, disjoint ones from `start_offset` on. Where they overlap, the higher delivery count
+/// wins, and then the higher delivery state, so the order of updates does not matter. Input is untrusted.
 pub(super) fn combine<'a>(
     batches: impl IntoIterator<Item = &'a StateBatch>,
     start_offset: i64,

@@ -56,10 +56,11 @@ impl IdleIds {
 /// How many evicted ids a shard remembers.
 pub(super) const REMEMBERED_IDS: usize = 64;
 
-/// The last owners of the most recently evicted ids that may have fenced a producer. Its size is fixed.
+/// A fixed-size list of the most recently evicted transactional ids that may have fenced a producer, each with its last
+/// producer id and epoch.
 ///
-/// InitProducerId for an unknown id accepts any former producer id, as in Kafka. A fenced producer could use that to
-/// come back, so a remembered id accepts only its owner until it would have expired.
+/// As in Kafka, InitProducerId for an unknown transactional id accepts any former producer id. A fenced producer could use
+/// that to come back after an eviction, so an id in this list accepts only its last producer until it would have expired.
 #[derive(Debug)]
 pub(super) struct EvictedFences {
     owners: [Option<Owner>; REMEMBERED_IDS],
@@ -100,8 +101,8 @@ impl EvictedFences {
         }
     }
 
-    /// Whether `producer` was fenced before the id was evicted. An id whose last update is at or before
-    /// `expired_ms` has expired.
+    /// Whether `producer` had been fenced from the transactional id before that id was evicted. An id whose last update is
+    /// at or before `expired_ms` has expired, and fences no producer.
     pub(super) fn has_fenced(&self, id: &str, producer: Producer, expired_ms: i64) -> bool {
         let id_hash = hash(id);
         self.owners.iter().flatten().find(|it| it.id_hash == id_hash).is_some_and(|it| {
@@ -136,8 +137,9 @@ pub(crate) fn stored_id(key: &[u8], value: Option<&[u8]>) -> Result<Option<(usiz
 }
 
 impl TransactionShard {
-    /// The ids that may be evicted, oldest first: each one's last update on the wall clock, and its bytes.
-    /// With `takes_recent` they include the single-use ids that were used within `transaction.max.timeout.ms`.
+    /// The transactional ids that may be evicted, oldest first, each as the wall clock time of its last update and its
+    /// memory in bytes. With `takes_recent`, this includes ids that were used within `transaction.max.timeout.ms`, if they
+    /// have had only one InitProducerId and at most one transaction.
     pub fn evictable(&self, now_ms: i64, takes_recent: bool) -> impl Iterator<Item = (i64, usize)> {
         self.oldest(now_ms, takes_recent).map(|(update_ms, id)| (*update_ms, idle_bytes(id)))
     }
@@ -153,8 +155,8 @@ impl TransactionShard {
         effects
     }
 
-    /// Drops the first `count` ids of [`Self::evictable`] at once, for a shard that cannot write. They stay in the log,
-    /// and a later load with more memory has them again.
+    /// Removes the first `count` transactional ids of [`Self::evictable`] from memory at once, for a shard that cannot write
+    /// tombstones. They stay in the log, so a later load with more memory restores them.
     pub fn drop_idle(&mut self, now_ms: i64, takes_recent: bool, count: usize) {
         for _ in 0..count {
             let Some((_, id)) = self.oldest(now_ms, takes_recent).next().cloned() else { return };

@@ -40,7 +40,8 @@ impl TransactionShard {
         self.unfinished.range::<str, _>((from, Bound::Unbounded)).next().cloned()
     }
 
-    /// The markers that the id waits for, unless they are being written. Report with [`Self::markers_done`].
+    /// Takes the transaction markers that a transactional id still needs, unless they are already being written. The caller
+    /// writes them and reports the result with [`Self::markers_done`].
     pub fn take_markers(&mut self, id: &str) -> Option<Markers> {
         self.check_current(id).ok()?;
         let is_loading = self.is_loading();
@@ -68,7 +69,7 @@ impl TransactionShard {
         waiting.map(|it| self.usage.wall_ms(now_ms).saturating_sub(it.update_ms)).max()
     }
 
-    /// Whether the id's markers or its next state are being written.
+    /// Whether a transactional id's markers, or the record of its next state, are being written.
     pub fn is_writing(&self, id: &str) -> bool {
         self.entries.get(id).is_some_and(|entry| entry.is_delivering || entry.is_appending)
     }

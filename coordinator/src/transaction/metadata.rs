@@ -85,11 +85,11 @@ pub struct TransactionMetadata {
     /// The partitions of the transaction that have no marker yet.
     pub partitions: Arc<Partitions>,
     pub(super) update_ms: i64,
-    /// The producer id before its epochs were exhausted, or -1.
+    /// The producer id that this transactional id used before that id ran out of epochs, or -1.
     pub(super) previous_producer_id: i64,
-    /// The producer id to use after this transaction if the epochs are exhausted, or -1.
+    /// The producer id to use after the current transaction if the present one has run out of epochs, or -1.
     pub(super) next_producer_id: i64,
-    /// The epoch from which a retried InitProducerId may continue, or -1. Not stored.
+    /// The producer epoch that a retried InitProducerId may still send, or -1. It is not stored in the log.
     pub(super) last_epoch: i16,
     pub(super) client_version: i16,
 }
@@ -110,7 +110,8 @@ impl TransactionMetadata {
         }
     }
 
-    /// Whether the epochs are exhausted. The last epoch is kept for fencing, and never given to a client.
+    /// Whether the producer id has run out of epochs. The highest epoch is reserved for fencing, and never given to a
+    /// client.
     pub(super) fn is_exhausted(&self) -> bool {
         self.producer.epoch >= i16::MAX - 1
     }
@@ -184,7 +185,8 @@ pub(super) fn decode_key(key: &[u8]) -> Result<Option<String>, ReplayError> {
     Ok(Some(TransactionLogKey::decode(&mut reader, 0).map_err(malformed)?.transactional_id))
 }
 
-/// The state in a value; `None` if the id has expired. Input is untrusted.
+/// Decodes a transactional id's state from the value of a `__transaction_state` record; `None` if the id has expired. Input
+/// is untrusted.
 pub(super) fn decode_value(value: &[u8]) -> Result<Option<TransactionMetadata>, ReplayError> {
     let what = TransactionLogValue::NAME;
     let malformed = |reason: String| ReplayError::Malformed { what, reason };

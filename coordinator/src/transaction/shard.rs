@@ -53,7 +53,8 @@ pub(super) struct Entry {
     pub(super) is_delivering: bool,
     /// Whether the last attempt to write the transaction's markers left some partitions without one.
     pub(super) is_retrying: bool,
-    /// Markers that must be written before the id is used again.
+    /// Transaction markers that repair a disagreement between the coordinator's log and the partitions. They must be written
+    /// before the transactional id is used again.
     pub(super) repairs: Vec<Markers>,
     charged_bytes: usize,
 }
@@ -85,7 +86,7 @@ struct PendingAppend {
     changes: Vec<Change>,
     response: Option<(Token, TransactionReply)>,
     bytes: usize,
-    /// The memory of the ids that this append evicts.
+    /// The memory in bytes of the transactional ids that this append's tombstones evict.
     evicted_bytes: usize,
 }
 
@@ -94,9 +95,10 @@ struct PendingAppend {
 pub struct TransactionShard {
     pub(super) config: Arc<TransactionConfig>,
     pub(super) usage: Arc<Usage>,
-    /// Why requests are refused, unless the shard is active.
+    /// The error with which all requests are refused while the shard is not serving; `None` while it is.
     unavailable: Option<ErrorCode>,
-    /// Set while the shard is loading and its committed state can be read.
+    /// The transactional ids that have records above the high watermark. It is set only while a loading shard serves reads
+    /// of its committed state.
     uncommitted: Option<UncommittedIds>,
     transaction_version: i16,
     pub(super) entries: BTreeMap<Arc<str>, Box<Entry>>,
@@ -151,7 +153,7 @@ impl TransactionShard {
         let Some(id) = decode_key(key)? else { return Ok(false) };
         let metadata = value.map(decode_value).transpose()?.flatten();
         let id = self.intern(&id);
-        // A tombstone does not record whether its id was evicted.
+        // A tombstone does not record whether its transactional id was evicted or had expired.
         self.set_metadata(&id, metadata, true);
         self.settle(&id);
         let admitted = self.usage.admit(0, usize::MAX, Growth::Replay);
@@ -184,7 +186,8 @@ impl TransactionShard {
                 }
             }
             self.next_timeout_check_ms = now_ms;
-            // Check at once, or a broker that restarts more often than the interval would never expire an id.
+            // Check for expired transactional ids right after loading. Otherwise a broker that restarts more often than the
+            // check interval would never expire one.
             self.next_expiration_check_ms = now_ms;
         }
         TransactionEffects { has_markers: !self.unfinished.is_empty(), ..TransactionEffects::default() }
@@ -453,7 +456,8 @@ impl TransactionShard {
         Ok(self.committed())
     }
 
-    /// For metrics: as [`Self::list`], but also during a pause of the replay, when acknowledged changes may be missing.
+    /// Lists the transactional ids with their committed state, for metrics. Unlike [`Self::list`], it also works while the
+    /// replay is paused at the high watermark, when acknowledged changes may be missing.
     pub fn committed(&self) -> impl Iterator<Item = (&str, &TransactionMetadata)> {
         let is_readable = self.uncommitted.is_some() || self.unavailable.is_none();
         let entries = self.entries.iter().take_while(move |_| is_readable);
@@ -473,7 +477,8 @@ impl TransactionShard {
         self.unavailable == Some(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS)
     }
 
-    /// Checks that no record of the id is still to be replayed.
+    /// Checks that a transactional id's state is up to date: the shard is serving, or has no record of that id left to
+    /// replay.
     pub(super) fn check_current(&self, id: &str) -> Result<(), ErrorCode> {
         if self.uncommitted.as_ref().is_some_and(|ids| !ids.contains(id)) {
             Ok(())

@@ -9,16 +9,16 @@ use super::TransactionState::{CompleteAbort, CompleteCommit, Ongoing, PrepareAbo
 use super::metadata::EPOCH_BUMP_VERSION;
 use super::{Partitions, Producer, TransactionMetadata, TransactionReply};
 
-/// The state to write, and the response once it is committed.
+/// A transactional id's next state to write to the log, and the response to send once that record is committed.
 pub(super) type Transition = (TransactionMetadata, TransactionReply);
-/// A transition, or as `Err` a response that needs no record.
+/// The outcome of a transaction request: a state change to write, or as `Err` a response that needs no record.
 pub(super) type Decision = Result<Transition, TransactionReply>;
 
 const FENCED: TransactionReply = TransactionReply::Refused(ErrorCode::PRODUCER_FENCED);
 const BUSY: TransactionReply = TransactionReply::Refused(ErrorCode::CONCURRENT_TRANSACTIONS);
 const INVALID_STATE: TransactionReply = TransactionReply::Refused(ErrorCode::INVALID_TXN_STATE);
 
-/// What a decision depends on besides the state and the command.
+/// The inputs of a state transition besides the request and the transactional id's current state.
 #[derive(Clone, Copy)]
 pub(super) struct Context {
     pub(super) wall_ms: i64,
@@ -41,7 +41,7 @@ fn client_version(bumps_epoch: bool) -> i16 {
     if bumps_epoch { EPOCH_BUMP_VERSION } else { 0 }
 }
 
-/// InitProducerId for an unknown id.
+/// Handles InitProducerId for an unknown transactional id.
 pub(super) fn create(timeout_ms: i32, context: Context) -> Decision {
     done(TransactionMetadata::new(context.new_producer()?, timeout_ms, context.wall_ms))
 }
@@ -75,7 +75,8 @@ impl TransactionMetadata {
         done(Self { previous_producer_id, last_epoch, ..Self::new(producer, timeout_ms, context.wall_ms) })
     }
 
-    /// Whether `producer` is the one whose exhausted epoch just led to the current producer id.
+    /// Whether `producer` is the previous producer id at its last epoch, which has just been replaced because it ran out of
+    /// epochs.
     fn is_before_rotation(&self, producer: Producer) -> bool {
         producer.id == self.previous_producer_id && producer.epoch == i16::MAX - 1 && self.producer.epoch == 0
     }
@@ -83,7 +84,8 @@ impl TransactionMetadata {
     /// Checks that `producer` may write to or extend the transaction now.
     pub(super) fn check_writer(&self, producer: Producer) -> Result<(), ErrorCode> {
         if producer.id != self.producer.id {
-            // With exhausted epochs, the client has its next id before the transaction is complete.
+            // When a producer id runs out of epochs, the client receives its next producer id before the transaction is
+            // complete, and must retry if it uses that id too early.
             let is_early = self.state.is_prepared() && producer == self.next_producer();
             Err(if is_early {
                 ErrorCode::CONCURRENT_TRANSACTIONS
@@ -151,7 +153,8 @@ impl TransactionMetadata {
             });
         }
         self.check_writer(producer).map_err(TransactionReply::Refused)?;
-        // A client may abort without knowing whether its first batch arrived.
+        // Accept an abort although no transaction is open, because a client may abort without knowing whether its first
+        // batch arrived.
         if commit && self.state != Ongoing {
             return Err(INVALID_STATE);
         }

@@ -174,7 +174,7 @@ impl<'a> TypedRecord<'a> {
         self.value.is_none() && matches!(self.key_type, share::EPOCH | streams::EPOCH)
     }
 
-    /// Replays a record of a member, or the target epoch.
+    /// Replays a record of a share or streams group that holds a member's state or the epoch of the target assignment.
     fn replay_into<P: GroupProtocol>(&self, roster: &mut Roster<P>) -> Result<(), ReplayError> {
         if self.key_type == P::TARGET_EPOCH {
             let value = read(self.value, TargetEpochValue::NAME, TargetEpochValue::decode)?;

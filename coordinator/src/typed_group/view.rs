@@ -13,7 +13,7 @@ use crate::error::GroupError;
 pub struct TypedGroupView<'a>(pub(crate) &'a TypedGroup);
 
 impl Kind {
-    /// The error for a group of another type.
+    /// The GROUP_ID_NOT_FOUND error for a request that expects this group type but names a group of another type.
     pub(crate) fn mismatch(self, group_id: &str) -> ConsumerError {
         ConsumerError::not_found(format!("Group {group_id} is not a {} group.", self.name()))
     }
@@ -54,7 +54,8 @@ impl<'a> TypedGroupView<'a> {
         self.0.member_count()
     }
 
-    /// An upper bound of the memory of a description, a heartbeat response or the missing topics.
+    /// An upper bound of the memory in bytes needed to build this group's description, a heartbeat response, or its list of
+    /// missing internal topics.
     pub fn response_bytes(&self) -> usize {
         match self.0 {
             TypedGroup::Share(group) => group.description_bytes(),

@@ -1,4 +1,4 @@
-//! Every fuzz entry on its committed corpus and on seeded mutations of it.
+//! Runs every fuzz target on its committed corpus and on seeded mutations of that corpus.
 
 use weir_coordinator::fuzz::{fuzz_replay, fuzz_subscription, fuzz_topic_pattern};
 use weir_testkit::{corpus, fuzz};

@@ -181,7 +181,8 @@ impl Broker {
         }
     }
 
-    /// Joins as a consumer without an id of its own: the hand-shake of KIP-394 and the second request, which may wait.
+    /// Joins a group as a new consumer: a first JoinGroup obtains a member id (KIP-394), and a second one, which may wait,
+    /// joins with it.
     pub(crate) fn join_new(&mut self, group: &str) -> (String, Token) {
         let request = self.join_request(group, "");
         self.join_new_with(request)
@@ -373,7 +374,7 @@ impl Broker {
         self.complete(group, &joins)
     }
 
-    /// Every joined member syncs, the leader with an assignment for all.
+    /// Sends SyncGroup for every member that has joined. The leader's request has an assignment for all members.
     pub(crate) fn complete(&mut self, group: &str, joins: &[(String, Token)]) -> Vec<String> {
         let reply = self.joined(joins[0].1);
         assert_eq!(reply.error, None);

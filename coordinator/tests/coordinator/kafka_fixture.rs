@@ -93,7 +93,7 @@ fn every_member_is_the_one_that_kafka_showed_with_its_assignment() {
     assert_eq!((seen, described.members.len()), (2, 2));
 }
 
-/// `topic:p,p` of an assignment of one topic, as the command prints it.
+/// Formats an assignment of one topic as `topic:p,p`, the way Kafka's `ConsumerGroupCommand` prints it.
 fn assigned(bytes: &[u8]) -> String {
     let number = |at: usize, width: usize| {
         bytes[at..at + width].iter().fold(0usize, |number, byte| number << 8 | usize::from(*byte))

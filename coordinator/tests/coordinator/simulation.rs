@@ -44,7 +44,7 @@ struct Client {
     /// When the simulated client sent the request for whose response it is waiting.
     since_ms: i64,
     last_heartbeat_ms: i64,
-    /// A client that hangs sends nothing.
+    /// Whether the simulated client hangs, and so sends no requests.
     hangs: bool,
 }
 
@@ -55,7 +55,7 @@ struct World {
     /// The leader's member id, by group, incarnation of the group and generation.
     leaders: BTreeMap<(&'static str, u32, i32), String>,
     incarnations: BTreeMap<&'static str, u32>,
-    /// Acknowledged offsets: what may not be lost.
+    /// The offsets whose commits were acknowledged, and which therefore must not be lost.
     acknowledged: BTreeMap<(&'static str, &'static str), i64>,
     issued: i64,
     /// Commits without a response: (group, topic, offset).
@@ -327,7 +327,8 @@ impl World {
                 client.phase = Phase::Outside;
             }
         }
-        // A generation that was formed but not written is formed anew, perhaps with another leader.
+        // After a crash, a generation that was formed but not written to the log is formed again, perhaps with another
+        // leader.
         for group in GROUPS {
             *self.incarnations.entry(group).or_default() += 1;
         }

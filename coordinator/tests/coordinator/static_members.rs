@@ -1,4 +1,5 @@
-//! Static members (KIP-345, KIP-814): who restarts with its `group.instance.id` keeps its work, and nobody else gets it.
+//! Static members (KIP-345, KIP-814): a member that restarts with the same `group.instance.id` keeps its assignment, and no
+//! other member gets it.
 
 use weir_coordinator::{AppendError, Command, GroupError, JoinGroup, Unavailable};
 
@@ -131,7 +132,8 @@ fn a_static_member_that_restarts_during_a_rebalance_fences_the_waiting_request_o
     let other = broker.join_static("g", &two, "two");
     assert_eq!((broker.joined(new_joins).generation_id, broker.joined(other).generation_id), (2, 2));
 
-    // While the assignment is awaited, the leader may be assigning to the old id: everybody joins again.
+    // A static member that rejoins while the group waits for its assignment causes a rebalance, because the leader may be
+    // assigning to its old member id.
     let waiting = broker.joined(other).member_id.to_string();
     let follower = if *broker.joined(other).leader == *waiting {
         (broker.joined(new_joins).member_id.to_string(), "one")

@@ -366,7 +366,8 @@ fn a_rolling_restart_ends_with_every_task_at_its_state() {
     }
 }
 
-/// A thread acts on a response at any time before its next one, and does not repeat tasks that it has reported.
+/// A simulated stream thread applies a heartbeat response at any time before the next response, and does not report
+/// unchanged tasks again.
 #[test]
 fn slow_threads_never_share_a_task_or_its_state_directory() {
     let mut rng = weir_testkit::rng();

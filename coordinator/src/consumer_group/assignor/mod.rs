@@ -46,7 +46,7 @@ impl Assignor {
     }
 }
 
-/// The partitions of one member: positions in [`Input::topics`] and partition indexes.
+/// The partitions assigned to one member, each as its topic's position in [`Input::topics`] and its partition index.
 type Share = Vec<(usize, i32)>;
 
 #[derive(Debug)]
@@ -57,7 +57,7 @@ struct Topic {
     classes: Vec<usize>,
 }
 
-/// The members of a group in classes of equal subscriptions.
+/// The members of a consumer group, grouped so that those with equal subscriptions are handled together.
 pub(crate) struct Subscriptions<'a> {
     /// Each member with the index of its subscription among the group's distinct subscriptions.
     members: Vec<(&'a Member, usize)>,
@@ -108,7 +108,7 @@ impl<'a> Subscriptions<'a> {
     }
 }
 
-/// What an assignor works on.
+/// The input of a server-side assignor: a group's members and their subscribed topics.
 pub(crate) struct Input<'a> {
     /// Each member with the index of its subscription among the group's distinct subscriptions.
     members: Vec<(&'a Member, usize)>,

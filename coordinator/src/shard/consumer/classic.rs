@@ -247,7 +247,8 @@ fn identify<'a>(
     if *member.id == *id { Ok(member) } else { Err(GroupError::FencedInstanceId) }
 }
 
-/// A classic member whose epoch is `generation`, and the protocol that it was given.
+/// Looks up a classic-protocol member of a consumer group, checks that its epoch equals `generation`, and returns it with
+/// the protocol that it uses.
 fn in_generation<'a>(
     consumer: &'a ConsumerGroup,
     id: &str,

@@ -43,8 +43,9 @@ impl Shard {
         (request.member_epoch >= JOIN_EPOCH && !regex.is_empty() && !is_known).then_some(regex)
     }
 
-    /// Handles a heartbeat. The outcome may be sent once `token` gets [`Reply::Heartbeat`] without an error, in the effects of
-    /// this call or of a later one; an error in that response replaces the outcome.
+    /// Handles a ConsumerGroupHeartbeat. The broker may send the returned outcome only once `token` gets
+    /// [`Reply::Heartbeat`] without an error, in the effects of this call or of a later one. If that response has an error,
+    /// the broker sends the error instead.
     pub fn consumer_heartbeat(
         &mut self,
         now_ms: i64,
@@ -258,7 +259,7 @@ fn identify<'a>(consumer: &'a ConsumerGroup, request: &Request) -> Result<&'a Me
     }
 }
 
-/// The id of a member that joins, and of the static member that it replaces.
+/// Returns the id of a joining member, and the id of the static member that it replaces, if any.
 fn resolve_joining_member(
     consumer: &ConsumerGroup,
     heartbeat: &ConsumerHeartbeat,
@@ -290,7 +291,8 @@ fn resolve_joining_member(
     }
 }
 
-/// The previous epoch is accepted from a member that missed a response, if it owns nothing but what it is assigned.
+/// Checks the member epoch in a heartbeat. A member that missed a response may send its previous epoch, if it reports owning
+/// only partitions that are assigned to it.
 fn check_epoch(member: &Member, epoch: i32, reported: Option<&Assignment>) -> Result<(), ConsumerError> {
     let current = &member.current;
     let is_within = |reported: &Assignment| reported.iter().all(|it| current.assigned.partitions.has(it));

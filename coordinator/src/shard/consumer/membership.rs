@@ -78,7 +78,7 @@ impl<'a> Turn<'a> {
         let before = consumer.member(replaces.as_ref().unwrap_or(&id)).map(|member| &member.metadata);
         let is_new = before.is_none();
         let is_resubscribed = before.is_none_or(|before| !before.has_same_subscription(&metadata));
-        // A static member may come back under the id of another member, which then is gone.
+        // A static member may rejoin with a member id that another member holds. That other member is then removed.
         let displaces =
             replaces.as_ref().is_some_and(|old_id| *old_id != id) && consumer.member(&id).is_some();
         let changes_assignor = before.is_some_and(|before| before.assignor != metadata.assignor);

@@ -46,7 +46,7 @@ impl Shard {
         }
     }
 
-    /// The group, if it is a consumer group and the shard is serving.
+    /// Looks up a consumer group. Returns `None` if there is no such consumer group or the shard is not serving requests.
     pub fn find_consumer_group(&self, group_id: &str) -> Option<ConsumerGroupView<'_>> {
         let group = self.groups.get(group_id)?.consumer.as_deref().filter(|_| self.is_active())?;
         Some(ConsumerGroupView { group })
@@ -111,7 +111,7 @@ impl Shard {
     }
 }
 
-/// Refuses a change while the group is being deleted or earlier records cannot be written.
+/// Refuses a change to a group that is being deleted, or whose earlier records cannot be written to the log.
 pub(super) fn check_writable(group: &Group) -> Result<(), GroupError> {
     if group.is_in(GroupState::Dead) {
         return Err(GroupError::unavailable(Unavailable::GroupIsBeingDeleted));
@@ -170,8 +170,7 @@ impl<'a> Turn<'a> {
         }
     }
 
-    /// Publishes the group's changes, and responds once the log has every record that the response may depend
-    /// on.
+    /// Queues the group's changes for the log, and sends the response once the log has every record that it may depend on.
     pub(super) fn respond(&mut self, group: &mut Group, token: Token, response: Reply) {
         self.publish(group);
         match &mut group.outbox {

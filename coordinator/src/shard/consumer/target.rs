@@ -33,7 +33,7 @@ impl<'a> Turn<'a> {
         Ok(Scratch { usage: self.usage, bytes })
     }
 
-    /// Refuses a record that no batch could hold.
+    /// Refuses a record that is larger than one batch of `__consumer_offsets` may be.
     pub(in crate::shard) fn check_record_size(&self, size_bytes: usize) -> Result<(), GroupError> {
         let limit_bytes = self.config.max_append_bytes;
         if size_bytes > limit_bytes {

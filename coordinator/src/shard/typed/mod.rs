@@ -38,7 +38,7 @@ impl Shard {
         groups.filter_map(|group| group.typed.as_deref()).map(TypedGroupView)
     }
 
-    /// The group, if it is a share or streams group and the shard is serving.
+    /// Looks up a share or streams group. Returns `None` if there is no such group or the shard is not serving requests.
     pub fn find_typed_group(&self, group_id: &str) -> Option<TypedGroupView<'_>> {
         self.groups.get(group_id)?.typed.as_deref().filter(|_| self.is_active()).map(TypedGroupView)
     }
@@ -123,7 +123,8 @@ impl Shard {
         Some(command)
     }
 
-    /// Runs a request. `token` gets a [`Reply::Heartbeat`] once the log has what the result depends on.
+    /// Runs a request against a share or streams group. `token` gets a [`Reply::Heartbeat`] once the log has every record
+    /// that the result depends on.
     fn change_typed<R>(
         &mut self,
         (now_ms, token): (i64, Token),
@@ -222,8 +223,8 @@ impl Turn<'_> {
         expired.iter().for_each(|(id, missed)| self.expired(group, id, *missed));
     }
 
-    /// Checks the limits for a member whose previous state is `before`, and returns the memory that the
-    /// change takes.
+    /// Checks the coordinator's limits for a member that joins or changes its metadata, and returns the memory in bytes that
+    /// the change needs. `before` is the member's previous state, if any.
     fn typed_member_bytes<P: GroupProtocol>(
         &mut self,
         roster: &Roster<P>,

@@ -70,7 +70,8 @@ impl Shard {
         self.change_share((now_ms, token), to, |mut share| share.heartbeat(request, client))
     }
 
-    /// Begins AlterShareGroupOffsets, which creates the group if necessary. It ends like an initialization.
+    /// Begins AlterShareGroupOffsets, creating the share group if necessary. The broker completes it in the same way as an
+    /// initialization of share state.
     pub fn reset_share_state(
         &mut self,
         now_ms: i64,
@@ -104,8 +105,8 @@ impl Shard {
         })
     }
 
-    /// Begins to delete the state of the selected topics. The broker deletes that of the returned partitions and calls
-    /// [`Shard::share_state_deleted`].
+    /// Begins to delete a share group's state for the selected topics. The broker then deletes the state of the returned
+    /// partitions in the share coordinator, and calls [`Shard::share_state_deleted`].
     pub fn delete_share_state(
         &mut self,
         now_ms: i64,
@@ -221,7 +222,7 @@ impl ShareTurn<'_, '_> {
         Ok((reply, change))
     }
 
-    /// Gives the member its target, and returns whether its partitions have changed.
+    /// Gives a share group member its target assignment, and returns whether its partitions have changed.
     fn reconcile(&mut self, id: &str, is_resubscribed: bool) -> Result<bool, ConsumerError> {
         let roster = &mut self.group.roster;
         let (member, epoch) = (roster.member(id)?, roster.assignment_epoch);

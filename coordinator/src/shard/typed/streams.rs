@@ -120,7 +120,8 @@ fn validate(request: &Request) -> Result<(), ConsumerError> {
 }
 
 impl Heartbeat<'_, '_> {
-    /// The id under which the group knows the sender: for a static member that joins, that of its predecessor.
+    /// The member id under which the group knows the heartbeat's sender. For a static member that rejoins, it is the id of
+    /// the member that it replaces.
     fn identify(&self) -> Result<Arc<str>, ConsumerError> {
         let (id, joins) = (self.request.member_id.as_str(), self.request.member_epoch == JOIN_EPOCH);
         let Some(instance_id) = &self.request.instance_id else {
@@ -234,7 +235,7 @@ impl Heartbeat<'_, '_> {
             .is_some_and(|it| !it.current.assigned.0.keys().eq(reported.0.keys()))
     }
 
-    /// The request's topology, if it is the group's first.
+    /// Returns the topology in the heartbeat request if the group has no topology yet.
     fn new_topology(&self) -> Result<Option<Topology>, ConsumerError> {
         let Some(sent) = &self.request.topology else { return Ok(None) };
         // Copy the topology by encoding and decoding it, so that its accounted memory is the same as after a replay.
@@ -255,7 +256,8 @@ impl Heartbeat<'_, '_> {
         }
     }
 
-    /// A reported task must exist, unless the group has given it to the member.
+    /// Checks the tasks that a member reports: each must exist in the topology, unless the group has assigned it to that
+    /// member.
     fn check_tasks(&self, reported: Option<&Tasks>) -> Result<(), ConsumerError> {
         let (Some(topology), Some(reported), true) = (&self.group.topology, reported, self.group.is_ready())
         else {
@@ -303,7 +305,7 @@ impl Heartbeat<'_, '_> {
         needs_assignment
     }
 
-    /// Updates the target assignment. A step for which there is no memory is left to a later heartbeat.
+    /// Updates the streams group's target assignment. A step for which there is no memory is left to a later heartbeat.
     fn update_target(&mut self, mut needs_assignment: bool) -> Result<(), GroupError> {
         let (group, now_ms) = (&mut *self.group, self.turn.now_ms);
         if group.roster.topics_version != Some(self.topics.version())

@@ -115,7 +115,8 @@ impl StatePartitions {
         self.first_counts.iter().find(|(id, _)| *id == topic_id).map(|(_, count)| *count)
     }
 
-    /// Notes the partition count of each topic in `missing` that is new to the group.
+    /// Remembers the current partition count of each topic that is new to the share group. `missing` holds the partitions
+    /// that have no share state yet.
     pub(crate) fn count_new_topics(&mut self, missing: &Assignment, topics: &dyn TopicCatalog) {
         for (id, _) in missing.by_topic() {
             if self.first_count(id).is_none() && !has_topic(&self.initialized, id) {
@@ -133,7 +134,7 @@ impl StatePartitions {
         added.collect()
     }
 
-    /// The memory needed to build and queue the record of these partitions.
+    /// The memory in bytes needed to build and queue the record that lists a share group's partitions with share state.
     pub(crate) fn record_charge_bytes(&self) -> usize {
         self.charge_bytes()
             + 2 * NAMED_TOPIC_BYTES * self.topic_ids().count()
@@ -184,7 +185,8 @@ pub(crate) struct ShareGroup {
     pub(crate) partitions: StatePartitions,
     /// Whether some subscribed partition is not initialized.
     pub(crate) lacks_state: bool,
-    /// Until this time a [`StateChange`] may be in progress, and no other one may overtake it.
+    /// The time until which the broker may still be initializing or deleting share state for this group. No other
+    /// [`StateChange`] may overtake that one.
     pub(crate) busy_until_ms: i64,
     metadata_hash: i64,
 }
@@ -245,7 +247,8 @@ impl ShareGroup {
         known.into_iter().flat_map(|(id, count)| (0..count).map(move |index| (id, index)))
     }
 
-    /// Compares the group with the topics, and returns whether the assignable partitions have changed.
+    /// Checks the share group's subscriptions against the cluster's current topics, and returns whether the partitions that
+    /// can be assigned have changed.
     pub(crate) fn refresh(&mut self, topics: &dyn TopicCatalog) -> bool {
         if self.roster.topics_version.replace(topics.version()) == Some(topics.version()) {
             return false;

@@ -52,7 +52,7 @@ struct Exchange {
     donor: usize,
     /// The previous step in the chain of task moves, in which a member gave up this step's task.
     cause: Option<usize>,
-    /// Whether the member that must give up a task in this step may give up one that it is running.
+    /// Whether the member that must give up a task in this step of a chain of moves may give up one that it is running.
     frees_running: bool,
 }
 
@@ -181,7 +181,7 @@ impl<'a> Assignor<'a> {
         self.processes[self.process_of[member]].load += 1;
     }
 
-    /// Orders members by their own load, then by that of their process.
+    /// A key that orders members by their number of tasks, then by the average load of the members of their process.
     fn load(&self, member: usize) -> (usize, usize) {
         let process = &self.processes[self.process_of[member]];
         (self.held[member].len(), 1024 * process.load / process.members.len())
@@ -241,12 +241,12 @@ impl<'a> Assignor<'a> {
         self.place(task, member);
     }
 
-    /// Places a task whose claimants are all full, by the shortest chain of moves of other tasks to members
-    /// with a claim on them. A running task yields only to another running task, so the chain does not add to
-    /// the tasks that move.
+    /// Places a task when every member with a reason to get it is at its quota. It makes space by the shortest chain of
+    /// moves of other tasks, each to a member with a reason to get that task. A running task is displaced only by another
+    /// running task, so the chain does not increase the number of tasks that move.
     ///
-    /// `searched` holds `frees_running` for each donor that was tried without success. Its last entry stands
-    /// for all members with an extra task.
+    /// `searched` holds `frees_running` for each member that was tried without success as the one to give up a task. Its
+    /// last entry stands for all members with an extra task.
     fn place_by_exchange(&mut self, task: usize, weakest: Claim, searched: &mut [Option<bool>]) -> bool {
         let mut steps = Vec::new();
         self.add_exchanges(task, None, weakest, searched, &mut steps);
@@ -305,7 +305,8 @@ impl<'a> Assignor<'a> {
         let stateful = Vec::from_iter((0..self.tasks.len()).filter(|task| self.tasks[*task].is_stateful));
         let quota = (self.tasks.len() + replicas * stateful.len()).div_ceil(self.members.len());
         let mut quotas = vec![quota; self.members.len()];
-        // A member that has returned keeps all its state, also if it had one task too many or now gets more stateless ones.
+        // Raise the standby quota of a member that has come back with state, so that it keeps all of that state even if it
+        // had one task too many or now gets more stateless tasks.
         for &member in &self.returned {
             quotas[member] += 1 + self.held[member].iter().filter(|it| !self.tasks[**it].is_stateful).count();
         }

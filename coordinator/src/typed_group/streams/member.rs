@@ -52,7 +52,8 @@ impl Tasks {
         );
     }
 
-    /// Builds one list per role, by calling `make` with each subtopology's id, partitions and epochs.
+    /// Converts a set of tasks into three lists: active, standby and warm-up. `make` builds one entry from a subtopology's
+    /// id, partitions and assignment epochs.
     pub(super) fn lists<T>(&self, make: impl Fn(String, Vec<i32>, Vec<i32>) -> T) -> [Vec<T>; 3] {
         let mut lists = [Vec::new(), Vec::new(), Vec::new()];
         let mut tasks = self.0.iter().peekable();

@@ -62,9 +62,10 @@ pub(crate) fn task_count(subtopology: &StreamsSubtopology, topics: &dyn TopicCat
     inputs(subtopology).filter_map(|name| topics.by_name(name)).map(|(_, count)| count).max().unwrap_or(0)
 }
 
-/// A heartbeat's topology. The topology record has the same wire format.
+/// A streams topology as sent in a heartbeat. The topology record has the same wire format.
 ///
-/// Partition counts depend on the order of the subtopologies, so `value` has them in Kafka's: that of a `java.util.HashMap` by id.
+/// The derived partition counts depend on the order of the subtopologies, so `value` keeps them in the order that Kafka
+/// uses: that of a `java.util.HashMap` keyed by subtopology id.
 #[derive(Debug)]
 pub(crate) struct Topology {
     pub(crate) value: StreamsTopology,
@@ -73,7 +74,7 @@ pub(crate) struct Topology {
     by_id: Vec<usize>,
 }
 
-/// Ignores the order of the subtopologies.
+/// Compares two topologies, ignoring the order of their subtopologies.
 impl PartialEq for Topology {
     fn eq(&self, other: &Self) -> bool {
         self.value.epoch == other.value.epoch && self.sorted().eq(other.sorted())
@@ -110,7 +111,7 @@ impl Topology {
         found.ok().map(|position| &all[self.by_id[position]])
     }
 
-    /// Whether all topics exist with the partition counts that the topology needs.
+    /// Checks that all of the topology's topics exist, with the partition counts that it needs.
     pub(crate) fn check(&self, topics: &dyn TopicCatalog) -> Result<(), Problem> {
         let counts = self.partition_counts(topics)?;
         match summary(counts.into_keys().filter(|name| topics.by_name(name).is_none()).collect()) {
@@ -179,7 +180,7 @@ enum Rules {
     Weir020,
 }
 
-/// Lists the first three names for a message; `None` if there are no names.
+/// Formats the first three topic names, and the number of further ones, for an error message; `None` if there are no names.
 fn summary(names: BTreeSet<&str>) -> Option<String> {
     let shown = names.iter().take(3).copied().collect::<Vec<_>>().join(", ");
     match names.len() {
@@ -189,7 +190,7 @@ fn summary(names: BTreeSet<&str>) -> Option<String> {
     }
 }
 
-/// Partition counts while they are being decided.
+/// The partition counts of a topology's internal topics while they are being derived.
 struct Counts<'a, 'b> {
     topics: &'b dyn TopicCatalog,
     rules: Rules,
@@ -259,8 +260,8 @@ impl<'a> Counts<'a, '_> {
         }
     }
 
-    /// Gives the topics of each copartition group one count: the count of the topics that cannot change, or
-    /// else the largest. `extremes` are the topics with the smallest and the largest fixed count.
+    /// Gives all topics of each copartition group the same partition count: that of the topics whose count is fixed, or else
+    /// the largest. `extremes` names the topics with the smallest and the largest fixed count.
     fn copartition(
         &mut self,
         subtopology: &'a StreamsSubtopology,
@@ -278,7 +279,8 @@ impl<'a> Counts<'a, '_> {
             let (flexible, mut rigid): (Vec<&str>, Vec<&str>) = names
                 .iter()
                 .partition(|name| self.decided.contains_key(**name) && !self.fixed.contains_key(**name));
-            // In Kafka, a group of only repartition topics follows the fixed counts of the whole topology.
+            // As in Kafka, a copartition group that has only repartition topics takes its partition count from the topics
+            // with a fixed count in the whole topology.
             let is_internal = |name: &&str| self.decided.contains_key(*name);
             if self.rules == Rules::Kafka && !names.is_empty() && names.iter().all(is_internal) {
                 rigid = extremes.iter().copied().collect();

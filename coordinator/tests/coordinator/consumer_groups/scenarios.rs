@@ -11,7 +11,7 @@ fn step(world: &mut World, request: Request) -> (i32, Partitions) {
     (reply.member_epoch, reply.assignment.unwrap().to_vec())
 }
 
-/// Member `a` owns the four partitions of `t` at epoch 2.
+/// Sets up a group in which member `a` owns the four partitions of the topic `t` at epoch 2.
 fn with_a(settings: ConsumerSettings<'static>) -> (World, Partitions) {
     let mut world = World::new(settings);
     let topic = world.set_topic("t", 4);

@@ -255,7 +255,7 @@ pub(crate) fn code(outcome: Outcome) -> ErrorCode {
     }
 }
 
-/// A heartbeat with every field, subscribed to `t`.
+/// Builds a heartbeat request that sets every field and subscribes to the topic `t`.
 pub(crate) fn beat(
     member_id: &str,
     member_epoch: i32,
