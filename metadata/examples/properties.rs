@@ -1,4 +1,4 @@
-//! Prints the page of the properties; `cargo xtask docs` puts it where it belongs.
+//! Prints the reference page of all properties as Markdown. `cargo xtask docs` writes it into the documentation.
 
 fn main() {
     print!("{}", weir_metadata::properties::to_markdown());

@@ -25,7 +25,8 @@ pub fn fuzz_metadata_replay(data: &[u8]) {
         let (value, tail) = tail.split_at(length);
         rest = tail;
         let Ok(record) = VersionedRecord::decode(value, BUDGET_BYTES) else { continue };
-        // An inconsistent record is refused; only an applied one advances the offset.
+        // Replay refuses a record that is inconsistent with the metadata image. Only a record that was applied advances the
+        // offset.
         if replay.apply(&record.record, offset).is_ok() {
             offset += 1;
         }

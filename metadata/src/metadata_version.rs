@@ -44,7 +44,8 @@ pub fn from_release(release: &str) -> Option<i16> {
     i16::try_from(index).ok().map(|index| index + FIRST_NAMED)
 }
 
-/// Whether going from `from` down to `to` passes a level that changes what the log holds.
+/// Whether lowering `metadata.version` from `from` to `to` crosses a level that changes the metadata records, and so could
+/// lose metadata.
 pub fn downgrade_loses_metadata(from: i16, to: i16) -> bool {
     CHANGING.iter().any(|level| to < *level && *level <= from)
 }

@@ -12,7 +12,8 @@ pub const LEVEL_OF_3_9: i16 = 21;
 /// The lowest `metadata.version` that Kafka 4 supports; Kafka 3 supports all.
 const LOWEST_LEVEL_OF_4: i16 = 7;
 
-/// The release of software that supports `metadata.version` from `min_level` on; `None` for weir.
+/// Infers a node's Kafka release from `min_level`, the lowest `metadata.version` that it supports; `None` if the node runs
+/// weir.
 fn software(min_level: i16) -> Option<Release> {
     match min_level {
         ..LOWEST_LEVEL_OF_4 => Some(Release::Kafka3_9),
@@ -45,8 +46,9 @@ pub fn release(image: &MetadataImage, config: &BrokerConfig) -> Option<Release> 
     if !config.is_cluster_member() {
         return controllers.or(writer);
     }
-    // Controllers are upgraded first, so they say less about what clients see than the brokers do. The
-    // release that wrote the log can differ between a cluster's copies of it, whereas the brokers must agree.
+    // Prefer the other brokers' Kafka release to that of the controllers, which are upgraded first and so say less about
+    // what clients see. Use the release that wrote the metadata log last: it can differ between a cluster's copies of the
+    // log, and all brokers must reach the same result.
     let others = image.cluster().brokers().keys().filter(|id| **id != config.node_id());
     oldest(others.filter_map(|id| of_broker(image, *id))).or(controllers).or(writer)
 }

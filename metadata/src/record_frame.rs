@@ -128,7 +128,7 @@ impl MetadataRecord {
             Self::RegisterBroker(_) => 2,
             Self::Partition(_) | Self::PartitionChange(_) if metadata_version >= 23 => 2,
             Self::Partition(_) | Self::PartitionChange(_) if metadata_version >= 17 => 1,
-            // Kafka writes the lowest version that carries what changes.
+            // Like Kafka, write a broker registration change in the lowest record version that can carry the changed fields.
             Self::BrokerRegistrationChange(change)
                 if change.cordoned_log_dirs.is_some() && metadata_version >= 30 =>
             {

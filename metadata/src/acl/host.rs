@@ -21,7 +21,8 @@ pub(crate) enum HostPattern {
         address: IpAddr,
         bits: u8,
     },
-    /// A host name, or another spelling of an address. Kafka compares text, so these match no client.
+    /// An ACL host that is a host name, or an address not spelled as Java prints it. Kafka compares hosts as text, so it
+    /// matches no client.
     Nothing,
 }
 

@@ -174,10 +174,10 @@ impl AclIndex {
         })
     }
 
-    /// The prefixed patterns that match `name`, longest first.
+    /// The ACLs of each prefixed resource pattern that matches `name`, longest pattern first.
     ///
-    /// Any prefix of `name` that sorts before the nearest pattern is also a prefix of that pattern, so each step continues
-    /// with what the two have in common.
+    /// The search steps backwards through the sorted patterns. Any prefix of `name` that sorts before the nearest pattern is
+    /// also a prefix of that pattern, so each step continues with the common prefix of `name` and that pattern.
     fn prefixes_of<'a>(&'a self, kind: i8, name: &'a str) -> impl Iterator<Item = &'a Entries> {
         let prefixed = self.patterns.get(&(kind, code::PREFIXED));
         let mut rest = Some(name);

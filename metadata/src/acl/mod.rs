@@ -21,11 +21,11 @@ pub const CLUSTER_NAME: &str = "kafka-cluster";
 pub(crate) const WILDCARD: &str = "*";
 pub(crate) const WILDCARD_PRINCIPAL: &str = "User:*";
 
-/// Wire codes that are not operations or resource types of a request.
+/// Kafka's numeric ACL codes other than those for the operations and resource types that a request can have.
 pub(crate) mod code {
-    /// In a filter: any resource type, pattern type, operation or permission.
+    /// The code with which an ACL filter matches any resource type, pattern type, operation or permission.
     pub(crate) const ANY: i8 = 1;
-    /// In a filter: the patterns that apply to a name.
+    /// The pattern type with which an ACL filter selects all patterns that apply to a resource name.
     pub(crate) const MATCH: i8 = 2;
     pub(crate) const LITERAL: i8 = 3;
     pub(crate) const PREFIXED: i8 = 4;
@@ -58,7 +58,8 @@ pub enum Operation {
 }
 
 impl Operation {
-    /// Whether an ACL that allows the operation with this code also allows this one. A denial implies nothing.
+    /// Whether an ACL that allows the operation `code` implicitly allows this operation too, as Read allows Describe. An ACL
+    /// that denies an operation implies nothing.
     fn is_implied_by(self, code: i8) -> bool {
         let implying: &[Operation] = match self {
             Self::Describe => &[Self::Read, Self::Write, Self::Delete, Self::Alter],

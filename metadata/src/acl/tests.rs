@@ -1,4 +1,4 @@
-//! The index against a model that reads every ACL for every decision.
+//! Compares the ACL index with a simple model that reads every ACL for every decision.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -90,7 +90,8 @@ proptest! {
                 prop_assert_eq!(index.decide(who, *operation, resource), model(&acls, *operation, topic));
             }
         }
-        // If any topic is writable, then a pattern's name is, or that name followed by a letter that no pattern has.
+        // To find out whether any topic is writable, it is enough to try each pattern's name, and that name followed by a
+        // letter that occurs in no pattern.
         let mut witnesses = acls.iter().flat_map(|acl| match (acl.pattern_type, acl.resource_name.as_str()) {
             (3, "*") => ["z".to_owned(), "z".to_owned()],
             (_, name) => [name.to_owned(), format!("{name}z")],

@@ -38,7 +38,7 @@ impl<'a> Batch<'a> {
         }
     }
 
-    /// The image with the records of the items accepted so far.
+    /// The metadata image with the records of all request items accepted so far applied.
     pub(super) fn image(&self) -> &MetadataImage {
         &self.working
     }
@@ -75,7 +75,7 @@ impl<'a> Batch<'a> {
         Ok(())
     }
 
-    /// Accepts all records of an item, or none of them and returns the limit that they exceed.
+    /// Adds all records of one request item to the batch, or adds none and returns the limit that they exceed.
     pub(super) fn accept(&mut self, records: Vec<MetadataRecord>) -> Result<(), ApiError> {
         self.check_count(records.len())?;
         let is_exempt = records.iter().all(|record| self.sets_budget(record));
@@ -120,9 +120,9 @@ impl<'a> Batch<'a> {
         Ok(())
     }
 
-    /// Whether the record sets `memory.budget.bytes` for this broker or for all brokers. That must work while
-    /// the budget is full, but within a metadata cap that the operator has set, which the next startup
-    /// checks.
+    /// Whether the record sets `memory.budget.bytes` for this broker or for all brokers. Such a change must succeed even
+    /// while the memory budget is exhausted. It must still respect a limit on metadata size that the operator has set,
+    /// because the next startup checks that limit.
     fn sets_budget(&self, record: &MetadataRecord) -> bool {
         matches!(record, MetadataRecord::Config(config)
             if config.resource_type == crate::image::resource_type::BROKER

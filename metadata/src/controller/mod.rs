@@ -74,7 +74,7 @@ impl<R> ControllerResult<R> {
         Self { records, reply, is_atomic: false, limits: Vec::new() }
     }
 
-    /// A command that changes nothing.
+    /// The result of a command that changes no metadata.
     pub fn without_records(reply: R) -> Self {
         Self::atomic(Vec::new(), reply)
     }
@@ -97,8 +97,8 @@ pub trait MetadataMemory: std::fmt::Debug + Sync + std::panic::RefUnwindSafe {
     /// Reserves memory for a total of `partitions` and an image of `image_bytes`. Returns false if it is not available.
     fn reserve(&self, partitions: usize, image_bytes: usize) -> bool;
 
-    /// As [`Self::reserve`], for a change of retention. That frees memory and disk space, so it may be
-    /// granted memory that other changes are refused.
+    /// Reserves memory like [`Self::reserve`], but for a change of a retention config. Such a change frees memory and disk
+    /// space, so it may be granted memory that other changes are refused.
     fn reserve_for_retention(&self, partitions: usize, image_bytes: usize) -> bool {
         self.reserve(partitions, image_bytes)
     }
@@ -114,7 +114,7 @@ pub struct Controller<'a> {
 }
 
 impl<'a> Controller<'a> {
-    /// A controller that decides on `image` under `config`.
+    /// Creates a controller that handles commands against the metadata `image` with the broker configuration `config`.
     pub fn new(image: &'a MetadataImage, config: &'a BrokerConfig) -> Self {
         Self { image, config, memory: None, mutation_quota: None }
     }

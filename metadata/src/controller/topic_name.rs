@@ -23,10 +23,10 @@ pub fn is_internal_topic(name: &str) -> bool {
     matches!(name, "__consumer_offsets" | "__transaction_state" | "__share_group_state")
 }
 
-/// Checks a name. Input is untrusted.
+/// Validates a topic name. Input is untrusted.
 ///
 /// # Errors
-/// INVALID_TOPIC_EXCEPTION with the rule that it breaks.
+/// INVALID_TOPIC_EXCEPTION with the rule that the name breaks.
 pub fn validate_topic_name(name: &str) -> Result<(), ApiError> {
     let reason = if name.is_empty() {
         "the empty string is not allowed".to_owned()

@@ -18,21 +18,22 @@ use crate::properties::{
 };
 use crate::record_frame::MetadataRecord;
 
-/// A topic that passed validation.
+/// A topic from a CreateTopics request that has passed validation.
 struct NewTopic {
     id: Uuid,
     partitions: usize,
     replicas: usize,
 }
 
-/// The overrides that a topic to create asks for, sizes with a unit as plain numbers.
+/// The config overrides that a CreateTopics request gives for one topic, with sizes such as `64MiB` converted to plain
+/// numbers.
 fn overrides(topic: &CreatableTopic) -> ConfigMap {
     let value =
         |text: &Option<String>, name: &str| canonical_topic_value(name, text.as_deref().unwrap_or_default());
     topic.configs.iter().map(|config| (config.name.clone(), value(&config.value, &config.name))).collect()
 }
 
-/// The configs of a topic that was created as asked, by name: what its result in the response shows from version 5 on.
+/// The configs of a newly created topic, sorted by name, as the CreateTopics response shows them from version 5 on.
 pub fn creation_configs(broker: &BrokerConfig, topic: &CreatableTopic) -> Vec<CreatableTopicConfigs> {
     let mut configs: Vec<CreatableTopicConfigs> = describe_new_topic(broker, &overrides(topic))
         .into_iter()
@@ -159,7 +160,7 @@ impl Controller<'_> {
         Ok(configs)
     }
 
-    /// The replicas of each partition.
+    /// Chooses the replicas of each partition of a new topic.
     fn assignments(&self, topic: &CreatableTopic, batch: &Batch<'_>) -> Result<Vec<Vec<i32>>, ApiError> {
         if !topic.assignments.is_empty() {
             return self.manual_assignments(topic, batch);
@@ -319,7 +320,7 @@ impl Controller<'_> {
         ))
     }
 
-    /// A new partition: every active replica is in sync, the first of them leads.
+    /// Builds a new partition in which every active replica is in sync, and the first of them is the leader.
     pub(super) fn partition_record(
         &self,
         topic_id: Uuid,

@@ -90,12 +90,12 @@ impl MetadataImage {
         Self { provenance: Provenance::default(), ..self.clone() } == Self::default()
     }
 
-    /// Features and their levels.
+    /// The cluster's finalized features and their levels.
     pub fn features(&self) -> &FeaturesImage {
         &self.features
     }
 
-    /// Brokers and controllers.
+    /// The registrations of brokers and controllers.
     pub fn cluster(&self) -> &ClusterImage {
         &self.cluster
     }

@@ -9,7 +9,7 @@ use crate::record_frame::MetadataRecord;
 #[derive(Debug, Clone, Default)]
 pub struct MetadataReplay {
     working: MetadataImage,
-    /// The image before an open transaction, and the transaction's first offset.
+    /// While a metadata transaction is open: the metadata image from before it began, and the transaction's first offset.
     open: Option<(MetadataImage, i64)>,
 }
 

@@ -89,7 +89,7 @@ impl SecurityImage {
     }
 
     pub(super) fn add_acl(&mut self, record: &AccessControlEntryRecord) {
-        // A record with a known id replaces that entry.
+        // An access control record whose id already exists replaces the ACL with that id.
         let _ = self.remove_acl(record.id);
         let acl = Arc::new(record.clone());
         self.rule_bytes += acl_bytes(&acl);

@@ -124,7 +124,7 @@ fn any_record() -> impl Strategy<Value = MetadataRecord> {
     ]
 }
 
-/// The records that fit, with the image after each.
+/// Replays the records, and returns those that applied without an error, with the metadata image after each.
 fn replay(records: Vec<MetadataRecord>) -> (Vec<MetadataRecord>, Vec<MetadataImage>) {
     let mut image = MetadataImage::empty();
     let mut fitting = vec![level("metadata.version", 30)];

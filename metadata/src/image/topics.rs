@@ -17,11 +17,11 @@ pub(crate) const NO_LEADER_CHANGE: i32 = -2;
 pub mod directory_id {
     use weir_protocol::wire::Uuid;
 
-    /// The directory is unknown, because the replica predates directory ids.
+    /// The directory id of a replica whose log directory is unknown, because the replica predates directory ids.
     pub const MIGRATING: Uuid = Uuid::from_halves(0, 0);
     /// The broker has not chosen a directory yet.
     pub const UNASSIGNED: Uuid = Uuid::from_halves(0, 1);
-    /// The directory is gone.
+    /// The directory id of a replica whose log directory is lost.
     pub const LOST: Uuid = Uuid::from_halves(0, 2);
 
     /// Whether an id is reserved. Kafka reserves every id up to 99.
@@ -58,7 +58,7 @@ pub struct Partition {
     pub leader_epoch: i32,
     /// The partition epoch, which increases with every change.
     pub partition_epoch: i32,
-    /// 1 after an unclean election until the leader has recovered.
+    /// The leader's recovery state: 1 after an unclean election until the leader has recovered.
     pub leader_recovery_state: LeaderRecoveryState,
     unknown_tags: UnknownTags,
 }
@@ -104,8 +104,8 @@ impl Partition {
         }
     }
 
-    /// Applies a change: what it does not name stays; a named leader raises the leader epoch, even the same one; every
-    /// change raises the partition epoch.
+    /// Applies a PartitionChangeRecord. Fields that the record omits keep their value. Every change raises the partition
+    /// epoch, and one that names a leader, even the current one, also raises the leader epoch.
     fn change(&mut self, record: &PartitionChangeRecord) {
         let boxed = |list: &Vec<i32>| list.clone().into_boxed_slice();
         let replicas = record.replicas.as_deref().unwrap_or(&self.replicas);
@@ -246,7 +246,7 @@ impl TopicImage {
         }
     }
 
-    /// Bytes of the topic without its partitions.
+    /// The estimated memory of the topic without its partitions, in bytes.
     fn own_bytes(&self) -> usize {
         let entry = memory::map_entry(16, 8) + memory::map_entry(16, 16);
         let collision = if has_collision_chars(&self.name) {
@@ -267,7 +267,8 @@ impl TopicImage {
 pub struct TopicsImage {
     by_id: imbl::OrdMap<Uuid, Arc<TopicImage>>,
     ids: imbl::OrdMap<Arc<str>, Uuid>,
-    /// Names with `.` or `_`, by the name with every `.` as `_`: two such names would share their metrics.
+    /// The topic names that contain `.` or `_`, keyed by the name with every `.` replaced by `_`. Two topics with the same
+    /// key would collide in metric names.
     collisions: imbl::OrdMap<String, Arc<str>>,
     partition_count: usize,
     bytes: usize,
@@ -444,7 +445,7 @@ impl TopicsImage {
         self.bytes
     }
 
-    /// Recomputes the partition count and the memory estimate, to check the running ones.
+    /// Recomputes the partition count and the memory estimate from scratch, to check the incrementally maintained values.
     #[cfg(test)]
     pub(super) fn recount(&self) -> (usize, usize) {
         let partitions = self.by_id.values().map(|topic| topic.partitions.len()).sum();

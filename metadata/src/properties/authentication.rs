@@ -51,7 +51,8 @@ fn is_custom_builder(name: &str, class: &str) -> bool {
         && Some(class) != built_in
 }
 
-/// The names among `configs` that would set a custom principal builder in `layer`.
+/// The config names in `configs` whose value, as resolved in the dynamic configs `layer`, is a custom principal builder
+/// class.
 pub(super) fn principal_builders<'a>(layer: &Layer, configs: &'a ConfigMap) -> Vec<&'a str> {
     let names = configs.keys().map(String::as_str);
     names.filter(|name| layer.text(name).is_some_and(|class| is_custom_builder(name, class.trim()))).collect()

@@ -7,7 +7,8 @@ use super::note::{Note, NoteLevel, note};
 use crate::MetadataError;
 use crate::acl::STANDARD_AUTHORIZER;
 
-/// StandardAuthorizer reads these two itself, so they are not in Kafka's table of broker properties.
+/// Kafka's StandardAuthorizer reads `super.users` and `allow.everyone.if.no.acl.found` itself, so they are not in Kafka's
+/// table of broker properties.
 const SUPER_USERS: &str = "super.users";
 const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
 
@@ -115,7 +116,7 @@ mod tests {
         assert_eq!(loaded.config.super_users().collect::<Vec<_>>(), ["User:CN=a,O=b", "User:c"]);
         assert!(loaded.config.has_authorizer() && loaded.config.allows_everyone_if_no_acl_found());
         assert_eq!(loaded.notes, []);
-        // As in Java, only ASCII controls and spaces are trimmed.
+        // As in Java, only ASCII control characters and spaces are trimmed from the entries of `super.users`.
         let loaded = load(&format!("{class}super.users=User:a\\u00a0;User:b\\u3000")).unwrap();
         assert_eq!(loaded.config.super_users().collect::<Vec<_>>(), ["User:a\u{a0}", "User:b\u{3000}"]);
         assert!(load(&format!("{class}super.users=alice")).unwrap_err().contains("User:alice"));

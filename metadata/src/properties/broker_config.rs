@@ -52,7 +52,7 @@ impl Default for Ceilings {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct RunningBudget {
     pub(super) bytes: u64,
-    /// Returns the most that the budget can be raised to.
+    /// A function that returns the highest value, in bytes, to which the memory budget can be raised.
     pub(super) ceiling_bytes: fn() -> u64,
 }
 
@@ -177,7 +177,8 @@ impl BrokerConfig {
         self.layers().into_iter().find_map(|layer| layer.applied(name))
     }
 
-    /// The stored text of `name`, if a config provider gave part of the dynamic value that is in effect.
+    /// The stored text of the dynamic config `name`, with its references unresolved, if part of its effective value came
+    /// from a config provider.
     pub fn dynamic_reference(&self, name: &str) -> Option<&str> {
         let layer = self.layers().into_iter().find(|layer| layer.applied(name).is_some())?;
         layer.stored.get(name).filter(|_| layer.provided.is_provided(name)).map(String::as_str)
@@ -248,8 +249,8 @@ impl BrokerConfig {
         Self { inner: Arc::new(Inner { ceilings, ..(*self.inner).clone() }) }
     }
 
-    /// Returns a copy for a server that runs with a budget of `bytes`. A dynamic `memory.budget.bytes` must
-    /// lie between that and what `ceiling_bytes` returns when the value is checked.
+    /// Returns a copy of the configuration for a server that runs with a memory budget of `bytes`. A dynamic
+    /// `memory.budget.bytes` must lie between `bytes` and the result of `ceiling_bytes` at the time of the check.
     pub fn with_running_budget(&self, bytes: u64, ceiling_bytes: fn() -> u64) -> Self {
         Self {
             inner: Arc::new(Inner {
@@ -282,7 +283,8 @@ impl BrokerConfig {
         self.inner.ceilings
     }
 
-    /// The default of the property in `row` on this server: a derived default, or else that of the release.
+    /// A property's default on this server: the one derived from the memory budget, or else that of the Kafka release that
+    /// the server follows.
     pub(super) fn default_of(&self, row: &Property) -> Option<Value> {
         let index = index_of(row.scope, row.name)?;
         self.inner.derived.get(&index).cloned().or_else(|| self.release().default_of(row))

@@ -39,9 +39,9 @@ impl ConfigSource {
 /// One source of a config's value. Synonyms are listed in order of precedence.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConfigSynonym {
-    /// The property's name in this source.
+    /// The name under which the config is set in one synonym of a DescribeConfigs response.
     pub name: String,
-    /// The value in this source; `None` if it must not be shown.
+    /// The config's value in one synonym of a DescribeConfigs response; `None` if it must not be shown.
     pub value: Option<String>,
     /// Where this value is set.
     pub source: ConfigSource,
@@ -150,7 +150,8 @@ pub fn describe_new_topic(broker: &BrokerConfig, overrides: &ConfigMap) -> Vec<C
     })
 }
 
-/// Describes a topic's configs. The synonyms of each begin with the broker property that `strongest` returns.
+/// Describes a topic's configs. For each config, `strongest` returns the broker property with the highest precedence, with
+/// which its list of broker synonyms begins.
 fn topic_entries(
     broker: &BrokerConfig,
     overrides: &ConfigMap,

@@ -51,7 +51,8 @@ impl ConfigOp {
     }
 }
 
-/// The override that `operation` leaves, `None` for no override. Sizes with a unit become plain numbers.
+/// Applies one IncrementalAlterConfigs operation to a config, and returns the resulting override, or `None` if there is
+/// none. Sizes with a unit become plain numbers.
 ///
 /// # Errors
 /// APPEND or SUBTRACT on a config that is not a list.
@@ -173,14 +174,15 @@ pub fn validate_broker_configs(
     validate_broker_change(broker, &ConfigMap::new(), configs, per_broker)
 }
 
-/// The configs of `after` that are new or have another value. The others were accepted once, perhaps by Kafka, and must not
-/// block a change of these.
+/// The configs in `after` that are new or differ from `before`. Only these are validated: the unchanged ones were accepted
+/// earlier, perhaps by Kafka, and must not block the change.
 pub(super) fn changed(before: &ConfigMap, after: &ConfigMap) -> ConfigMap {
     let differing = after.iter().filter(|(name, text)| before.get(*name) != Some(*text));
     differing.map(|(name, text)| (name.clone(), text.clone())).collect()
 }
 
-/// As [`validate_broker_configs`], for the configs that differ from `before`.
+/// Validates a change of dynamic broker configs like [`validate_broker_configs`], but only for the configs that differ from
+/// `before`.
 pub(crate) fn validate_broker_change(
     broker: &BrokerConfig,
     before: &ConfigMap,
@@ -262,7 +264,8 @@ pub(crate) fn validate_broker_change(
     })
 }
 
-/// Checks the value that `name` would have in `layer` of `proposed`.
+/// Validates the value that the dynamic config `name` would have in the proposed broker configuration. `layer` holds the
+/// dynamic configs being changed.
 fn check_value(
     broker: &BrokerConfig,
     proposed: &BrokerConfig,

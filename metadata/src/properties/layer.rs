@@ -63,8 +63,8 @@ pub(super) fn parse(release: Release, name: &str, text: &str) -> Result<Option<V
     row_of(name).map(|row| release.parse(row, text)).transpose()
 }
 
-/// One level of dynamic configs: this broker's, or the cluster-wide defaults. Invariant: only `provided` has
-/// text from a config provider.
+/// One level of dynamic configs: this broker's, or the cluster-wide defaults. Values that came from a config provider are
+/// kept only in the field `provided`.
 #[derive(Clone, Default)]
 pub(super) struct Layer {
     /// The configs as the metadata log stores them.
@@ -84,9 +84,9 @@ pub(super) struct Context<'a> {
 }
 
 impl Layer {
-    /// Builds a layer and resolves each reference again. A reference that cannot be resolved keeps its value
-    /// from `previous`, because a secret's file may be absent for a moment, and the default could delete data
-    /// or trust an old certificate authority.
+    /// Builds one level of dynamic configs, and resolves each config provider reference again. A reference that cannot be
+    /// resolved keeps its value from `previous`, because a secret's file may be absent for a moment, and falling back to the
+    /// default could delete data or trust an old certificate authority.
     pub(super) fn new(
         stored: &ConfigMap,
         is_of_all_brokers: bool,
@@ -111,8 +111,8 @@ impl Layer {
                 if let Err(reason) = layer.resolve(name, text, &context.resolver) {
                     layer.keep(name, reason, previous, &context.resolver, notes);
                 }
-            // Skip this validation for listener properties: the listener validates them itself, and never falls back to a
-            // weaker setting.
+            // Do not validate the values of listener properties here: the listener validates them itself, and never falls
+            // back to a weaker setting.
             } else if !name.starts_with("listener.name.")
                 && let Err(error) = parse(Release::Kafka3_9, name, text)
             {

@@ -98,11 +98,11 @@ pub struct Listeners {
     pub advertised: Vec<Listener>,
     /// The controller listeners, which are accepted in the configuration but not bound.
     pub controller: Vec<Listener>,
-    /// The listener of `advertised` that brokers use among themselves.
+    /// The name of the advertised listener that brokers use to connect to each other.
     pub inter_broker: String,
 }
 
-/// What the listener properties say, before they are put together.
+/// The values of the listener properties, before they are combined into listeners.
 pub(super) struct ListenerProperties<'a> {
     pub(super) listeners: &'a [String],
     pub(super) advertised: Option<&'a [String]>,
@@ -125,7 +125,7 @@ impl Listeners {
             Err(error) => return Err(vec![error]),
         };
         if properties.written.get("listener.security.protocol.map").is_none() {
-            // Kafka gives controller listeners PLAINTEXT as long as the map itself is not written.
+            // As in Kafka, controller listeners default to PLAINTEXT unless `listener.security.protocol.map` is set.
             for name in &controller_names {
                 map.entry(name.clone()).or_insert(SecurityProtocol::Plaintext);
             }
@@ -206,7 +206,7 @@ impl Listeners {
             && properties.written.get("security.inter.broker.protocol").is_none()
             && advertised.len() == 1
         {
-            // The only listener does not have the default inter-broker listener's name, so use it between brokers.
+            // Use the only listener as the inter-broker listener, although it does not have the default name for one.
             advertised.first().map(|listener| listener.name.clone()).unwrap_or_default()
         } else {
             errors.push(conflict(format!(

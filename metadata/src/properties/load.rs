@@ -34,7 +34,7 @@ impl std::error::Error for StartErrors {}
 pub struct Loaded {
     /// The validated broker configuration.
     pub config: BrokerConfig,
-    /// The notes, in the order of the properties.
+    /// The notes to print at startup, in the order of the properties that they concern.
     pub notes: Vec<Note>,
 }
 
@@ -130,7 +130,7 @@ impl BrokerConfig {
                 && row.handling != Handling::Served
                 && !notes.iter().any(|note| note.property == name)
             {
-                // A setting whose mechanism weir replaces is not lost, so it gets no warning.
+                // Do not warn about a property whose purpose weir fulfils by another mechanism.
                 let is_lost = row.handling == Handling::Nothing
                     && row.change != Change::ReadOnly
                     && config.unhonoured_property(name, &setting.value).is_some();
@@ -146,7 +146,8 @@ impl BrokerConfig {
         }
     }
 
-    /// Kafka 3.9 has the lower bound of `metadata.log.segment.bytes` in another property.
+    /// Checks `metadata.log.segment.bytes` against `metadata.log.segment.min.bytes`, which holds its lower bound in Kafka
+    /// 3.9.
     fn check_metadata_segments(&self) -> Result<(), MetadataError> {
         const MIN: &str = "metadata.log.segment.min.bytes";
         let key = keys::METADATA_LOG_SEGMENT_BYTES;

@@ -111,7 +111,8 @@ fn cells(row: &Property) -> String {
         _ => "",
     };
     let default = match row.default {
-        // Writing the default into the file skips the check for a missing disk, so the page must not suggest it.
+        // Show the default of `log.dirs.auto.format` as unset: writing its default value into the properties file would skip
+        // the check for a missing disk.
         _ if row.name == "log.dirs.auto.format" => "unset".to_owned(),
         None => String::new(),
         Some("") => "`\"\"`".to_owned(),

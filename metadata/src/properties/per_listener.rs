@@ -12,7 +12,7 @@ use super::table::{Handling, Property, Scope, lookup};
 pub struct ListenerSetting {
     /// The full name under which the property is set, including its prefix. Errors should use this name.
     pub name: String,
-    /// The text, trimmed. It may be a secret.
+    /// The property's value on this listener, as trimmed text. It may be a secret.
     pub value: String,
     /// Whether the value is the table's default, because nobody set the property.
     pub is_default: bool,
@@ -24,7 +24,7 @@ impl fmt::Debug for ListenerSetting {
     }
 }
 
-/// Whether a listener's prefix before this property has an effect.
+/// Whether this property can be overridden for one listener with the prefix `listener.name.<listener>.`.
 pub(super) fn is_per_listener(property: &str) -> bool {
     property.starts_with("ssl.")
         || property.starts_with("sasl.")

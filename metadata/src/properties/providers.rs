@@ -49,7 +49,7 @@ pub trait ConfigProvider {
     fn get(&self, reference: &Reference<'_>) -> Result<String, String>;
 }
 
-/// Whether `configs` alone declare `provider`.
+/// Whether `configs` by themselves declare the config provider: they list it in `config.providers` and set its class.
 pub(super) fn is_declared_in(configs: &ConfigMap, provider: &str) -> bool {
     configs.get(PROVIDERS).is_some_and(|names| is_listed(names, provider))
         && configs.contains_key(&class_property(provider))
@@ -67,7 +67,7 @@ fn class_property(provider: &str) -> String {
 pub(super) struct Resolver<'a> {
     providers: Option<&'a dyn ConfigProviders>,
     settings: PropertySet,
-    /// The names in `settings` that are dynamic configs.
+    /// The names of the config provider settings that come from dynamic configs instead of the properties file.
     dynamic_names: BTreeSet<String>,
     opened: RefCell<BTreeMap<String, Box<dyn ConfigProvider>>>,
     references: Cell<usize>,

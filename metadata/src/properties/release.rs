@@ -77,7 +77,8 @@ fn difference(line: &'static str) -> Option<Difference> {
 }
 
 impl Release {
-    /// This release's own default or range of `row`, if it has one.
+    /// The default or valid range that this Kafka release has for a property, if it differs from the property table and weir
+    /// applies the difference.
     fn applied(self, row: &Property, aspect: Aspect) -> Option<&'static str> {
         let rows = if self == Self::Kafka3_9 { differences_of_3_9() } else { &[] };
         let is_for_row = |it: &&Difference| it.property.scope == row.scope && it.property.name == row.name;

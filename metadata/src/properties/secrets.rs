@@ -61,7 +61,8 @@ impl PropertySet {
         Ok(())
     }
 
-    /// Takes the value of `name` from `other`, if it has one, with what providers gave for it.
+    /// Copies the property `name` from `other`, if it is set there, together with the values that config providers supplied
+    /// for it.
     pub(super) fn copy_from(&mut self, other: &Self, name: &str) {
         if let Some(setting) = other.get(name) {
             self.insert(name, &setting.value, setting.origin);
@@ -85,9 +86,11 @@ impl PropertySet {
     pub(super) fn hide_all(sets: &[&Self], message: &str) -> String {
         let mut pieces = BTreeMap::new();
         for (value, reference) in sets.iter().flat_map(|set| set.provided.values().flatten()) {
-            // A message may repeat one element of a list, or a value with escapes.
+            // Also redact each list element of a secret, and its escaped forms, because a message may contain those instead
+            // of the whole value.
             for piece in value.split(',').chain([value.as_str()]).map(str::trim) {
-                // Unlike `escape_debug`, `{:?}` leaves an apostrophe as it is.
+                // Redact the `{:?}` form of a secret as well as its `escape_debug` form, because only the latter escapes an
+                // apostrophe.
                 let quoted = format!("{piece:?}");
                 for form in [
                     piece.to_owned(),

@@ -17,7 +17,7 @@ const ONE_OF_SEVERAL: &str = "a standalone server cannot be one of several contr
 pub(super) const JOIN_AS_BROKER: &str =
     "to join as a broker, set process.roles=broker and remove the controller listener from listeners";
 
-/// A bootstrap server that the properties do not show to be this node.
+/// An entry of `controller.quorum.bootstrap.servers` that cannot be identified as this node from the properties alone.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct UnidentifiedServer {
@@ -28,8 +28,8 @@ pub struct UnidentifiedServer {
     /// Whether the server's port or address proves that it is another node. Otherwise only a name lookup can
     /// tell.
     pub is_another: bool,
-    /// Whether the properties are those of a single container: the first node id, a controller listener on every interface,
-    /// and no other name for the node. Its service name need not resolve.
+    /// Whether the properties look like those of a single container: the first node id, a controller listener on every
+    /// interface, and no other host name for the node. In that case the bootstrap server's host name need not resolve.
     pub is_single_container: bool,
     /// The message with which a new node refuses to start if the server is another node.
     pub refusal: String,
@@ -39,12 +39,15 @@ pub struct UnidentifiedServer {
 enum Identity {
     ThisNode,
     Another,
-    /// The properties do not identify the host, but the port is that of the controller listener.
+    /// The properties do not show whether the bootstrap server's host is this node, but its port is that of this node's
+    /// controller listener.
     Unknown {
         listener_host: Option<String>,
-        /// Whether the node has other names than loopback ones.
+        /// Whether the properties give this node a host name or address that is not a loopback one, or bind its controller
+        /// listener to a specific host.
         has_other_name: bool,
-        /// Whether one of those names belongs to the node's controller listener.
+        /// Whether the controller listener has a non-loopback host of the same kind (name or IP address) as the bootstrap
+        /// server's.
         has_other_controller_name: bool,
     },
 }

@@ -24,14 +24,15 @@ fn factor(units: &[Unit], word: &str) -> Option<f64> {
     units.iter().find(|(words, _)| words.iter().any(|it| it.eq_ignore_ascii_case(word))).map(|unit| unit.1)
 }
 
-/// `number` in another unit, if it is whole there. -1 means no limit in every unit.
+/// Converts `number` from one unit to another; `None` unless the result is a whole number. -1, which means no limit, stays
+/// -1.
 fn convert(number: &str, from: f64, to: f64) -> Option<i64> {
     let number: f64 = number.trim().parse().ok()?;
     let converted = if number == -1.0 { number } else { number * from / to };
     (converted.fract() == 0.0 && converted.abs() < 9e15).then_some(converted as i64)
 }
 
-/// The duration `number` `unit` in the unit that the name of the property ends with.
+/// Converts a duration of `number` in `unit` to the unit that the property's name ends with, such as `ms`.
 pub(super) fn duration_for(name: &str, number: &str, unit: &str) -> Option<i64> {
     convert(number, factor(&DURATIONS, unit)?, factor(&DURATIONS, name.rsplit('.').next()?)?)
 }
@@ -60,7 +61,8 @@ pub fn meant(scope: Scope, name: &str, value: &str) -> Option<String> {
 
 /// The known name that is fewest edits away from `name`, if it is near enough to be meant.
 pub fn nearest(scope: Scope, name: &str) -> Option<&'static str> {
-    // A name longer than any known one by half cannot be near; this also bounds the work for hostile names.
+    // Suggest nothing for a name that is far longer than any known property name. This also bounds the work for hostile
+    // input.
     if name.len() > 120 {
         return None;
     }

@@ -152,7 +152,7 @@ pub fn lookup(scope: Scope, name: &str) -> Option<&'static Property> {
     index_of(scope, name).and_then(|index| TABLE.rows.get(index))
 }
 
-/// The index of a name in [`properties`].
+/// The index of a property's row in [`properties`].
 pub(super) fn index_of(scope: Scope, name: &str) -> Option<usize> {
     TABLE.by_name.get(&(scope, name)).copied()
 }

@@ -171,7 +171,7 @@ pub(super) fn check(broker: &BrokerConfig, errors: &mut Vec<MetadataError>, note
     }
 }
 
-/// Checks the configs that a topic would have.
+/// Validates the tiered storage configs that a topic would have after a change.
 pub(super) fn validate_topic(
     broker: &BrokerConfig,
     overrides: &ConfigMap,

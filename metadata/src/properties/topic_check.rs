@@ -16,7 +16,8 @@ pub fn validate_topic_configs(broker: &BrokerConfig, configs: &ConfigMap) -> Res
     validate(broker, configs, configs, |_| true)
 }
 
-/// As [`validate_topic_configs`], for the configs that differ from `before` and the conflicts that they take part in.
+/// Validates a change of a topic's configs like [`validate_topic_configs`], but only for the configs that differ from
+/// `before` and the conflicts that involve them.
 pub(crate) fn validate_topic_change(
     broker: &BrokerConfig,
     before: &ConfigMap,
@@ -36,8 +37,8 @@ fn validate(
 ) -> Result<(), MetadataError> {
     let release = broker.release();
     for (name, text) in set {
-        // A stored Kafka 4 config would make 3.9 refuse every later change of the topic. Configs that weir
-        // supports stay available.
+        // A node that follows Kafka 3.9 refuses a topic config that only Kafka 4 has, unless weir supports it. Once stored,
+        // such a config would make Kafka 3.9 refuse every later change of the topic's configs.
         let is_known = |row: &&Property| {
             release == Release::Kafka4 || release.has(row) || row.handling == Handling::Served
         };

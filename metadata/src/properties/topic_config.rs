@@ -16,13 +16,13 @@ pub enum CompressionType {
     Producer,
     /// No compression.
     Uncompressed,
-    /// gzip with its level, -1 for the codec's own default.
+    /// Compress batches with gzip at this level; -1 selects the codec's own default.
     Gzip(i32),
     /// Compress batches with snappy.
     Snappy,
-    /// lz4 with its level.
+    /// Compress batches with lz4 at this level.
     Lz4(i32),
-    /// zstd with its level.
+    /// Compress batches with zstd at this level.
     Zstd(i32),
 }
 
@@ -152,8 +152,8 @@ impl Resolver<'_> {
         }
     }
 
-    /// Resolves a timestamp limit. In Kafka 3.9, `message.timestamp.difference.max.ms` replaces a limit that
-    /// has its default.
+    /// Resolves a topic's limit on record timestamps. In Kafka 3.9, a limit that is left at its default takes the value of
+    /// `message.timestamp.difference.max.ms`.
     fn timestamp_limit_ms(&self, name: &str) -> i64 {
         match self.get(name) {
             i64::MAX if self.broker.release() == Release::Kafka3_9 => {
@@ -178,8 +178,8 @@ pub(super) fn topic_value(broker: &BrokerConfig, overrides: &ConfigMap, row: &Pr
     }
     for name in &row.broker_names {
         if let Some(value) = broker.value(name) {
-            // Kafka 3.9 also falls back to the older property for the broker's limits, so a topic's older
-            // config cannot lift them.
+            // In Kafka 3.9, a broker's unlimited timestamp limit falls back to `log.message.timestamp.difference.max.ms`, so
+            // a topic's `message.timestamp.difference.max.ms` cannot lift that limit.
             let is_limit = [TIMESTAMP_AFTER, TIMESTAMP_BEFORE].contains(&row.name);
             if is_limit && *value == UNLIMITED && broker.release() == Release::Kafka3_9 {
                 return broker.value("log.message.timestamp.difference.max.ms").cloned();

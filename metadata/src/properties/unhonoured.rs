@@ -119,8 +119,9 @@ impl BrokerConfig {
         reason(self.release(), row, &row.parse_stored(text).ok()?)
     }
 
-    /// As [`BrokerConfig::unhonoured_property`] for the dynamic value of `name`. `None` if it is not applied, which
-    /// [`BrokerConfig::with_dynamic`] reports.
+    /// Describes how weir's handling of the dynamic config `name` differs from Kafka's, like
+    /// [`BrokerConfig::unhonoured_property`]. `None` if the config is not applied, which [`BrokerConfig::with_dynamic`]
+    /// reports.
     pub fn unhonoured_dynamic(&self, name: &str) -> Option<String> {
         let text = self.dynamic_value(name).filter(|_| !THROTTLE_RATES.contains(&name))?;
         // Config providers can be set both in the file and dynamically, whereas the authorizer and the remote store are read
@@ -170,7 +171,8 @@ impl BrokerConfig {
         }
     }
 
-    /// The unset properties whose default is not Kafka 3.9's even on a node that follows it, each with what that means.
+    /// The unset properties whose default differs from Kafka 3.9's even on a node that follows 3.9, each with a description
+    /// of the difference.
     pub fn defaults_unlike_3_9(&self) -> impl Iterator<Item = (&'static str, &'static str)> {
         let differing =
             differences_of_3_9().iter().filter(|it| !it.is_applied && it.aspect == Aspect::Default);

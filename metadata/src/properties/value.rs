@@ -120,7 +120,7 @@ impl Range {
         })
     }
 
-    /// The element of a list that breaks the range.
+    /// The element of a list value that is not among the property's valid values.
     fn violating_element(&self, value: &Value) -> Option<String> {
         match (self, value) {
             (Self::OneOf { .. }, Value::List(texts)) => texts
@@ -334,7 +334,8 @@ fn is_size(name: &str) -> bool {
 
 const UNITS: [(&str, i64); 4] = [("KiB", 1 << 10), ("MiB", 1 << 20), ("GiB", 1 << 30), ("TiB", 1 << 40)];
 
-/// A whole number, or a size. Kafka's properties take a size only with one of [`UNITS`]. The error says what to write instead.
+/// Parses a whole number, or a size with a unit. Kafka's properties accept a size only with one of [`UNITS`]. The error says
+/// what to write instead.
 fn parse_integer(name: &str, kind: PropertyType, text: &str, is_own: bool) -> Result<i64, String> {
     if let Some(number) = java::parse_long(text) {
         return Ok(number);

@@ -39,7 +39,7 @@ fn map(pairs: &[(&str, &str)]) -> ConfigMap {
     pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
 }
 
-/// `name=text` beside the declaration of the provider `v`.
+/// Builds dynamic configs that set `name` to `text` and declare the config provider `v`.
 fn declared(name: &str, text: &str) -> ConfigMap {
     map(&[("config.providers", "v"), ("config.providers.v.class", "Vault"), (name, text)])
 }
@@ -65,7 +65,7 @@ fn a_reference_that_fails_keeps_the_value_in_effect() {
     assert_eq!((next.topic_defaults().retention_ms, next.unresolved_dynamic().count()), (-1, 1));
     let (next, _) = config.with_dynamic(&configs, &map(&[("log.retention.ms", "7")]));
     assert_eq!(next.unresolved_dynamic().count(), 0);
-    // Another reference uses up the limit on provided bytes.
+    // Another config provider reference uses up the limit on the total bytes of resolved values.
     vault.put("all", &"x".repeat(1 << 20));
     let crowded =
         configs.update("errors.deadletterqueue.topic.name.prefix".to_owned(), "${v:all}".to_owned());

@@ -1,4 +1,4 @@
-//! Every fuzz entry on its committed corpus and on seeded mutations of it.
+//! Runs every fuzz target on its committed corpus and on seeded mutations of that corpus.
 
 use weir_metadata::fuzz::{fuzz_metadata_record, fuzz_metadata_replay, fuzz_properties};
 use weir_testkit::{corpus, fuzz};

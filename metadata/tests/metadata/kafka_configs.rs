@@ -16,7 +16,7 @@ fn read(file: &str) -> String {
     std::fs::read_to_string(directory.join(file)).unwrap()
 }
 
-/// Name to value, whether it is sensitive, and synonyms, as printed.
+/// The configs that `kafka-configs` printed, by name: each one's value, whether it is sensitive, and its synonyms.
 fn printed(file: &str) -> BTreeMap<String, (String, bool, String)> {
     let text = read(file);
     let rows = text.lines().filter(|line| line.starts_with("  ")).map(|line| {
@@ -55,7 +55,7 @@ fn ours(entries: Vec<ConfigEntry>) -> BTreeMap<String, (String, bool, String)> {
     rows.collect()
 }
 
-/// The overrides that stood when Kafka printed.
+/// The config overrides that were set when Kafka's output was recorded.
 fn image() -> MetadataImage {
     let mut image = MetadataImage::empty();
     let mut set = |kind: i8, resource: &str, name: &str, value: &str| {
@@ -94,7 +94,8 @@ fn topics_are_described_as_kafka_describes_them() {
         let kafkas = printed(&format!("topic-{topic}.txt"));
         let mut ours = ours(describe_topic(&broker(), &image().configs().topic(topic), &ALL));
         for (name, (_, _, synonyms)) in &mut ours {
-            // Kafka leaves the weaker broker properties out of a topic's synonyms unless the strongest has a value.
+            // Kafka omits the lower-precedence broker properties from a topic config's synonyms unless the one with the
+            // highest precedence has a value.
             let strongest = lookup(Scope::Topic, name).unwrap().broker_names.first().copied();
             if let Some(strongest) =
                 strongest.filter(|strongest| !synonyms.contains(&format!(":{strongest}=")))

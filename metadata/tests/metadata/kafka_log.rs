@@ -179,7 +179,7 @@ fn a_topic_made_anew_does_not_inherit_the_configs_that_kafka_kept() {
 fn our_snapshot_names_kinds_in_kafkas_order() {
     let kinds = |records: Vec<MetadataRecord>| {
         let mut kinds: Vec<&str> = records.iter().map(MetadataRecord::name).collect();
-        // Topics alternate with their partitions.
+        // In a snapshot, each topic's record is followed by the records of its partitions.
         kinds.retain(|name| *name != "PartitionRecord");
         kinds.dedup();
         kinds

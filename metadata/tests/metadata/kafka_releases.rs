@@ -94,7 +94,8 @@ fn probes(key: &Key, validators: &str) -> BTreeSet<String> {
             ["-0.1", "0", "0.04", "0.3", "0.5", "1", "1.1", "x"].map(str::to_owned).into()
         }
         PropertyType::Boolean => ["true", "FALSE", "1"].map(str::to_owned).into(),
-        // These validators check a syntax, which weir checks when it reads the value.
+        // Generate no test values for `controller.quorum.*`: Kafka's validators check only their syntax, which weir checks
+        // when it reads the value.
         _ if key.name.starts_with("controller.quorum.") => BTreeSet::new(),
         PropertyType::String | PropertyType::List => words
             .filter(|word| !word.is_empty())
@@ -104,7 +105,8 @@ fn probes(key: &Key, validators: &str) -> BTreeSet<String> {
     }
 }
 
-/// Every combination of an unset, a set and an unlimited value of the three limits, on the broker and on the topic.
+/// Every combination of an unset, a set and an unlimited value of the three timestamp limits, on the broker and on the
+/// topic.
 fn limit_settings() -> Vec<(String, String)> {
     let settings = |prefix: &str, first_ms: i64| {
         let mut all = vec![String::new()];
@@ -125,7 +127,8 @@ fn limit_settings() -> Vec<(String, String)> {
         .collect()
 }
 
-/// Where a node that follows `release` is unlike it, each with an example. Differences that cannot be listed fail at once.
+/// The ways in which a weir node that follows a Kafka release differs from that release, each with an example. A difference
+/// that cannot be listed fails the test at once.
 fn differences(
     release: Release,
     kafka: Kafka,
@@ -178,7 +181,8 @@ fn differences(
     let (verdicts, kafkas_limits) = responses.split_at(expected.len());
     for ((key, is_accepted, probe), verdict) in expected.into_iter().zip(verdicts) {
         if is_accepted.to_string() != *verdict {
-            // Refusing what Kafka 3.9 accepts blocks a takeover; only ZooKeeper mode's node.id may.
+            // weir must accept every value that Kafka 3.9 accepts, or it could not take over that broker. The only exception
+            // is the `node.id` of ZooKeeper mode.
             assert!(is_accepted || key.name == "node.id", "{release:?} accepts {}={probe}", key.name);
             found.insert((key.name.clone(), Aspect::Range), format!("{probe} is accepted: {is_accepted}"));
         }
@@ -213,7 +217,7 @@ fn every_difference_between_the_releases_is_applied_or_listed() {
         "neither applied nor listed: {found:#?}\nlisted in vain: {stale:#?}"
     );
 
-    // The table itself is Kafka 4's, except that the system sizes socket buffers.
+    // weir's property table equals Kafka 4's, except that it leaves socket buffer sizes to the operating system.
     let mut found = differences(Release::Kafka4, new, &new_keys, &old_keys);
     found.retain(|(name, aspect), _| {
         !(name.starts_with("socket.") && listed.contains(&(name.clone(), *aspect)))

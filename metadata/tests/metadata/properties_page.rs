@@ -1,4 +1,4 @@
-//! `docs/reference/properties.md` is what the table says.
+//! Checks that `docs/reference/properties.md` matches the page generated from the property table.
 
 use std::path::Path;
 

@@ -71,7 +71,7 @@ fn a_production_file_for_three_nodes_starts_one_with_warnings() {
          inter.broker.listener.name=INTERNAL\n"
     ))
     .unwrap();
-    // The file gives some properties twice, which is worth a word too.
+    // The file sets some properties twice, which must also produce a note.
     for property in ["default.replication.factor", "offsets.topic.replication.factor", "min.insync.replicas"]
     {
         let notes: Vec<_> = loaded.notes.iter().filter(|note| note.property == property).collect();
@@ -110,7 +110,7 @@ fn vendor_properties_are_distinguished_from_typos() {
 
 #[test]
 fn what_is_not_supported_is_refused_by_its_property() {
-    // As an operator for Kubernetes writes it.
+    // A properties file as a Kubernetes operator for Kafka writes it.
     let operators = refusals(
         "node.id=0\nprocess.roles=broker\nconfig.providers=env\n\
          listeners=REPLICATION-9091://0.0.0.0:9091,PLAIN-9092://0.0.0.0:9092\n\

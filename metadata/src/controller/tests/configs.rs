@@ -1,4 +1,4 @@
-//! Changes of configs, in both requests, for every kind of resource.
+//! Tests of AlterConfigs and IncrementalAlterConfigs for every kind of resource.
 
 use super::*;
 

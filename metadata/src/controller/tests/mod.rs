@@ -16,7 +16,7 @@ use crate::record_frame::MetadataRecord;
 
 const DIRECTORY: Uuid = Uuid::from_halves(5, 5);
 
-/// One node with its log: what a caller of the controller does, without the disk.
+/// A test node with its metadata log in memory. It calls the controller as a server does, but uses no disk.
 struct World {
     replay: MetadataReplay,
     config: BrokerConfig,

@@ -1,4 +1,4 @@
-//! More partitions, elections and reassignments.
+//! Tests of CreatePartitions, leader elections and partition reassignments.
 
 use super::*;
 
@@ -103,7 +103,7 @@ fn reassignments_do_what_one_node_can() {
         })
     };
     assert!(list(&world).topics.is_empty());
-    // A log of a cluster that was adding a replica when it became this node's.
+    // Simulates a metadata log that this node took over from a cluster in the middle of adding a replica.
     let topic_id = world.image().topics().by_name("t").unwrap().id();
     let change = PartitionChangeRecord {
         partition_id: 0,

@@ -16,7 +16,7 @@ use weir_protocol::messages::ClearElrRecord;
 const SEQUENCES: u64 = 24;
 const BATCHES: usize = 50;
 
-/// Kafka's classes in a process of their own.
+/// A separate JVM process that runs Kafka's metadata classes as the reference for comparisons.
 struct Oracle {
     process: Child,
     input: ChildStdin,
@@ -37,7 +37,7 @@ impl Oracle {
         Self { process, input, output }
     }
 
-    /// The words of the response, or why Kafka has refused.
+    /// Sends a command to the Kafka process, and returns the words of its response, or the reason why Kafka refused.
     fn ask(&mut self, command: &str, records: &[VersionedRecord]) -> Result<Vec<String>, String> {
         let words: String = records.iter().map(|it| format!(" {}", hex(&it.to_bytes().unwrap()))).collect();
         self.input.write_all(format!("{command}{words}\n").as_bytes()).expect("the oracle lives");
@@ -50,7 +50,7 @@ impl Oracle {
         }
     }
 
-    /// The records of the image after `records`.
+    /// The snapshot records of the metadata image that Kafka has after it has replayed `records`.
     fn image(&mut self, command: &str, records: &[VersionedRecord]) -> Result<Vec<VersionedRecord>, String> {
         let decode = |word: &String| VersionedRecord::decode(&unhex(word), 1 << 20).unwrap();
         Ok(self.ask(command, records)?.iter().map(decode).collect())
@@ -72,7 +72,7 @@ fn unhex(text: &str) -> Vec<u8> {
     (0..text.len()).step_by(2).map(|at| u8::from_str_radix(&text[at..at + 2], 16).unwrap()).collect()
 }
 
-/// A snapshot's record with its sets in order, and without what Kafka's image does not keep.
+/// Normalizes a snapshot record for comparison: sorts its sets, and removes what Kafka's metadata image does not keep.
 fn canonical(mut versioned: VersionedRecord, is_kafka_4: bool) -> Option<VersionedRecord> {
     match &mut versioned.record {
         MetadataRecord::RegisterBroker(broker) => {
@@ -96,7 +96,7 @@ fn canonical(mut versioned: VersionedRecord, is_kafka_4: bool) -> Option<Version
     Some(versioned)
 }
 
-/// What only one of the two images has.
+/// Describes the records that are in only one of the two metadata images, weir's and Kafka's.
 fn differences(ours: &MetadataImage, kafkas: &[VersionedRecord], is_kafka_4: bool) -> Vec<String> {
     let ours: Vec<_> = ours.snapshot_records().filter_map(|it| canonical(it, is_kafka_4)).collect();
     let kafkas: Vec<_> = kafkas.iter().filter_map(|it| canonical(it.clone(), is_kafka_4)).collect();

@@ -12,13 +12,15 @@ use weir_testkit::Rng;
 /// The first level with every record type of Kafka 3.9, and before directories had ids.
 const LOWEST_LEVEL: i16 = 15;
 const TOPICS: [&str; 4] = ["a", "b.c", "b_c", "d"];
-/// These get a batch to themselves, because Kafka's result would depend on where its deltas end. Within one delta, it keeps
-/// the new configs of a deleted topic, and loses a new credential if the last one of that mechanism is removed.
+/// The record types that get a batch to themselves, because Kafka's result would depend on where its metadata deltas end.
+/// Within one delta, Kafka keeps the new configs of a deleted topic, and loses a new SCRAM credential if the last one of
+/// that mechanism is removed.
 const ALONE: [i16; 2] = [RemoveTopicRecord::KEY, RemoveUserScramCredentialRecord::KEY];
 
 pub(crate) struct Generator {
     rng: Rng,
-    /// Kafka's record types, those about partitions several times.
+    /// The metadata record types to draw from. Those about partitions are listed several times, so that they are drawn more
+    /// often.
     types: Vec<i16>,
     highest_level: i16,
     /// Whether the record being made must fit the image.
@@ -58,7 +60,7 @@ impl Generator {
         batch
     }
 
-    /// A record that may name what `image` does not have.
+    /// Generates a metadata record that may refer to something that does not exist in `image`.
     pub(crate) fn stray(&mut self, image: &MetadataImage) -> VersionedRecord {
         self.fits = false;
         let transactions =
@@ -71,7 +73,7 @@ impl Generator {
         }
     }
 
-    /// `None` if `image` has nothing that such a record could change.
+    /// Generates a metadata record of one type; `None` if `image` has nothing that such a record could change.
     fn record(&mut self, key: i16, image: &MetadataImage) -> Option<MetadataRecord> {
         let level = image.features().metadata_version();
         Some(match key {
