@@ -62,59 +62,59 @@ macro_rules! metadata_records {
 }
 
 metadata_records! {
-    /// A broker or a new incarnation of it.
+    /// Registers a broker, or a new incarnation of one.
     RegisterBroker(RegisterBrokerRecord);
-    /// A broker is gone for good.
+    /// Removes a broker's registration.
     UnregisterBroker(UnregisterBrokerRecord);
-    /// A topic.
+    /// Creates a topic.
     Topic(TopicRecord);
-    /// A partition.
+    /// Creates a partition of a topic.
     Partition(PartitionRecord);
-    /// A config, or its end.
+    /// Sets or deletes a dynamic config.
     Config(ConfigRecord);
-    /// A change of a partition.
+    /// Changes a partition's leader, ISR or replicas.
     PartitionChange(PartitionChangeRecord);
-    /// A broker may not lead (old form).
+    /// Fences a broker. Newer metadata versions use `BrokerRegistrationChange`.
     FenceBroker(FenceBrokerRecord);
-    /// A broker may lead (old form).
+    /// Unfences a broker. Newer metadata versions use `BrokerRegistrationChange`.
     UnfenceBroker(UnfenceBrokerRecord);
-    /// A topic is deleted.
+    /// Deletes a topic.
     RemoveTopic(RemoveTopicRecord);
-    /// A delegation token.
+    /// Creates or updates a delegation token.
     DelegationToken(DelegationTokenRecord);
-    /// A SCRAM credential.
+    /// Sets a user's SCRAM credential.
     UserScramCredential(UserScramCredentialRecord);
-    /// The level of a feature.
+    /// Sets the level of a feature.
     FeatureLevel(FeatureLevelRecord);
-    /// A client quota, or its end.
+    /// Sets or removes a client quota.
     ClientQuota(ClientQuotaRecord);
-    /// The next free producer id.
+    /// Allocates a block of producer ids, and states the next free id.
     ProducerIds(ProducerIdsRecord);
-    /// A change of a broker's registration.
+    /// Changes a broker's registration.
     BrokerRegistrationChange(BrokerRegistrationChangeRecord);
-    /// An access control entry.
+    /// Adds an ACL.
     AccessControlEntry(AccessControlEntryRecord);
-    /// The end of an access control entry.
+    /// Removes an ACL.
     RemoveAccessControlEntry(RemoveAccessControlEntryRecord);
-    /// Nothing but an offset.
+    /// Advances the offset of the metadata log, and changes nothing.
     NoOp(NoOpRecord);
-    /// The state of a migration from ZooKeeper.
+    /// Sets the state of a migration from ZooKeeper.
     ZkMigrationState(ZkMigrationStateRecord);
-    /// The end of a SCRAM credential.
+    /// Removes a user's SCRAM credential.
     RemoveUserScramCredential(RemoveUserScramCredentialRecord);
-    /// The start of records that count together.
+    /// Begins a metadata transaction, whose records take effect together.
     BeginTransaction(BeginTransactionRecord);
-    /// The records since the start count.
+    /// Commits the open metadata transaction.
     EndTransaction(EndTransactionRecord);
-    /// The records since the start do not count.
+    /// Aborts the open metadata transaction.
     AbortTransaction(AbortTransactionRecord);
-    /// The end of a delegation token.
+    /// Removes a delegation token.
     RemoveDelegationToken(RemoveDelegationTokenRecord);
-    /// A controller.
+    /// Registers a controller.
     RegisterController(RegisterControllerRecord);
-    /// A controller is gone for good.
+    /// Removes a controller's registration.
     UnregisterController(UnregisterControllerRecord);
-    /// Eligible leader replicas of a topic, or of all, are forgotten.
+    /// Clears the eligible leader replicas of one topic, or of all topics.
     ClearElr(ClearElrRecord);
 }
 
