@@ -71,7 +71,8 @@ async fn copy(
     records: &[Record],
     output: &str,
 ) -> Result<(), Error> {
-    // The membership under which these records were read. If it ends meanwhile, the coordinator refuses the offsets.
+    // Take the group metadata under which these records were read. If that membership ends before the commit, the
+    // coordinator refuses the offsets.
     let group = consumer.group_metadata()?;
     let mut offsets = Offsets::new();
     producer.begin_transaction()?;

@@ -24,7 +24,7 @@ pub enum Error {
     Config {
         /// The property's name.
         name: &'static str,
-        /// What is wrong, and what is expected.
+        /// What is wrong with the property's value, and what is expected.
         reason: String,
     },
     /// The call has an invalid argument or is not allowed in the client's current state.
@@ -45,7 +45,7 @@ pub enum Error {
     Tls {
         /// The broker's host and port.
         address: Arc<str>,
-        /// What was rejected, and what to check.
+        /// What the TLS handshake rejected, and which settings to check.
         reason: String,
     },
     /// The broker refused the SASL credentials, or they could not be obtained. It is not retried.
@@ -126,7 +126,7 @@ pub enum Error {
         held_bytes: usize,
         /// The number of buffers that the delivered records refer to.
         leases: usize,
-        /// How long the oldest buffer has been held.
+        /// How long the application has held records of the oldest buffer that is still in use.
         oldest_age: Duration,
         /// The bytes that the consumer needs to make progress.
         needed_bytes: usize,
@@ -146,7 +146,7 @@ pub enum Error {
         base_offset: i64,
         /// The last offset of the batch. If a single decompressed record is too large, it is that record's offset.
         last_offset: i64,
-        /// The `buffer.memory` that would be enough.
+        /// The `buffer.memory` that would be enough for the oversized batch or record.
         needed_bytes: usize,
         /// The configured `buffer.memory`.
         limit_bytes: usize,
@@ -209,11 +209,11 @@ pub enum Error {
     #[error("the record needs {needed_bytes} bytes, but {property} is {limit_bytes}; raise it")]
     #[non_exhaustive]
     SendTooLarge {
-        /// The property that is too low: `max.request.size` or `buffer.memory`.
+        /// The property that is too low for the record: `max.request.size` or `buffer.memory`.
         property: &'static str,
-        /// The value of the property that would be enough.
+        /// The value that `max.request.size` or `buffer.memory` would need for the record to be sent.
         needed_bytes: usize,
-        /// The current value of the property.
+        /// The current value of the property that is too low for the record.
         limit_bytes: usize,
     },
     /// Records failed, and their [`Delivery`](crate::Delivery) has not returned the error to anybody.
@@ -263,7 +263,7 @@ impl Error {
         }
     }
 
-    /// Whether the same call may succeed later without a change of configuration.
+    /// Whether the call that failed with this error may succeed later without a change of configuration.
     pub fn is_retriable(&self) -> bool {
         match self {
             Self::Connection { .. } | Self::Timeout { .. } | Self::BudgetHeld { .. } => true,
@@ -281,7 +281,7 @@ impl Error {
         Self::Broker { context: context.into(), code, message, topic: None }
     }
 
-    /// Names the topic of a broker's error.
+    /// Adds the name of the affected topic to a broker's error.
     pub(crate) fn about(mut self, name: &Arc<str>) -> Self {
         if let Self::Broker { topic, .. } = &mut self {
             *topic = Some(name.clone());

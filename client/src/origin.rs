@@ -11,7 +11,7 @@ thread_local! {
     static CURRENT: RefCell<Option<Origin>> = const { RefCell::new(None) };
 }
 
-/// Restores the thread's previous origin when it is dropped.
+/// A guard that, when dropped, restores the mark of which consumer the thread was working for before.
 #[derive(Debug)]
 pub struct Entered(Option<Origin>);
 

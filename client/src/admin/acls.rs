@@ -110,7 +110,7 @@ coded! {
 pub struct Acl {
     /// The kind of resource.
     pub resource_type: AclResourceType,
-    /// A name or a prefix. The literal `*` matches all; the cluster's name is `kafka-cluster`.
+    /// The name of the resource, or a prefix of names. The literal `*` matches all; the cluster's name is `kafka-cluster`.
     pub resource_name: String,
     /// Whether `resource_name` is a literal name or a prefix.
     pub pattern_type: AclPatternType,

@@ -32,7 +32,7 @@ pub enum ConfigResource {
 }
 
 impl ConfigResource {
-    /// The topic `name`.
+    /// The config resource for the topic `name`.
     pub fn topic(name: impl Into<String>) -> Self {
         Self::Topic(name.into())
     }
@@ -56,7 +56,7 @@ impl ConfigResource {
         }
     }
 
-    /// The only broker that can handle a request about this resource.
+    /// The id of the broker that must handle requests about this config resource, or `None` if any broker can.
     fn broker_id(&self) -> Option<i32> {
         if let Self::Broker(id) = self { Some(*id) } else { None }
     }
@@ -88,7 +88,7 @@ pub struct ConfigEntry {
     pub is_sensitive: bool,
     /// Whether the config cannot be changed at run time.
     pub is_read_only: bool,
-    /// All settings that apply, in order of precedence.
+    /// All settings that apply to this config, such as a topic override and a broker default, in order of precedence.
     pub synonyms: Vec<ConfigSynonym>,
 }
 
@@ -169,12 +169,12 @@ enum Operation {
 }
 
 impl ConfigChange {
-    /// Sets the value.
+    /// A change that sets a config to a value.
     pub fn set(name: impl Into<String>, value: impl Into<String>) -> Self {
         Self { name: name.into(), operation: Operation::Set, value: Some(value.into()) }
     }
 
-    /// Removes the value, so that the default applies.
+    /// A change that removes a config's value, so that the default applies.
     pub fn delete(name: impl Into<String>) -> Self {
         Self { name: name.into(), operation: Operation::Delete, value: None }
     }

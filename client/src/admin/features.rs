@@ -23,7 +23,7 @@ pub struct Feature {
     pub level: i16,
 }
 
-/// ApiVersions in a version that also lists the features whose lowest level is 0.
+/// An ApiVersions request, in a version whose response also lists the features whose lowest supported level is 0.
 struct FeaturesRequest;
 
 impl Request for FeaturesRequest {

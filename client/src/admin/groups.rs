@@ -38,7 +38,8 @@ pub struct GroupDescription {
     pub group_type: String,
     /// The protocol type, such as `consumer` or `connect`. It is empty for a group that only stores offsets.
     pub protocol_type: String,
-    /// `Empty` or `Stable`; during a rebalance `PreparingRebalance`, `CompletingRebalance`, `Assigning` or `Reconciling`.
+    /// The group's state: `Empty` or `Stable`; during a rebalance `PreparingRebalance`, `CompletingRebalance`, `Assigning`
+    /// or `Reconciling`.
     pub state: String,
     /// The assignment strategy, such as `range`. Empty while a classic group is not stable.
     pub assignor: String,

@@ -17,7 +17,7 @@ pub struct Quorum {
     pub leader_id: i32,
     /// The epoch of the active controller.
     pub leader_epoch: i32,
-    /// The end of the committed metadata.
+    /// The high watermark of the metadata log, which is the end offset of its committed records.
     pub high_watermark: i64,
     /// The voters, including the leader, ordered by id.
     pub voters: Vec<Voter>,

@@ -21,19 +21,19 @@ impl QuotaEntity {
         Self::default()
     }
 
-    /// Adds a user: a principal's name without `User:`.
+    /// Adds a user to this quota entity. The user is a principal's name without `User:`.
     #[must_use]
     pub fn user(self, name: Option<&str>) -> Self {
         self.with("user", name)
     }
 
-    /// Adds a client id.
+    /// Adds a client id to this quota entity.
     #[must_use]
     pub fn client_id(self, name: Option<&str>) -> Self {
         self.with("client-id", name)
     }
 
-    /// Adds an IP address.
+    /// Adds an IP address to this quota entity.
     #[must_use]
     pub fn ip(self, address: Option<&str>) -> Self {
         self.with("ip", address)

@@ -99,7 +99,7 @@ impl Admin {
         self.scram_users("listing SCRAM users", None).await
     }
 
-    /// The credentials of a user.
+    /// The SCRAM credentials of a user.
     ///
     /// # Errors
     /// `RESOURCE_NOT_FOUND` if there are none.

@@ -56,7 +56,8 @@ impl Metadata {
         Err(Error::broker(format!("finding the leader of {partition}"), code, None).about(&partition.topic))
     }
 
-    /// This view with `response` applied. If `is_complete`, topics that the response lacks are dropped.
+    /// Returns a copy of the cached cluster metadata with `response` applied. If `is_complete`, topics that the response
+    /// lacks are dropped.
     pub(super) fn updated(&self, response: MetadataResponse, version: i16, is_complete: bool) -> Self {
         let brokers =
             response.brokers.iter().map(|broker| (broker.node_id, address_of(&broker.host, broker.port)));

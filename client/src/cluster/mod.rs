@@ -58,7 +58,7 @@ struct Inner {
     idle: Mutex<HashMap<Address, Vec<Connection>>>,
     /// The broker that last responded to a request that any broker can serve.
     preferred: Mutex<Option<Address>>,
-    /// The addresses that were warned about within [`WARNING_INTERVAL`].
+    /// The broker addresses for which a warning was logged within the last [`WARNING_INTERVAL`].
     warned: Mutex<HashMap<Address, Instant>>,
 }
 

@@ -30,7 +30,7 @@ impl Backoff {
         tokio::time::sleep(self.next_delay()).await;
     }
 
-    /// Whether nothing has failed since the last reset.
+    /// Whether no attempt has failed since the backoff was last reset.
     pub(crate) fn is_fresh(&self) -> bool {
         self.failures == 0
     }

@@ -1,4 +1,5 @@
-//! Configuration: one table per client yields its typed builder and its Kafka property names.
+//! The clients' configurations. Each client's options are declared once, in a macro that generates both the typed builder
+//! methods and the Kafka property names.
 
 pub(crate) mod file;
 mod security;
@@ -177,7 +178,8 @@ pub(crate) fn parse<T: Value>(name: &'static str, text: &str) -> Result<T> {
     T::parse(text).map_err(|expected| Error::config(name, format!("{text:?} is not {expected}")))
 }
 
-/// Refuses a property that the client does not have, unless cloud providers put it into the one file for all clients.
+/// Returns an error for an unknown property, except for those that cloud providers put into the properties file that they
+/// hand out for all kinds of clients.
 pub(crate) fn unknown(name: &str, value: &str) -> Result<()> {
     match name {
         "client.dns.lookup" if value.trim().eq_ignore_ascii_case("use_all_dns_ips") => Ok(()),

@@ -39,7 +39,7 @@ pub(super) struct Assignment {
     pub(super) consumed: Consumed,
     /// The errors that the next polls return.
     pub(super) errors: VecDeque<Error>,
-    /// Whether a paused partition may have data.
+    /// Whether any paused partition may still have prefetched data.
     pub(super) has_paused_data: bool,
     /// Paused partitions that the current rebalance has revoked. They are paused again if it assigns them
     /// back.
@@ -48,14 +48,16 @@ pub(super) struct Assignment {
     /// that poll's records.
     pub(super) sought: BTreeSet<TopicPartition>,
     pub(super) lookups: Lookups,
-    /// As in Java, each failed attempt is reported, and a committed offset is validated in any leader epoch.
+    /// Whether the consumer behaves as Java's: it reports each failed attempt of a request, and validates a committed offset
+    /// against the leader's log whatever its leader epoch.
     pub(super) follows_java: bool,
     pub(super) is_metadata_stale: bool,
     /// Whether a partition was added since the last metadata refresh began.
     pub(super) has_new_partitions: bool,
     /// Why the last metadata refresh failed.
     pub(super) metadata_failure: Option<Error>,
-    /// Whether a partition may have reached its end since [`Self::next_end`] found none.
+    /// Whether a partition may have been read to its end offset since [`Self::next_end`] last searched for such a partition
+    /// and found none.
     pub(super) may_have_end: bool,
     reset: OffsetReset,
     backoff: Backoff,
@@ -95,7 +97,8 @@ impl Assignment {
         self.partitions.get(id).ok_or_else(|| Error::Usage(format!("{id} is not assigned to this consumer")))
     }
 
-    /// The partition, if the result of a request that was made at `version` still applies to it.
+    /// The state of partition `id`, unless its version differs from `version`, which makes the result of a request sent at
+    /// that version outdated.
     pub(super) fn current(&mut self, id: &TopicPartition, version: u64) -> Option<&mut Partition> {
         self.partitions.get_mut(id).filter(|partition| partition.version == version)
     }
@@ -124,7 +127,8 @@ impl Assignment {
         }
     }
 
-    /// Lets deferred lookups start, and returns whether lookups were deferred.
+    /// Allows the position lookups that were deferred until the application polls to start, and returns whether they had
+    /// been deferred.
     pub(super) fn request_lookups(&mut self) -> bool {
         let was_deferred = self.lookups == Lookups::Deferred;
         if was_deferred {
@@ -168,7 +172,8 @@ impl Assignment {
         }
     }
 
-    /// Puts the partition into the delivery rotation if it has something to deliver.
+    /// Adds the partition to the round-robin queue of partitions that polls take records from, if it has something to
+    /// deliver.
     pub(super) fn mark_ready(&mut self, id: &TopicPartition) {
         let Some(partition) = self.partitions.get_mut(id) else { return };
         self.has_paused_data |= partition.paused_since.is_some();
@@ -254,7 +259,7 @@ impl Assignment {
         true
     }
 
-    /// Undoes what poll number `poll` has delivered.
+    /// Moves the positions back to where they were before poll number `poll`, so that its records are delivered again.
     pub(super) fn take_back(&mut self, poll: u64) {
         let mut ids = Vec::new();
         for (id, partition) in &mut self.partitions {
@@ -266,7 +271,8 @@ impl Assignment {
         ids.iter().for_each(|id| self.discard(id));
     }
 
-    /// A partition whose position has reached an end offset that was not announced yet, and that offset.
+    /// Finds a partition that has been read to an end offset which the application has not been told about, and returns it
+    /// with that offset.
     pub(super) fn next_end(&mut self) -> Option<(TopicPartition, i64)> {
         if !self.may_have_end {
             return None;
@@ -312,7 +318,8 @@ impl Assignment {
         self.relocate(id, Some(position), Phase::Fetching);
     }
 
-    /// Has the leader confirm that its log reaches the position, even if that has the leader's own epoch.
+    /// Marks the partition's position for validation against the leader's log, even if the position already has the leader's
+    /// current epoch.
     pub(super) fn verify(&mut self, id: &TopicPartition) {
         let Some(partition) = self.partitions.get_mut(id) else { return };
         partition.is_unverified = true;
@@ -325,7 +332,7 @@ impl Assignment {
         self.relocate(id, None, Phase::Resetting(spec));
     }
 
-    /// Applies `auto.offset.reset`; `error` is for the policy `none`.
+    /// Resets a partition's position by `auto.offset.reset`. If that is `none`, the partition stops with `error` instead.
     pub(super) fn reset(&mut self, id: &TopicPartition, error: Error) {
         let spec = match self.reset {
             OffsetReset::Earliest => OffsetSpec::Earliest,
@@ -363,7 +370,7 @@ impl Assignment {
         let Some(partition) = self.current(id, version) else { return };
         tracing::debug!(partition = %id, %error, "retrying");
         if is_repeated && partition.phase == Phase::Committed && error.code().is_some() {
-            // Java asks the coordinator again in each poll.
+            // Reset the retry backoff, because Java's consumer asks the coordinator again in each poll.
             partition.backoff.reset();
         }
         partition.retry_later();
@@ -425,7 +432,8 @@ impl Assignment {
             // A position of 0 stays valid in a recreated topic, because that is also where the new topic starts.
             let outdated = partition.position.filter(|position| is_recreated && position.offset > 0);
             if former_id != topic_id && partition.leadership != Leadership::NONE {
-                // The topic was created again, so its epochs started again.
+                // The topic was deleted and created again, so its leader epochs restarted and the remembered epochs are
+                // meaningless.
                 partition.leadership = Leadership::NONE;
                 partition.position.iter_mut().for_each(|position| position.epoch = -1);
             }

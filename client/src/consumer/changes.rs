@@ -21,7 +21,8 @@ use crate::{Error, Result};
 pub(super) const MAX_INTERRUPTION: Duration = Duration::from_secs(15);
 
 tokio::task_local! {
-    /// Set for a callback that continues in the background.
+    /// A task-local marker that is set while a rebalance callback runs on a background task, because the poll that started
+    /// it was cancelled.
     static DETACHED: ();
 }
 
@@ -66,7 +67,8 @@ impl fmt::Debug for Slot {
 }
 
 impl Shared {
-    /// Completes when polls have run `step` to its end, and never if the consumer closes first.
+    /// Submits a step of a rebalance, and completes when the application's polls have run it to its end. It never completes
+    /// if the consumer closes first.
     pub(super) fn submit(&self, step: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
         let (sender, receiver) = oneshot::channel();
         let state = self.state.lock();
@@ -85,12 +87,12 @@ impl Shared {
         })
     }
 
-    /// Runs the submitted step to its end, if there is one.
+    /// Runs the pending step of a rebalance to its end, if there is one.
     pub(super) async fn run_step(&self) {
         poll_fn(|context| self.step.poll(context)).await;
     }
 
-    /// Runs `work`, and the steps that are submitted meanwhile.
+    /// Runs the future `work`, and also any steps of a rebalance that the group's task submits meanwhile.
     pub(super) async fn with_steps<T>(&self, work: impl Future<Output = T>) -> T {
         let steps = async {
             loop {
@@ -106,7 +108,7 @@ impl Shared {
         }
     }
 
-    /// Runs a listener's callback as part of a step.
+    /// Runs a callback of the application's rebalance listener as part of a rebalance step.
     pub(super) async fn run_callback(&self, callback: BoxFuture<'static, ()>) {
         self.callback.put(callback);
         poll_fn(|context| self.callback.poll(context)).await;
@@ -115,7 +117,7 @@ impl Shared {
     /// Takes a rebalance callback that no poll has driven for too long, so that a background task can finish it. The
     /// rebalance step still waits for it.
     pub(super) fn detach_callback(&self) -> Option<BoxFuture<'static, ()>> {
-        // No poll can begin while the state is locked.
+        // Lock the consumer's state, so that no poll can begin while the callback is moved to a background task.
         let state = self.state.lock();
         if state.is_hosted
             || state.idle_since?.elapsed() < MAX_INTERRUPTION.min(self.config.max_poll_interval / 2)
@@ -139,8 +141,8 @@ impl Shared {
         })))
     }
 
-    /// Fails in a callback that continues in the background while the application is outside `poll`, because
-    /// the callback cannot know which records are processed.
+    /// Returns an error if it is called from a rebalance callback that runs in the background while the application is
+    /// outside `poll`. Such a callback cannot know which records have been processed.
     pub(super) fn check_may_commit(&self) -> Result<()> {
         if DETACHED.try_with(|_| ()).is_ok() && self.state.lock().idle_since.is_some() {
             return Err(Error::Usage(

@@ -9,10 +9,10 @@ use crate::{Error, TopicPartition};
 /// The bytes, as received, that a partition may deliver in each round of the round robin. Only batches that expand greatly
 /// when decompressed are split across rounds.
 const QUANTUM_BYTES: isize = 128 << 10;
-/// The most rounds that a partition is skipped after it has delivered a large batch.
+/// The most rounds of the round robin over partitions in which a partition is skipped after it has delivered a large batch.
 const MAX_DEBT_TURNS: isize = 8;
 
-/// The side effects of a delivery that its caller must handle.
+/// What the caller has to do after it has taken records from the prefetched data.
 #[derive(Debug, Default)]
 pub(super) struct Effects {
     pub(super) shortage: Option<Shortage>,
@@ -23,7 +23,7 @@ pub(super) struct Effects {
 }
 
 impl Assignment {
-    /// Fills `sink` from the prefetched data, for poll number `poll`.
+    /// Moves prefetched records into `sink`, the result of poll number `poll`.
     pub(super) fn deliver(&mut self, sink: &mut Sink<'_>, poll: u64, account: &Account) -> Effects {
         let mut effects = Effects::default();
         self.deliver_returned(sink, poll);
@@ -89,7 +89,8 @@ impl Assignment {
         effects
     }
 
-    /// Starts decoding the next chunk in the rotation. Returns false if there is nothing to deliver now.
+    /// Starts decoding the received batches of the next partition in the round-robin queue. Returns false if there is
+    /// nothing to deliver now.
     fn begin_next_chunk(&mut self, sink: &Sink<'_>, effects: &mut Effects) -> bool {
         while let Some(id) = self.ready.pop_front() {
             let Some(partition) = self.partitions.get_mut(&id) else { continue };

@@ -21,7 +21,7 @@ const HOUSEKEEPING_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) struct Driver {
     shared: Arc<Shared>,
     group: Option<Group>,
-    /// All tasks end when the driver is dropped.
+    /// The background tasks that the consumer's driver has started. They all end when the driver is dropped.
     tasks: JoinSet<()>,
     fetchers: BTreeMap<i32, (Address, AbortHandle)>,
     refresh: Option<AbortHandle>,
@@ -104,7 +104,8 @@ impl Driver {
         let has_paused_data = assignment.has_paused_data;
         drop(state);
         if has_paused_data {
-            // A pause may have become long enough for its data to be evicted, so waiters must check again.
+            // Wake the tasks that wait for memory, because a partition may now have been paused for long enough that its
+            // prefetched data can be evicted.
             self.shared.account.pool.wake();
         }
         if let Some(callback) = self.shared.detach_callback() {

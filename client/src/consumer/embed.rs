@@ -31,15 +31,15 @@ use crate::{ClientConfig, Error, OffsetSpec, Offsets, Result, TopicPartition};
 pub enum Start {
     /// Keep the partition's current position. A new partition starts at its committed offset.
     Keep,
-    /// At the committed offset.
+    /// Start reading at the group's committed offset.
     Committed,
-    /// At the log start offset.
+    /// Start reading at the log start offset.
     Beginning,
-    /// At the end of the log.
+    /// Start reading at the end of the log.
     End,
     /// This many offsets before the end of the log, but not before offset 0.
     Tail(i64),
-    /// At an offset.
+    /// Start reading at the given offset.
     Offset {
         /// The offset of the next record to read.
         offset: i64,
@@ -80,9 +80,9 @@ pub struct PartitionState {
     pub log_start_offset: Option<i64>,
     /// The high watermark as of the last fetch, or the last stable offset under `read_committed`.
     pub end_offset: Option<i64>,
-    /// The number of offsets from the position to `end_offset`.
+    /// The consumer's lag: the number of offsets from its position to the partition's end offset.
     pub lag: Option<i64>,
-    /// The number of offsets from `log_start_offset` to the position.
+    /// The consumer's lead: the number of offsets from the log start offset to its position.
     pub lead: Option<i64>,
     /// The leader's id, or -1.
     pub leader: i32,
@@ -120,7 +120,7 @@ impl PartitionState {
     }
 }
 
-/// Counts since the consumer was created.
+/// A consumer's counts of delivered records and of fetches since it was created.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Totals {
@@ -143,7 +143,7 @@ pub enum Prefetch {
     OneFetch,
 }
 
-/// Changes the part of `config` that all clients have.
+/// Changes the options in a consumer's `config` that consumers, producers and admin clients have in common.
 pub fn with_client(
     mut config: ConsumerConfig,
     change: impl FnOnce(ClientConfig) -> ClientConfig,
@@ -159,7 +159,8 @@ pub struct Reader {
     announces_ends: bool,
 }
 
-/// The partition and offset at which a poll ended without a record.
+/// The partition and its end offset, if the last poll returned without a record because it reached the end of that
+/// partition.
 pub type End = Option<(TopicPartition, i64)>;
 
 impl Reader {
@@ -218,7 +219,7 @@ impl Reader {
         Ok(poller.end.take())
     }
 
-    /// Continues the current step of a rebalance as far as it goes without waiting.
+    /// Runs the current step of a rebalance until it finishes or would have to wait.
     pub fn advance(&mut self) {
         self.consumer.shared.run_step().now_or_never();
     }
@@ -243,8 +244,8 @@ impl Deref for Control {
 }
 
 impl Control {
-    /// Sets when partitions are prefetched (`rule`), and limits the prefetched data to `bytes` even if the pool has more.
-    /// Less than 1 MiB means 1 MiB.
+    /// Sets when partitions are prefetched (`rule`), and limits the prefetched data to `bytes` even if `buffer.memory`
+    /// allows more. Less than 1 MiB means 1 MiB.
     pub fn limit_prefetch(&self, rule: Prefetch, bytes: usize) {
         self.shared.state.lock().keeps_one_fetch = rule == Prefetch::OneFetch;
         self.shared.account.limit_prefetch(bytes.max(1 << 20));
@@ -353,7 +354,7 @@ impl Control {
         partitions.iter().find(|id| !assigned.contains_key(id) && !paused_when_revoked.contains(id))
     }
 
-    /// The state of `id`, if it is assigned.
+    /// The state of the partition `id`, if it is assigned.
     pub fn partition_state(&self, id: &TopicPartition) -> Option<PartitionState> {
         self.shared.state.lock().assignment.partitions.get(id).map(|found| PartitionState::new(id, found))
     }
@@ -369,7 +370,7 @@ impl Control {
         self.shared.cluster.activity()
     }
 
-    /// The counts for metrics.
+    /// The consumer's counts of delivered records, their bytes and Fetch responses.
     pub fn totals(&self) -> Totals {
         let state = self.shared.state.lock();
         let consumed = state.assignment.consumed;
@@ -401,8 +402,8 @@ impl Control {
         self.shared.cluster.set_credentials(username, password)
     }
 
-    /// Revokes the group's partitions without a commit, leaves, and drops all other partitions. The listener takes as long as it
-    /// needs; `deadline` limits leaving. No poll may run meanwhile.
+    /// Revokes the partitions that the group assigned, without a commit, leaves the group, and drops all other partitions.
+    /// `deadline` limits leaving the group, but not the rebalance listener. No poll may run meanwhile.
     pub async fn depart(&self, leave: Leave, deadline: Instant) {
         let _polling = Polling::begin(&self.shared);
         if let Some(group) = &self.group {

@@ -1,4 +1,4 @@
-//! What a language binding needs to handle failures as the consumer that it replaces does.
+//! The calls that let a language binding handle failures in the same way as Java's consumer or librdkafka.
 
 use std::mem::discriminant;
 use std::time::Duration;
@@ -40,7 +40,7 @@ impl Control {
 }
 
 impl Assignment {
-    /// Whether an error with the same cause and topic waits for a poll.
+    /// Whether an error with the same cause and topic is already queued for the application's next polls.
     pub(super) fn has_error_like(&self, error: &Error) -> bool {
         let cause = |error: &Error| {
             let topic = if let Error::Broker { topic, .. } = error { topic.clone() } else { None };

@@ -185,7 +185,7 @@ impl ConsumerHandle {
         Ok(self.group("have group metadata")?.metadata())
     }
 
-    /// The pool behind `buffer.memory`, for its metrics.
+    /// The memory pool that enforces the consumer's `buffer.memory`. Use it to read memory metrics.
     pub fn memory_pool(&self) -> &MemoryPool {
         &self.shared.account.pool
     }

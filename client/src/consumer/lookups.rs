@@ -20,10 +20,11 @@ use crate::group::Group;
 use crate::partition::by_topic;
 use crate::{Error, OffsetSpec, Result, TopicPartition};
 
-/// The longest that [`confirm_topics`] delays a rebalance.
+/// The longest time for which a rebalance waits while [`confirm_topics`] checks whether topics were deleted and created
+/// again.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A partition as it was when its lookup began.
+/// A snapshot of a partition's state from when the lookup of its position began.
 #[derive(Debug)]
 pub(super) struct Target {
     pub(super) id: TopicPartition,
@@ -112,7 +113,8 @@ pub(super) async fn validate(shared: Arc<Shared>, leader: Address, targets: Vec<
             (Some(position), Some(end)) if end.offset < position.offset => {
                 assignment.truncate(&target.id, position.offset, end)
             }
-            // A leader that no longer knows the epoch, after retention, still rejects a position outside its log.
+            // Accept the position, even if retention has made the leader forget its epoch. The leader still rejects a fetch
+            // outside its log.
             _ => (partition.phase, partition.is_unverified) = (Phase::Fetching, false),
         }
     });
@@ -146,7 +148,7 @@ pub(super) async fn confirm_topics(shared: Arc<Shared>) {
     let _ = tokio::time::timeout(CONFIRM_TIMEOUT.min(shared.config.client.request_timeout), confirm).await;
 }
 
-/// Where the epoch of each position ends in the leader's log.
+/// Asks the leader, for each position, at which offset that position's leader epoch ends in its log.
 async fn end_offsets(
     shared: &Shared,
     leader: &Address,

@@ -1,4 +1,4 @@
-//! The consumer as its group sees it.
+//! The consumer's side of group membership: the operations through which the group's task changes and inspects the consumer.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -17,8 +17,8 @@ use crate::{Error, Offsets, TopicPartition};
 #[derive(Debug)]
 pub(super) struct GroupMember {
     pub(super) shared: Arc<Shared>,
-    /// The listener and its handle. The handle refers to the group, which refers to this member, so the
-    /// consumer breaks the cycle when it is dropped.
+    /// The application's rebalance listener, and the consumer handle that is passed to it. That handle refers to the group,
+    /// which refers to this member, so the consumer breaks the reference cycle when it is dropped.
     pub(super) listener: Mutex<Option<(Arc<dyn Listener>, ConsumerHandle)>>,
 }
 

@@ -23,7 +23,8 @@ pub(super) enum Phase {
     /// The position has to be checked against a new leader's log (KIP-320).
     Validating,
     Fetching,
-    /// Nothing more is fetched. [`Partition::stop`] takes effect once the queued records are delivered.
+    /// The partition is no longer fetched because of an error. [`Partition::stop`] takes effect once the queued records are
+    /// delivered.
     Stopping,
     /// A poll has returned the partition's error. Only a seek resumes reading.
     Stopped,
@@ -53,15 +54,15 @@ pub(super) struct Partition {
     pub(super) position: Option<Position>,
     /// The number of the poll that last advanced `position`, and the position before it did.
     pub(super) before_poll: Option<(u64, Position)>,
-    /// The position after the last seek or lookup.
+    /// The position at which the partition started after its last seek or offset lookup.
     pub(super) start_offset: i64,
     /// Whether the position has to be validated even if it has the leader's epoch.
     pub(super) is_unverified: bool,
-    /// How many offsets before the result of its reset the partition starts.
+    /// After an offset reset, reading starts this many offsets before the offset that the reset found.
     pub(super) tail: i64,
     /// The offset that the application has stored as processed since the last seek or lookup.
     pub(super) stored: Option<OffsetAndMetadata>,
-    /// The end offset that `recv_event` last returned.
+    /// The partition's end offset that `recv_event` last reported to the application.
     pub(super) announced_end: Option<i64>,
     /// The offset after the last received batch.
     pub(super) fetch_offset: i64,
@@ -92,8 +93,8 @@ pub(super) struct Partition {
     pub(super) queue: VecDeque<Chunk>,
     pub(super) queued_bytes: usize,
     pub(super) stop: Option<Stop>,
-    /// If the partition was left out of a fetch for having more than its share prefetched, the queue size in bytes below
-    /// which it is fetched again.
+    /// Set if the partition was left out of a fetch because it had more than its share of prefetched data. It is fetched
+    /// again when its queued bytes fall below this value.
     pub(super) rejoin_below: Option<usize>,
     /// A sequence number for when the partition last received data. Fetches list the least recently served partition first.
     pub(super) served: u64,
@@ -145,7 +146,7 @@ impl Partition {
         self.preferred_replica.map_or(self.leadership.leader, |(replica, _)| replica)
     }
 
-    /// Whether the last request found no such topic.
+    /// Whether the last request for this partition failed because its topic does not exist.
     pub(super) fn is_topic_missing(&self) -> bool {
         let code = self.failure.as_ref().and_then(|error| error.code());
         matches!(
@@ -179,7 +180,8 @@ impl Partition {
         self.paused_since.is_some_and(|since| since.elapsed() >= SHORT_PAUSE)
     }
 
-    /// Whether a newer leader may have truncated what was read.
+    /// Whether the partition's position must be validated, because a newer leader may have truncated records that were
+    /// already read.
     pub(super) fn needs_validation(&self) -> bool {
         let end = self.leadership.epoch.saturating_add(self.is_unverified.into());
         self.position.is_some_and(|position| (0..end).contains(&position.epoch))
@@ -205,7 +207,7 @@ impl Partition {
         }
     }
 
-    /// Drops the queue, to fetch again from `offset`.
+    /// Drops the partition's prefetched batches, so that it is fetched again from `offset`.
     pub(super) fn rewind(&mut self, offset: i64, version: u64) {
         self.version = version;
         self.fetch_offset = offset;

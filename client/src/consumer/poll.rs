@@ -12,7 +12,7 @@ use super::shared::{Shared, State};
 use crate::cluster::deadline;
 use crate::{Result, TopicPartition};
 
-/// The most bytes that are decompressed or parsed under the lock at once.
+/// The most bytes that a poll decompresses or parses before it releases the lock on the consumer's state.
 const MAX_WORK_BYTES: usize = 4 << 20;
 /// A poll lets other tasks run at least this often, so that heartbeats and prefetch continue on a single thread.
 const YIELD_INTERVAL: Duration = Duration::from_millis(2);
@@ -20,7 +20,7 @@ const YIELD_INTERVAL: Duration = Duration::from_millis(2);
 /// How often `poll_batch` checks whether the records that it has collected hold the memory that the next fetch needs.
 const COLLECT_INTERVAL: Duration = Duration::from_millis(25);
 
-/// What one poll may return.
+/// The limits on the records that one poll may return.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Limits {
     pub(super) records: usize,
@@ -124,7 +124,8 @@ pub(super) struct Poller {
     /// Since when the decoder has been without memory.
     starved_since: Option<Instant>,
     next: Next,
-    /// The partition and offset at which the last poll ended without a record, with [`Limits::announces_ends`].
+    /// The partition and its end offset, if the last poll returned without a record because it reached the end of that
+    /// partition. It is set only with [`Limits::announces_ends`].
     pub(super) end: Option<(TopicPartition, i64)>,
 }
 
@@ -139,7 +140,8 @@ impl Poller {
         }
     }
 
-    /// Collects records until a limit or `timeout` is reached, or until they block progress.
+    /// Collects records until a limit or `timeout` is reached, or until holding the collected records would keep the
+    /// consumer from progressing.
     pub(super) async fn collect(
         &mut self,
         shared: &Shared,
@@ -202,7 +204,8 @@ impl Poller {
             let now = Instant::now();
             let attempt = self.attempt(&mut polling, records, limits, now);
             if let Attempt::Rebalancing = attempt {
-                // As in Java, the timeout does not interrupt a callback, unless it may be waiting for this poll to return.
+                // As in Java, the poll's timeout does not interrupt a rebalance callback, unless that callback may itself be
+                // waiting for this poll to return.
                 if timeout_at(deadline.max(now + MAX_INTERRUPTION), shared.run_step()).await.is_err() {
                     return Ok(());
                 }
@@ -231,7 +234,7 @@ impl Poller {
         }
     }
 
-    /// Appends to the empty `records` what can be delivered at once.
+    /// Appends the records that can be delivered without waiting to `records`, which must be empty.
     pub(super) fn try_poll(
         &mut self,
         shared: &Shared,

@@ -1,4 +1,4 @@
-//! A consumed record: a view of a buffer that the pool has charged.
+//! A consumed record, which refers to its bytes in a buffer that counts toward `buffer.memory`.
 
 use std::fmt;
 use std::ops::Range;

@@ -40,13 +40,14 @@ pub(super) struct State {
     pub(super) polls: u64,
     /// When the last poll returned; `None` while a poll is running.
     pub(super) idle_since: Option<Instant>,
-    /// Whether the application has stopped polling for a while. This consumer then takes no memory from others in its pool.
+    /// Whether the application has stopped polling for a while. This consumer then takes no memory from other consumers that
+    /// share its memory pool.
     pub(super) is_dormant: bool,
     /// Whether a poll has returned something since another consumer last evicted this one's data.
     pub(super) has_progressed: bool,
     /// Whether delivery of records is suspended for a rebalance.
     pub(super) is_suspended: bool,
-    /// Whether someone waits for [`Shared::polled`].
+    /// Whether a task is waiting, in [`Shared::polled`], for the application's next poll.
     pub(super) is_poll_awaited: bool,
     pub(super) is_closed: bool,
     /// `poll_batch` has records that it has not returned yet.
@@ -136,7 +137,8 @@ impl Shared {
         state.positions(!state.is_collecting)
     }
 
-    /// What an automatic commit may commit. The application may still be processing the records of the last poll.
+    /// The offsets that an automatic commit may send. While the application is outside `poll`, the positions exclude the
+    /// last poll's records, which it may still be processing.
     pub(super) fn processed(&self) -> Offsets {
         let stored = self.stored();
         let state = self.state.lock();
@@ -169,7 +171,7 @@ impl Shared {
         Some(partitions.filter_map(|(id, partition)| Some((id.clone(), stored(partition)?))).collect())
     }
 
-    /// Frees all that the consumer itself holds.
+    /// Frees the prefetched data and all other memory of the consumer, except the records that the application holds.
     pub(super) fn close(&self) {
         self.state.lock().is_closed = true;
         self.step.clear();

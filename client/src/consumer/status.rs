@@ -16,14 +16,15 @@ pub struct ConsumerStatus {
     /// When a broker last responded to a fetch, with or without records. Nothing is fetched while all partitions are paused or
     /// the prefetched data fills its memory.
     pub last_fetch: Option<Instant>,
-    /// The consumer's place in its group.
+    /// The state of the consumer's group membership.
     pub membership: MemberState,
     /// The partitions that wait for a seek, each with the error that `poll` returned for it.
     pub stopped: Vec<(TopicPartition, Error)>,
 }
 
 impl ConsumerHandle {
-    /// Tells an idle topic from a consumer that cannot read. It makes no request.
+    /// Returns the consumer's health, which distinguishes an idle topic from a consumer that cannot read. It makes no
+    /// request.
     pub fn status(&self) -> ConsumerStatus {
         let (membership, group_error) =
             self.group.as_ref().map_or((MemberState::NotSubscribed, None), |group| group.status());

@@ -6,8 +6,8 @@ use std::time::Duration;
 use super::memory::{Reclaim, Urgency};
 use super::shared::Shared;
 
-/// When a consumer gives up its codec state, and when its batches, to a waiting consumer. Each pair is the longest time
-/// without a poll and the longest time that it may keep the memory.
+/// The time limits after which a consumer frees its codec state, or its prefetched batches, for another consumer that waits
+/// for memory. Each pair holds the longest time without a poll, and the longest time that the consumer may keep the memory.
 const STATE_LIMITS: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(100));
 const BATCH_LIMITS: (Duration, Duration) = (Duration::from_millis(100), Duration::from_millis(500));
 /// How much longer a consumer may keep its memory for each MiB of a batch that it has decompressed, because an interrupted

@@ -17,7 +17,8 @@ const MIN_INTERVAL: Duration = Duration::from_millis(10);
 
 #[derive(Debug, Default)]
 pub(super) struct Commits {
-    /// Held for the whole of a commit. The lock is fair, so commits reach the coordinator in the order of their calls.
+    /// A lock that is held for the whole of an offset commit. It is fair, so commits reach the coordinator in the order of
+    /// their calls.
     turn: Arc<Mutex<Ahead>>,
     failures: ReportOnce,
 }
@@ -43,7 +44,7 @@ enum Kind {
     Manual,
     /// A manual commit of a binding, which decides whether to repeat it after a temporary failure.
     Single,
-    /// The last auto commit before these partitions are given up.
+    /// The last auto commit of partitions that are about to be revoked.
     Final,
     /// A periodic auto commit. It is not retried, because the next one replaces it.
     Periodic,
@@ -91,7 +92,8 @@ async fn in_background(shared: &Arc<Shared>, kind: Kind) -> Result<()> {
     shared.unless_host_departs(commit_processed(shared, kind)).await.unwrap_or(Ok(()))
 }
 
-/// Reports what neither a retry nor a rebalance will fix. Java's consumer only logs it.
+/// Reports a commit's error to the application, unless a retry or a rebalance will fix it. Java's consumer only logs such
+/// errors.
 fn report(shared: &Shared, error: Error) {
     if error.is_retriable() || matches!(error, Error::CommitFailed { .. }) {
         return;
@@ -167,7 +169,8 @@ async fn attempts(shared: &Shared, offsets: &Offsets, kind: Kind, last: &mut Opt
     loop {
         if used.is_subscribed && used.generation.is_none() {
             if kind == Kind::Single {
-                // Java and librdkafka look for the coordinator first, so an outage or a denial takes precedence.
+                // Find the coordinator before failing the commit, as Java and librdkafka do, so that an outage or an
+                // authorization error is what gets reported.
                 shared.coordinator.address().await?;
             }
             let is_joining = used.is_joining && shared.settings.assigning_host().is_some();
@@ -206,7 +209,8 @@ async fn attempts(shared: &Shared, offsets: &Offsets, kind: Kind, last: &mut Opt
         match (kind, code) {
             // An auto commit ignores a topic that was deleted. The offsets of the other partitions are committed.
             (Kind::Final | Kind::Periodic, Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)) => return Ok(()),
-            // Other clients notice a closed connection before they commit, and look for the coordinator again.
+            // Retry the commit once after a connection error, because other clients notice a closed connection before they
+            // commit, and look for the coordinator again.
             (Kind::Single, None) if may_have_moved && matches!(error, Error::Connection { .. }) => {
                 may_have_moved = false;
                 continue;

@@ -45,12 +45,12 @@ impl Coordinator {
         self.address.borrow().is_some()
     }
 
-    /// The next request looks the coordinator up again.
+    /// Forgets the coordinator's address, so that the next request looks it up again.
     pub(super) fn forget(&self) {
         self.address.send_replace(None);
     }
 
-    /// Makes one attempt, which takes up to `request.timeout.ms`.
+    /// Sends one request to the group's coordinator without retrying, which takes up to `request.timeout.ms`.
     pub(super) async fn call<R: Request>(&self, build: impl FnOnce(i16) -> R) -> Result<R::Response> {
         self.call_within(self.cluster.config().request_timeout, build).await
     }

@@ -1,4 +1,5 @@
-//! What the member of a language binding does about failures. It follows the consumer that the binding replaces.
+//! How a group member handles failures when a language binding embeds the consumer: as Java's consumer or librdkafka does,
+//! whichever the binding replaces.
 
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use crate::{Error, ErrorCode};
 
 /// librdkafka's pause between two attempts to join.
 pub(super) const REJOIN_PAUSE: Duration = Duration::from_secs(1);
-/// How often a member checks whether a poll has returned its error.
+/// How often a group member that has reported an error checks whether a poll has returned it to the application.
 const DELIVERY_CHECK_INTERVAL: Duration = Duration::from_millis(5);
 
 impl Shared {
@@ -22,8 +23,8 @@ impl Shared {
         self.settings.hosting.as_ref().is_some_and(|hosting| hosting.follows_java)
     }
 
-    /// Whether the member keeps its partitions after a session without a response. Java's consumer looks for the
-    /// coordinator again, and gives them up only when that says so.
+    /// Whether the member keeps its partitions after a whole session timeout without a response from the coordinator. Java's
+    /// consumer does: it finds the coordinator again, and gives the partitions up only when the coordinator tells it to.
     pub(super) fn outlives_session(&self) -> bool {
         if self.follows_java() {
             self.coordinator.forget();
@@ -57,7 +58,8 @@ impl Shared {
             tracing::warn!(group = ?self.settings.group_id, %error, "cannot join the group; retrying");
         }
         self.membership.send_modify(|membership| membership.failure = Some(error.clone()));
-        // librdkafka repeats the coordinator's refusals, but not the failure to find it.
+        // librdkafka tells the application each time that the coordinator refuses a join, but does not repeat a failure to
+        // find the coordinator.
         match self.coordinator.failure() {
             None => self.member.report(error),
             Some(_) => self.report_failure(error),
@@ -88,7 +90,7 @@ pub(super) fn is_failed_login(error: &Error) -> bool {
     matches!(error, Error::Authentication { .. } | Error::Tls { .. })
 }
 
-/// Whether the client may not talk to its group at present.
+/// Whether the error means that the client is currently denied access to its group.
 pub(super) fn is_denial(error: &Error) -> bool {
     is_failed_login(error) || error.code() == Some(ErrorCode::GROUP_AUTHORIZATION_FAILED)
 }

@@ -16,7 +16,7 @@ pub type Assignments = Vec<(String, Vec<u8>)>;
 pub trait Host: Send + Sync + 'static {
     /// Selects the subscribed topics from all topics. Each topic comes with whether it is internal.
     fn match_topics(&self, topics: Vec<(Arc<str>, bool)>) -> BoxFuture<'static, Vec<Arc<str>>>;
-    /// One subscription for each of [`Hosting::assignors`], or `None` to join again.
+    /// Returns an encoded subscription for each of [`Hosting::assignors`]. `None` makes the member join the group again.
     fn subscriptions(
         &self,
         topics: Vec<Arc<str>>,
@@ -40,12 +40,12 @@ pub trait Host: Send + Sync + 'static {
 #[derive(Clone)]
 #[non_exhaustive]
 pub struct Hosting {
-    /// The language binding's implementation.
+    /// The language binding's implementation of the group membership callbacks.
     pub host: Arc<dyn Host>,
     /// The names of the assignors that the binding runs. Unless the list is empty, it replaces
     /// `partition.assignment.strategy`.
     pub assignors: Vec<String>,
-    /// Whether all of `assignors` are cooperative.
+    /// Whether all assignors that the binding runs use the cooperative rebalance protocol.
     pub is_cooperative: bool,
     /// Whether failures are handled as by Java's consumer. Otherwise they are handled as by librdkafka.
     pub follows_java: bool,
@@ -76,14 +76,14 @@ pub struct GroupMember {
     pub subscription: Vec<u8>,
 }
 
-/// Whether a consumer that closes tells the coordinator.
+/// Whether a consumer that closes tells the coordinator that it is leaving the group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub enum Leave {
     /// A dynamic member leaves, and a static one remains.
     #[default]
     Default,
-    /// A static member leaves too.
+    /// The consumer leaves the group on close, even if it is a static member.
     Leave,
     /// The member remains until its session expires.
     Remain,

@@ -38,7 +38,7 @@ const MIN_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(50);
 type PartitionId = (Uuid, i32);
 type Assignment = BTreeMap<PartitionId, TopicPartition>;
 
-/// What the member tells the coordinator. A change is sent at once.
+/// The state that the member reports to the coordinator in its heartbeats. A change triggers a heartbeat at once.
 #[derive(Debug, Clone, Default)]
 struct Status {
     subscribed: Arc<Topics>,
@@ -53,7 +53,7 @@ pub(super) async fn participate(
     topics: &mut TopicWatch,
     heartbeats: &mut Heartbeats,
 ) -> Result<Infallible, End> {
-    // The first heartbeat must name a topic.
+    // Wait until the subscription has resolved to a topic, because the first heartbeat must name one.
     while topics.subscribed.is_empty() {
         shared.unless_departing(topics.tick()).await.ok_or(End::Departing)?;
     }
@@ -175,7 +175,8 @@ async fn beat(
         acknowledged = Some(subscribed);
         pause = Duration::from_millis(response.heartbeat_interval_ms.try_into().unwrap_or(0))
             .max(MIN_HEARTBEAT_INTERVAL);
-        // The broker does not reveal its session timeout, which spans several of its heartbeat intervals.
+        // The broker does not reveal its session timeout, so assume that it lasts at least several of its heartbeat
+        // intervals.
         session = settings.session_timeout.max(pause * 3);
         expiry = next_expiry.max(deadline(pause * 2));
     }
@@ -230,7 +231,8 @@ async fn send(
     Ok(response)
 }
 
-/// Whether the member of a binding keeps its partitions, and repeats the heartbeat.
+/// Whether, after this heartbeat error, a consumer embedded in a language binding keeps its partitions and repeats the
+/// heartbeat.
 fn is_survivable(error: &Error) -> bool {
     is_failed_login(error) || error.code() == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED)
 }

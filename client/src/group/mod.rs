@@ -40,7 +40,7 @@ use crate::{Error, Offsets, Result, TopicPartition};
 /// The time that leaving the group may still take when the caller's deadline has already passed.
 const MIN_LEAVE_TIME: Duration = Duration::from_millis(100);
 
-/// The consumer, as its group sees it.
+/// The operations through which the group's task changes and inspects its consumer.
 pub(crate) trait Member: Send + Sync + 'static {
     /// These partitions are now assigned. The consumer calls [`Group::committed`] to find their positions.
     fn add(&self, partitions: &[TopicPartition]);
@@ -53,20 +53,21 @@ pub(crate) trait Member: Send + Sync + 'static {
     /// Completes when no position belongs to a deleted topic whose name a new topic has taken, provided that
     /// the brokers respond.
     fn confirm_topics(&self) -> BoxFuture<'static, ()>;
-    /// What auto commit may commit now, for all assigned partitions that have a position.
+    /// The offsets that an auto commit may send now, for all assigned partitions that have a position.
     fn processed(&self) -> Offsets;
     /// The time since the last `poll` returned, or zero while the application is inside `poll`.
     fn since_last_poll(&self) -> Duration;
     /// Completes when the application is next inside `poll`.
     fn polled(&self) -> BoxFuture<'static, ()>;
-    /// Runs `step` inside the application's polls. `add`, `remove` and `notify` are called only from a step.
+    /// Runs `step`, a step of a rebalance, inside the application's polls. The methods `add`, `remove` and `notify` are
+    /// called only from such a step.
     fn in_poll(&self, step: BoxFuture<'static, ()>) -> BoxFuture<'static, ()>;
     /// Runs the application's rebalance listener. It is called while delivery is suspended: before partitions are removed,
     /// or after they are added.
     fn notify(&self, event: Rebalance, partitions: Vec<TopicPartition>) -> BoxFuture<'static, ()>;
     /// The next `poll` returns `error`.
     fn report(&self, error: Error);
-    /// Whether an error waits for a `poll`.
+    /// Whether an error is queued for the application's next `poll`.
     fn has_errors(&self) -> bool;
 }
 
@@ -77,7 +78,7 @@ pub(crate) enum Rebalance {
     Lost,
 }
 
-/// A consumer's place in its group.
+/// The state of a consumer's group membership.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum MemberState {
@@ -131,7 +132,8 @@ pub(crate) struct Group {
 }
 
 impl Group {
-    /// Spawns the task. Until [`Group::subscribe`], it only auto-commits.
+    /// Spawns the background task that manages the group membership. Until [`Group::subscribe`] is called, that task only
+    /// auto-commits.
     pub(crate) fn start(cluster: Cluster, settings: GroupSettings, member: Arc<dyn Member>) -> Self {
         let settings = Arc::new(settings);
         let (intent, receiver) = watch::channel(Intent::default());
@@ -183,7 +185,7 @@ impl Group {
         let _ = timeout_at(deadline.max(Instant::now() + MIN_LEAVE_TIME), left).await;
     }
 
-    /// Makes a member of a classic group join again, unless it is doing so.
+    /// Makes a member of a classic group join again, unless it is already joining.
     pub(crate) fn rejoin(&self) {
         self.intent.send_modify(|intent| intent.rejoins += 1);
     }
@@ -193,7 +195,7 @@ impl Group {
         self.membership.borrow().topics.iter().cloned().collect()
     }
 
-    /// Ends the task without committing. It leaves the group in the background.
+    /// Ends the group's background task without committing offsets. The member leaves the group in the background.
     pub(crate) fn abort(&self) {
         self.intent.send_modify(|intent| intent.is_aborted = true);
     }

@@ -32,12 +32,12 @@ pub(crate) struct GroupSettings {
     pub(crate) assignors: Vec<Assignor>,
     pub(crate) remote_assignor: Option<String>,
     pub(crate) rack: Option<String>,
-    /// With KIP-848 the broker has its own session timeout, and this one is how long the consumer keeps its
-    /// partitions without a response.
+    /// The configured `session.timeout.ms`. With KIP-848 the broker has its own session timeout, and this one is how long
+    /// the consumer keeps its partitions without a response.
     pub(crate) session_timeout: Duration,
     pub(crate) heartbeat_interval: Duration,
     pub(crate) max_poll_interval: Duration,
-    /// `None` disables auto commit.
+    /// The interval between auto commits, or `None` if auto commit is disabled.
     pub(crate) auto_commit_interval: Option<Duration>,
     pub(crate) auto_create_topics: bool,
     /// The hooks and assignors of a language binding, if one embeds this consumer.
@@ -45,7 +45,7 @@ pub(crate) struct GroupSettings {
 }
 
 impl GroupSettings {
-    /// The binding, if it runs the assignors.
+    /// The language binding that embeds this consumer, if it runs the partition assignors itself.
     pub(super) fn assigning_host(&self) -> Option<&Hosting> {
         self.hosting.as_ref().filter(|hosting| !hosting.assignors.is_empty())
     }

@@ -34,7 +34,7 @@ pub(super) enum End {
     Departing,
     /// The session expired, or the coordinator removed the member. It joins again.
     Lost,
-    /// An error that a retry does not fix.
+    /// The membership ended with an error that a retry does not fix.
     Failed(Error),
 }
 
@@ -49,13 +49,14 @@ pub(super) struct Intent {
     /// Counts the requests to join again.
     pub(super) rejoins: u64,
     pub(super) leave: Leave,
-    /// Whether `close` was called. This is set at once, whereas `is_closing` is set only after the final commit.
+    /// Whether the application has called `close`. This flag is set at once, whereas `is_closing` is set only after the
+    /// final commit.
     pub(super) is_close_called: bool,
     pub(super) is_closing: bool,
     pub(super) is_aborted: bool,
 }
 
-/// The consumer's place in its group.
+/// The state of the consumer's group membership.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Membership {
     /// The member id outlives a generation, so that the coordinator recognizes a member that joins again.
@@ -73,7 +74,8 @@ pub(super) struct Membership {
     pub(super) owned: Arc<Partitions>,
     /// The topics that the subscription last resolved to.
     pub(super) topics: Arc<Topics>,
-    /// How many of the `unsubscribe` and `close` calls that [`Intent::departures`] counts are complete.
+    /// The number of `unsubscribe` and `close` calls that have completed. [`Intent::departures`] counts those that were
+    /// made.
     pub(super) departures: u64,
     /// The error that ended the last membership, if a retry does not fix it. It is cleared when the member joins again.
     pub(super) failure: Option<Error>,
@@ -138,10 +140,12 @@ impl Shared {
         self.membership.send_modify(|membership| membership.generation = None);
     }
 
-    /// The coordinator was unreachable for a whole session, so it has probably given the partitions away.
+    /// Ends the membership because the coordinator was unreachable for a whole session timeout, and has probably reassigned
+    /// the partitions.
     pub(super) fn expired(&self) -> End {
         tracing::warn!(group = ?self.settings.group_id, "no response from the coordinator within the session timeout");
-        // As in librdkafka, a coordinator that only refuses the heartbeats is asked again.
+        // Look the coordinator up again, unless it did respond and only refused the heartbeats of a language binding's
+        // consumer. librdkafka keeps such a coordinator too.
         if !self.is_hosted() || self.coordinator.failure().is_some() {
             self.coordinator.forget();
         }
@@ -154,8 +158,8 @@ impl Shared {
         self.cluster.config().request_timeout.min(self.settings.session_timeout / 3)
     }
 
-    /// Whether the member keeps its place when it stops, until its session expires. A static member does, so that a restart
-    /// causes no rebalance (KIP-345).
+    /// Whether the member stays in its group when it stops, until its session expires. A static member does, so that a
+    /// restart causes no rebalance (KIP-345).
     pub(super) fn remains(&self) -> bool {
         match self.intent.borrow().leave {
             Leave::Default => self.settings.instance_id.is_some(),
@@ -168,10 +172,10 @@ impl Shared {
         self.membership.borrow().owned.clone()
     }
 
-    /// Completes when `condition` holds for what the application asks.
+    /// Completes when `condition` holds for the application's requests to the group, such as subscribing or closing.
     pub(super) async fn until(&self, condition: impl FnMut(&Intent) -> bool) {
         if self.intent.clone().wait_for(condition).await.is_err() {
-            // All handles are gone, and the task is about to be aborted.
+            // Wait forever: all handles to the group are gone, so its task is about to be aborted.
             std::future::pending().await
         }
     }

@@ -1,4 +1,5 @@
-//! The group's task: joins, and joins again after losing its place, until the consumer closes.
+//! The consumer's background task for its group. It joins, and joins again whenever the membership is lost, until the
+//! consumer closes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -86,7 +87,8 @@ async fn recover(shared: &Arc<Shared>, end: End) {
         if is_replaced {
             shared.set_member_id(String::new());
         }
-        // A member that is denied access cannot leave. With a new id, it would wait for its former session to expire.
+        // A member that is denied access cannot leave the group, so it keeps its member id. With a new id, it would have to
+        // wait for its former session to expire.
         if !is_denied {
             leave(shared, "the consumer failed").await;
         }
@@ -141,7 +143,8 @@ pub(super) async fn leave(shared: &Shared, reason: &str) {
         if !shared.is_hosted() {
             return retry(config, "leaving the group", attempt).await;
         }
-        // Java and librdkafka do not wait for a coordinator. The second attempt finds one that has moved.
+        // Try to leave the group at most twice, because Java and librdkafka do not wait for a coordinator either. The second
+        // attempt finds a coordinator that has moved.
         match attempt().await {
             Err(error) if error.is_retriable() => attempt().await,
             result => result,

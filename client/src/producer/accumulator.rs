@@ -23,7 +23,7 @@ use crate::{Error, ErrorCode, Result, TopicPartition};
 
 /// The framing of a batch in a request, without its topic's name.
 const FRAMING_BYTES: usize = HEADER_SIZE_BYTES + 16;
-/// Bounds the size of a Produce response.
+/// The most batches in one Produce request, which bounds the size of its response.
 const MAX_BATCHES_PER_REQUEST: usize = 4096;
 
 /// Notifications from the accumulator to the background tasks and to waiting calls.
@@ -33,7 +33,8 @@ pub(super) struct Signals {
     pub(super) sender: Notify,
     /// Wakes the metadata refresh when a topic's metadata is stale.
     pub(super) refresher: Notify,
-    /// A producer id is needed, or a partition must be added to the transaction.
+    /// Wakes the task that makes coordinator requests, when a producer id is needed or a partition must be added to the
+    /// transaction.
     pub(super) coordinator: Notify,
     /// Wakes all waiters when a metadata request has ended.
     pub(super) refreshed: Notify,
@@ -76,13 +77,13 @@ pub(super) struct Accumulator {
     /// The partitions with batches, the least recently served first.
     active: VecDeque<Key>,
     brokers: BTreeMap<i32, Broker>,
-    /// The producer id and epoch for partitions that start a sequence.
+    /// The producer id and epoch that a partition uses when it starts numbering its batches from sequence 0.
     pub(super) identity: Option<Identity>,
     pub(super) transaction: Option<Transaction>,
     /// Why the producer accepts no more records, once it has closed or failed.
     pub(super) end: Option<Error>,
     pub(super) tally: Tally,
-    /// When the sender looks at the batches next without being notified.
+    /// When the sender task will next check for ready batches if nothing wakes it earlier.
     wake_at: Option<Instant>,
     /// The `send` calls that wait for memory. While there are any, no batch lingers.
     pub(super) waiters: usize,
@@ -109,8 +110,8 @@ impl Accumulator {
         }
     }
 
-    /// Whether the caller should let other tasks run. A loop of `send` calls would otherwise keep the sender off its
-    /// thread until the memory is full.
+    /// Whether a `send` call should yield to other tasks. A loop of `send` calls would otherwise keep the sender task from
+    /// running until `buffer.memory` is full.
     #[inline]
     pub(super) fn should_yield(&mut self, now_ms: i64) -> bool {
         std::mem::replace(&mut self.yielded_ms, now_ms) != now_ms && !self.active.is_empty()
@@ -236,8 +237,8 @@ impl Accumulator {
         let partition = &mut topic.partitions[key.partition];
         let batches = &mut partition.queue.batches;
         let expected_bytes = size_bytes.max(partition.expected_bytes.min(topic.body_bytes));
-        // Fall back to a small buffer only if the partition has no queued batches. Otherwise it would only have to grow, at
-        // the cost of recycled buffers.
+        // Fall back to a buffer that just fits the record only if the partition has no queued batches. Otherwise the small
+        // buffer would have to grow later, which displaces recycled buffers.
         let smallest = || batches.is_empty().then(|| self.memory.take(size_bytes)).flatten();
         let buffer = self.memory.take(expected_bytes).or_else(smallest).ok_or(Blocked::Memory)?;
         let outcome = Outcome::new(TopicPartition::new(topic.name.clone(), key.partition as i32));
@@ -392,7 +393,7 @@ impl Accumulator {
         self.signals.sender.notify_one();
     }
 
-    /// Makes all batches due, and returns their results.
+    /// Makes all batches ready to send without lingering, and returns handles to their future results.
     pub(super) fn flush(&mut self, now: Instant) -> Vec<Arc<Outcome>> {
         let mut outcomes = Vec::new();
         for key in &self.active {
@@ -413,7 +414,7 @@ impl Accumulator {
         self.brokers.get(&broker).is_some_and(|broker| broker.in_flight > 0)
     }
 
-    /// Fails all batches, and makes the `send` calls that wait look at the state again.
+    /// Fails all batches with `error`, and wakes the waiting `send` calls so that they check whether they can still proceed.
     pub(super) fn fail_all(&mut self, error: &Error) {
         for key in &self.active {
             let queue = &mut self.topics[key.topic].partitions[key.partition].queue;

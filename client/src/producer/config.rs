@@ -91,7 +91,7 @@ options! {
     }
 }
 
-/// A valid configuration, with what follows from it.
+/// A validated producer configuration, with the values that are derived from it.
 #[derive(Debug, Clone)]
 pub(super) struct Settings {
     pub(super) config: ProducerConfig,

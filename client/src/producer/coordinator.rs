@@ -19,17 +19,18 @@ use crate::error::check;
 use crate::partition::by_topic;
 use crate::{Error, ErrorCode, GroupMetadata, Offsets, Result};
 
-/// The coordinator usually needs a few milliseconds to write the markers of the previous transaction, far less than
-/// `retry.backoff.ms`. These are the pauses before the first retries.
+/// The pauses before the first retries of a request while the coordinator still writes the markers of the previous
+/// transaction. That usually takes a few milliseconds, far less than `retry.backoff.ms`.
 const CONCURRENT_TRANSACTION_PAUSES_MS: [u64; 5] = [2, 4, 8, 16, 32];
 
 #[derive(Debug, Default)]
 pub(super) struct Coordinator {
     /// Whether earlier producers with this `transactional.id` have been fenced.
     is_initialized: AtomicBool,
-    /// Held by the initialization, a commit, an abort or an offset commit.
+    /// A lock that is held for the whole of a transactional call: the initialization, a commit, an abort or an offset
+    /// commit.
     operation: Mutex<()>,
-    /// Held while a request changes the transaction, so that none overtakes another.
+    /// A lock that is held during each request that changes the transaction, so that no such request overtakes another.
     requests: Mutex<()>,
     transaction_address: parking_lot::Mutex<Option<(String, Address)>>,
     group_address: parking_lot::Mutex<Option<(String, Address)>>,
@@ -73,8 +74,8 @@ impl Shared {
         Ok(())
     }
 
-    /// Makes the requests that batches wait for. A transactional producer adds partitions to the transaction; any other replaces a
-    /// producer id whose epochs are used up.
+    /// Makes the requests that must succeed before batches can be sent. A transactional producer adds partitions to its
+    /// transaction; any other producer replaces a producer id whose epochs are used up.
     pub(super) async fn serve_batches(&self) {
         loop {
             self.signals.coordinator.notified().await;
@@ -287,8 +288,8 @@ impl Shared {
         Ok(())
     }
 
-    /// Call it before a request that may start the transaction at the coordinator. It returns the producer id and epoch for
-    /// that request.
+    /// Returns the producer id and epoch for a request that may start the transaction at the coordinator. It must be called
+    /// before each such request.
     async fn start(&self) -> Result<Identity> {
         let can_renew = |open: &super::transaction::Transaction| {
             open.needs_new_epoch && open.supports_bump && !open.is_started

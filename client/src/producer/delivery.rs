@@ -1,4 +1,5 @@
-//! The result of a batch, which its records share, and the failures that nobody has seen.
+//! The result of sending a batch, which all its records share, and the tracking of failures that the application has not
+//! seen yet.
 
 use std::fmt;
 use std::pin::Pin;
@@ -10,7 +11,8 @@ use parking_lot::Mutex;
 
 use crate::{Error, Result, TopicPartition};
 
-/// Beyond this many failed batches, the oldest are only counted.
+/// The most failed batches that are remembered individually until the application sees their error. Older ones are only
+/// counted.
 const MAX_LISTED_FAILURES: usize = 1024;
 
 #[derive(Debug, Clone, Copy, Default)]

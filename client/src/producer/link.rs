@@ -27,7 +27,8 @@ use crate::{Codec, Error, ErrorCode, Result, TopicPartition};
 const FIRST_ZSTD_VERSION: i16 = 7;
 const FIRST_FLEXIBLE_VERSION: i16 = 9;
 
-/// Serves `requests` until they end. The accumulator bounds their number.
+/// Sends the Produce requests from the channel `requests` to one broker until that channel closes. The accumulator bounds
+/// their number.
 pub(super) async fn run(shared: Arc<Shared>, broker: i32, mut requests: UnboundedReceiver<Request>) {
     let mut kept: Option<(Address, Connection)> = None;
     while let Some(first) = requests.recv().await {
@@ -236,7 +237,8 @@ fn response_of(partition: &TopicPartition, result: &PartitionProduceResponse) ->
     }
 }
 
-/// Writes the batches from their own buffers, between pieces of framing.
+/// Writes a Produce request. The batches are written directly from their own buffers, interleaved with the request's other
+/// fields.
 async fn write(
     writer: &mut RequestWriter,
     request: &Request,

@@ -20,7 +20,7 @@ const MIN_BUFFER_BYTES: usize = 1 << 10;
 
 #[derive(Debug)]
 pub(super) struct Memory {
-    /// `buffer.memory` without the compressor's share.
+    /// The bytes available for batches: `buffer.memory` less the part that is set aside for the compressor.
     limit_bytes: usize,
     /// The capacity for a full batch. Larger buffers are not recycled.
     full_bytes: usize,
@@ -42,7 +42,8 @@ struct Ledger {
     usage: Usage,
     /// The idle buffers by capacity. No list is empty.
     idle: BTreeMap<usize, Vec<Storage>>,
-    /// The lowest `idle_bytes` since the last trim, which is the memory that stayed unused.
+    /// The lowest total size of the idle buffers since idle memory was last freed. That much memory stayed unused for the
+    /// whole interval.
     spare_bytes: usize,
 }
 
@@ -86,7 +87,7 @@ impl Memory {
         ledger.note_peak();
     }
 
-    /// Frees as much as has been idle since the last call.
+    /// Frees as many bytes of idle buffers as have stayed unused since the last call.
     pub(super) fn trim(&self) {
         let mut ledger = self.ledger.lock();
         let keep_bytes = ledger.usage.idle_bytes - ledger.spare_bytes;

@@ -94,11 +94,11 @@ struct Shared {
 pub struct ProducerMetrics {
     /// The configured `buffer.memory`.
     pub limit_bytes: usize,
-    /// What open, queued and in-flight batches hold.
+    /// The bytes that open, queued and in-flight batches hold.
     pub used_bytes: usize,
     /// What is kept for reuse: empty buffers and the compressor. It is freed after about two seconds without use.
     pub idle_bytes: usize,
-    /// The highest sum of `used_bytes` and `idle_bytes`. It never exceeds `limit_bytes`.
+    /// The most memory that the producer has held at one time, in use or kept for reuse. It never exceeds `buffer.memory`.
     pub peak_bytes: usize,
     /// The `send` calls that wait for memory now.
     pub waiters: usize,
@@ -241,7 +241,7 @@ impl Producer {
         Ok((0..count).map(|index| TopicPartition::new(topic.clone(), index as i32)).collect())
     }
 
-    /// The memory use and the counters.
+    /// A snapshot of the producer's memory use and of its counts of records and retries.
     pub fn metrics(&self) -> ProducerMetrics {
         let shared = &self.0.shared;
         let state = shared.state.lock();
@@ -464,7 +464,7 @@ impl Drop for Waiter<'_> {
     }
 }
 
-/// The record's timestamp, and the partition that must exist for it.
+/// Returns the record's timestamp, and the index of a partition that the topic must have before the record can be sent.
 fn timestamp_and_partition(record: &ProducerRecord<'_>) -> Result<(i64, usize)> {
     let timestamp_ms = record.timestamp_ms.unwrap_or_else(now_ms);
     if timestamp_ms < 0 {

@@ -21,7 +21,8 @@ impl Value for Partitioner {
 }
 
 impl Partitioner {
-    /// The key, if it selects the partition.
+    /// Returns the record's key if this partitioner uses it to choose the partition, or `None` if the record counts as
+    /// having no key.
     pub(super) fn effective_key(self, key: Option<&[u8]>) -> Option<&[u8]> {
         key.filter(|key| self == Self::Murmur2 || !key.is_empty())
     }

@@ -1,7 +1,7 @@
-//! The bytes of a batch: appending records, and sealing some or all of them for a request.
+//! The bytes of a producer's batch: appending records, and encoding some or all of them for a request.
 //!
-//! Everything happens within the batch's buffer, so a batch never waits for memory once it is closed. The buffer starts
-//! with the sealed records and ends with those that wait for their turn after a split.
+//! Everything happens within the batch's buffer, so a batch never waits for memory once it is closed. The buffer starts with
+//! the records that are encoded for sending. If the batch was split, it ends with the records that later requests will send.
 
 use weir_protocol::records::{
     BatchError, BatchHeader, Codec, InPlaceCompressor, MIN_BATCH_LENGTH, NewRecord,

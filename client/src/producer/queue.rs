@@ -31,7 +31,8 @@ pub(super) struct Identity {
     pub(super) epoch: i16,
 }
 
-/// Moves to an epoch that no partition has used, or to `None` if a new producer id is needed.
+/// Advances the producer to an epoch that no partition has used, or to `None` if its epochs are used up and it needs a new
+/// producer id.
 pub(super) fn bump_epoch(identity: &mut Option<Identity>) {
     *identity = identity.and_then(|old| Some(Identity { epoch: old.epoch.checked_add(1)?, ..old }));
 }
@@ -285,7 +286,8 @@ impl Queue {
         }
     }
 
-    /// Backs off because of `error`, which a later timeout will name.
+    /// Delays the partition's next attempt by the retry backoff, and remembers `error` so that a later timeout can report it
+    /// as the cause.
     pub(super) fn postpone(&mut self, error: Error, now: Instant) {
         self.retry_at = Some(now + self.backoff.next_delay());
         self.last_error = Some(error.into());

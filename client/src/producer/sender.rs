@@ -1,4 +1,5 @@
-//! The producer's background task: it seals ready batches, passes them to the brokers' links and refreshes metadata.
+//! The producer's background task: it encodes ready batches, passes them to each broker's connection task and refreshes
+//! metadata.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -26,7 +26,7 @@ const PARTITIONS: usize = 2;
 const BROKERS: usize = 2;
 const MEMORY_BYTES: usize = 1 << 20;
 
-/// A batch as a broker sees it. Each record is a number that also is its timestamp.
+/// A batch as the simulated broker sees it. Each record is represented by a number, which is also its timestamp.
 #[derive(Clone)]
 struct WireBatch {
     partition: usize,
@@ -40,7 +40,7 @@ struct WireBatch {
 struct Log {
     leader: usize,
     records: Vec<i64>,
-    /// By producer id: the last five batches with their offsets.
+    /// The last five batches of each producer id with their offsets, which the simulated broker uses to detect duplicates.
     producers: BTreeMap<i64, VecDeque<(WireBatch, usize)>>,
 }
 

@@ -24,7 +24,7 @@ pub(super) struct Partition {
     pub(super) queue: Queue,
     /// The id of the leader, or -1 if there is none or its address is unknown.
     pub(super) leader: i32,
-    /// The size of the last batch. The next one starts with a buffer of that size.
+    /// The size of the partition's last batch. Its next batch starts with a buffer of that size.
     pub(super) expected_bytes: usize,
     /// Whether the partition is in the accumulator's list of partitions with batches.
     pub(super) is_active: bool,
@@ -32,8 +32,8 @@ pub(super) struct Partition {
 
 pub(super) struct Topic {
     pub(super) name: Arc<str>,
-    /// This list never shrinks, because batches may still be queued for a topic that was recreated with fewer
-    /// partitions.
+    /// The topic's partitions. The list never shrinks, because batches may still be queued for a topic that was recreated
+    /// with fewer partitions.
     pub(super) partitions: Vec<Partition>,
     /// The number of partitions in the last metadata without an error.
     pub(super) count: usize,
@@ -138,7 +138,7 @@ impl IndexMut<usize> for Topics {
 }
 
 impl Partition {
-    /// The batch that still takes records.
+    /// The partition's open batch, to which records can still be appended.
     #[inline]
     pub(super) fn open_batch(&mut self) -> Option<&mut Batch> {
         self.queue.batches.back_mut().filter(|batch| batch.is_open())

@@ -31,7 +31,8 @@ pub(super) struct Transaction {
     /// Whether the producer needs a new epoch, because sequence numbers were lost or a request of an aborted transaction may
     /// still arrive.
     pub(super) needs_new_epoch: bool,
-    /// Whether the coordinator can bump the epoch without taking the id back from a newer producer (KIP-360).
+    /// Whether the coordinator supports bumping the producer's epoch without the risk of fencing a newer producer that has
+    /// the same `transactional.id` (KIP-360).
     pub(super) supports_bump: bool,
 }
 
@@ -92,7 +93,7 @@ impl Transaction {
 }
 
 impl Accumulator {
-    /// The transaction of a producer that has not ended.
+    /// The producer's transaction, or an error if the producer is not transactional, has closed or has failed.
     pub(super) fn transaction(&mut self) -> Result<&mut Transaction> {
         let missing = || Error::Usage("the producer is not transactional; set transactional.id".to_owned());
         match &self.end {
@@ -116,7 +117,7 @@ impl Accumulator {
         error
     }
 
-    /// Ends the producer, and returns the error for the caller.
+    /// Fails the producer permanently, and returns the error to give to the application.
     pub(super) fn fail_producer(&mut self, mut cause: Error) -> Error {
         if let Error::Broker {
             code: ErrorCode::PRODUCER_FENCED | ErrorCode::INVALID_PRODUCER_EPOCH,
@@ -156,8 +157,8 @@ fn is_fatal(error: &Error) -> bool {
             error.code(),
             Some(
                 ErrorCode::PRODUCER_FENCED
-                    // This code means that the producer id has expired. It is fatal, because a new epoch could fence the
-                    // producer that replaced this one (KAFKA-18019).
+                    // INVALID_PRODUCER_ID_MAPPING means that the producer id has expired. It is fatal, because a new epoch
+                    // could fence the producer that replaced this one (KAFKA-18019).
                     | ErrorCode::INVALID_PRODUCER_ID_MAPPING
                     | ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED
                     | ErrorCode::CLUSTER_AUTHORIZATION_FAILED

@@ -115,7 +115,7 @@ impl Member {
         self.hold_until_error().await.1
     }
 
-    /// Keeps records until there is no memory for more.
+    /// Polls and keeps the records until the consumer has no memory for more.
     pub(crate) async fn exhaust_memory(&mut self) -> Vec<Record> {
         let (held, error) = self.hold_until_error().await;
         assert!(matches!(error, Error::BudgetHeld { .. }), "{error}");

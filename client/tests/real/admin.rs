@@ -107,7 +107,7 @@ async fn changing_a_topic_config_keeps_the_others() {
     wait_for_config(&admin, &topic, "cleanup.policy", Some("compact")).await;
     wait_for_config(&admin, &topic, "max.message.bytes", None).await;
 
-    // These are more resources than fit in one request, and each error must affect only its own resource.
+    // Describe more config resources than fit in one request. Each error must affect only its own resource.
     let mut resources: Vec<_> = (0..150).map(|_| ConfigResource::topic(unique("absent"))).collect();
     resources.push(topic.clone());
     let mut described = admin.describe_configs(&resources).await.unwrap();

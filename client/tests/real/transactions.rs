@@ -146,7 +146,7 @@ async fn consume_transform_produce_commits_output_and_offsets_together() {
     let (producer, source) = (connect(config(&unique("id"))).await, TopicPartition::new(&*input, 0));
     commit(&producer, &input, &["a", "b", "c"]).await;
     let admin = admin().await;
-    // Each round is a new member. It commits one record, then fails on the next.
+    // Each round of the loop starts a new group member, which commits one record and then fails on the next.
     for round in 0..2 {
         let config =
             consumer_config(IsolationLevel::ReadCommitted).group_id(&group).enable_auto_commit(false);

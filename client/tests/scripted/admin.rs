@@ -32,7 +32,7 @@ async fn topic_changes_follow_the_controller() {
     let cluster = Cluster::start(3);
     cluster.advertise_kafka_2_1();
     let admin = connect(&cluster).await;
-    // The metadata names broker 1, which has resigned; then nobody; then broker 2.
+    // Successive Metadata responses name as the controller: broker 1, which has resigned; then no broker; then broker 2.
     let controller = Arc::new(AtomicI32::new(1));
     let named = controller.clone();
     cluster.intercept(ApiKey::Metadata, move |request| {
@@ -281,7 +281,7 @@ async fn calls_survive_the_loss_of_a_broker_and_can_be_spawned() {
     assert_eq!(tokio::spawn(calls).await.unwrap().unwrap().brokers.len(), 2);
 }
 
-/// Compiles only if the remaining calls can be spawned too.
+/// This compiles only if the futures of the remaining admin calls are `Send`, so that they can be spawned too.
 fn _calls_are_send(admin: &Admin, resource: &ConfigResource) -> impl Send {
     (
         (

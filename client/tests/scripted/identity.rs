@@ -1,4 +1,4 @@
-//! A topic's name or a broker's address passes to another topic or cluster.
+//! Tests of the clients when a new topic takes over a topic's name, or another cluster takes over a broker's address.
 
 use weir_client::{Consumer, Producer, ProducerConfig, ProducerRecord, TopicPartition};
 use weir_protocol::messages::ApiKey;
@@ -10,7 +10,7 @@ use crate::member::Member;
 use crate::producer::{offset, within};
 use crate::warnings::{logged, record};
 
-/// Replaces the topic `t` at once by one with a partition for each batch.
+/// Replaces the topic `t` in one step by a new topic of that name, which has one partition for each given batch.
 pub(crate) fn create_again(cluster: &Cluster, batches: impl IntoIterator<Item = Vec<u8>>) {
     let partition = |batch| {
         let mut partition = Partition::new(0);

@@ -35,7 +35,7 @@ pub(crate) async fn offset(delivery: Delivery) -> i64 {
     within(delivery).await.unwrap().offset().unwrap()
 }
 
-/// The numbers that start the values of a partition.
+/// Reads the records of a partition, and returns the number with which each record's value begins.
 pub(crate) fn numbers(cluster: &Cluster, partition: i32) -> Vec<i64> {
     let records = cluster.partition("t", partition, |partition| partition.records());
     records

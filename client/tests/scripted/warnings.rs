@@ -1,4 +1,4 @@
-//! The warnings that explain a client's silence.
+//! Tests of the warnings that a client logs to explain why it is making no progress.
 
 use std::io;
 use std::sync::Once;

@@ -20,7 +20,8 @@ use crate::{Error, Result};
 
 /// The most nodes that are measured separately. Any others count only for the whole client.
 const MAX_NODES: usize = 1000;
-/// The most topics that are measured separately. Those without a value in the window make way for others.
+/// The most topics that have their own metrics. A topic with no value in the metrics' time window is dropped when a new
+/// topic needs its place.
 const MAX_TOPICS: usize = 10_000;
 
 /// What is measured. Sizes are in bytes and times in nanoseconds.
@@ -45,9 +46,9 @@ pub enum Measure {
     Response,
     /// The size of a request or a response.
     Transfer,
-    /// The time that a request's task runs after one wake-up.
+    /// The time for which a request's async task runs each time that it is woken.
     Io,
-    /// The time that a blocking call of the application sleeps until one wake-up.
+    /// The time for which a blocking call of the application sleeps before each wake-up.
     IoWait,
     /// The time until a Fetch response begins.
     Fetch,
@@ -71,7 +72,7 @@ pub enum Measure {
     Commit,
 }
 
-/// Whose values a series has.
+/// What a series of measurements is about: the whole client, one node or one topic.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Subject {
@@ -84,15 +85,15 @@ pub enum Subject {
     Topic(Arc<str>),
 }
 
-/// The connections that neither side has closed.
+/// Counts of the client's connections that neither side has closed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Connections {
-    /// How many are established.
+    /// The number of established connections.
     pub open: usize,
-    /// How many have also negotiated versions and logged in.
+    /// The number of established connections that have also negotiated API versions and logged in.
     pub ready: usize,
-    /// How many use each TLS cipher suite and protocol, under Java's names.
+    /// The number of connections that use each TLS cipher suite and protocol, under Java's names.
     pub ciphers: BTreeMap<(String, String), usize>,
 }
 
@@ -100,7 +101,8 @@ pub struct Connections {
 #[derive(Debug, Default)]
 pub struct Activity {
     window: OnceLock<Window>,
-    /// A panic can lose no more than one value, so the state stays valid.
+    /// The recorded measurements. They are unwind-safe, because a panic can lose at most one value and leaves the rest
+    /// valid.
     state: AssertUnwindSafe<Mutex<State>>,
 }
 
@@ -110,14 +112,15 @@ struct State {
     nodes: BTreeMap<i32, Measures>,
     topics: BTreeMap<Arc<str>, Measures>,
     node_ids: HashMap<Address, i32>,
-    /// Each connection, and whether it is ready.
+    /// Each of the client's connections, and whether it has negotiated API versions and logged in.
     connections: Vec<(Weak<Transport>, bool)>,
 }
 
 type Measures = BTreeMap<Measure, Series>;
 
 impl Activity {
-    /// Begins to record, in a window of `samples` times `sample`. Only the first call has an effect.
+    /// Starts recording metrics over a sliding window of `samples` intervals, each of duration `sample`. Only the first call
+    /// has an effect.
     pub fn enable(&self, sample: Duration, samples: u32) {
         self.window.get_or_init(|| Window::new(sample, samples));
     }
@@ -140,7 +143,8 @@ impl Activity {
         self.state.lock().nodes.keys().copied().collect()
     }
 
-    /// The connections now. One that the broker has closed is left out, even if it is idle and no request has noticed.
+    /// Counts the client's open connections. One that the broker has closed is left out, even if it is idle and no request
+    /// has noticed.
     pub fn connections(&self) -> Connections {
         let known = self.state.lock().connections.clone();
         let mut found = Connections::default();
@@ -187,7 +191,8 @@ impl Activity {
         self.record(measure, nanos(time));
     }
 
-    /// Records the time since `began` as `success`, or else one `failure`.
+    /// Records an operation's outcome: its duration since `began` under the metric `success`, or else one occurrence of the
+    /// metric `failure`.
     pub(crate) fn record_outcome(&self, is_ok: bool, began: Instant, success: Measure, failure: Measure) {
         self.record_time(if is_ok { success } else { failure }, began.elapsed());
     }
@@ -233,7 +238,8 @@ impl Activity {
         }
     }
 
-    /// Replaces the ids of the nodes. A broker's id takes precedence over its place among the bootstrap servers.
+    /// Replaces the mapping from addresses to the node ids that metrics are reported under. An address that is both a broker
+    /// and a bootstrap server gets the broker's id.
     pub(crate) fn name_nodes<'a>(
         &self,
         bootstrap: &'a [Address],

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 /// `metrics.num.samples` beyond this number has no effect.
 const MAX_SAMPLES: u32 = 100;
 
-/// The window: `metrics.sample.window.ms` and `metrics.num.samples`.
+/// The sliding time window over which metrics are computed, from `metrics.sample.window.ms` and `metrics.num.samples`.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Window {
     sample: Duration,
@@ -19,7 +19,7 @@ impl Window {
     }
 }
 
-/// A measure at one instant.
+/// A snapshot of the statistics of one metric.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Statistics {
@@ -27,13 +27,14 @@ pub struct Statistics {
     pub total_count: u64,
     /// The sum of the values so far.
     pub total_sum: u64,
-    /// The number of values in the window.
+    /// The number of values recorded within the metric's sliding time window.
     pub count: u64,
-    /// The sum of the values in the window.
+    /// The sum of the values recorded within the metric's sliding time window.
     pub sum: u64,
-    /// The largest value in the window.
+    /// The largest value recorded within the metric's sliding time window.
     pub max: u64,
-    /// The time that a rate divides by. It is at least that of all samples but one, so that a first value is no spike.
+    /// The duration to divide by when computing a rate. It is at least the length of the sliding window less one sample, so
+    /// that the first recorded value does not show as a spike.
     pub span: Duration,
     /// The time since the last value.
     pub idle: Option<Duration>,

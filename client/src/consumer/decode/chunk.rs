@@ -39,7 +39,7 @@ impl Chunk {
         }
     }
 
-    /// Calls `read` with the next `len` bytes.
+    /// Calls `read` with the next `len` bytes of the received batches.
     pub(super) fn with_body<T>(&self, len: usize, read: impl FnOnce(Body<'_>) -> T) -> T {
         match self.spans.front().and_then(|span| span.bytes().get(..len)) {
             Some(bytes) => read(Body::from_slices(&[IoSlice::new(bytes)])),

@@ -7,9 +7,11 @@ use crate::consumer::memory::{Account, Block, Charge, MemoryPool};
 
 /// The most bytes of small records in one output buffer. An application that holds one record keeps its whole buffer.
 const MAX_OUTPUT_BYTES: usize = 128 << 10;
-/// Decompression state grows in these steps, so that batches of similar size share it.
+/// The memory for a codec's decompression state is rounded up to a multiple of this size, so that batches of similar size
+/// can reuse the same state.
 const STATE_GRAIN_BYTES: usize = 64 << 10;
-/// The decompression limits are loose, because the memory pool bounds the codec's history.
+/// The limits passed to the decompressor. They are generous, because the consumer's memory pool already bounds the codec's
+/// history buffer.
 const LIMITS: InflateLimits = InflateLimits {
     max_inflated_bytes: u64::MAX,
     max_zstd_window_log: 27,
@@ -23,7 +25,7 @@ pub(super) struct Workspace {
     pub(super) charge: Charge,
 }
 
-/// The progress in one compressed batch.
+/// How far the decompression of one batch has progressed.
 #[derive(Debug)]
 pub(super) struct Decompression {
     /// The bytes of the batch's compressed body that have not been read yet.
@@ -42,16 +44,17 @@ struct PartialRecord {
     offset: i64,
     size_bytes: usize,
     filled: usize,
-    /// The record's buffer. It is `None` until it is allocated, and for a record before the position.
+    /// The buffer for a partly decompressed record. It is `None` until it is allocated, and for a record that is skipped
+    /// because it precedes the consumer's position.
     block: Option<Block>,
 }
 
 pub(super) enum Output {
-    /// Whole records in the first bytes of a buffer.
+    /// Decompression produced whole records, which fill this many bytes at the start of the buffer.
     Records(Block, usize),
-    /// A record before the position was discarded.
+    /// A decompressed record was discarded, because it precedes the consumer's position.
     Skipped,
-    /// This many bytes were processed and more work is needed.
+    /// This many bytes were decompressed, but no whole record is ready yet.
     Progress(usize),
 }
 
@@ -60,7 +63,7 @@ impl Decompression {
         Self { unread: header.body_size_bytes(), wanted_state_bytes: None, prefix: Vec::new(), record: None }
     }
 
-    /// Does a bounded amount of work. After [`Failure::Memory`] it can be called again.
+    /// Decompresses a bounded part of the batch. After [`Failure::Memory`] it can be called again.
     pub(super) fn step(
         &mut self,
         header: &BatchHeader,
@@ -111,16 +114,16 @@ impl Decompression {
         let codec: Codec = header.compression()?;
         let limit = account.pool.limit();
         let wanted = chunk.with_body(self.unread, |body| body.working_memory_bytes(header, &LIMITS))?;
-        // A compressed frame may declare far more history than it uses, so the codec's state is limited to leave space for a
-        // record of a third of the pool. A batch that was received in parts is freed as it is read, so that record can reuse
-        // its memory.
+        // A compressed frame may declare a far larger history window than it uses. So limit the codec's state, leaving
+        // enough memory for a record of a third of `buffer.memory`. If the batch was received into several buffers, they are
+        // freed as they are read, so that record can also use their memory.
         let input = chunk.charged_bytes();
         let is_replaced = chunk.spans.len() > 1 && input <= limit / 2;
         let reserved = if is_replaced { input.max(limit / 3) } else { input + limit / 3 };
         let most = limit.saturating_sub(reserved + MAX_OUTPUT_BYTES).max(limit / 8);
         let bytes = wanted.next_multiple_of(STATE_GRAIN_BYTES).min(most);
-        // Codec state is reused only if it is not much larger than needed. Its surplus takes memory from a large record, and
-        // must fit in the margin of the `needed_bytes` that errors report.
+        // Reuse the codec's state only if it is not much larger than this batch needs. The excess would take memory from a
+        // large record, and could make the `buffer.memory` that errors recommend (`needed_bytes`) too small.
         workspace.take_if(|kept| !(bytes..=bytes + limit / 20).contains(&kept.charge.bytes()));
         let workspace = match workspace {
             Some(workspace) => workspace,
@@ -201,12 +204,13 @@ impl Decompression {
         Ok((part.len(), output))
     }
 
-    /// Bytes charged for the record in progress.
+    /// The bytes of `buffer.memory` that the partly decompressed record is using.
     pub(super) fn charged_bytes(&self) -> usize {
         self.record.as_ref().and_then(|record| record.block.as_ref()).map_or(0, Block::charged_bytes)
     }
 
-    /// The failure for a step that cannot fit even in an otherwise empty pool.
+    /// Builds the error for a decompression step that needs more memory than `buffer.memory` has, even if nothing else uses
+    /// any.
     pub(super) fn too_large(&self, header: &BatchHeader, missing_bytes: usize) -> Failure {
         let state_bytes = self.wanted_state_bytes.unwrap_or(missing_bytes) + STATE_GRAIN_BYTES;
         let output_bytes = self.record.as_ref().map_or(MAX_OUTPUT_BYTES, |record| record.size_bytes);

@@ -1,4 +1,5 @@
-//! Turns chunks into records, lazily: nothing is decompressed or parsed before `poll` asks for it. Input is untrusted.
+//! Turns received batches into records, lazily: nothing is decompressed or parsed before `poll` asks for it. Input is
+//! untrusted.
 
 mod chunk;
 mod decompress;
@@ -15,12 +16,12 @@ use crate::{Error, TopicPartition};
 /// next batch boundary.
 const MAX_TURN_BYTES: usize = 1 << 20;
 
-/// Why decoding stopped before the end of the chunk.
+/// Why decoding stopped before the end of a partition's received batches.
 #[derive(Debug)]
 enum Failure {
     /// Decoding needs this many more bytes of memory.
     Memory(usize),
-    /// One record does not fit in the pool. If `offset` is `None`, the rest of the batch does not fit.
+    /// One record does not fit in `buffer.memory`. If `offset` is `None`, the rest of the batch does not fit.
     TooLarge {
         offset: Option<i64>,
         needed_bytes: usize,
@@ -48,19 +49,20 @@ impl From<RecordFault> for Failure {
 
 #[derive(Debug)]
 pub(super) enum Outcome {
-    /// The chunk has been read.
+    /// All batches that the decoder was given have been read.
     Finished,
     /// The poll's output has reached one of its limits.
     Full,
-    /// The chunk has more batches, but the partition has been decoded for long enough that others should deliver first.
+    /// The decoder has more batches of this partition, but has worked on it for long enough that other partitions should
+    /// deliver first.
     TurnEnded,
-    /// Call again when this much memory is free.
+    /// Decoding lacks memory, and can continue when this many bytes are free.
     Short(Shortage),
     /// The partition cannot be read at this position.
     Failed(Error),
 }
 
-/// The result of one `poll`, and what is left of its limits.
+/// The records that one `poll` has collected, and how much more it may collect.
 #[derive(Debug)]
 pub(super) struct Sink<'a> {
     pub(super) records: &'a mut Vec<Record>,
@@ -101,7 +103,7 @@ struct Cursor {
 #[derive(Debug)]
 struct Batch {
     header: BatchHeader,
-    /// The byte position at which the batch starts in the chunk's first buffer.
+    /// The byte position at which the current batch starts in the first buffer of received batches.
     start: usize,
     records_left: i32,
     decompression: Option<Decompression>,
@@ -132,7 +134,7 @@ impl Decoder {
         (span.range.len() >= batch.header.size_bytes()).then_some(chunk)
     }
 
-    /// How much of the current chunk has been decompressed, if the codec's state is allocated.
+    /// How much of the received batches that the decoder holds has been decompressed, if the codec's state is allocated.
     pub(super) fn decompressed_bytes(&self) -> Option<usize> {
         self.workspace.as_ref().and(self.cursor.as_ref()).map(|cursor| cursor.decompressed_bytes)
     }
@@ -194,8 +196,8 @@ impl Decoder {
 }
 
 impl Cursor {
-    /// Decodes records into `sink`. It notices the end of the chunk even when `sink` is full, so that the chunk's memory is
-    /// freed.
+    /// Decodes records into `sink`, the poll's result. It notices the end of the received batches even when `sink` is full,
+    /// so that their memory is freed.
     fn read(
         &mut self,
         position: &mut Position,

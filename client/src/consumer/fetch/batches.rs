@@ -30,7 +30,7 @@ pub(super) struct BatchReader<'a, 'g> {
     chunk_bytes: usize,
     /// The buffer that is being filled, and the length of its complete batches.
     open: Option<(Block, usize)>,
-    /// The position after the last complete batch.
+    /// The log position after the last batch that was received completely.
     end: Position,
     /// The offset after the last batch that was queued.
     queued_offset: i64,
@@ -117,8 +117,8 @@ impl<'a, 'g> BatchReader<'a, 'g> {
         Ok(is_wanted && self.end.offset > start)
     }
 
-    /// Reads batches until only a partial batch is left, or only the `after` bytes of the response that follow this
-    /// partition's records.
+    /// Reads one partition's batches from a Fetch response, until its records end or only a partial batch is left. `after`
+    /// is the number of bytes in the response that follow this partition's records.
     async fn read_batches(
         &mut self,
         frame: &mut Frame<'_>,
@@ -186,8 +186,8 @@ impl<'a, 'g> BatchReader<'a, 'g> {
         self.complete(header, || crc.value())
     }
 
-    /// Receives a batch into the current buffer, or into a new one that is sized to also hold later batches from the
-    /// remaining `left` bytes.
+    /// Receives a batch into the current buffer, or into a new one. A new buffer is sized to also hold later batches, but
+    /// not beyond the `left` bytes of records that remain to be read.
     async fn receive(
         &mut self,
         frame: &mut Frame<'_>,
@@ -239,7 +239,8 @@ impl<'a, 'g> BatchReader<'a, 'g> {
         // A fetch for a paused partition waits for memory too, unless that delays other partitions for long.
         let is_wanted = |has_demand: bool| {
             let mut state = shared.state.lock();
-            // Set `has_paused_data`, which makes the consumer's background task wake this wait for memory periodically.
+            // Record that a paused partition has data. The consumer's background task then periodically wakes this fetch
+            // while it waits for memory.
             state.assignment.has_paused_data |=
                 state.assignment.partitions.get(id).is_some_and(|partition| partition.paused_since.is_some());
             let current =

@@ -1,7 +1,7 @@
 //! Fetches from one broker, on a connection that carries nothing else.
 //!
-//! A fetch's `max_bytes` is a soft reservation. It sizes other fetches but does not block admission, or an idle long
-//! poll would delay a large batch from another broker.
+//! A fetch's `max_bytes` is only a soft reservation of `buffer.memory`. It makes other fetches ask for less, but does not
+//! keep their batches from using that memory. Otherwise an idle long poll would delay a large batch from another broker.
 
 mod aborted;
 mod batches;
@@ -30,8 +30,8 @@ use crate::{Error, Result, TopicPartition};
 
 /// After this many immediate responses without data, the fetcher backs off instead of spinning.
 const MAX_FRUITLESS_FETCHES: u32 = 3;
-/// When a consumer prefetches only one fetch per partition, a queued fetch this small does not hold back the next one.
-/// Otherwise each record at the end of a log would need two requests.
+/// When a consumer prefetches only one fetch per partition, it still fetches a partition again if no more than this many
+/// bytes of it are queued. Otherwise each record at the end of a log would need two requests.
 const SMALL_FETCH_BYTES: usize = 32 << 10;
 
 struct Fetcher<'a> {
@@ -50,7 +50,7 @@ struct Plan {
     /// Whether the fetch omits a partition that will soon need data, because it has its share of prefetched data or was just
     /// paused.
     is_partial: bool,
-    /// When a partition's backoff ends.
+    /// The time at which the retry backoff of a partition ends, so that it can be fetched again.
     retry_at: Option<Instant>,
     brokers: usize,
 }

@@ -67,8 +67,8 @@ impl ResponseParser<'_, '_> {
         self.shared.config.isolation_level == IsolationLevel::ReadCommitted
     }
 
-    /// Returns whether the partition's fetch offset advanced. It may leave records unread. It adds the bytes and
-    /// the number of the records to `fetched`.
+    /// Applies one partition's part of a Fetch response, and returns whether its fetch offset advanced. It may leave records
+    /// unread. It adds the size and the number of the received records to `fetched`.
     async fn partition(
         &mut self,
         frame: &mut Frame<'_>,

@@ -27,7 +27,8 @@ pub(in crate::consumer) struct Wanted {
 #[derive(Debug, Default)]
 pub(super) struct Session {
     pub(super) epoch: SessionEpoch,
-    /// The partitions of the request in flight. Unless the next request is a full one, the broker has them too.
+    /// The partitions of the Fetch request in flight. Unless the next request is a full fetch, the broker's fetch session
+    /// has the same partitions.
     pub(super) partitions: BTreeMap<TopicPartition, Wanted>,
     /// Whether the Fetch request in flight names its topics by id.
     pub(super) uses_ids: bool,

@@ -1,4 +1,4 @@
-//! One consumer's access to the pool: who gets memory, and who waits.
+//! One consumer's access to its memory pool (`buffer.memory`): which fetches and decompressions get memory, and which wait.
 
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
@@ -13,20 +13,21 @@ use crate::Error;
 
 /// The smallest `max_bytes` of a fetch.
 const MIN_GRANT_BYTES: usize = 64 << 10;
-/// How long a consumer that cannot progress waits before it evicts what other consumers of its pool have prefetched.
+/// How long a consumer that lacks the memory to progress waits before it evicts what other consumers of the same memory pool
+/// have prefetched.
 const EVICTION_DELAY: Duration = Duration::from_millis(500);
 
-/// The decoder needs this many bytes and they are not free.
+/// The record decoder needs this many bytes of the memory pool, and they are not free.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::consumer) struct Shortage(pub(in crate::consumer) usize);
 
-/// How much a consumer is asked to give back. Each level includes those before it.
+/// How much memory a consumer is asked to free for others. Each level includes those before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::consumer) enum Urgency {
     /// Give back one paused partition's data, if it has been paused for a while and keeps the consumer's other partitions
     /// from receiving any.
     Paused,
-    /// The data of all paused partitions, and decompression state that is not in use.
+    /// Free the prefetched data of all paused partitions, and decompression state that is not in use.
     Unused,
     /// Also give back the codec state of a batch that is being decompressed. Only a [`MemoryLimit`](super::MemoryLimit) asks
     /// for this.
@@ -35,12 +36,12 @@ pub(in crate::consumer) enum Urgency {
     Prefetched,
 }
 
-/// A consumer, as the pool sees it. It is called without any lock held.
+/// The interface through which a memory pool asks a consumer to free memory. It is called without any lock held.
 pub(in crate::consumer) trait Reclaim: Send + Sync {
     fn reclaim(&self, urgency: Urgency);
 
-    /// Like `reclaim`, but for another pool that shares the memory limit. The consumer gives memory back only if it has had
-    /// it long enough; `turn` is how long it has.
+    /// Asks the consumer to free memory for another memory pool under the same shared limit. `turn` is how long the consumer
+    /// has had that memory; it frees the memory only if that is long enough.
     fn surrender(&self, urgency: Urgency, turn: Duration);
 }
 
@@ -101,8 +102,8 @@ impl Account {
         Self { pool, id, grant_turn: Semaphore::new(1), admission_turn: Semaphore::new(1) }
     }
 
-    /// Removes this consumer from the pool, so that the others get its share. Memory that is already charged to it stays
-    /// charged until it is freed.
+    /// Removes this consumer from the memory pool, so that the other consumers get its share. Memory that is already charged
+    /// to it stays charged until it is freed.
     pub(in crate::consumer) fn close(&self) {
         self.set_decoder_shortage(None);
         self.pool.0.consumers.lock().retain(|(id, _)| *id != self.id);
@@ -118,13 +119,14 @@ impl Account {
         self.ledger().allowance()
     }
 
-    /// Limits the prefetch of each consumer of the pool to `bytes`, except for one batch at a time.
+    /// Limits the prefetched data of each consumer of this memory pool to `bytes`. A consumer may exceed that by one batch
+    /// at a time.
     pub(in crate::consumer) fn limit_prefetch(&self, bytes: usize) {
         self.ledger().max_allowance = bytes;
     }
 
-    /// The size of a buffer that small batches share: `bytes`, reduced under a shared memory limit to fit in this consumer's
-    /// reserved part.
+    /// The size for a buffer that several small batches share. It is `bytes`, or less under a shared memory limit, so that
+    /// it fits in the part of that limit that is reserved for this consumer.
     pub(in crate::consumer) fn buffer_bytes(&self, bytes: usize) -> usize {
         self.pool.0.loan.as_ref().map_or(bytes, |loan| bytes.min(loan.reserve() / 2))
     }
@@ -134,16 +136,17 @@ impl Account {
         self.pool.0.loan.iter().for_each(|loan| loan.progressed());
     }
 
-    /// Takes the memory that this consumer waits for from other pools that share its limit, and returns whether that was
-    /// enough.
+    /// Reclaims the memory that this consumer waits for from the other memory pools under the same shared limit, and returns
+    /// whether that was enough.
     pub(in crate::consumer) fn make_room(&self) -> bool {
         self.pool.0.loan.as_ref().is_some_and(|loan| loan.make_room())
     }
 
-    /// Waits until there is memory for a fetch from one of `brokers`. Two fetches per broker fit in the allowance, so that
-    /// one can be received while the other is consumed.
+    /// Waits until there is memory for a fetch from one broker. Fetches are sized so that the prefetch limit holds two for
+    /// each of the `brokers` brokers: one can be received while the other is consumed.
     ///
-    /// It does not wait while `is_blocked_by_pause`: paused data is evicted only for batches that have actually arrived.
+    /// It does not wait if paused partitions hold all prefetched data (`is_blocked_by_pause`), because their data is evicted
+    /// only for batches that have actually arrived.
     pub(in crate::consumer) async fn grant(
         &self,
         brokers: usize,
@@ -252,7 +255,8 @@ impl Account {
         self.balance(&ledger).is_active && self.demand(&ledger).is_some() && self.promised(&ledger) == 0
     }
 
-    /// The bytes that other polled consumers have been waiting for since before this consumer began to wait.
+    /// The bytes of memory that other consumers wait for, counting only those that are being polled and began to wait before
+    /// this one.
     fn promised(&self, ledger: &Ledger) -> usize {
         let is_active = |id: &u64| ledger.accounts.get(id).is_some_and(|balance| balance.is_active);
         let active = ledger.demands.iter().filter(|(id, _)| is_active(id));
@@ -288,7 +292,7 @@ impl Account {
         }
     }
 
-    /// Charges decompression state.
+    /// Charges the memory of a codec's decompression state to the consumer's memory pool.
     pub(in crate::consumer) fn charge_decoding(&self, bytes: usize) -> Result<Charge, Shortage> {
         self.charge(Purpose::State, bytes)
     }
@@ -308,11 +312,11 @@ impl Account {
         Ok(self.charge(Purpose::Output, cost)?.allocate(len))
     }
 
-    /// Whether evicting this consumer's prefetched data could end the shortage.
+    /// Whether evicting this consumer's prefetched data could free the memory that its decoder lacks.
     pub(in crate::consumer) fn could_fit(&self, Shortage(bytes): Shortage) -> bool {
         let ledger = self.ledger();
-        // If a shared limit refused the memory, it has to come from other pools, so evicting this consumer's data would not
-        // help.
+        // If the limit that several memory pools share refused the memory, it has to come from other pools, so evicting this
+        // consumer's data would not help.
         let is_own = self.pool.0.loan.is_none() || bytes > ledger.free();
         is_own && bytes <= ledger.free() + self.balance(&ledger).prefetched
     }

@@ -1,4 +1,4 @@
-//! Charged bytes, and the buffers that they pay for.
+//! Reservations of bytes in the consumer's memory pool, called charges, and the buffers that they account for.
 
 use std::ops::{Deref, DerefMut};
 
@@ -10,24 +10,26 @@ use super::limit::Purpose;
 use super::{MemoryPool, Shortage};
 use crate::storage::{PAGE_BYTES, Storage};
 
-/// The bytes charged per buffer for the structs that refer to it: its `Arc`, queue entry and ledger entry.
+/// The bytes charged to the memory pool per buffer for its bookkeeping: its `Arc`, its queue entry and its entry in the
+/// pool's counters.
 const OVERHEAD_BYTES: usize = 384;
 /// The size of the largest buffer that is rounded to a size class and kept for reuse.
 const MAX_REUSED_BYTES: usize = 8 << 20;
 
-/// A move-only claim on bytes of the pool; dropping it releases them.
+/// A reservation of bytes in the consumer's memory pool. It cannot be cloned, and dropping it releases the bytes.
 #[derive(Debug)]
 pub(in crate::consumer) struct Charge {
     pool: MemoryPool,
     account: u64,
     usage: Mutex<Use>,
     bytes: usize,
-    /// A freed buffer to keep for reuse. It must join the pool's idle buffers in the same step that releases its charge.
+    /// A freed buffer to keep for reuse. It must be added to the memory pool's idle buffers in the same step that releases
+    /// its reserved bytes.
     freed: Option<MmapMut>,
 }
 
 impl Charge {
-    /// Creates the charge for `bytes` that the pool's counters already include.
+    /// Creates the guard for `bytes` that the memory pool already counts as used.
     pub(super) fn new(pool: &MemoryPool, account: u64, usage: Use, bytes: usize) -> Self {
         Self { pool: pool.clone(), account, usage: Mutex::new(usage), bytes, freed: None }
     }
@@ -62,16 +64,17 @@ impl Drop for Charge {
     }
 }
 
-/// A buffer with arbitrary initial contents, and its charge.
+/// A buffer with arbitrary initial contents, together with its reservation in the consumer's memory pool.
 #[derive(Debug)]
 pub(in crate::consumer) struct Block {
-    // The buffer is declared before its charge, so that it is freed before the charge is released.
+    // The buffer is declared before its memory reservation, so that it is freed before the reservation is released.
     storage: Storage,
     charge: Charge,
 }
 
 impl Block {
-    /// A buffer that starts without a charge. [`Block::cover`] charges its bytes as they are needed.
+    /// Allocates a buffer that does not count toward the memory pool yet. [`Block::cover`] charges its bytes to the pool as
+    /// they are needed.
     pub(super) fn uncharged(pool: &MemoryPool, account: u64, len: usize) -> Self {
         Self {
             storage: Storage::new(pool.capacity(len)),
@@ -79,7 +82,7 @@ impl Block {
         }
     }
 
-    /// Charges the buffer's first `len` bytes to the pool. Call it before writing them.
+    /// Charges the buffer's first `len` bytes to the consumer's memory pool. Call it before writing them.
     pub(in crate::consumer) fn cover(&mut self, len: usize) -> Result<(), Shortage> {
         let bytes = len.next_multiple_of(PAGE_BYTES).min(self.len()) + OVERHEAD_BYTES;
         let charge = &mut self.charge;
@@ -159,12 +162,13 @@ impl MemoryPool {
         }
     }
 
-    /// What a buffer of at least `len` bytes is charged.
+    /// The bytes that a buffer of at least `len` bytes takes from the memory pool.
     pub(in crate::consumer) fn cost(&self, len: usize) -> usize {
         self.capacity(len) + OVERHEAD_BYTES
     }
 
-    /// An upper bound of [`MemoryPool::cost`] in a pool that is just large enough for it.
+    /// An upper bound of the bytes that a buffer takes ([`MemoryPool::cost`]) in a memory pool that is just large enough for
+    /// that buffer.
     pub(in crate::consumer) fn exact_cost(len: usize) -> usize {
         len.next_multiple_of(PAGE_BYTES) + OVERHEAD_BYTES
     }

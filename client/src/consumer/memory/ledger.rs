@@ -1,4 +1,4 @@
-//! The pool's counters and its idle buffers.
+//! The counters of a consumer's memory pool, and the freed buffers that the pool keeps for reuse.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -9,14 +9,16 @@ use memmap2::MmapMut;
 use super::PoolMetrics;
 use super::limit::{Loan, Purpose, Usage};
 
-/// What charged bytes are used for.
+/// What the bytes that are charged to a consumer's memory pool are used for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Use {
     Prefetched,
     Decoding,
-    /// Records of the buffer were delivered. The value is the buffer's key in [`Ledger::held`].
+    /// The bytes belong to a buffer from which records were delivered to the application. The value is the buffer's key in
+    /// [`Ledger::held`].
     Held(u64),
-    /// A detached copy of a record, which is counted but outside the limit.
+    /// The bytes belong to a detached copy of a record, which shows in the metrics but does not count toward
+    /// `buffer.memory`.
     Detached,
 }
 
@@ -24,7 +26,7 @@ pub(super) enum Use {
 pub(super) struct Ledger {
     pub(super) limit: usize,
     loan: Option<Arc<Loan>>,
-    /// The most that one consumer may prefetch, however much is free.
+    /// The most bytes that one consumer may prefetch, however much memory is free.
     pub(super) max_allowance: usize,
     pub(super) used: usize,
     peak: usize,
@@ -37,7 +39,7 @@ pub(super) struct Ledger {
     /// The idle buffers by size, least recently used first.
     idle: BTreeMap<usize, VecDeque<(MmapMut, Instant)>>,
     idle_bytes: usize,
-    /// The balance of each open consumer, by account id.
+    /// The memory counters of each open consumer of this memory pool, by the consumer's account id.
     pub(super) accounts: BTreeMap<u64, Balance>,
     /// The memory that blocked consumers wait for, as (account id, bytes), oldest first. Prefetching leaves that much free.
     pub(super) demands: Vec<(u64, usize)>,
@@ -46,7 +48,7 @@ pub(super) struct Ledger {
     depleted: Duration,
 }
 
-/// The counters of one consumer's memory use within the pool.
+/// The counters of one consumer's use of a memory pool.
 #[derive(Debug, Default, Clone, Copy)]
 pub(super) struct Balance {
     pub(super) prefetched: usize,
@@ -90,19 +92,19 @@ impl Ledger {
         self.limit - self.used
     }
 
-    /// The most that one consumer may prefetch.
+    /// The most bytes that one consumer of this memory pool may prefetch.
     pub(super) fn allowance(&self) -> usize {
         let reserve = self.loan.as_ref().map_or(usize::MAX, |loan| loan.reserve());
         (((self.free() + self.prefetched) / 2).min(reserve) / self.accounts.len().max(1))
             .min(self.max_allowance)
     }
 
-    /// Borrows `bytes`, which must be free in this pool, from the shared memory limit, if there is one. [`Self::add`] must
-    /// follow under the same lock.
+    /// Reserves `bytes` in the limit that this memory pool shares with other pools, if there is one. The bytes must be free
+    /// in this pool, and [`Self::add`] must charge them under the same lock.
     pub(super) fn borrow(&mut self, purpose: Purpose, bytes: usize) -> bool {
         let Some(loan) = self.loan.clone() else { return true };
-        // Idle buffers already count as borrowed from the shared limit, and `add` frees those that would exceed the pool's
-        // own limit, so only the net growth is borrowed.
+        // Borrow only the memory pool's net growth from the shared limit. Its idle buffers already count as borrowed, and
+        // `add` frees those that would exceed the pool's own limit.
         let growth = |ledger: &Self| bytes.min(ledger.free() - ledger.idle_bytes);
         if loan.borrow(purpose, growth(self)) {
             return true;
@@ -127,7 +129,8 @@ impl Ledger {
         }
     }
 
-    /// Charges `bytes`, which must be free, and frees the idle buffers that no longer fit.
+    /// Counts `bytes` as used in the memory pool, where they must be free, and frees the idle buffers that then no longer
+    /// fit.
     pub(super) fn add(&mut self, account: u64, usage: Use, bytes: usize) {
         self.count(account, usage, |counter| *counter += bytes);
         debug_assert!(self.used <= self.limit);
@@ -192,8 +195,8 @@ impl Ledger {
         Some(map)
     }
 
-    /// Keeps a just-released buffer for reuse, unless a shared limit is contended or the pool has no consumer left to free
-    /// it later.
+    /// Keeps a just-released buffer for reuse, unless memory is short under a limit shared with other memory pools, or this
+    /// pool has no consumer left to free the buffer later.
     pub(super) fn keep_idle(&mut self, map: MmapMut) {
         if !self.accounts.is_empty() && !self.loan.as_ref().is_some_and(|loan| loan.is_contended()) {
             self.idle_bytes += map.len();

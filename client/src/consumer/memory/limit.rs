@@ -22,7 +22,8 @@ use super::{Inner, MIN_LIMIT_BYTES, MemoryPool, Urgency};
 use crate::Result;
 use crate::config::at_least;
 
-/// How often a pool that waits for memory asks again: near the head of the wait queue, and further back.
+/// How often a memory pool that waits for memory from the shared limit asks again: one interval for pools near the head of
+/// the wait queue, and one for those further back.
 const NEAR_RETRY: Duration = Duration::from_millis(10);
 const FAR_RETRY: Duration = Duration::from_millis(100);
 /// A waiting pool that has not asked for memory for this long leaves the wait queue. It regains its position when it asks
@@ -51,38 +52,40 @@ pub struct MemoryLimit(Arc<Mutex<Book>>);
 pub struct LimitMetrics {
     /// The shared memory limit, in bytes.
     pub limit_bytes: usize,
-    /// The used and idle bytes of all pools.
+    /// The bytes that all memory pools under this limit use or keep in idle buffers.
     pub used_bytes: usize,
-    /// The highest `used_bytes` so far.
+    /// The most bytes that the memory pools under this limit have held at one time.
     pub peak_bytes: usize,
-    /// The pools that have an open consumer.
+    /// The number of memory pools under this limit that have an open consumer.
     pub pools: usize,
-    /// The pools that wait for memory which others have.
+    /// The number of memory pools that wait for memory which other pools are using.
     pub waiters: usize,
 }
 
 /// What memory is borrowed for. Later stages of decoding free the memory of earlier ones, so they have priority.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Purpose {
-    /// Received batches of a consumer that still has others to deliver. Such a request never waits in the queue.
+    /// Memory for the received batches of a consumer that still has other batches to deliver. A request for it never joins
+    /// the wait queue.
     Prefetch,
-    /// Received batches of a consumer that has nothing else to deliver.
+    /// Memory for the received batches of a consumer that has nothing else to deliver.
     Batch,
-    /// A codec's state.
+    /// Memory for a codec's decompression state.
     State,
-    /// Decompressed records.
+    /// Memory for decompressed records.
     Output,
 }
 
 /// One pool's memory use and activity, as it reports them to the shared limit.
 #[derive(Debug, Default, Clone, Copy)]
 pub(super) struct Usage {
-    /// All of the pool's bytes, including the prefetched ones and those that the application holds.
+    /// All bytes that one consumer's memory pool uses, including prefetched batches and the records that the application
+    /// holds.
     pub(super) bytes: usize,
     pub(super) prefetched: usize,
     pub(super) held: usize,
     pub(super) is_open: bool,
-    /// Whether the application has polled lately.
+    /// Whether the application has recently polled a consumer of this memory pool.
     pub(super) is_active: bool,
 }
 
@@ -107,7 +110,8 @@ struct Member {
     changed: Arc<Notify>,
     usage: Usage,
     ticket: Option<u64>,
-    /// When the pool last got memory for a batch or a codec's state, or delivered its first record after a wait.
+    /// When this memory pool last got memory from the shared limit for a batch or a codec's state, or delivered its first
+    /// record after waiting for memory.
     served_at: Instant,
 }
 
@@ -122,7 +126,8 @@ struct Want {
 struct Victim {
     pool: Weak<Inner>,
     served_at: Instant,
-    /// Whether this pool has waited longer than the one that wants its memory. It then gives up only what it cannot use.
+    /// Whether this memory pool has waited for memory longer than the pool that wants to reclaim from it. If so, it frees
+    /// only memory that it cannot use.
     is_protected: bool,
 }
 
@@ -131,7 +136,8 @@ struct Victim {
 struct Ahead {
     bytes: usize,
     batch_bytes: usize,
-    /// Whether a request with higher priority needs so much memory that even pools within their reserved share have to wait.
+    /// Whether a request with higher priority needs so much memory that even memory pools within their reserved share of the
+    /// limit have to wait.
     has_large: bool,
     has_older: bool,
 }
@@ -173,7 +179,7 @@ impl MemoryLimit {
         }))
     }
 
-    /// The limit's gauges.
+    /// The current metrics of this shared memory limit.
     pub fn metrics(&self) -> LimitMetrics {
         let mut book = self.0.lock();
         book.prune();
@@ -200,8 +206,8 @@ impl Book {
         }
     }
 
-    /// Whether a pool's application holds more delivered records than it leaves for all other pools. Such a pool gets no
-    /// more memory.
+    /// Whether one memory pool's delivered records, which the application still holds, take more of the shared limit than
+    /// remains after the held records of all pools. Such a pool gets no more memory.
     fn is_hoarding(&self, id: u64) -> bool {
         self.open > 1 && self.members[&id].usage.held > self.limit - self.held
     }
@@ -221,7 +227,8 @@ impl Book {
                 ahead.has_large |= want.bytes + self.members[&want.member].usage.bytes > self.limit / 3;
                 ahead.has_older |= is_older;
             }
-            // Hundreds of waiters ask again and again, and the rest of the queue would not change their result.
+            // Stop scanning the wait queue once the requests ahead exceed the whole memory limit. The rest of the queue
+            // cannot change the result, and hundreds of waiters repeat this scan.
             if ahead.bytes > self.limit {
                 break;
             }
@@ -241,8 +248,8 @@ impl Book {
         if own.bytes + bytes <= self.reserve() && !ahead.has_large {
             return true;
         }
-        // Decompression needs memory for both the codec's state and its output. So received batches are limited, to leave
-        // space for the state, and both must leave some for the output.
+        // Decompression needs memory for both the codec's state and its output. So received batches must leave part of the
+        // shared limit for codec state, and batches and codec state together must leave part of it for the output.
         let headroom = (self.limit / 4).min((self.limit - own.bytes - bytes) / 2);
         let is_only_batch = self.prefetched == own.prefetched && ahead.batch_bytes == 0;
         let may_receive = is_only_batch || self.prefetched + ahead.batch_bytes + bytes <= self.limit / 3;
@@ -288,7 +295,8 @@ impl Book {
 pub(super) struct Loan {
     limit: MemoryLimit,
     id: u64,
-    /// Whether this pool has a position in the wait queue. It lets most polls skip the shared limit's lock.
+    /// Whether this memory pool is in the shared limit's wait queue. When it is not, a poll need not take the shared limit's
+    /// lock.
     has_ticket: AtomicBool,
 }
 
@@ -336,7 +344,8 @@ impl Loan {
         self.limit.0.lock().is_hoarding(self.id)
     }
 
-    /// The consumer has delivered a record, so its next wait begins at the end of the queue.
+    /// Records that the consumer has delivered a record, so that it goes to the end of the wait queue when it next waits for
+    /// memory.
     pub(super) fn progressed(&self) {
         if self.has_ticket.load(Ordering::Relaxed) {
             let mut guard = self.limit.0.lock();
@@ -357,8 +366,8 @@ impl Loan {
         if self.limit.0.lock().claim(self.id).is_some() { NEAR_RETRY } else { FAR_RETRY }
     }
 
-    /// Takes the memory that this pool waits for from other pools, starting with what costs them least. Returns whether that
-    /// was enough. The caller must hold no lock.
+    /// Reclaims the memory that this memory pool waits for from other pools, starting with the memory that they miss least.
+    /// Returns whether that was enough. The caller must hold no lock.
     pub(super) fn make_room(&self) -> bool {
         let Some((want, victims)) = self.victims() else { return false };
         for urgency in [Urgency::Unused, Urgency::Decoding, Urgency::Prefetched] {
@@ -374,8 +383,8 @@ impl Loan {
         false
     }
 
-    /// The pools that this one may take memory from, the least recently served first. Those within their reserved share come
-    /// last.
+    /// The other memory pools that this one may reclaim memory from, the least recently served first. Those within their
+    /// reserved share of the limit come last.
     fn victims(&self) -> Option<(Want, Vec<Victim>)> {
         let book = self.limit.0.lock();
         let want = book.claim(self.id).filter(|want| !book.fits(self.id, want.purpose, want.bytes))?;
@@ -403,8 +412,8 @@ impl Drop for Loan {
 }
 
 impl MemoryPool {
-    /// Frees the memory that this pool's consumers can spare for another pool, given that they have had it for `turn`.
-    /// Returns whether anything was freed.
+    /// Frees the memory that this memory pool's consumers can spare for another pool. `turn` is how long they have had that
+    /// memory. Returns whether anything was freed.
     fn surrender(&self, urgency: Urgency, turn: Duration) -> bool {
         let before = self.metrics();
         let consumers: Vec<_> = self.0.consumers.lock().iter().filter_map(|(_, it)| it.upgrade()).collect();

@@ -40,9 +40,9 @@ pub struct MemoryPool(Arc<Inner>);
 struct Inner {
     limit: usize,
     ledger: Mutex<Ledger>,
-    /// Notified when a waiter's condition may have changed.
+    /// Wakes the tasks that wait for memory whenever they may be able to proceed.
     changed: Arc<Notify>,
-    /// The pool's membership of a [`MemoryLimit`].
+    /// This memory pool's registration with the [`MemoryLimit`] that it shares with other pools, if any.
     loan: Option<Arc<Loan>>,
     consumers: Mutex<Vec<(u64, Weak<dyn Reclaim>)>>,
 }
@@ -53,15 +53,15 @@ struct Inner {
 pub struct PoolMetrics {
     /// The pool's limit, `buffer.memory`.
     pub limit_bytes: usize,
-    /// Prefetched batches, decompression state and `held_bytes`.
+    /// The bytes in use: prefetched batches, decompression state and the buffers of delivered records (`held_bytes`).
     pub used_bytes: usize,
-    /// The highest `used_bytes` so far.
+    /// The most bytes that this memory pool has had in use at one time.
     pub peak_bytes: usize,
-    /// Received batches from which no record has been delivered.
+    /// The bytes of received batches from which no record has been delivered.
     pub prefetched_bytes: usize,
-    /// Buffers from which records have been delivered. One live record keeps its whole buffer.
+    /// The bytes of the buffers from which records have been delivered. One live record keeps its whole buffer.
     pub held_bytes: usize,
-    /// The number of buffers in `held_bytes`.
+    /// The number of buffers that delivered records keep alive.
     pub held_buffers: usize,
     /// Freed buffers kept for reuse, for about a second. They count toward the limit, but not toward `used_bytes`.
     pub idle_bytes: usize,
@@ -69,7 +69,8 @@ pub struct PoolMetrics {
     pub detached_bytes: usize,
     /// Fetches and decompressions that wait for memory.
     pub waiters: usize,
-    /// The total time during which there was a waiter (KIP-81's `memory-pool-depleted-time-total`).
+    /// The total time during which a fetch or a decompression waited for memory (KIP-81's
+    /// `memory-pool-depleted-time-total`).
     pub depleted: Duration,
 }
 
@@ -92,7 +93,7 @@ impl MemoryPool {
         }))
     }
 
-    /// The pool's gauges.
+    /// The current metrics of this memory pool.
     pub fn metrics(&self) -> PoolMetrics {
         self.0.ledger.lock().metrics()
     }
@@ -101,7 +102,8 @@ impl MemoryPool {
         self.0.limit
     }
 
-    /// Completes at the first change of the pool's state after this call.
+    /// Returns a future that completes when the tasks that wait for this memory pool are next woken, as they are when memory
+    /// is freed.
     pub(super) fn changed(&self) -> impl Future<Output = ()> {
         self.0.changed.notified()
     }
@@ -116,7 +118,7 @@ impl MemoryPool {
         }
     }
 
-    /// Makes all waiters check their condition again.
+    /// Wakes all tasks that wait for this memory pool, so that they check again whether they can proceed.
     pub(super) fn wake(&self) {
         self.0.changed.notify_waiters();
     }

@@ -19,7 +19,7 @@ struct Claim {
     owner: Option<usize>,
 }
 
-/// Partition indexes by topic index. No entry is empty.
+/// A set of partitions: a map from a topic's index to partition indexes. No topic has an empty entry.
 type Holdings = BTreeMap<usize, Vec<i32>>;
 
 #[derive(Default, Clone)]
@@ -32,7 +32,8 @@ struct Share {
     load: usize,
 }
 
-/// One link in a chain of moves: the member `from` can pass a partition of `topic` to the next member.
+/// One link in a chain of partition moves between members: the member `from` can pass a partition of `topic` to the next
+/// member of the chain.
 #[derive(Clone, Copy)]
 struct Step {
     from: usize,
@@ -135,8 +136,8 @@ fn balance(shares: &mut [Share], topics: &[Topic<'_>], may_revoke: bool) {
         let fewest = shares[sink].load;
         unsettled.remove(&(most, source));
         if most < fewest + 2 {
-            // The members that this search reached are balanced: their loads differ by at most one, and they cannot pass a
-            // partition to any other member.
+            // The search for a chain of moves found none, so the members that it visited are balanced: their partition
+            // counts differ by at most one, and they cannot pass a partition to any other member.
             unsettled.retain(|(_, member)| steps[*member].is_none());
             continue;
         }

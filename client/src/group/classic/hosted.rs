@@ -54,8 +54,8 @@ pub(super) async fn lead(
     Ok(response(shared, asked).await?.into_iter().map(entry).collect())
 }
 
-/// Waits for the binding, which responds inside a poll. A failed assignor yields the error code that makes
-/// the member join again; a timeout yields the code that ends its membership.
+/// Waits for the result of the language binding's assignor, which runs inside a poll. If the assignor fails, it returns the
+/// error code that makes the member join again; on a timeout, the code that ends its membership.
 async fn response<T>(shared: &Shared, asked: impl Future<Output = Option<T>>) -> Result<T> {
     match timeout(shared.settings.max_poll_interval, asked).await {
         Ok(Some(value)) => Ok(value),

@@ -125,7 +125,7 @@ async fn join(shared: &Shared, topics: &mut TopicWatch) -> Result<Joined, End> {
     result
 }
 
-/// How `error` ends the membership, unless it is temporary.
+/// Decides whether `error` ends the group membership, and how. Returns `None` if the membership continues.
 fn verdict(shared: &Shared, error: Error) -> Option<End> {
     match error.code() {
         Some(code @ (ErrorCode::UNKNOWN_MEMBER_ID | ErrorCode::ILLEGAL_GENERATION)) => {
@@ -137,7 +137,8 @@ fn verdict(shared: &Shared, error: Error) -> Option<End> {
             Some(End::Lost)
         }
         _ if error.is_retriable() => None,
-        // Java and librdkafka keep their partitions while, for example, an ACL is missing.
+        // Under a language binding, the member keeps its partitions despite this error, as Java's consumer and librdkafka do
+        // while, for example, an ACL is missing.
         code if shared.is_hosted() && code != Some(ErrorCode::FENCED_INSTANCE_ID) => None,
         _ => Some(End::Failed(error)),
     }

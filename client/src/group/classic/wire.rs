@@ -42,7 +42,8 @@ pub(super) fn encode_subscription(
 pub(super) fn decode_subscription(assignor: Assignor, bytes: &[u8]) -> Result<Subscriber, DecodeError> {
     let version = reader(bytes).i16()?.min(VERSION);
     let decode = |version| ConsumerProtocolSubscription::decode(&mut reader(&bytes[2..]), version);
-    // Some clients announce version 1 and write version 0.
+    // Tolerate a subscription that lacks the fields of version 1, because some clients announce version 1 and write version
+    // 0.
     let subscription = decode(version).or_else(|error| if version == 1 { decode(0) } else { Err(error) })?;
     let generation = match subscription.user_data {
         Some(data) if assignor == Assignor::CooperativeSticky && subscription.generation_id < 0 => {
@@ -80,7 +81,7 @@ pub(super) fn encode_assignment(partitions: &Partitions) -> Result<Vec<u8>> {
 }
 
 pub(crate) fn decode_assignment(bytes: &[u8]) -> Result<Partitions, DecodeError> {
-    // The coordinator sends nothing to a member that the leader left out.
+    // Empty bytes mean an empty assignment: the coordinator sends them to a member that the group's leader left out.
     if bytes.is_empty() {
         return Ok(Partitions::new());
     }

@@ -61,7 +61,7 @@ fn is_urgent(result: &FetchResponsePartitionData) -> bool {
     !result.error_code.is_ok() || result.preferred_read_replica >= 0 || result.diverging_epoch.end_offset >= 0
 }
 
-/// The session's id, or 0, and the partitions to read in order.
+/// Returns the id of the request's fetch session, or 0 without one, and the partitions to read in order.
 fn open_session(
     state: &mut State,
     node: i32,

@@ -35,11 +35,11 @@ pub(crate) enum Action {
     Raw(Vec<u8>),
     /// Handles the request, sends at most this many bytes of the frame, and closes the connection.
     Cut(usize),
-    /// Handles the request and sends this many bytes of the frame, then the rest when the gate opens.
+    /// Handles the request and sends this many bytes of the response, then the rest when the test opens the gate.
     StallAfter(usize, Gate),
     /// Neither handles the request nor responds, and keeps the connection open.
     Stall,
-    /// Handles the request when the gate opens.
+    /// Holds the request until the test opens the gate, and then handles it.
     Hold(Gate),
     /// Handles the request after a delay.
     Delay(Duration),
@@ -66,7 +66,8 @@ impl Gate {
 pub(super) type Hook = (ApiKey, Box<dyn FnMut(&Request) -> Action + Send>);
 
 impl Handle {
-    /// Calls `hook` for each request of an API that earlier hooks pass. It may use a [`Handle`], but not to change hooks.
+    /// Calls `hook` for each request of one API that no earlier hook has handled. The hook may access the cluster through a
+    /// [`Handle`], but must not change the hooks.
     pub(crate) fn intercept(&self, key: ApiKey, hook: impl FnMut(&Request) -> Action + Send + 'static) {
         self.0.hooks.lock().push((key, Box::new(hook)));
     }

@@ -119,7 +119,8 @@ impl Partition {
         self.push(bytes, i64::from(header.last_offset_delta) + 1, Some(self.epoch))
     }
 
-    /// Appends bytes that stand for `offsets` offsets. Only their first eight bytes, the offset, are overwritten.
+    /// Appends arbitrary bytes to the log as if they were a batch that spans `offsets` offsets. Only their first eight
+    /// bytes, the base offset, are overwritten.
     pub(crate) fn append_raw(&mut self, bytes: Vec<u8>, offsets: i64) -> i64 {
         self.push(Arc::new(bytes), offsets, None)
     }

@@ -8,8 +8,9 @@ use weir_protocol::wire::Uuid;
 
 use super::{Message, Partition, Request, State};
 
-/// Kafka 4.4's versions, up to the last that the default handlers implement: later ones use topic ids or batches of keys.
-/// Fetch also has version 13, which a test may advertise.
+/// The API versions that the scripted brokers advertise: those of Kafka 4.4, up to the last that the default handlers
+/// implement. Later versions use topic ids or batches of keys. Fetch version 13 is also implemented, and a test may
+/// advertise it.
 pub(super) fn default_versions() -> BTreeMap<i16, RangeInclusive<i16>> {
     let versions = |key: ApiKey| {
         let range = key.kafka_4_4().filter(|_| key.is_on_broker())?;

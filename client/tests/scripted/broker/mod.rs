@@ -154,7 +154,7 @@ impl Handle {
         state.brokers.iter().map(|broker| broker.address.to_string()).collect::<Vec<_>>().join(",")
     }
 
-    /// Reads or changes the state.
+    /// Lets a test read or change the scripted cluster's state, such as its brokers and topics.
     pub(crate) fn state<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
         let result = change(&mut self.0.state.lock());
         self.0.changed.send_replace(());
@@ -212,7 +212,7 @@ impl Handle {
         self.state(|state| state.sessions.clear());
     }
 
-    /// Sets the versions that new connections learn.
+    /// Sets the API versions that the brokers advertise to new connections.
     pub(crate) fn advertise(&self, key: ApiKey, versions: RangeInclusive<i16>) {
         self.state(|state| state.versions.insert(key.code(), versions));
     }
@@ -243,7 +243,8 @@ impl State {
         self.topics.get_mut(topic)?.get_mut(usize::try_from(index).ok()?)
     }
 
-    /// The partition, if `node` leads it in `epoch`. An epoch of -1 is not checked.
+    /// Returns the requested partition if the broker `node` is its leader in leader epoch `epoch`. An epoch of -1 is not
+    /// checked.
     fn led_by(
         &mut self,
         node: i32,

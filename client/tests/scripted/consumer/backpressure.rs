@@ -109,7 +109,7 @@ async fn a_consumer_that_never_polls_stops_fetching() {
     Data::new(5, 20_000).fill(&cluster, 30);
     let mut consumer = assigned(&cluster, config(&cluster, 2 * MIB)).await;
     prefetch(&cluster, &consumer).await;
-    // What exceeds the budget waits in the sockets, at most one response per broker.
+    // Fetched data that does not fit in `buffer.memory` waits in the sockets, at most one response per broker.
     assert!(fetched_bytes(&cluster) <= (1 + 3) * 2 * MIB, "{} bytes were fetched", fetched_bytes(&cluster));
     Progress::default().read_to_end(&mut consumer, &cluster).await;
     finish(consumer).await;

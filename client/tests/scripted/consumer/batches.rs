@@ -92,7 +92,8 @@ async fn compaction_gaps_and_empty_batches_are_skipped() {
     }
 }
 
-/// Checks that `bytes`, at offsets 10 to 19 of one partition, are one error and can be skipped. Returns the error's reason.
+/// Checks that the invalid batch `bytes`, at offsets 10 to 19 of one partition, causes exactly one error and that the
+/// consumer can seek past it. Returns the error's reason.
 async fn reason_for(bytes: impl Fn(&Cluster) -> Vec<u8>) -> String {
     let cluster = cluster(1, 2);
     Data::new(10, 100).fill(&cluster, 1);

@@ -1,4 +1,5 @@
-//! Records and batches that are large for the budget: delivered if they can fit, and reported once if they cannot.
+//! Records and batches that are large compared with `buffer.memory`: they are delivered if they can fit, and reported once
+//! if they cannot.
 
 use super::support::*;
 

@@ -16,7 +16,7 @@ async fn member(cluster: &Cluster, properties: &[(&str, &str)]) -> Consumer {
 
 #[tokio::test]
 async fn heartbeats_commits_and_metadata_continue_while_the_application_holds_all_memory() {
-    // Enough partitions for responses above the size that bypasses every limit.
+    // Use enough partitions that the group's responses are larger than the small frames that never wait for memory.
     let cluster = cluster(1, 300);
     Data::new(2, 5000).fill(&cluster, 1);
     let mut consumer = member(&cluster, &[]).await;

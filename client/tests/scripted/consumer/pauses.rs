@@ -5,7 +5,7 @@ use super::support::*;
 #[tokio::test]
 async fn pausing_after_every_poll_fetches_nothing_twice() {
     for pauses_all in [true, false] {
-        // The last partition is idle.
+        // The test topic's last partition gets no records, so a fetch for it alone is a long poll.
         let cluster = cluster(1, 7);
         let data = Data::new(10, 5000);
         (0..6).for_each(|partition| data.append(&cluster, partition, 60));

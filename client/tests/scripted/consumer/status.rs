@@ -1,4 +1,4 @@
-//! Outages, stopped partitions and replaced topics are visible.
+//! Tests that the application can see broker outages, partitions stopped by an error and recreated topics.
 
 use super::support::*;
 

@@ -236,7 +236,7 @@ pub(super) async fn assert_quiet(consumer: &mut Consumer) {
     assert_eq!(records.first().map(|record| (record.partition(), record.offset())), None);
 }
 
-/// Polls, expecting nothing, until `condition` holds.
+/// Polls until `condition` holds, and expects those polls to return no records.
 pub(super) async fn poll_until(
     consumer: &mut Consumer,
     what: &str,
