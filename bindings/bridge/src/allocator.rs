@@ -10,7 +10,7 @@ const MIN_MAPPED_BYTES: usize = 64 << 10;
 /// The alignment that a mapping has on every platform.
 const PAGE_BYTES: usize = 4096;
 
-/// Maps large blocks, and takes the others from the C library.
+/// An allocator that gives each large block its own memory mapping, and takes smaller blocks from the C library.
 pub struct Allocator;
 
 fn is_mapped(layout: Layout) -> bool {
@@ -22,7 +22,7 @@ fn is_mapped(layout: Layout) -> bool {
 unsafe impl GlobalAlloc for Allocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         if !is_mapped(layout) {
-            // SAFETY: the caller's guarantees are those that `System` needs.
+            // SAFETY: the caller of this allocator gives the same guarantees that the system allocator needs.
             return unsafe { System.alloc(layout) };
         }
         let (access, flags) = (libc::PROT_READ | libc::PROT_WRITE, libc::MAP_PRIVATE | libc::MAP_ANONYMOUS);
@@ -32,7 +32,8 @@ unsafe impl GlobalAlloc for Allocator {
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        // SAFETY: the caller's guarantees are passed on, and a new mapping is zeroed.
+        // SAFETY: the caller's guarantees about the layout are passed on unchanged, and the kernel fills a new mapping with
+        // zeros.
         unsafe { if is_mapped(layout) { self.alloc(layout) } else { System.alloc_zeroed(layout) } }
     }
 

@@ -17,7 +17,7 @@ const MAX_WAITING_OFFSETS: usize = 100_000;
 /// The pause before a commit is sent again.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// Who learns the result of a commit.
+/// Who is told the result of an offset commit.
 pub(crate) enum Recipient {
     Nobody,
     Event(u64),
@@ -27,7 +27,7 @@ pub(crate) enum Recipient {
 struct Entry {
     offsets: Offsets,
     recipient: Recipient,
-    /// Until when a temporary failure is retried.
+    /// The time until which this commit is retried after a temporary failure.
     deadline: Instant,
 }
 
@@ -152,8 +152,8 @@ impl Commits {
         }
     }
 
-    /// Sends `entries` as one commit, and ends them. It returns those that have to be sent one by one, because
-    /// one commit's invalid topic or metadata must not fail the others.
+    /// Sends the queued commits in `entries` as one request, and reports their results. It returns the commits that have to
+    /// be sent again one by one, because one commit's invalid topic or metadata must not fail the others.
     async fn send(&self, control: &Control, mut entries: Vec<Entry>) -> Vec<Entry> {
         while !entries.is_empty() {
             let mut offsets = Offsets::new();

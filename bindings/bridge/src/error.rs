@@ -49,7 +49,8 @@ pub enum Kind {
     NoOffset,
     /// The position, [`Error::offset`], is outside the log, and there is no reset policy.
     OffsetOutOfRange,
-    /// The log differs from [`Error::end_offset`] on, which is before the position, [`Error::offset`].
+    /// The broker's log was truncated: it diverges from the consumed records at [`Error::end_offset`], which is before the
+    /// consumer's position, [`Error::offset`].
     LogTruncated,
     /// The records from [`Error::offset`] to [`Error::end_offset`] can never fit in `buffer.memory`.
     RecordTooLarge,
@@ -68,11 +69,11 @@ pub enum Kind {
 pub struct Error {
     /// The class of the error.
     pub kind: Kind,
-    /// One line that includes the cause.
+    /// A one-line description of the error that includes its cause.
     pub message: String,
     /// The broker's error code.
     pub code: Option<ErrorCode>,
-    /// Whether the same call may succeed later.
+    /// Whether the call that failed may succeed if it is repeated later.
     pub is_retriable: bool,
     /// The topic that the error concerns.
     pub topic: Option<Arc<str>>,

@@ -1,7 +1,7 @@
 //! The events that background tasks send to the application's thread, and the responses that they wait for.
 //!
-//! The queue is bounded by its sources: the group asks one question at a time, one token is asked for at a time, and `commits`
-//! limits its results.
+//! The event queue needs no limit of its own: the group's task has one event outstanding at a time, only one OAUTHBEARER
+//! token is requested at a time, and the `commits` module limits the number of commit results.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -21,9 +21,10 @@ pub type EventId = u64;
 pub enum Event {
     /// A rebalance has added `partitions`, which may be none. None of their records has been delivered yet.
     Assigned { id: EventId, partitions: Vec<TopicPartition> },
-    /// `partitions` are about to be given up. Commits made before the answer are sent before that happens.
+    /// A rebalance is about to revoke `partitions`. Commits that the application makes before it responds to this event are
+    /// sent first.
     Revoked { id: EventId, partitions: Vec<TopicPartition> },
-    /// Another member may own `partitions` already.
+    /// The consumer has lost `partitions`, and another member may own them already.
     Lost { id: EventId, partitions: Vec<TopicPartition> },
     /// An asynchronous commit has ended, or an automatic one if there is no `id`.
     Committed { id: Option<u64>, offsets: Offsets, error: Option<Error> },
@@ -36,7 +37,8 @@ pub enum Event {
     MatchTopics { id: EventId, topics: Vec<(Arc<str>, bool)> },
     /// Asks for the encoded subscriptions to join the group with; respond with [`Answer::Subscriptions`].
     Join { id: EventId, topics: Vec<Arc<str>>, owned: Vec<TopicPartition>, generation: i32 },
-    /// Asks the leader for [`Answer::Assignments`]. `cluster` has the topics of all `members`.
+    /// Asks the application, as the group's leader, to compute the assignments and respond with [`Answer::Assignments`].
+    /// `cluster` describes the topics that `members` subscribe to.
     Assign { id: EventId, assignor: String, members: Vec<GroupMember>, cluster: ClusterInfo },
     /// Passes this member's encoded assignment, which may be empty, to the binding's assignor. It comes after `Revoked` and
     /// before `Assigned`.
@@ -46,22 +48,23 @@ pub enum Event {
 /// The outcome of an [`Event`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answer {
-    /// The callback has run.
+    /// The application's callback for the event has run.
     Done,
     /// The topics that match the subscription's pattern.
     Topics(Vec<String>),
-    /// An encoded subscription for each assignor, in their order.
+    /// An encoded subscription for each of the consumer's assignors, in the order in which the assignors are configured.
     Subscriptions(Vec<Vec<u8>>),
     /// Encoded assignments by member id.
     Assignments(Vec<(String, Vec<u8>)>),
-    /// The callback failed. If the group needs its result, it asks again.
+    /// The application's callback failed. If the group needs the callback's result, the event is sent again.
     Failed,
 }
 
 /// Which events a blocking call may return. Each variant also includes the events of the variants before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Scope {
-    /// The events that a request may depend on, and that run none of the application's listeners.
+    /// Only the events that must be handled for a pending request to finish, and that run none of the application's
+    /// listeners.
     Lookup,
     Commit,
     All,
@@ -80,7 +83,7 @@ impl Event {
 #[derive(Default)]
 pub(crate) struct Events {
     state: Mutex<State>,
-    /// Whether an event may be queued. It lets a poll skip the lock.
+    /// Whether the event queue may be non-empty. When this is false, a poll need not lock the queue.
     has_waiting: AtomicBool,
     /// Wakes blocking calls, so that they check the consumer's state again.
     pub(crate) changed: Notify,
@@ -129,7 +132,7 @@ impl Events {
         id
     }
 
-    /// The oldest event within `scope`.
+    /// Takes the oldest queued event of the kinds that `scope` allows.
     pub(crate) fn take(&self, scope: Scope) -> Option<Event> {
         self.take_if(|event| event.scope() <= scope)
     }
@@ -152,7 +155,7 @@ impl Events {
         }
     }
 
-    /// Stops waiting for the answers to the events that were taken.
+    /// Stops waiting for responses to the events that the application has already taken from the queue.
     pub(crate) fn abandon_taken(&self) {
         let State { waiting, questions, .. } = &mut *self.state.lock();
         questions.retain(|id, _| waiting.iter().any(|(waiting, _)| waiting == id));

@@ -1,4 +1,5 @@
-//! Turns what the group wants from the application into events.
+//! Turns the consumer group's callbacks, such as rebalance notifications and assignor calls, into events for the
+//! application's thread.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;

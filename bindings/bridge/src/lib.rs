@@ -1,12 +1,12 @@
 //! A blocking form of weir-client's consumer, shared by the Java and Python bindings.
 //!
-//! The consumers of a [`Process`] share threads for fetches and heartbeats. The bridge never calls the language: what the
-//! application has to do is an [`Event`] that a blocking call returns, so a callback runs on the application's thread and may
-//! call the consumer. A blocking call ends after the slice that it is given, and repeating it loses nothing.
+//! The consumers of a [`Process`] share threads for fetches and heartbeats. The bridge never calls Java or Python code: what
+//! the application has to do is an [`Event`] that a blocking call returns, so a callback runs on the application's thread
+//! and may call the consumer. A blocking call ends after the time slice that it is given, and repeating it loses nothing.
 //!
-//! No lock is held during a callback. Between slices, Java checks for an interrupt and Python for signals. Records are
-//! copied and their views released inside the poll, so an application cannot hold the pool. `Dialect` selects the few
-//! behaviours in which Kafka's consumer and librdkafka differ.
+//! No lock is held during a callback. Between time slices, Java checks for an interrupt and Python for signals. Records are
+//! copied and their buffers released inside the poll, so an application cannot tie up `buffer.memory`. `Dialect` selects the
+//! few behaviours in which Kafka's consumer and librdkafka differ.
 
 mod allocator;
 mod commits;

@@ -34,7 +34,7 @@ pub enum LogLevel {
 pub struct LogLine {
     /// The line's severity.
     pub level: LogLevel,
-    /// The text, followed by its fields as `name=value`.
+    /// The log message, followed by its structured fields as `name=value`.
     pub message: String,
 }
 
@@ -54,7 +54,7 @@ impl Logs {
         Arc::new(Self { level, waiting: Mutex::default(), has_waiting: AtomicBool::new(false) })
     }
 
-    /// Collects the current thread's log lines here until the result is dropped.
+    /// Directs the current thread's log lines to this consumer's log queue until the returned guard is dropped.
     pub(crate) fn enter(self: &Arc<Self>) -> Entered {
         origin::enter(self.clone())
     }

@@ -11,8 +11,8 @@ pub enum Dialect {
     /// pause. The error of a partition that waits for a seek is repeated by each poll that has no records. Only `poll` and
     /// `position` look up positions. A synchronous commit waits for a missing topic.
     Java,
-    /// The application may assign any partitions while it is subscribed, and a first subscription drops a manual assignment.
-    /// A pause survives a rebalance, and a partition's error is returned once.
+    /// The rules of librdkafka. The application may assign any partitions while it is subscribed, and a first subscription
+    /// drops a manual assignment. A pause survives a rebalance, and a partition's error is returned once.
     Librdkafka,
 }
 
@@ -25,7 +25,7 @@ pub struct Options {
     pub properties: Vec<(String, String)>,
     /// The names of the assignors that the binding runs, in place of `partition.assignment.strategy`.
     pub assignors: Vec<String>,
-    /// Whether all of `assignors` are cooperative.
+    /// Whether all assignors that the binding runs use the cooperative rebalance protocol.
     pub is_cooperative: bool,
     /// Whether polls return [`Event::EndOfPartition`](crate::Event::EndOfPartition).
     pub reports_ends: bool,
@@ -66,7 +66,7 @@ impl Options {
     }
 }
 
-/// Whether weir-client's consumer has the property.
+/// Whether weir-client's consumer has a configuration property of the given name.
 pub fn is_property(name: &str) -> bool {
     !matches!(ConsumerConfig::default().set(name, ""), Err(weir_client::Error::UnknownProperty(_)))
 }

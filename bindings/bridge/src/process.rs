@@ -38,7 +38,8 @@ struct Copied {
     bytes: usize,
     /// The peak of the memory charged for record copies plus the memory used by the consumers' pools.
     peak_bytes: usize,
-    /// How often the charges of stalled record copies were dropped, so that other polls could proceed.
+    /// How often the memory reserved for polls that stalled while copying records was released, so that other polls could
+    /// proceed.
     epoch: u64,
     releases: u64,
 }
@@ -47,15 +48,15 @@ struct Copied {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ProcessMetrics {
-    /// The limit, or 0 if there is none.
+    /// The memory limit that the process's consumers share, in bytes, or 0 if there is none.
     pub limit_bytes: usize,
     /// The bytes used by the consumers' pools and by the record copies that polls are making.
     pub used_bytes: usize,
-    /// The highest `used_bytes` so far.
+    /// The most bytes that the process's consumers have used at one time.
     pub peak_bytes: usize,
-    /// The consumers that have not been freed.
+    /// The number of consumers in the process that have not been freed.
     pub consumers: usize,
-    /// The consumers that wait for memory which others have.
+    /// The number of consumers that wait for memory which other consumers are using.
     pub waiters: usize,
 }
 
@@ -137,7 +138,7 @@ pub fn parse_size(text: &str) -> Option<usize> {
     usize::try_from(weir_client::embed::parse_size(text.trim())?).ok()
 }
 
-/// Counts a consumer of a process until it is dropped.
+/// A guard that keeps one consumer included in its process's count of consumers until it is dropped.
 pub(crate) struct Seat(pub(crate) Arc<Process>);
 
 impl Drop for Seat {

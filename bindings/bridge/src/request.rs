@@ -11,7 +11,7 @@ use crate::{Error, Result};
 
 /// A consumer call that is running in the background. [`Consumer::wait`](crate::Consumer::wait) returns its result.
 ///
-/// Dropping it cancels a lookup and the retries of a commit, but not a departure.
+/// Dropping it cancels a lookup and the retries of a commit, but not an `unsubscribe` or a `close`.
 #[must_use]
 pub struct Request<T> {
     pub(crate) state: State<T>,

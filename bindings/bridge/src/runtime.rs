@@ -15,7 +15,7 @@ use crate::{Error, Kind, Result};
 /// decompress and parse them.
 const MAX_THREADS: usize = 8;
 
-/// A runtime that ends with its last consumer.
+/// The Tokio runtime that consumers share. It shuts down when the last of them is dropped.
 pub(crate) struct Threads {
     handle: Handle,
     runtime: Option<Runtime>,
@@ -45,7 +45,7 @@ impl Drop for Threads {
     }
 }
 
-/// One consumer's use of the threads. Dropping it cancels the tasks that it has spawned.
+/// One consumer's handle to the shared background threads. Dropping it cancels the tasks that it has spawned.
 pub(crate) struct Tasks {
     threads: Arc<Threads>,
     spawned: Mutex<Vec<AbortHandle>>,

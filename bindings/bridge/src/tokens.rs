@@ -23,7 +23,7 @@ pub(crate) struct Tokens(watch::Sender<State>);
 
 #[derive(Default)]
 struct State {
-    /// The token, and when it expires.
+    /// The current OAUTHBEARER token, and when it expires.
     token: Option<(OAuthToken, Instant)>,
     /// Why the application's last attempt to get a token failed.
     failure: Option<String>,
@@ -43,7 +43,7 @@ impl Tokens {
         });
     }
 
-    /// The current token. Without one, it waits for the application.
+    /// Returns the current OAUTHBEARER token. If there is none, it waits until the application provides one.
     pub(crate) async fn get(self: Arc<Self>) -> Result<OAuthToken, String> {
         let mut changes = self.0.subscribe();
         loop {

@@ -46,7 +46,8 @@ pub struct Consumer {
 
 #[derive(Default)]
 struct Lifecycle {
-    /// The calls of `unsubscribe` and `close` that are running. They drive the rebalance in place of polls.
+    /// The number of `unsubscribe` and `close` calls that are running. While there are any, they run the steps of a
+    /// rebalance, which polls normally do.
     departures: AtomicUsize,
     is_closing: AtomicBool,
     is_closed: AtomicBool,
@@ -55,7 +56,7 @@ struct Lifecycle {
 /// A snapshot of a consumer's metrics. The counts begin when the consumer is created.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Metrics {
-    /// The state of the `buffer.memory` pool.
+    /// The metrics of the consumer's memory pool, which `buffer.memory` limits.
     pub pool: PoolMetrics,
     /// The assigned partitions.
     pub partitions: Vec<PartitionState>,
@@ -132,7 +133,8 @@ impl Consumer {
         })
     }
 
-    /// Gives the OAUTHBEARER token with its remaining lifetime, or says why there is none.
+    /// Gives the consumer an OAUTHBEARER token with its remaining lifetime, or the reason why the application could not get
+    /// one.
     pub fn set_token(&self, token: Result<(OAuthToken, Duration), String>) {
         self.relay.events.take_if(|event| matches!(event, Event::Token));
         self.tokens.set(token);
@@ -170,12 +172,12 @@ impl Consumer {
         self.control.activity()
     }
 
-    /// Why requests fail, and the consumer's place in its group.
+    /// The consumer's health: why its requests fail, if they do, and its group membership state.
     pub fn status(&self) -> ConsumerStatus {
         self.control.status()
     }
 
-    /// The log lines since the last call.
+    /// Takes the log lines that the consumer has written since this method was last called.
     pub fn drain_logs(&self) -> Vec<LogLine> {
         self.logs.drain()
     }

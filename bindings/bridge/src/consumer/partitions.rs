@@ -72,7 +72,8 @@ impl Consumer {
         self.reassign(&removed, partitions)
     }
 
-    /// Also reads `partitions`. One that is assigned already moves to its [`Start`].
+    /// Adds `partitions` to the consumer's assignment. A partition that is assigned already seeks to the given [`Start`]
+    /// position.
     pub fn incremental_assign(&self, partitions: &[(TopicPartition, Start)]) -> Result<()> {
         self.reassign(&[], partitions)
     }
@@ -142,17 +143,18 @@ impl Consumer {
         self.control.positions()
     }
 
-    /// What a commit without arguments commits.
+    /// The offsets that the consumer commits when the application calls commit without arguments.
     pub fn committable(&self) -> Offsets {
         self.control.committable()
     }
 
-    /// What an automatic commit commits once the application has finished with the records of the last poll.
+    /// The offsets that an automatic commit would send once the application has finished with the records of the last poll.
     pub fn final_offsets(&self) -> Offsets {
         self.control.final_offsets()
     }
 
-    /// Whether the membership has ended, and [`Event::Lost`](crate::Event::Lost) has yet to be answered.
+    /// Whether the consumer's group membership has ended, and the application has yet to respond to
+    /// [`Event::Lost`](crate::Event::Lost).
     pub fn has_lost_partitions(&self) -> bool {
         self.control.has_lost_partitions()
     }
@@ -162,7 +164,7 @@ impl Consumer {
         self.control.failures().into_iter().map(Error::from).collect()
     }
 
-    /// What is known about an assigned partition without a request.
+    /// The state of an assigned partition as the consumer knows it, without asking a broker.
     pub fn partition_state(&self, partition: &TopicPartition) -> Result<PartitionState> {
         self.control.partition_state(partition).ok_or_else(|| Error::not_assigned(partition))
     }

@@ -19,15 +19,17 @@ use crate::{
     TopicPartition,
 };
 
-/// How long `unsubscribe` waits for earlier commits and for leaving.
+/// How long `unsubscribe` waits for earlier commits to finish and for the consumer to leave its group.
 const UNSUBSCRIBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Consumer {
-    /// Commits after all earlier commits. With an `id`, the result is an [`Event::Committed`](crate::Event::Committed).
+    /// Commits offsets asynchronously, after all earlier commits. If an `id` is given, the result is delivered as an
+    /// [`Event::Committed`](crate::Event::Committed).
     pub fn commit_async(&self, offsets: Offsets, id: Option<u64>) -> Result<()> {
         self.call(|| {
             self.check_group()?;
-            // Java makes one attempt, and librdkafka waits a session for the coordinator.
+            // Java's consumer attempts an asynchronous commit once, whereas librdkafka waits up to one session timeout for
+            // the coordinator.
             let timeout = match self.relay.dialect {
                 Dialect::Java => Duration::ZERO,
                 Dialect::Librdkafka => self.control.session_timeout(),
@@ -40,8 +42,8 @@ impl Consumer {
         })
     }
 
-    /// Commits after all earlier commits, whose events come first. It gets one attempt in its turn even after a
-    /// timeout, but is repeated only while the request waits.
+    /// Commits `offsets` after all earlier commits, whose results are delivered first. The commit is attempted once even if
+    /// `timeout` passes while it is queued, but it is retried only while the caller still waits for it.
     pub fn commit(&self, offsets: Offsets, timeout: Duration) -> Request<()> {
         self.request(|| {
             self.check_group()?;
@@ -73,8 +75,8 @@ impl Consumer {
             Ok(self.look_up("fetching committed offsets".to_owned(), timeout, move |control| {
                 let (partitions, commits) = (partitions.clone(), commits.clone());
                 async move {
-                    // Other clients send commits and lookups on one connection, so a lookup sees the commits
-                    // before it.
+                    // Wait for earlier commits before fetching the committed offsets. Other clients send both requests on
+                    // one connection, so their applications expect to read what they have just committed.
                     commits.flush().await;
                     control.committed(&partitions).await
                 }
@@ -198,7 +200,8 @@ impl Consumer {
     }
 }
 
-/// A running `unsubscribe` or `close`. While it exists, it drives the rebalance in place of polls.
+/// A guard for a running `unsubscribe` or `close` call. While the guard exists, that call runs the steps of a rebalance,
+/// which polls normally do.
 struct Departure {
     control: Control,
     relay: Relay,
@@ -222,7 +225,7 @@ impl Drop for Departure {
     }
 }
 
-/// Queues the commit now. The future waits for its result.
+/// Queues an offset commit immediately, and returns a future that waits for its result.
 fn commit(
     control: &Control,
     commits: &Commits,

@@ -13,15 +13,16 @@ use crate::events::Scope;
 use crate::request::{State, deadline};
 use crate::{Answer, Dialect, Error, Event, EventId, Kind, Record, Request, Result, guard};
 
-/// Extra time that lets the client's poll end first, because that poll may return an error at its timeout.
+/// How much longer the bridge waits than the timeout of the client's poll that it wraps. That poll must end first, because
+/// it may return an error at its timeout.
 const POLL_MARGIN: Duration = Duration::from_millis(2);
 
 /// The limits of one poll. The poll ends with the record that reaches `bytes`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// The most records, up to 10,000.
+    /// The most records that one poll returns, up to 10,000.
     pub records: usize,
-    /// The limit for the records' uncompressed size.
+    /// The limit in bytes for the uncompressed size of the records that one poll returns.
     pub bytes: usize,
 }
 
@@ -30,9 +31,9 @@ pub struct Limits {
 pub enum Step<T> {
     /// The call finished with this result.
     Done(T),
-    /// Handle the event, then call again.
+    /// The call was interrupted by an event. The application handles the event, then repeats the call.
     Event(Event),
-    /// The time slice has ended. Call again to keep waiting.
+    /// The call has blocked for as long as its caller allowed, without a result. Repeat the call to keep waiting.
     Pending,
 }
 
@@ -89,7 +90,8 @@ impl Consumer {
             let end = reader.try_poll(records, limits.records, limits.bytes);
             match self.polled(records, end)? {
                 Step::Pending => self.check_stopped().map(|()| Step::Pending).inspect_err(|_| {
-                    // An application that only ever gets this error still has to take part in rebalances.
+                    // Advance the rebalance before returning an error, because an application whose polls always fail still
+                    // has to take part in rebalances.
                     let _runtime = self.runtime.enter();
                     reader.advance();
                 }),
@@ -164,7 +166,7 @@ impl Consumer {
         })
     }
 
-    /// The oldest [`Event::Committed`] that waits.
+    /// Takes the oldest commit result ([`Event::Committed`]) that has not been delivered to the application.
     pub fn next_commit(&self) -> Option<Event> {
         self.taken(self.relay.events.take_if(|event| matches!(event, Event::Committed { .. })))
     }

@@ -9,7 +9,8 @@ use weir_protocol::messages::ApiKey;
 use crate::broker::{Action, Cluster, TIMEOUT};
 use crate::support::*;
 
-/// Commits fail with a temporary error, and are not stored, until the flag is cleared.
+/// Makes the scripted coordinator reject commits with a temporary error, without storing them, until the test clears the
+/// returned flag.
 fn without_coordinator(cluster: &Cluster) -> Arc<AtomicBool> {
     let is_away = Arc::new(AtomicBool::new(true));
     let flag = is_away.clone();
@@ -43,7 +44,7 @@ fn a_commit_is_not_repeated_once_its_caller_has_gone() {
     let consumer = Consumer::new(options(&cluster, Dialect::Java, &[])).unwrap();
     assert_eq!(finish(&consumer, consumer.commit(offsets(0, 1), SLICE)).unwrap_err().kind, Kind::Timeout);
     drop(consumer.commit(offsets(1, 1), TIMEOUT * 10));
-    // The lookup waits until both commits have ended.
+    // The lookup of the committed offsets waits until both earlier commits have ended.
     finish(&consumer, consumer.committed(&[t(0)], TIMEOUT)).unwrap();
     is_away.store(false, Ordering::Relaxed);
     assert_eq!(finish(&consumer, consumer.committed(&[t(0), t(1)], TIMEOUT)), Ok(Offsets::new()));

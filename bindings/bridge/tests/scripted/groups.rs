@@ -123,7 +123,8 @@ fn the_bindings_assignor_gets_and_gives_user_data() {
         assert_eq!(Vec::from_iter(join.protocols.iter().map(|protocol| &*protocol.name)), ["mine"]);
 
         if is_cooperative {
-            // The join waits for this thread, so a commit that the coordinator refuses must not wait for the join.
+            // The group join needs this thread to run the assignor, so a commit that the coordinator refuses must fail
+            // instead of waiting for the join.
             expect_event!(&consumer, Event::Join { .. } => ());
             cluster.group("g", |group| group.generation += 1);
             let error = finish(&consumer, consumer.commit(offsets(1, 1), TIMEOUT)).unwrap_err();

@@ -119,7 +119,8 @@ pub(crate) fn finish<T>(consumer: &Consumer, request: Request<T>) -> Result<T> {
     finish_with(consumer, request, |event| panic!("unexpected {event:?}"))
 }
 
-/// Polls for an event that must match the pattern, and yields the expression.
+/// Polls for the next event, asserts that it matches the macro's pattern argument, and evaluates to the macro's expression
+/// argument.
 macro_rules! expect_event {
     ($consumer:expr, $pattern:pat => $result:expr) => {
         match $crate::support::next_event($consumer) {

@@ -4,7 +4,7 @@ use weir_bridge::{Activity, Measure, Subject};
 
 use crate::wire::{Reader, Writer};
 
-/// The measures in the order of Java's `TrafficMetrics.Measure`.
+/// The connection and request statistics that Java can ask for, in the order of its enum `TrafficMetrics.Measure`.
 const MEASURES: [Measure; 21] = [
     Measure::Connect,
     Measure::Close,

@@ -78,7 +78,7 @@ pub extern "system" fn Java_weir_jni_Native_poll<'a>(
     copied.unwrap_or_else(|| respond(&env, handle, step))
 }
 
-/// Releases the first `delivered` records of the last poll, and gives back the others.
+/// Releases the first `delivered` records of the last poll, and gives the others back to the consumer for the next poll.
 #[expect(unsafe_code, reason = "the JVM finds it by this name")]
 #[unsafe(no_mangle)]
 pub extern "system" fn Java_weir_jni_Native_settle(

@@ -16,7 +16,8 @@ pub(crate) const COPIES: usize = 2;
 static ALLOCATOR: Allocator = Allocator;
 static PROCESS: LazyLock<Mutex<Arc<Process>>> = LazyLock::new(Mutex::default);
 
-/// The property `prefetch.bytes` is the binding's own. With it, the consumer prefetches as Kafka's does, up to that size.
+/// `prefetch.bytes` is a property of the Java binding only. If it is set, the consumer prefetches as Kafka's does, up to
+/// that size.
 pub(crate) fn open(mut options: Options) -> Result<Consumer> {
     let own = options.properties.iter().position(|(name, _)| name == "prefetch.bytes");
     let prefetch_bytes = own.and_then(|index| parse_size(&options.properties.remove(index).1));

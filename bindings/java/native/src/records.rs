@@ -1,4 +1,5 @@
-//! Copies the records of a poll into one Java array, for Java's `RecordReader`: a table of runs, then each run's records.
+//! Copies the records of a poll into one Java array, for Java's `RecordReader`. Consecutive records of one partition form
+//! runs; the array lists the runs first, then each run's records.
 
 use jni::JNIEnv;
 use jni::objects::JByteArray;
@@ -7,7 +8,7 @@ use weir_bridge::{Consumer, Error, Kind, Record, Result, Step, TimestampType};
 use crate::responses;
 use crate::wire::Writer;
 
-/// Small fields are collected up to this size, because each copy into the array is a call into the JVM.
+/// Small record fields are collected in a staging buffer of this size, because each copy into the Java array is a JNI call.
 const STAGE_BYTES: usize = 32 << 10;
 /// A record field of at least this size is copied into the Java array by its own JNI call, without being staged.
 const DIRECT_BYTES: usize = 2 << 10;

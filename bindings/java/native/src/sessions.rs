@@ -58,7 +58,7 @@ impl Session {
         self.consumer.wait(self.requests.lock().get_mut(&number).expect("the request was forgotten"), timeout)
     }
 
-    /// The last poll's vector, whose capacity the next poll reuses.
+    /// Takes the vector that held the last poll's records, so that the next poll reuses its capacity.
     pub(crate) fn take_polled(&self) -> Vec<Record> {
         std::mem::take(&mut *self.polled.lock())
     }

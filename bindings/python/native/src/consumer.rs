@@ -34,7 +34,8 @@ pub(crate) struct Consumer {
 }
 
 struct Delivery {
-    /// From this instant `take` returns nothing, so that Python runs its timers and callbacks.
+    /// From this instant on, the `take` method returns no records, so that the Python code gets to run its timers and
+    /// callbacks.
     due: Instant,
     /// The topic of the last message, with its Python string, which consecutive records of that topic share.
     topic: Option<(Arc<str>, Py<PyString>)>,

@@ -19,7 +19,7 @@ pub(crate) struct Message {
     value: Field,
     error: Field,
     headers: Field,
-    /// Most programs never ask for the headers, so they become objects on demand.
+    /// The record's headers in encoded form. Most programs never ask for them, so they become Python objects only on demand.
     packed_headers: Vec<u8>,
     partition: Option<i32>,
     offset: Option<i64>,
