@@ -27,7 +27,8 @@ pub(super) async fn wait_for(socket: &TcpStream, bytes: usize, timeout: Duration
     // a large size.
     let bytes = bytes.min(SockRef::from(socket).recv_buffer_size().unwrap_or(0) / 4);
     let _low_water = LowWater::set(socket, bytes);
-    // Check the unread bytes again inside `try_io`, which clears Tokio's earlier readiness of the socket.
+    // Check the socket's unread bytes again inside `try_io`. If too few have arrived, that clears Tokio's earlier readiness
+    // of the socket.
     let look = || if has_arrived(socket, bytes) { Ok(()) } else { Err(io::ErrorKind::WouldBlock.into()) };
     if socket.try_io(Interest::READABLE, look).is_err() {
         let _ = tokio::time::timeout(timeout, socket.readable()).await;

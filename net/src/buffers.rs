@@ -1,7 +1,7 @@
-//! Sizes the kernel's socket buffers from one total.
+//! Sizes the kernel's socket buffers so that all connections together stay within one memory limit.
 //!
 //! Kernel autotuning is off. A buffer starts at a minimum and grows when bulk data passes through it, up to an equal share
-//! of three quarters of the total. The last quarter is for what the minimum buffers hold. Sizes are as the kernel counts
+//! of three quarters of the limit. The last quarter is for what the minimum buffers hold. Sizes are as the kernel counts
 //! them, which is twice the value of `SO_RCVBUF` or `SO_SNDBUF`.
 
 use std::os::fd::AsFd;
@@ -21,11 +21,13 @@ const MEDIUM_BYTES: u32 = 256 * KIB;
 const MAX_BYTES: u32 = 8 * KIB * KIB;
 /// The kernel can queue one segment of this size beyond a buffer's size.
 const SEGMENT_BYTES: u32 = 64 * KIB;
-/// A transfer of this size makes a buffer grow.
+/// A read or a send of at least this many bytes makes the socket's kernel buffer grow.
 pub(crate) const BULK_BYTES: usize = 4096;
-/// The number of equal shares of the socket buffer total that stay free for buffers that become busy between two rebalances.
+/// Socket buffers divide their memory limit into equal shares. This many shares stay free for buffers that become busy
+/// before the sizes are next adjusted.
 const SPARE_SHARES: u64 = 4;
-/// A socket buffer may lose its share of the total after this many rebalances without a large transfer.
+/// A socket buffer may lose its share of the memory limit after this many periodic size adjustments without a large
+/// transfer.
 const IDLE_ROUNDS: u8 = 10;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -46,13 +48,14 @@ pub struct SocketBuffers {
 }
 
 impl SocketBuffers {
-    /// A total of `limit` bytes. `receive` and `send` are the largest `SO_RCVBUF` and `SO_SNDBUF`, if positive.
+    /// Creates a limit of `limit` bytes for all socket buffers together. `receive` and `send` are the largest `SO_RCVBUF`
+    /// and `SO_SNDBUF` of one socket, if positive.
     pub fn new(limit: u64, receive: i32, send: i32) -> Arc<Self> {
         let max_bytes = [receive, send].map(max_bytes);
         Arc::new(SocketBuffers { limit, max_bytes, granted: Arc::default(), busy: Arc::default() })
     }
 
-    /// Returns a handle that shares this total, for sockets with another maximum `SO_RCVBUF`.
+    /// Returns a handle that shares this limit on socket buffer memory, for sockets with another maximum `SO_RCVBUF`.
     pub fn with_receive_limit(&self, receive: i32) -> Arc<Self> {
         let max_bytes = [max_bytes(receive), self.max_bytes[Direction::Send as usize]];
         let (granted, busy) = (Arc::clone(&self.granted), Arc::clone(&self.busy));
@@ -78,7 +81,7 @@ impl SocketBuffers {
         self.granted.load(Relaxed)
     }
 
-    /// Whether `connections` connections could queue more than the total if all filled their buffers.
+    /// Whether `connections` connections would exceed the limit on socket buffer memory if all of them filled their buffers.
     pub fn is_overcommitted(&self, connections: usize) -> bool {
         self.granted() + connections as u64 * u64::from(2 * (MIN_BYTES + SEGMENT_BYTES)) > self.limit
     }
@@ -99,7 +102,7 @@ fn max_bytes(option: i32) -> u32 {
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Buffer {
-    /// The size that the buffer's traffic calls for; 0 unless the buffer is busy.
+    /// The size that this socket buffer should have for its current traffic; 0 unless the buffer is busy.
     wanted: u32,
     size: u32,
     /// The bytes of the shared limit that this socket buffer holds. After the buffer shrinks, they still cover its queued
@@ -108,7 +111,7 @@ struct Buffer {
     idle_rounds: u8,
 }
 
-/// The two buffers of one socket.
+/// The kernel's receive buffer and send buffer of one socket.
 #[derive(Debug)]
 pub(crate) struct Buffers {
     total: Arc<SocketBuffers>,

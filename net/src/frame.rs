@@ -40,7 +40,7 @@ impl<'a> Frame<'a> {
         Frame { receiver, remaining }
     }
 
-    /// The underlying receiver, for operations that do not read.
+    /// The connection's receiver that this frame is read from, for operations that do not read.
     pub fn receiver(&mut self) -> &mut Receiver {
         self.receiver
     }
@@ -111,7 +111,8 @@ impl<'a> Frame<'a> {
         Err(self.malformed(what, i64::from(value)))
     }
 
-    /// The length of an array or of bytes, `None` for null; never more than the frame has left.
+    /// Reads the length prefix of an array or a bytes field, `None` for null. The result never exceeds the bytes left in the
+    /// frame.
     async fn length(
         &mut self,
         what: &'static str,
@@ -235,7 +236,7 @@ impl<'a> Frame<'a> {
         Ok(count)
     }
 
-    /// Fills `chain`, whose bytes must lie within the frame.
+    /// Fills the buffers of `chain` with the next bytes of the frame, which must have that many left.
     pub async fn read_chain(
         &mut self,
         chain: &mut ChunkChain,

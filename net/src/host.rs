@@ -63,8 +63,9 @@ pub fn local_name() -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()
 }
 
-/// Java's `InetAddress.getLocalHost().getCanonicalHostName()`: the name of the host name's first address, or that address
-/// itself if it has no name that resolves back to it. It blocks.
+/// The machine's canonical name, like Java's `InetAddress.getLocalHost().getCanonicalHostName()`. It resolves the host name
+/// and looks up the name of the first address. If that address has no name that resolves back to it, the result is the
+/// address itself. It blocks.
 ///
 /// # Errors
 /// The machine's host name does not resolve.

@@ -32,7 +32,8 @@ impl Principal {
         )
     }
 
-    /// The owner of a delegation token, such as `User:alice`, for a client that has logged in with it.
+    /// Creates the principal for a client that has logged in with a delegation token. It is the token's owner, such as
+    /// `User:alice`.
     pub fn token_owner(owner: &str) -> Option<Self> {
         Some(Principal(Some(Arc::new(Named {
             text: owner.into(),

@@ -26,7 +26,8 @@ pub struct ConnectionState {
     pub listener: usize,
     clock: Instant,
     last_active_ms: AtomicU64,
-    /// While the connection holds leased resources, the time of its last progress in milliseconds, plus one; otherwise 0.
+    /// While the connection holds resources such as reserved memory, the time of its last progress in milliseconds, plus
+    /// one; otherwise 0.
     holding_since_ms: AtomicU64,
     holding: AtomicU32,
     /// Microseconds that the current request has waited for something other than its peer.
@@ -66,7 +67,8 @@ impl ConnectionState {
         self.principal.lock().clone()
     }
 
-    /// Sets the authenticated principal. The caller leases [`Principal::heap_bytes`].
+    /// Sets the connection's authenticated principal. The caller must reserve [`Principal::heap_bytes`] for it in the memory
+    /// budget.
     pub fn set_principal(&self, principal: Principal) {
         *self.principal.lock() = principal;
     }
@@ -102,7 +104,7 @@ impl ConnectionState {
         HoldGuard { state: Arc::clone(self), added }
     }
 
-    /// The resources that the connection holds.
+    /// The bit set of the limited resources that the connection currently holds.
     pub fn held(&self) -> u32 {
         self.holding.load(Ordering::Relaxed)
     }
@@ -183,7 +185,8 @@ impl ConnectionState {
         socket.shutdown(rustix::net::Shutdown::Read).is_ok()
     }
 
-    /// Records progress on the transfer that holds the resources, which restarts the progress deadline.
+    /// Records that the peer has made progress on the transfer for which the connection holds resources. This restarts the
+    /// time after which a stalled peer is disconnected.
     pub fn progressed(&self) {
         let now = self.now_ms();
         self.holding_since_ms.store(now + 1, Ordering::Release);
@@ -214,7 +217,8 @@ impl Awaited {
         self.state.awaited.store(self.portion as u32, Ordering::Release);
     }
 
-    /// Notes that `count` more bytes were read; a complete portion is progress.
+    /// Records that `count` more bytes were read from the peer. It counts as progress once all the bytes that the connection
+    /// was waiting for have arrived.
     pub(crate) fn record_read(&mut self, count: usize) {
         if count >= self.portion {
             // Record progress before waiting for the next chunk, so that the task that disconnects stalled peers never sees
@@ -256,7 +260,8 @@ impl Drop for MemoryWait {
     }
 }
 
-/// Dropping this guard lifts the requirement to make progress, or restores that of an outer guard.
+/// A guard that requires the connection's peer to make progress. Dropping it lifts that requirement, or restores the
+/// requirement of an outer guard.
 #[derive(Debug)]
 pub struct HoldGuard {
     state: Arc<ConnectionState>,

@@ -1,11 +1,11 @@
-//! Receives from one connection without ever holding more than was leased.
+//! Receives from one connection without ever holding more memory than was reserved for it.
 //!
-//! An idle connection owns no buffer. Arriving bytes are read into a window if the `window` budget has one now, or else into
-//! the connection's own small buffer, which the plan counts per connection. Before the connection waits for its peer again, the
-//! rest of a window is moved into the small buffer and the window is released, so no peer can hold a window, and nothing
-//! waits for one. What does not fit into the small buffer belongs to a batch or a control frame and is read directly into its
-//! leased memory; a connection whose batches are larger than a window takes none. A short read has drained the socket, which is
-//! not read again until it is reported readable.
+//! An idle connection owns no buffer. Arriving bytes are read into a window, which is a read buffer from a shared pool, if
+//! one is free. Otherwise they are read into the connection's own small buffer, which the memory plan counts per connection.
+//! Before the connection waits for its peer again, its unread bytes move into the small buffer and the window is released,
+//! so no peer can hold a window, and nothing waits for one. What does not fit into the small buffer belongs to a batch or a
+//! control frame and is read directly into the memory reserved for that; a connection whose batches are larger than a window
+//! takes none. A short read has drained the socket, which is not read again until it is reported readable.
 
 use std::future::poll_fn;
 use std::io;
@@ -29,7 +29,8 @@ pub const WINDOW_BYTES: usize = 64 * 1024;
 /// partial read sends its own TCP window update.
 const READ_WINDOW_BYTES: usize = 1024 * 1024;
 
-/// How long a peer may take to send a batch before memory is leased for it all the same; 1 MiB takes 8 ms at 1 Gbit/s.
+/// How long the broker waits for a whole batch to arrive in the socket before it reserves memory for the batch anyway. 1 MiB
+/// takes 8 ms at 1 Gbit/s.
 const ARRIVAL_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// Why a connection cannot receive any more bytes.
@@ -90,7 +91,8 @@ pub struct Receiver {
 }
 
 impl Receiver {
-    /// Receives from `transport`; windows come from `windows` and `pool`, whose chunks are of [`WINDOW_BYTES`].
+    /// Creates a receiver for `transport`. It borrows read buffers of [`WINDOW_BYTES`] from `pool`, and charges them to the
+    /// memory budget `windows`.
     pub fn new(transport: Transport, state: Arc<ConnectionState>, windows: Budget, pool: ChunkPool) -> Self {
         let transport = Arc::new(transport);
         state.reads_from(&transport);
@@ -113,7 +115,7 @@ impl Receiver {
         &self.storage.bytes()[self.start..self.end]
     }
 
-    /// Drops the first `count` available bytes.
+    /// Consumes the first `count` of the bytes that were received and not yet read.
     pub fn consume(&mut self, count: usize) {
         self.start += count;
         debug_assert!(self.start <= self.end);
@@ -236,8 +238,9 @@ impl Receiver {
         }
     }
 
-    /// Fills `chain` completely: first from the buffer, then straight from the socket. `on_bytes` sees the length
-    /// after each portion. Not cancel-safe: a cancelled read loses the chain, so the connection must end.
+    /// Fills the buffers of `chain` completely: first from the read buffer, then straight from the socket. `on_bytes` is
+    /// called with the filled length after each portion. Not cancel-safe: a cancelled read loses the bytes read so far, so
+    /// the connection must end.
     pub async fn read_chain(
         &mut self,
         chain: &mut ChunkChain,
@@ -377,11 +380,11 @@ pub(super) mod tests {
         });
         // Time out from outside the runtime, because a reader that never yields would also block that runtime's timers.
         let turns = turns.recv_timeout(Duration::from_secs(60)).expect("the reader did not come to an end");
-        // There are 1024 windows to read, and Tokio makes a cooperative reader yield after at most 128 reads.
+        // The input fills 1024 read buffers, and Tokio makes a cooperative reader yield after at most 128 reads.
         assert!(turns >= 6, "the other task had {turns} turns");
     }
 
-    /// A connection of this process: the peer's end, and the receiver.
+    /// Opens a test connection within this process, and returns the peer's end and the receiver.
     pub(crate) async fn connected() -> (std::net::TcpStream, Receiver) {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let peer = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
@@ -423,7 +426,7 @@ pub(super) mod tests {
         }
     }
 
-    /// Lets the reader run until it has read what has come.
+    /// Lets the reading task run until it has read all bytes that have arrived.
     async fn read_what_came<F: Future>(socket: &Transport, mut reading: std::pin::Pin<&mut F>) {
         while rustix::io::ioctl_fionread(socket.socket()).unwrap() > 0 {
             assert!(is_pending(reading.as_mut()).await);

@@ -69,13 +69,15 @@ impl Transport {
         }
     }
 
-    /// Sizes the socket's buffers from `total` instead of leaving them to the kernel.
+    /// Makes the socket's kernel buffers take their sizes from the shared memory limit `total`, instead of from the kernel's
+    /// autotuning.
     pub fn with_buffers(mut self, total: &Arc<SocketBuffers>) -> Self {
         self.buffers = Some(Buffers::new(total, &self.stream));
         self
     }
 
-    /// Moves the socket's buffers toward their share of the total. Call it a few times a second.
+    /// Resizes the socket's kernel buffers toward their share of the memory limit for all socket buffers. Call it a few
+    /// times a second.
     pub fn rebalance_buffers(&self) {
         if let Some(buffers) = &self.buffers {
             buffers.rebalance(&self.stream);
@@ -177,7 +179,7 @@ impl Transport {
         self.send_blocked.load(Ordering::Relaxed)
     }
 
-    /// Waits until a send may succeed that has returned `WouldBlock`.
+    /// After a send has returned `WouldBlock`, waits until another attempt may succeed.
     pub async fn writable(&self) -> io::Result<()> {
         self.transfer(Direction::Send, BULK_BYTES);
         self.send_blocked.store(true, Ordering::Relaxed);
@@ -192,7 +194,8 @@ impl Transport {
         self.stream.try_io(Interest::WRITABLE, || Ok(rustix::net::send(&self.stream, bytes, flags)?))
     }
 
-    /// About how much the socket would take now. `WouldBlock` if that is less than `enough` and it is not writable.
+    /// Estimates how many bytes the socket would accept now. Returns `WouldBlock` if that is less than `enough` and the
+    /// socket is not writable.
     pub(crate) fn send_capacity(&self, enough: usize, unsent_limit: Option<usize>) -> io::Result<usize> {
         self.stream.try_io(Interest::WRITABLE, || {
             let allowed =

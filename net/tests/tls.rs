@@ -129,7 +129,7 @@ impl Server {
     }
 }
 
-/// The records of `plaintext`, which the caller must send.
+/// Encrypts `plaintext` into TLS records, which the caller must send.
 fn encrypt(peer: &mut Peer, plaintext: &[u8]) -> Vec<u8> {
     let mut records = Vec::new();
     peer.conn.writer().write_all(plaintext).unwrap();
@@ -247,7 +247,8 @@ async fn sessions_hold_no_more_than_their_leases() {
             let (sessions, buffers) = (server.sessions.used() / COUNT, server.buffers.used() / COUNT);
             let held = bytes_of(transports) / COUNT;
             println!("{:?}, {state}: {held} bytes, leases {sessions} + {buffers}", version.version);
-            // The leases must exceed the allocated memory by a tenth, to cover the allocator's size classes.
+            // The memory reserved in the budget must exceed the allocated memory by a tenth, to cover the allocator's size
+            // classes.
             assert!(held * 11 / 10 <= sessions + buffers && held > sessions / 2, "{state}: {held}");
             assert!(buffers <= if state == "idle" { 0 } else { 24 << 10 }, "{state}: {buffers}");
         }
@@ -255,7 +256,8 @@ async fn sessions_hold_no_more_than_their_leases() {
     assert_eq!([&server.sessions, &server.buffers, &server.handshakes].map(Budget::used), [0; 3]);
 }
 
-/// A ClientHello of 30 kB whose ALPN extension has 15,000 names: the most that parsing can inflate.
+/// A ClientHello of 30 kB whose ALPN extension has 15,000 names. It is the input for which parsing allocates the most memory
+/// per byte.
 fn inflating_hello() -> Vec<u8> {
     let sized = |width: usize, bytes: &[u8]| [&bytes.len().to_be_bytes()[8 - width..], bytes].concat();
     let extension = [&[0, 16][..], &sized(2, &sized(2, &[1, b'x'].repeat(15_000)))].concat();

@@ -51,14 +51,14 @@ impl JvmOptions {
         all
     }
 
-    /// The variable and the value of the last `-Dname=value`.
+    /// Finds the last JVM option `-Dname=value`, and returns the environment variable that contains it and the value.
     pub(crate) fn property(&self, name: &str) -> Option<(&'static str, &str)> {
         self.options.iter().rev().find_map(|(variable, option)| {
             Some((*variable, option.strip_prefix("-D")?.strip_prefix(name)?.strip_prefix('=')?))
         })
     }
 
-    /// The variable that sets the system property `name` to true.
+    /// The environment variable whose JVM options set the system property `name` to true, if any.
     pub(crate) fn enabled_by(&self, name: &str) -> Option<&'static str> {
         self.property(name)
             .filter(|(_, value)| value.eq_ignore_ascii_case("true"))
@@ -76,7 +76,7 @@ pub(super) fn variable(name: &str) -> Option<String> {
     std::env::var_os(name).map(|value| value.to_string_lossy().into_owned())
 }
 
-/// The options in a variable or a file, without quotes and comment lines.
+/// Splits the text of an environment variable or an argument file into JVM options, removing quotes and comment lines.
 fn words(text: &str) -> impl Iterator<Item = String> {
     let lines = text.lines().filter(|line| !line.trim_start().starts_with('#'));
     lines.flat_map(str::split_ascii_whitespace).map(|word| word.replace(['"', '\''], ""))

@@ -9,9 +9,9 @@ use regex_automata::{Anchored, Input, PatternID};
 
 use super::syntax::{self, Caveats};
 
-/// The limit for a compiled pattern, and for the state of a search with it.
+/// The memory limit in bytes for a compiled regular expression, and for the state of a search with it.
 const MAX_BYTES: usize = 1 << 20;
-/// The limit for the result of a replacement.
+/// The size limit for the text that a regular expression replacement produces.
 const MAX_RESULT_BYTES: usize = 64 * 1024;
 /// The regex engine holds each pattern twice: as written, for searches, and anchored at the end of the text, for whole
 /// matches.
@@ -53,7 +53,7 @@ enum Piece {
     Group(usize),
 }
 
-/// The argument of `Matcher.replaceAll`.
+/// A parsed replacement text, as Java's `Matcher.replaceAll` takes it.
 #[derive(Debug)]
 pub(crate) struct Replacement(Vec<Piece>);
 
@@ -71,7 +71,8 @@ impl Pattern {
             Some(cause) => refuse(cause.to_string().lines().last().unwrap_or_default()),
             None => refuse(&error.to_string()),
         })?;
-        // A search keeps two sets of capture positions for each state.
+        // A regex search keeps two sets of capture positions for each state of the pattern's automaton, which determines its
+        // memory.
         if 2 * size_of::<usize>() * nfa.states().len() * nfa.group_info().slot_len() > MAX_BYTES {
             return Err(too_large());
         }
@@ -89,8 +90,8 @@ impl Pattern {
         self.engine.get_nfa().group_info().group_len(ANYWHERE) - 1
     }
 
-    /// The memory to lease for the pattern, including half as much again for spare capacity and the stack of
-    /// a search.
+    /// The bytes to reserve in the memory budget for this pattern. They include an extra 50 % for spare capacity and the
+    /// stack of a search.
     pub(crate) fn heap_bytes(&self) -> usize {
         (self.engine.get_nfa().memory_usage() + self.cache().memory_usage()) * 3 / 2 + 1024
     }
@@ -138,7 +139,7 @@ impl Pattern {
         Ok(result + &text[copied..])
     }
 
-    /// Refuses a replacement that could give another text than in Java.
+    /// Refuses a regex replacement whose result could differ from the result in Java.
     pub(crate) fn check_captures(&self, replacement: &Replacement) -> Result<(), PatternError> {
         replacement.0.iter().try_for_each(|piece| match piece {
             Piece::Group(number) if self.caveats.uncertain_groups.contains(number) => {

@@ -8,7 +8,8 @@ use crate::file::{FileError, read_file};
 const CHECKS: &str = "com.sun.net.ssl.checkRevocation";
 const OCSP: &str = "ocsp.enable";
 
-/// Why the settings may check less for revocation than the JVM would. The messages are about `ssl.crl.location`.
+/// Why weir's TLS settings may check certificates for revocation less strictly than Kafka's JVM would. The messages are
+/// about `ssl.crl.location`.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RevocationError {
     #[error("cannot tell which revocation checks {variable} asks for: {error}")]
@@ -63,7 +64,7 @@ impl Revocation {
         Ok(Some(Revocation { variable, ocsp }))
     }
 
-    /// Refuses settings that check less than the JVM would.
+    /// Refuses TLS settings that check certificates for revocation less strictly than Kafka's JVM would.
     pub(crate) fn check(&self, has_crls: bool) -> Result<(), RevocationError> {
         let variable = self.variable;
         match &self.ocsp {

@@ -30,7 +30,8 @@ pub(super) struct Caveats {
     has_word_boundary: bool,
     /// The pattern uses the flags `i` and `u` together.
     folds_unicode: bool,
-    /// The groups in a repeated part that can match nothing. Only Java captures its last, empty repetition.
+    /// The capturing groups inside a repeated part of the pattern that can match the empty string. Java captures the last,
+    /// empty repetition in them, and Rust does not.
     pub(super) uncertain_groups: BTreeSet<usize>,
 }
 
@@ -160,7 +161,7 @@ impl<'a> Translator<'a> {
         Ok(())
     }
 
-    /// Translates up to a closing parenthesis. Returns whether that part can match nothing, as do `atom` and `group`.
+    /// Translates the pattern up to a closing parenthesis, and returns whether that part can match the empty string.
     fn alternatives(&mut self, depth: usize) -> Parsed<bool> {
         let (mut any_is_empty, mut is_empty) = (false, true);
         self.skip_comments()?;
@@ -178,7 +179,8 @@ impl<'a> Translator<'a> {
         Ok(any_is_empty || is_empty)
     }
 
-    /// Translates a quantifier. `groups` and `lazy_parts` are the counts before the repeated part.
+    /// Translates a quantifier. `groups` and `lazy_parts` are the numbers of capturing groups and of lazy constructs that
+    /// precede the repeated part.
     fn quantifier(&mut self, is_optional: bool, (groups, lazy_parts): (usize, usize)) -> Parsed<bool> {
         const BAD_COUNT: &str = "it has an invalid repetition count";
         self.skip_comments()?;
@@ -317,7 +319,8 @@ impl<'a> Translator<'a> {
         }
     }
 
-    /// The members of a class for a range. Without the flag `u`, Java ignores only the case of ASCII letters.
+    /// Translates a range of characters into the members of a Rust character class. Without the flag `u`, Java ignores only
+    /// the case of ASCII letters.
     fn range(&mut self, first: char, last: char) -> Parsed<String> {
         let mut members = format!("{}-{}", hex(first), hex(last));
         if self.flags.ignores_case {
@@ -382,7 +385,7 @@ impl<'a> Translator<'a> {
         Ok(Item::Class(format!("[{}{members}]", if c.is_uppercase() { "^" } else { "" })))
     }
 
-    /// The members of a class for `\p{name}`.
+    /// Translates Java's `\p{name}` into the members of a Rust character class.
     fn property(&self, name: &str) -> Parsed<String> {
         let ignores_case = self.flags.ignores_case;
         if POSIX_CLASSES.contains(&name) {

@@ -67,7 +67,7 @@ impl Settings {
         is_known
     }
 
-    /// Whether credentials are given, which only a SASL protocol would use.
+    /// Whether any SASL credentials are configured. They are used only if `security.protocol` has SASL.
     pub fn has_credentials(&self) -> bool {
         ["sasl.jaas.config", "sasl.password", "sasl.oauthbearer.token.endpoint.url"]
             .iter()
@@ -78,7 +78,8 @@ impl Settings {
         self.0.get(name).map(Secret::expose).filter(|value| !value.is_empty())
     }
 
-    /// The module of `sasl.jaas.config` or, as in Java, of the first of `sections` that the JAAS file has.
+    /// The JAAS login module from `sasl.jaas.config`. Without that property, as in Java, it comes from the first of
+    /// `sections` that the JAAS file has.
     fn module(&self, mechanism: Mechanism, sections: &[&str]) -> Result<Option<Module>, ConfigError> {
         let modules = match self.get("sasl.jaas.config") {
             Some(text) => {

@@ -1,4 +1,4 @@
-//! The secrets of delegation tokens, which follow from the cluster's key and the token's id.
+//! Derives the secret of a delegation token from the cluster's secret key and the token's id.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
@@ -45,7 +45,8 @@ impl TokenKey {
         }
     }
 
-    /// Also accepts a token's HMAC under each of `secrets`. [`TokenKey::hmac`] does not use them.
+    /// Makes this key also accept tokens whose HMAC was computed with one of `secrets`. [`TokenKey::hmac`] does not use
+    /// those secrets.
     pub fn with_older(self, secrets: &[Secret]) -> Self {
         TokenKey { older: secrets.iter().map(Self::new).collect(), ..self }
     }
@@ -61,7 +62,8 @@ impl TokenKey {
             || self.older.iter().any(|key| key.is_hmac_of(token_id, hmac))
     }
 
-    /// As [`TokenKey::credential`], for each secret of [`TokenKey::with_older`].
+    /// The token's SCRAM credentials, as from [`TokenKey::credential`], under each older secret that
+    /// [`TokenKey::with_older`] has added.
     pub fn older_credentials(&self, token_id: &str, hash: Hash, salt: &[u8]) -> Vec<Credential> {
         self.older.iter().map(|key| key.credential(token_id, hash, salt)).collect()
     }

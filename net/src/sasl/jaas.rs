@@ -107,7 +107,7 @@ pub fn load(path: Option<&str>) -> Result<Option<Sections>, String> {
 
 pub(super) fn read_sections(path: Option<&str>) -> Result<Option<Sections>, ConfigError> {
     let options = JvmOptions::of_environment();
-    // Java allows a second equals sign, and a URL.
+    // Java allows the JAAS file's option to have a second equals sign before the path, and a URL in place of the path.
     let named = options
         .property("java.security.auth.login.config")
         .map(|(_, path)| path.trim_start_matches('=').trim_start_matches("file:"));
@@ -204,7 +204,7 @@ impl Parser<'_> {
     }
 }
 
-/// The character that follows a backslash.
+/// Reads the escape sequence after a backslash in a quoted string, and returns the character that it stands for.
 fn unescape(chars: &mut std::str::Chars<'_>) -> Option<char> {
     Some(match chars.next()? {
         first @ '0'..='7' => {

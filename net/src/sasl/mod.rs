@@ -111,7 +111,7 @@ pub struct Identity {
     pub expires_ms: Option<i64>,
 }
 
-/// A server's reaction to an acceptable message.
+/// What a server does next after it has accepted a client's SASL message.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Step {
     /// The server must send this challenge and wait for the client's next message.

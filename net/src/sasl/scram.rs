@@ -50,7 +50,7 @@ impl Hash {
         digest::digest(self.algorithm().digest_algorithm(), data).as_ref().to_vec()
     }
 
-    /// `SaltedPassword`, which the admin API carries.
+    /// Computes RFC 5802's `SaltedPassword`, which the admin API sends in place of the password.
     pub fn salted_password(self, password: &[u8], salt: &[u8], iterations: u32) -> Vec<u8> {
         let algorithm = match self {
             Self::Sha256 => pbkdf2::PBKDF2_HMAC_SHA256,
@@ -140,7 +140,8 @@ impl Server {
         Self::start_with_tokens(hash, message, server_nonce, decoy_key, lookup, no_tokens)
     }
 
-    /// As [`Server::start`]. For a login with a delegation token, `lookup_token` gets its id and a salt instead.
+    /// Responds to a client's first message, like [`Server::start`]. If the client logs in with a delegation token, the
+    /// credential comes from `lookup_token`, which is called with the token's id and a salt.
     ///
     /// # Errors
     /// The message is malformed, or `lookup_token` refuses.
@@ -185,7 +186,8 @@ impl Server {
         Ok((server, first.into_bytes()))
     }
 
-    /// Also accepts the passwords of `alternatives`, which have the salt and the iterations of the user's credential.
+    /// Makes the exchange also accept the passwords of the credentials in `alternatives`, which must have the same salt and
+    /// iteration count as the user's credential.
     pub fn with_alternatives(self, alternatives: Vec<Credential>) -> Self {
         Self { alternatives, ..self }
     }
@@ -253,7 +255,8 @@ impl Client {
         (Self { hash, password, nonce, bare }, first)
     }
 
-    /// The final message, and the server's only valid response to it. Input is untrusted.
+    /// Returns the client's final SCRAM message, and the only response to it that proves the server's identity. Input is
+    /// untrusted.
     pub(super) fn respond(&self, message: &[u8]) -> Result<(Vec<u8>, Secret), ExchangeError> {
         let first = text(message).ok_or(ExchangeError::MalformedChallenge)?;
         let mut fields = first.split(',');

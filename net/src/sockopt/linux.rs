@@ -44,7 +44,7 @@ pub(crate) fn queued_bytes(socket: &impl AsFd) -> [u32; 2] {
     [receive, send]
 }
 
-/// The send buffer's size less what is queued in it. Zero if the kernel does not report it.
+/// The free space in the socket's send buffer, in bytes. Zero if the kernel does not report it.
 pub(crate) fn free_send_bytes(socket: &impl AsFd) -> usize {
     let [_, _, _, size, _, queued] = memory_info(socket);
     size.saturating_sub(queued) as usize
@@ -54,7 +54,7 @@ pub(crate) fn free_send_bytes(socket: &impl AsFd) -> usize {
 pub(crate) fn unsent_bytes(socket: &impl AsFd) -> usize {
     const SIOCOUTQNSD: libc::Ioctl = 0x894b;
     let mut bytes: c_int = 0;
-    // SAFETY: the descriptor is open, and this request writes one `c_int`.
+    // SAFETY: the socket's descriptor is open, and this ioctl writes one `c_int`.
     unsafe { libc::ioctl(socket.as_fd().as_raw_fd(), SIOCOUTQNSD, &raw mut bytes) };
     bytes.max(0) as usize
 }

@@ -34,17 +34,19 @@ const KEPT_PER_BYTE: u64 = 3;
 const PARSED_PER_BYTE: u64 = 24;
 /// The memory for key exchange, signatures and the copies of a handshake flight, besides its certificates.
 const COMPUTE_BYTES: u64 = 16 * 1024;
-/// The memory that admission leaves free, so that admitted handshakes can finish.
+/// The bytes of the handshake memory budget that must stay free when a new TLS handshake starts, so that those in progress
+/// can finish.
 const HEADROOM_BYTES: u64 = 256 * 1024;
-/// A handshake that has run this long and waits for its peer can be evicted.
+/// A TLS handshake that has run this long and is waiting for its peer may be closed to free memory for a new one.
 const STALLED: Duration = Duration::from_secs(1);
-/// The shorter time after which a waiting handshake can be evicted if it is not admitted yet, or was admitted only after
-/// waiting for [`STALLED`].
+/// A shorter time than [`STALLED`] after which a waiting TLS handshake may be closed for a new one. It applies if the
+/// handshake has not been admitted yet, or had to wait for admission longer than that usual time.
 const STALLED_IN_OVERLOAD: Duration = Duration::from_millis(100);
 /// The maximum number of handshakes evicted before the memory budget is checked again.
 const EVICTED_AT_ONCE: usize = 16;
 const RETRY_EVERY: Duration = Duration::from_millis(2);
-/// How long an admitted handshake waits for more memory. It holds some meanwhile, so others may be waiting for it.
+/// How long a TLS handshake in progress waits for more memory. The wait is limited because the handshake already holds
+/// memory that others may be waiting for.
 const GROWTH_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a rejected peer gets to read the alert; closing with unread bytes would reset the connection.
 const LINGER: Duration = Duration::from_secs(1);
@@ -63,7 +65,7 @@ pub struct HandshakeLimits {
 #[derive(Debug)]
 struct Entry {
     state: Arc<ConnectionState>,
-    /// The time from which the handshake can be evicted.
+    /// The time from which this TLS handshake may be closed to free its memory or its slot for a new one.
     stalls_at: Instant,
     is_admitted: bool,
 }
@@ -117,7 +119,8 @@ struct Ticket<'a> {
 }
 
 impl Acceptor {
-    /// Handshakes are leased from `budget`, which needs 1 MiB for the largest one.
+    /// Creates an acceptor whose handshakes take their memory from `budget`. The budget must have 1 MiB for the largest
+    /// handshake.
     pub fn new(memory: TlsMemory, budget: Budget, limits: HandshakeLimits) -> Self {
         let (admission_queue, turns) = (Mutex::default(), Semaphore::new(limits.threads.max(1)));
         Acceptor { memory, budget, limits, pending: Mutex::default(), admission_queue, turns }
@@ -153,7 +156,7 @@ impl Acceptor {
     /// Runs the server's handshake on a new connection, whose id must be unique. Returns the principal of the peer's
     /// certificate, or `User:ANONYMOUS`. Not cancel-safe: the connection must end.
     ///
-    /// The future is small enough for the buffers that the connection does not use yet.
+    /// The returned future fits in the memory that is counted for the connection's buffers, which are not in use yet.
     pub async fn accept(&self, tls: &ServerTls, receiver: &Receiver) -> Result<Principal, TlsError> {
         if self.pending() >= self.limits.count {
             self.evict_stalled();
@@ -259,8 +262,8 @@ impl Throttle for Ticket<'_> {
             drop(turn);
             self.reserve_or_evict(needed).await?;
         };
-        // Yield while holding the permit, so that at most `threads` handshakes are ever ahead of another
-        // ready task.
+        // Yield while holding the permit to compute a handshake, so that at most `threads` handshakes are ever scheduled
+        // ahead of another ready task.
         requeue().await;
         let outcome = work();
         if let Some(lease) = &mut self.lease {

@@ -31,7 +31,7 @@ use crate::{Principal, Receiver};
 
 const PLUGIN: &str = "weir cannot run Java plug-ins; remove the property";
 const CONVERT: &str = "use a JKS, PKCS12 or PEM store";
-/// Properties that choose an implementation, with the values that mean the JDK's own.
+/// The `ssl.*` properties that select a Java implementation, each with the values that select the JDK's default one.
 const BUILT_IN: [(&str, &[&str], &str); 7] = [
     ("security.providers", &[], PLUGIN),
     ("ssl.engine.factory.class", &["org.apache.kafka.common.security.ssl.DefaultSslEngineFactory"], PLUGIN),
@@ -149,17 +149,19 @@ impl ServerTls {
         self.trust.as_ref().is_some_and(|trust| trust.crls().is_some())
     }
 
-    /// Reports which authority's revocation list has expired by now, is missing or has another signer, which locks out its clients.
+    /// Reports a certificate authority whose revocation list has expired, is missing or has the wrong signer. All clients
+    /// with a certificate from that authority are then refused.
     pub fn expired_crl(&self) -> Option<String> {
         self.trust.as_ref()?.crl_problem(now_seconds())
     }
 
-    /// The memory to lease for this configuration.
+    /// The bytes to reserve in the memory budget for this TLS configuration.
     pub fn heap_bytes(&self) -> u64 {
         self.heap_bytes
     }
 
-    /// Kafka's rule for a dynamic change: the subject and the alternative names stay, unless `settings` allow otherwise.
+    /// Checks Kafka's rule for replacing a listener's certificate at run time: the subject and the alternative names must
+    /// stay the same, unless `settings` allow otherwise.
     pub fn check_replaces(&self, old: &ServerTls, settings: &TlsSettings) -> Result<(), TlsConfigError> {
         let (old, new) = (&old.certificate, &self.certificate);
         let lost = old.alternative_names.iter().find(|name| !new.alternative_names.contains(name));
@@ -201,7 +203,7 @@ impl fmt::Debug for ServerTls {
     }
 }
 
-/// The TLS configuration of a client, and the windows that its connections share.
+/// The TLS configuration of a client, and the encryption buffers that its connections share.
 #[derive(Clone)]
 pub struct ClientTls {
     pub(crate) config: Arc<ClientConfig>,
@@ -249,12 +251,14 @@ impl ClientTls {
             None => builder.with_no_client_auth(),
         };
         config.resumption = Resumption::disabled();
-        // A session bounds its own memory, and the client the number of its connections.
+        // A client needs no limit on TLS memory: each session bounds its own memory, and the client bounds the number of its
+        // connections.
         let unlimited = Budget::root("tls", u64::MAX / 4);
         Ok(ClientTls { config: Arc::new(config), memory: TlsMemory::new(unlimited.clone(), unlimited) })
     }
 
-    /// Leases sessions, handshakes and records from `memory`, as a broker's connections to its peers do.
+    /// Makes this client reserve the memory for TLS sessions, handshakes and records in the budgets of `memory`, as a
+    /// broker's connections to its peers do.
     #[must_use]
     pub fn with_memory(self, memory: TlsMemory) -> Self {
         ClientTls { memory, ..self }

@@ -33,7 +33,8 @@ struct Crl {
     /// The positions of the revoked serial numbers in the CRL's DER bytes, sorted by serial number.
     serials: Vec<usize>,
     scope: Scope,
-    /// The key that the signature was verified with, which saves hashing the list in each handshake.
+    /// The public key that this CRL's signature was already verified with. Remembering it saves hashing the CRL in each
+    /// handshake.
     signer: OnceLock<Vec<u8>>,
 }
 
@@ -65,7 +66,8 @@ impl Crls {
         self.0.iter().filter(move |crl| crl.issuer().is_some_and(|it| names::is_same(it, issuer)))
     }
 
-    /// Whether an authority has signed a list that is current at `now`. The error completes a sentence about it.
+    /// Checks that a certificate authority has signed a CRL that is current at `now`. The error text is the end of a
+    /// sentence whose subject is that authority.
     pub(super) fn check_authority(&self, authority: Outline<'_>, now: i64) -> Result<(), &'static str> {
         let mut signed =
             self.of_issuer(authority.subject).filter(|crl| crl.is_signed_by(authority)).peekable();
@@ -138,7 +140,7 @@ impl Crls {
     }
 }
 
-/// Why a CRL cannot be used. The message completes a sentence about the list.
+/// Why a CRL cannot be used. The message is the end of a sentence whose subject is the CRL.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum CrlError {
     #[error("is malformed")]
@@ -226,7 +228,8 @@ fn without_padding(serial: &[u8]) -> &[u8] {
     &serial[serial.iter().take_while(|byte| **byte == 0).count()..]
 }
 
-/// Takes a distribution point's name, which is `None` if it is absent and empty if it is not a full name.
+/// Reads the name of a CRL distribution point. The result is `None` if the name is absent, and empty if it is not a full
+/// name.
 fn full_name<'a>(fields: &mut Values<'a>) -> Option<&'a [u8]> {
     let name = fields.tagged(CONTEXT)?;
     Some(Values(name.content).tagged(CONTEXT).map_or(&[], |it| it.content))

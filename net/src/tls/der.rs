@@ -8,7 +8,7 @@ use x509_parser::der_parser::asn1_rs::{Any, FromDer};
 pub(super) const INTEGER: u8 = 0x02;
 const BIT_STRING: u8 = 0x03;
 pub(super) const SEQUENCE: u8 = 0x30;
-/// The tag `[0]` of a constructed value; `[n]` is `n` more.
+/// The DER tag byte of a constructed value with the context-specific tag `[0]`. Add `n` to get the tag `[n]`.
 pub(super) const CONTEXT: u8 = 0xa0;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,7 +27,7 @@ impl Value<'_> {
     }
 }
 
-/// The values that follow each other in some bytes. Iteration stops at a malformed one, which [`Values::end`] reports.
+/// An iterator over consecutive DER values in a byte slice. It stops at a malformed value, which [`Values::end`] reports.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Values<'a>(pub(super) &'a [u8]);
 
@@ -66,7 +66,7 @@ impl<'a> Values<'a> {
         rest.end().map(|()| self)
     }
 
-    /// Takes a bit string of whole bytes.
+    /// Reads the next DER value as a bit string that has no unused bits, and returns its bytes.
     fn bits(&mut self) -> Option<&'a [u8]> {
         self.tagged(BIT_STRING)?.content.strip_prefix(&[0])
     }
@@ -98,7 +98,7 @@ pub(super) struct PublicKey<'a> {
     pub(super) bits: &'a [u8],
 }
 
-/// What it takes to find a certificate's issuer and to verify its signature.
+/// The parts of a certificate that are needed to find its issuer and to verify its signature.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Outline<'a> {
     pub(super) der: &'a [u8],

@@ -12,7 +12,8 @@ pub(super) const PLAINTEXT_BYTES: usize = 16 * 1024;
 /// The largest record on the wire (RFC 5246, 6.2.3).
 pub(super) const RECORD_BYTES: usize = HEADER_BYTES + PLAINTEXT_BYTES + 2048;
 
-/// The size of the record that `bytes` begin with, or that of a header until one is there. Input is untrusted.
+/// The size of the TLS record that `bytes` begin with, or the size of a record header if `bytes` do not hold a whole header
+/// yet. Input is untrusted.
 pub(super) fn record_bytes(bytes: &[u8]) -> usize {
     match *bytes {
         [_, _, _, high, low, ..] => HEADER_BYTES + usize::from(u16::from_be_bytes([high, low])),

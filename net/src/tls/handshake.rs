@@ -17,7 +17,7 @@ pub(super) trait Throttle: Send {
     /// The maximum bytes that the peer may send in a handshake.
     const MAX_RECEIVED_BYTES: usize;
 
-    /// Waits until the handshake may hold `received` bytes of the peer's.
+    /// Waits until the handshake has the memory to hold `received` bytes from the peer.
     fn grow(&mut self, received: usize) -> impl Future<Output = Result<(), TlsError>> + Send;
 
     /// Runs `work`, which processes `input` bytes, when there are memory and CPU time for it.
@@ -28,7 +28,8 @@ pub(super) trait Throttle: Send {
     ) -> impl Future<Output = Result<T, TlsError>> + Send;
 }
 
-/// A client chooses how many connections it opens, so its handshake never waits. It only leases what it holds.
+/// The limits of a client's handshake. A client chooses how many connections it opens, so its handshake never waits, and
+/// only accounts for the memory that it holds.
 pub(super) struct Unthrottled(pub(super) Lease);
 
 impl Unthrottled {
@@ -62,13 +63,14 @@ pub(super) async fn run<T: Throttle>(
     }
     loop {
         let mut output = Vec::new();
-        // No single record both ends the handshake and carries plaintext.
+        // No plaintext can be lost here, because no single TLS record both ends the handshake and carries application data.
         let processed =
             throttle.compute(input.len(), || engine.process(&mut input, &mut output, &mut |_| {})).await?;
         let sent = receiver.transport.send_bytes(&receiver.state, &output, false).await;
         drop(output);
         let processed = processed?;
-        // After a failed send the next read finds the peer's alert, if there is one.
+        // A failure to send is ignored while the handshake continues, because the next read finds the peer's TLS alert, if
+        // there is one.
         if !engine.common().is_handshaking() {
             sent?;
         }

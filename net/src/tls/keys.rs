@@ -1,4 +1,5 @@
-//! Loads a private key for signing handshakes: with ring, and with RustCrypto's crates where ring refuses a sound one.
+//! Loads the private key that signs TLS handshakes. It uses the `ring` crate, and RustCrypto's crates for valid keys that
+//! `ring` refuses.
 
 use std::sync::Arc;
 

@@ -7,7 +7,7 @@ use super::der::{Outline, Values};
 use super::error::Refusal;
 use super::names::{self, Names};
 
-/// The last number of an extension's identifier below 2.5.29.
+/// The supported X.509 extensions, each given by the last number of its object identifier below 2.5.29.
 pub(super) mod id {
     pub(in crate::tls) const KEY_USAGE: u8 = 15;
     pub(in crate::tls) const ALTERNATIVE_NAMES: u8 = 17;
@@ -37,7 +37,7 @@ const NETSCAPE_TYPE_OID: &[u8] = b"\x60\x86\x48\x01\x86\xf8\x42\x01\x01";
 /// Netscape's and Microsoft's "server gated cryptography", which the JDK takes for serverAuth.
 const OLD_SERVER_USAGES: [&str; 2] = ["2.16.840.1.113730.4.1", "1.3.6.1.4.1.311.10.3.3"];
 
-/// The parsed value of the extension that has this variant.
+/// The parsed value of the certificate's extension of the given enum variant, if it has that extension.
 macro_rules! extension {
     ($link:expr, $variant:ident) => {
         $link.x509.extensions().iter().find_map(|it| match it.parsed_extension() {
@@ -75,7 +75,7 @@ impl<'a> Link<'a> {
         Ok(link)
     }
 
-    /// Builds a refusal in which `what` completes a sentence about this certificate.
+    /// Builds the error that refuses this certificate. `what` is the end of a sentence whose subject is the certificate.
     pub(super) fn refuse(&self, what: impl std::fmt::Display) -> Refusal {
         Refusal::Because(format!("{:?} {what}", self.summary.subject))
     }
@@ -110,7 +110,8 @@ impl<'a> Link<'a> {
         limit.map_or(usize::MAX, |limit| limit as usize)
     }
 
-    /// Checks that this certificate may issue certificates. The error completes a sentence about it.
+    /// Checks that this certificate may issue certificates. The error text is the end of a sentence whose subject is the
+    /// certificate.
     pub(super) fn check_authority(&self) -> Result<(), &'static str> {
         let may_sign = extension!(self, KeyUsage).is_some_and(|it| it.key_cert_sign());
         match self.is_ca() {

@@ -23,7 +23,7 @@ enum Rule {
     },
 }
 
-/// The first rule that matches the whole subject gives the name.
+/// A list of principal mapping rules. The first rule that matches a certificate's whole subject gives the user name.
 #[derive(Debug)]
 pub(super) struct Rules(Vec<Rule>);
 
@@ -49,7 +49,7 @@ impl Rules {
                 replacement.iter().try_for_each(|it| pattern.check_captures(it))?;
                 let case = rest.chars().next().filter(|c| matches!(c, 'L' | 'U'));
                 rules.push(Rule::Replace { pattern, replacement, case });
-                // Kafka ignores whatever else comes before the next comma.
+                // Skip any text between the end of a mapping rule and the next comma, as Kafka does.
                 &rest[rest.find(',').unwrap_or(rest.len())..]
             };
             if text.trim_start().chars().next().is_some_and(|c| c != ',') {
@@ -85,7 +85,7 @@ impl Rules {
         })
     }
 
-    /// The memory to lease for the rules' patterns and their caches.
+    /// The bytes to reserve in the memory budget for the mapping rules' patterns and their caches.
     pub(super) fn heap_bytes(&self) -> u64 {
         let bytes = |rule: &Rule| match rule {
             Rule::Default => 0,
@@ -105,7 +105,8 @@ fn until_slash(text: &str) -> Option<(&str, &str)> {
     })
 }
 
-/// Makes a reference to a group that does not exist stand for itself, if the pattern has any groups.
+/// Escapes each reference in a rule's replacement to a capturing group that does not exist, so that it is literal text.
+/// Nothing is escaped if the pattern has no groups.
 ///
 /// Like Kafka, it inserts each backslash at the reference's original position, which is too early for all but the first.
 fn escape_missing_groups(replacement: &str, groups: usize) -> String {

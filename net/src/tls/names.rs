@@ -30,7 +30,8 @@ const MAX_TEXT_BYTES: usize = 256;
 /// The maximum number of comparisons of a name with a name constraint in one handshake.
 const MAX_COMPARISONS: usize = 250_000;
 
-/// Why a certificate's names fail an authority's name constraints. The message completes a sentence about the certificate.
+/// Why a certificate's names fail an authority's name constraints. The message is the end of a sentence whose subject is the
+/// certificate.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ConstraintError {
     #[error("is subject to name constraints that are malformed or have a distance")]
@@ -46,7 +47,7 @@ pub(super) fn is_same(a: Value<'_>, b: Value<'_>) -> bool {
     a == b || after_prefix(a.content, b.content, false).is_some_and(|rest| rest.end().is_some())
 }
 
-/// The parts of a distinguished name that follow those of `prefix`.
+/// If a distinguished name begins with the parts of `prefix`, returns its remaining parts.
 fn after_prefix<'a>(name: &'a [u8], prefix: &[u8], in_doubt: bool) -> Option<Values<'a>> {
     let (mut name, mut prefix) = (Values(name), Values(prefix));
     for expected in prefix.by_ref() {
@@ -153,7 +154,8 @@ impl<'a> Names<'a> {
         if is_implied {
             let common_name = self.common_name.unwrap_or_default();
             let implied = match &address {
-                // The JDK takes a bare number for an address, but then cannot convert it, and so checks nothing.
+                // A common name that is a bare number is not checked against name constraints: the JDK takes it for an IP
+                // address, fails to convert it, and so checks nothing.
                 Some(_) if !common_name.contains(['.', ':']) => None,
                 Some(address) => Some((IP, &address[..])),
                 None => is_host_name(common_name).then_some((DNS, common_name.as_bytes())),
@@ -183,7 +185,7 @@ impl<'a> Names<'a> {
     }
 }
 
-/// The permitted and the excluded names.
+/// Parses a nameConstraints extension into its permitted and its excluded names.
 fn subtrees(constraints: &[u8]) -> Option<(Vec<Value<'_>>, Vec<Value<'_>>)> {
     let mut lists = Values::of_sequence(constraints)?;
     let mut bases = |tag| -> Option<Vec<_>> {
@@ -191,7 +193,8 @@ fn subtrees(constraints: &[u8]) -> Option<(Vec<Value<'_>>, Vec<Value<'_>>)> {
         subtrees
             .map(|subtree| {
                 let mut fields = Values(subtree.content);
-                // Some authorities write out the default minimum of 0.
+                // Accept an explicit `minimum` of 0 in a name constraint, because some authorities encode it although it is
+                // the default.
                 fields.next().filter(|_| matches!(fields.0, [] | [0x80, 1, 0]))
             })
             .collect()
@@ -226,7 +229,7 @@ fn is_within(name: &[u8], Value { tag, content: base, .. }: Value<'_>, in_doubt:
     }
 }
 
-/// What precedes `suffix`, ignoring case.
+/// Returns the text before `suffix`, if the text ends with it, ignoring case.
 fn before_suffix<'a>(name: &'a [u8], suffix: &[u8]) -> Option<&'a [u8]> {
     let (before, end) = name.split_at(name.len().checked_sub(suffix.len())?);
     end.eq_ignore_ascii_case(suffix).then_some(before)

@@ -10,7 +10,7 @@ use super::names::is_same;
 use super::trust::Trust;
 use super::{policies, signatures};
 
-/// The JDK's limit for a path that it has to search for.
+/// The JDK's limit on the number of intermediate certificates in a certification path that it has to search for.
 const MAX_SEARCHED_INTERMEDIATES: usize = 5;
 /// The maximum number of issuer candidates and signature checks that one chain may cost.
 const MAX_STEPS: usize = 40;
@@ -64,7 +64,8 @@ impl Search<'_> {
         self.steps <= MAX_STEPS
     }
 
-    /// Whether `path`, with any others of `chain` after it, is valid.
+    /// Whether the partial certification path `path` leads to a trusted authority, directly or through other certificates of
+    /// `chain`.
     fn extends<'a>(&mut self, path: &mut Vec<Outline<'a>>, chain: &[Outline<'a>]) -> bool {
         if self.completes(path) {
             return true;
@@ -85,7 +86,7 @@ impl Search<'_> {
         false
     }
 
-    /// Whether `path` is valid with a trusted issuer of its last certificate.
+    /// Whether the trust store has an issuer of the last certificate of `path` with which that certification path is valid.
     fn completes(&mut self, path: &[Outline<'_>]) -> bool {
         let (trust, Some(last)) = (self.trust, path.last()) else { return false };
         trust.named(last.issuer).any(|anchor| match self.check(anchor, path) {

@@ -15,7 +15,8 @@ const ANY_POLICY: &[u8] = b"\x55\x1d\x20\x00";
 /// certificate.
 pub(super) fn check(path: &[Link<'_>]) -> Result<(), Refusal> {
     let mut expected = BTreeSet::from([ANY_POLICY]);
-    // The certificates that may follow before a policy is required, mappings are ignored, and anyPolicy is ignored.
+    // RFC 5280's three counters: how many more certificates may follow in the path before an explicit policy is required,
+    // before policy mappings are ignored, and before anyPolicy is ignored.
     let [mut until_required, mut until_unmapped, mut until_specific] = [u32::MAX; 3];
     for (index, link) in path.iter().enumerate() {
         let (is_last, is_self_issued) = (index + 1 == path.len(), link.is_self_issued());

@@ -32,7 +32,7 @@ const PLAINTEXT_START: usize = PLAINTEXT_BYTES + 1024;
 /// The size of the buffer in which records are encrypted and decrypted. Each thread uses at most one at a
 /// time.
 pub const TLS_WINDOW_BYTES: usize = PLAINTEXT_START + SEND_BYTES;
-/// A send up to this size does not ask the socket for its free space first.
+/// For a send of up to this many bytes, the TLS session does not first ask the socket how much free space it has.
 const SMALL_SEND_BYTES: usize = 4096;
 /// The maximum number of socket reads in one call, so that records without plaintext cannot occupy a thread.
 const MAX_READS: usize = 16;
@@ -46,13 +46,13 @@ pub struct TlsMemory {
 }
 
 impl TlsMemory {
-    /// Sessions are leased from `sessions`, and records that wait from `buffers`. The caller accounts for
-    /// [`TLS_WINDOW_BYTES`] per thread.
+    /// Creates the memory that TLS sessions share. Session state is charged to the budget `sessions`, and buffered records
+    /// to `buffers`. The caller accounts for [`TLS_WINDOW_BYTES`] per thread.
     pub fn new(sessions: Budget, buffers: Budget) -> Self {
         TlsMemory { sessions, buffers, windows: ChunkPool::of(TLS_WINDOW_BYTES) }
     }
 
-    /// Returns a copy that leases from other budgets and shares the same pool of windows.
+    /// Returns a copy that charges TLS memory to other budgets, but shares the same pool of encryption buffers.
     #[must_use]
     pub fn with_budgets(&self, sessions: Budget, buffers: Budget) -> Self {
         TlsMemory { sessions, buffers, windows: self.windows.clone() }
@@ -86,7 +86,7 @@ struct State {
     incoming: Option<Lease>,
     /// The pending request for memory to hold an incoming TLS record, while memory is short.
     starved: Option<LeaseFuture>,
-    /// Records that the socket has not taken.
+    /// Encrypted TLS records that the socket has not accepted yet.
     unsent: Vec<u8>,
     /// The number of plaintext bytes in the encrypted records that wait for the socket. They are reported as sent once the
     /// socket has taken those records.
@@ -99,7 +99,7 @@ struct State {
     failure: Option<String>,
 }
 
-/// The buffers of a read.
+/// The caller's buffers, into which one read copies decrypted bytes.
 struct Destination<'a, 'b> {
     slices: &'a mut [IoSliceMut<'b>],
     capacity: usize,
@@ -132,7 +132,7 @@ impl Session {
         Some((format!("{suite:?}").replace("TLS13_", "TLS_"), format!("{protocol:?}").replace('_', ".")))
     }
 
-    /// Takes over from a finished handshake.
+    /// Creates a TLS session from the state of a finished handshake.
     pub(super) fn new(engine: Box<Engine>, memory: &TlsMemory, connection: u64) -> Result<Self, TlsError> {
         let certificates = engine.common().peer_certificates().unwrap_or_default();
         let extra: usize = certificates.iter().map(|it| 64 + it.len() * 5 / 4).sum();
@@ -371,7 +371,8 @@ impl State {
         self.failure.clone().map_or(Ok(()), |reason| Err(TlsError::Rejected(reason)))
     }
 
-    /// Decrypts the complete records of `input`, which begins with the former `partial`, and keeps the rest.
+    /// Decrypts the complete TLS records of `input`, and keeps an incomplete last record for the next call. `input` begins
+    /// with the bytes that the previous call kept.
     fn decrypt(&mut self, input: &mut [u8], socket: &Transport, out: &mut Destination<'_, '_>) {
         // Find the record boundary before rustls processes the input, because it overwrites headers when it
         // joins fragments.

@@ -85,9 +85,11 @@ impl TlsSettings {
         self.0.keys().copied().find(|property| self.get(property).is_some())
     }
 
-    /// Refuses settings that check less for revocation than the JVM options in the environment ask for. It blocks.
+    /// Refuses TLS settings that check certificates for revocation less strictly than the JVM options in the environment ask
+    /// for. It blocks.
     ///
-    /// For a broker's settings that verify peers: Kafka has no property for these checks, so a takeover would end them unnoticed.
+    /// Call it for a broker's settings that verify peers. Kafka has no property for these checks, so replacing a Kafka
+    /// broker with weir would otherwise disable them unnoticed.
     pub fn check_jvm_revocation(&self) -> Result<(), TlsConfigError> {
         let asked = java::Revocation::of_environment();
         (asked.and_then(|it| it.map_or(Ok(()), |it| it.check(self.get(Self::CRL_LOCATION).is_some()))))
@@ -120,7 +122,8 @@ impl TlsSettings {
             .collect()
     }
 
-    /// The one of `choices` that the value names, ignoring case. `hint` says what to do about any other value.
+    /// Returns the item of `choices` that a TLS property's value names, ignoring case. For any other value, the error
+    /// includes the advice `hint`.
     pub(super) fn choice(
         &self,
         property: &'static str,

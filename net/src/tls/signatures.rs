@@ -13,7 +13,7 @@ use super::der::{INTEGER, PublicKey, Signed, Values};
 
 type Algorithm = &'static dyn SignatureVerificationAlgorithm;
 
-/// What to do about a key that is not supported.
+/// The advice that error messages give about a key of an unsupported type or size.
 const USE_KEYS: &str = "use RSA with 2048 bits or more, ECDSA with P-256, P-384 or P-521, or Ed25519";
 
 /// Names for the object identifiers of algorithms that are not supported.
@@ -130,7 +130,8 @@ pub(super) fn verify(key: PublicKey<'_>, signed: &Signed<'_>) -> bool {
         .is_some_and(|it| it.verify_signature(key.bits, signed.body.encoded, signed.signature).is_ok())
 }
 
-/// An algorithm that is not supported. The message completes a sentence about a certificate or a CRL.
+/// A signature algorithm that is not supported. The message is the end of a sentence whose subject is a certificate or a
+/// CRL.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Unsupported {
     #[error("is signed with {0}, which is not supported; sign it again with SHA-256, SHA-384 or SHA-512")]

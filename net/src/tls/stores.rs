@@ -80,7 +80,7 @@ pub(super) type Certificates = Vec<CertificateDer<'static>>;
 pub(super) struct Identity {
     pub(super) key: PrivateKeyDer<'static>,
     pub(super) chain: Certificates,
-    /// The property that gave the chain.
+    /// The name of the `ssl.*` property from which the certificate chain was read.
     pub(super) property: &'static str,
 }
 
@@ -151,7 +151,8 @@ pub(super) fn crl_file(bytes: &[u8]) -> Result<Crls, StoreError> {
 
 type Content = (&'static str, Zeroizing<Vec<u8>>);
 
-/// The content of the one of `properties` that is set: its file, or its own text.
+/// Reads a store from whichever of `properties` is set: from the file that the property names, or from the property's own
+/// text.
 fn read_one(settings: &TlsSettings, properties: &[&'static str]) -> Result<Option<Content>, TlsConfigError> {
     let mut set = properties.iter().filter_map(|property| Some((*property, settings.get(property)?)));
     let Some((property, value)) = set.next() else { return Ok(None) };
@@ -261,7 +262,8 @@ fn pkcs12_error(error: p12_keystore::error::Error, property: &'static str) -> St
 /// Parses a JKS store. Without a password its integrity is not checked, as in Java.
 fn jks(bytes: &[u8], password: Option<&str>, property: &'static str) -> Result<jks::KeyStore, StoreError> {
     check_jks_lengths(bytes).ok_or(StoreError::CorruptJks)?;
-    // The crate's own check of the store knows only passwords in ISO 8859-1.
+    // The integrity of a JKS store is checked here, because the `jks` crate's own check supports only passwords in ISO
+    // 8859-1.
     if let Some(password) = password {
         let (content, checksum) = bytes.split_at(bytes.len().saturating_sub(SHA1.output_len()));
         let mut digest = Context::new(&SHA1);
@@ -307,7 +309,8 @@ fn utf16(password: &str) -> Zeroizing<Vec<u8>> {
     password.encode_utf16().flat_map(u16::to_be_bytes).collect::<Vec<u8>>().into()
 }
 
-/// The label and the text of each block. A property's value may have spaces for line ends, which PEM parsers reject.
+/// Splits PEM text into the label and the content of each block. A property's value may have spaces for line ends, which PEM
+/// parsers reject.
 fn pem_blocks(bytes: &[u8]) -> Result<Vec<(&str, &str)>, StoreError> {
     let blocks =
         bytes.utf8_chunks().flat_map(|chunk| chunk.valid().split("-----BEGIN ").skip(1)).map(|block| {
@@ -353,8 +356,8 @@ fn pem_key(bytes: &[u8], password: Option<&str>) -> Result<Option<PrivateKeyDer<
     }))
 }
 
-/// A PKCS12 file (RFC 7292) around an encrypted PKCS#8 key. Its reader also knows PBE-SHA1-3DES, which is what Kafka
-/// needs on older JDKs, and it limits the cost of key derivation.
+/// Wraps an encrypted PKCS#8 key in a PKCS12 file (RFC 7292), so that the PKCS12 reader can decrypt it. That reader also
+/// supports PBE-SHA1-3DES, which Kafka needs on older JDKs, and it limits the cost of key derivation.
 fn as_pkcs12(key: &[u8]) -> Vec<u8> {
     const VERSION_3: &[u8] = b"\x02\x01\x03";
     const DATA_OID: &[u8] = b"\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x07\x01";

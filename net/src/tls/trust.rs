@@ -61,7 +61,7 @@ impl Trust {
         self.entries.iter().filter(has_name).filter_map(|entry| Outline::parse(&entry.der))
     }
 
-    /// The subjects by which a client chooses its certificate.
+    /// The subjects of the trusted authorities, which a server sends so that a client can choose its certificate.
     pub(super) fn hints(&self) -> Vec<DistinguishedName> {
         let subjects = self.entries.iter().map(|entry| &entry.der[entry.subject.clone()]);
         if subjects.clone().map(|it| it.len() + 2).sum::<usize>() > MAX_HINT_BYTES {
@@ -96,7 +96,8 @@ impl Trust {
         self.crls().map_or(Ok(()), |crls| crls.check_not_listed(entry, issuer))
     }
 
-    /// The entries that will not work as the operator may expect. `now` is in seconds since 1970.
+    /// Warnings about the trust store's entries that will not work as the operator may expect. `now` is in seconds since
+    /// 1970.
     pub(super) fn warnings(&self, now: i64) -> Vec<String> {
         let warning = |entry: &Entry| {
             let link = Link::parse(Outline::parse(&entry.der)?).ok()?;

@@ -14,7 +14,8 @@ use weir_net::{ConnectionState, Receiver, Transport, WINDOW_BYTES};
 
 use crate::oracle::{self, ask};
 
-/// What the JDK accepts and weir refuses: the case, words of weir's error, and words of its entry in docs/reference/tls.md.
+/// The certificate chains that the JDK accepts and weir refuses. Each entry has the test case's name, a phrase from weir's
+/// error, and a phrase from the text in docs/reference/tls.md that documents it.
 const STRICTER: &[(&str, &str, &str)] = &[
     ("issued by a trusted version 1 certificate from an authority", "is not an authority", "not self-signed"),
     (
@@ -158,7 +159,7 @@ fn handshake(settings: &TlsSettings, [role, version, identity, host]: [&str; 4])
     })
 }
 
-/// The outcomes of a corpus.
+/// The results of comparing weir with the JDK on a set of test certificates.
 #[derive(Default)]
 struct Comparison {
     both_accept: usize,

@@ -1,6 +1,7 @@
-//! Who gets in and under which name, compared with the JDK and Kafka's own classes in one JVM.
+//! Tests that weir accepts the same clients, under the same user names, as the JDK and Kafka's own classes, which run in one
+//! JVM.
 //!
-//! `WEIR_ORACLE_CLASSPATH` must name directories of Kafka's jars, and uses the last one. It needs openssl.
+//! `WEIR_ORACLE_CLASSPATH` must name directories of Kafka's jars, of which the last is used. The tests need openssl.
 
 mod chains;
 mod oracle;

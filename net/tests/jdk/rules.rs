@@ -50,7 +50,8 @@ const SUBJECTS: &[&str] = &[
     "",
 ];
 
-/// Whether weir decided. It may refuse the rules or the subject, but never give another name than Kafka.
+/// Compares how weir and Kafka map a subject to a user name, and returns whether weir gave a result. weir may refuse the
+/// rules or the subject, but must never give another name than Kafka.
 #[track_caller]
 fn compare(rules: &str, subject: &str) -> bool {
     let (kafka, weir) = (ask(&["subject", rules, subject]), map_subject(rules, subject));

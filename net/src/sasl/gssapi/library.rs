@@ -94,7 +94,7 @@ fn list<T>(items: &[T]) -> List<T> {
     List(items.len() as u32, items.as_ptr())
 }
 
-/// The buffer and the status codes that a call returned.
+/// The output buffer and the status codes that a GSS-API call returned.
 struct CallResult {
     bytes: Vec<u8>,
     major: u32,
@@ -102,21 +102,22 @@ struct CallResult {
 }
 
 impl Library {
-    /// Makes a call that takes a minor status and fills a buffer.
+    /// Calls a GSS-API function that writes a minor status code and fills an output buffer.
     fn raw_call(&self, call: impl FnOnce(&mut u32, &mut Buffer) -> u32) -> CallResult {
         let (mut minor, mut output) = (0, Buffer(0, null()));
         let major = call(&mut minor, &mut output);
         if output.1.is_null() {
             return CallResult { bytes: Vec::new(), major, minor };
         }
-        // SAFETY: the library has allocated that many bytes, and they are copied before their release.
+        // SAFETY: the Kerberos library has allocated the output buffer with the length that it reports, and the bytes are
+        // copied before the buffer is released.
         let bytes = unsafe { std::slice::from_raw_parts(output.1, output.0) }.to_vec();
         // SAFETY: the output buffer is null or was allocated by the Kerberos library, and is released only here.
         unsafe { (self.gss_release_buffer)(&mut 0, &mut output) };
         CallResult { bytes, major, minor }
     }
 
-    /// Returns the buffer and whether the call completed. A status such as "duplicate token" is an error.
+    /// Returns the output of a GSS-API call, and whether the call completed. A status such as "duplicate token" is an error.
     fn call(
         &self,
         call: impl FnOnce(&mut u32, &mut Buffer) -> u32,
@@ -181,7 +182,7 @@ impl Library {
     }
 }
 
-/// A name or a credential, with the function that releases it.
+/// A handle to a GSS-API name or credential, with the library function that releases it.
 struct Handle(Raw, unsafe extern "C" fn(*mut u32, *mut Raw) -> u32);
 
 impl Drop for Handle {
@@ -216,7 +217,8 @@ impl Context {
     pub(super) fn initiator(initiator: &Initiator, host: &str) -> Result<Self, KerberosError> {
         let library = library()?;
         let Initiator { service, principal, keytab, ticket_cache } = initiator;
-        // The library keeps a key tab's tickets in this cache of the process, and renews them.
+        // Name an in-memory credential cache of this process, in which the Kerberos library keeps and renews the tickets
+        // that it gets with a key tab.
         let own_cache = keytab.as_ref().map(|keytab| format!("MEMORY:weir {keytab} {principal:?}"));
         let store = [
             (c"client_keytab", keytab.as_deref()),

@@ -16,7 +16,7 @@ use super::jaas::Module;
 use super::{Identity, Refusal, Step};
 use crate::java::JvmOptions;
 
-/// What the library allocates for one exchange, beside copies of its messages.
+/// The bytes that the Kerberos library allocates for one authentication exchange, besides copies of its messages.
 pub const CONTEXT_BYTES: usize = 32 << 10;
 /// The mask of security layers with only "none" set, and a maximum message size of 0.
 const NO_LAYER: [u8; 4] = [1, 0, 0, 0];
@@ -60,7 +60,8 @@ impl Acceptor {
     }
 }
 
-/// The library reads `KRB5_CONFIG` or `/etc/krb5.conf`. Another file would mean another default realm, and so other users.
+/// The Kerberos library reads its configuration from `KRB5_CONFIG` or `/etc/krb5.conf`. If Java was told to use another
+/// file, its default realm could differ, and principals would map to other users.
 fn check_configuration_file() -> Result<(), KerberosError> {
     match JvmOptions::of_environment().property("java.security.krb5.conf") {
         Some((variable, path)) if path != "/etc/krb5.conf" && std::env::var_os("KRB5_CONFIG").is_none() => {
@@ -105,7 +106,7 @@ impl Server {
                     .context
                     .unwrap(message)
                     .map_err(|error| Refusal::of(principal, error.to_string()))?;
-                // An authorization id may follow. Kafka ignores it too.
+                // The client's last message may end with an authorization id, which is ignored, as in Kafka.
                 if choice.len() < NO_LAYER.len() || choice[0] != NO_LAYER[0] {
                     return Err(Refusal::of(
                         principal,
@@ -156,7 +157,8 @@ pub(super) struct Client {
 }
 
 impl Client {
-    /// The next message, and whether it is the last. Input is untrusted.
+    /// Processes the server's message, and returns the client's next message and whether that is its last. Input is
+    /// untrusted.
     pub(super) fn step(&mut self, message: &[u8]) -> Result<(Vec<u8>, bool), KerberosError> {
         if !self.is_established {
             let token;

@@ -66,7 +66,8 @@ impl Rules {
     pub fn apply(&self, principal: &str, default_realm: &str) -> Option<String> {
         let (name, realm) = principal.split_once('@')?;
         let parts: Vec<&str> = std::iter::once(realm).chain(name.split('/')).collect();
-        // An escaped separator would let one principal pass for another.
+        // Refuse a Kerberos principal with a backslash, because an escaped separator would let one principal pass for
+        // another.
         if parts.len() > 3 || realm.contains(['/', '@']) || principal.contains('\\') {
             return None;
         }

@@ -22,7 +22,7 @@ const HTTP_BUFFER_BYTES: usize = 32 << 10;
 /// certificates.
 pub const FETCH_BYTES: usize = 2 * MAX_DOCUMENT_BYTES + super::jwks::PARSE_BYTES + (512 << 10);
 
-/// Where keys or tokens come from.
+/// The URL from which OAuth signing keys or tokens are read.
 #[derive(Clone)]
 pub struct Endpoint {
     place: Place,
@@ -39,7 +39,7 @@ enum Place {
 #[derive(Clone)]
 enum Tls {
     Loaded(Arc<rustls::ClientConfig>),
-    /// Settings that are loaded for each request, because they have CRLs, which expire and are replaced.
+    /// TLS settings that are loaded again for each request, because they include CRLs, which expire and are replaced.
     PerRequest(Arc<TlsSettings>),
 }
 
@@ -108,12 +108,12 @@ impl Endpoint {
         matches!(self.place, Place::File(_))
     }
 
-    /// Reads the document.
+    /// Reads the document at the endpoint's URL, such as a key set or a token.
     pub async fn get(&self) -> Result<Vec<u8>, String> {
         self.request(None).await.map_err(|error| error.to_string())
     }
 
-    /// Reads the document, or posts a form with an `Authorization` header.
+    /// Reads the document at the endpoint's URL, or posts a form to that URL with an `Authorization` header.
     pub(super) async fn request(&self, post: Option<(&str, &str)>) -> Result<Vec<u8>, FetchError> {
         let (uri, tls) = match &self.place {
             Place::File(path) => {
@@ -136,7 +136,7 @@ impl Endpoint {
     }
 }
 
-/// Leaves out the query, which may hold a secret.
+/// Formats the endpoint's URL without its query, which may hold a secret.
 impl fmt::Debug for Endpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.place {
@@ -178,7 +178,7 @@ async fn exchange(
         None if uri.scheme_str() == Some("https") => {
             (*ClientTls::load(&TlsSettings::default())?.config).clone()
         }
-        // The connector needs a configuration even for plain HTTP.
+        // The HTTP connector needs a TLS configuration even for a plain `http:` URL.
         None => {
             #[expect(deprecated, reason = "ring is the project's one source of cryptography")]
             let provider = rustls::crypto::ring::default_provider();

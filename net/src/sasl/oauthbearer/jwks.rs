@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::json_object;
 
-/// What parsing a key set may allocate.
+/// The most bytes that parsing a JSON Web Key Set may allocate.
 pub(super) const PARSE_BYTES: usize = 768 << 10;
 
 #[derive(Debug)]
@@ -37,7 +37,7 @@ impl KeySet {
         Ok(Self(keys.iter().filter_map(Key::parse).collect()))
     }
 
-    /// Whether no token can be valid.
+    /// Whether the key set has no keys, so that no token can be valid.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

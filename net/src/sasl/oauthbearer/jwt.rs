@@ -9,7 +9,7 @@ use crate::java;
 use crate::sasl::jaas::Module;
 use crate::sasl::{Identity, Refusal};
 
-/// What validating a message of this size may allocate.
+/// The most bytes that validating the token in a SASL message of the given size may allocate.
 pub fn validation_bytes(message_bytes: usize) -> usize {
     2 * json_bytes(message_bytes) + 2 * message_bytes
 }
@@ -23,7 +23,7 @@ fn json_bytes(encoded_bytes: usize) -> usize {
 pub enum Invalid {
     /// The key set lacks the token's key; a newer set may have it.
     UnknownKey,
-    /// The token is refused for any other reason.
+    /// The token is refused for a reason other than an unknown signing key.
     Refused(Refusal),
 }
 
@@ -36,7 +36,7 @@ pub struct Validator {
     pub audiences: Vec<String>,
     /// The issuer that the token's `iss` claim must name.
     pub issuer: Option<String>,
-    /// How far the issuer's clock may differ.
+    /// How far the token issuer's clock may differ from this host's when the token's times are checked.
     pub clock_skew_ms: i64,
     /// The claim that lists scopes.
     pub scope_claim: String,
@@ -100,7 +100,7 @@ impl Validator {
         let claims = decode(claims).ok_or_else(malformed)?;
         let name =
             claims.get(&self.subject_claim).and_then(Value::as_str).filter(|it| !java::trim(it).is_empty());
-        // Only Kafka's validator of signed tokens trims the name.
+        // Trim the user name only in a signed token, because Kafka's validator of unsecured tokens does not trim it.
         let name = name.map(|name| if keys.is_some() { java::trim(name) } else { name });
         let name = name.ok_or_else(|| refuse(&format!("the token has no {} claim", self.subject_claim)))?;
         let checked = match &message.authorization_id {
