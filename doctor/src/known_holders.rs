@@ -44,7 +44,7 @@ pub(crate) struct KnownHolder {
     process: Option<Process>,
     /// If this list is not empty, the row matches only if a class name on the reference path contains one of these strings.
     under: &'static [&'static str],
-    /// The class whose instances are its entries, if its collections do not show that.
+    /// The class whose instances are counted as the holder's entries, if the holder's collections do not reveal it.
     pub(crate) counts: &'static str,
     /// The cause, as a sentence in English and in Chinese.
     pub(crate) cause: [&'static str; 2],
@@ -83,7 +83,8 @@ impl KnownHolder {
         KNOWN_HOLDERS.iter().find(|row| row.fields.contains(&method))
     }
 
-    /// The row whose texts apply to a holder. For a field that is not in the table, its path and its entries choose one.
+    /// The row of the known-holders table that describes a holder. For an unlisted field, the row is chosen by its reference
+    /// path and the class of its entries.
     pub(crate) fn of(holder: &Holder) -> &'static Self {
         let entries = holder.entries.as_ref().map_or("", |(class, _)| short(class));
         match holder.known {

@@ -128,7 +128,7 @@ const LOST: &str = "threads missing from the dump";
 
 type Key = (ThreadRole, Option<String>, Option<String>);
 
-/// The group of a thread: by its name, else by its class.
+/// Chooses the group that a thread is counted in, by the thread's name or, if it has none, by its class.
 fn key(name: Option<&str>, class: &str, holds: bool) -> Key {
     let Some(name) = name else {
         let pattern = holds.then(|| format!("{OF_CLASS}{class}"));
@@ -145,7 +145,7 @@ fn listener(name: &str) -> Option<&str> {
     name.split_once("ListenerName(")?.1.split_once(')').map(|(listener, _)| listener)
 }
 
-/// A name with every number replaced, so that `pool-1-thread-7` and `pool-1-thread-8` are one.
+/// Replaces every number in a thread name, so that `pool-1-thread-7` and `pool-1-thread-8` fall into one group.
 fn pattern(name: &str) -> String {
     let mut pattern = String::new();
     for c in name.chars() {

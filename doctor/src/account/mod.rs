@@ -90,7 +90,7 @@ fn is_segment(allocation: &Allocation) -> bool {
 pub struct Sum {
     /// Total bytes of the allocations.
     pub bytes: u64,
-    /// Total usable capacity in bytes.
+    /// The sum of the allocated buffers' capacities, in bytes.
     pub capacity_bytes: u64,
     /// Number of allocations.
     pub count: u64,
@@ -115,7 +115,7 @@ pub struct Line {
     pub sum: Sum,
 }
 
-/// What the dump's objects add up to, beside what the JVM counted.
+/// The total of one JVM buffer pool's buffers in a heap dump, beside the JVM's own counters for that pool.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Reconciled {
     /// The sum of the pool's buffers that were found in the dump.
@@ -170,11 +170,13 @@ pub struct Account {
     pub mapped: Reconciled,
     /// The limit of the pool `direct`, if the dump has it.
     pub limit_bytes: Option<u64>,
-    /// Bytes available to the next allocation: the limit minus the pool's capacity.
+    /// Bytes available to the next direct allocation: the direct memory limit minus the capacity of all buffers in the
+    /// direct pool.
     pub left_bytes: Option<u64>,
     /// Temporary buffers, cached or in flight, that the JVM counts nowhere.
     pub uncounted_temporary: Sum,
-    /// Bytes that threads and objects hold, in a pool or not. The groups' shares refer to this total.
+    /// The bytes of native memory that threads and objects hold, in a JVM pool or not. Each thread group's share refers to
+    /// this total.
     pub whole_bytes: u64,
     /// Threads by role, those with most bytes first.
     pub groups: Vec<Group>,

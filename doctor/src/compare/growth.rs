@@ -41,13 +41,13 @@ impl Growth {
         Some(Self { live_bytes: Pair { before: before.live_bytes, after: after.live_bytes }, holders })
     }
 
-    /// The whole comparison as text.
+    /// Renders the comparison of two captures as text, including the heap's growth.
     pub fn text(&self, comparison: &Comparison, layout: Layout) -> String {
         let (headline, sections) = self.report(comparison, ROWS);
         text_of(headline, &sections, layout)
     }
 
-    /// The whole comparison as a page.
+    /// Renders the comparison of two captures as an HTML page, including the heap's growth.
     pub fn html(
         &self,
         comparison: &Comparison,

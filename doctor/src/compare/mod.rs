@@ -57,7 +57,7 @@ pub struct Pair {
 }
 
 impl Pair {
-    /// The second value minus the first.
+    /// A figure's value in the second capture minus its value in the first.
     pub fn change(self) -> i128 {
         i128::from(self.after) - i128::from(self.before)
     }
@@ -85,7 +85,7 @@ pub struct Figure {
     pub id: &'static str,
     /// The figure's name in a report.
     pub label: Text,
-    /// The values before and after.
+    /// The figure's values in the first and the second capture.
     pub pair: Pair,
     /// The evidence for the first value.
     pub before_from: Vec<Proof>,
@@ -109,7 +109,7 @@ pub struct Kind {
 /// A group of threads with the same role.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Group {
-    /// The group's name. Captures are matched by the English name, which JSON uses too.
+    /// The name of the thread group. Groups of two captures are matched by the English name, which JSON uses too.
     pub label: Text,
     /// Number of threads in the group.
     pub threads: Pair,
@@ -232,7 +232,7 @@ pub struct RuleChange {
     pub after: Option<(Severity, Text)>,
 }
 
-/// Something that cannot be compared, or not wholly.
+/// An item that cannot be fully compared between the two captures, with the reason.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Gap {
     /// The item that cannot be compared.

@@ -8,8 +8,8 @@ use crate::report::{section, signed, title};
 
 /// Most rows that a terminal shows of an unbounded list.
 pub(super) const ROWS: usize = 12;
-/// The chart omits a bar that is shorter than the longest one divided by this, because it would be invisible. The table
-/// still has its numbers.
+/// The chart omits a bar that is shorter than 1/1,000 of the longest one, because it would be invisible. The table still has
+/// its numbers.
 const LEAST_SHARE: u64 = 1_000;
 
 /// What changed, as text.

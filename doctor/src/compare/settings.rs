@@ -106,7 +106,7 @@ fn flags(before: &Side<'_>, after: &Side<'_>, comparison: &mut Comparison) {
     }
     let either = |side: &Side<'_>| table(side, true).or_else(|| table(side, false));
     if let (Some(one), Some(other)) = (either(before), either(after)) {
-        // Only one table includes defaults, so only the flags that both list can be compared.
+        // Only one capture's flag list includes defaults, so only the flags that both captures list can be compared.
         let both: BTreeSet<String> = one.keys().filter(|name| other.contains_key(*name)).cloned().collect();
         differ(comparison, Place::Flag, what.clone(), Some(one), Some(other), |name| both.contains(name));
         let why = text!(

@@ -73,7 +73,7 @@ fn is_unmeasured(bundle: &Bundle, model: &Model<'_>) -> bool {
     bundle.details.signs.contains(&Sign::Usage) && model.resident.is_none()
 }
 
-/// Whether a note says that the settings allow a failure.
+/// Whether a finding says that the broker's settings allow direct memory use near or above its limit.
 fn lacks_margin(finding: &Finding) -> bool {
     matches!(finding.id, "plan-over-limit" | "plan-near-limit")
 }

@@ -37,7 +37,7 @@ impl Allowance {
         Self { left: Rc::new(Cell::new(bytes)), bytes, what }
     }
 
-    /// A reader that fails once the allowance is used up.
+    /// Wraps `input` in a reader that fails once this shared limit on bytes is used up.
     pub(super) fn limit<R>(&self, input: R) -> Limited<R> {
         Limited { input, allowance: self.clone() }
     }

@@ -101,7 +101,7 @@ pub struct BrokerLog {
     pub gc: GcLog,
     /// Number of lines that look like log entries.
     pub entries: u64,
-    /// Time of the last entry, on the writer's clock.
+    /// The time of the log's last entry in milliseconds, by the clock of the process that wrote the log.
     pub last_ms: Option<i64>,
 }
 
@@ -109,7 +109,7 @@ pub struct BrokerLog {
 #[derive(Debug, Default)]
 pub(crate) struct BrokerLogParser {
     found: BrokerLog,
-    /// First line of the present entry.
+    /// The first line of the log entry that is being parsed.
     head: String,
     /// The container runtime's timestamps of the current line and of the current log entry's first line.
     pub(super) runtime_ms: Option<i64>,
@@ -118,7 +118,8 @@ pub(crate) struct BrokerLogParser {
     /// that entry.
     interrupted: bool,
     pending: Option<PendingFailure>,
-    /// Kafka's frames of the present exception, in case a failure follows as its cause.
+    /// The stack frames of Kafka's code in the exception being parsed, kept in case an out-of-memory error follows as its
+    /// cause.
     enclosing_frames: Vec<String>,
     /// Whether the failure being parsed is only quoted in a log message, so that the exception itself may still follow.
     pending_is_quoted: bool,
@@ -137,7 +138,7 @@ pub(crate) struct BrokerLogParser {
     full: bool,
 }
 
-/// The log entry that the present line belongs to.
+/// The log entry that the line being parsed belongs to.
 #[derive(Debug, Default)]
 struct Head {
     thread: Option<String>,
@@ -362,11 +363,12 @@ impl BrokerLogParser {
         }
     }
 
-    /// Notes text that is not part of the log. An error without a stack stays open: reports often quote the stack apart.
+    /// Records that text from outside the log interrupts it. An error without a stack can still receive frames, because
+    /// users often quote the stack separately.
     pub(super) fn interrupt(&mut self, problems: &mut Problems) {
         self.interrupted = true;
-        // A stack of up to three frames stays open. Those frames only allocate, and a wrapped line among them must not hide
-        // the caller.
+        // Keep collecting frames if the stack has at most three. Those only allocate, and a wrapped line among them must not
+        // hide the caller.
         if self.pending.as_ref().is_some_and(|pending| pending.stack.len() > 3) {
             self.flush(problems);
         }

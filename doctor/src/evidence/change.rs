@@ -19,14 +19,14 @@ const CAP: &str = "maxCachedBufferSize";
 /// A value that a file gives a setting. It is empty if the file says that the setting is not set.
 struct Statement {
     file: usize,
-    /// The date under which the report gives it, and its line.
+    /// The date under which a user's report gives the setting's value, and the line number of that value.
     time: (Option<u32>, u64),
     name: String,
     value: String,
 }
 
 impl Statement {
-    /// Of a `name=value` or a JVM option.
+    /// Parses a setting and its value from a `name=value` pair or a JVM option.
     fn parse(details: &Details, file: usize, line: u64, text: &str) -> Option<Self> {
         let [option, name, value] =
             groups(pattern!(r"^(?:-(Xmx)|(?:-XX:|(?:-D)?jdk\.nio\.)?([\w.]+)=)(\S*)"), text)?;
@@ -83,7 +83,8 @@ pub(super) fn keep_state_at_failure(bundle: &mut Bundle) {
         all.iter().any(|old| new.replaces(old) && old.time.0.is_some() && old.time.0 < new.time.0)
     };
     let shown = all.iter().filter(is_new).filter(|new| was_proposed(new) || is_dated(new));
-    // Of a table with a column for each time, only the earlier one is read.
+    // A report that mentions a change counts even without two values, because only the earlier column of a before-and-after
+    // table is read.
     let named = all.iter().chain(&proposals).filter(|new| details.names_change.contains(&new.file));
     let files: BTreeSet<usize> = shown.chain(named).map(|new| new.file).collect();
     details.describes_change = !files.is_empty();

@@ -57,7 +57,7 @@ pub struct Repeats {
     pub first_line: u64,
     /// Line of the last occurrence.
     pub last_line: u64,
-    /// Time of the first occurrence in milliseconds, on the writer's clock.
+    /// The time of the event's first occurrence in milliseconds, by the clock of the process that wrote the log.
     pub first_ms: Option<i64>,
     /// Time of the last occurrence, in milliseconds.
     pub last_ms: Option<i64>,

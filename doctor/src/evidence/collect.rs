@@ -56,7 +56,7 @@ pub struct Found<T> {
 }
 
 impl Found<()> {
-    /// Wraps another value with the same file and process.
+    /// Wraps `value` as evidence from the same file and process as `self`.
     pub(super) fn with<T>(&self, value: T) -> Found<T> {
         Found { file: self.file, process_id: self.process_id, value }
     }

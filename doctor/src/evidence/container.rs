@@ -106,7 +106,8 @@ impl ContainerParser {
         true
     }
 
-    /// Takes a shell command, which may print the cgroup's limit as a bare number.
+    /// Notes a shell command whose output may follow as a bare value: the cgroup's memory limit, or whether a container was
+    /// OOM-killed.
     pub(super) fn command(&mut self, text: &str) {
         self.awaits_number = pattern!(r"cat \S*/memory\.(?:max|limit_in_bytes)$").is_match(text);
         self.awaits_flag = text.contains(".State.OOMKilled");

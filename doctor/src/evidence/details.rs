@@ -41,7 +41,7 @@ pub(crate) enum Sign {
     Complaint,
     /// A sentence describes the process's memory use.
     Usage,
-    /// The client has parsed a response.
+    /// The evidence shows that a Kafka client has parsed a response, so its connection works.
     Connected {
         of_task: bool,
         is_producer: bool,
@@ -74,7 +74,7 @@ pub(crate) struct Details {
     pub(super) in_prose: BTreeSet<(usize, u64)>,
     /// Every value that a text gives a broker's memory setting, with the setting's name.
     pub(super) stated: Vec<Located<(String, String)>>,
-    /// The files that speak of the time before or after a change.
+    /// The indexes of the files whose text refers to the time before or after a configuration change.
     pub(super) names_change: BTreeSet<usize>,
     /// A report describes the broker before and after a change, so no value is known to be the present one.
     pub(crate) describes_change: bool,

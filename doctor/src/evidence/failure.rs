@@ -154,7 +154,8 @@ impl PendingFailure {
         }
     }
 
-    /// The method of a frame whose line starts as the failure's did: a log viewer or service wrapper prefixed both.
+    /// Extracts the method from a stack frame whose line has the same prefix as the error's line, as a log viewer or service
+    /// wrapper adds it.
     pub(super) fn prefixed_frame<'t>(&self, text: &'t str) -> Option<&'t str> {
         if self.prefix.is_empty() {
             return None;

@@ -19,7 +19,7 @@ pub(super) fn note(text: &str, details: &mut Details) {
     }
 }
 
-/// Adds the noted listeners to the broker's settings, with an origin that no file has.
+/// Adds the listeners found in thread names to the broker's settings, marked as not coming from a file.
 pub(super) fn apply(bundle: &mut Bundle) {
     const PROTOCOLS: &str = "listener.security.protocol.map";
     let (all, seen) = (&mut bundle.evidence.server_properties, &bundle.details.listeners);

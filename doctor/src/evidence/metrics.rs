@@ -67,7 +67,7 @@ pub struct Point {
     pub target: String,
 }
 
-/// Whether the values of a metric are kept one by one: those that are judged over time.
+/// Whether every sample of a metric is kept, which is the case for the metrics that are judged over time.
 fn has_history(metric: Metric, label: &str) -> bool {
     match metric {
         Metric::BufferPoolUsed | Metric::BufferPoolCount => label == "direct",
@@ -98,7 +98,7 @@ pub struct Metrics {
     pub series: BTreeMap<(Metric, String), Series>,
     /// Values one by one in the order of the file, of the few metrics that are judged over time.
     pub points: BTreeMap<Metric, Vec<Point>>,
-    /// How Prometheus selects a metric of the pool `direct` or of the process, as this exporter spells it.
+    /// The PromQL selectors for the metrics of the `direct` buffer pool and of the process, as this exporter spells them.
     pub selectors: BTreeMap<Metric, String>,
     /// The version of the JVM, where the exporter names it.
     pub java_version: Option<(String, u64)>,
@@ -120,7 +120,8 @@ impl Metrics {
             .map(|((_, label), series)| (label.as_str(), series))
     }
 
-    /// Records a value with its time and target; returns false if the series limit is reached.
+    /// Records a metric sample with its time and process labels. Returns false if the limit on kept samples or series is
+    /// reached.
     pub(crate) fn observe(&mut self, metric: Metric, label: &str, mut point: Point) -> bool {
         let (value, line) = (point.value, point.line);
         if has_history(metric, label) {
@@ -146,7 +147,7 @@ impl Metrics {
         }
     }
 
-    /// Records a value; returns false if the limit allows no new series.
+    /// Records a metric's value. Returns false if it needs a new time series and the limit on their number is reached.
     pub(crate) fn record(&mut self, metric: Metric, label: &str, value: f64, line: u64) -> bool {
         if value.is_nan() {
             return true;
@@ -333,7 +334,8 @@ mod tests {
         assert_eq!(meaning(&format!("{idle}Count"), &[]), None);
     }
 
-    /// Beans of Kafka as its documentation names them, and as the exporter writes them: bare, and with its example rules.
+    /// Tests that each Kafka MBean is recognized by its documented name, and by the JMX exporter's names with and without
+    /// the example rules.
     #[test]
     fn every_figure_of_kafka_is_known_in_every_spelling() {
         for (bean, bare, with_rules, metric) in [

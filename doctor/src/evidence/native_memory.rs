@@ -137,7 +137,7 @@ impl Parser for NativeMemoryParser {
     }
 }
 
-/// The size after `label`, and the size of its unit.
+/// Parses the size that follows `label` in a line. Returns it in bytes, with the size of the unit that it was printed in.
 fn figure(text: &str, label: &str) -> Option<(u64, u64)> {
     let (_, rest) = text.split_once(label)?;
     nmt_size(rest)

@@ -117,7 +117,7 @@ pub(crate) fn sample(text: &str) -> Option<Sample<'_>> {
     Some(Sample { name, labels, value, at_ms })
 }
 
-/// The text up to the closing quote, unescaped, and what follows.
+/// Parses a quoted string up to its closing quote. Returns the unescaped string and the remaining text.
 fn quoted(text: &str) -> Option<(String, &str)> {
     let mut value = String::new();
     let mut characters = text.char_indices();

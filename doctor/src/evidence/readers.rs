@@ -42,7 +42,7 @@ impl<P: Parser> Reader for Single<P> {
     }
 }
 
-/// The reader of a kind of output. Logs, settings and heap dumps have their own handling.
+/// Creates the parser for one kind of program output. Logs, settings and heap dumps are handled elsewhere.
 pub(super) fn reader(kind: FileKind) -> Option<Box<dyn Reader>> {
     fn single<P: Parser + Default + 'static>(
         list: fn(&mut Evidence) -> &mut Vec<Found<P::Output>>,

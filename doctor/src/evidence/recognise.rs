@@ -78,7 +78,7 @@ impl FileKind {
     }
 }
 
-/// The kind of output that has such a line; `None` when the line fits many kinds.
+/// Recognizes which kind of program output a line belongs to; `None` if the line does not identify one.
 pub(crate) fn recognise(text: &str) -> Option<FileKind> {
     let trimmed = text.trim();
     if trimmed.is_empty() {
@@ -126,7 +126,7 @@ pub(crate) fn recognise(text: &str) -> Option<FileKind> {
     if broker_log::is_log_line(text) {
         return Some(FileKind::BrokerLog);
     }
-    // A bare sample needs a name that an exporter would write: `a_b 1`, or labels.
+    // A line without labels counts as a Prometheus sample only if its name has an underscore, as in `a_b 1`.
     let is_sample = trimmed.contains('{')
         || trimmed.split_once(' ').is_some_and(|(name, _)| name.contains('_') && !name.ends_with(':'));
     if is_sample && prometheus::sample(trimmed).is_some() {

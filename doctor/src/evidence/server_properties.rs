@@ -31,7 +31,7 @@ pub struct BrokerListener {
     pub name: String,
     /// The security protocol; `None` if the protocol map does not give one.
     pub protocol: Option<SecurityProtocol>,
-    /// Whether it serves controllers.
+    /// Whether this is a controller listener.
     pub is_controller: bool,
     /// The line that defines the listener.
     pub line: Option<u64>,
@@ -85,7 +85,7 @@ impl ServerProperties {
         }
     }
 
-    /// Whether a switch is on.
+    /// Whether the boolean broker property `name` is true, by its setting or else by its default.
     pub fn is_on(&self, name: &str) -> bool {
         let text = self.text(name).or_else(|| lookup(Scope::Broker, name)?.default);
         text.is_some_and(|text| text.eq_ignore_ascii_case("true"))
@@ -103,7 +103,7 @@ impl ServerProperties {
         self.text("process.roles").is_some_and(|roles| !roles.is_empty())
     }
 
-    /// Whether a setting gives the listeners. Those that come from thread names may be only some.
+    /// Whether the `listeners` property is set, so that all listeners are known. Thread names may reveal only some of them.
     pub(crate) fn has_all_listeners(&self) -> bool {
         self.settings.get("listeners").is_some_and(|setting| setting.origin != Origin::Embedded)
     }

@@ -110,7 +110,7 @@ impl Settings {
         }
     }
 
-    /// Assigns the pairs since the last call to their owners.
+    /// Assigns the `name=value` pairs read since the last call to the broker, the JVM, a client or a plugin.
     pub(super) fn end_block(&mut self, file: usize, details: &mut Details, problems: &mut Problems) {
         let block = std::mem::take(&mut self.block);
         let Some(first_line) = block.first().map(|(_, entry)| entry.line) else { return };
@@ -193,7 +193,8 @@ impl Settings {
         }
         let properties = self.broker.entry(source).or_default();
         if let Some((earlier, first)) = properties.text(&name).zip(properties.line(&name)) {
-            // Within one block the last value wins, as in Kafka. Between excerpts the later date wins, then the larger value.
+            // If a setting repeats within one block, the last value wins, as in Kafka. Between excerpts the later date wins,
+            // then the larger value.
             let keeps = first < block_start
                 && (details.date(file, first), earlier.parse::<i64>().ok())
                     > (details.date(file, line), value.trim().parse().ok());

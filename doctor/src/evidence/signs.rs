@@ -13,7 +13,7 @@ pub(super) const OPTIONS: [&str; 3] = ["maxCachedBufferSize", "MaxDirectMemorySi
 /// Most dates that are kept of all reports.
 const MAX_DATES: usize = 1024;
 
-/// Reads the lines of one file.
+/// Scans the lines of one file for incidental facts, such as dates, client counts and unset JVM options.
 #[derive(Debug, Default)]
 pub(super) struct Signs {
     /// Whether the previous line said "not set:", so that the current line names an unset JVM option.

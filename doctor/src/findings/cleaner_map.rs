@@ -61,7 +61,7 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
     if failures.iter().any(|(_, failure)| exceeds_array(failure)) {
         return vec![above_array_limit(facts, evidence)];
     }
-    // Kafka wants at least 1 MiB a cleaner thread.
+    // Kafka requires at least 1 MiB of dedupe buffer for each log cleaner thread.
     let small = (facts.setting("log.cleaner.threads") << 20).max(16 << 20);
     let title = if settings.is_some_and(|found| !found.value.number(SIZE).is_default) {
         text!(

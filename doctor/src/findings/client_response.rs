@@ -15,7 +15,7 @@ const TLS_ALERT_BYTES: u64 = 0x1503_0300;
 pub(super) enum Response {
     /// Plaintext was sent to a TLS listener.
     WrongProtocol,
-    /// The size was that of a real response.
+    /// The size that the client failed to allocate was that of a real response.
     Fetched,
     /// The evidence does not show whether the size came from a TLS alert or from a real response.
     Either,

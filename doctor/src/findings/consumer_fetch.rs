@@ -106,7 +106,8 @@ impl Fetches {
 
     /// A `fetch.max.bytes` that fits the heap and the direct memory limit, unless it would not shrink the `failed` response.
     pub(super) fn lower(&self, model: &Model<'_>, failed: Option<u64>) -> Option<Remedy> {
-        // An eighth of the heap leaves space for decompression and for the prefetched response.
+        // Limit a consumer's fetches to an eighth of the heap, to leave space for decompression and for the prefetched
+        // response.
         let in_heap = model.sizes.heap.map(|heap| heap / 8 / self.brokers);
         let in_direct = model.sizes.direct.map(|limit| limit / 4);
         let fitting = in_heap.into_iter().chain(in_direct).min().unwrap_or(SMALL_FETCH_BYTES);
@@ -151,7 +152,8 @@ impl Fetches {
     }
 }
 
-/// `blame` is that of a heap failure. The finding is a warning only if the fetches can fill the heap, and never a cause.
+/// Reports how much memory a consumer's fetches can hold. `blame` is what a heap failure was attributed to. The finding is a
+/// warning only if the fetches can fill the heap, and is never stated as the cause.
 pub(super) fn find(model: &Model<'_>, blame: Option<Blame>) -> Option<Finding> {
     let Model { facts, details, .. } = *model;
     let is_broker = facts.has_broker();

@@ -65,7 +65,7 @@ pub(super) fn find(model: &Model<'_>) -> Option<Finding> {
             text!("The operating system refused the JVM native memory{size}", "系统拒绝给 JVM 分配内存{size}")
         }
     };
-    // Limits whose sum is too large are not an immediate danger while little of them is used.
+    // JVM memory limits that together exceed the container are no immediate danger while the process uses little memory.
     let present = resident.as_ref().map(|resident| resident.value).or_else(|| {
         let pool = facts.pool_used.as_ref()?.value;
         Some(sizes.heap?.saturating_add(pool).saturating_add(sizes.tracked.unwrap_or(0)))

@@ -94,7 +94,7 @@ fn explain(
         return leak;
     }
     let known = || known_owner::by_stack(model, Area::Direct, failure);
-    // The code that asked last is the owner only if its request is most of the memory.
+    // The code whose allocation failed is blamed only if it requested at least half of the direct memory limit.
     let share = shortage
         .filter(|it| it.requested >= it.limit / 2)
         .map_or(Share::Unknown, |it| Share::About(it.requested));
@@ -146,7 +146,8 @@ fn explain(
             model.weigh(MemoryKind::Direct, found, cached(model, failure))
         }
     };
-    // A higher limit is recommended only for a request of more than half the limit. Otherwise it only postpones the failure.
+    // A higher direct memory limit is recommended only if the failed allocation was over half the limit. Otherwise a higher
+    // limit only postpones the failure.
     let tight = shortage.filter(|it| it.requested > it.limit / 2 && decode_size(it.requested).is_none());
     if let Some(shortage) = tight {
         let place = found.remedies.iter().take_while(|fix| **fix != fixes::take_dump()).count();
@@ -266,7 +267,7 @@ fn cached(model: &Model<'_>, failure: &OutOfMemory) -> Share {
         (Some(peak), _) if is_whole && Some(peak.saturating_mul(2)) < model.sizes.direct => {
             Share::AtMost(peak)
         }
-        // A small request says nothing of the buffers that other threads keep.
+        // A small failed allocation says nothing about the size of the buffers that other threads cache.
         (_, Some(bytes)) if Some(bytes) >= model.sizes.direct && failure.requested.is_some_and(is_cached) => {
             Share::About(bytes)
         }
@@ -383,7 +384,7 @@ fn thread_cache(
         let causes = Text::join(&causes, "; ", "；");
         text!("The most likely causes: {causes}.", "最可能的原因：{causes}。"; causes)
     };
-    // A transfer of half the limit does need a higher one.
+    // A failed transfer of more than half the direct memory limit shows that the limit itself is too low.
     let is_tight = failure.requested.zip(model.sizes.direct).is_some_and(|(size, limit)| size > limit / 2);
     if dump.is_some() || is_tight || facts.max_cached_buffer().is_some() {
         return Explanation::new(why, remedies);
@@ -418,7 +419,7 @@ pub(super) fn describe_term(term: &JvmTerm) -> Text {
 
 fn fewer_network_threads(plan: &JvmPlan, failure: &OutOfMemory) -> Option<Remedy> {
     let requested = failure.requested.filter(|_| failure.role == ThreadRole::Network)?;
-    // Listeners that can receive a request of that size.
+    // Find the thread counts of the listeners that can receive a request as large as the failed allocation.
     let pools = plan
         .terms
         .iter()

@@ -11,7 +11,7 @@ pub(super) enum Share {
     Unknown,
     /// The worst case of the settings. It is never stated as the cause, because nothing shows that it is reached.
     Possible(u64),
-    /// Computed with an assumed count, so it may be more.
+    /// An estimate of the bytes that a cause holds. It rests on an assumed count, so the real figure may be higher.
     About(u64),
     AtMost(u64),
 }
@@ -29,7 +29,7 @@ impl Explanation {
         Self { cause, remedies, evidence: Vec::new() }
     }
 
-    /// This explanation, followed by another.
+    /// Appends the cause, fixes and evidence of another explanation to this one.
     pub(super) fn and(mut self, other: Option<Self>) -> Self {
         if let Some(other) = other {
             self.cause = Text::join([&self.cause, &other.cause], " ", "");
@@ -39,15 +39,17 @@ impl Explanation {
         self
     }
 
-    /// The cause as a candidate that no figure supports.
+    /// Marks the explanation's cause as unconfirmed, because no figure in the evidence supports it.
     pub(super) fn unconfirmed(self) -> Self {
         let cause = text!("{UNCONFIRMED}, because no figure supports it.", "未经数据证实。");
         Self::new(cause, Vec::new()).and(Some(self))
     }
 
-    /// States the cause if it can hold half of `size`, and otherwise says how much is unexplained. Below a tenth,
-    /// `collect` comes first. With a bound below a quarter no fix for the cause can save enough, so `collect` stands alone.
-    /// A worst case keeps its fixes only if it reaches half of `size`.
+    /// Compares the bytes that a cause can hold with `size`, the memory that ran out. The cause is stated if it can hold
+    /// half; otherwise the text says how much is unexplained.
+    ///
+    /// `collect` is the advice to gather more evidence. It is the first fix if the cause holds under a tenth, and the only
+    /// fix if the cause is bounded below a quarter. A worst-case estimate keeps its fixes only if it reaches half of `size`.
     pub(super) fn weighed(mut self, share: Share, size: Option<u64>, collect: Remedy) -> Self {
         let cause = match (share, size) {
             (Share::Possible(bytes), Some(size)) if bytes < size / 2 => {

@@ -317,7 +317,8 @@ impl<'e> Facts<'e> {
         };
         let fraction = || number("MaxRAMFraction").map(|found| Cited { value: 100.0 / found.value, ..found });
         let is_overridden = self.evidence.command_lines.iter().any(|found| found.value.max_heap().is_some());
-        // A table of all flags lists the percentage even if it did not size the heap.
+        // `VM.flags -all` lists `MaxRAMPercentage` even if that flag did not size the heap, so check it against the real
+        // heap size.
         let agrees = |percent: &Cited<f64>| match self.max_heap.as_ref().zip(self.memory_at_most()) {
             Some((heap, memory)) => {
                 (heap.value as f64 * 100.0 / memory.value as f64 - percent.value).abs() < 2.0
@@ -335,7 +336,7 @@ impl<'e> Facts<'e> {
             true => text!("{name}={value} (default)", "{name}={value}（默认值）"),
             false => Text::verbatim(format!("{name}={value}")),
         };
-        // Merged settings have lines only for their main file.
+        // Broker settings merged from several files have line numbers only for the main file, so search the other files too.
         let mut sources = [settings]
             .into_iter()
             .chain(&self.evidence.server_properties)

@@ -129,7 +129,8 @@ pub(super) fn limit_requests(settings: &ServerProperties, size: u64, largest: Op
     }
 }
 
-/// Fewer remote readers, smaller fetches and smaller requests, with what each takes off the worst case.
+/// Recommends fewer remote log readers, smaller fetches and smaller requests, each with the worst-case direct memory that it
+/// saves.
 pub(super) fn shrink_plan(plan: &JvmPlan, settings: &ServerProperties, largest: Option<u64>) -> Vec<Remedy> {
     let number = |name: &str| u64::try_from(settings.number(name).value).unwrap_or(0);
     let saved = |role: ThreadRole, size: u64| {

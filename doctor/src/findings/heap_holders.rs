@@ -10,7 +10,7 @@ use crate::known_holders::{KnownHolder, is_kafka};
 use crate::pattern::pattern;
 use crate::report::holders::{describe, percent, sources};
 
-/// A holder explains nothing if it has less than the live bytes divided by this.
+/// A holder is not reported as the cause of a full heap if it has less than a tenth of the live bytes.
 const LEAST_SHARE: u64 = 10;
 const MIB: u64 = 1 << 20;
 /// A holder may be internal to a library if its path ends with this many fields of one package root.
@@ -62,8 +62,8 @@ impl<'a> Measured<'a> {
 
     fn explain(&self, model: &Model<'_>) -> Explanation {
         let Holders { largest, live_bytes, .. } = self.holders;
-        // For an incomplete dump, a holder's share is measured against the whole dump's size. The missing part can hold more
-        // than the rest, and can contain the only path to it.
+        // In an incomplete dump, a holder's share is measured against the whole dump's size, because the missing part may
+        // contain larger holders or the only references to other objects.
         let least =
             if self.heap.is_complete { live_bytes / LEAST_SHARE } else { self.heap.size_bytes / LEAST_SHARE };
         let Some(first) = largest.first().filter(|first| first.bytes >= least) else {
@@ -200,7 +200,8 @@ pub(super) fn explain(model: &Model<'_>) -> Option<Explanation> {
         found.holders.largest.first().is_some_and(|first| {
             first.known.is_none() && percent(first.bytes, found.holders.live_bytes) >= 70
         });
-    // A method that allocates one large buffer says more than the fixed objects of a heap that is half empty.
+    // If the heap is half empty and the failing method is known to allocate one large buffer, that buffer explains the
+    // failure better than the live objects do.
     let is_one_buffer = failed_in(model).is_some_and(|method| KnownHolder::allocated_in(&method).is_some())
         && found.fills(50) == Some(false);
     let is_full = match found.heap.is_of_failure {

@@ -15,14 +15,14 @@ use crate::pattern::pattern;
 /// What a heap failure is put down to, so that other findings do not contradict it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Blame {
-    /// A consumer's fetches, or nothing in particular.
+    /// The heap failure is attributed to a consumer's fetches, or to no particular cause.
     Open,
     /// The heap failure is attributed to a holder that a heap dump shows.
     Measured,
     Other,
 }
 
-/// The explanation, unless the evidence points at nothing.
+/// Explains a heap failure and says what it is attributed to. Returns `None` if the evidence points at no cause.
 pub(super) fn explain(model: &Model<'_>, failure: &OutOfMemory) -> Option<(Explanation, Blame)> {
     // What fills the heap outranks the thread that happened to allocate last.
     let measured = known_owner::by_count(model, Area::Heap, model.full_heap())
@@ -52,7 +52,7 @@ pub(super) fn explain(model: &Model<'_>, failure: &OutOfMemory) -> Option<(Expla
     Some((found, blame))
 }
 
-/// The connection works, so the response was real. The consumer may still be only the last to allocate.
+/// Explains a consumer's heap failure while it received a real response. Other code may still have filled the heap.
 fn fetched(model: &Model<'_>) -> Explanation {
     let cause = text!(
         "A consumer failed at a real response. The evidence does not show whether its fetches or the application fill the heap.",
@@ -61,10 +61,11 @@ fn fetched(model: &Model<'_>) -> Explanation {
     with_fetches(model, cause)
 }
 
-/// Offers smaller fetches only if figures of the evidence let the fetches fill the heap.
+/// Builds the explanation of a heap failure, and recommends smaller fetches only if the evidence shows that fetches can fill
+/// the heap.
 fn with_fetches(model: &Model<'_>, cause: Text) -> Explanation {
     let fetches = Fetches::of(model);
-    // Responses are byte arrays, so a histogram bounds them.
+    // Fetch responses are byte arrays, so the class histogram's total for byte arrays is an upper bound of their memory.
     let arrays = known_owner::byte_arrays(model).map(|row| row.bytes);
     if !fetches.are_candidate(model) {
         return Explanation::new(cause, Vec::new());
@@ -206,7 +207,8 @@ fn by_stack(model: &Model<'_>, failure: &OutOfMemory) -> Option<Explanation> {
     } else {
         return None;
     };
-    // The broker's own threads are as likely victims as any other, so their settings need a figure.
+    // A broker thread may fail in a heap that other code filled, so changing its settings is recommended only if a figure
+    // shows its memory use.
     let is_guess = matches!(share, Share::Unknown)
         && !matches!(owner, Owner::TieredPlugin(_))
         && (failure.role == ThreadRole::ReplicaFetcher || is_remote_read);

@@ -36,7 +36,8 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
     let request = u64::try_from(request).unwrap_or(0);
     let queue = u64::try_from(number("queued.max.requests", 500)).unwrap_or(0);
     let (worst, request_text) = (exact(queue.saturating_mul(request)), exact(request));
-    // The most that the pool would allocate under the smallest limit that Kafka accepts.
+    // The most that Kafka's request memory pool would allocate under the smallest `queued.max.request.bytes` that Kafka
+    // accepts.
     let bounded = exact(request.saturating_mul(2).saturating_sub(1));
     vec![Finding {
         id: "request-memory-unbounded",

@@ -11,7 +11,7 @@ use crate::pattern::pattern;
 
 /// Before anything has failed, a known owner's objects get a warning only if they retain at least this much.
 const WARNING_BYTES: u64 = 256 << 20;
-/// A native owner is allowed at least the container's size divided by this.
+/// The smallest allowance for a known user of native memory is 1/32 of the container's size.
 const MIN_ROOM_SHARE: u64 = 32;
 /// The number of buffers that an owner is assumed to hold if the evidence gives no higher one.
 const ASSUMED_BUFFERS: u64 = 16;
@@ -119,7 +119,7 @@ pub(super) fn by_histogram(model: &Model<'_>, failure: &OutOfMemory) -> Option<E
     Some(Explanation { cause, remedies: vec![Remedy::new(action, false)], evidence })
 }
 
-/// The owner that the evidence shows to be present.
+/// Explains a failure by a known user of memory that the evidence merely mentions.
 pub(super) fn by_trace(model: &Model<'_>, area: Area) -> Option<Explanation> {
     KNOWN_OWNERS.iter().filter(|owner| applies(model, owner, area)).find_map(|owner| {
         let (word, found) = owner.traces.iter().find_map(|word| model.details.traces.get_key_value(*word))?;
@@ -128,7 +128,8 @@ pub(super) fn by_trace(model: &Model<'_>, area: Area) -> Option<Explanation> {
         if area != Area::Heap {
             return Some(found);
         }
-        // Its mere presence is no reason to change its settings.
+        // Keep the fixes only if the size of this component's buffers is known: its mere presence is no reason to change its
+        // settings.
         let share = buffers(model, owner, area);
         found.remedies.retain(|_| !matches!(share, Share::Unknown));
         Some(weigh(model, area, found, share))
@@ -140,7 +141,7 @@ pub(super) fn find(model: &Model<'_>) -> Option<Finding> {
     known_population(model).or_else(|| full_heap(model))
 }
 
-/// A histogram that leaves the heap no margin, whoever owns the objects.
+/// Reports a class histogram whose total nearly fills the heap, whoever owns the objects.
 fn full_heap(model: &Model<'_>) -> Option<Finding> {
     let found = model.facts.evidence.class_histograms.last()?;
     let (total, heap) = (found.value.total?, model.sizes.heap?);
@@ -232,7 +233,7 @@ fn count(model: &Model<'_>, population: Population) -> Option<(u64, Proof)> {
     Some((count, facts.proof(file, line, format!("{name}: {}", exact(count)))))
 }
 
-/// Half of what the JVM leaves of the container.
+/// The memory to allow a user of native memory: half of the container memory that the JVM's own limits leave free.
 fn native_room(sizes: Sizes, container: u64) -> u64 {
     let claimed = Sizes { direct: sizes.direct.min(Some(container / 8)), ..sizes }.claimed();
     usable(container).saturating_sub(claimed.unwrap_or(container / 2)) / 2

@@ -16,7 +16,7 @@ pub(super) fn explains(facts: &Facts<'_>, failure: &OutOfMemory) -> bool {
         Some(free) => free.value / 1024,
         None => 64 << 10,
     };
-    // Once the limit is reached, larger mappings fail too.
+    // Once `vm.max_map_count` is reached, large mappings fail too, so one small refused mapping explains all of them.
     let mut refused = facts.failures(MemoryKind::Native).filter(|(_, other)| is_mmap(other));
     is_mmap(failure) && refused.any(|(_, other)| other.requested.is_some_and(|bytes| bytes <= most))
 }

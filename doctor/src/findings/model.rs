@@ -10,7 +10,7 @@ use crate::graph::{HeapUse, most_telling};
 
 const MIB: u64 = 1 << 20;
 
-/// The part of some memory that can be planned with; the last tenth is the margin for what is assumed.
+/// Nine tenths of a memory size. The last tenth is left as a safety margin for assumed values.
 pub(super) fn usable(bytes: u64) -> u64 {
     bytes - bytes / 10
 }
@@ -195,7 +195,8 @@ impl<'a> Model<'a> {
         })
     }
 
-    /// Weighs a cause against the memory that a failure of this kind has exhausted.
+    /// Checks whether a cause can hold enough of the exhausted heap or direct memory to be stated, and words its explanation
+    /// accordingly.
     pub(super) fn weigh(&self, kind: MemoryKind, found: Explanation, share: Share) -> Explanation {
         match kind {
             MemoryKind::Heap => found.weighed(share, self.full_heap(), fixes::inspect_heap()),

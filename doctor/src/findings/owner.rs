@@ -11,10 +11,10 @@ use crate::pattern::pattern;
 pub(super) enum Owner<'f> {
     /// The JDK's per-thread cache of temporary I/O buffers.
     ThreadCache,
-    /// A tiered-storage plugin, with its frame.
+    /// A tiered-storage plugin requested the memory; the value is its stack frame.
     TieredPlugin(&'f str),
     Netty,
-    /// The first frame outside the JDK.
+    /// Other code requested the memory; the value is the first stack frame outside the JDK.
     Code(&'f str),
     Unknown,
 }
@@ -43,7 +43,7 @@ pub(super) fn is_tiered_plugin(name: &str) -> bool {
     pattern!(r"tieredstorage|RemoteStorageManager|ChunkCache").is_match(name)
 }
 
-/// Whether a frame or a thread name of the failure matches.
+/// Whether a stack frame or a thread name of the failure matches the regular expression `names`.
 pub(super) fn involves(failure: &OutOfMemory, names: &regex::Regex) -> bool {
     failure.stack.iter().chain(&failure.threads).any(|name| names.is_match(name))
 }

@@ -23,7 +23,7 @@ pub(super) fn kept_or_used(account: &Account) -> u64 {
     account.sum(Class::Cached).bytes.saturating_add(account.sum(Class::InFlight).bytes)
 }
 
-/// Rules out the two fixes that operators try first.
+/// The sentence that says that neither a garbage collection nor a higher limit helps against cached buffers.
 pub(super) fn lasting() -> Text {
     text!(
         "Neither a GC nor a higher limit helps against cached buffers.",

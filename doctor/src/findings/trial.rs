@@ -14,7 +14,7 @@ pub(super) fn test_fixes(model: &Model<'_>, finding: &mut Finding) {
     }
 }
 
-/// A value from before a change is no longer the present one.
+/// Removes the "(now …)" remark from a fix, for when the quoted value predates a configuration change.
 fn omit_present_value(fix: &mut Remedy) {
     for text in [&mut fix.action.en, &mut fix.action.zh] {
         *text = pattern!(r" \(now [^)]*\)|（现为[^）]*）").replace_all(text, "").into_owned();
@@ -44,7 +44,8 @@ fn starves(model: &Model<'_>, action: &str) -> bool {
     (lowers_heap && has_failed(MemoryKind::Heap)) || direct.is_some_and(|direct| Some(direct) < needed)
 }
 
-/// Adds to a fix that raises a JVM limit that it needs a larger container, if a limit half as large again would not fit.
+/// If a fix raises a JVM memory limit and 1.5 times that limit would not fit in the container, adds the advice to enlarge
+/// the container.
 fn name_container(model: &Model<'_>, fix: &mut Remedy) {
     let (sizes, action) = (model.sizes, &fix.action);
     let more = |bytes: Option<u64>| bytes.map(|bytes| bytes.saturating_add(bytes / 2));

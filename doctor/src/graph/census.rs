@@ -15,7 +15,7 @@ const MAX_LABELS: usize = 1 << 19;
 const MAX_FRAMES: usize = 1 << 17;
 /// The number of arrays that must have space for 8-byte references before references count as uncompressed.
 const MIN_SAMPLES: u64 = 20;
-/// The longest array whose place is kept, because it may be the text of a name.
+/// The most elements of an array whose offset in the dump is kept in case it holds the text of a name.
 const MAX_TEXT_ELEMENTS: u32 = 32_767;
 
 /// Class 0 stands for a record that cannot be understood. The following ones are the primitive arrays, by their type's number.
@@ -113,7 +113,7 @@ pub(super) fn may_be_text(kind: FieldType, count: u32) -> bool {
     matches!(kind, FieldType::Byte | FieldType::Char) && count <= MAX_TEXT_ELEMENTS
 }
 
-/// A small number as a key of an [`IdMap`], which expects addresses.
+/// Packs two small numbers into a key for an [`IdMap`], which expects object addresses as keys.
 pub(super) fn key(high: u32, low: u32) -> u64 {
     (u64::from(high) << 32 | u64::from(low)) << 2 | 1
 }
@@ -128,7 +128,7 @@ impl Census {
         }
     }
 
-    /// Frees what only the pass itself needs.
+    /// Frees the lookup tables that are needed only while the first pass reads the dump.
     pub(super) fn shrink(&mut self) {
         self.class_by_serial = IdMap::default();
         self.method_by_frame = IdMap::default();

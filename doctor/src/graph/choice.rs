@@ -10,13 +10,13 @@ use super::groups::Groups;
 use crate::known_holders::{KNOWN_HOLDERS, Process, is_kafka};
 
 const MAX_HOLDERS: usize = 12;
-/// A field is reported as a holder only if it has at least the heap's bytes divided by this.
+/// A field is reported as a holder only if it holds at least 1 % of the heap.
 const LEAST_SHARE: u64 = 100;
 /// A field counts as the place where memory accumulates if its largest value is at least this many times the size of that
 /// value's largest part.
 const ACCUMULATION: u64 = 8;
-/// An application's field is kept separate from a known Kafka holder if one of its values holds the heap's bytes divided by
-/// this. A callback can lead from Kafka's structures to any object.
+/// An application's field is reported separately from a known Kafka holder if one of its values holds 5 % of the heap,
+/// because a callback can lead from Kafka's structures to any object.
 const APPLICATION_SHARE: u64 = 20;
 
 /// The identity of a heap holder. Object groups on different paths with the same key are one holder.

@@ -19,7 +19,8 @@ const MAX_ALL_NAMES_BYTES: usize = 12 << 20;
 const MAX_LAYOUT_FIELDS: usize = 1 << 20;
 /// The most superclasses that are followed. A longer chain is treated as a cycle.
 const MAX_SUPERCLASSES: usize = 64;
-/// Most known allocators of one dump. Several class loaders can each have the same one.
+/// The most methods of one dump that are recognized as allocating a known holder's memory. Several class loaders can each
+/// have the same method.
 const MAX_ALLOCATORS: usize = 16;
 
 /// The label of a reference inside a collection, which no path shows.
@@ -37,9 +38,10 @@ pub(super) struct Slot {
 pub(super) enum Extra {
     #[default]
     None,
-    /// The referent of a soft reference or a finalizer, or a `SnapshotRegistry`. It counts only if nothing else holds it.
+    /// The referent of a soft reference or a finalizer, or a `SnapshotRegistry`. The object is attributed to this reference
+    /// only if nothing else holds it.
     Referent(u32),
-    /// The `ThreadLocal` that an entry of a thread belongs to. The entry does not keep it alive.
+    /// The `ThreadLocal` key of an entry in a thread's thread-local map. The entry does not keep that key alive.
     ThreadLocal(u32),
     /// Whether a string is in UTF-16.
     Coder(u32),

@@ -9,8 +9,8 @@ use crate::heap::ids::IdMap;
 /// The limits on the number and the depth of object groups. Beyond them, an object stays in the group of its parent.
 const MAX_GROUPS: usize = 1 << 17;
 const MAX_DEPTH: usize = 48;
-/// Once half of the allowed object groups exist, a new one needs a parent object that holds at least the heap's bytes
-/// divided by this.
+/// Once half of the allowed object groups exist, a new group is created only below an object that holds at least 1/10,000 of
+/// the heap.
 const SCARCE_SHARE: u64 = 10_000;
 /// The index of the group that collects all static fields that hold a negligible share of the heap. It has no children.
 const SMALL: u32 = 1;

@@ -8,7 +8,7 @@ use super::groups::Groups;
 use super::short_step;
 
 const MAX_ROWS: usize = 6;
-/// The chart omits a box that has less than the heap's bytes divided by this.
+/// The icicle chart omits a box that has less than 2 % of the heap's bytes.
 const LEAST_SHARE: u64 = 50;
 
 #[derive(Debug, Clone)]

@@ -13,7 +13,7 @@ use crate::heap::ids::IdMap;
 const SHARED: u32 = 1 << 31;
 /// The most (holder, class) pairs for which collection entries are counted.
 const MAX_ENTRY_CLASSES: usize = 1 << 16;
-/// Closures and parts of collections that are searched for the application's field.
+/// The most closures and collection nodes that are searched to find which application field a heap holder belongs to.
 const MAX_WRAPPERS: usize = 8;
 
 /// For each holder, the class of the collection entries that reach the most bytes, and the number of those entries.

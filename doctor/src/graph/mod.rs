@@ -87,11 +87,12 @@ pub(crate) struct Holder {
     pub(crate) known: Option<&'static KnownHolder>,
     /// The holding field, as `package.Class.field`.
     pub(crate) field: String,
-    /// If the field is the JDK's, the application's field that refers to its object or to its value.
+    /// If the holding field belongs to a JDK class, the application's field that refers to that JDK object or to the value
+    /// held.
     pub(crate) application_field: Option<String>,
     /// The path from a GC root to the field. If there are several, the one with the most bytes.
     pub(crate) path: Vec<String>,
-    /// The bytes that are reached through the field.
+    /// The heap bytes that are reached through the holding field.
     pub(crate) bytes: u64,
     /// The holder's bytes that no other field keeps alive.
     pub(crate) retained_bytes: u64,

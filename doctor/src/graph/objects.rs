@@ -211,7 +211,7 @@ impl<'a> Graph<'a> {
     }
 }
 
-/// Writes down the address of every object.
+/// A visitor that records the address of every object in the dump.
 struct Addresses<'a>(std::slice::IterMut<'a, u64>);
 
 impl Addresses<'_> {
@@ -277,7 +277,7 @@ impl<'a> Index<'a> {
 /// Fills the graph's arrays. It checks every length, because the file may have changed since it was counted.
 struct Linker<'a, 'i> {
     classes: &'a Classes,
-    /// See [`Classes::known_allocators`].
+    /// The labels of the methods that are known to allocate a holder's memory; see [`Classes::known_allocators`].
     allocators: Vec<u32>,
     index: Index<'i>,
     class: &'a mut [u32],
@@ -338,7 +338,8 @@ impl Visitor for Linker<'_, '_> {
                 // calls.
                 match usize::try_from(frame).ok().filter(|frame| *frame < stack.len()) {
                     Some(frame) => {
-                        // Compiled code forgets a variable after its last use, so only the method that fills it may show it.
+                        // JIT-compiled code drops a local variable after its last use, so attribute the object to a calling
+                        // method that is known to allocate it, if there is one.
                         let mut callers = stack[frame..].iter().take(MAX_CALLERS);
                         let owner = callers.find(|label| self.allocators.contains(label));
                         (LOCAL_RANK + (stack.len() - frame) as u32, *owner.unwrap_or(&stack[frame]))

@@ -99,7 +99,8 @@ pub(super) fn of(
                 continue;
             }
         }
-        // An id belongs to its entry, although the key of a map usually reaches it first.
+        // Count a group id or transactional id towards its entry's bytes, although the graph search usually reaches that
+        // string first as a map key.
         let id = matches!(NAMED[row].2, SourceKind::GroupId | SourceKind::TransactionalId)
             .then(|| graph.field(object, NAMED[row].1[0]))
             .flatten()

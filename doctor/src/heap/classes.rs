@@ -348,7 +348,7 @@ impl Classes {
         self.list.get(index).map_or("", |class| self.symbol(class.name))
     }
 
-    /// The class with this id.
+    /// The index of the class with this id.
     #[inline(always)]
     pub(crate) fn index(&self, id: u64) -> Option<usize> {
         self.by_id.get(id).map(|index| index as usize)
@@ -417,7 +417,7 @@ impl Classes {
         self.value_at(bytes, offset, kind)
     }
 
-    /// The value that lies at an offset.
+    /// Reads the field value of type `kind` at `offset` in an object's `bytes`.
     pub(crate) fn value_at(&self, bytes: &[u8], offset: usize, kind: FieldType) -> Option<i64> {
         let value = number(bytes.get(offset..offset + kind.size_bytes(self.id_bytes))?);
         Some(match kind {

@@ -26,7 +26,7 @@ pub(crate) struct Object {
     pub(crate) kind: Kind,
 }
 
-/// Virtual threads are counted, since there may be millions.
+/// A summary of a dump's virtual threads. They are counted instead of kept, because there may be millions.
 #[derive(Debug, Default)]
 pub(crate) struct VirtualThreads {
     pub(crate) count: u64,

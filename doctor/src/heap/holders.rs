@@ -66,7 +66,7 @@ impl Way {
 struct Path {
     /// The index of the path to this object's holder, or `NONE` at the root.
     above: u32,
-    /// Index of the referrer, `NONE` for steps that are left out.
+    /// The index of the referring object's entry in the list of referrers, or `NONE` for path steps that are omitted.
     referrer: u32,
     /// Number of times that the step occurs in a row.
     count: u32,
@@ -129,7 +129,7 @@ impl Reached<'_> {
         Some(Path { above, referrer, count: 1, length, steps })
     }
 
-    /// The shortest path to one of `starts`.
+    /// The shortest reference path from a GC root to one of the objects `starts`.
     pub(crate) fn way(&self, starts: impl Iterator<Item = u64>) -> Option<Way> {
         let paths = starts.filter_map(|id| self.path(id));
         let shortest = paths.min_by_key(|path| self.get(*path).map_or(u32::MAX, |path| path.length))?;
@@ -402,7 +402,7 @@ impl Graph {
         })
     }
 
-    /// Whether something else than local variables refers to one of `starts`.
+    /// Whether anything other than a local variable refers to one of the objects `starts`.
     pub(crate) fn is_held_by_more_than_frames(&self, mut starts: impl Iterator<Item = u64>) -> bool {
         starts.any(|id| self.of(id).iter().any(|referrer| !is_frame(referrer.by)))
     }

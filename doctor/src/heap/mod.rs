@@ -173,7 +173,7 @@ pub struct Allocation {
     pub class: Name,
     /// Bytes as the JVM counts them.
     pub bytes: u64,
-    /// The usable capacity in bytes.
+    /// The capacity of the allocated buffer, in bytes.
     pub capacity: u64,
     /// The buffer's limit. For a cached temporary buffer, this is the size of its last use.
     pub limit: u64,

@@ -151,7 +151,7 @@ impl Views {
 
 type Slot = Option<(usize, FieldType)>;
 
-/// Fields of kept objects. Where a field lies is found once for each class.
+/// Reads the fields of the objects kept from a heap dump. Each field's offset is looked up once per class.
 pub(super) struct Reader<'a> {
     pub(super) classes: &'a Classes,
     pub(super) objects: &'a Objects,

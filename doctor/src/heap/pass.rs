@@ -57,7 +57,7 @@ impl Outcome {
     }
 }
 
-/// A visitor that is told where parts begin and end.
+/// A visitor of heap dump records that is also told where each separately read part of the dump ends.
 pub(crate) trait PartVisitor: Visitor + Send {
     fn part_ends(&mut self, place: Place) {
         let _ = place;

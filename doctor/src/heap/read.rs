@@ -53,7 +53,7 @@ struct Pass<'a> {
     progress: &'a Progress,
 }
 
-/// The results of the first two passes.
+/// The results of the first two passes over a heap dump, which read its classes and its objects.
 pub(super) struct First {
     pub(super) classes: Classes,
     pub(super) chunks: Chunks,

@@ -60,7 +60,7 @@ pub(crate) struct Query {
     pub(crate) texts: IdSet,
     /// Objects whose referrers are asked for.
     pub(crate) targets: IdSet,
-    /// The objects for whose referrers the field bytes are kept too.
+    /// The ids of the objects whose referrers are kept together with those referrers' field values.
     pub(crate) with_fields: IdSet,
 }
 

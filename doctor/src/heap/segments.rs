@@ -68,11 +68,12 @@ pub(super) fn find(reader: &Reader<'_>, buffers: &mut Vec<Buffer>, views: &mut V
             links -= 1;
             at = reader.reference(cleanup, FOREIGN, "next");
             let Some(Freed { size, capacity, address, role }) = freed(reader, cleanup) else { continue };
-            // The segment that covers most of the memory represents it; the others are views.
+            // Of the segments within one arena allocation, the one that covers most of it represents the allocation; the
+            // others count as views.
             let from = segments.partition_point(|each| each.address < address);
             let to = segments.partition_point(|each| each.address < address.saturating_add(size.max(1)));
             let mut owner = None;
-            // Allocations do not overlap, so each segment is met once.
+            // Arena allocations do not overlap, so this loop visits each memory segment only once.
             for segment in segments.get_mut(from..to).into_iter().flatten().take(links) {
                 links -= 1;
                 if segment.taken || segment.session != session {

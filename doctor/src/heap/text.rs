@@ -18,7 +18,7 @@ pub(crate) enum TextLookup {
     Missing,
 }
 
-/// Objects that were found, and those that were asked for.
+/// The objects that make up Java strings: those read from the dump so far, and the ids that were requested.
 #[derive(Debug, Default)]
 pub(crate) struct Texts {
     pub(crate) found: HashMap<u64, Found>,

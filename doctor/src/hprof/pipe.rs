@@ -260,7 +260,7 @@ struct Shared {
     state: Mutex<State>,
     /// Signalled when a member was decompressed, or when no more will be.
     ready: Condvar,
-    /// Signalled when workers may decompress more.
+    /// Signalled when the worker threads may decompress more gzip members.
     room: Condvar,
 }
 

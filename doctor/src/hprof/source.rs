@@ -135,7 +135,7 @@ impl Origin {
         &self.file
     }
 
-    /// Stores what the first complete read learned.
+    /// Stores what is known about a gzip file after its first complete decompression.
     pub(super) fn is_inflated(&self, inflated: Inflated) {
         let _ = self.inflated.set(inflated);
     }

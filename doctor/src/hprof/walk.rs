@@ -113,7 +113,8 @@ impl<'a> Walk<'a> {
         self.ended_at = at;
     }
 
-    /// Walks from `from` to `end`, which must be a place between records or the end of the file (`u64::MAX`).
+    /// Reads the dump's records from `from` to `end`, which must be an offset between records or the end of the file
+    /// (`u64::MAX`).
     pub fn run<V: Visitor>(&mut self, from: Place, end: u64, visitor: &mut V) -> io::Result<()> {
         match self.id_bytes {
             4 => self.walk::<V, 4>(from, end, visitor),
@@ -227,7 +228,7 @@ impl<'a> Walk<'a> {
         record_end
     }
 
-    /// Walks sub-records up to `record_end`. False if the walk is over.
+    /// Reads the sub-records of a heap dump record up to the offset `record_end`. Returns false if the whole pass must end.
     fn heap<V: Visitor, const W: usize>(
         &mut self,
         mut record_end: u64,
@@ -444,7 +445,7 @@ fn record<V: Visitor, const W: usize>(tag: u8, body: &[u8], visitor: &mut V) -> 
     Some(())
 }
 
-/// Looks at the sub-record that `bytes` begins with.
+/// Parses the heap dump sub-record at the start of `bytes`.
 #[inline(always)]
 fn sub_record<V: Visitor, const W: usize>(bytes: &[u8], at: u64, visitor: &mut V) -> Step {
     let Some(tag) = bytes.first() else { return Step::Short(1) };

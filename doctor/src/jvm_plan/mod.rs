@@ -297,7 +297,8 @@ mod tests {
         assert_eq!(super::tests::plan(&text, 1 << 30, Some(2 << 30), 4, None).excess_bytes(), 0);
     }
 
-    /// Requests are not all that network threads carry, and a limit that rejects the topics' own batches is not a fix.
+    /// Tests that a recommended request size limit really fits: network threads also carry responses, and the limit must not
+    /// reject batches that the topics allow.
     #[test]
     fn what_is_said_to_fit_does_fit_and_serves() {
         // The responses with records of tiered storage stay as large as fetch.max.bytes, however small requests are.

@@ -50,7 +50,8 @@ impl WhatIf {
                     return Err(format!("Kafka does not accept units: use plain digits instead of {value}"));
                 }
             }
-            // A listener may have settings of its SASL mechanisms, which are in no table.
+            // Accept unknown per-listener properties, because the table of Kafka's properties lacks the settings of SASL
+            // mechanisms.
             None if of_listener.is_some() => {}
             None => {
                 let near = nearest(Scope::Broker, plain).map(|near| format!("; did you mean {near}?"));

@@ -28,7 +28,7 @@ pub struct Options {
     pub limit_bytes: Option<u64>,
     /// By how many bytes the direct pool may grow over the metric samples.
     pub tolerance_bytes: Option<u64>,
-    /// Checks that must be judged, on top of those that always must.
+    /// The ids of further checks that the user requires to be judged for a passing verdict.
     pub required: Vec<String>,
     /// The ids of the checks that the user wants to skip.
     pub skipped: Vec<String>,

@@ -56,7 +56,7 @@ fn whose(course: &Course) -> String {
 }
 
 pub(super) fn levels(facts: &Facts<'_>, scrapes: &Scrapes, limit: Option<&Limit>) -> Vec<Check> {
-    // Dumps count as scrapes: their pool is the JVM's own count.
+    // A heap dump counts as a sample of the direct pool too, because it contains the JVM's own counters for that pool.
     let of_dumps = facts.dumps.iter().filter_map(|dump| {
         let pool = dump.account.direct.counted?;
         let says =
@@ -168,7 +168,8 @@ struct Figure<'c> {
 }
 
 impl Figure<'_> {
-    /// Judges the time series that grew furthest beyond what `allowed` gives for its earlier value.
+    /// Checks each time series for growth and judges the worst one. `allowed` computes the tolerance from a series' earlier
+    /// value.
     fn check(self, facts: &Facts<'_>, scrapes: &Scrapes, allowed: impl Fn(u64) -> u64) -> Check {
         let Self { id, criterion, courses, unit, says, numbers, remarks } = self;
         let longest = courses.iter().map(|course| course.values.len()).max().unwrap_or(0);

@@ -105,7 +105,7 @@ impl Scrapes {
             let mut points = judged.iter().filter_map(|metric| found.value.points.get(metric)).flatten();
             all_stamped &= points.all(|point| point.at_ms.is_some());
         }
-        // One clock for all files: values of different clocks cannot be put in order.
+        // Order all files by the same source of time, because times from different clocks cannot be compared.
         let named: Option<HashMap<usize, i64>> =
             files.iter().map(|file| Some((*file, time_of_name(facts, *file)?))).collect();
         let written: Option<HashMap<usize, i64>> =

@@ -182,7 +182,7 @@ impl<'b> Sections<'b> {
             return true;
         }
         self.log.end_frames(text, &mut self.problems);
-        // Nearly every line of a large file takes this branch.
+        // Check for broker log lines early, because nearly every line of a large file is one.
         if is_entry(text)
             || (self.kinds.contains(&FileKind::BrokerLog) && failure::is_exception(text))
             || (self.log.runtime_ms.is_some() && super::broker_log::level(text).is_some())
@@ -358,7 +358,7 @@ impl<'b> Sections<'b> {
         }
     }
 
-    /// Stores everything; returns the kinds found and the problems.
+    /// Ends the file and stores all parser results. Returns the kinds of evidence found and the parse problems.
     pub(super) fn finish(mut self) -> (Vec<FileKind>, Problems) {
         self.end_json(0);
         if let Some(entry) = self.properties.finish(&mut self.problems) {

@@ -13,7 +13,7 @@ use super::escape::Page;
 /// The maximum width of a chart label in columns, chosen for a narrow page. A Chinese character takes two columns.
 const LABEL: usize = 34;
 
-/// The largest reservation that failed.
+/// The largest direct memory allocation that failed, to be shown in a chart.
 pub(super) struct Asked {
     pub(super) bytes: u64,
 }
