@@ -17,12 +17,12 @@ use super::{BatchError, Body, Field, InflateLimits, RecordFault};
 /// The initial size of the buffer into which a record that spans slices is copied. The buffer doubles as bytes arrive.
 const FIRST_RECORD_BUFFER_BYTES: usize = 16 << 10;
 
-/// One record, borrowed from the batch or from the cursor's scratch.
+/// One record, borrowed from the batch or from the cursor's reusable buffer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RecordView<'a> {
     /// The record's absolute offset.
     pub offset: i64,
-    /// Milliseconds since the epoch; the append time if the batch has one.
+    /// The record's timestamp in milliseconds since the epoch, or the batch's log append time if it has one.
     pub timestamp: i64,
     /// Sequence of the record, -1 without producer id.
     pub sequence: i32,
@@ -118,7 +118,7 @@ impl<'a, 's> RecordCursor<'a, 's> {
         Self::from_body(header, Body::from_slices(body), max_record_bytes, limits, scratch)
     }
 
-    /// [`RecordCursor::new`] for any body.
+    /// Like [`RecordCursor::new`], but the batch body may also come from a positional reader.
     ///
     /// # Errors
     /// As `RecordCursor::new`.

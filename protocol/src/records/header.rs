@@ -25,7 +25,7 @@ pub const NO_SEQUENCE: i32 = -1;
 /// The partition leader epoch of a batch that no leader has stamped.
 pub const NO_LEADER_EPOCH: i32 = -1;
 
-/// Header bytes that the CRC covers.
+/// The number of bytes of a batch header that the CRC covers.
 pub(super) const CRC_COVERED_HEADER_BYTES: usize = 40;
 /// The CRC covers a batch from this position, its attributes, to its end.
 pub const CRC_COVERED_START: usize = HEADER_SIZE_BYTES - CRC_COVERED_HEADER_BYTES;

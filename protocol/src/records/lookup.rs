@@ -50,7 +50,7 @@ pub fn find_offset_of_max_timestamp(
 }
 
 impl Body<'_> {
-    /// [`find_offset_by_timestamp`] for any body.
+    /// Like [`find_offset_by_timestamp`], but the batch body may also come from a positional reader.
     ///
     /// # Errors
     /// As the function `find_offset_by_timestamp`, or a failed read.
@@ -71,7 +71,7 @@ impl Body<'_> {
         search(header, self, append_time_ms, accept, limits, scratch)
     }
 
-    /// [`find_offset_of_max_timestamp`] for any body.
+    /// Like [`find_offset_of_max_timestamp`], but the batch body may also come from a positional reader.
     ///
     /// # Errors
     /// As the function `find_offset_of_max_timestamp`, or a failed read.

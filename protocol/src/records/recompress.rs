@@ -51,7 +51,7 @@ pub fn recompress<E: From<BatchError>>(
 }
 
 impl Body<'_> {
-    /// [`recompress`] for any body.
+    /// Like [`recompress`], but the batch body may also come from a positional reader.
     ///
     /// # Errors
     /// As the function `recompress`, or a failed read.

@@ -4,12 +4,12 @@ use flate2::Decompress;
 
 use super::{BatchError, Codec, inflate};
 
-/// Reusable memory of one thread (or one lease) for reading compressed batches.
+/// Reusable memory for reading compressed batches, owned by one thread or covered by one memory reservation.
 ///
-/// Between two uses it holds at most the `retain_bytes` that it was made with: what is more is freed when a use ends.
-/// During a use it holds at most `retain_bytes` + [`working_memory_bytes`](super::working_memory_bytes). Reading
-/// uncompressed batches allocates nothing, except for a record that a [`RecordCursor`](super::RecordCursor) has to
-/// assemble from several slices.
+/// Between two operations it holds at most the `retain_bytes` that it was created with: if it holds more when an operation
+/// ends, its memory is freed. During an operation it holds at most `retain_bytes` +
+/// [`working_memory_bytes`](super::working_memory_bytes). Reading uncompressed batches allocates nothing, except for a
+/// record that a [`RecordCursor`](super::RecordCursor) has to assemble from several slices.
 #[derive(Default)]
 pub struct Scratch {
     retain_bytes: usize,

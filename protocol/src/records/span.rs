@@ -13,7 +13,7 @@ use super::{Field, RecordFault};
 pub struct RecordSpan {
     /// The record's absolute offset.
     pub offset: i64,
-    /// Milliseconds since the epoch; the append time if the batch has one.
+    /// The record's timestamp in milliseconds since the epoch, or the batch's log append time if it has one.
     pub timestamp: i64,
     /// The byte range of the record's key, or `None` for a null key.
     pub key: Option<Range<usize>>,

@@ -337,7 +337,8 @@ fn accepted_range(now_ms: i64, before_max_ms: i64, after_max_ms: i64) -> (i64, i
     (earliest, now_ms.saturating_add(after_max_ms))
 }
 
-/// The checks per record; a few compares each, no allocation unless a record is refused.
+/// The state of the checks on each record of a batch. They take a few comparisons, and allocate only if a record is
+/// rejected.
 #[derive(Debug, Clone)]
 struct Checks {
     consecutive: bool,
@@ -369,7 +370,7 @@ impl Checks {
         } else {
             (i64::MIN, i64::MAX)
         };
-        // Saturation keeps base + delta inside of i64 for every delta in the range.
+        // Saturating subtraction ensures that base timestamp plus delta fits in an i64 for every accepted timestamp delta.
         let base = header.base_timestamp;
         let delta_range = earliest.saturating_sub(base)..=latest.saturating_sub(base);
         Self {

@@ -119,7 +119,7 @@ fn check_header_count(count: i32, left: u64) -> Result<u32, RecordFault> {
     let Ok(positive) = u32::try_from(count) else {
         return Err(RecordFault::NegativeLength { field: Field::HeaderCount, length: count });
     };
-    // A header has two lengths, so two bytes at least.
+    // Each record header takes at least two bytes: the lengths of its key and of its value.
     let needed = u64::from(positive) * 2;
     if needed > left {
         return Err(RecordFault::PastEnd { field: Field::HeaderCount, needed, left });

@@ -22,7 +22,7 @@ const WINDOW_BYTES: usize = 64 << 10;
 /// An upper bound of a gzip decompressor's memory without its output buffer (zlib-rs: 32 KiB of history and its tables).
 const GZIP_STATE_BYTES: usize = 96 << 10;
 
-/// Memory of a decompressor without its output buffer.
+/// The bytes of memory that a codec's decompressor needs, not counting its output buffer.
 pub(super) fn state_bytes(codec: Codec) -> usize {
     match codec {
         Codec::Gzip => GZIP_STATE_BYTES,
@@ -57,7 +57,7 @@ pub fn working_memory_bytes(
 }
 
 impl Body<'_> {
-    /// [`working_memory_bytes`] for any body.
+    /// Like [`working_memory_bytes`], but the batch body may also come from a positional reader.
     ///
     /// # Errors
     /// As the function `working_memory_bytes`, or a failed read.
@@ -197,7 +197,7 @@ impl<'a, 's> Source<'a, 's> {
         self.total
     }
 
-    /// The buffer in which a reader assembles a record that spans pieces.
+    /// The buffer in which a reader assembles a record that spans several input slices or pieces of decompressed output.
     pub(super) fn record_buffer(&mut self) -> &mut Vec<u8> {
         &mut self.scratch.record
     }

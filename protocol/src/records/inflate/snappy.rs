@@ -360,7 +360,7 @@ impl Snappy {
         BatchError::DecompressMemory { codec: Codec::Snappy, what: "a history window", needed, limit }
     }
 
-    /// Carries out the pending copy as far as the buffer has space.
+    /// Copies the bytes of the pending snappy back-reference, as far as the output buffer has space.
     #[inline(always)]
     fn run_copy(&mut self, out: &mut [u8]) -> Result<(), BatchError> {
         let (at, offset) = (self.at, self.copy_offset);

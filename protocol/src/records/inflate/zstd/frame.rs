@@ -16,7 +16,7 @@ pub(super) struct Frame {
     pub(super) window_bytes: u64,
     /// The declared content size.
     pub(super) content_bytes: Option<u64>,
-    /// Upper bound of the decompressed size.
+    /// An upper bound of the zstd frame's decompressed size, in bytes.
     pub(super) max_output_bytes: u64,
     /// The compressed size of the frame's largest block.
     pub(super) max_input_bytes: usize,
