@@ -70,7 +70,8 @@ fn bytes_between_jobs(runtime: &Handle) -> u64 {
     bytes
 }
 
-/// Connections that all send `bytes`, again and again as long as the server takes them, and read nothing.
+/// Checks the server's memory use while `connections` clients send `bytes` repeatedly, for as long as it accepts them, and
+/// read no response.
 fn attack(server: &Running, name: &str, connections: usize, bytes: &[u8]) {
     attack_and_read(server, name, connections, bytes, false, 0);
 }
@@ -194,7 +195,7 @@ fn topics(server: &Running, runtime: &Handle) {
     }
 }
 
-/// A group with very many offsets.
+/// Tests memory use with a group that has committed very many offsets.
 fn offsets(server: &Running) {
     let mut client = server.client();
     client.find_coordinator("all");
@@ -220,7 +221,8 @@ fn offsets(server: &Running) {
     }
 }
 
-/// Requests for everything there is, whose responses nobody reads.
+/// Checks memory use under requests with large responses, such as Metadata for all topics, from clients that never read
+/// them.
 fn questions_without_a_reader(server: &Running) {
     let all_topics = MetadataRequest { topics: None, ..MetadataRequest::default() };
     attack(server, "Metadata", 200, &bytes_of(&all_topics, 12));
@@ -271,7 +273,7 @@ fn questions_without_a_reader(server: &Running) {
     attack(server, "DescribeProducers", 100, &bytes_of(&producers, 0));
 }
 
-/// A fetch of partitions of `name`, which may not exist.
+/// Builds a Fetch request for the first `partitions` partitions of the topic `name`, which need not exist.
 fn fetch(name: &str, partitions: i32, max_wait_ms: i32, session_epoch: i32) -> FetchRequest {
     let partition =
         |partition| FetchPartition { partition, partition_max_bytes: 1 << 20, ..Default::default() };
@@ -337,7 +339,7 @@ fn produces(server: &Running) {
     }
 }
 
-/// Blocks of the largest size that LZ4's frames know, which no client of Kafka writes.
+/// Tests memory use with LZ4 blocks of 4 MiB, the largest that the frame format allows. No Kafka client writes such blocks.
 fn large_lz4_blocks(server: &Running) {
     use lz4_flex::frame::{BlockSize, FrameEncoder, FrameInfo};
     let mut batch = BatchBuilder::new(Codec::None);

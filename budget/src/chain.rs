@@ -55,7 +55,7 @@ impl ChunkChain {
         self.capacity - self.len
     }
 
-    /// The lease that covers the chain.
+    /// The memory lease that pays for this chain's chunks.
     pub fn lease(&self) -> &Lease {
         &self.lease
     }

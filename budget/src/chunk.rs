@@ -15,7 +15,7 @@ use crate::report::Holder;
 /// Size in bytes of the chunks that chains are made of.
 pub const CHUNK_BYTES: usize = 16 * 1024;
 
-/// Recycles chunks. Cloning gives another handle on the same pool.
+/// A pool that keeps freed memory chunks for reuse. Its clones share the same pool.
 #[derive(Clone, Debug)]
 pub struct ChunkPool(Arc<Inner>);
 
@@ -63,8 +63,8 @@ impl ChunkPool {
         ChunkPool(Arc::new(Inner { chunk_bytes, idle: Mutex::new(idle) }))
     }
 
-    /// A pool whose idle chunks are leased from `cache`, a [`Lifetime::Cache`](crate::Lifetime::Cache) budget of `memory`,
-    /// and freed under pressure. It needs no [`ChunkPool::beside`].
+    /// Creates a chunk pool that frees its idle chunks when `memory` is short. They are leased from `cache`, a
+    /// [`Lifetime::Cache`](crate::Lifetime::Cache) budget of `memory`, so this pool needs no [`ChunkPool::beside`].
     pub fn cached(chunk_bytes: usize, memory: &Pool, cache: &Budget) -> Self {
         let pool = Self::of(chunk_bytes);
         lock(&pool.0.idle).lease = Some(cache.empty_lease(Holder::new("idle chunks", 0)));

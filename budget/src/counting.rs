@@ -21,7 +21,7 @@ static PEAK_UNACCOUNTED: AtomicI64 = AtomicI64::new(0);
 pub struct CountingAllocator<A>(A);
 
 impl<A> CountingAllocator<A> {
-    /// Wraps `inner`.
+    /// Creates a counting allocator that wraps the allocator `inner`.
     pub const fn new(inner: A) -> Self {
         CountingAllocator(inner)
     }
@@ -109,7 +109,7 @@ pub fn peak_unaccounted_bytes() -> u64 {
     PEAK_UNACCOUNTED.load(Ordering::Relaxed).max(0) as u64
 }
 
-/// Resets both peaks to the current values.
+/// Resets the peak of allocated bytes and the peak of unaccounted bytes to their current values.
 pub fn reset_peaks() {
     let live = LIVE.load(Ordering::Relaxed);
     PEAK.store(live, Ordering::Relaxed);

@@ -45,7 +45,7 @@ pub enum BudgetError {
 }
 
 impl BudgetError {
-    /// Whether the same request can succeed later.
+    /// Whether the same request for memory can succeed later.
     pub fn is_retriable(&self) -> bool {
         matches!(self, BudgetError::Exhausted { .. })
     }

@@ -72,8 +72,8 @@ impl Budget {
         self.add_child(name, Budget::root(&format!("{}/{name}", self.0.name), limit))
     }
 
-    /// Registers a budget that borrows from a pool as a child in this budget's reports, and returns the child. Fails like
-    /// [`Budget::child`].
+    /// Adds `child`, a budget that borrows from a memory pool, to this budget's reports, and returns it. It fails in the
+    /// same cases as [`Budget::child`].
     pub fn adopt(&self, child: &Budget) -> Result<Budget, BudgetError> {
         self.add_child(child.name(), child.clone())
     }
@@ -94,7 +94,7 @@ impl Budget {
         &self.0.name
     }
 
-    /// Hard limit in bytes.
+    /// The budget's hard limit, in bytes.
     pub fn limit(&self) -> u64 {
         self.0.limit.load(Ordering::Relaxed)
     }
@@ -123,7 +123,7 @@ impl Budget {
         self.ledger().accounts[self.0.index].reserve
     }
 
-    /// Bytes that a new lease could get now, ignoring the queue.
+    /// The bytes that a new lease could get now, without regard to the requests that are waiting for memory.
     pub fn available(&self) -> u64 {
         self.ledger().available(self.0.index, 0, true)
     }

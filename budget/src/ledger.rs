@@ -46,8 +46,8 @@ pub(crate) struct Ledger {
     unpurged: u64,
     /// The bytes of allocator overhead (resident but not allocated) that the application has budgeted outside the pool.
     pub(crate) allowed_overhead: u64,
-    /// The bytes of allocator overhead (resident but not allocated) beyond `allowed_overhead`, measured when free pages were
-    /// last returned to the kernel. The memory pool lends that much less.
+    /// The allocator overhead (bytes that are resident but not allocated) in excess of `allowed_overhead`. It is measured
+    /// when free pages are returned to the kernel, and the memory pool lends that much less.
     pub(crate) fragmented: u64,
     /// The number of waiting requests in all queues.
     pub(crate) waiters: usize,

@@ -15,7 +15,7 @@ pub struct Pool(Arc<Mutex<Ledger>>);
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct PoolReport {
-    /// Size of the pool.
+    /// The size of the memory pool in bytes.
     pub bytes: u64,
     /// The bytes currently borrowed.
     pub used: u64,
@@ -50,8 +50,9 @@ impl Pool {
         grant(ledger);
     }
 
-    /// Registers a function that drops a [`Lifetime::Cache`]. It runs inside another budget's request, so a lock that it
-    /// takes must not be held while leasing from such a budget. It lives as long as the pool: capture a `Weak`.
+    /// Registers a callback that frees [`Lifetime::Cache`] memory when the pool runs short. It runs while another budget
+    /// requests memory, so never hold a lock that it takes while leasing from such a budget. The pool keeps the callback for
+    /// its whole life, so the callback should capture a `Weak`.
     pub fn on_pressure(&self, reclaim: impl Fn() + Send + Sync + 'static) {
         lock(&self.0).reclaimers.push(Arc::new(reclaim));
     }

@@ -23,7 +23,7 @@ impl Holder {
 pub struct BudgetReport {
     /// The budget's name, preceded by those of its ancestors and joined by `/`.
     pub name: String,
-    /// Hard limit in bytes.
+    /// The budget's hard limit, in bytes.
     pub limit: u64,
     /// The bytes leased, including those of child budgets.
     pub used: u64,
@@ -39,7 +39,7 @@ pub struct BudgetReport {
     pub oldest: Vec<HolderReport>,
 }
 
-/// One holder in a [`BudgetReport`].
+/// One memory lease in a [`BudgetReport`], with its holder, size and age.
 #[derive(Clone, Copy, Debug)]
 pub struct HolderReport {
     /// The lease's holder.

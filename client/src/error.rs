@@ -36,7 +36,7 @@ pub enum Error {
     Connection {
         /// The broker's host and port.
         address: Arc<str>,
-        /// The system's error.
+        /// The I/O error with which the connection failed.
         cause: Arc<io::Error>,
     },
     /// One end rejected the other in the TLS handshake. Another attempt would fail too.
@@ -122,7 +122,7 @@ pub enum Error {
     )]
     #[non_exhaustive]
     BudgetHeld {
-        /// Bytes that delivered records keep alive.
+        /// The bytes of buffers that cannot be freed because the application still holds their records.
         held_bytes: usize,
         /// The number of buffers that the delivered records refer to.
         leases: usize,
@@ -140,7 +140,7 @@ pub enum Error {
     )]
     #[non_exhaustive]
     RecordTooLarge {
-        /// The partition that stopped.
+        /// The partition whose consumption stopped at the oversized batch or record.
         partition: TopicPartition,
         /// The first offset that was not delivered. If a single decompressed record is too large, it is that record's offset.
         base_offset: i64,
@@ -185,7 +185,7 @@ pub enum Error {
     #[error("{partition}: offset {offset} is out of range and auto.offset.reset is none")]
     #[non_exhaustive]
     OffsetOutOfRange {
-        /// The partition that stopped.
+        /// The partition whose consumption stopped because its position is out of range.
         partition: TopicPartition,
         /// The position that is out of range.
         offset: i64,

@@ -11,7 +11,7 @@ thread_local! {
     static CURRENT: RefCell<Option<Origin>> = const { RefCell::new(None) };
 }
 
-/// A guard that, when dropped, restores the mark of which consumer the thread was working for before.
+/// A guard that, when dropped, restores the thread's previous record of which consumer it is working for.
 #[derive(Debug)]
 pub struct Entered(Option<Origin>);
 

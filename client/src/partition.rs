@@ -40,13 +40,13 @@ pub struct OffsetAndMetadata {
 }
 
 impl OffsetAndMetadata {
-    /// `offset`, without a leader epoch or metadata.
+    /// Creates an offset that has no leader epoch and no metadata.
     pub fn new(offset: i64) -> Self {
         Self { offset, leader_epoch: None, metadata: String::new() }
     }
 }
 
-/// Positions by partition.
+/// A map from partitions to offsets with their metadata.
 pub type Offsets = BTreeMap<TopicPartition, OffsetAndMetadata>;
 
 /// Which offset of a partition to look up.
@@ -57,7 +57,7 @@ pub enum OffsetSpec {
     Earliest,
     /// The high watermark, or the last stable offset under [`IsolationLevel::ReadCommitted`].
     Latest,
-    /// The first record at or after this time, in milliseconds since the epoch.
+    /// The offset of the first record whose timestamp is at or after this time, in milliseconds since the epoch.
     Timestamp(i64),
 }
 

@@ -240,7 +240,7 @@ impl JoinGroupReply {
 /// One member in the list that the group leader receives in its JoinGroup response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JoinedMember {
-    /// Member id.
+    /// The id of this group member.
     pub member_id: Arc<str>,
     /// `group.instance.id` of a static member.
     pub group_instance_id: Option<Arc<str>>,
@@ -279,14 +279,14 @@ pub struct LeaveGroupMemberReply {
     pub member_id: String,
     /// The `group.instance.id` given in the request.
     pub group_instance_id: Option<String>,
-    /// The error; `None` if the member has left.
+    /// Why the member could not leave the group, or `None` if it has left.
     pub error: Option<GroupError>,
 }
 
 /// One topic of a response to OffsetCommit or OffsetDelete.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OffsetTopicReply {
-    /// Topic name.
+    /// The name of the topic that these results are for.
     pub topic: String,
     /// Pairs of partition index and error, in the order of the request.
     pub partitions: Vec<(i32, Option<GroupError>)>,
@@ -386,7 +386,7 @@ pub enum Notice {
     Expired {
         /// The number of offset tombstones.
         offsets: usize,
-        /// The number of group tombstones.
+        /// The number of groups for which a tombstone was written.
         groups: usize,
     },
     /// A request was refused because a limit was reached.

@@ -43,7 +43,7 @@ impl Default for GroupConfig {
     }
 }
 
-/// Counts and bytes that bound the state of all shards together.
+/// The limits, as counts and bytes, on the total state of all group coordinator shards.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Limits {
     /// The maximum number of groups.
@@ -97,11 +97,11 @@ pub struct Usage {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Growth {
-    /// State grows because a group is created.
+    /// The coordinator's state grows because a group is created.
     NewGroup,
-    /// A group gains members, assignments or offsets.
+    /// An existing group gains members, assignments or offsets.
     ExistingGroup,
-    /// State grows because stored records are replayed.
+    /// The coordinator's state grows because records from its log are replayed.
     Replay,
     /// State grows because a group without members gains offsets. Such offsets stay for days, so they must leave memory for
     /// members.
@@ -151,7 +151,7 @@ impl Usage {
         self.reserved_bytes.load(Ordering::Relaxed)
     }
 
-    /// Groups in all shards.
+    /// The number of groups in all coordinator shards.
     pub fn groups(&self) -> usize {
         self.groups.load(Ordering::Relaxed)
     }
@@ -161,7 +161,7 @@ impl Usage {
         self.members.load(Ordering::Relaxed)
     }
 
-    /// Members that were given an id and have not joined yet.
+    /// The number of members that were given a member id and have not joined their group yet.
     pub fn pending_members(&self) -> usize {
         self.pending_members.load(Ordering::Relaxed)
     }

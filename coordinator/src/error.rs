@@ -1,4 +1,4 @@
-//! Errors for clients, of a failed append, and of a replay.
+//! The coordinator's error types: for refused client requests, for failed log appends, and for replay.
 
 use thiserror::Error;
 
@@ -29,7 +29,7 @@ pub enum GroupError {
         timeout_ms: i32,
         /// `group.min.session.timeout.ms`.
         min_ms: i32,
-        /// `group.max.session.timeout.ms`.
+        /// The longest allowed session timeout (`group.max.session.timeout.ms`).
         max_ms: i32,
     },
     /// The member id is not one of the group's.
@@ -58,7 +58,7 @@ pub enum GroupError {
     /// `group.max.size` members are in the group.
     #[error("the group has reached its limit of {limit} members")]
     GroupMaxSizeReached {
-        /// `group.max.size`.
+        /// The maximum number of members in a group (`group.max.size`).
         limit: usize,
     },
     /// A member's metadata or a group record exceeds its size limit.
@@ -137,7 +137,7 @@ pub enum Unavailable {
     /// [`crate::Limits::members`] is reached.
     #[error("limit of {limit} members in all groups reached")]
     Members {
-        /// The maximum number of members.
+        /// The limit on the number of members that was reached.
         limit: usize,
     },
     /// [`crate::Limits::pending_members`] is reached.
@@ -196,10 +196,10 @@ pub enum ReplayError {
     /// Records cannot be replayed now, because the shard is already serving requests or has been unloaded.
     #[error("the shard is not loading")]
     NotLoading,
-    /// The key or the value does not match its type.
+    /// A record's key or value cannot be decoded as its record type.
     #[error("{what} cannot be decoded: {reason}")]
     Malformed {
-        /// The name of the key or value type.
+        /// The name of the key or value type that could not be decoded.
         what: &'static str,
         /// The decoder's error.
         reason: String,
@@ -219,7 +219,7 @@ pub enum ReplayError {
     StateFull {
         /// The bytes of state that all coordinator shards hold together.
         used: usize,
-        /// The maximum bytes of state.
+        /// The limit on the bytes of state that all coordinator shards may hold together.
         limit: usize,
     },
 }

@@ -14,7 +14,8 @@ use crate::share::{Acquisition, DeliverySettings, ShareKey, SharePartition, Shar
 use crate::subscription::visit_subscription_topics;
 use crate::transaction::TransactionShard;
 
-/// A stream of records as length-prefixed keys and values, replayed into a shard that is then served and recounted.
+/// Parses `data` as records with length-prefixed keys and values, and replays them into a coordinator shard. It then uses
+/// the shard and recounts its memory.
 pub fn fuzz_replay(data: &[u8]) {
     let limits = Limits { state_bytes: 4 << 20, ..Limits::default() };
     let mut shard =

@@ -111,7 +111,7 @@ pub(crate) fn assignment_charge_bytes(assignment: &[u8]) -> usize {
     charge::shared(assignment.len())
 }
 
-/// The bytes that would be charged for a new member with these names and protocols.
+/// The memory in bytes that would be accounted for a new group member with these protocols, whose names take `names_bytes`.
 pub(crate) fn new_member_charge_bytes(names_bytes: usize, protocols: &[Protocol]) -> usize {
     let names = STATIC_CHARGE_BYTES + 4 * charge::shared(0) + charge::block(names_bytes);
     MEMBER_CHARGE_BYTES + names + protocols_charge_bytes(protocols) + assignment_charge_bytes(&[])

@@ -52,7 +52,7 @@ fn insert<T>(list: &mut Vec<T>, at: usize, item: T) {
     list.insert(at, item);
 }
 
-/// Removes from a sorted vector and gives memory back once it is less than three quarters full.
+/// Removes the element at index `at`, keeping the order. Shrinks the vector once it is less than three quarters full.
 fn remove<T>(list: &mut Vec<T>, at: usize) -> T {
     let item = list.remove(at);
     if list.len() < list.capacity() / 4 * 3 {

@@ -5,7 +5,8 @@ pub fn java_string_hash(text: &str) -> i32 {
     text.encode_utf16().fold(0i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit)))
 }
 
-/// The partition of the group, with the absolute value as Kafka takes it: `abs(i32::MIN)` is 0.
+/// Returns the partition of `__consumer_offsets` for a group: the absolute value of its id's Java hash, modulo
+/// `partition_count`. As in Kafka, `abs(i32::MIN)` is 0.
 ///
 /// A `partition_count` below 1 is taken as 1.
 pub fn partition_for(group_id: &str, partition_count: i32) -> i32 {

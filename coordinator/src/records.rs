@@ -31,10 +31,10 @@ const EXPIRING_OFFSET_VERSION: i16 = 1;
 /// Longest string that a record can hold, in bytes.
 pub(crate) const MAX_STRING_BYTES: usize = i16::MAX as usize;
 
-/// A decoded record.
+/// A decoded record of `__consumer_offsets`.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Decoded {
-    /// An offset was committed, or removed.
+    /// The record commits or removes a group's offset for one partition.
     Offset {
         /// The group id.
         group: Arc<str>,

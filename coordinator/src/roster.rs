@@ -16,7 +16,7 @@ use crate::consumer_group::{ConsumerError, FIRST_EPOCH};
 
 /// One part of a member's state, such as its metadata or its target assignment, that is stored in a record type of its own.
 pub(crate) trait Part: Debug + Default + PartialEq {
-    /// Decodes the record's value. Input is untrusted.
+    /// Decodes this part of a member's state from the value of its record. Input is untrusted.
     fn decode(reader: &mut Reader<'_>, version: i16) -> Result<Self, DecodeError>;
 
     fn encode(&self, sink: &mut dyn Sink) -> Result<(), EncodeError>;

@@ -12,18 +12,19 @@ use crate::findings::{Facts, Language, LimitReason, Text, exact, human, text};
 const USED: &str = "jvm_buffer_pool_used_bytes{pool=\"direct\"}";
 /// The JMX exporter's own name of the heap's limit.
 const HEAP_MAX: &str = "jvm_memory_max_bytes{area=\"heap\"}";
-/// First JDK whose temporary buffers are in no pool.
+/// The first JDK version whose temporary direct buffers are not counted in any buffer pool.
 const UNCOUNTED_FROM_JDK: u32 = 24;
 
 /// Where the direct memory limit in the alert rules comes from.
 enum Limit {
     /// A known limit in bytes, with a description of its source.
     Bytes(u64, Text),
-    /// A metric, used if no number is known: without a flag the limit equals the maximum heap size.
+    /// The metric of the maximum heap size, used if the direct memory limit is unknown. Without a JVM flag, the two are
+    /// equal.
     Metric(String),
 }
 
-/// Renders the alert rules file. `limit_bytes` is used if the evidence does not show the limit.
+/// Renders a Prometheus alert rules file. `limit_bytes` is used if the evidence does not show the direct memory limit.
 pub fn rules(facts: &Facts<'_>, limit_bytes: Option<u64>, language: Language) -> String {
     let (used, is_default) = selector(facts, Metric::BufferPoolUsed, USED);
     let limit = limit(facts, limit_bytes);

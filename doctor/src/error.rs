@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// An error of this crate.
+/// An error in reading or parsing evidence.
 #[derive(Debug, thiserror::Error)]
 pub enum DoctorError {
     /// The file cannot be opened or read.

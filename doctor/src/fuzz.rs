@@ -1,4 +1,5 @@
-//! One entry per parser of this crate. Each takes any bytes, must not panic, and checks what it can.
+//! Fuzz entry points, one for each parser of this crate. Each accepts any bytes, must not panic, and checks the result where
+//! it can.
 
 use std::path::Path;
 
@@ -29,33 +30,33 @@ macro_rules! entries {
 }
 
 entries! {
-    /// `VM.flags`.
+    /// Fuzzes the parser of `jcmd VM.flags` output.
     fuzz_vm_flags: VmFlagsParser;
-    /// `VM.command_line`.
+    /// Fuzzes the parser of the output of `jcmd VM.command_line`.
     fuzz_vm_command_line: VmCommandLineParser;
-    /// `VM.version`.
+    /// Fuzzes the parser of the output of `jcmd VM.version`.
     fuzz_vm_version: VmVersionParser;
-    /// `VM.system_properties`.
+    /// Fuzzes the parser of `jcmd VM.system_properties` output.
     fuzz_system_properties: SystemPropertiesParser;
-    /// `VM.native_memory`.
+    /// Fuzzes the parser of `jcmd VM.native_memory` output.
     fuzz_native_memory: NativeMemoryParser;
-    /// `GC.class_histogram`.
+    /// Fuzzes the parser of `GC.class_histogram` output.
     fuzz_class_histogram: ClassHistogramParser;
-    /// `GC.heap_info`.
+    /// Fuzzes the parser of `jcmd GC.heap_info` output.
     fuzz_heap_info: HeapInfoParser;
-    /// `Thread.print`.
+    /// Fuzzes the parser of the output of `jcmd Thread.print`.
     fuzz_thread_print: ThreadPrintParser;
-    /// Files of `/proc` and of control groups.
+    /// Fuzzes the parser of files from `/proc` and from control groups.
     fuzz_kernel: KernelParser;
-    /// Prometheus text.
+    /// Fuzzes the parser of Prometheus metrics text.
     fuzz_prometheus: PrometheusParser;
-    /// JMX text.
+    /// Fuzzes the parser of JMX metrics text.
     fuzz_jmx: JmxParser;
-    /// `server.properties`.
+    /// Fuzzes the parser of `server.properties`.
     fuzz_server_properties: ServerPropertiesParser;
-    /// Logs of a broker.
+    /// Fuzzes the parser of a broker's log output.
     fuzz_broker_log: BrokerLogParser;
-    /// GC logs.
+    /// Fuzzes the parser of GC logs.
     fuzz_gc_log: GcLogParser;
 }
 
@@ -93,7 +94,7 @@ pub fn fuzz_evidence(data: &[u8]) {
     }
 }
 
-/// Any input, archives and mixed reports included: read, diagnosed and rendered.
+/// Fuzzes the whole doctor: reads any input, including archives and mixed reports, diagnoses it and renders the report.
 pub fn fuzz_bundle(data: &[u8]) {
     let bundle = evidence::Bundle::of_reader(Path::new("fuzz"), data);
     bundle.evidence().files.iter().for_each(|file| check(&file.problems));

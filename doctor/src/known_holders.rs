@@ -11,7 +11,7 @@ const MANY_ORPHANS: u64 = 10;
 /// A number of Kafka clients that is higher than a healthy process has.
 const MANY_CLIENTS: u64 = 200;
 
-/// What kind of process a dump is of. The network classes mean something different in each.
+/// The kind of process that a heap dump was taken from. Kafka's network classes have a different meaning in each kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Process {
     Broker,
@@ -78,7 +78,7 @@ impl KnownHolder {
                 || above.any(|class| self.under.iter().any(|part| class.contains(part))))
     }
 
-    /// The row that lists a method, given as `Class.method`, because it allocates the holder's memory.
+    /// Finds the known holder whose memory is allocated in `method`, which is given as `Class.method`.
     pub(crate) fn allocated_in(method: &str) -> Option<&'static Self> {
         KNOWN_HOLDERS.iter().find(|row| row.fields.contains(&method))
     }

@@ -9,7 +9,7 @@ use regex::Regex;
 
 use crate::evidence::Gauge;
 
-/// The memory that an owner can exhaust.
+/// An area of JVM memory that a known owner, such as a library, can exhaust.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Area {
     Heap,
@@ -34,10 +34,10 @@ pub(crate) struct Buffer {
     pub(crate) count_setting: Option<&'static str>,
 }
 
-/// Objects that are a problem only in large numbers.
+/// A kind of object or thread that indicates a memory problem only if there are many of them.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Population {
-    /// Class names without their package, or the beginnings of thread names.
+    /// The names that identify these objects: class names without their package, or prefixes of thread names.
     pub(crate) names: &'static [&'static str],
     pub(crate) gauge: Option<Gauge>,
     /// An object count that is higher than a healthy process has.
@@ -58,7 +58,7 @@ pub(crate) struct KnownOwner {
     pub(crate) is_client: bool,
     /// A regular expression for the stack frames and thread names of a failure.
     pub(crate) frames: &'static str,
-    /// Words anywhere in the evidence that show the owner's presence.
+    /// Words that, anywhere in the evidence, show that this owner of memory is present in the process.
     pub(crate) traces: &'static [&'static str],
     pub(crate) population: Option<Population>,
     pub(crate) buffer: Option<Buffer>,
@@ -572,7 +572,7 @@ pub(crate) fn traces() -> &'static Regex {
     &TRACES
 }
 
-/// Whether the instances of a class are counted for an owner.
+/// Whether the number of instances of `class` is used as evidence for one of the known owners of memory.
 pub(crate) fn is_counted(class: &str) -> bool {
     let name = class.rsplit('.').next().unwrap_or(class);
     KNOWN_OWNERS.iter().filter_map(|owner| owner.population).any(|many| many.names.contains(&name))

@@ -22,7 +22,7 @@ impl Language {
         }
     }
 
-    /// The language of a code.
+    /// Returns the language that has this code, such as `en`.
     pub fn of_code(code: &str) -> Option<Self> {
         [Self::English, Self::Chinese].into_iter().find(|language| language.code() == code)
     }
@@ -38,13 +38,13 @@ pub struct Text {
 }
 
 impl Text {
-    /// What is the same in every language: a name, a number, a quotation.
+    /// Creates a text that is the same in every language, such as a name, a number or a quotation.
     pub fn verbatim(text: impl Into<String>) -> Self {
         let en = text.into();
         Self { zh: en.clone(), en }
     }
 
-    /// The text in a language.
+    /// Returns this text's version in `language`.
     pub fn get(&self, language: Language) -> &str {
         match language {
             Language::English => &self.en,

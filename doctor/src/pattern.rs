@@ -8,7 +8,7 @@ pub(crate) fn compile(source: &str) -> Regex {
     Regex::new(&source).expect("patterns are literals of this crate")
 }
 
-/// The `&'static Regex` of the concatenated literals.
+/// Concatenates string literals into a regular expression that is compiled once, and yields it as a `&'static Regex`.
 macro_rules! pattern {
     ($($part:literal),+ $(,)?) => {{
         static PATTERN: std::sync::LazyLock<regex::Regex> =

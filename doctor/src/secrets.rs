@@ -8,7 +8,7 @@ use weir_metadata::properties::{PropertyType, Scope, lookup};
 
 use crate::pattern::pattern;
 
-/// Replaces a value that may be a secret.
+/// The placeholder that replaces a value that may be a secret.
 pub const REDACTED: &str = "<left out>";
 
 /// Whether the name of a setting, option or variable suggests a secret.

@@ -98,7 +98,7 @@ fn a_hostile_dump_costs_a_fixed_sum(options: &Options) {
     println!("{peak} bytes at most for a hostile dump");
 }
 
-/// What the doctor says about the heap of a dump, and the most memory that it needed.
+/// Analyzes a heap dump. Returns the doctor's JSON report on what holds the heap, and the peak memory of the analysis.
 fn holders(path: &Path) -> (serde_json::Value, u64) {
     let at_start = allocated_bytes();
     reset_peaks();

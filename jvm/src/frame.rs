@@ -19,11 +19,11 @@ pub(crate) const METRICS_ID: u64 = u64::MAX - 1;
 /// The id of the frame that reports an operation that the controller's authorizer has denied ([`crate::Denial`]).
 pub(crate) const DENIAL_ID: u64 = u64::MAX - 2;
 
-/// How a call ended. The payload of a failure is its message.
+/// The outcome of a call to the child JVM. If the call failed, the response's payload is the error message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Status {
-    /// The call succeeded.
+    /// The call to the child JVM succeeded.
     Done,
     /// The call threw an exception.
     Failed,
@@ -39,7 +39,7 @@ pub enum Status {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Response {
-    /// How the call ended.
+    /// The status with which the call to the child JVM ended.
     pub status: Status,
     /// The call's result, or its error message.
     pub payload: Vec<u8>,

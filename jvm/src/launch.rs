@@ -1,4 +1,4 @@
-//! What a child runs, and the command that starts it.
+//! Describes the program that a child JVM runs, and builds the command that starts it.
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
@@ -95,11 +95,11 @@ fn variable(name: &str) -> Option<OsString> {
     env::var_os(name).filter(|value| !value.is_empty())
 }
 
-/// What a child does.
+/// The program that a child JVM runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Program {
-    /// Runs Kafka's controller.
+    /// The child JVM runs Kafka's controller.
     Controller,
     /// Formats log directories with Kafka's storage tool. The child JVM does all of this work during its startup.
     StorageTool,
@@ -128,7 +128,7 @@ impl fmt::Display for Program {
     }
 }
 
-/// All that is needed to start a child.
+/// Everything that is needed to start a child JVM.
 #[derive(Clone)]
 #[non_exhaustive]
 pub struct Launch {
@@ -156,7 +156,7 @@ pub struct Launch {
 }
 
 impl Launch {
-    /// A child without arguments and properties.
+    /// Describes the launch of a child JVM that has no arguments or properties yet.
     pub fn new(installation: Installation, program: Program, heap: (u64, &'static str)) -> Self {
         Self {
             program,

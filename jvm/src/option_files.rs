@@ -81,7 +81,7 @@ fn parse_arguments(text: &str) -> Vec<String> {
     arguments
 }
 
-/// The text of an argument file with these options.
+/// Formats `options` as the text of a JVM argument file, one quoted option per line.
 pub(crate) fn format_arguments(options: &[String]) -> String {
     let escape =
         |it: &String| it.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n").replace('\r', "\\r");

@@ -44,7 +44,7 @@ fn is_echo_of_options(line: &[u8]) -> bool {
     echoed.is_some_and(|it| JVM_VARIABLES.iter().any(|name| it.starts_with(name.as_bytes())))
 }
 
-/// The rest of a long line is dropped.
+/// Reads the next line of the child's output. A line longer than `MAX_LINE_BYTES` is truncated.
 fn next_line(output: &mut impl BufRead) -> Option<Vec<u8>> {
     let mut line = Vec::new();
     output.take(MAX_LINE_BYTES).read_until(b'\n', &mut line).ok()?;

@@ -1,4 +1,4 @@
-//! Calls to one child process.
+//! Sends requests to one child JVM over a Unix socket, and receives its responses.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 
 use crate::frame::{self, Response};
 
-/// The connection to one process. A restarted child has a new one.
+/// The connection to one child JVM process. A restarted child gets a new connection.
 #[derive(Debug)]
 pub struct Session {
     pub(crate) socket: UnixStream,
@@ -26,7 +26,7 @@ struct Calls {
     last_id: u64,
     /// The calls that await a response, by id. The callers limit their number.
     pending: BTreeMap<u64, oneshot::Sender<Response>>,
-    /// Why the process is gone.
+    /// The reason why the child JVM has ended, once it has.
     ended: Option<String>,
 }
 

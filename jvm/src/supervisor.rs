@@ -208,7 +208,8 @@ impl Shared {
         self.state.send_modify(|state| state.memory_failures += 1);
     }
 
-    /// Delivers responses until the socket ends. An error is a reason to kill the child.
+    /// Passes the child's responses to the waiting callers until its socket closes. If this returns an error, the child must
+    /// be killed.
     fn serve(&self, session: &Session, child: &Child, jar_dir: TempDir) -> Result<(), String> {
         let (began, timeout, mut starting) = (Instant::now(), self.launch.timeout, Some(jar_dir));
         // Do not time out a controller's startup: it first loads its metadata, for which Kafka has no time limit.

@@ -3,7 +3,7 @@
 use thiserror::Error;
 use weir_protocol::wire::{DecodeError, EncodeError};
 
-/// What can be wrong with a property, a metadata record or a replay.
+/// An error in a property, in a metadata record or in replaying the metadata log.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum MetadataError {
     /// An invalid value of a property. `reason` names the limit.
@@ -89,7 +89,7 @@ pub enum MetadataError {
         record: &'static str,
         /// The record's offset in the metadata log.
         offset: i64,
-        /// The inconsistency, such as a missing or duplicate entry.
+        /// Why the record contradicts the earlier metadata, such as a missing or duplicate entry.
         reason: String,
     },
 }
@@ -99,7 +99,7 @@ fn shown(value: &str) -> String {
 }
 
 impl MetadataError {
-    /// Whether the same call can succeed later without a change by the caller. None of these can.
+    /// Whether the failed call can succeed later without a change by the caller. It is false for every metadata error.
     pub fn is_retriable(&self) -> bool {
         false
     }

@@ -22,7 +22,7 @@ const NAMES: [&str; 28] = [
     "4.5-IV0",
 ];
 
-/// Levels that change what the log holds, so that going below them could lose metadata.
+/// The `metadata.version` levels that change what the metadata log holds. A downgrade below one of them could lose metadata.
 const CHANGING: [i16; 9] = [8, 11, 14, 15, 17, 23, 30, 32, 33];
 
 /// Kafka's name of a level, such as `3.9-IV0`.

@@ -23,8 +23,8 @@ const MAX_BYTES: u32 = 8 * KIB * KIB;
 const SEGMENT_BYTES: u32 = 64 * KIB;
 /// A read or a send of at least this many bytes makes the socket's kernel buffer grow.
 pub(crate) const BULK_BYTES: usize = 4096;
-/// Socket buffers divide their memory limit into equal shares. This many shares stay free for buffers that become busy
-/// before the sizes are next adjusted.
+/// The memory limit for socket buffers is divided into equal shares. This many shares stay free for buffers that become busy
+/// before the buffer sizes are next adjusted.
 const SPARE_SHARES: u64 = 4;
 /// A socket buffer may lose its share of the memory limit after this many periodic size adjustments without a large
 /// transfer.

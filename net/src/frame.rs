@@ -20,7 +20,7 @@ pub enum FrameError {
     Malformed {
         /// The name of the malformed field.
         what: &'static str,
-        /// The value found.
+        /// The value that was read from the malformed field.
         value: i64,
         /// The number of bytes left in the frame after the malformed field.
         remaining: usize,
@@ -207,7 +207,7 @@ impl<'a> Frame<'a> {
         Ok(&self.receiver.available()[..count])
     }
 
-    /// The next `count` bytes if they have all arrived already.
+    /// Returns the frame's next `count` bytes without consuming them, or `None` if they have not all arrived.
     pub fn arrived(&self, count: usize) -> Option<&[u8]> {
         self.receiver.available().get(..count).filter(|_| count <= self.remaining)
     }

@@ -67,7 +67,7 @@ impl Principal {
         self.0.as_ref().map_or(ANONYMOUS, |named| &named.text)
     }
 
-    /// Whether it is `User:ANONYMOUS`.
+    /// Whether this principal is `User:ANONYMOUS`.
     pub fn is_anonymous(&self) -> bool {
         self.0.is_none()
     }

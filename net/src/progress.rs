@@ -44,7 +44,7 @@ pub struct ConnectionState {
 }
 
 impl ConnectionState {
-    /// The state of a connection that opens now.
+    /// Creates the state of a newly opened connection.
     pub fn new(id: u64, peer: SocketAddr, listener: usize) -> Self {
         ConnectionState {
             id,
@@ -109,7 +109,7 @@ impl ConnectionState {
         self.holding.load(Ordering::Relaxed)
     }
 
-    /// Time since the last request or progress.
+    /// The time since the connection last had a request or made progress.
     pub fn idle(&self) -> Duration {
         Duration::from_millis(self.now_ms().saturating_sub(self.last_active_ms.load(Ordering::Relaxed)))
     }
@@ -126,7 +126,7 @@ impl ConnectionState {
         MemoryWait { state: held.then(|| Arc::clone(self)) }
     }
 
-    /// Sets the connection's socket.
+    /// Records the socket that the connection reads from, as a weak reference.
     pub(crate) fn reads_from(&self, socket: &Arc<Transport>) {
         self.socket.get_or_init(|| Arc::downgrade(socket));
     }
@@ -193,7 +193,8 @@ impl ConnectionState {
         self.last_active_ms.store(now, Ordering::Relaxed);
     }
 
-    /// Like [`ConnectionState::progressed`] if resources are held; otherwise only resets the idle time.
+    /// Records progress like [`ConnectionState::progressed`] if the connection holds resources. Otherwise it only resets the
+    /// connection's idle time.
     pub fn progressed_if_holding(&self) {
         if self.holding_since_ms.load(Ordering::Relaxed) > 0 {
             self.progressed();

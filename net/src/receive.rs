@@ -435,13 +435,13 @@ pub(super) mod tests {
         assert!(is_pending(reading).await);
     }
 
-    /// A time on the connection's clock that is later than every earlier event.
+    /// Sleeps briefly and returns the time on the connection's clock, so that the result is later than all events so far.
     fn moment(state: &ConnectionState) -> u64 {
         std::thread::sleep(Duration::from_millis(3));
         state.now_ms()
     }
 
-    /// A connection that holds the memory of a batch of `body` bytes.
+    /// A test connection that is receiving a batch of `body` bytes, and holds the memory for it.
     struct Receiving {
         peer: std::net::TcpStream,
         receiver: Receiver,

@@ -164,7 +164,7 @@ impl Transport {
         if !matches!(self.stream.peek(&mut [0]).await, Ok(1..)) {
             return;
         }
-        // Unread bytes keep the socket readable, so the end has to be polled for.
+        // Unread bytes keep the socket readable, so check periodically whether the peer has closed it.
         while self.stream.ready(Interest::READABLE).await.is_ok_and(|ready| !ready.is_read_closed()) {
             tokio::time::sleep(LOOK_EVERY).await;
         }
@@ -296,8 +296,8 @@ impl Transport {
         Ok(())
     }
 
-    /// One step of [`Transport::send_file`], which waits for the file but not for the socket. Returns the bytes sent, or
-    /// `WouldBlock`. The next send must begin with the rest.
+    /// Performs one step of [`Transport::send_file`]: it may block on reading the file, but never waits for the socket.
+    /// Returns the bytes sent, or `WouldBlock`. The next send must begin with the unsent bytes.
     pub fn try_send_file(&self, file: BorrowedFd<'_>, mut position: u64, length: u64) -> io::Result<u64> {
         let window = length.min(SEND_WINDOW_BYTES as u64) as usize;
         self.transfer(Direction::Send, window);

@@ -92,7 +92,7 @@ impl Server {
         ClientConnection::new(Arc::new(config.unwrap()), "localhost".try_into().unwrap()).unwrap()
     }
 
-    /// A connection that has sent `bytes`, and its handshake.
+    /// Opens a connection and sends `bytes` on it. Returns the client's socket and the server's TLS handshake.
     async fn begin(self: &Arc<Self>, bytes: &[u8]) -> (TcpStream, Handshake) {
         let mut socket = TcpStream::connect(self.listener.local_addr().unwrap()).unwrap();
         socket.set_nodelay(true).unwrap();

@@ -12,7 +12,7 @@ mod simulation;
 /// Where a leader epoch ends in a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EpochEnd {
-    /// The largest epoch of the log that is not above the requested one; -1 if unknown.
+    /// The log's largest leader epoch that is not above the requested epoch, or -1 if unknown.
     pub epoch: i32,
     /// The start offset of the next epoch, or the log end offset; -1 if unknown.
     pub end_offset: i64,

@@ -7,7 +7,7 @@ use weir_protocol::wire::{DecodeError, EncodeError, Reader, Sink};
 
 const NO_VERSIONS: RangeInclusive<i16> = RangeInclusive::new(0, -1);
 
-/// A request and its response.
+/// A Kafka request type, with its API key, its versions and the type of its response.
 pub trait Request: Sync {
     /// The decoded response.
     type Response: Send;
@@ -74,7 +74,7 @@ macro_rules! apis {
 }
 
 apis! {
-    // Cluster APIs.
+    // APIs for connecting and for looking up metadata, coordinators and offsets.
     ApiVersionsRequest ApiVersionsResponse client(0..=3) broker(3..=4);
     SaslHandshakeRequest SaslHandshakeResponse client(1..=1);
     SaslAuthenticateRequest SaslAuthenticateResponse client(0..=2);
@@ -95,7 +95,8 @@ apis! {
     LeaveGroupRequest LeaveGroupResponse client(1..=5);
     ConsumerGroupHeartbeatRequest ConsumerGroupHeartbeatResponse client(0..=1);
 
-    // Producer. Produce v12 and EndTxn v5 would select the implicit transaction flow of KIP-890.
+    // The producer's APIs. They stay below Produce v12 and EndTxn v5, which would select the implicit transaction flow of
+    // KIP-890.
     ProduceRequest ProduceResponse client(3..=9) broker(3..=9);
     InitProducerIdRequest InitProducerIdResponse client(0..=4);
     AddPartitionsToTxnRequest AddPartitionsToTxnResponse client(0..=3) broker(4..=5);

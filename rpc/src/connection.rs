@@ -25,9 +25,9 @@ const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Connection {
-    /// The sending half.
+    /// The half of the connection that sends requests.
     pub writer: RequestWriter,
-    /// The receiving half.
+    /// The half of the connection that reads responses.
     pub reader: ResponseReader,
 }
 
@@ -105,8 +105,8 @@ impl Connection {
         let version = self.writer.version::<R>()?;
         let sent = self.writer.send(&build(version), version).await?;
         self.reader.receive::<R>(sent).await.map_err(|error| match error {
-            // This was the first request after ApiVersions, which is where a SASL listener disconnects an
-            // unauthenticated client.
+            // If the broker hangs up on the first request after ApiVersions, suggest SASL: that is when a SASL listener
+            // disconnects an unauthenticated client.
             Error::Connection { address, cause }
                 if sent.correlation_id == 2 && is_hangup(&cause) && R::KEY == ApiKey::Metadata =>
             {

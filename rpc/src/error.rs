@@ -1,4 +1,4 @@
-//! Why a request has no response.
+//! The errors that leave a request to a peer without a response.
 
 use std::io;
 

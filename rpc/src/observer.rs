@@ -25,7 +25,7 @@ pub trait Observer: Debug + Send + Sync + RefUnwindSafe {
     fn received(&self, address: &Address, key: ApiKey, size_bytes: usize, latency: Duration);
 }
 
-/// Reports the end of a connection when it is dropped.
+/// A guard that tells the observer that the connection has closed when the guard is dropped.
 #[derive(Debug)]
 pub(crate) struct Observed(pub(crate) Arc<dyn Observer>);
 

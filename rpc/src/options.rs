@@ -1,4 +1,4 @@
-//! The settings and the memory of connections.
+//! The options with which connections are opened, including the memory that they use.
 
 use std::sync::Arc;
 

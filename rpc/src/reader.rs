@@ -13,7 +13,7 @@ use crate::{Address, Error, Request, Result, Sent};
 /// A decoded response takes at most about this many times its size on the wire.
 const DECODED_BYTES_PER_BYTE: usize = 64;
 
-/// Receives responses.
+/// The half of a connection that receives responses.
 #[derive(Debug)]
 pub struct ResponseReader {
     pub(crate) address: Address,

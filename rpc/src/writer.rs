@@ -21,7 +21,7 @@ pub struct Sent {
     pub(crate) at: Instant,
 }
 
-/// Sends requests.
+/// The half of a connection that sends requests.
 #[derive(Debug)]
 pub struct RequestWriter {
     pub(crate) address: Address,

@@ -1,4 +1,4 @@
-//! The fuzz entry on its corpus, on every truncation of it, and with each byte changed.
+//! Runs the fuzz target of the streaming Fetch decoder on its corpus, on every truncation of it, and with each byte changed.
 
 use weir_rpc::fuzz::fuzz_fetch_stream;
 

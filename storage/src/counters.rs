@@ -34,7 +34,7 @@ pub struct StorageCounters {
     pub flushes: AtomicU64,
     /// Flushes that shared another flush's sync (group commit).
     pub flushes_joined: AtomicU64,
-    /// How long syncs took.
+    /// A histogram of the durations of disk syncs.
     pub flush_times: FlushTimes,
 }
 

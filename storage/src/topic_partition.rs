@@ -26,7 +26,7 @@ impl TopicPartition {
         &self.topic
     }
 
-    /// The topic's name, shared.
+    /// The topic's name as a reference-counted string.
     pub fn topic_shared(&self) -> &Arc<str> {
         &self.topic
     }
@@ -57,7 +57,7 @@ impl TopicPartition {
         Some(self.suffixed(unique, FUTURE_SUFFIX)).filter(|name| Self::of_future(name).as_ref() == Some(self))
     }
 
-    /// The partition of a [`DirName::Future`].
+    /// Parses the topic and partition from the name of a future replica's directory ([`DirName::Future`]).
     pub(crate) fn of_future(dir_name: &str) -> Option<Self> {
         parse_plain(dir_name.strip_suffix(FUTURE_SUFFIX)?.rsplit_once('.')?.0)
     }
@@ -95,9 +95,9 @@ pub(crate) const FUTURE_SUFFIX: &str = "-future";
 pub enum DirName {
     /// A partition that is in use.
     Partition(TopicPartition),
-    /// A partition whose files wait for their removal.
+    /// The directory belongs to a deleted partition whose files have not been removed yet.
     Delete,
-    /// A partition that no topic claimed.
+    /// The directory of a stray partition, which belongs to no known topic.
     Stray,
     /// A future replica: one that was being moved to this log directory.
     Future,

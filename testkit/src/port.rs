@@ -11,7 +11,7 @@ const PORTS: Range<u16> = 10_000..12_500;
 pub fn free_port() -> u16 {
     for port in PORTS.cycle().skip(fastrand::usize(..PORTS.len())).take(PORTS.len()) {
         let address = (Ipv4Addr::LOCALHOST, port);
-        // The UDP port of the same number is the lock between test processes.
+        // Binding the UDP port of the same number locks this TCP port against other test processes.
         if let Ok(lock) = UdpSocket::bind(address)
             && TcpListener::bind(address).is_ok()
         {

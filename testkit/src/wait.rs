@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 const TIMEOUT: Duration = Duration::from_secs(300);
 const INTERVAL: Duration = Duration::from_millis(5);
 
-/// Blocks until `condition` holds; `what` describes it.
+/// Blocks until `condition` holds. `what` describes the condition in the message of a timeout.
 #[track_caller]
 pub fn wait_until(what: &str, condition: impl FnMut() -> bool) {
     wait_until_or(condition, || what.to_owned());

@@ -18,7 +18,7 @@ pub enum Part {
     OffsetIndex,
     /// The index from timestamps to offsets.
     TimeIndex,
-    /// Aborted transactions; absent if there are none.
+    /// The index of aborted transactions. A segment without any has no such object.
     TransactionIndex,
     /// The producer snapshot at the end of the segment.
     ProducerSnapshot,
@@ -64,11 +64,11 @@ pub fn key(partition: &PartitionId, segment: &RemoteSegment, part: Part) -> Stri
     segment_prefix(partition, segment) + part.suffix()
 }
 
-/// What a key says about its object.
+/// The parts of a remote object's key: the partition, the segment, and which of the segment's objects it names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Named {
-    /// Topic id and partition index.
+    /// The topic id and index of the partition that the segment belongs to.
     pub partition: (Uuid, i32),
     /// The segment's base offset.
     pub start_offset: i64,
@@ -78,7 +78,7 @@ pub struct Named {
     pub part: Part,
 }
 
-/// The inverse of [`key`].
+/// Parses a remote object's key, as built by [`key`], back into its partition, segment and kind of object.
 pub(crate) fn named_by(key: &str) -> Option<Named> {
     let (dir, file) = key.rsplit_once('/')?;
     let (name, topic_id) = dir.split_at_checked(dir.len().checked_sub(ID_LENGTH)?)?;
@@ -92,7 +92,8 @@ pub(crate) fn named_by(key: &str) -> Option<Named> {
     })
 }
 
-/// How a message names the object `key`. A plug-in knows its segments by partition, offset and id.
+/// Describes the remote object `key` for a message. A plug-in's segment is described by partition, offset and id, because
+/// the plug-in knows it by those.
 pub(crate) fn subject(key: &str, is_of_plugin: bool) -> String {
     let dir = key.split('/').nth(1).filter(|_| is_of_plugin);
     let partition = dir.and_then(|dir| dir.get(..dir.len().checked_sub(ID_LENGTH + 1)?));

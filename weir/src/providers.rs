@@ -12,10 +12,11 @@ use crate::commands::connection::read_text;
 
 const PACKAGE: &str = "org.apache.kafka.common.config.provider.";
 const MAX_FILE_BYTES: u64 = 1 << 20;
-/// Kafka's system property with the classes that dynamic configs may declare or configure. Unset, all are allowed.
+/// The name of Kafka's system property that lists the config provider classes that dynamic configs may declare or configure.
+/// If it is not set, all classes are allowed.
 const ALLOWLIST: &str = "org.apache.kafka.automatic.config.providers";
 
-/// The providers that need no JVM.
+/// Kafka's config providers that weir implements itself, without a JVM.
 pub(crate) struct BuiltIn;
 
 enum Provider {

@@ -19,7 +19,7 @@ const fn is<T>(value: T) {
     std::mem::forget(value);
 }
 
-/// Gives items a scope of their own.
+/// Declares items in an anonymous scope, so that their names do not collide.
 macro_rules! pin {
     ($($item:item)*) => {
         const _: () = {
@@ -28,7 +28,8 @@ macro_rules! pin {
     };
 }
 
-/// Matches on every variant and field. `[..]` and `; _` mark those that were released as non-exhaustive.
+/// Compiles only if a type still has all the listed variants and fields. `[..]` marks a list of fields, and `; _` a list of
+/// variants, that was released as non-exhaustive.
 macro_rules! shape {
     ($value:ident: $($($name:ident)::+ {$($field:tt: $field_type:ty),*} $([$more:tt])?),* $(; $other:tt)?) => {
         match $value {

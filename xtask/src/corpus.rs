@@ -10,7 +10,7 @@ use crate::generate;
 use crate::random::message;
 use crate::schema::{Error, Kind, Message};
 
-/// Writes the seeds.
+/// Writes the seed files for fuzzing the protocol crate.
 pub fn write() -> Result<(), Error> {
     let dir = generate::root().join("protocol/tests/corpus");
     let (messages, frames) = (dir.join("fuzz_message"), dir.join("fuzz_record_frame"));

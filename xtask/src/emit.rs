@@ -644,7 +644,7 @@ fn ident(name: &str) -> String {
     }
 }
 
-/// The enum over a log's record types, with the frame of Kafka's record serialisation.
+/// Generates the enum of a log's record types, with the code for the frame that Kafka puts around each record.
 fn record_enum(file: &SchemaFile, name: &str, out: &mut String) {
     let records: Vec<(&Message, String)> = file
         .messages
@@ -684,12 +684,12 @@ pub const FRAME_VERSION: u32 = 1;
 /// The last version of its type.
 #[must_use] pub fn max_version(&self) -> i16 {{ match self {{ {maxima} }} }}
 
-/// Reads the record of type `key` without its frame. Input is untrusted.
+/// Decodes a record of type `key` from bytes that do not include the record's frame header. Input is untrusted.
 pub fn decode(r: &mut Reader<'_>, key: i16, version: i16) -> Result<Self, DecodeError> {{
     Ok(match key {{ {decodes} _ => return Err(DecodeError::UnknownType {{ what: \"record type\", value: i64::from(key) }}) }})
 }}
 
-/// Writes the record without its frame.
+/// Encodes the record without its leading frame version, type and version.
 pub fn encode(&self, w: &mut dyn Sink, version: i16) -> Result<(), EncodeError> {{ match self {{ {encodes} }} }}
 
 /// Reads a record's whole value: frame version, type, version, record, and nothing after it. Input is untrusted.

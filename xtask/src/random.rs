@@ -61,7 +61,7 @@ impl Filler<'_> {
         }
     }
 
-    /// Writes a value that differs from the default; false if none was found.
+    /// Writes a value for a tagged field that differs from the field's default. Returns false if no such value was found.
     fn tagged(&mut self, field: &Field, depth: usize, out: &mut Vec<u8>) -> bool {
         match field.default.as_deref() {
             Some(default) if default != "null" => {

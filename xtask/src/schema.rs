@@ -12,9 +12,9 @@ pub struct Versions {
 }
 
 impl Versions {
-    /// Every version.
+    /// The range that contains every version of a message.
     pub const ALL: Self = Self { lo: 0, hi: i16::MAX };
-    /// No version.
+    /// The empty range of versions.
     pub const NONE: Self = Self { lo: 1, hi: 0 };
 
     fn parse(text: &str) -> Option<Self> {
@@ -79,13 +79,13 @@ pub struct Field {
     pub base: Base,
     /// Whether the field is a list.
     pub is_list: bool,
-    /// The versions that have the field.
+    /// The message versions that include this field.
     pub versions: Versions,
     /// The versions in which the field may be null.
     pub nullable: Versions,
     /// The field's explicit default value, as written in the schema.
     pub default: Option<String>,
-    /// Whether versions that lack the field drop its value silently.
+    /// Whether the field's value is silently dropped when the message is encoded in a version that lacks the field.
     pub ignorable: bool,
     /// The tag number of a tagged field.
     pub tag: Option<u32>,
@@ -100,7 +100,7 @@ impl Field {
     }
 }
 
-/// One struct of a message.
+/// A struct that a Kafka message schema defines.
 #[derive(Debug, Clone)]
 pub struct Struct {
     /// The struct's name, which is unique across all files.
@@ -132,7 +132,7 @@ pub struct Message {
     pub valid: Versions,
     /// The versions in which the message uses the flexible encoding (KIP-482).
     pub flexible: Versions,
-    /// The message itself first, then its nested structs.
+    /// The message's structs: first the message itself, then those nested in it.
     pub structs: Vec<Struct>,
 }
 
@@ -146,11 +146,11 @@ impl Message {
 /// The messages that go into one generated file.
 #[derive(Debug, Clone)]
 pub struct SchemaFile {
-    /// The module's name.
+    /// The name of the Rust module that is generated from this schema file.
     pub module: String,
     /// The first line of the module's documentation.
     pub doc: String,
-    /// The name of the enum over the module's records, if it has one.
+    /// The name of the generated enum that has a variant for each of the module's records, if the module has such an enum.
     pub record_enum: Option<String>,
     /// The module's messages, in schema order.
     pub messages: Vec<Message>,
@@ -227,7 +227,7 @@ pub fn parse(file: &str, text: &str) -> Result<Vec<SchemaFile>, Error> {
     Ok(schemas)
 }
 
-/// Refuses names that occur twice.
+/// Fails if two structs in the message schemas have the same name.
 pub fn check_names(schemas: &[SchemaFile]) -> Result<(), Error> {
     let mut seen: HashMap<&str, &str> = HashMap::new();
     for file in schemas {

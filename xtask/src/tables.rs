@@ -1,4 +1,5 @@
-//! The two tables and the list of all messages: `api_key.rs`, `error_code.rs` and `mod.rs`.
+//! Generates the table of API keys (`api_key.rs`), the table of error codes (`error_code.rs`) and the list of all messages
+//! (`mod.rs`).
 
 use std::fmt::Write as _;
 
@@ -48,7 +49,7 @@ use std::fmt;
 /// An inclusive range of versions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct VersionRange {{
-    /// First version.
+    /// The first version in the range.
     pub min: i16,
     /// Last version.
     pub max: i16,
@@ -74,11 +75,11 @@ struct Facts {{
     on_controller: bool,
 }}
 
-/// In the order of the keys, without gaps.
+/// The facts about each API, in the order of the API keys and without gaps, so that a key is an index.
 static FACTS: &[Facts] = &[ {facts} ];
 
 impl ApiKey {{
-    /// The key with this number, if Kafka has one.
+    /// The API key with this number, if Kafka has one.
     #[must_use] pub fn from_code(code: i16) -> Option<Self> {{
         FACTS.get(usize::try_from(code).ok()?).map(|f| f.key)
     }}
@@ -94,19 +95,19 @@ impl ApiKey {{
     /// Its number on the wire.
     #[must_use] pub const fn code(self) -> i16 {{ self as i16 }}
 
-    /// Kafka's name.
+    /// Kafka's name for this API.
     #[must_use] pub const fn name(self) -> &'static str {{ self.facts().name }}
 
-    /// Versions that a broker or controller of Kafka 4.4 has for it (stable ones); `None` if it is retired.
+    /// The stable versions of this API that a broker or controller of Kafka 4.4 supports; `None` if the API was removed.
     #[must_use] pub const fn kafka_4_4(self) -> Option<VersionRange> {{ self.facts().kafka_4_4 }}
 
-    /// Versions that Kafka 3.9 has for it; `None` if it came later.
+    /// The versions of this API in Kafka 3.9, or `None` if the API was added later.
     #[must_use] pub const fn kafka_3_9(self) -> Option<VersionRange> {{ self.facts().kafka_3_9 }}
 
-    /// Whether Kafka 4.4 serves it on the listeners of brokers.
+    /// Whether Kafka 4.4 serves this API on the listeners of brokers.
     #[must_use] pub const fn is_on_broker(self) -> bool {{ self.facts().on_broker }}
 
-    /// Whether Kafka 4.4 serves it on the listeners of controllers.
+    /// Whether Kafka 4.4 serves this API on controller listeners.
     #[must_use] pub const fn is_on_controller(self) -> bool {{ self.facts().on_controller }}
 
     /// Whether requests and responses of this version have compact lengths and tagged fields (KIP-482).
@@ -176,7 +177,7 @@ impl ErrorCode {{
     /// Whether Kafka's clients send the request again.
     #[must_use] pub const fn is_retriable(self) -> bool {{ matches!(self, {}) }}
 
-    /// Whether Kafka's clients refresh their metadata before.
+    /// Whether Kafka's clients refresh their metadata before they retry after this error.
     #[must_use] pub const fn is_invalid_metadata(self) -> bool {{ matches!(self, {}) }}
 }}
 
@@ -219,7 +220,7 @@ pub fn index(schemas: &[SchemaFile]) -> String {
     out.push_str(
         "\nuse crate::wire::{DecodeError, EncodeError, Reader, Sink};
 
-/// What a message is.
+/// The kind of a protocol message, such as request or response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Kind {
     /// A request of an api.
@@ -228,7 +229,7 @@ pub enum Kind {
     Response,
     /// A value without a type number.
     Data,
-    /// A record of a log of framed records.
+    /// The message is a record that is stored with a frame, as in the metadata log.
     Record,
     /// The key of a coordinator's record.
     Key,
@@ -236,24 +237,24 @@ pub enum Kind {
     Value,
 }
 
-/// Reads a message at the first version and writes it at the second.
+/// A function that decodes a message in one version and encodes it in another.
 type Recode = fn(&mut Reader<'_>, i16, &mut dyn Sink, i16) -> Result<Result<(), EncodeError>, DecodeError>;
 
 /// One row of [`MESSAGES`].
 pub struct MessageInfo {
-    /// Kafka's name.
+    /// The message's name in Kafka's schema.
     pub name: &'static str,
-    /// The module it is in.
+    /// The name of the Rust module that defines the message.
     pub module: &'static str,
     /// What it is.
     pub kind: Kind,
-    /// Its api key or record type.
+    /// The message's API key or record type, if it has one.
     pub key: Option<i16>,
     /// First version.
     pub min_version: i16,
     /// Last version.
     pub max_version: i16,
-    /// Reads a message at the first version and writes it at the second: for tools, tests and fuzzing.
+    /// Decodes the message at one version and encodes it at another, for tools, tests and fuzzing.
     pub recode: Recode,
 }
 

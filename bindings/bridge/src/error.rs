@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use crate::{ErrorCode, TopicPartition};
 
-/// The result of a call.
+/// The result of a call into the bridge.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// The class of an [`Error`].
@@ -86,7 +86,7 @@ pub struct Error {
 }
 
 impl Error {
-    /// An error without details.
+    /// Creates an error with only a kind and a message, and no Kafka error code, topic, partition or offset.
     pub fn new(kind: Kind, message: impl Into<String>) -> Self {
         Self {
             kind,

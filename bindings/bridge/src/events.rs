@@ -12,7 +12,7 @@ use tokio::sync::{Notify, oneshot};
 
 use crate::{ClusterInfo, Error, GroupMember, Offsets, TopicPartition};
 
-/// Names an event in [`Consumer::answer`](crate::Consumer::answer).
+/// Identifies the event that a call to [`Consumer::answer`](crate::Consumer::answer) responds to.
 pub type EventId = u64;
 
 /// Something for the application's thread to do. An event with an [`EventId`] needs an [`Answer`], even if its callback fails.

@@ -19,9 +19,9 @@ const MAX_LINE_BYTES: usize = 2048;
 /// The severity of a [`LogLine`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LogLevel {
-    /// An internal error, such as a panic.
+    /// The log line reports an internal error, such as a panic.
     Error,
-    /// Something that an operator may have to fix.
+    /// A message about something that an operator may have to fix.
     Warn,
     /// A normal event, such as a rebalance.
     Info,

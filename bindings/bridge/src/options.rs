@@ -4,7 +4,7 @@ use weir_client::ConsumerConfig;
 
 use crate::{LogLevel, Result};
 
-/// Whose rules apply where Java's consumer and librdkafka differ.
+/// Selects whether a consumer behaves like Java's consumer or like librdkafka where the two differ.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Dialect {
     /// The rules of Java's consumer. Topics, a pattern and a manual assignment exclude each other. A revocation ends a

@@ -50,7 +50,7 @@ impl<T: Send + 'static> Request<T> {
         Self { state: State::Running(Box::pin(result)), scope, lookup }
     }
 
-    /// The same request with its result converted.
+    /// Returns this request with `convert` applied to its result.
     pub fn map<U>(self, convert: impl FnOnce(T) -> U + Send + 'static) -> Request<U> {
         let state = match self.state {
             State::Running(result) => State::Running(Box::pin(async { result.await.map(convert) })),

@@ -10,7 +10,7 @@ use crate::events::Events;
 use crate::request::deadline;
 use crate::{Event, OAuthToken};
 
-/// The part of a token's lifetime after which the next is asked for, as in Java and librdkafka.
+/// The fraction of an OAUTHBEARER token's lifetime after which a new token is requested, as in Java and librdkafka.
 const REFRESH_FACTOR: f64 = 0.8;
 /// The pause after the application failed to get a token, as in librdkafka.
 const RETRY_PAUSE: Duration = Duration::from_secs(10);

@@ -11,7 +11,7 @@ use crate::broker::Broker;
 
 /// Bytes of the API key, version and correlation id.
 pub(super) const FIXED_HEADER_BYTES: usize = 8;
-/// Position of the client id, after its length.
+/// The byte position in a request header at which the client id begins, after its 2-byte length.
 pub(super) const CLIENT_ID_POSITION: usize = FIXED_HEADER_BYTES + 2;
 /// Bytes of a client id that are kept without a lease, as part of the connection's charge.
 pub(super) const CLIENT_ID_BYTES: usize = crate::security::quotas::CLIENT_ID_BYTES;
@@ -29,7 +29,7 @@ pub(crate) struct RequestContext {
 }
 
 impl RequestContext {
-    /// The header of the response.
+    /// Builds the header of the response to this request.
     pub(crate) fn header(&self) -> ResponseHeader {
         ResponseHeader {
             api: self.api,

@@ -27,7 +27,8 @@ fn invalid_config<T>(message: String) -> Result<T, Refusal> {
     Err((ErrorCode::INVALID_CONFIG, Some(message)))
 }
 
-/// Removes the logger resources from `asked`, applies them and returns their responses.
+/// Removes the BROKER_LOGGER resources from the IncrementalAlterConfigs request `asked`, applies their log level changes,
+/// and returns a response for each.
 pub(super) fn alter(
     request: &mut Request,
     asked: &mut IncrementalAlterConfigsRequest,

@@ -21,7 +21,8 @@ use crate::runtime::now_ms;
 use crate::security::sasl::{Exchange, LOGIN_BYTES, Login, SaslListener, Verifier};
 use crate::telemetry::metrics::RequestTimes;
 
-/// Memory per byte of a frame: the growing frame, its decoded copy, and what a mechanism keeps and echoes.
+/// The bytes of memory needed for each byte of a login frame. They cover the growing frame, its decoded copy, and what the
+/// SASL mechanism keeps and echoes.
 const BYTES_PER_FRAME_BYTE: u64 = 8;
 const MIN_REAUTHENTICATION_INTERVAL_MS: u64 = 1000;
 
@@ -30,7 +31,7 @@ const MIN_REAUTHENTICATION_INTERVAL_MS: u64 = 1000;
 pub(super) struct Session {
     mechanism: Mechanism,
     expires_ms: u64,
-    /// The earliest time at which the session may be renewed.
+    /// The earliest time at which the client may re-authenticate this SASL session.
     renewable_ms: u64,
 }
 
@@ -96,7 +97,7 @@ struct Gate<'a> {
     is_refused: bool,
 }
 
-/// A request whose header is decoded.
+/// A request that was received during authentication. Its header is decoded, but its body is not.
 struct Received {
     header: ResponseHeader,
     body: Vec<u8>,
@@ -175,7 +176,8 @@ impl<'a> Gate<'a> {
         }
     }
 
-    /// Serves requests until a handshake succeeds. Returns its mechanism, and whether messages come without a header.
+    /// Serves requests until a SaslHandshake succeeds. Returns the chosen mechanism, and whether the SASL messages that
+    /// follow come without a Kafka request header.
     async fn handshake(&mut self) -> Result<(&'a Verifier, bool), ConnectionError> {
         let mut size = self.renewal.map(|(_, size)| size);
         let mut has_versions = false;

@@ -30,7 +30,7 @@ use crate::telemetry::audit::Caller;
 /// Bytes for a handler's future, which is on the heap while it runs.
 const FUTURE_BYTES: u64 = 2048;
 
-/// Bytes for the futures and timers of a wait for other nodes.
+/// The bytes of memory for the futures and timers of a request that waits for other nodes.
 const PEER_WAIT_BYTES: u64 = 2048;
 
 /// What decoding a frame of up to [`SMALL_BYTES`] bytes may allocate.
@@ -97,7 +97,7 @@ pub(crate) struct Request {
     /// The bytes that the handler has taken as working memory from the unused part of the request's memory lease.
     taken: usize,
     work: Option<Lease>,
-    /// The leases that the request shares with work started for it.
+    /// The memory leases that the request shares with work that was started for it.
     held: Option<Arc<Held>>,
     /// Whether the handler has asked for the client's permissions, or has declared that it needs no authorization.
     is_authorized: AtomicBool,
@@ -145,7 +145,7 @@ impl Request {
         self.broker.security.authorizer.access(&self.connection, self.api)
     }
 
-    /// Declares that a response which names no resource needs no check.
+    /// Marks the request as authorized. Use it when the response names no resource, and so needs no ACL check.
     pub(super) fn authorized(&self) {
         self.is_authorized.store(true, Ordering::Relaxed);
     }

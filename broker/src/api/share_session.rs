@@ -19,7 +19,7 @@ use crate::share::is_disconnected;
 /// How long an acknowledgement waits for the share coordinator; less than a client's request timeout.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// One partition of a response.
+/// One partition's result in a ShareFetch or ShareAcknowledge response.
 #[derive(Default)]
 pub(super) struct PartitionResult {
     pub(super) id: PartitionId,
@@ -155,7 +155,7 @@ impl SessionRequest {
         request.connection.waited(began);
     }
 
-    /// The endpoints of the leaders that the response names.
+    /// Returns the endpoints of the partition leaders that the share session's response names.
     pub(super) fn leader_endpoints(&self, request: &Request) -> Vec<ShareFetchNodeEndpoint> {
         let (broker, mut endpoints) = (&request.broker, Vec::<ShareFetchNodeEndpoint>::new());
         for (node_id, _) in self.results.iter().filter_map(|it| it.current_leader(broker)) {

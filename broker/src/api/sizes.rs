@@ -18,7 +18,7 @@ use crate::telemetry::largest::{NAME_BYTES, Observation, Outcome, truncated};
 /// not exist or may not be written.
 pub(super) const HEAP_BYTES: usize = 2 * (NAME_BYTES + 32);
 
-/// Where a request came from and what it asks for.
+/// The connection, API and client id of a request.
 struct Origin<'a> {
     connection: &'a ConnectionState,
     api: Option<ApiKey>,
@@ -47,7 +47,8 @@ impl<'a> Origin<'a> {
     }
 }
 
-/// Reports a request other than Produce, once it is known whether the budget holds it.
+/// Records a request other than Produce in the table of largest requests. `fits` tells whether the request fits in its
+/// memory budget.
 pub(super) fn note_request(broker: &Broker, context: &RequestContext, request_bytes: usize, fits: bool) {
     if !fits || broker.telemetry.largest.admits(request_bytes) {
         let outcome = if fits { Outcome::Received } else { Outcome::NoMemory };
@@ -89,8 +90,8 @@ pub(crate) enum TopicRef<'a> {
     Id(Uuid),
 }
 
-/// The topic and the declared size of the first batch, if `prefix` begins a Produce request and reaches that far. Input is
-/// untrusted.
+/// Parses the topic and the declared size of the first batch from the start of a Produce request. Returns `None` if `prefix`
+/// is too short or begins another request. Input is untrusted.
 pub(crate) fn first_batch(prefix: &[u8]) -> Option<(TopicRef<'_>, u32)> {
     fn string<'a>(reader: &mut Reader<'a>, flexible: bool) -> Result<&'a [u8], DecodeError> {
         let length = reader.length16(flexible)?;

@@ -36,12 +36,14 @@ pub(super) enum Handler {
     Buffered(Buffered),
 }
 
-/// The handler of a request that is received whole. Each boxes a future of its own size.
+/// The handler of a request that is received whole before it is handled. Each handler boxes its future, so a request
+/// allocates only what its own API needs.
 #[derive(Clone, Copy)]
 pub(super) enum Buffered {
     /// The broker that receives the request handles it, without forwarding it to the controller.
     Broker(fn(Request) -> Handling),
-    /// A standalone server's own controller handles it; a cluster member forwards it to the active controller.
+    /// The request is for the controller. A standalone server's own controller handles it, and a cluster member forwards it
+    /// to the active controller.
     Controller {
         handle: fn(Request, Arc<StandaloneRole>) -> Handling,
         forward: fn(Request, Arc<MemberRole>) -> Handling,
@@ -70,7 +72,7 @@ pub(super) struct Api {
     is_for_members: bool,
     /// Whether the API's handler may wait for minutes. Such a handler is cancelled when the peer disconnects.
     pub(super) is_delayed: bool,
-    /// Bytes leased for decoded values, per byte of the frame.
+    /// The bytes of memory that are leased for the decoded request, per byte of its frame.
     pub(super) decode_factor: u64,
 }
 

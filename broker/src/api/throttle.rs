@@ -22,7 +22,7 @@ const TICK_MS: u32 = 250;
 pub(super) struct Throttle {
     /// The client that the current request is metered for.
     client: Option<Client>,
-    /// Time that threads worked for this connection since it was last recorded.
+    /// The microseconds that threads have worked for this connection and that are not recorded in its quota yet.
     busy_us: u32,
     /// The throttle delay that has not been applied yet.
     delay_ms: u32,

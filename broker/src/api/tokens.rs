@@ -32,7 +32,7 @@ pub(super) fn key(broker: &Broker) -> Result<&TokenKey, ErrorCode> {
     broker.security.token_key.as_ref().ok_or(ErrorCode::DELEGATION_TOKEN_AUTH_DISABLED)
 }
 
-/// Type and name of a principal.
+/// Splits a principal such as `User:alice` into its type and its name.
 pub(super) fn split(principal: &str) -> (String, String) {
     let (principal_type, name) = principal.split_once(':').unwrap_or(("", principal));
     (principal_type.to_owned(), name.to_owned())

@@ -1,4 +1,4 @@
-//! What the handlers of transactional requests share.
+//! Helpers that the handlers of transactional requests share.
 
 use std::sync::Arc;
 

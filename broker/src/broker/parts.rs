@@ -74,7 +74,7 @@ impl BrokerMemory {
     }
 }
 
-/// A listener as clients know it.
+/// A listener with the host and port that are advertised to clients.
 #[derive(Clone, Debug)]
 pub(crate) struct AdvertisedListener {
     pub(crate) name: String,

@@ -1,4 +1,4 @@
-//! Charges partitions and the metadata image to the pool.
+//! Leases the memory for partitions and for the metadata image from the shared memory pool.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};

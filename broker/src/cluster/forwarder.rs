@@ -101,7 +101,7 @@ pub(crate) struct Forwarder {
     pub(super) timeout: Duration,
     /// The budget for topic creations that no request waits for.
     pub(super) waiting: Budget,
-    /// Topics that are being created on demand.
+    /// The names of the topics that are being auto-created.
     pub(super) creating: Mutex<BTreeSet<String>>,
     pub(crate) producer_ids: Arc<RemoteProducerIds>,
 }
@@ -122,7 +122,8 @@ impl Forwarder {
         })
     }
 
-    /// Returns the body of the response to the request in `envelope`, which is of this API and version.
+    /// Forwards the request in `envelope`, which has the given API and version, to the controller. Returns the body of the
+    /// response.
     pub(crate) async fn forward(
         &self,
         (api, version): (ApiKey, i16),

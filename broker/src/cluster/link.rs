@@ -1,4 +1,4 @@
-//! Requests to the active controller, wherever it is.
+//! Sends requests to whichever controller is currently active.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;

@@ -16,7 +16,7 @@ use weir_protocol::wire::Uuid;
 /// The location of a replica: topic id, partition index and `directory.id`.
 pub(crate) type Assignment = (Uuid, i32, Uuid);
 
-/// A random id, for topics and directories.
+/// Generates a random UUID to use as a topic id or a directory id.
 pub(crate) fn random_uuid() -> Uuid {
     loop {
         let id = Uuid(*uuid::Uuid::new_v4().as_bytes());

@@ -18,12 +18,12 @@ use crate::cluster::errors::controller_code;
 
 /// The next block is requested when this few ids are left.
 const PREFETCH_BELOW: i64 = 100;
-/// How long a request waits for a block before its client gets a retriable error.
+/// How long a request waits for a new block of producer ids before its client gets a retriable error.
 const BLOCK_WAIT: Duration = Duration::from_secs(2);
 /// The pause after a failed request for a block of producer ids.
 const BACKOFF: Duration = Duration::from_millis(200);
 
-/// The rest of the current block, on a standalone server.
+/// The source of producer ids on a standalone server. It holds the unused ids of the current block.
 #[derive(Debug)]
 pub(crate) struct ProducerIds {
     left: Mutex<Range<i64>>,

@@ -162,7 +162,7 @@ impl TopicCreator<'_> {
                 ("cleanup.policy", "delete"),
                 ("retention.ms", if is_member { written("retention.ms", "-1") } else { "-1" }),
                 ("retention.bytes", "-1"),
-                // Records that are no longer needed are deleted a whole segment at a time.
+                // Use small segments, because this topic's obsolete records are deleted a whole segment at a time.
                 ("segment.bytes", "16777216"),
             ];
             return CreatableTopic {
@@ -221,7 +221,7 @@ impl TopicCreator<'_> {
         }
         CreatableTopic {
             num_partitions: config.get(partitions),
-            // A standalone server has one replica, whatever the property says: startup has warned of it.
+            // A standalone server uses replication factor 1 whatever is configured. Startup has already warned about that.
             replication_factor: if is_member { config.get(replicas) } else { 1 },
             configs,
             ..broker_default
@@ -229,8 +229,8 @@ impl TopicCreator<'_> {
     }
 }
 
-/// CreateTopics through the controller in this process; the topics exist once it returns. `held` covers the memory of the
-/// request and of the response, and is dropped when the controller is done.
+/// Runs a CreateTopics request on the controller in this process; the topics exist once it returns. `held` covers the memory
+/// of the request and of the response, and is dropped when the controller is done.
 pub(crate) async fn create_locally(
     controller: &ControllerHandle,
     quota: Option<Arc<dyn MutationQuota + Send>>,

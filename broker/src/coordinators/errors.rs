@@ -47,7 +47,7 @@ pub(crate) fn group_result(error: Option<&GroupError>) -> ErrorCode {
 pub(crate) struct Refusal(pub(crate) ErrorCode, pub(crate) Option<String>);
 
 impl Refusal {
-    /// UNSUPPORTED_VERSION if there is a reason why the group type is disabled.
+    /// Fails with UNSUPPORTED_VERSION if the group type is disabled. `reason` says why it is, and becomes the error message.
     pub(crate) fn if_disabled(reason: Option<&str>) -> Result<(), Refusal> {
         reason.map_or(Ok(()), |reason| Err(Refusal(ErrorCode::UNSUPPORTED_VERSION, Some(reason.to_owned()))))
     }

@@ -49,12 +49,13 @@ pub(crate) struct Forecast {
     followed: BTreeMap<(&'static str, i32), Followed>,
     /// The followed partition at which the next round of reading begins, so that a long log does not starve the others.
     turn: usize,
-    /// Followed partitions whose estimate was refused its memory.
+    /// The number of followed coordinator partitions that have no estimate, because the memory for it was refused.
     unestimated: usize,
 }
 
 impl Forecast {
-    /// Begins and ends estimates as leaderships move. The estimates are leased from `budget`.
+    /// Starts and stops estimating the state of the coordinator partitions that this broker follows, as their leaders
+    /// change. The estimates' own memory is leased from `budget`.
     pub(crate) fn follow(&mut self, topics: &Topics, budget: &Budget) {
         let mut former = std::mem::take(&mut self.followed);
         self.unestimated = 0;
@@ -82,7 +83,8 @@ impl Forecast {
         }
     }
 
-    /// Why [`Self::largest_inheritance`] may be too low, if it may.
+    /// Returns a warning if [`Self::largest_inheritance`] may be too low, because some coordinator partitions could not be
+    /// estimated.
     pub(crate) fn gap(&self) -> Option<String> {
         (self.unestimated > 0).then(|| {
             format!(

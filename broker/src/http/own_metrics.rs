@@ -1,4 +1,4 @@
-//! The part of `/metrics` that Kafka does not have: budgets, the process, limits, the disk.
+//! The metrics in `/metrics` that Kafka does not have. They cover memory budgets, the process, limits and the disk.
 
 use std::sync::atomic::Ordering;
 

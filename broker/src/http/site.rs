@@ -60,8 +60,8 @@ impl Site {
             .await
     }
 
-    /// Returns the broker, waiting a while for it during startup. If there is none, returns the current
-    /// stage.
+    /// Returns the broker, waiting a limited time for it during startup. If there is no broker, the error is the server's
+    /// current lifecycle stage.
     pub(super) async fn broker(&self) -> Result<Arc<Broker>, Stage> {
         let is_settled = |state: &State| state.broker.is_some() || state.stage == Stage::Stopping;
         if let Ok(_waiting) = self.waiting.try_acquire() {

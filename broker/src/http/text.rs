@@ -32,7 +32,7 @@ pub(super) enum Kind {
     Counter,
     /// A metric that consists of buckets, a sum and a count.
     Histogram,
-    /// A counter under the name that Confluent's JMX exporter rules give one of Kafka's meters: it ends in `persec`.
+    /// A counter that is named as Confluent's JMX exporter rules name one of Kafka's meters, with the suffix `persec`.
     Meter,
 }
 
@@ -41,7 +41,7 @@ impl Kind {
     pub(super) const COUNTER_AND_METER: [Kind; 2] = [Kind::Counter, Kind::Meter];
 }
 
-/// The error when the client has disconnected.
+/// The error that the HTTP client disconnected while the metrics page was being written.
 #[derive(Debug)]
 pub(super) struct Disconnected;
 

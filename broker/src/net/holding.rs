@@ -2,7 +2,7 @@
 
 use crate::plan::Budgets;
 
-/// Which budget a connection holds bytes of while it waits for its peer.
+/// The purpose for which a connection holds budgeted memory while it waits for its peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u32)]
 pub(crate) enum Holding {

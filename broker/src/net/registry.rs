@@ -213,7 +213,8 @@ impl Registry {
         if open.entries.len() >= total as usize {
             return Err(Refused::Total(total, bound));
         }
-        // Check before creating an entry, so that an address without connections leaves nothing in the table.
+        // Check the per-address limit before creating the address's counter, so that a refused address leaves no entry in
+        // the map.
         if open.per_address.get(&address).copied().unwrap_or(0) >= per_address {
             return Err(Refused::PerAddress(per_address));
         }
@@ -322,7 +323,7 @@ impl Registry {
         self.open.lock().entries.values().map(|entry| Arc::clone(&entry.state)).collect()
     }
 
-    /// Ends one connection.
+    /// Closes the connection with this id by ending its task.
     pub(crate) fn close(&self, id: u64) {
         let task = self.open.lock().entries.get_mut(&id).and_then(|entry| entry.task.take());
         drop(task);

@@ -17,7 +17,7 @@ pub(crate) struct RemoteBudgets {
     pub(crate) uploads: Budget,
 }
 
-/// The budgets for requests and groups. On an idle server, all except `groups` have 0 bytes in use.
+/// The server's memory budgets for requests and for group state. On an idle server, all except `groups` have 0 bytes in use.
 #[derive(Clone, Debug)]
 pub struct Budgets {
     /// The root budget, whose limit is `memory.budget.bytes`.

@@ -53,7 +53,8 @@ const MIN_POOL_BYTES: u64 = 3 * MIB;
 const CAP_SLACK_BYTES: u64 = MIB / 2;
 const BUDGET: &str = "memory.budget.bytes";
 
-/// The configured memory properties. `None` means that a cap is not set, so only memory limits that count.
+/// The configured properties from which the memory plan is computed. A limit that is `None` is not set, so only the
+/// available memory restricts what it counts.
 #[derive(Clone, Debug)]
 pub struct PlanInputs {
     /// The server's total memory budget (`memory.budget.bytes`).
@@ -68,7 +69,7 @@ pub struct PlanInputs {
     pub max_metadata_bytes: Option<u64>,
     /// The limit on producer ids, summed over partitions, if `max.producer.ids` is set.
     pub max_producer_ids: Option<u64>,
-    /// `max.fetch.session.partitions`, summed over sessions.
+    /// The limit on partitions in all fetch sessions together, if `max.fetch.session.partitions` is set.
     pub max_session_partitions: Option<u64>,
     /// The limit on waiting requests, if `max.waiting.requests` is set.
     pub max_waiting_requests: Option<u64>,
@@ -123,7 +124,7 @@ pub struct Layout {
     pub threads: Threads,
     /// The size of the shared memory pool, in bytes.
     pub pool_bytes: u64,
-    /// Total of the kernel's socket buffers, which is outside the budget.
+    /// The total bytes for the kernel's socket buffers. They are not part of the memory budget.
     pub socket_buffer_bytes: u64,
     /// The server's child processes, whose memory is not part of `memory.budget.bytes`.
     pub children: Vec<ChildPlan>,

@@ -8,7 +8,7 @@ const BLOCKING_THREADS: usize = 8;
 /// How many log directory probes are charged as one thread. A probe's thread touches only a fraction of [`THREAD_BYTES`].
 const PROBES_PER_THREAD: usize = 4;
 
-/// The most disk calls of one kind at a time.
+/// The limits on concurrent disk calls of one kind, per log directory and in total.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct CallLimit {
     pub(crate) per_dir: usize,
@@ -23,7 +23,7 @@ pub(crate) struct ThreadPlan {
     pub(super) runtime: Threads,
     /// The number of worker threads that can run at the same time.
     pub(crate) cores: usize,
-    /// The limit on disk calls that run on a worker.
+    /// The limit on the disk calls that run directly on a worker thread of the runtime.
     pub(crate) inline: CallLimit,
     /// The limit on disk calls that run on a blocking thread.
     pub(crate) blocking: CallLimit,

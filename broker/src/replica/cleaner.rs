@@ -92,7 +92,7 @@ impl Cleaner {
         self.status.lock().clone()
     }
 
-    /// Interrupts the pass in progress and waits for it. No further pass starts.
+    /// Interrupts the cleaning pass in progress and waits for it to end. No further pass starts.
     pub(crate) fn stop(&self) {
         *self.is_stopping.lock() = true;
         self.stopping.notify_all();

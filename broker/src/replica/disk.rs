@@ -83,7 +83,7 @@ pub(crate) struct DiskQueues {
     /// The queue for decompressing, recompressing and appending spooled batches.
     pub(super) spooled_batches: Queue,
     pub(super) timestamp_lookups: Queue,
-    /// The queue for a follower's truncations, syncs and copies of spool files.
+    /// The disk queue for a follower's log truncations, its syncs, and its copying of spool files.
     pub(super) replication: Queue,
     pub(crate) page_cache: PageCache,
     pub(crate) read_ahead: ReadAhead,
@@ -129,7 +129,7 @@ impl DiskQueues {
         write()
     }
 
-    /// As [`DiskQueues::write`], unless it would have to wait.
+    /// Runs `write` like [`DiskQueues::write`], or returns `None` if it would have to wait in the disk queue.
     pub(super) fn try_write<R>(&self, write: impl FnOnce() -> R) -> Option<R> {
         let _permit = self.writes.try_admit()?;
         self.release_woken_task();
@@ -140,12 +140,12 @@ impl DiskQueues {
         [&self.writes, &self.bulk_writes].iter().any(|queue| queue.waiting.load(Ordering::Relaxed) > 0)
     }
 
-    /// Waits until the writes that are queued now have been admitted.
+    /// Waits until the disk writes that are queued now have been allowed to start.
     pub(super) async fn wait_for_writes(&self) -> Result<(), StorageError> {
         self.bulk_writes.admit().await.map(drop)
     }
 
-    /// Waits for a lock that is held across a disk call, until the directory is hung.
+    /// Waits for a lock that is held across a disk call, and fails if the log directory is hung.
     pub(super) fn unless_hung<T>(
         &self,
         lock: impl Future<Output = T>,
@@ -165,7 +165,7 @@ impl DiskQueues {
     }
 }
 
-/// A first-in, first-out queue for one kind of call.
+/// A first-in, first-out queue for one kind of disk call in a log directory.
 #[derive(Debug)]
 pub(crate) struct Queue {
     dir: Arc<LogDir>,

@@ -76,7 +76,7 @@ pub(crate) struct Wanted {
     pub(crate) log_start_offset: i64,
 }
 
-/// A wanted partition and the offsets that the client last got for it.
+/// A partition in a fetch session, with the offsets that were last sent to the client for it.
 #[derive(Clone, Debug)]
 pub(crate) struct Cached {
     pub(crate) wanted: Wanted,
@@ -98,11 +98,12 @@ impl Cached {
     }
 }
 
-/// The partitions that a follower's next response may have to name, by their positions in the session.
+/// The partitions that the next Fetch response to a follower may have to include, identified by their positions in the fetch
+/// session.
 #[derive(Debug)]
 pub(crate) struct Worklist {
     pub(crate) inbox: Arc<Inbox>,
-    /// The positions of the due partitions, in the order in which they are served.
+    /// The positions in the fetch session of the partitions that need to be read, in the order in which they are served.
     pub(crate) due: Vec<u32>,
     swept: Option<Instant>,
 }
@@ -139,7 +140,8 @@ pub(crate) struct Session {
     pub(crate) id: i32,
     pub(crate) uses_topic_ids: bool,
     next_epoch: i32,
-    /// The partitions, sorted by topic and index. A session for a single request keeps the client's order.
+    /// The fetch session's partitions, sorted by topic and index. A session that serves only one request keeps them in the
+    /// client's order.
     partitions: Vec<Cached>,
     /// The number of topic names that the fetch session stores itself, because no such topic exists.
     own_names: usize,
@@ -222,7 +224,7 @@ impl Session {
         units(self.partitions.len(), self.own_names)
     }
 
-    /// Bytes of names that a response about all partitions repeats.
+    /// The total bytes of the topic names in a response that covers all partitions of this fetch session.
     pub(crate) fn name_bytes(&self) -> usize {
         if self.uses_topic_ids {
             return 0;
@@ -267,7 +269,8 @@ impl Session {
         self.start = position + 1;
     }
 
-    /// Notes the offsets that the client got for a partition; `None` makes the next response name it again.
+    /// Records in the fetch session which offsets were sent to the client for a partition. With `None`, the next response
+    /// includes the partition again.
     pub(crate) fn note_sent(&mut self, topic: &TopicKey, partition: i32, sent_offsets: Option<(i64, i64)>) {
         if let Ok(at) = self.find(topic, partition) {
             self.partitions[at].sent_offsets = sent_offsets;
@@ -275,7 +278,7 @@ impl Session {
     }
 }
 
-/// Sorts `partitions`. If one is named twice, the last entry wins.
+/// Sorts a fetch session's partitions. If a partition is listed twice, its last entry is kept.
 fn sort(partitions: &mut Vec<Cached>) {
     partitions.reverse();
     // The sort is stable, so the entry that was named last is now first among its duplicates, and it is the one that is
@@ -304,11 +307,12 @@ pub(crate) enum SessionError {
 /// How a Fetch request is to be served with respect to fetch sessions.
 #[derive(Clone, Debug)]
 pub(crate) enum Context {
-    /// No session: every partition of the request is in the response; `partitions` is a throw-away session.
+    /// The fetch uses no session, so the response lists every requested partition. A temporary session holds the partitions
+    /// for this request only.
     Sessionless(Arc<Mutex<Session>>),
-    /// A new session: every partition is in the response and is kept.
+    /// A new fetch session. Every requested partition is in the response and is stored in the session.
     Full(Arc<Mutex<Session>>),
-    /// A known session: only changes are in the response.
+    /// The request continues an existing fetch session, so the response has only the partitions that changed.
     Incremental(Arc<Mutex<Session>>),
 }
 
@@ -340,7 +344,7 @@ struct Slot {
 
 #[derive(Debug)]
 struct Table {
-    /// The memory lease for the size of the fetch sessions, which is counted in `units`.
+    /// The memory lease that covers all fetch sessions. Their total size is counted in `units`.
     lease: Lease,
     slots: HashMap<i32, Slot>,
     partitions: usize,
@@ -356,7 +360,7 @@ pub(crate) struct FetchSessions {
     table: Mutex<Table>,
 }
 
-/// The session fields of a request.
+/// The fields of a Fetch request that concern its fetch session.
 #[derive(Debug)]
 pub(crate) struct SessionRequest {
     pub(crate) session_id: i32,
@@ -371,7 +375,7 @@ pub(crate) struct SessionRequest {
 }
 
 impl SessionRequest {
-    /// Whether a name is longer than any that a session may keep.
+    /// Whether the request has a topic name that is too long for a fetch session to keep.
     fn is_too_long(&self) -> bool {
         self.wanted.iter().any(|wanted| wanted.topic.name_bytes() > MAX_NAME_BYTES)
     }
@@ -491,7 +495,8 @@ impl FetchSessions {
         let own_names = session.own_names + request.own_names;
         let is_over = !self.admits(&mut table, others + units(session.len() + added, own_names));
         if is_over || request.is_too_long() {
-            // NotFound makes the client start a new session, which is then refused a slot.
+            // The error NotFound makes the client start a new fetch session, which is then refused a place in the session
+            // cache.
             drop(session);
             table.remove(request.session_id);
             return Err(if is_over { SessionError::Full } else { SessionError::NotFound });
@@ -503,7 +508,7 @@ impl FetchSessions {
         session.next_epoch = if session.next_epoch == i32::MAX { 1 } else { session.next_epoch + 1 };
         let (partitions, units) = (session.len(), session.units());
         if partitions == 0 {
-            // Nothing left to serve: the session ends with this response.
+            // The fetch session has no partitions left, so it ends with this response.
             session.id = 0;
             drop(session);
             table.remove(request.session_id);
@@ -519,8 +524,8 @@ impl FetchSessions {
         Ok((Context::Incremental(shared), None))
     }
 
-    /// Whether all fetch sessions together may grow to the size `units`, where a partition is one unit. If so, their memory
-    /// is leased.
+    /// Leases the memory for all fetch sessions together to grow to `units`, where a partition is one unit. Returns false if
+    /// that exceeds the limit or the available memory.
     fn admits(&self, table: &mut Table, units: usize) -> bool {
         units <= self.max_units && table.lease.try_cover(units as u64 * SESSION_PARTITION_BYTES).is_ok()
     }
@@ -530,7 +535,8 @@ impl FetchSessions {
         self.table.lock().remove(id);
     }
 
-    /// Keeps abandoned sessions from slowing down appends. A session that is still in use subscribes again.
+    /// Stops notifying idle fetch sessions of partition changes, so that abandoned sessions do not slow down appends. A
+    /// session subscribes again when it is next used.
     pub(crate) fn unsubscribe_idle(&self, now: Instant) {
         let is_idle = |slot: &&Slot| now.duration_since(slot.last_used) >= UNSUBSCRIBE_AFTER;
         let idle: Vec<_> =
@@ -789,7 +795,8 @@ mod tests {
         let each = |range: std::ops::Range<i32>| range.map(|partition| wanted(partition, 1)).rev();
         let list = each(0..1000).filter(|it| it.partition % 3 == 0).collect();
         sessions.begin(request(0, 0, list), now, || 1).unwrap();
-        // The list has known partitions and new ones before, between and after them, some of them twice.
+        // The next request names the partitions already in the fetch session, and new ones before, between and after them.
+        // It names some partitions twice.
         let mut list: Vec<Wanted> = each(0..1200).collect();
         list.extend((0..1200).filter(|partition| partition % 2 == 0).map(|partition| wanted(partition, 2)));
         let (context, _) = sessions.begin(request(1, 1, list), now, || 0).unwrap();

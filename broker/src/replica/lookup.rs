@@ -9,7 +9,7 @@ use super::Partition;
 use super::jobs::{JobError, Turn, UNLIMITED};
 use super::replay::read_exact_at;
 
-/// The memory of timestamp lookups.
+/// Looks up offsets by timestamp within a memory budget.
 #[derive(Debug)]
 pub(crate) struct TimestampLookups(Budget);
 
@@ -18,7 +18,8 @@ impl TimestampLookups {
         Self(memory.clone())
     }
 
-    /// The first record at or after `timestamp` (`None`: with the largest timestamp), and its leader epoch.
+    /// Finds the first record at or after `timestamp`, or the record with the largest timestamp if that is `None`. Also
+    /// returns the record's leader epoch.
     pub(crate) async fn find(
         &self,
         partition: &Partition,

@@ -25,7 +25,7 @@ const STARTUP_SLACK_BYTES: u64 = 64 << 10;
 /// A replica that was refused earlier is opened only if it leaves a margin free: the budget's limit divided by this number.
 const MARGIN_DIVISOR: u64 = 16;
 
-/// The limits that follow from the properties and the cluster's size.
+/// The limits on this broker's replicas, derived from its properties and the number of brokers.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
     /// The most partition logs that this broker may open (`max.partitions`).
@@ -59,7 +59,7 @@ pub(crate) struct ReplicaMemory {
     segments: Budget,
     /// Logs on disk that startup left closed, with the bytes that their segments will be charged.
     deferred: BTreeMap<TopicPartition, u64>,
-    /// The most logs that were admitted at one time.
+    /// The highest number of logs that the replicas' memory has covered at one time.
     peak_logs: usize,
     /// The number of this broker's replicas whose partitions have several replicas, and the metadata offset at which they were
     /// counted.
@@ -167,8 +167,8 @@ impl ReplicaMemory {
         self.lease.budget().limit() / MARGIN_DIVISOR
     }
 
-    /// The memory that the replica fetchers may still need. What they already hold is the budget's use beyond the replicas'
-    /// own lease.
+    /// The memory that the replica fetchers may need beyond what they hold. They hold whatever is leased from the budget
+    /// apart from the replicas' own lease.
     fn fetcher_bytes(&self, logs: usize, limits: Limits) -> u64 {
         let held = self.lease.budget().used().saturating_sub(self.lease.bytes());
         (limits.fetchers.min(logs) as u64 * FETCHER_BYTES).saturating_sub(held)
@@ -211,7 +211,7 @@ mod tests {
     const MIB: u64 = 1 << 20;
     const LIMITS: Limits = Limits { max_logs: usize::MAX, fetchers: 2 };
 
-    /// Returns the memory for replicated partitions, and a third budget of the same pool.
+    /// Returns the memory accounting for replicated partitions, and a budget for groups that shares its memory pool.
     fn memory() -> (ReplicaMemory, Budget) {
         let pool = Pool::new(4 * MIB, 4 * MIB);
         let [partitions, segments, groups] =

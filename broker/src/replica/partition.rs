@@ -284,7 +284,8 @@ impl Partition {
         Ok(())
     }
 
-    /// As [`Partition::sync_if_needed`], but only one caller at a time occupies a thread.
+    /// Syncs the log like [`Partition::sync_if_needed`], but callers take turns, so that only one at a time occupies a
+    /// thread.
     pub(super) async fn sync_in_turn(
         &self,
         appended: &AppendInfo,
@@ -367,7 +368,7 @@ impl Partition {
     pub(crate) fn move_log_start(&self, offset: i64) -> Result<MovedLogStart, StorageError> {
         self.disk.dir().check_responsive()?;
         let moved = self.log.move_log_start(offset);
-        // A delayed fetch below the new start is now out of range.
+        // Wake the delayed fetches, because one below the new log start offset is now out of range.
         self.wake();
         moved
     }

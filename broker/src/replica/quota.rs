@@ -13,7 +13,7 @@ struct Bucket {
     /// The bytes taken from the quota beyond what its rate has allowed so far.
     debt: f64,
     updated: Option<Instant>,
-    /// Delays that were imposed since startup, and their sum.
+    /// The number of throttling delays since startup, and their total duration.
     throttled: (u64, Duration),
 }
 
@@ -27,7 +27,7 @@ impl Bucket {
         }
     }
 
-    /// How long callers must wait before they may take more bytes.
+    /// How long callers must wait before the rate limit allows more bytes.
     fn delay(&mut self, now: Instant) -> Duration {
         let passed =
             self.updated.replace(now).map_or(Duration::ZERO, |then| now.saturating_duration_since(then));
@@ -52,7 +52,7 @@ impl Quota {
         self.0.lock().take(bytes, Instant::now());
     }
 
-    /// Takes `bytes` unless the quota is exceeded, in one step.
+    /// Atomically charges `bytes` to the quota unless it is already exceeded. Returns whether they were charged.
     pub(crate) fn try_take(&self, bytes: u64) -> bool {
         let (mut bucket, now) = (self.0.lock(), Instant::now());
         let is_free = bucket.delay(now).is_zero();
@@ -62,7 +62,7 @@ impl Quota {
         is_free
     }
 
-    /// Waits until bytes may be taken. It notices a new rate within a second.
+    /// Waits until the quota's rate limit allows more bytes. A change of the rate takes effect within a second.
     pub(crate) async fn wait(&self) {
         loop {
             let delay = self.0.lock().delay(Instant::now());

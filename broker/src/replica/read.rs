@@ -89,7 +89,7 @@ impl Lookup {
     }
 }
 
-/// One partition of a response.
+/// The result for one partition in a Fetch response.
 pub(crate) struct PartitionFetch {
     pub(crate) topic: TopicKey,
     pub(crate) partition: i32,
@@ -169,7 +169,8 @@ impl PartitionFetch {
         PartitionFetch { error_code, ..PartitionFetch::of(wanted, partition) }
     }
 
-    /// Whether the client must act on this result immediately.
+    /// Whether the client must act on this partition's result at once: it has an error, a diverging epoch or a preferred
+    /// replica.
     fn is_urgent(&self) -> bool {
         self.error_code != ErrorCode::NONE || self.diverging.is_some() || self.preferred_replica >= 0
     }

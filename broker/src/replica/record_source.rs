@@ -59,7 +59,7 @@ impl RecordSource {
         }
     }
 
-    /// Whether a part of one of the source's ranges can be read without waiting for the disk.
+    /// Whether `length` bytes at `position` of the file of `range` can be read without waiting for the disk.
     pub(crate) fn is_cached(&self, range: &FileRange, position: u64, length: u64) -> bool {
         matches!(self, RecordSource::Local(LocalRecords { is_tail: true, .. }))
             || range.file.is_cached(position, length)

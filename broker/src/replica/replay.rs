@@ -96,7 +96,7 @@ impl StoredBatch<'_> {
             let bytes = 2 * READ_WINDOW_BYTES as u64 + self.scratch_bytes;
             reserve(bytes)?;
             match self.largest_record_bytes() {
-                // A record's buffer is held twice while it grows.
+                // Reserve twice the largest record, because the old and the new record buffer both exist while it grows.
                 Ok(largest) => return reserve(bytes + 2 * largest as u64),
                 Err(error) => {
                     self.scratch_bytes = larger_scratch(&error, self.scratch_bytes)
@@ -145,7 +145,7 @@ fn read_batches<E: From<ReplayError>>(
         reserve(READ_WINDOW_BYTES as u64)?;
         let read = move |out: &mut [u8], at| source(out, position + HEADER_SIZE_BYTES as u64 + at);
         let body_bytes = header.body_size_bytes();
-        // The usual batch is read once, and its records are used in place.
+        // A batch that fits the read buffer, as most do, is read only once, and its records are used in that buffer.
         let is_small = body_bytes <= READ_WINDOW_BYTES;
         let mut window = vec![0; if is_small { body_bytes } else { 0 }];
         read(&mut window, 0).map_err(io_error)?;
@@ -181,7 +181,7 @@ pub(crate) fn for_each_batch_of<E: From<ReplayError>>(
     for_each_batch_in(source, size, what, |_| Ok(()), each)
 }
 
-/// Calls `each` for the batches of a file of `size` bytes. `reserve` is as for [`for_each_batch`].
+/// Calls `each` for every batch in a file of `size` bytes. It calls `reserve` to reserve memory, as [`for_each_batch`] does.
 pub(crate) fn for_each_batch_in<E: From<ReplayError>>(
     source: &ReadAt<'_>,
     size: u64,
@@ -220,7 +220,7 @@ pub(crate) fn for_each_batch<E: From<ReplayError>>(
     Ok(())
 }
 
-/// Fills `out` from a position in `range`.
+/// Fills `out` with the bytes at `position` in the file range, or fails if the range ends first.
 pub(crate) fn read_exact_at(range: &FileRange, out: &mut [u8], position: u64) -> io::Result<()> {
     let count = range.read_at(out, u32::try_from(position).map_err(io::Error::other)?)?;
     if count == out.len() { Ok(()) } else { Err(io::ErrorKind::UnexpectedEof.into()) }
@@ -232,7 +232,8 @@ mod tests {
 
     use super::*;
 
-    /// The records read, the most memory reserved, and the bytes left over.
+    /// Replays the batches in `bytes` under a memory limit. Returns the number of records read, the largest memory
+    /// reservation, and the number of bytes left unread.
     fn replay(bytes: &[u8], limit: u64) -> Result<(usize, u64, u64), ReplayError> {
         let source = |out: &mut [u8], at: u64| io::Read::read_exact(&mut &bytes[at as usize..], out);
         let (mut records, mut most) = (0, 0);

@@ -41,7 +41,8 @@ impl Changes {
         self.due[position / 64].fetch_or(1 << (position % 64), SeqCst);
     }
 
-    /// Waits until a partition has changed since the last plan began, or the subscription has ended.
+    /// Waits until a partition has changed since planning of the last Fetch response began, or until the subscription has
+    /// ended.
     pub(crate) async fn wait(&self) {
         if self.wakeup.is_set() {
             // Yield, so that a fetch whose partitions change during every attempt does not keep the worker thread from its
@@ -83,7 +84,7 @@ impl Subscribers {
     }
 }
 
-/// A session's registration with its partitions. It does not keep a deleted partition alive.
+/// A fetch session's subscription to changes of its partitions. It does not keep a deleted partition alive.
 #[derive(Debug)]
 pub(super) struct Subscription {
     pub(super) changes: Arc<Changes>,
@@ -109,7 +110,8 @@ impl Subscription {
         }
     }
 
-    /// Takes the first session position in `range` that is marked for checking, and moves the range's start past it.
+    /// Finds the first partition of the fetch session that is marked for checking and whose index is in `range`. Clears the
+    /// mark, moves the start of `range` past that index, and returns it.
     pub(super) fn take(&self, range: &mut std::ops::Range<usize>) -> Option<usize> {
         while range.start < range.end {
             let (word, bit) = (&self.changes.due[range.start / 64], range.start % 64);
@@ -124,12 +126,14 @@ impl Subscription {
         None
     }
 
-    /// Marks the partition at a session position to be checked by the next fetch, without waking a fetch.
+    /// Makes the session's next fetch check the partition at index `position` of the fetch session. It does not wake a fetch
+    /// that is waiting.
     pub(super) fn mark(&self, position: usize) {
         self.changes.mark(position);
     }
 
-    /// Registers with the partition that is now at `position`.
+    /// Subscribes to changes of the partition that is now at `position` in the fetch session, in place of the one that was
+    /// there before.
     pub(super) fn follow(&mut self, position: usize, partition: &Arc<Subscribers>) {
         let known = &mut self.partitions[position];
         if known.as_ref().is_none_or(|it| !Arc::ptr_eq(it, partition)) {

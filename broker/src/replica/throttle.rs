@@ -30,7 +30,7 @@ pub(crate) struct ReplicationThrottles {
 }
 
 impl ReplicationThrottles {
-    /// The lists of throttled replicas are charged to `budget`.
+    /// Creates the replication throttles. The memory for the lists of throttled replicas is charged to `budget`.
     pub(crate) fn new(config: &BrokerConfig, budget: &Budget) -> Self {
         let windows = Windows {
             count: config.get(keys::REPLICATION_QUOTA_WINDOW_NUM).max(1) as u64,
@@ -64,7 +64,7 @@ pub(crate) struct ReplicationThrottle {
     rate_property: &'static str,
     replicas_property: &'static str,
     bytes_per_second: AtomicU64,
-    /// Lets fetches skip the lock while no replica is throttled.
+    /// Whether any replica is throttled. While none is, fetches need not take the lock on `topics`.
     has_replicas: AtomicBool,
     topics: RwLock<Topics>,
     meter: Mutex<Meter>,

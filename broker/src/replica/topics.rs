@@ -29,7 +29,7 @@ pub(crate) struct TopicSettings {
 }
 
 impl TopicSettings {
-    /// The settings of a topic with this configuration.
+    /// Creates a topic's settings from its configuration, and derives the configuration of its logs.
     pub(crate) fn new(config: TopicConfig) -> Self {
         let log_config = Arc::new(log_config(&config));
         TopicSettings { config, log_config }
@@ -124,7 +124,8 @@ impl Topic {
         }
     }
 
-    /// Notes a partition that only other brokers have. Returns whether it was local.
+    /// Records that a partition has replicas only on other brokers. Returns whether this broker had a replica of it until
+    /// now.
     pub(crate) fn put_elsewhere(&self, index: i32) -> bool {
         let mut partitions = self.partitions.write();
         partitions.count = partitions.count.max(index as usize + 1);
@@ -203,7 +204,7 @@ impl Topics {
     }
 }
 
-/// The log settings of a topic's configuration.
+/// Derives the settings of a partition's log from its topic's configuration.
 pub(crate) fn log_config(config: &TopicConfig) -> LogConfig {
     LogConfig {
         segment_bytes: config.segment_bytes.max(0) as u32,

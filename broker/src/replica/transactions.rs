@@ -18,7 +18,7 @@ use weir_storage::{AppendInfo, AppendOrigin, StorageError};
 use super::Partition;
 use crate::runtime::task::block_in_place;
 
-/// How often a last stable offset that waits for the log's writer is checked.
+/// How often the last stable offset is checked again while its update waits for the log's writer.
 const CHECK_STABLE_OFFSET_EVERY: Duration = Duration::from_millis(10);
 
 #[derive(Debug)]
@@ -85,7 +85,7 @@ impl VerificationGuard {
         !*self.permit.is_valid.lock()
     }
 
-    /// Runs `append` under `guard`, if there is one.
+    /// Runs `append` under the protection of the transaction `guard`. Without a guard, it runs `append` directly.
     pub(crate) fn protect(
         guard: Option<&Self>,
         header: &BatchHeader,

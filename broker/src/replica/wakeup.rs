@@ -68,7 +68,8 @@ impl<S: Waiter> Wakeup<S> {
 pub(super) fn wake_all<S: Waiter>(sessions: impl Iterator<Item = Arc<S>>) {
     let (mut previous, mut woken): (Option<Arc<S>>, usize) = (None, 0);
     for session in sessions {
-        // A predecessor's flag is set before its successor's, so that concurrent chains cannot form a cycle.
+        // Sessions wake each other in chains. A session's wakeup flag is set before that of the next session in its chain,
+        // so that concurrent chains cannot form a cycle.
         let link = previous.as_ref().filter(|_| !woken.is_multiple_of(CHAIN_LENGTH)).and_then(|it| {
             Some(it.wakeup().successor.lock())
                 .filter(|link| matches!(**link, Some(None)) && it.wakeup().is_set())

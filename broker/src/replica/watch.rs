@@ -14,13 +14,13 @@ pub(crate) struct Watch {
 }
 
 impl Watch {
-    /// Registers with `partition`. Whatever is appended after this call wakes the poll.
+    /// Starts watching `partition`. Any append to it after this call wakes the task that waits in `changed`.
     pub(crate) fn add(&mut self, partition: Arc<Partition>) {
         partition.watchers.add(&self.notify);
         self.partitions.push(partition);
     }
 
-    /// Waits until one of the partitions has changed since the registration or the last call.
+    /// Waits until one of the watched partitions has changed since it was added, or since this method last returned.
     pub(crate) async fn changed(&self) {
         self.notify.notified().await;
     }

@@ -66,7 +66,7 @@ impl Failure {
         self.part.get().copied()
     }
 
-    /// Waits until a part has failed, and returns its name.
+    /// Waits until a component of the server has failed, and returns that component's name.
     pub(crate) async fn wait(&self) -> &'static str {
         loop {
             if let Some(part) = self.part() {

@@ -17,8 +17,8 @@ const LARGE_HOLDER_BYTES: u64 = 64 << 10;
 const LARGE_HOLDER_TIMEOUT: Duration = Duration::from_millis(500);
 const RETRY_EVERY: Duration = Duration::from_millis(50);
 
-/// Leases memory from a budget. Waits without limit for the budget's own holders to release memory, and for about
-/// [`TIMEOUT`] for other budgets of the shared pool.
+/// Leases memory from a budget. If the budget itself is full, it waits without a time limit; if other budgets hold the
+/// shared pool's memory, it retries for about [`TIMEOUT`].
 pub(crate) async fn lease_or_retry(
     budget: &Budget,
     bytes: u64,

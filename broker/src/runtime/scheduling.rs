@@ -36,7 +36,7 @@ fn note_yield(context: &Context<'_>) {
     }
 }
 
-/// Lets other tasks run. The caller continues even if one of them blocks this worker.
+/// Yields to other Tokio tasks. The calling task still resumes if one of them then blocks this worker thread.
 #[expect(clippy::disallowed_methods, reason = "the watchdog learns of this yield")]
 pub(crate) async fn yield_now() {
     std::future::poll_fn(|context| {

@@ -39,7 +39,7 @@ struct Policy {
 pub(crate) struct Authorizer(Option<ArcSwap<Policy>>);
 
 impl Authorizer {
-    /// An authorizer with the ACLs of `image`.
+    /// Creates an authorizer that enforces the ACLs in the metadata `image`, if the configuration enables authorization.
     pub(crate) fn new(config: &BrokerConfig, image: &MetadataImage, telemetry: &Arc<Telemetry>) -> Self {
         let authorizer = Authorizer(config.has_authorizer().then(|| {
             let settings = Arc::new(Settings {

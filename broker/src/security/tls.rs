@@ -172,7 +172,7 @@ impl TlsListener {
     }
 }
 
-/// The TLS side of a server with at least one such listener.
+/// The TLS state of a server that has at least one TLS listener.
 pub(crate) struct Tls {
     /// The TLS state by listener index. `None` for a listener without TLS.
     listeners: Vec<Option<TlsListener>>,
@@ -312,7 +312,8 @@ impl Tls {
         false
     }
 
-    /// While others wait for memory for a record, closes the connections that have held one for `timeout` without progress.
+    /// Closes the connections that have held memory for a TLS record for `timeout` without progress, but only while other
+    /// connections wait for that memory.
     pub(crate) fn close_stalled(&self, registry: &Registry, telemetry: &Telemetry, timeout: Duration) {
         if !self.budgets.buffers.has_waiters() {
             return;

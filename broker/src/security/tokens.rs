@@ -1,4 +1,5 @@
-//! Delegation tokens: the cluster's key, who a token stands for, and the removal of expired ones.
+//! Handles delegation tokens: the cluster's secret key, the principal that a token stands for, and the removal of expired
+//! tokens.
 
 use std::time::Duration;
 
@@ -43,7 +44,8 @@ pub(super) fn owner(image: &MetadataImage, token_id: &str) -> Option<(Principal,
     Principal::token_owner(&token.owner).filter(|_| expires_ms > now_ms()).map(|owner| (owner, expires_ms))
 }
 
-/// Runs on a standalone server; in a cluster the controllers do this. A failed sweep is left to the next one.
+/// Periodically removes expired delegation tokens on a standalone server; in a cluster the controllers do this. After a
+/// failure it tries again at the next interval.
 pub(crate) async fn remove_expired(controller: ControllerHandle, interval: Duration) {
     loop {
         tokio::time::sleep(interval).await;

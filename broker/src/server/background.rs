@@ -315,7 +315,8 @@ async fn maintain_logs(broker: Arc<Broker>) {
 }
 
 fn run_maintenance_round(broker: &Broker, schedule: &mut Schedule) {
-    // Aborting the task does not end this thread. Shutdown waits for it, or it would work on closed logs.
+    // Aborting the maintenance task does not end this thread. Holding this lock makes shutdown wait for the round, which
+    // would otherwise work on closed logs.
     let is_stopping = broker.lifecycle.is_stopping.read();
     if *is_stopping {
         return;

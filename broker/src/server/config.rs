@@ -166,7 +166,8 @@ pub(super) fn group_limits(config: &BrokerConfig, share_bytes: u64) -> Limits {
         members: config.get(keys::MAX_GROUP_MEMBERS).max(0) as usize,
         offsets: config.get(keys::MAX_GROUP_OFFSETS).max(0) as usize,
         member_bytes: (share_bytes / 4).min(1 << 20) as usize,
-        // The coordinator's memory lease limits its state, and follows a raised memory budget.
+        // Set no fixed limit on the coordinator's state. Its memory lease limits it instead, and so adapts when the memory
+        // budget is raised.
         state_bytes: usize::MAX,
         ..Limits::default()
     }

@@ -10,7 +10,7 @@ use crate::coordinators::failover::Forecast;
 use crate::runtime::{delaying_interval, now_ms};
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// How much of each check interval may be spent reading the followed partitions.
+/// How much of each check interval may be spent reading the coordinator partitions that this broker follows.
 const READ_FOR: Duration = Duration::from_millis(100);
 const MIB: f64 = (1 << 20) as f64;
 

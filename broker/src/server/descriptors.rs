@@ -15,7 +15,8 @@ const MAX_FILES: u64 = 2 * 4096 + 4096 / EVICTED_FILES_DIVISOR as u64;
 /// The server refuses to start with fewer file descriptors than this.
 const MIN_DESCRIPTORS: u64 = 160;
 
-/// A limit of at least this many connections needs no warning, unless `max.connections` asks for more.
+/// If the file descriptor limit allows at least this many connections, no warning is logged, unless `max.connections` asks
+/// for more.
 const AMPLE_CONNECTIONS: u64 = 8192;
 
 /// Raises this process's soft limit on descriptors to the hard one and returns it.

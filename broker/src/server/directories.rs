@@ -29,7 +29,7 @@ const MAX_NAMED: usize = 5;
 /// cluster.
 const UNCONFIRMED: &str = "weir.format.unconfirmed";
 
-/// The cluster that the log directories belong to.
+/// The id of the cluster that the log directories belong to, and whether they are new.
 pub(crate) struct Identity {
     pub(crate) cluster_id: String,
     /// Whether no directory was formatted before this startup.
@@ -246,7 +246,8 @@ fn format(
         .map_err(|error| ServerError::System { what: "cannot write bootstrap.checkpoint", error })
 }
 
-/// Leaves directories that Kafka's storage tool has just formatted for this node to [`confirm_format`].
+/// Marks the log directories that Kafka's storage tool has just formatted for this node as unconfirmed, until
+/// [`confirm_format`] runs.
 pub(super) fn mark_unconfirmed(logs: &LogManager) -> Result<(), StorageError> {
     for dir in logs.dirs() {
         let Some(mut properties) = dir.meta_properties()? else { continue };
@@ -256,8 +257,8 @@ pub(super) fn mark_unconfirmed(logs: &LogManager) -> Result<(), StorageError> {
     Ok(())
 }
 
-/// Refuses directories that a cluster member formatted by itself if the cluster has records nowhere but on this broker: it
-/// would lead those partitions with empty logs, and their other replicas would truncate theirs.
+/// Refuses log directories that a cluster member formatted automatically if some partitions had their records only on this
+/// broker. It would lead those partitions with empty logs, and their other replicas would truncate theirs.
 pub(super) fn confirm_format(
     logs: &LogManager,
     image: &MetadataImage,
@@ -421,8 +422,8 @@ fn for_each_partition(
     }
 }
 
-/// Partitions that were found in another directory than the metadata says, and not where it says. A directory that
-/// cannot be listed goes offline.
+/// Finds the replicas that are missing from the log directory that the metadata names, but exist in another one. A log
+/// directory that cannot be listed goes offline.
 fn find_moved_replicas(logs: &LogManager, image: &MetadataImage, node_id: i32) -> Vec<Assignment> {
     let mut moved: Vec<Assignment> = Vec::new();
     let mut placed: HashSet<(Uuid, i32)> = HashSet::new();
@@ -494,7 +495,8 @@ mod tests {
     const MEMBER: &[u8] = b"process.roles=broker\nnode.id=1\ncontroller.quorum.voters=100@127.0.0.1:9093\n\
         controller.listener.names=CONTROLLER\nlisteners=PLAINTEXT://127.0.0.1:9092\n";
 
-    /// Adds an empty directory to broker 1, whose replica in `state` is `LOST`. Returns why it stays offline, if it does.
+    /// Adds an empty log directory to broker 1, whose replica has the directory id `LOST` in `state`. Returns why the
+    /// replica stays offline, if it does.
     fn add_directory(state: PartitionRecord) -> Option<String> {
         let config = BrokerConfig::from_properties(&PropertySet::parse(MEMBER).unwrap()).unwrap().config;
         let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());

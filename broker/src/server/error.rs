@@ -31,7 +31,7 @@ pub enum ServerError {
     /// This broker cannot join its cluster, or cannot stay in it.
     #[error("{0}")]
     Cluster(String),
-    /// Startup was ended on request while it waited for the controllers.
+    /// Startup was asked to stop while it was waiting for the controllers.
     #[error("startup was interrupted")]
     Interrupted,
     /// Tiered storage is misconfigured, or a log directory has remote segments that could not be read.

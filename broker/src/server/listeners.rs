@@ -14,7 +14,7 @@ use crate::http::{self, HttpServer};
 use crate::net::listener::bind;
 use crate::runtime::failure::Failure;
 
-/// The sockets, and the address that each is advertised with.
+/// Binds the broker's listeners. Returns their sockets, and the address that each is advertised with.
 pub(super) async fn bind_listeners(
     config: &BrokerConfig,
 ) -> Result<(Vec<TcpListener>, Vec<Listener>), ServerError> {
@@ -28,8 +28,8 @@ pub(super) async fn bind_listeners(
     let mut sockets = Vec::new();
     for (listener, known) in config.listeners().bind.iter().zip(&mut known) {
         let fail = |error| ServerError::Listener { listener: listener.clone(), error };
-        // Java takes 0.0.0.0 for all interfaces of both families too.
-        // That would take the port from a listener on an IPv6 address.
+        // Like Java, treat 0.0.0.0 as all IPv4 and IPv6 interfaces, unless that would take the port from a listener on an
+        // IPv6 address.
         let shares_port = |it: &Listener| it.port != 0 && it.port == listener.port && it.host.contains(':');
         let address = match listener.host.as_str() {
             "" | "0.0.0.0" if host::prefers_ipv4_stack() => "0.0.0.0",
@@ -77,7 +77,7 @@ pub(super) async fn start_http(
     Ok(HttpServer::start(Some(socket), host, failure))
 }
 
-/// A listener during startup.
+/// A listener that is bound during startup, before the broker serves requests.
 pub(super) enum HeldListener {
     /// The listener is bound but does not accept yet, so new connections wait in the kernel's backlog.
     Queueing(TcpListener),

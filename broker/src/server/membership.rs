@@ -163,7 +163,7 @@ impl Joining {
     }
 }
 
-/// Checks the directories against the cluster's id, or formats them with it.
+/// Checks that the log directories have the cluster's id, or formats them with that id.
 fn identify(
     config: &BrokerConfig,
     logs: &LogManager,

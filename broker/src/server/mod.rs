@@ -84,7 +84,7 @@ impl Server {
         self.http.address()
     }
 
-    /// The budgets for requests and groups as they are now, parents first.
+    /// Reports the current use of the memory budgets for requests and groups. Each parent budget precedes its children.
     pub fn budgets(&self) -> Vec<weir_budget::BudgetReport> {
         self.broker.memory.budgets.root.report(0)
     }
@@ -147,8 +147,8 @@ impl Server {
             broker.metadata.log.log_dir().mark_offline(format!("cannot close the metadata log: {error}"));
         }
         let logs_closed = broker.replicas.logs.close(broker.role.broker_epoch(), now_ms());
-        // Stop the children last: the controlled shutdown may need this node's controller, which also holds a directory's
-        // lock.
+        // Stop the child JVMs last, because the controlled shutdown may need this node's controller, which also holds a
+        // directory's lock.
         broker.children().for_each(Supervisor::stop);
         // Report the cluster membership error before any error from closing the logs, because a failed log directory causes
         // both.

@@ -54,8 +54,8 @@ pub fn alter_scram_credentials_offline(
     }
     let image = log.image().clone();
     log.log().close(now_ms(), true)?;
-    // After a crash, recovery is left to the next server startup. After a clean shutdown, the directories are left clean
-    // again.
+    // If the server last crashed, leave log recovery to its next startup. If it shut down cleanly, load and close the logs,
+    // so that the log directories are marked as clean again.
     if was_clean && let Some(broker) = image.cluster().broker(config.node_id()) {
         directories::settle(&logs, &image, &identity, config)?;
         load_logs(&logs, config, &image, log.take_removed_topics(), None)?;

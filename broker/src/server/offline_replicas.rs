@@ -35,7 +35,7 @@ pub(super) fn is_complete(state: &PartitionState, node_id: i32) -> bool {
     state.isr.contains(&node_id) || state.eligible_leader_replicas.contains(&node_id)
 }
 
-/// Whether the controller may elect this replica as it is, without an operator's consent.
+/// Whether the controller may elect the replica on `node_id` as leader in its current state, without an operator's consent.
 pub(super) fn may_be_elected(state: &PartitionState, node_id: i32) -> bool {
     is_complete(state, node_id) || state.last_known_elr.contains(&node_id)
 }
@@ -70,7 +70,8 @@ impl Broker {
         memory.admit(name, self.replicas.logs.log_count(), has_waited, limits).map_err(Offline::Refused)
     }
 
-    /// Reports to the controller where a cluster member's replica is, or that it has no log, unless the metadata says so.
+    /// Tells the controller which log directory holds this cluster member's replica, or that the replica has no log. Nothing
+    /// is reported if the metadata already says the same.
     pub(super) fn report_directory(&self, image: &MetadataImage, topic: &Topic, state: &PartitionState) {
         let (node_id, index) = (self.node.id, state.partition_id);
         if !self.role.is_member() || !state.replicas.contains(&node_id) {

@@ -89,8 +89,8 @@ pub(super) fn report(config: &BrokerConfig, report: &mut Report) {
     }
 }
 
-/// Checks the stored quorum. The storage tool formats the same way for a static quorum and with
-/// `--no-initial-controllers`; only the properties differ.
+/// Checks the quorum stored in the metadata log directory. `kafka-storage.sh` formats the directory the same way for a
+/// static quorum and with `--no-initial-controllers`, so only the properties tell the two apart.
 fn check_directory(config: &BrokerConfig) -> Result<StoredQuorum, String> {
     let dir = config.metadata_log_dir();
     match has_dynamic_quorum(config).then(|| stored_quorum(Path::new(&dir))) {
@@ -109,7 +109,7 @@ fn is_same_name(first: &str, second: &str) -> bool {
     first.split('.').zip(second.split('.')).all(|(first, second)| first.eq_ignore_ascii_case(second))
 }
 
-/// Whether `server` is this node, or `None` if that is unknown.
+/// Whether the bootstrap server `server` is this node, or `None` if that is unknown.
 fn is_this_node(server: &UnidentifiedServer, host: &Host<'_>) -> Option<bool> {
     if server.is_another {
         return Some(false);

@@ -30,7 +30,7 @@ use crate::security::tls::Tls;
 use crate::security::tokens;
 use crate::telemetry::Telemetry;
 
-/// The inputs that several parts of the broker share.
+/// The inputs from which several parts of the broker are built at startup.
 pub(super) struct PartBuilder<'a> {
     pub(super) config: &'a BrokerConfig,
     pub(super) memory: &'a BrokerMemory,

@@ -1,6 +1,6 @@
-//! Makes the server follow the metadata: logs are opened and deleted, topics appear and vanish, settings change.
+//! Applies metadata changes to the running server: it opens and deletes logs, adds and removes topics, and updates settings.
 //!
-//! Invariant: the image that requests see is replaced last, so what it names is there.
+//! Invariant: the metadata image that requests see is replaced last, so everything that it names already exists.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -228,8 +228,8 @@ impl Broker {
         self.coordinators.share_states.start_loading();
     }
 
-    /// With `keeps_records` the directories are renamed to `-stray`: the topic is absent from a snapshot, and no record of
-    /// its deletion was seen.
+    /// Removes a topic's replicas from this broker. With `keeps_records` their directories are renamed to `-stray`, which is
+    /// for a topic that is absent from a metadata snapshot although no record of its deletion was seen.
     fn drop_topic(&self, id: Uuid, keeps_records: bool) {
         let Some(topic) = self.replicas.topics.remove(id) else { return };
         for partition in topic.partitions() {

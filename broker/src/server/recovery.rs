@@ -124,7 +124,8 @@ pub(super) fn load_logs(
             tracing::info!(opened, total = all, checked_bytes, "opening logs");
         }
     };
-    // A cluster member has checked its metadata log, which it does also after a clean shutdown.
+    // Do not count the logs that are already recovered: a cluster member checks its metadata log first, even after a clean
+    // shutdown.
     let unreported =
         if replicas.is_some() { logs.counters().logs_recovered.load(Ordering::Relaxed) } else { 0 };
     let summary = logs.load(&claims, now_ms(), &log_progress)?;

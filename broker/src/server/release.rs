@@ -21,7 +21,7 @@ pub(super) fn of_kafka(config: &BrokerConfig, image: &MetadataImage) -> Option<R
     origin::release(image, config).or_else(|| is_formatted_for_3_9(config).then_some(Release::Kafka3_9))
 }
 
-/// Whether `kafka-storage.sh` formatted a standalone server for 3.9 or earlier.
+/// Whether `kafka-storage.sh` formatted this standalone server's directory for Kafka 3.9 or earlier.
 fn is_formatted_for_3_9(config: &BrokerConfig) -> bool {
     let (disk, dir) = (Disk::new(), config.metadata_log_dir());
     let dir = Path::new(&dir);
@@ -34,7 +34,8 @@ fn is_formatted_for_3_9(config: &BrokerConfig) -> bool {
         && quorum::read_bootstrap(&disk, dir).ok().flatten().is_some_and(is_for_3_9)
 }
 
-/// `config` for the release that the node follows. The error names the written values which that release refuses.
+/// Adapts `config` to the Kafka release that the node follows. The error names the configured values that this release
+/// refuses.
 pub(super) fn configure(config: &BrokerConfig, image: &MetadataImage) -> Result<BrokerConfig, String> {
     let release = of_kafka(config, image).unwrap_or_default();
     if release == config.release() {
@@ -56,7 +57,7 @@ pub(super) fn adopt(config: BrokerConfig, image: &MetadataImage) -> Result<Broke
     Ok(config)
 }
 
-/// Warns of a limit on timestamps that the broker has and does not enforce.
+/// Warns if the broker's properties set a limit on record timestamps that weir does not enforce.
 pub(super) fn warn_of_broker(config: &BrokerConfig) {
     let value = config.value(BROKER_DIFFERENCE).map(ToString::to_string).unwrap_or_default();
     if let Some(reason) = config.unhonoured_property(BROKER_DIFFERENCE, &value) {
@@ -64,7 +65,8 @@ pub(super) fn warn_of_broker(config: &BrokerConfig) {
     }
 }
 
-/// Warns of a topic's values that could not be set today, and of a limit on timestamps that is not enforced.
+/// Warns about stored topic configs whose values would be refused if set now, and about a timestamp limit that is not
+/// enforced.
 pub(super) fn warn_of_topic(config: &BrokerConfig, topic: &str, overrides: &ConfigMap) {
     // A node that follows Kafka 3.9 needs no warning about stored topic configs, because that release accepts every stored
     // value that applies.

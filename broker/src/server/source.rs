@@ -33,7 +33,7 @@ pub(super) enum MetadataSource {
 pub(super) struct Registered {
     pub(super) source: PendingSource,
     pub(super) role: Role,
-    /// The metadata image, which includes the registration.
+    /// The metadata image, which includes this broker's registration.
     pub(super) image: MetadataImage,
     pub(super) metadata_log: Arc<Log>,
     /// The topics whose deletion is known to be intended, so that their directories are deleted and not set aside.
@@ -92,7 +92,8 @@ impl MetadataSource {
         }
     }
 
-    /// Registers this incarnation of the broker, and builds the state of its role.
+    /// Registers this incarnation of the broker with the controller, and builds the state that it needs as a standalone
+    /// server or a cluster member.
     pub(super) async fn register(
         self,
         config: &BrokerConfig,
@@ -104,7 +105,7 @@ impl MetadataSource {
         match self {
             Self::Standalone(mut log, charge) => {
                 let was_clean = was_clean(logs);
-                // From here on, the log directories belong to this server.
+                // From here on, this server may write to the log directories.
                 logs.begin_writing()?;
                 standalone::lead(&mut log, logs, config)?;
                 let settled = directories::settle(logs, log.image(), identity, config)?;

@@ -407,7 +407,8 @@ impl Running {
             tracing::info!(
                 listener = listener.name,
                 address = %display_address(&socket),
-                // Clients connect here after bootstrapping; a wrong address is the usual reason why that fails.
+                // Log the advertised address, because clients connect to it after bootstrapping, and a wrong one is the
+                // usual reason why they cannot.
                 advertised = format!("{}:{}", listener.host, listener.port),
                 "listening"
             );
@@ -427,7 +428,8 @@ impl Running {
     }
 }
 
-/// Warns if the process would be killed before it reaches its budget.
+/// Warns if the memory budget exceeds the memory of the machine or container, so that the process could be killed before it
+/// reaches the budget.
 fn warn_of_too_large_a_budget(budget_bytes: u64) {
     if let Some(limit) = machine::memory_limit().filter(|limit| limit.bytes < budget_bytes) {
         tracing::warn!(

@@ -111,7 +111,7 @@ pub(super) fn descriptors(config: &BrokerConfig, limit: u64) -> u64 {
     store_kind(config).map_or(0, own)
 }
 
-/// Whether the topic's logs may begin in remote storage.
+/// The topic's tiered storage settings, or `None` if its logs cannot begin in remote storage.
 pub(super) fn of_topic(config: &BrokerConfig, image: &MetadataImage, name: &str) -> Option<TopicTiering> {
     TopicTiering::resolve(config, name, &image.configs().topic(name))
 }
@@ -225,7 +225,8 @@ async fn open_plugin(config: &BrokerConfig, class: String, budget: &Budget) -> R
     Ok(store)
 }
 
-/// Refuses logs that start below their first local segment although nothing records remote segments.
+/// Fails if a log's start offset is below its first local segment, although there is no metadata of remote segments that
+/// could hold those records.
 fn refuse_unrecorded_history(
     config: &BrokerConfig,
     logs: &LogManager,

@@ -21,8 +21,8 @@ pub(super) fn check_first_start(paths: &[PathBuf], config: &BrokerConfig) -> Res
     if is_first_start(paths) { check_tls(config).map(drop).map_err(ServerError::Tls) } else { Ok(()) }
 }
 
-/// Loads the TLS key stores and trust stores named in `stored`, which is `config` with its dynamic configs. The returned
-/// configuration refuses dynamic changes that would not load.
+/// Loads the TLS key stores and trust stores named in `stored`, which is `config` with the dynamic configs applied. The
+/// returned configuration refuses a dynamic change if the stores would not load with it.
 pub(super) fn load(
     config: BrokerConfig,
     stored: &BrokerConfig,

@@ -300,7 +300,7 @@ impl DeadLetterBatch<'_> {
         Ok(true)
     }
 
-    /// Adds the dead letters of a batch's records, with key and value.
+    /// Adds dead letters for the records of a batch, copying each record's key and value.
     fn copy(&mut self, records: &RecordSource) -> Result<(), Failure> {
         let (mut lease, first_offset) = (self.lease.split(0), self.rest.first_offset);
         let source = |out: &mut [u8], position| read_ranges(records.ranges(), out, position);

@@ -1,4 +1,5 @@
-//! Initializes and deletes share state for the group coordinator, which records each change before and after it.
+//! Initializes and deletes share state on behalf of the group coordinator. The group coordinator writes a record before and
+//! after each such change.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -100,17 +100,17 @@ impl Sender {
     }
 }
 
-/// The sizes of a sender's requests.
+/// Size statistics of the requests from one sender.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Sizes {
     pub(crate) request_bytes: u32,
     pub(crate) batch_bytes: u32,
-    /// When the largest request came.
+    /// When the sender's largest request arrived, in milliseconds.
     pub(crate) largest_at_ms: i64,
     /// The number of the sender's requests of at least [`Sizes::count_min_bytes`] bytes. Counting smaller requests too would
     /// hide how rare the large ones are.
     pub(crate) count: u64,
-    /// When the last counted request arrived.
+    /// When the last request included in `count` arrived.
     pub(crate) last_at_ms: i64,
 }
 

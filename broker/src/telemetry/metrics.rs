@@ -29,7 +29,7 @@ pub(crate) struct Traffic {
     /// Batches received, including refused ones.
     pub(crate) produces: Counter,
     pub(crate) failed_produces: Counter,
-    /// Reads of partitions, the failed ones included.
+    /// The number of partition reads by Fetch requests, including failed ones.
     pub(crate) fetches: Counter,
     pub(crate) failed_fetches: Counter,
     /// In a topic's traffic counters, a reference to the broker-wide counters of all topics.
@@ -123,7 +123,7 @@ pub(crate) struct Metrics {
     pub(crate) stray_bytes: AtomicU64,
 }
 
-/// Counts a waiting fetch for as long as it lives.
+/// A guard that keeps one fetch counted in the metric of waiting fetches until the guard is dropped.
 pub(crate) struct WaitingFetch<'a>(&'a Metrics);
 
 impl Drop for WaitingFetch<'_> {
@@ -143,7 +143,7 @@ impl Metrics {
         WaitingFetch(self)
     }
 
-    /// Notes a batch that was appended.
+    /// Counts a produced batch that was appended, and adds it to its topic's traffic.
     pub(crate) fn produced(&self, topic: &Traffic, records: u32, bytes: usize) {
         topic.appended(records, bytes);
         self.produce_batches.inc();
@@ -158,7 +158,7 @@ impl Metrics {
         }
     }
 
-    /// Notes a read of a partition that is part of a response.
+    /// Counts one partition of a fetch response in the broker's and the topic's traffic metrics.
     pub(crate) fn fetched(&self, topic: Option<&Traffic>, bytes: u64, failed: bool) {
         for traffic in [Some(&*self.traffic), topic].into_iter().flatten() {
             traffic.fetches.inc();
@@ -223,14 +223,15 @@ pub(crate) struct Apis {
     errors: Mutex<BTreeMap<(ApiKey, i16), u64>>,
 }
 
-/// Requests of one API.
+/// The request metrics of one Kafka API.
 #[derive(Debug)]
 pub(crate) struct Api {
     pub(crate) key: ApiKey,
     name: &'static str,
     first_version: i16,
     versions: Vec<AtomicU64>,
-    /// Requests that ended their connection: malformed, refused for good, or cut off.
+    /// The number of requests that caused their connection to close, because they were malformed, permanently refused or
+    /// incomplete.
     pub(crate) ended: AtomicU64,
     without_error: AtomicU64,
     /// The time from a request's header to the last byte of its response.

@@ -21,7 +21,7 @@ impl Range {
         [600, 3600, 86_400, 7 * 86_400][self as usize]
     }
 
-    /// The time that one point of the history covers.
+    /// The number of seconds that one point of the memory history covers in this time range.
     pub(crate) fn step_seconds(self) -> u32 {
         [2, 10, 240, 1800][self as usize]
     }

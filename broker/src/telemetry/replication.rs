@@ -79,12 +79,12 @@ impl FetcherStatus {
     }
 }
 
-/// The number of requests that wait now.
+/// A gauge of the requests that are currently waiting.
 #[derive(Debug, Default)]
 pub(crate) struct Waiting(Arc<()>);
 
 impl Waiting {
-    /// Counts one more waiting request until the result is dropped.
+    /// Counts one more waiting request until the returned guard is dropped.
     pub(crate) fn enter(&self) -> Arc<()> {
         Arc::clone(&self.0)
     }

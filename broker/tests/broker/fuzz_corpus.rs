@@ -1,4 +1,4 @@
-//! Every fuzz entry on its committed corpus and on seeded mutations of it.
+//! Runs each of the broker's fuzz targets on its committed corpus and on seeded mutations of that corpus.
 
 use weir_broker::fuzz::{fuzz_metadata_fetch, fuzz_oversized_request, fuzz_quorum_state, fuzz_snapshot};
 use weir_testkit::{corpus, fuzz};

@@ -488,7 +488,7 @@ fn memory_budget_bytes() {
     lives(&mut server.client());
 }
 
-/// A request with a batch of a megabyte.
+/// Builds a Produce request with a batch of one megabyte.
 fn large_request() -> ProduceRequest {
     let mut large = BatchBuilder::new(Codec::None);
     large.append(1, None, Some(&vec![7; 1_000_000]), &[]).unwrap();

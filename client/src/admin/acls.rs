@@ -42,7 +42,7 @@ macro_rules! coded {
         impl std::str::FromStr for $name {
             type Err = Error;
 
-            /// Parses Kafka's name of a value, in any case and with or without underscores.
+            /// Parses a variant from Kafka's name for it, ignoring case, underscores and hyphens.
             fn from_str(text: &str) -> Result<Self> {
                 let plain = |text: &str| text.replace(['_', '-'], "").to_ascii_uppercase();
                 let known = [$(($text, Self::$variant)),*];
@@ -177,7 +177,7 @@ pub struct AclFilter {
 }
 
 impl From<Acl> for AclFilter {
-    /// Selects exactly this ACL.
+    /// Creates a filter that matches exactly this ACL.
     fn from(acl: Acl) -> Self {
         Self {
             resource_type: Some(acl.resource_type),
@@ -207,7 +207,7 @@ macro_rules! on_the_wire {
     };
 }
 
-/// An ACL from the parts of a response that hold its pattern and its entry.
+/// Builds an ACL from the two structs of a response that hold its resource pattern and its access control entry.
 macro_rules! acl_of {
     ($pattern:expr, $entry:expr) => {
         Acl {

@@ -113,7 +113,8 @@ impl Admin {
         Ok(ClusterDescription { cluster_id: response.cluster_id, controller_id, brokers })
     }
 
-    /// Retries `attempt` at the current controller, which is the only broker of a ZooKeeper cluster that changes topics.
+    /// Runs `attempt` against the current controller, with retries. In a ZooKeeper cluster, only the controller can change
+    /// topics.
     pub(super) async fn at_controller<T, F: Future<Output = Result<T>>>(
         &self,
         operation: &str,

@@ -21,7 +21,7 @@ const RESOURCES_PER_REQUEST: usize = 100;
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum ConfigResource {
-    /// A topic, by name.
+    /// The configs of the topic with this name.
     Topic(String),
     /// One broker, by id. It must be active.
     Broker(i32),
@@ -82,7 +82,7 @@ pub type Configs = BTreeMap<String, ConfigEntry>;
 pub struct ConfigEntry {
     /// The value, or `None` if it is unset or sensitive.
     pub value: Option<String>,
-    /// Where the value comes from.
+    /// The source of the config's value, such as a topic override or a default.
     pub source: ConfigSource,
     /// Whether the broker withholds the value.
     pub is_sensitive: bool,
@@ -100,7 +100,7 @@ pub struct ConfigSynonym {
     pub name: String,
     /// The setting's value, or `None` if it is unset or sensitive.
     pub value: Option<String>,
-    /// Where the value is set.
+    /// The source of the config's value, such as a topic override or the default.
     pub source: ConfigSource,
 }
 
@@ -108,7 +108,7 @@ pub struct ConfigSynonym {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ConfigSource {
-    /// A config of the topic.
+    /// The value comes from a config that is set on the topic.
     DynamicTopic,
     /// A dynamic config of one broker.
     DynamicBroker,
@@ -120,7 +120,7 @@ pub enum ConfigSource {
     Default,
     /// A source that this client does not know.
     Unknown,
-    /// A config of the group.
+    /// The value is set by a dynamic config of the group.
     DynamicGroup,
 }
 
@@ -179,7 +179,7 @@ impl ConfigChange {
         Self { name: name.into(), operation: Operation::Delete, value: None }
     }
 
-    /// Adds comma-separated items to a list, such as `cleanup.policy`.
+    /// Creates a change that appends comma-separated items to a config whose value is a list, such as `cleanup.policy`.
     pub fn append(name: impl Into<String>, items: impl Into<String>) -> Self {
         Self { name: name.into(), operation: Operation::Append, value: Some(items.into()) }
     }

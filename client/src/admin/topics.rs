@@ -105,7 +105,7 @@ impl NewTopic {
     }
 }
 
-/// More partitions for a topic.
+/// A request to add partitions to a topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NewPartitions {
     total: i32,

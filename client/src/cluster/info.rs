@@ -39,7 +39,7 @@ pub struct BrokerInfo {
 pub struct TopicInfo {
     /// The topic's name.
     pub name: String,
-    /// The topic's error.
+    /// The error code that the broker returned for this topic.
     pub error: ErrorCode,
     /// Whether the topic is internal, such as `__consumer_offsets`.
     pub is_internal: bool,

@@ -116,7 +116,8 @@ impl Cluster {
         self.0.metadata.lock().clone()
     }
 
-    /// Reloads the brokers and `topics`. An error of one topic is in its entry.
+    /// Refreshes the metadata of the brokers and of `topics`. An error that concerns one topic is returned in that topic's
+    /// metadata.
     pub(crate) async fn refresh<'a>(
         &self,
         topics: impl IntoIterator<Item = &'a Arc<str>>,

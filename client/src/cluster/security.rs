@@ -23,7 +23,7 @@ pub(super) fn load_tls(config: &ClientConfig) -> Result<Option<ClientTls>> {
     }
 }
 
-/// Checks the credentials, if `security.protocol` asks for SASL.
+/// Loads and checks the client's SASL credentials, if `security.protocol` uses SASL.
 pub(super) fn load_login(config: &ClientConfig) -> Result<Option<Login>> {
     let settings = &config.sasl.0;
     match config.security_protocol.uses_sasl() {

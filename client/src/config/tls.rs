@@ -7,7 +7,8 @@ use weir_net::tls;
 use super::file;
 
 const CA_LOCATION: &str = "ssl.ca.location";
-/// The limit for a directory of certificates: about twenty times the size of all public CA certificates.
+/// The maximum total bytes of a directory of CA certificates. It is about twenty times the size of all public CA
+/// certificates.
 const MAX_DIRECTORY_BYTES: usize = 4 << 20;
 
 #[derive(Debug, Clone, Default)]

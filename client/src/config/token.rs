@@ -28,7 +28,7 @@ impl OAuthToken {
         self
     }
 
-    /// The client's first message (RFC 7628).
+    /// Builds the client's first SASL/OAUTHBEARER message (RFC 7628), which carries the token.
     pub(crate) fn message(&self) -> Result<Vec<u8>, String> {
         if self.value.is_empty() || !self.value.bytes().all(|byte| byte.is_ascii_graphic()) {
             return Err(

@@ -9,7 +9,8 @@ pub(crate) trait Value: Sized {
     fn parse(text: &str) -> Result<Self, String>;
 }
 
-/// The value of the choice that `text` names, ignoring case.
+/// Looks `text` up among the names in `choices`, ignoring case, and returns the matching value. The error lists the valid
+/// names.
 pub(crate) fn one_of<T: Clone>(text: &str, choices: &[(&str, T)]) -> Result<T, String> {
     match choices.iter().find(|(name, _)| name.eq_ignore_ascii_case(text)) {
         Some((_, value)) => Ok(value.clone()),
@@ -54,7 +55,8 @@ impl Value for usize {
     }
 }
 
-/// Milliseconds. Values above the protocol's limit of about 24 days, such as Java's `Long.MAX_VALUE`, mean that limit.
+/// Parses a duration in milliseconds. Values above the protocol's limit of about 24 days, such as Java's `Long.MAX_VALUE`,
+/// are capped at that limit.
 impl Value for Duration {
     fn parse(text: &str) -> Result<Self, String> {
         let ms: u64 = text.parse().map_err(|_| "a whole number of milliseconds".to_owned())?;

@@ -396,7 +396,7 @@ impl Assignment {
         }
     }
 
-    /// Applies metadata that was requested for `topics`.
+    /// Updates the assigned partitions of `topics` from the cluster metadata that was requested for those topics.
     pub(super) fn apply_metadata(&mut self, metadata: &Metadata, topics: &BTreeSet<Arc<str>>) {
         self.metadata_failure = None;
         let ids: Vec<_> = self.partitions.keys().filter(|id| topics.contains(&id.topic)).cloned().collect();

@@ -11,9 +11,9 @@ use crate::{ClientConfig, Error, IsolationLevel, Result};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum OffsetReset {
-    /// At the log start offset.
+    /// Reset the position to the partition's log start offset.
     Earliest,
-    /// At the end of the log.
+    /// Start reading at the end of the log.
     Latest,
     /// At the first record of this age or younger (KIP-1106): `by_duration:PT1H`.
     ByDuration(Duration),
@@ -27,7 +27,7 @@ impl Value for OffsetReset {
             let expected = || "by_duration: with an ISO 8601 duration such as P1DT12H".to_owned();
             return iso_duration(duration).map(Self::ByDuration).ok_or_else(expected);
         }
-        // Accept librdkafka's synonyms.
+        // Accept librdkafka's synonyms for the values of `auto.offset.reset`.
         let text = match text {
             "smallest" | "beginning" => "earliest",
             "largest" | "end" => "latest",
@@ -53,9 +53,10 @@ fn iso_duration(text: &str) -> Option<Duration> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum HeldPolicy {
-    /// Return [`Error::BudgetHeld`].
+    /// The poll returns [`Error::BudgetHeld`].
     Error,
-    /// Return no records. Use it when workers hold records and backpressure is expected.
+    /// `poll` returns no records instead of an error. Use this when worker threads hold records and backpressure is
+    /// expected.
     Wait,
 }
 

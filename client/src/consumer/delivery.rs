@@ -16,7 +16,7 @@ const MAX_DEBT_TURNS: isize = 8;
 #[derive(Debug, Default)]
 pub(super) struct Effects {
     pub(super) shortage: Option<Shortage>,
-    /// Whether a partition needs a fetch or a lookup that it did not need before.
+    /// Whether delivering records has made a partition need a new fetch or offset lookup.
     pub(super) needs_requests: bool,
     /// Whether nothing more can be delivered until the poll has returned the records that it has collected.
     pub(super) must_return: bool,
@@ -113,7 +113,8 @@ impl Assignment {
                 self.decoder.begin(id, chunk);
                 return true;
             } else if !sink.records.is_empty() {
-                // The error stays with its partition until it is returned, so that a seek or a revocation withdraws it.
+                // Return the collected records first. The error stays with its partition until a poll returns it, so that a
+                // seek or a revocation withdraws it.
                 self.ready.push_front(id);
                 effects.must_return = true;
                 return false;

@@ -34,7 +34,8 @@ pub(super) struct Driver {
     polls: u64,
 }
 
-/// The requests that partitions need now.
+/// The requests that the consumer must now send for its partitions: committed offset lookups, offset resets, position
+/// validations and fetches.
 #[derive(Default)]
 struct Needs {
     committed: Vec<Target>,

@@ -52,11 +52,11 @@ pub enum Start {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Selection {
-    /// The named topics. An invalid name makes a later poll fail.
+    /// Subscribes to the topics with these names. An invalid name makes a later poll fail.
     Topics(Vec<String>),
     /// The topics whose whole name matches the regular expression, except internal topics.
     Regex(String),
-    /// The topics that [`Host::match_topics`] selects.
+    /// The consumer subscribes to the topics that the language binding selects in [`Host::match_topics`].
     Matched,
 }
 
@@ -72,7 +72,7 @@ pub struct PartitionState {
     pub leader_epoch: Option<i32>,
     /// Whether the position has advanced since the partition was assigned or sought.
     pub has_consumed: bool,
-    /// Whether the position is being compared with the leader's log, which may move it.
+    /// Whether the partition's position is being validated against the leader's log, which may change the position.
     pub is_validating: bool,
     /// Whether the partition is paused.
     pub is_paused: bool,
@@ -136,7 +136,7 @@ pub struct Totals {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Prefetch {
-    /// A partition is fetched again while it has less than its share of the prefetched bytes.
+    /// A partition is fetched again whenever it holds less than its share of the consumer's prefetched bytes.
     Share,
     /// A partition is fetched again only when its last queued batches are being read. It then has about one fetch at a time,
     /// as in Kafka's consumer.
@@ -182,7 +182,7 @@ impl Reader {
         Ok(Self { consumer, announces_ends })
     }
 
-    /// Looks up positions only once the application polls or asks for one, as Java's consumer does.
+    /// Defers the lookup of fetch positions until the application polls or asks for a position, as Java's consumer does.
     pub fn defer_lookups(&self) {
         self.consumer.shared.state.lock().assignment.lookups = Lookups::Deferred;
     }
@@ -251,7 +251,7 @@ impl Control {
         self.shared.account.limit_prefetch(bytes.max(1 << 20));
     }
 
-    /// Whether there is a `group.id`.
+    /// Whether the consumer has a `group.id`.
     pub fn has_group(&self) -> bool {
         self.group.is_some()
     }
@@ -284,7 +284,8 @@ impl Control {
         self.group("enforce a rebalance").map(|group| group.rejoin())
     }
 
-    /// Stops reading `removed`, then reads `added`. The group is not told.
+    /// Stops reading the partitions in `removed`, and starts reading those in `added`. The consumer group is not told of the
+    /// change.
     pub fn reassign(&self, removed: &[TopicPartition], added: &[(TopicPartition, Start)]) -> Result<()> {
         for (id, start) in added {
             if id.topic.is_empty() || id.partition < 0 {
@@ -347,7 +348,8 @@ impl Control {
         }
     }
 
-    /// The first of `partitions` that is not assigned.
+    /// Returns the first of `partitions` that is not assigned to this consumer. A partition that was paused when it was
+    /// revoked counts as assigned.
     pub fn first_unassigned<'a>(&self, partitions: &'a [TopicPartition]) -> Option<&'a TopicPartition> {
         let state = self.shared.state.lock();
         let Assignment { partitions: assigned, paused_when_revoked, .. } = &state.assignment;
@@ -365,7 +367,7 @@ impl Control {
         state.assignment.partitions.iter().map(|(id, partition)| PartitionState::new(id, partition)).collect()
     }
 
-    /// The measurements of connections and requests.
+    /// The metrics of the consumer's connections and requests.
     pub fn activity(&self) -> &Activity {
         self.shared.cluster.activity()
     }
@@ -385,12 +387,12 @@ impl Control {
             .find_map(|partition| partition.failure.as_deref().cloned())
     }
 
-    /// What [`ConsumerHandle::commit`] would commit.
+    /// The offsets that [`ConsumerHandle::commit`] would commit.
     pub fn committable(&self) -> Offsets {
         self.shared.stored().unwrap_or_else(|| self.positions())
     }
 
-    /// Describes `topics`, or all topics, with retries.
+    /// Fetches the cluster metadata for `topics`, or for all topics if it is `None`, with retries.
     pub async fn cluster_info(&self, topics: Option<&[String]>) -> Result<ClusterInfo> {
         let (cluster, config) = (&self.shared.cluster, &self.shared.config);
         let auto_create = config.allow_auto_create_topics && topics.is_some();

@@ -22,7 +22,7 @@ const LIMIT_BYTES: usize = 4 << 20;
 const MAX_INPUT_BYTES: usize = 32 << 10;
 const START: Position = Position { offset: 0, epoch: -1 };
 
-/// A consumer that never connects.
+/// Creates a consumer for fuzzing, which never connects to a broker.
 fn consumer() -> Arc<Shared> {
     let config =
         ConsumerConfig::new("127.0.0.1:1").check_crcs(false).isolation_level(IsolationLevel::ReadCommitted);

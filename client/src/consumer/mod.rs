@@ -69,7 +69,7 @@ const STREAM_WAKE_INTERVAL: Duration = Duration::from_millis(250);
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub enum ConsumerEvent {
-    /// The next record.
+    /// The next record that the consumer has read.
     Record(Record),
     /// All records that the partition had at its last fetch have been returned. It is repeated when the end has moved and is
     /// reached again.
@@ -315,7 +315,7 @@ impl Consumer {
         })
     }
 
-    /// A handle for other tasks.
+    /// Returns a handle through which other tasks can seek, pause and commit for this consumer.
     pub fn handle(&self) -> ConsumerHandle {
         self.handle.clone()
     }

@@ -37,7 +37,7 @@ pub(super) enum Stop {
     Failed(Error),
 }
 
-/// Delivered records, and their uncompressed size.
+/// The number of records delivered from a partition, and their uncompressed size in bytes.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Consumed {
     pub(super) records: u64,
@@ -56,7 +56,7 @@ pub(super) struct Partition {
     pub(super) before_poll: Option<(u64, Position)>,
     /// The position at which the partition started after its last seek or offset lookup.
     pub(super) start_offset: i64,
-    /// Whether the position has to be validated even if it has the leader's epoch.
+    /// Whether the position must be validated against the leader's log even if its leader epoch is the current one.
     pub(super) is_unverified: bool,
     /// After an offset reset, reading starts this many offsets before the offset that the reset found.
     pub(super) tail: i64,
@@ -88,7 +88,7 @@ pub(super) struct Partition {
     pub(super) failure: Option<Box<Error>>,
 
     pub(super) paused_since: Option<Instant>,
-    /// The start and the end of the last pause, and the position during it.
+    /// When the partition's last pause began and ended, and the consumer's position during that pause.
     last_pause: Option<(Instant, Instant, Option<i64>)>,
     pub(super) queue: VecDeque<Chunk>,
     pub(super) queued_bytes: usize,
@@ -100,7 +100,7 @@ pub(super) struct Partition {
     pub(super) served: u64,
     /// Whether the partition is in the round-robin queue of partitions with records to deliver.
     pub(super) is_ready: bool,
-    /// The bytes that the partition may still deliver in this turn of the deficit round robin.
+    /// The bytes that the partition may still deliver before the next partition gets its turn (deficit round robin).
     pub(super) credit: isize,
 }
 

@@ -24,7 +24,7 @@ const COLLECT_INTERVAL: Duration = Duration::from_millis(25);
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Limits {
     pub(super) records: usize,
-    /// The poll ends with the record that reaches this size.
+    /// The poll's size limit in bytes. The record that reaches it is the last one that the poll returns.
     pub(super) bytes: usize,
     /// Whether the poll also ends when a partition reaches its end.
     pub(super) announces_ends: bool,
@@ -106,7 +106,7 @@ enum Next {
 }
 
 enum Attempt {
-    /// A step of a rebalance has to run.
+    /// The poll must first run a step of a rebalance.
     Rebalancing,
     Done(Result<()>),
     /// Decoding made progress but has not produced a record yet.
@@ -121,7 +121,7 @@ pub(super) struct Poller {
     /// Whether the last poll was cancelled while it yielded to other tasks. The next must not yield first, or a poll whose
     /// future is polled only once would never progress.
     was_yielding: bool,
-    /// Since when the decoder has been without memory.
+    /// When the record decoder began to wait for memory, if it is waiting.
     starved_since: Option<Instant>,
     next: Next,
     /// The partition and its end offset, if the last poll returned without a record because it reached the end of that

@@ -9,14 +9,14 @@ use weir_protocol::records::{BatchHeader, Headers, RecordSpan, TimestampType};
 use super::memory::Block;
 use crate::TopicPartition;
 
-/// Bytes of one partition: whole batches as received, or decompressed records.
+/// A buffer with data of one partition: either whole batches as they were received, or decompressed records.
 #[derive(Debug)]
 pub(super) struct Buffer {
     pub(super) partition: TopicPartition,
     pub(super) block: Block,
 }
 
-/// The unread part of a buffer.
+/// The part of a buffer of fetched records that has not been read yet.
 #[derive(Debug, Clone)]
 pub(super) struct Span {
     pub(super) buffer: Arc<Buffer>,

@@ -154,7 +154,8 @@ impl Shared {
         }
     }
 
-    /// The stored offsets, if commits use them in place of the positions.
+    /// The offsets that the application has stored for the next commit. It is `None` with `enable.auto.offset.store`, when
+    /// commits use the positions.
     pub(super) fn stored(&self) -> Option<Offsets> {
         if self.config.enable_auto_offset_store {
             return None;
@@ -192,7 +193,8 @@ impl State {
         offsets
     }
 
-    /// The positions, without the records of the last poll unless `includes_last_poll`.
+    /// The positions of the assigned partitions. Unless `includes_last_poll` is set, they are the positions from before the
+    /// last poll.
     fn positions(&self, includes_last_poll: bool) -> Offsets {
         offsets(self.assignment.partitions.iter().map(|(id, partition)| match partition.before_poll {
             Some((poll, before)) if poll == self.polls && !includes_last_poll => (id, Some(before)),

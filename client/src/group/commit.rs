@@ -42,9 +42,10 @@ impl Ahead {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Manual,
-    /// A manual commit of a binding, which decides whether to repeat it after a temporary failure.
+    /// A manual offset commit from a language binding. The binding itself decides whether to retry it after a temporary
+    /// failure.
     Single,
-    /// The last auto commit of partitions that are about to be revoked.
+    /// The final auto commit for partitions that are about to be revoked.
     Final,
     /// A periodic auto commit. It is not retried, because the next one replaces it.
     Periodic,

@@ -26,7 +26,7 @@ impl Coordinator {
         }
     }
 
-    /// Why the latest request got no response.
+    /// The reason why the latest request to the group coordinator got no response.
     pub(super) fn failure(&self) -> Option<Error> {
         self.failure.lock().clone()
     }

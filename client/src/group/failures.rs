@@ -68,7 +68,8 @@ impl Shared {
         self.member.polled().await;
     }
 
-    /// Completes when polls have returned the reported errors, so that these precede the loss of the partitions.
+    /// Waits until polls have returned the reported group errors, so that the application sees those errors before it loses
+    /// its partitions.
     pub(super) async fn errors_delivered(&self) {
         while self.member.has_errors() {
             sleep(DELIVERY_CHECK_INTERVAL).await;
@@ -76,7 +77,8 @@ impl Shared {
         }
     }
 
-    /// In Java, each poll repeats a request that a broker has refused. Only new connections back off.
+    /// Returns the pause before retrying after `error`. When mimicking Java's consumer, which repeats a refused request on
+    /// each poll, a broker's non-retriable error resets the backoff.
     fn pause_after(&self, error: &Error, backoff: &mut Backoff) -> Duration {
         if self.follows_java() && matches!(error, Error::Broker { .. }) && !error.is_retriable() {
             backoff.reset();

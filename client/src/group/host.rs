@@ -36,7 +36,7 @@ pub trait Host: Send + Sync + 'static {
     fn auto_committed(&self, offsets: Offsets, error: Option<Error>);
 }
 
-/// A [`Host`] and the assignors that it runs.
+/// A language binding's [`Host`], together with the partition assignors that the binding runs.
 #[derive(Clone)]
 #[non_exhaustive]
 pub struct Hosting {
@@ -80,7 +80,7 @@ pub struct GroupMember {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub enum Leave {
-    /// A dynamic member leaves, and a static one remains.
+    /// On close, a dynamic member leaves the group and a static member remains in it.
     #[default]
     Default,
     /// The consumer leaves the group on close, even if it is a static member.

@@ -109,7 +109,7 @@ pub struct GroupMetadata {
 }
 
 impl GroupMetadata {
-    /// The identity of a client that stores offsets in `group_id` without being a member.
+    /// Creates the group metadata for a client that commits offsets to `group_id` without being a member.
     pub fn new(group_id: impl Into<String>) -> Self {
         Self {
             group_id: group_id.into(),
@@ -123,8 +123,8 @@ impl GroupMetadata {
 /// A handle to the group's task. Dropping the last one has the effect of [`Group::abort`].
 #[derive(Debug, Clone)]
 pub(crate) struct Group {
-    /// Only the task keeps the shared state alive, because that state refers to the consumer, which owns this
-    /// handle.
+    /// The state shared with the group's background task. The reference is weak to avoid a cycle: that state refers to the
+    /// consumer, which owns this handle.
     shared: Weak<Shared>,
     settings: Arc<GroupSettings>,
     intent: watch::Sender<Intent>,
@@ -168,7 +168,7 @@ impl Group {
         self.depart(false).await
     }
 
-    /// Like [`Group::unsubscribe`], and ends the task.
+    /// Leaves the group like [`Group::unsubscribe`], and also ends the group membership task.
     pub(crate) async fn close(&self) -> Result<()> {
         self.intent.send_modify(|intent| intent.is_close_called = true);
         self.depart(true).await

@@ -133,7 +133,8 @@ pub(super) async fn commit_once(
         ..Default::default()
     };
     let response = coordinator.call(|_| request).await?;
-    // An unknown topic fails alone, and must not hide an error that concerns the other partitions.
+    // Report UNKNOWN_TOPIC_OR_PARTITION only if there is no other error. It affects only its own partition, and must not
+    // hide an error that concerns the others.
     let failure = (response.topics.iter())
         .flat_map(|topic| topic.partitions.iter().map(move |entry| (topic, entry)))
         .filter(|(_, entry)| !entry.error_code.is_ok())

@@ -27,10 +27,10 @@ pub(super) struct Shared {
     pub(super) join_failures: ReportOnce,
 }
 
-/// Why a membership ended.
+/// Why the consumer's membership in its group ended.
 #[derive(Debug)]
 pub(super) enum End {
-    /// The application called `unsubscribe` or `close`.
+    /// The membership ended because the application called `unsubscribe` or `close`.
     Departing,
     /// The session expired, or the coordinator removed the member. It joins again.
     Lost,
@@ -46,7 +46,7 @@ pub(super) struct Intent {
     pub(super) subscriptions: u64,
     /// Counts the calls of `unsubscribe` and `close`.
     pub(super) departures: u64,
-    /// Counts the requests to join again.
+    /// The number of times that the consumer was asked to rejoin its group.
     pub(super) rejoins: u64,
     pub(super) leave: Leave,
     /// Whether the application has called `close`. This flag is set at once, whereas `is_closing` is set only after the
@@ -70,7 +70,7 @@ pub(super) struct Membership {
     /// Whether a JoinGroup or SyncGroup is running. The group's task commits nothing meanwhile, so a commit can wait for the
     /// outcome.
     pub(super) is_joining: bool,
-    /// The partitions that were added to the consumer.
+    /// The assigned partitions that the group has handed to the consumer.
     pub(super) owned: Arc<Partitions>,
     /// The topics that the subscription last resolved to.
     pub(super) topics: Arc<Topics>,

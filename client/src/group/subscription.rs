@@ -19,17 +19,17 @@ pub(crate) enum Subscription {
     Pattern(String),
     /// Topics whose names the client does not validate, leaving that to the brokers.
     Unchecked(BTreeSet<Arc<str>>),
-    /// The topics that the [`Host`](super::Host) selects.
+    /// The consumer subscribes to the topics that the language binding's [`Host`](super::Host) selects.
     Matched,
 }
 
-/// A valid subscription.
+/// A consumer's validated subscription: a list of topics, a pattern, or topics that a language binding selects.
 #[derive(Debug, Clone)]
 pub(super) enum Selector {
     Topics(Topics),
     Pattern(Regex),
-    /// The binding selects the topics. The `Arc` gives each subscription an identity, because no two are
-    /// known to select the same topics.
+    /// The language binding selects the subscribed topics. The `Arc` makes each such subscription distinct, because the
+    /// client cannot tell whether two select the same topics.
     Matched(Arc<()>),
 }
 

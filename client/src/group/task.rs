@@ -97,7 +97,8 @@ async fn recover(shared: &Arc<Shared>, end: End) {
         }
         rebalance::release(shared).await;
         if is_replaced && shared.follows_java() && shared.settings.protocol == GroupProtocol::Classic {
-            // Java's consumer joins again if the application goes on polling.
+            // Java's consumer rejoins after being fenced if the application keeps polling, so do not wait for a new
+            // `subscribe`.
             return;
         }
         if is_replaced {

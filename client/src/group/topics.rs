@@ -52,7 +52,8 @@ impl TopicWatch {
         self.load().await
     }
 
-    /// Waits until the subscription changes or the metadata is due, and reloads it. Cancel-safe.
+    /// Waits until the subscription changes or a metadata refresh is due, and then reloads the topics' metadata.
+    /// Cancel-safe.
     pub(super) async fn tick(&mut self) {
         loop {
             let resubscribed =
@@ -77,7 +78,8 @@ impl TopicWatch {
         self.next_load = self.next_load.min(deadline(self.backoff.next_delay()));
     }
 
-    /// Reloads the subscribed and the watched topics. Cancel-safe.
+    /// Reloads the metadata of the subscribed topics, and of those that this member watches as the group's leader.
+    /// Cancel-safe.
     pub(super) async fn load(&mut self) -> Result<()> {
         let shared = self.shared.clone();
         let Some(selector) = shared.intent.borrow().selector.clone().or_else(|| self.selector.clone()) else {

@@ -87,7 +87,7 @@ pub(super) struct Accumulator {
     wake_at: Option<Instant>,
     /// The `send` calls that wait for memory. While there are any, no batch lingers.
     pub(super) waiters: usize,
-    /// When a `send` last let other tasks run, or 0 if the next one should.
+    /// The time at which a `send` call last yielded to other tasks, or 0 if the next call should yield.
     yielded_ms: i64,
 }
 
@@ -362,7 +362,7 @@ impl Accumulator {
         Ok(())
     }
 
-    /// Ends a request with the response for each of its batches.
+    /// Completes a Produce request, and applies to each of its batches the result that `respond` returns for it.
     pub(super) fn resolve(
         &mut self,
         request: Request,
@@ -451,13 +451,14 @@ impl Accumulator {
         self.signals.refresher.notify_one();
     }
 
-    /// The topics to refresh.
+    /// Returns the topics whose metadata needs a refresh, and clears their stale flags.
     pub(super) fn take_stale(&mut self) -> Vec<Arc<str>> {
         let take = |topic: &mut Topic| std::mem::take(&mut topic.is_stale).then(|| topic.name.clone());
         self.topics.iter_mut().filter_map(take).collect()
     }
 
-    /// Applies the result of refreshing `names`. Returns true if all of them were new and are now known.
+    /// Applies the result of a metadata refresh for the topics `names`. Returns true if all of them were new and are now
+    /// known.
     pub(super) fn update(&mut self, names: &[Arc<str>], metadata: Result<&Metadata, &Error>) -> bool {
         let mut are_new = true;
         for name in names {

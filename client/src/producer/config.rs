@@ -13,7 +13,7 @@ use crate::{ClientConfig, Codec, Error, Result};
 /// The most requests in flight for an idempotent producer, because a broker recognizes a retry only among that producer's
 /// last five batches in a partition.
 const MAX_IDEMPOTENT_IN_FLIGHT: u32 = 5;
-/// The least memory for batches, apart from compression.
+/// The minimum memory that a producer needs for batches, not counting the memory for compression.
 const MIN_BATCH_MEMORY_BYTES: usize = 64 << 10;
 /// The upper limit on a request's size. It leaves space for the framing within the protocol's 2 GiB.
 const MAX_REQUEST_BYTES: usize = i32::MAX as usize - (1 << 20);
@@ -24,11 +24,11 @@ const ONE_PASS_BYTES: usize = 1 << 20;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Acks {
-    /// Never (`0`). A record counts as delivered once it is written to the socket.
+    /// The broker sends no acknowledgement (`0`). A record counts as delivered once it is written to the socket.
     None = 0,
-    /// When the leader has appended it (`1`).
+    /// A record is acknowledged once the leader has appended it (`1`).
     Leader = 1,
-    /// When all in-sync replicas have it (`all` or `-1`).
+    /// A record is acknowledged when all in-sync replicas have it (`all` or `-1`).
     All = -1,
 }
 
@@ -63,9 +63,10 @@ options! {
         "compression.type" compression: Codec = Codec::None,
         /// From 1 to 9, or -1 for the default, 6.
         "compression.gzip.level" gzip_level: i32 = -1,
-        /// From 1 to 17. As in Java, the default, 9, selects the fast compressor and all others LZ4HC.
+        /// The LZ4 compression level, from 1 to 17. As in Java, the default, 9, selects the fast compressor, and all other
+        /// levels select LZ4HC.
         "compression.lz4.level" lz4_level: i32 = 9,
-        /// From -131072 to 22. Default: 3.
+        /// The zstd compression level, from -131072 to 22. Default: 3.
         "compression.zstd.level" zstd_level: i32 = 3,
         /// How a key selects a partition. Default: as in Java.
         "partitioner" partitioner: Partitioner = Partitioner::Murmur2,

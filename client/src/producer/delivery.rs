@@ -188,7 +188,7 @@ impl RecordMetadata {
         self.outcome.partition.partition
     }
 
-    /// The topic and the partition.
+    /// The topic and partition to which the record was delivered.
     pub fn topic_partition(&self) -> &TopicPartition {
         &self.outcome.partition
     }

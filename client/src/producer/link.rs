@@ -104,7 +104,7 @@ struct Pipeline<'a> {
     shared: &'a Shared,
     address: &'a Address,
     version: i16,
-    /// The requests that await a response.
+    /// The Produce requests that were written to the connection and await a response.
     written: Mutex<VecDeque<(Sent, Request)>>,
     changed: Notify,
     /// The end of the last throttle time. Until then the broker reads nothing, so request timeouts count from there.

@@ -74,7 +74,7 @@ struct Handle {
     sender: tokio::sync::Mutex<Option<JoinHandle<()>>>,
 }
 
-/// What the producer shares with its tasks.
+/// The state that the producer shares with its background tasks.
 struct Shared {
     settings: Arc<Settings>,
     cluster: Cluster,
@@ -96,7 +96,8 @@ pub struct ProducerMetrics {
     pub limit_bytes: usize,
     /// The bytes that open, queued and in-flight batches hold.
     pub used_bytes: usize,
-    /// What is kept for reuse: empty buffers and the compressor. It is freed after about two seconds without use.
+    /// The bytes that the producer keeps for reuse, in empty buffers and the compressor. They are freed after about two
+    /// seconds without use.
     pub idle_bytes: usize,
     /// The most memory that the producer has held at one time, in use or kept for reuse. It never exceeds `buffer.memory`.
     pub peak_bytes: usize,
@@ -440,7 +441,7 @@ impl Shared {
     }
 }
 
-/// Counts a `send` call as waiting for memory.
+/// A guard that counts one `send` call as waiting for buffer memory.
 struct Waiter<'a>(&'a Shared);
 
 impl<'a> Waiter<'a> {

@@ -48,7 +48,8 @@ mod tests {
 
     #[test]
     fn hashes_and_partitions_equal_those_of_java() {
-        // `Utils.murmur2(key)` and `Utils.toPositive(hash) % 12` of kafka-clients 4.4.0.
+        // The expected values are `Utils.murmur2(key)` and `Utils.toPositive(hash) % 12` as kafka-clients 4.4.0 computes
+        // them.
         for (key, hash, partition) in [
             ("", 275_646_681, 9),
             ("a", -1_563_381_124, 4),

@@ -22,7 +22,7 @@ use super::payload::Payload;
 use crate::cluster::Backoff;
 use crate::{Error, ErrorCode, Result};
 
-/// How long after an acknowledgement the broker is trusted to have state for the producer.
+/// For this long after a broker has acknowledged a batch, the producer assumes that the broker still has its producer state.
 const CONFIRMATION_LIFETIME: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,7 +43,7 @@ pub(super) enum Response {
     Written(Ack),
     /// The broker refused the batch, or its response is missing.
     Failed(Error),
-    /// Nothing was written to a socket.
+    /// The attempt to send the batch failed before any of it was written to a socket.
     NotSent(Error),
 }
 

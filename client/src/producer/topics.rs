@@ -53,7 +53,8 @@ pub(super) struct Topics {
     slots: Vec<Option<Topic>>,
     free: Vec<usize>,
     indexes: HashMap<Arc<str>, usize>,
-    /// The last topic that was looked up. Comparing its name is cheaper than hashing.
+    /// The slot of the topic that was looked up last. A lookup tries it first, because comparing one name is cheaper than
+    /// hashing.
     last: usize,
 }
 

@@ -67,7 +67,8 @@ impl Transaction {
         self.supports_bump && matches!(self.phase, Phase::Ready)
     }
 
-    /// Notes that a partition has records. Returns true if the coordinator must be told.
+    /// Notes that the transaction has records for a partition. Returns true if the partition is new to the transaction, so
+    /// that the coordinator must be told.
     pub(super) fn want(&mut self, key: Key) -> bool {
         !self.includes(key) && self.wanted.insert(key)
     }

@@ -22,7 +22,7 @@ pub(crate) enum Event {
     Lost,
 }
 
-/// The listener's calls, each with its number of partitions.
+/// The calls of the rebalance listener, each with its number of partitions.
 pub(crate) type Events = Vec<(Event, usize)>;
 
 pub(crate) struct Member {

@@ -34,7 +34,7 @@ impl Fixture {
         Member::subscribe(with(self.config.clone(), properties), &[&self.topic]).await
     }
 
-    /// A member that has all partitions.
+    /// Creates a group member and waits until it owns all partitions.
     async fn sole_member(&self, properties: &[&str]) -> Member {
         let mut member = self.member(properties).await;
         member.until("it has all partitions", |member| member.owned() == self.partitions as usize).await;

@@ -19,7 +19,8 @@ fn text(index: usize, bytes: usize) -> Vec<u8> {
     std::iter::repeat_with(|| rng.u8(b'a'..=b'p')).take(bytes).collect()
 }
 
-/// Sends `text(index, size)` for each size to partition 0, checks that the offsets count from `first`, and reads them back.
+/// Produces one generated record for each of `sizes` to partition 0. Checks that their offsets are consecutive from `first`,
+/// and reads the records back.
 async fn produce(config: ProducerConfig, topic: &str, first: i64, sizes: &[usize]) {
     let producer = Producer::connect(config).await.unwrap();
     let mut deliveries = Vec::new();

@@ -1,4 +1,4 @@
-//! Every fuzz entry on its committed corpus and on seeded mutations of it.
+//! Runs every fuzz target of the client on its committed corpus and on seeded mutations of that corpus.
 
 use weir_client::fuzz::{fuzz_batch, fuzz_fetch_response, fuzz_group_protocol, fuzz_properties};
 use weir_testkit::{corpus, fuzz};

@@ -17,7 +17,7 @@ use crate::member::{Member, configure};
 const COOPERATIVE: &str = "partition.assignment.strategy=cooperative-sticky";
 const SHORT_SESSION: &str = "session.timeout.ms=1500";
 
-/// Two brokers, and the topic `t` with two partitions of two records each.
+/// Starts a cluster of two brokers with the topic `t`, which has two partitions of two records each.
 pub(crate) fn cluster() -> Cluster {
     let cluster = Cluster::start(2);
     cluster.create_topic("t", 2);

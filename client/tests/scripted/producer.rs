@@ -26,7 +26,7 @@ pub(crate) async fn within<T>(future: impl Future<Output = T>) -> T {
     tokio::time::timeout(TIMEOUT, future).await.expect("timed out")
 }
 
-/// Sends `number` to partition 0.
+/// Sends a record whose value is `number` to partition 0.
 pub(crate) async fn send(producer: &Producer, number: i64) -> Delivery {
     within(producer.send(ProducerRecord::new("t").partition(0).value(&number.to_be_bytes()))).await.unwrap()
 }
@@ -50,7 +50,7 @@ pub(crate) fn sequences(cluster: &Cluster) -> Vec<(i16, i32)> {
     headers.iter().map(|header| (header.producer_epoch, header.base_sequence)).collect()
 }
 
-/// Refuses all batches of a request.
+/// Responds to a Produce request with `error_code` for every partition.
 pub(crate) fn refuse(request: &Request, error_code: ErrorCode) -> Action {
     let result = |index| PartitionProduceResponse { index, error_code, ..Default::default() };
     let responses =

@@ -69,7 +69,7 @@ async fn a_blocked_runtime_is_named_as_the_reason_for_a_lost_session() {
     member
         .until("it sends heartbeats", |member| member.owned() == 2 && cluster.count(ApiKey::Heartbeat) > 0)
         .await;
-    // No task runs while the clock jumps.
+    // Advance the clock while no task runs, which simulates a blocked runtime.
     tokio::time::pause();
     tokio::time::advance(Duration::from_secs(30)).await;
     tokio::time::resume();

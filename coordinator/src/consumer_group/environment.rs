@@ -29,7 +29,7 @@ pub trait ConsumerEnvironment: Debug + Send + Sync + RefUnwindSafe {
 
 /// An immutable view of the cluster's topics.
 pub trait TopicCatalog {
-    /// A number that differs between any two views whose topics differ.
+    /// The version of this topic catalog. Two catalogs whose topics differ have different versions.
     fn version(&self) -> i64;
 
     /// Id and partition count of a topic.
@@ -45,7 +45,7 @@ pub trait TopicCatalog {
 pub struct ConsumerSettings<'a> {
     /// `group.consumer.session.timeout.ms`.
     pub session_timeout_ms: i32,
-    /// `group.consumer.heartbeat.interval.ms`.
+    /// The interval at which members send heartbeats (`group.consumer.heartbeat.interval.ms`).
     pub heartbeat_interval_ms: i32,
     /// `group.consumer.assignment.interval.ms`: the shortest time between two target assignments.
     pub assignment_interval_ms: i32,

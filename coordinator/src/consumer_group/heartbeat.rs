@@ -60,7 +60,7 @@ pub enum ConsumerError {
     /// A protocol error with Kafka's message text, which clients show to their users.
     #[error("{message}")]
     Protocol {
-        /// The error code.
+        /// The Kafka error code that the client receives.
         code: ErrorCode,
         /// The error message.
         message: String,

@@ -96,7 +96,7 @@ impl Part for Metadata {
             + self.classic.as_ref().map_or(0, classic)
     }
 
-    /// An upper bound of the size of the metadata record's value.
+    /// An upper bound on the size of the value of this member's metadata record.
     fn record_bytes(&self) -> usize {
         let protocols = self.classic.iter().flat_map(|classic| &classic.protocols);
         64 + self.strings().map(|text| text.len()).sum::<usize>()

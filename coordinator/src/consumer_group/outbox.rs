@@ -25,7 +25,8 @@ pub(crate) struct Outbox {
     /// The number of records at the front of the queue whose append is in flight.
     in_flight: usize,
     written: u64,
-    /// The responses that wait for the log, each with the count of written records at which it may be sent.
+    /// The responses that are held back until the group's records are in the log. Each may be sent once `written` reaches
+    /// the number stored with it.
     waiting: VecDeque<(u64, Token, Reply)>,
     /// When to retry the last failed append.
     retry_ms: Option<i64>,

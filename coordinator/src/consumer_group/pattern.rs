@@ -99,7 +99,7 @@ fn unquoted(regex: &str) -> String {
 pub struct ResolvedRegex {
     pub(crate) topics: TopicNames,
     pub(crate) version: i64,
-    /// When the expression was resolved, on the shard's clock.
+    /// When the regular expression was last matched against the topics, in milliseconds on the shard's clock.
     pub(crate) resolved_ms: i64,
 }
 

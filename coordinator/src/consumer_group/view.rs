@@ -161,13 +161,13 @@ pub struct ConsumerMemberView<'a> {
     pub member_id: &'a str,
     /// `group.instance.id`.
     pub instance_id: Option<&'a str>,
-    /// `client.rack`.
+    /// The member's `client.rack`, if it has one.
     pub rack_id: Option<&'a str>,
     /// The member's epoch; -2 for a static member that has left.
     pub member_epoch: i32,
-    /// `client.id`.
+    /// The member's `client.id`.
     pub client_id: &'a str,
-    /// Peer address.
+    /// The address from which the member's client connects.
     pub client_host: &'a str,
     /// The member's subscribed regular expression.
     pub regex: Option<&'a str>,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::Group;
 
-/// When the join phase ends.
+/// The timer that ends the join phase of a group's rebalance.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct JoinTimer {
     pub(crate) deadline_ms: i64,

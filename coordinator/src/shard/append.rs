@@ -14,9 +14,9 @@ use crate::offsets::{CommittedOffset, topic_charge_bytes};
 /// The change that one record of `__consumer_offsets` makes to the coordinator's state.
 #[derive(Debug)]
 pub(crate) enum Op {
-    /// Sets an offset, or removes it.
+    /// Sets or removes a group's committed offset for one partition.
     Offset { group: Arc<str>, topic: Arc<str>, partition: i32, value: Option<CommittedOffset> },
-    /// Removes a group.
+    /// Deletes a group from the coordinator's state.
     DeleteGroup { group: Arc<str> },
 }
 
@@ -120,7 +120,7 @@ impl AppendQueue {
         self.bytes
     }
 
-    /// The number of offsets that pending appends set.
+    /// The number of committed-offset updates in the appends that are still pending.
     pub(crate) fn offset_ops(&self) -> usize {
         self.offset_ops
     }

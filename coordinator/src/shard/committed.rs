@@ -7,7 +7,7 @@ use crate::error::GroupError;
 use crate::shard::{Phase, Shard};
 use crate::uncommitted::UncommittedIds;
 
-/// What a loading shard knows about the records above the high watermark.
+/// What a shard that is still loading knows about the uncommitted records above the high watermark.
 #[derive(Debug)]
 pub(super) struct UncommittedTail {
     groups: UncommittedIds,

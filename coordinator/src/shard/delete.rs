@@ -22,7 +22,7 @@ const RESUME_DELAY_MS: i64 = 1_000;
 /// How long after a call to [`Shard::reclaim`] the shard assumes that memory is still short, in milliseconds.
 const SHORTAGE_MS: i64 = 60_000;
 
-/// Tombstones for one append.
+/// The tombstone records that are collected for one append to the coordinator's log.
 pub(crate) struct Tombstones {
     records: Vec<CoordinatorRecord>,
     ops: Vec<Op>,

@@ -17,7 +17,7 @@ const DESCRIBE_NOT_FOUND_VERSION: i16 = 6;
 /// A group in ListGroups.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListedGroup {
-    /// Group id.
+    /// The id of the listed group.
     pub group_id: Arc<str>,
     /// Protocol type; empty for a group that only holds offsets.
     pub protocol_type: Arc<str>,
@@ -32,11 +32,11 @@ pub struct ListedGroup {
 pub struct DescribedGroup {
     /// The error for an unknown group from v6 on; its text is the response's error message.
     pub error: Option<GroupError>,
-    /// Group id.
+    /// The id of the described group.
     pub group_id: Arc<str>,
-    /// State; Dead if the group is not known.
+    /// The group's state, which is `Dead` for an unknown group.
     pub state: GroupState,
-    /// Protocol type, or empty.
+    /// The group's protocol type; empty if it has none.
     pub protocol_type: Arc<str>,
     /// The chosen protocol in a stable group, else empty.
     pub protocol: Arc<str>,
@@ -53,7 +53,7 @@ pub struct DescribedMember {
     pub group_instance_id: Option<Arc<str>>,
     /// `client.id`.
     pub client_id: Arc<str>,
-    /// Peer address.
+    /// The address from which the member's client connected.
     pub client_host: Arc<str>,
     /// Metadata of the chosen protocol in a stable group, else empty.
     pub metadata: Arc<[u8]>,
@@ -99,17 +99,17 @@ impl<'a> GroupView<'a> {
         self.group_id
     }
 
-    /// State; Dead if the group is not known.
+    /// The group's state, which is Dead for an unknown group.
     pub fn state(&self) -> GroupState {
         self.group.map_or(GroupState::Dead, Group::state)
     }
 
-    /// Protocol type, or empty.
+    /// The group's protocol type, or an empty string if it has none.
     pub fn protocol_type(&self) -> &'a str {
         self.group.and_then(Group::protocol_type).map_or("", |name| name)
     }
 
-    /// The chosen protocol in a stable group, else empty.
+    /// The name of the group's selected protocol. It is empty unless the group is stable.
     pub fn protocol(&self) -> &'a str {
         self.selected_protocol().unwrap_or_default()
     }
@@ -150,7 +150,7 @@ impl<'a> OffsetsView<'a> {
         self.group?.offsets.get(topic, partition)
     }
 
-    /// All offsets, ordered by topic and partition.
+    /// All committed offsets of the group, ordered by topic and partition.
     pub fn iter(&self) -> impl Iterator<Item = (&'a Arc<str>, i32, &'a CommittedOffset)> {
         self.group.into_iter().flat_map(|group| group.offsets.iter())
     }
@@ -181,21 +181,21 @@ pub struct ShardStats {
     pub groups: BTreeMap<GroupState, usize>,
     /// Members in all groups.
     pub members: usize,
-    /// Committed offsets.
+    /// The number of committed offsets that are stored.
     pub offsets: usize,
     /// The number of JoinGroup and SyncGroup requests that wait for a response.
     pub parked: usize,
-    /// Offsets committed so far.
+    /// The number of offsets committed so far.
     pub offset_commits: u64,
-    /// Offsets whose retention passed so far.
+    /// The number of committed offsets that have expired since the shard was created.
     pub offset_expirations: u64,
-    /// Offsets deleted on request or with their topic so far.
+    /// The number of committed offsets that were deleted so far, on request or together with their topic.
     pub offset_deletions: u64,
     /// Rebalances that ended in a stable group so far.
     pub completed_rebalances: u64,
 }
 
-/// The type of a classic group.
+/// The group type name that is reported for a classic group.
 const GROUP_TYPE: &str = "classic";
 
 /// The state and type filter of ListGroups. It is built once for all groups, and stays small however long the
@@ -225,7 +225,7 @@ impl GroupFilter {
         GroupFilter { states: states.collect(), consumer_states: consumer_states.collect(), typed }
     }
 
-    /// Whether a share or streams group is listed.
+    /// Whether a share or streams group passes this ListGroups filter.
     pub fn passes_typed_group(&self, group: TypedGroupView<'_>) -> bool {
         self.typed.contains(&(group.group_type(), group.state()))
     }

@@ -135,7 +135,7 @@ impl Shard {
         }
         let group_id: Arc<str> = match groups.get_key_value(request.group_id.as_str()) {
             Some((id, _)) => Arc::clone(id),
-            // Only a member without an id creates a group.
+            // Only a JoinGroup without a member id may create a group.
             None if !request.member_id.is_empty() => {
                 return turn.respond_to_join(
                     token,
@@ -271,7 +271,8 @@ impl Turn<'_> {
     fn join_with_id(&mut self, group: &mut Group, joining: Joining) {
         let member_id: Arc<str> = Arc::from(joining.member_id.as_str());
         if group.is_pending_member(&member_id) {
-            // Pending ids are issued only to dynamic members.
+            // Refuse a static member that joins with a pending member id, because such ids are issued only to dynamic
+            // members.
             if joining.instance_id.is_some() {
                 let error = GroupError::UnknownMemberId;
                 return self.respond_to_join(joining.token, JoinGroupReply::refused(member_id, error));

@@ -82,7 +82,7 @@ pub enum Replayed {
     Applied,
     /// The record belongs to a group type that this shard does not support.
     Ignored {
-        /// The record type in the key.
+        /// The record type that the ignored record's key states.
         key_type: i16,
     },
 }
@@ -124,7 +124,8 @@ pub struct Shard {
 }
 
 impl Shard {
-    /// An empty shard that is loading. `usage` is shared by all shards that `limits` bound together.
+    /// Creates an empty group coordinator shard in the loading state. All shards share the counters in `usage`, and `limits`
+    /// applies to their total.
     pub fn new(config: Arc<GroupConfig>, limits: Arc<Limits>, usage: Arc<Usage>) -> Shard {
         Shard {
             config,
@@ -179,7 +180,7 @@ impl Shard {
         Ok(Replayed::Applied)
     }
 
-    /// Ends the replay. Members get a fresh session, and the shard starts serving requests.
+    /// Ends the replay of the shard's log. Each member's session timeout restarts, and the shard starts serving requests.
     pub fn loaded(&mut self, now_ms: i64) -> Effects {
         let mut effects = Effects::default();
         if self.phase != Phase::Loading {
@@ -246,8 +247,9 @@ impl Shard {
         effects
     }
 
-    /// Reports the result of an append: its base offset, or why it is not in the log. Results may come in any
-    /// order. Written appends are applied in their own order, and a failure at once. Unknown ids are ignored.
+    /// Tells the shard the result of an append: its base offset, or why it is not in the log. Results may come in any order,
+    /// and unknown ids are ignored. Successful appends are applied in the order in which they were issued, and a failed one
+    /// at once.
     pub fn append_done(&mut self, now_ms: i64, id: AppendId, result: Result<i64, AppendError>) -> Effects {
         let mut effects = Effects::default();
         self.queue.set_result(id, result);
@@ -344,8 +346,8 @@ impl Shard {
         self.group_bytes + self.accounted_queue_bytes
     }
 
-    /// Recounts the bytes from the state itself, in linear time. For tests and checks:
-    /// [`Shard::memory_bytes`] must equal the result after every call.
+    /// Recomputes the shard's memory use from its state, in linear time. Tests use it to check [`Shard::memory_bytes`],
+    /// which must equal the result after every call.
     pub fn recount_memory_bytes(&self) -> usize {
         self.groups.values().map(|group| group.recount().bytes).sum::<usize>()
             + self.queue.bytes()

@@ -174,7 +174,8 @@ impl Shard {
         }
     }
 
-    /// Drops the pending offsets of producers without an open transaction, whose marker was unreadable.
+    /// Drops the pending transactional offsets of producers that have no open transaction. Such offsets remain when a
+    /// transaction marker was unreadable.
     pub fn retain_open_transactions(&mut self, is_open: impl Fn(i64) -> bool) {
         let mut from = Some(i64::MIN);
         while let Some(&(producer_id, _)) = from.and_then(|from| self.pending_offsets.first_from(from)) {
@@ -268,8 +269,8 @@ mod tests {
         }
     }
 
-    /// Runs the steps and returns the committed offset and whether it is unstable. A replay of the log must give the same
-    /// result.
+    /// Runs `steps` on a new shard. Returns the group's committed offset and whether a pending transaction makes it
+    /// unstable. A replay of the log must give the same result.
     fn after(steps: &[Step]) -> (Option<i64>, bool) {
         let new = || Shard::new(Arc::default(), Arc::default(), Arc::default());
         let (mut live, mut replayed) = (new(), new());

@@ -1,4 +1,5 @@
-//! One step of the state machine: the time, the configuration and the effects, passed along while a group changes.
+//! The context of one step of the group state machine: the time, the configuration and the effects. It is passed along while
+//! a group changes.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -53,7 +54,8 @@ impl Turn<'_> {
         self.respond_now(token, Reply::SyncGroup(SyncGroupReply::refused(error)));
     }
 
-    /// Parks a JoinGroup; an older one of the same member gets a response so that it does not wait forever.
+    /// Makes a JoinGroup request wait. An older waiting request of the same member gets REBALANCE_IN_PROGRESS, so that it
+    /// does not wait forever.
     pub(crate) fn park_join(&mut self, group: &mut Group, member_id: &str, token: Token) {
         self.parked.insert(token, Arc::clone(&group.id));
         if let Some(replaced) = group.park_join(member_id, token) {

@@ -61,7 +61,7 @@ pub struct DeliverySettings {
     pub lock_duration_ms: i32,
     /// `share.delivery.count.limit`.
     pub delivery_limit: i16,
-    /// `share.partition.max.record.locks`.
+    /// The limit on a share partition's record locks (`share.partition.max.record.locks`).
     pub max_record_locks: i64,
     /// `share.renew.acknowledge.enable`.
     pub allows_renewal: bool,
@@ -92,7 +92,7 @@ pub struct Acquisition {
     pub owner: u64,
     /// The maximum number of records to acquire. The last batch may exceed it unless `is_strict` is set.
     pub max_records: i64,
-    /// `share.acquire.mode=record_limit` (KIP-1206).
+    /// Whether `max_records` is a strict limit, as with `share.acquire.mode=record_limit` (KIP-1206).
     pub is_strict: bool,
     /// The maximum number of offset ranges in the result.
     pub max_ranges: usize,
@@ -106,8 +106,8 @@ enum State {
         deadline_ms: i64,
     },
     Acknowledged,
-    /// The records wait to be written to the dead-letter topic. `is_rejected` is not stored, so it is `None`
-    /// after the state is read back.
+    /// The records wait to be written to the dead-letter topic. `is_rejected` is not persisted, so it is `None` after the
+    /// state is loaded again.
     Archiving {
         is_rejected: Option<bool>,
     },

@@ -13,7 +13,7 @@ const SNAPSHOT: i16 = 0;
 const UPDATE: i16 = 1;
 
 pub(super) enum Change {
-    /// A snapshot of the state, with its snapshot epoch.
+    /// A snapshot of a share partition's state, with its snapshot epoch.
     Snapshot(ShareState, i32),
     Update(ShareState),
     Delete,

@@ -27,15 +27,15 @@ const PASS_STEP_MS: i64 = 50;
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum StateCommand {
-    /// Creates or resets the state, with a state epoch and a start offset.
+    /// Creates or resets the share partition's state, with a state epoch and a start offset.
     Initialize(i32, i64),
-    /// Reads the state for the leader of this epoch, and fences earlier leaders.
+    /// Reads the share partition's state for the partition leader with this leader epoch, and fences earlier leaders.
     Read(i32),
-    /// Merges an update into the state.
+    /// Merges an update into the share partition's state.
     Write(ShareState),
-    /// Deletes the state.
+    /// Deletes the share partition's state.
     Delete,
-    /// Reads the state without its batches.
+    /// Reads the share partition's state without its state batches.
     Summarize,
 }
 
@@ -80,7 +80,8 @@ fn entry_bytes(key: &ShareKey, state: &ShareState) -> usize {
         + charge::block(size_of_val(&*state.batches))
 }
 
-/// The bytes charged for a key after this snapshot or tombstone; `None` for any other record.
+/// The memory in bytes that a share partition takes once this snapshot or tombstone record is applied. Returns `None` for
+/// any other record.
 pub(crate) fn snapshot_charge_bytes(key: &[u8], value: Option<&[u8]>) -> Option<usize> {
     match records::decode(key, value).ok()?? {
         (key, Change::Snapshot(state, _)) => Some(entry_bytes(&key, &state)),
@@ -111,7 +112,8 @@ pub struct ShareShard {
 }
 
 impl ShareShard {
-    /// An empty shard that is loading. Idle keys get a snapshot every `snapshot_interval_ms` while the log grows.
+    /// Creates an empty share coordinator shard in the loading state. While the log grows, idle share partitions get a
+    /// snapshot every `snapshot_interval_ms`.
     pub fn new(usage: Arc<Usage>, updates_per_snapshot: u32, snapshot_interval_ms: i64) -> Self {
         ShareShard {
             usage,
@@ -319,7 +321,8 @@ impl ShareShard {
         effects
     }
 
-    /// The offset before which the log can be deleted. The topic is not compacted, because updates share a key.
+    /// The offset before which this partition of the share state topic can be deleted. That topic is not compacted, because
+    /// several updates share one key.
     pub fn first_needed_offset(&self) -> Option<i64> {
         self.refusal
             .is_none()

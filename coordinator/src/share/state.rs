@@ -55,7 +55,7 @@ impl DeliveryState {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct StateBatch {
-    /// The first offset.
+    /// The first offset of the state batch.
     pub first_offset: i64,
     /// The last offset, inclusive.
     pub last_offset: i64,

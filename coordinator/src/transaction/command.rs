@@ -45,9 +45,9 @@ pub struct Producer {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum TransactionCommand {
-    /// InitProducerId.
+    /// An InitProducerId request.
     Init {
-        /// `transaction.timeout.ms`.
+        /// The producer's `transaction.timeout.ms`.
         timeout_ms: i32,
         /// The producer's previous id and epoch, if it wants to continue with them (KIP-360).
         expected: Option<Producer>,
@@ -92,7 +92,7 @@ pub struct TransactionEffects {
     pub replies: Vec<(Token, TransactionReply)>,
     /// Batches to append, in this order.
     pub appends: Vec<Append>,
-    /// Events for the log.
+    /// The events that the broker should write to its server log.
     pub notices: Vec<TransactionNotice>,
     /// Whether transaction markers are due that no request handler is going to write.
     pub has_markers: bool,

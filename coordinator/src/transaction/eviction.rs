@@ -53,7 +53,7 @@ impl IdleIds {
     }
 }
 
-/// How many evicted ids a shard remembers.
+/// How many evicted transactional ids a coordinator shard remembers.
 pub(super) const REMEMBERED_IDS: usize = 64;
 
 /// A fixed-size list of the most recently evicted transactional ids that may have fenced a producer, each with its last

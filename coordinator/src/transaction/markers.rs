@@ -18,7 +18,7 @@ pub struct Marker {
     pub bumps_epoch: bool,
 }
 
-/// One marker for several partitions.
+/// A transaction marker, and the partitions to which it must be written.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Markers {
     /// The marker to write.

@@ -14,7 +14,7 @@ use crate::error::ReplayError;
 /// From this `transaction.version` on, every transaction has its own epoch (KIP-890).
 pub(super) const EPOCH_BUMP_VERSION: i16 = 2;
 
-/// Kafka's states, numbered as in its records.
+/// The states of a transaction, numbered as in Kafka's `__transaction_state` records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TransactionState {
     /// The producer is initialized and has not begun a transaction.
@@ -29,9 +29,9 @@ pub enum TransactionState {
     CompleteCommit = 4,
     /// The last transaction was aborted.
     CompleteAbort = 5,
-    /// The id has expired. weir never keeps an id in this state.
+    /// The transactional id has expired. weir never keeps a transactional id in this state.
     Dead = 6,
-    /// The producer is about to be fenced. weir never keeps an id in this state.
+    /// The producer is about to be fenced. weir never keeps a transactional id in this state.
     PrepareEpochFence = 7,
 }
 
@@ -154,7 +154,7 @@ impl TransactionMetadata {
     }
 }
 
-/// The record of an id's state, or its tombstone.
+/// Encodes the `__transaction_state` record of a transactional id, or its tombstone if `metadata` is `None`.
 pub(super) fn encode(
     id: &str,
     metadata: Option<&TransactionMetadata>,

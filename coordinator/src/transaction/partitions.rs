@@ -13,7 +13,7 @@ pub struct Partitions {
 }
 
 impl Partitions {
-    /// The set of one partition.
+    /// Creates a set that contains a single partition.
     pub fn one(topic: Arc<str>, index: i32) -> Self {
         Partitions { topics: vec![(topic, vec![index])] }
     }

@@ -24,7 +24,7 @@ pub struct OpenTransaction {
 }
 
 impl OpenTransaction {
-    /// The marker that ends this transaction, with the next epoch.
+    /// Returns the marker that commits or aborts this transaction. It carries the producer's next epoch.
     pub fn markers(&self, producer_id: i64, commit: bool) -> Markers {
         let producer = Producer { id: producer_id, epoch: self.epoch.saturating_add(1) };
         Markers {
@@ -34,7 +34,7 @@ impl OpenTransaction {
     }
 }
 
-/// What the partitions know of one producer id.
+/// The producer state that the partitions' logs hold for one producer id.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ProducerTraces {
     /// The producer's highest epoch in any partition.

@@ -1,4 +1,5 @@
-//! The transactional ids of one partition: their records on the way to the log, their timeouts and their memory.
+//! A shard of the transaction coordinator: the transactional ids of one `__transaction_state` partition, with their pending
+//! records, timeouts and memory.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -18,7 +19,8 @@ use crate::config::{Growth, Usage};
 use crate::error::{AppendError, ReplayError};
 use crate::uncommitted::UncommittedIds;
 
-/// The maximum number of ids that one tick aborts or expires. The next tick then follows within 50 ms.
+/// The maximum number of transactional ids that one tick aborts or expires. If it is reached, the next tick follows within
+/// 50 ms.
 const IDS_PER_TICK: usize = 128;
 /// The maximum bytes of ids in one batch of tombstones.
 const TOMBSTONE_BATCH_BYTES: usize = 8 << 10;
@@ -31,7 +33,7 @@ pub struct TransactionCounters {
     pub committed: u64,
     /// Transactions aborted, for any reason.
     pub aborted: u64,
-    /// Aborts begun because of a timeout.
+    /// The number of transactions whose abort was started because they timed out.
     pub timed_out: u64,
     /// Transactional ids expired.
     pub expired: u64,
@@ -47,7 +49,7 @@ pub(super) struct Entry {
     deadline_ms: i64,
     /// The timestamp by which this transactional id is ordered among the idle ids for eviction, if it is idle.
     pub(super) idle_since_ms: i64,
-    /// Whether the id has begun more than one transaction.
+    /// Whether this transactional id has begun more than one transaction.
     pub(super) is_reused: bool,
     pub(super) is_appending: bool,
     pub(super) is_delivering: bool,

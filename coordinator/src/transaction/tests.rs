@@ -1,4 +1,4 @@
-//! The coordinator's rules, one scenario each.
+//! Tests of the transaction coordinator, with one scenario for each of its rules.
 
 use std::sync::Arc;
 

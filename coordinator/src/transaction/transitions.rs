@@ -123,7 +123,7 @@ impl TransactionMetadata {
         })
     }
 
-    /// EndTxn of a client that keeps its epoch.
+    /// Handles EndTxn for a producer that keeps its epoch from one transaction to the next.
     pub(super) fn end(&self, producer: Producer, commit: bool, context: Context) -> Decision {
         match self.check_writer(producer) {
             Ok(()) | Err(ErrorCode::CONCURRENT_TRANSACTIONS) => {}
@@ -137,7 +137,7 @@ impl TransactionMetadata {
         }
     }
 
-    /// EndTxn of a client that gets a new epoch for each transaction.
+    /// Handles EndTxn for a producer that gets a new epoch for each transaction (KIP-890).
     pub(super) fn end_with_bump(&self, producer: Producer, commit: bool, context: Context) -> Decision {
         let is_after_rotation = self.is_before_rotation(producer);
         if producer.id != self.producer.id && !is_after_rotation {

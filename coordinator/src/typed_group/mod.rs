@@ -1,6 +1,6 @@
 //! Share groups (KIP-932) and streams groups (KIP-1071): the group types that no classic member can join.
 //!
-//! Like a consumer group, such a group changes at once and its records follow through the outbox.
+//! As in a consumer group, a change applies in memory at once, and its records are queued for the log.
 
 mod settings;
 pub(crate) mod share;

@@ -4,13 +4,13 @@
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct MembershipSettings {
-    /// `session.timeout.ms`.
+    /// The session timeout of the group's members (`session.timeout.ms`).
     pub session_timeout_ms: i32,
-    /// `heartbeat.interval.ms`.
+    /// The interval between a group member's heartbeats (`heartbeat.interval.ms`).
     pub heartbeat_interval_ms: i32,
     /// `assignment.interval.ms`: the shortest time between two target assignments.
     pub assignment_interval_ms: i32,
-    /// `max.size`.
+    /// `max.size`: the maximum number of members in one group.
     pub max_size: usize,
 }
 
@@ -48,7 +48,7 @@ impl Default for ShareSettings {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct StreamsSettings {
-    /// The session, heartbeat, assignment and size settings.
+    /// A streams group's settings for member sessions, heartbeats, assignment and group size.
     pub membership: MembershipSettings,
     /// `group.streams.initial.rebalance.delay.ms`.
     pub initial_rebalance_delay_ms: i32,

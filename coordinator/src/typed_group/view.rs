@@ -20,7 +20,7 @@ impl Kind {
 }
 
 impl<'a> TypedGroupView<'a> {
-    /// Every pair of [`Self::group_type`] and [`Self::state`].
+    /// All possible combinations of [`Self::group_type`] and [`Self::state`].
     pub const TYPES_AND_STATES: &'static [(&'static str, &'static str)] = &[
         ("share", "Empty"),
         ("share", "Stable"),

@@ -52,13 +52,13 @@ struct World {
     broker: Broker,
     random: Rng,
     clients: Vec<Client>,
-    /// The leader's member id, by group, incarnation of the group and generation.
+    /// The member id of each generation's group leader. The key is the group id, the group's incarnation and the generation.
     leaders: BTreeMap<(&'static str, u32, i32), String>,
     incarnations: BTreeMap<&'static str, u32>,
     /// The offsets whose commits were acknowledged, and which therefore must not be lost.
     acknowledged: BTreeMap<(&'static str, &'static str), i64>,
     issued: i64,
-    /// Commits without a response: (group, topic, offset).
+    /// The group, topic and offset of each offset commit that has no response yet.
     commits: BTreeMap<Token, (&'static str, &'static str, i64)>,
     held_since_ms: i64,
     faults: bool,
@@ -335,7 +335,8 @@ impl World {
     }
 
     fn handle_responses(&mut self) {
-        // One response leads to the next request, which may get its response at once.
+        // A client that handles a response sends its next request, which may be answered at once, so repeat until the
+        // client's phase stops changing.
         for index in 0..self.clients.len() {
             loop {
                 let before = self.clients[index].phase;

@@ -183,7 +183,7 @@ impl Application {
         }
     }
 
-    /// The process of each stateful active task.
+    /// Maps each stateful active task to the process that runs it.
     fn owners(&self) -> BTreeMap<Task, usize> {
         let all =
             self.threads.values().flat_map(|it| it.running[0].iter().map(|task| (task.clone(), it.process)));
@@ -307,7 +307,7 @@ fn a_restarted_application_finds_its_state() {
         let mut app = Application::with_tasks(rng.i32(1..40), rng.i32(1..20), replicas);
         let processes =
             Vec::from_iter((0..rng.usize(2..6)).flat_map(|process| vec![process; rng.usize(1..4)]));
-        // Threads that join one by one leave outdated state behind.
+        // Join the stream threads one by one, so that tasks move and leave outdated state on their earlier processes.
         for process in &processes {
             app.join(&rng.u64(..).to_string(), *process);
             app.settle();

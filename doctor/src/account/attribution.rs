@@ -13,13 +13,13 @@ use super::Class;
 pub struct ThreadUse {
     /// The index of the thread in the dump's thread list; `None` if a buffer cache was found but its thread was not.
     pub thread: Option<usize>,
-    /// Index of the thread's group.
+    /// The index of the thread group that this thread belongs to.
     pub group: usize,
     /// Bytes in the thread's buffer cache.
     pub cached_bytes: u64,
     /// Capacities of the cached buffers, largest first.
     pub cached_buffers: Vec<u64>,
-    /// Bytes of the buffers that I/O calls in progress use.
+    /// The bytes of the temporary direct buffers that the thread's I/O calls in progress are using.
     pub in_flight_bytes: u64,
     /// Capacities of the in-flight buffers, largest first.
     pub in_flight_buffers: Vec<u64>,
@@ -30,7 +30,7 @@ pub struct ThreadUse {
 }
 
 impl ThreadUse {
-    /// The sum of cached and in-flight bytes.
+    /// The bytes of the thread's temporary buffers, both cached and in use for I/O.
     pub fn bytes(&self) -> u64 {
         self.cached_bytes + self.in_flight_bytes
     }
@@ -48,7 +48,7 @@ pub struct Spread {
     pub p50: u64,
     /// The 95th percentile of the bytes per thread.
     pub p95: u64,
-    /// Bytes of the thread that holds the most.
+    /// The largest number of bytes that one thread of the group holds.
     pub max: u64,
     /// Total bytes of the group's threads.
     pub sum: u64,
@@ -76,7 +76,7 @@ impl Spread {
 /// A group of threads with the same role.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Group {
-    /// The role of the threads.
+    /// The role that the group's threads have in the broker.
     pub role: ThreadRole,
     /// For a group of network threads, the listener that they serve.
     pub listener: Option<String>,
@@ -87,7 +87,7 @@ pub struct Group {
     pub threads: u64,
     /// Number of threads with a buffer cache, even an empty one: they have done I/O through heap buffers.
     pub with_cache: u64,
-    /// Number of temporary buffers that the group holds.
+    /// The number of temporary I/O buffers that the threads of this group hold.
     pub buffers: u64,
     /// The distribution of buffer bytes over the group's threads.
     pub spread: Spread,

@@ -17,7 +17,7 @@ pub enum Holds {
 }
 
 impl Holds {
-    /// The identifier of this value in JSON.
+    /// The string by which the JSON report says whether a conclusion holds.
     pub fn name(self) -> &'static str {
         match self {
             Self::Yes => "yes",
@@ -27,14 +27,14 @@ impl Holds {
     }
 }
 
-/// A statement about memory, and how far the dump proves it.
+/// A statement about the JVM's memory, and the degree to which the heap dump proves it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Conclusion {
     /// The conclusion's identifier in JSON.
     pub id: &'static str,
-    /// The statement that is concluded.
+    /// The statement that is concluded from the heap dump.
     pub what: Text,
-    /// How far the dump proves the statement.
+    /// The extent to which the heap dump proves this conclusion.
     pub holds: Holds,
     /// The reason why the dump does or does not prove the statement.
     pub why: Text,

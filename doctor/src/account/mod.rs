@@ -47,7 +47,7 @@ impl Class {
         Self::Foreign,
     ];
 
-    /// The identifier of this value in JSON.
+    /// The name of this allocation category in JSON output.
     pub fn name(self) -> &'static str {
         match self {
             Self::Cached => "cached",
@@ -85,14 +85,14 @@ fn is_segment(allocation: &Allocation) -> bool {
     allocation.class.starts_with("jdk.internal.foreign.")
 }
 
-/// A sum of allocations.
+/// The total size and the number of a set of native memory allocations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Sum {
-    /// Total bytes of the allocations.
+    /// The total size of the summed allocations, in bytes.
     pub bytes: u64,
     /// The sum of the allocated buffers' capacities, in bytes.
     pub capacity_bytes: u64,
-    /// Number of allocations.
+    /// The number of native allocations in this sum.
     pub count: u64,
 }
 
@@ -120,7 +120,7 @@ pub struct Line {
 pub struct Reconciled {
     /// The sum of the pool's buffers that were found in the dump.
     pub found: Sum,
-    /// The JVM's own counters, if the dump has them.
+    /// The JVM's own counters for this buffer pool, if the dump has them.
     pub counted: Option<Pool>,
 }
 
@@ -149,31 +149,31 @@ pub struct Owner {
     pub name: String,
     /// The category of the allocations that are held.
     pub class: Class,
-    /// The number and total size of the allocations.
+    /// The number and total size of this owner's native allocations.
     pub sum: Sum,
-    /// Bytes of the largest allocation.
+    /// The size of this owner's largest native allocation, in bytes.
     pub largest_bytes: u64,
     /// The reference path to the largest allocation.
     pub path: Vec<String>,
-    /// Whether the path begins at a GC root.
+    /// Whether the reference path to the largest allocation begins at a GC root.
     pub complete: bool,
 }
 
 /// The native allocations of one dump, summed by category, thread and owner.
 #[derive(Debug, Clone, Default)]
 pub struct Account {
-    /// Sums by category and pool; empty sums are omitted.
+    /// The native allocations summed by category and JVM buffer pool. Empty sums are omitted.
     pub lines: Vec<Line>,
-    /// The dump's sum and the JVM's counters for the `direct` pool.
+    /// The size of the `direct` pool, both as summed from the heap dump and as the JVM's counters report it.
     pub direct: Reconciled,
     /// The dump's sum and the JVM's counters for the `mapped` pool.
     pub mapped: Reconciled,
-    /// The limit of the pool `direct`, if the dump has it.
+    /// The JVM's direct memory limit in bytes, if the heap dump has it.
     pub limit_bytes: Option<u64>,
     /// Bytes available to the next direct allocation: the direct memory limit minus the capacity of all buffers in the
     /// direct pool.
     pub left_bytes: Option<u64>,
-    /// Temporary buffers, cached or in flight, that the JVM counts nowhere.
+    /// The sum of the temporary direct buffers, cached or in use by an I/O call, that no JVM buffer pool counts.
     pub uncounted_temporary: Sum,
     /// The bytes of native memory that threads and objects hold, in a JVM pool or not. Each thread group's share refers to
     /// this total.
@@ -182,11 +182,11 @@ pub struct Account {
     pub groups: Vec<Group>,
     /// Threads that have temporary buffers, those with most bytes first.
     pub threads: Vec<ThreadUse>,
-    /// The holders of memory outside the threads' caches, largest first.
+    /// The holders of native memory other than the threads' buffer caches, largest first.
     pub owners: Vec<Owner>,
     /// Indexes of the heap's allocations other than mapped files, largest first.
     pub largest: Vec<usize>,
-    /// What can be concluded from this dump, and what not.
+    /// The statements about memory that this heap dump does or does not prove.
     pub conclusions: Vec<Conclusion>,
 }
 

@@ -1,4 +1,4 @@
-//! Compares the accounts of two dumps: kinds, groups, threads, owners and mapped files.
+//! Compares the native memory of two heap dumps by allocation kind, thread group, thread, owner and mapped file.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -130,7 +130,8 @@ fn tail(path: &str) -> &str {
     cut.and_then(|at| path.get(at..)).unwrap_or(path)
 }
 
-/// What each mapped file is called.
+/// Returns each file mapping in the dump with a name: its file's path if that is known, or else the field that holds the
+/// mapping.
 fn file_names<'h>(dump: &Dump<'h>) -> Vec<(&'h str, &'h Allocation)> {
     let maps = dump.heap.allocations.iter().filter(|one| Class::of(one) == Class::Mapped);
     let named = maps.map(|map| match (&map.file, &map.held) {

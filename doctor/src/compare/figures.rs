@@ -95,7 +95,7 @@ fn failures(side: &Side<'_>) -> Option<Cited<u64>> {
     Some(Cited { value, proofs })
 }
 
-/// All figures in the order of reports.
+/// All figures that are compared between two captures, in the order in which reports show them.
 fn all() -> Vec<(&'static str, Text, Of)> {
     vec![
         ("direct_bytes", text!("direct pool, bytes", "直接内存池，字节"), direct_bytes),

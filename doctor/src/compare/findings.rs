@@ -37,7 +37,7 @@ fn gravest(findings: &[&Finding]) -> Option<(Severity, Text)> {
     Some((finding.severity, finding.title.clone()))
 }
 
-/// Whether the second capture has no file of a kind that the finding was made from.
+/// Whether the second capture lacks a kind of file on which `finding` from the first capture is based.
 fn lacks_evidence(before: &Side<'_>, after: &Side<'_>, finding: &Finding) -> bool {
     let kinds_of = |path: &std::path::Path| -> Vec<FileKind> {
         let mut files = before.facts.evidence.files.iter();

@@ -17,7 +17,7 @@ use crate::report::sections_html;
 #[derive(Debug, Clone)]
 pub struct Growth {
     live_bytes: Pair,
-    /// The holders of either dump, the one that grew most first.
+    /// The heap holders found in either dump, with their sizes before and after, ordered by largest growth first.
     holders: Vec<(String, Pair)>,
 }
 

@@ -21,7 +21,7 @@ use crate::evidence::{Evidence, FileKind};
 use crate::findings::{Dump, Facts, Finding, Proof, Severity, Text, diagnose};
 use crate::heap::Books;
 
-/// One of the two captures.
+/// One of the two captures that are compared, with its facts and findings.
 #[derive(Debug)]
 pub struct Side<'e> {
     /// The facts in the capture's evidence.
@@ -36,7 +36,7 @@ impl<'e> Side<'e> {
         Self { facts: Facts::of(evidence, dumps), findings: diagnose(evidence, dumps) }
     }
 
-    /// The dump that was made last.
+    /// The newest heap dump of this capture.
     fn dump(&self) -> Option<&Dump<'e>> {
         self.facts.dumps.iter().max_by_key(|dump| dump.heap.condition.time_ms)
     }
@@ -62,7 +62,7 @@ impl Pair {
         i128::from(self.after) - i128::from(self.before)
     }
 
-    /// The absolute value of the change.
+    /// The absolute difference between the figure's values before and after.
     pub fn size(self) -> u128 {
         self.change().unsigned_abs()
     }
@@ -87,9 +87,9 @@ pub struct Figure {
     pub label: Text,
     /// The figure's values in the first and the second capture.
     pub pair: Pair,
-    /// The evidence for the first value.
+    /// The places in the first capture that show the value.
     pub before_from: Vec<Proof>,
-    /// The evidence for the second value.
+    /// The places in the second capture that show the value.
     pub after_from: Vec<Proof>,
 }
 
@@ -100,7 +100,7 @@ pub struct Kind {
     pub class: Class,
     /// The JVM pool that counts the allocations, if any.
     pub books: Books,
-    /// Total bytes before and after.
+    /// The total bytes of this kind of allocation in the earlier and in the later capture.
     pub bytes: Pair,
     /// Number of buffers before and after.
     pub buffers: Pair,
@@ -117,9 +117,9 @@ pub struct Group {
     pub threads_with_bytes: Pair,
     /// Number of temporary buffers that the group holds.
     pub buffers: Pair,
-    /// Total bytes of the group's threads.
+    /// The total bytes that the threads of this group hold, in both captures.
     pub sum_bytes: Pair,
-    /// Bytes of the thread that holds the most.
+    /// The bytes of the thread that holds the most in this group, in both captures.
     pub max_bytes: Pair,
 }
 
@@ -146,20 +146,20 @@ impl Thread {
     }
 }
 
-/// What one field of one class holds, or one mapped file.
+/// The memory that one field of one class holds, or one mapped file, in the two captures that are compared.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Holder {
     /// The holder's name: `class.field`, or the mapped file's name.
     pub name: String,
     /// The category of the allocations that are held.
     pub class: Class,
-    /// Total bytes before and after.
+    /// The owner's total bytes in the first and in the second capture.
     pub bytes: Pair,
     /// Number of buffers or mappings.
     pub buffers: Pair,
 }
 
-/// A setting that differs.
+/// A setting whose value differs between the two captures.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Setting {
     /// Where the setting is configured.
@@ -172,19 +172,19 @@ pub struct Setting {
     pub after: Option<String>,
 }
 
-/// Where a setting is set.
+/// The kind of configuration that a setting belongs to, such as JVM flags or system properties.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Place {
     /// A flag of the JVM.
     Flag,
-    /// A system property.
+    /// The setting is a JVM system property.
     SystemProperty,
     /// The setting is in the broker's `server.properties`.
     Server,
 }
 
 impl Place {
-    /// The identifier of this value in JSON.
+    /// The name that the JSON output uses for this source of settings.
     pub fn name(self) -> &'static str {
         match self {
             Self::Flag => "jvm_flag",
@@ -224,7 +224,7 @@ impl Fate {
 pub struct RuleChange {
     /// The rule's stable identifier.
     pub id: &'static str,
-    /// How the rule's findings changed.
+    /// How the findings of this diagnosis rule changed from the first capture to the second.
     pub fate: Fate,
     /// Severity and title of the most severe finding in the first capture.
     pub before: Option<(Severity, Text)>,
@@ -235,7 +235,7 @@ pub struct RuleChange {
 /// An item that cannot be fully compared between the two captures, with the reason.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Gap {
-    /// The item that cannot be compared.
+    /// The name of an item that cannot be compared between the two captures.
     pub what: Text,
     /// The reason why the item cannot be compared.
     pub why: Text,
@@ -246,17 +246,17 @@ pub struct Gap {
 pub struct Comparison {
     /// The changes in pools, limit, headroom and process memory, in the order of the documentation.
     pub figures: Vec<Figure>,
-    /// Changes by category of allocation.
+    /// The changes in native memory for each category of allocation.
     pub kinds: Vec<Kind>,
     /// Changes by thread role.
     pub groups: Vec<Group>,
-    /// Threads that have bytes in either capture.
+    /// The changes for each thread that holds buffer memory in either capture.
     pub threads: Vec<Thread>,
     /// Changes in native memory for each owner that holds buffers, excluding mapped files and the threads' buffer caches.
     pub owners: Vec<Holder>,
     /// The changes in mapped files.
     pub mapped_files: Vec<Holder>,
-    /// Settings that differ.
+    /// The settings that differ between the two captures.
     pub settings: Vec<Setting>,
     /// The changes in the findings, by rule.
     pub findings: Vec<RuleChange>,

@@ -6,13 +6,13 @@ use crate::language::{Text, text};
 use crate::report::model::{Block, Cell, Chart, Judged, Kind, Note, Section, Table, Tone, label};
 use crate::report::{section, signed, title};
 
-/// Most rows that a terminal shows of an unbounded list.
+/// The maximum number of rows that terminal output shows of a list that can have any length.
 pub(super) const ROWS: usize = 12;
 /// The chart omits a bar that is shorter than 1/1,000 of the longest one, because it would be invisible. The table still has
 /// its numbers.
 const LEAST_SHARE: u64 = 1_000;
 
-/// What changed, as text.
+/// Renders the comparison of two captures as text.
 pub fn text(comparison: &Comparison, layout: Layout) -> String {
     text_of(headline(comparison), &sections(comparison, ROWS), layout)
 }
@@ -101,12 +101,12 @@ fn table(rows: Vec<Vec<Cell>>, more: u64) -> Block {
     Block::Table(Table { heads, rows, more })
 }
 
-/// A section whose table is never truncated.
+/// Builds a report section whose table shows all of `rows`; `None` if there are none.
 fn whole(id: &'static str, title: Text, rows: Vec<Vec<Cell>>) -> Option<Section> {
     (!rows.is_empty()).then(|| Section { id, title, blocks: vec![table(rows, 0)] })
 }
 
-/// A table of the largest changes.
+/// Builds a report section with a table of the largest changes between two captures.
 pub(super) fn changed(
     id: &'static str,
     title: Text,

@@ -9,7 +9,7 @@ use crate::secrets::{is_harmless, redact};
 
 /// Longest value that is shown, in characters.
 const MAX_VALUE: usize = 300;
-/// What stands in place of a secret.
+/// The placeholder that is shown instead of a secret value.
 const HIDDEN: &str = "(hidden)";
 
 /// Flags whose values the JVM chooses anew at each startup.
@@ -131,7 +131,7 @@ fn flags(before: &Side<'_>, after: &Side<'_>, comparison: &mut Comparison) {
     comparison.gaps.push(Gap { what, why });
 }
 
-/// Arguments of the command line that are flags, by name.
+/// Returns the JVM's command-line options by name, excluding system properties (`-D`).
 fn arguments(side: &Side<'_>) -> Option<Values> {
     let found = side.facts.evidence.command_lines.last()?;
     let arguments = found.value.arguments.iter().filter(|(argument, _)| !argument.starts_with("-D"));

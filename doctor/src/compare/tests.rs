@@ -17,7 +17,8 @@ fn evidence(texts: &[&str]) -> Evidence {
     evidence
 }
 
-/// Compares texts and dumps; the output fits terminals in both languages.
+/// Compares two captures, each made of text evidence and an optional heap dump. Also checks that the output fits a terminal
+/// in English and in Chinese.
 fn compared(before: (&[&str], Option<&Heap>), after: (&[&str], Option<&Heap>)) -> Comparison {
     let texts = [evidence(before.0), evidence(after.0)];
     let accounts = [before.1.map(Account::of), after.1.map(Account::of)];

@@ -14,7 +14,7 @@ pub(super) struct Area {
     /// The change in this area's use: the last sample minus the first, in the order in which they were given.
     pub(super) change_bytes: Option<i64>,
     pub(super) grows_with: Text,
-    /// The sources of the figures.
+    /// The places in the evidence that show this memory area's figures.
     pub(super) evidence: Vec<Proof>,
 }
 

@@ -18,11 +18,11 @@ use memory::Area;
 /// Most fixes in the summary; the findings have the rest.
 const MAX_FIXES: usize = 5;
 
-/// What the evidence shows, what to do, and what remains uncertain.
+/// The result of a diagnosis: what the evidence shows, the recommended fixes, and what remains uncertain.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Diagnosis {
-    /// What failed and why.
+    /// The summary of what failed and why.
     pub headline: Headline,
     /// The fixes, each once: the headline's, then the others in order of bytes freed.
     pub fixes: Vec<Remedy>,

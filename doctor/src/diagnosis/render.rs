@@ -13,7 +13,7 @@ use crate::language::{Language, Text, text};
 use crate::report::model::{Block, Cell, Kind, Section, Table};
 use crate::report::{self, Layout, holders};
 
-/// Most items of one caveat on the first screen.
+/// The most items that one caveat lists in the report's summary.
 const MAX_ITEMS: usize = 8;
 
 impl Diagnosis {
@@ -31,7 +31,7 @@ impl Diagnosis {
         out
     }
 
-    /// The findings, without repeating what [`Self::summary_text`] said.
+    /// Renders the findings as text, leaving out what [`Self::summary_text`] already says.
     pub fn findings_text(&self, layout: Layout) -> String {
         let mut out = findings_after_summary(&self.findings, self.headline.why.as_ref(), &self.fixes, layout);
         for section in self.other_heaps() {
@@ -58,7 +58,7 @@ impl Diagnosis {
         self.heaps.iter().filter(is_other).map(holders::section).collect()
     }
 
-    /// The whole report as one page.
+    /// Renders the whole diagnosis as one HTML page.
     pub fn html(&self, evidence: &Evidence, dumps: &[Dump<'_>], language: Language) -> String {
         let direct = self.memory.iter().find(|area| area.id == "direct");
         let summary = report::Summary {

@@ -35,7 +35,7 @@ pub enum MemoryKind {
     Metaspace,
     /// A thread could not be started.
     Thread,
-    /// A file could not be mapped.
+    /// The JVM could not map a file into memory.
     Map,
     /// The system gave no memory (`malloc`, `mmap`).
     Native,
@@ -54,11 +54,11 @@ pub struct OutOfMemory {
     pub limit: Option<u64>,
     /// The role of the failing thread, judged by thread name, stack or logger.
     pub role: ThreadRole,
-    /// Names of the threads, where the log tells them.
+    /// The names of the threads that failed, as far as the log shows them.
     pub threads: Vec<String>,
-    /// The number of occurrences, with their lines and times.
+    /// How often this failure occurred, with the lines and times.
     pub repeats: Repeats,
-    /// The message of the first failure.
+    /// The message of the first `OutOfMemoryError`.
     pub message: String,
     /// The stack of the first failure, innermost frame first, without files and lines.
     pub stack: Vec<String>,
@@ -78,9 +78,9 @@ impl OutOfMemory {
 pub struct RefusedReceive {
     /// The size limit that the receives exceeded.
     pub limit: Option<u64>,
-    /// The number of occurrences, with their lines and times.
+    /// How often the broker refused such a receive, with the lines and times.
     pub repeats: Repeats,
-    /// Peers that the log names.
+    /// The peers that the broker's log names as senders of the refused requests.
     pub peers: Vec<String>,
 }
 
@@ -129,7 +129,7 @@ pub(crate) struct BrokerLogParser {
     mentions: Vec<(OutOfMemory, String)>,
     /// Whether a log entry showed a Fetch request together with its failure.
     pub(super) failed_in_fetch: bool,
-    /// Lines and messages of errors of no known kind.
+    /// The line number and message of each logged error whose kind is not recognized.
     pub(super) unknown: Vec<(u64, String)>,
     /// The dates that a user's report gives, by line number. Failures under different dates are separate observations.
     pub(super) dates: BTreeMap<u64, u32>,
@@ -208,7 +208,7 @@ impl Parser for BrokerLogParser {
         }
         if let Some((set, _)) = self.config.as_mut() {
             if let Some((name, value)) = text.split_once(" =").filter(|(name, _)| !name.contains(' ')) {
-                // Kafka writes lists in brackets, null for no value.
+                // In its logged configuration, Kafka writes lists in brackets, and `null` for a property without a value.
                 let value = value.trim().trim_start_matches('[').trim_end_matches(']');
                 if value != "null"
                     && value != "(hidden)"

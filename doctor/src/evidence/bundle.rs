@@ -22,7 +22,7 @@ use crate::language::{Text, text};
 
 /// Most files that are read for one argument, archive entries included.
 const MAX_FILES: usize = 1000;
-/// Most levels of subfolders.
+/// The maximum depth of subfolders that are searched for evidence.
 const MAX_FOLDER_DEPTH: usize = 8;
 /// Most levels of archives inside archives.
 const MAX_ARCHIVE_DEPTH: usize = 3;
@@ -91,7 +91,7 @@ impl Bundle {
         bundle
     }
 
-    /// What the parsers found.
+    /// The evidence that was parsed from all inputs.
     pub fn evidence(&self) -> &Evidence {
         &self.evidence
     }
@@ -217,7 +217,7 @@ impl Bundle {
         read
     }
 
-    /// Reads one input. `seekable` is the same input if it is a regular file.
+    /// Reads one evidence input from a stream. If the input is a regular file, `seekable` is that file.
     fn stream(
         &mut self,
         path: &Path,

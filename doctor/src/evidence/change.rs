@@ -13,7 +13,8 @@ use crate::pattern::{groups, pattern};
 
 /// Most values of broker settings that are compared, and most values of JVM options.
 pub(super) const MAX_STATEMENTS: usize = 256;
-/// The one setting that is absent unless the report says otherwise, so that proposing it implies a change.
+/// The only setting that is assumed to be unset unless a user's report says otherwise. Proposing it therefore implies a
+/// change.
 const CAP: &str = "maxCachedBufferSize";
 
 /// A value that a file gives a setting. It is empty if the file says that the setting is not set.
@@ -83,8 +84,8 @@ pub(super) fn keep_state_at_failure(bundle: &mut Bundle) {
         all.iter().any(|old| new.replaces(old) && old.time.0.is_some() && old.time.0 < new.time.0)
     };
     let shown = all.iter().filter(is_new).filter(|new| was_proposed(new) || is_dated(new));
-    // A report that mentions a change counts even without two values, because only the earlier column of a before-and-after
-    // table is read.
+    // A report that mentions a configuration change counts as describing one even if only one value was parsed, because only
+    // the earlier column of a before-and-after table is read.
     let named = all.iter().chain(&proposals).filter(|new| details.names_change.contains(&new.file));
     let files: BTreeSet<usize> = shown.chain(named).map(|new| new.file).collect();
     details.describes_change = !files.is_empty();

@@ -21,7 +21,7 @@ pub struct ClassRow {
     pub line: u64,
 }
 
-/// The rows of interest and the total.
+/// A parsed class histogram: the rows of the classes that matter for the diagnosis, and the total.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ClassHistogram {
     /// Rows by class name as Java writes it (`[B` for byte arrays).

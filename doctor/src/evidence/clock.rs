@@ -1,4 +1,4 @@
-//! Times that logs write, and how fast something repeats.
+//! Parses the timestamps of log lines, and measures how often an event repeats.
 
 use jiff::civil::DateTime;
 use jiff::tz::Offset;
@@ -66,7 +66,7 @@ pub struct Repeats {
     /// Number of occurrences in the longest run in which none is more than [`Repeats::RUN_GAP_MS`] after the one
     /// before.
     pub longest_run: u64,
-    /// Duration of the longest run, in milliseconds.
+    /// The duration of the longest run of repeated events, in milliseconds.
     pub longest_run_ms: i64,
     run: u64,
     run_start_ms: i64,
@@ -84,7 +84,7 @@ impl Repeats {
         repeats
     }
 
-    /// Records an occurrence.
+    /// Records one occurrence of the repeated event, with its line number and its time if known.
     pub(crate) fn add(&mut self, line: u64, at_ms: Option<i64>) {
         if self.count == 0 {
             self.first_line = line;

@@ -1,4 +1,4 @@
-//! The evidence by kind, and the reading of one text file into it.
+//! Holds the parsed evidence, grouped by kind, and adds the contents of a text file to it.
 
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -44,14 +44,14 @@ pub struct FileNote {
     pub problems: Vec<Problem>,
 }
 
-/// Something that was found in a file.
+/// A value that was parsed from an evidence file, with the file and process that it came from.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Found<T> {
     /// Index of the file in [`Evidence::files`].
     pub file: usize,
     /// The process id that `jcmd` printed before this output.
     pub process_id: Option<u32>,
-    /// The parsed value.
+    /// The evidence that was parsed from the file.
     pub value: T,
 }
 

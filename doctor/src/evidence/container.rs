@@ -113,7 +113,8 @@ impl ContainerParser {
         self.awaits_flag = text.contains(".State.OOMKilled");
     }
 
-    /// Takes a clause of prose or a command; returns whether it reports a kill or gives a limit.
+    /// Parses a clause of prose or a shell command, and returns whether it reports an OOM kill or gives a container's memory
+    /// limit.
     pub(super) fn scan_prose(&mut self, line: Line<'_>) -> bool {
         let limit = pattern!(
             r#"(?:docker run\b.* (?:--memory[= ]|-m )|limits["']?: *\{[^}]*memory["']?: *["']?|limits\.memory[=:] *)([\d.]+) ?([MGmg])"#

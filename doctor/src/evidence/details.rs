@@ -1,4 +1,4 @@
-//! Facts from the evidence that no single parser's result holds.
+//! Additional facts from the evidence that are not part of any single parser's result.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,9 +37,9 @@ pub(crate) enum Sign {
     Plaintext,
     /// A broker's logger wrote a line.
     BrokerLog,
-    /// A sentence says that memory ran out.
+    /// A sentence in the evidence says that memory ran out.
     Complaint,
-    /// A sentence describes the process's memory use.
+    /// A sentence in the evidence describes the process's memory use.
     Usage,
     /// The evidence shows that a Kafka client has parsed a response, so its connection works.
     Connected {
@@ -50,35 +50,36 @@ pub(crate) enum Sign {
 
 #[derive(Debug, Default)]
 pub(crate) struct Details {
-    /// `OutOfMemoryError`s of no known kind.
+    /// The `OutOfMemoryError`s in the evidence whose kind the doctor does not recognize.
     pub(crate) unknown_errors: Vec<Located<String>>,
     /// Numeric settings of clients and plugins, by name.
     pub(crate) foreign_settings: BTreeMap<String, Located<u64>>,
-    /// Whether there are settings of a consumer.
+    /// Whether the evidence contains settings of a Kafka consumer.
     pub(crate) has_consumer: bool,
     /// Whether the tiered-storage plugin keeps its chunk cache on disk.
     pub(crate) caches_on_disk: bool,
     /// Whether the heap ran out while the broker handled a Fetch request.
     pub(crate) failed_in_fetch: bool,
-    /// Settings that the evidence only proposes.
+    /// The settings that the evidence suggests as changes, rather than shows to be in effect.
     pub(crate) proposed: Vec<Located<String>>,
-    /// Settings with two values, and the one that was used.
+    /// A remark for each setting that has two different values in the evidence, which says which value was used.
     pub(crate) conflicts: Vec<Text>,
     pub(crate) gauges: BTreeMap<Gauge, Located<u64>>,
     pub(crate) signs: BTreeSet<Sign>,
     /// For each word that reveals a known owner of memory, where it first appears in the evidence.
     pub(crate) traces: BTreeMap<String, Located<()>>,
-    /// JVM options of which a text says that they are not set.
+    /// The JVM options that a text in the evidence describes as not set, each with the place of that statement.
     pub(crate) unset: BTreeMap<&'static str, Located<()>>,
-    /// File and line of JVM options that only prose gives.
+    /// The file index and line number of each JVM option that appears only in prose.
     pub(super) in_prose: BTreeSet<(usize, u64)>,
-    /// Every value that a text gives a broker's memory setting, with the setting's name.
+    /// Every value that a text in the evidence states for a broker's memory setting, with the setting's name.
     pub(super) stated: Vec<Located<(String, String)>>,
     /// The indexes of the files whose text refers to the time before or after a configuration change.
     pub(super) names_change: BTreeSet<usize>,
-    /// A report describes the broker before and after a change, so no value is known to be the present one.
+    /// Whether a user's report describes the broker both before and after a change, so that none of its values is known to
+    /// be current.
     pub(crate) describes_change: bool,
-    /// The security protocol of each listener that a thread's name shows.
+    /// The security protocol of each listener, as found in the names of its threads.
     pub(super) listeners: BTreeMap<String, String>,
     /// The dates of reports as `yyyymmdd`, by file and line.
     pub(super) dates: BTreeMap<(usize, u64), u32>,

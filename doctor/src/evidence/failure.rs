@@ -119,7 +119,7 @@ pub(super) struct PendingFailure {
     role: Option<ThreadRole>,
     /// The text before the error message, normalized by [`shape`], to recognize stack frames with the same prefix.
     prefix: String,
-    /// Kafka's frames beyond [`MAX_FRAMES`].
+    /// The stack frames of Kafka's code that come after the first [`MAX_FRAMES`] frames.
     deep_frames: Vec<String>,
     /// Kafka's frames of the exception that this failure caused; the JVM omits them here as "... 12 more".
     pub(super) enclosing_frames: Vec<String>,

@@ -27,7 +27,7 @@ pub struct GcLog {
 }
 
 impl GcLog {
-    /// Whether the log says anything.
+    /// Whether nothing was extracted from the GC log.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }

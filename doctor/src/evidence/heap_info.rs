@@ -19,7 +19,7 @@ pub struct HeapInfo {
     pub metaspace_used: Option<(u64, u64)>,
 }
 
-/// The first words of a heap description by collector.
+/// The words that begin a heap description, each with the garbage collector that prints them.
 const HEADS: [(&str, &str); 8] = [
     ("garbage-first heap", "G1"),
     ("PSYoungGen", "Parallel"),
@@ -59,7 +59,7 @@ impl Parser for HeapInfoParser {
             self.found.collector.get_or_insert((name, line.number));
             let total = size("committed").or_else(|| size("total")).or_else(|| size("capacity"));
             let (Some(total), Some(used)) = (total, size("used")) else {
-                // Shenandoah gives its sizes on the next line.
+                // A missing size is no problem for the Shenandoah collector, which prints its heap sizes on the next line.
                 if !text.starts_with("Shenandoah") {
                     problems.add(
                         line.number,

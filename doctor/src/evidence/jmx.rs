@@ -7,7 +7,7 @@ use crate::language::text;
 
 const MAX_COLUMNS: usize = 10_000;
 
-/// A column of JmxTool's table.
+/// A column of the table that Kafka's JmxTool prints.
 #[derive(Debug)]
 struct Column {
     meaning: Option<(Metric, String)>,

@@ -6,7 +6,7 @@ use crate::pattern::pattern;
 
 /// Largest document that is parsed; a larger one is read as text.
 pub(super) const MAX_DOCUMENT_BYTES: usize = 512 << 10;
-/// Longest MBean name; it is repeated for every attribute.
+/// The maximum length of an MBean name in bytes. It is limited because the name is repeated for every attribute.
 const MAX_BEAN_BYTES: usize = 256;
 
 /// Collects the lines of one JSON document.
@@ -18,7 +18,7 @@ pub(super) struct Document {
 }
 
 impl Document {
-    /// Whether a line starts a document or continues this one.
+    /// Whether a line starts a JSON document or continues the current one.
     pub(super) fn accepts(&self, text: &str) -> bool {
         match self.text.is_empty() {
             true => pattern!(r#"^(?:\[$|\[? ?\{\s*(?:"|$))"#).is_match(text),
@@ -26,7 +26,7 @@ impl Document {
         }
     }
 
-    /// Adds a line; returns whether the brackets are balanced now.
+    /// Adds a line to the JSON document. Returns whether its brackets are now balanced.
     pub(super) fn push(&mut self, number: u64, text: &str) -> bool {
         if self.text.is_empty() {
             self.first_line = number;
@@ -93,7 +93,8 @@ fn flatten(key: &str, value: &Value, out: &mut String) {
     }
 }
 
-/// Writes numeric attributes as JmxTool does. The response to a wildcard has MBean names as keys.
+/// Writes an MBean's numeric attributes to `out` in JmxTool's format. In the JSON response to a wildcard query, the keys are
+/// MBean names.
 fn attributes(bean: &str, attribute: &str, value: &Value, out: &mut String) {
     match value {
         _ if bean.len() + attribute.len() > MAX_BEAN_BYTES => {}
@@ -162,7 +163,7 @@ fn record(object: &Map<String, Value>, message: &str, out: &mut String) {
 /// Writes the exceptions of a record, whether they are text or structures.
 fn thrown(object: &Map<String, Value>, out: &mut String) {
     let is_trace = pattern!(r"(?i)stack|exception$|throw|^error$|^cause$|^frames$");
-    // A cause follows the frames of the exception that wraps it.
+    // Write the exception's own frames first and its cause after them, as in a Java stack trace.
     let own = object.iter().filter(|(key, _)| *key != "cause" && is_trace.is_match(key));
     for (_, value) in own.chain(object.get_key_value("cause")) {
         match value {

@@ -4,7 +4,7 @@ use super::normalize::quantity;
 use super::vm_command_line::VmCommandLine;
 use crate::pattern::{groups, pattern};
 
-/// Most options that are kept of one line.
+/// The maximum number of JVM options that are kept from one line.
 const MAX_OPTIONS: usize = 256;
 
 /// Whether a line is a process's whole command line.

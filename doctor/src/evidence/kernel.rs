@@ -9,12 +9,12 @@ use crate::language::text;
 /// An optional value with the number of the line that it was read from.
 type At<T> = Option<(T, u64)>;
 
-/// Figures of the kernel, sizes in bytes.
+/// The figures that the kernel reports about the process and the machine. Sizes are in bytes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Kernel {
     /// The process's name, such as `java`.
     pub name: At<String>,
-    /// Memory in RAM, mapped files included.
+    /// The process's resident memory, including mapped files.
     pub resident: At<u64>,
     /// Peak resident memory.
     pub resident_peak: At<u64>,
@@ -36,7 +36,7 @@ pub struct Kernel {
     pub maps: At<u64>,
     /// `vm.max_map_count`: maps that a process may have.
     pub max_maps: At<u64>,
-    /// Memory of the machine.
+    /// The machine's total memory, in bytes.
     pub machine: At<u64>,
     /// The smallest memory limit of the process's cgroups; absent if none has a limit.
     pub group_limit: At<u64>,

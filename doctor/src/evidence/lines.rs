@@ -15,13 +15,13 @@ use crate::language::{Text, text};
 /// of some tens of kilobytes.
 pub const MAX_LINE_BYTES: usize = 256 << 10;
 
-/// Most problems that are kept of one file; a file with more says how many there were.
+/// The maximum number of problems that are kept for one evidence file. If there are more, their number is reported.
 pub const MAX_PROBLEMS: usize = 50;
 
 /// Something in a file that could not be read or is not as it should be. The rest of the file was read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problem {
-    /// The line, from 1; 0 for the file as a whole.
+    /// The number of the line that has the problem, counted from 1; 0 for the file as a whole.
     pub line: u64,
     /// A description of the problem in the file, including the offending value.
     pub text: Text,
@@ -35,7 +35,7 @@ pub struct Problems {
 }
 
 impl Problems {
-    /// Notes a problem.
+    /// Records a problem at `line` of the evidence file. Problems beyond `MAX_PROBLEMS` are only counted.
     pub fn add(&mut self, line: u64, text: Text) {
         if self.kept.len() < MAX_PROBLEMS {
             self.kept.push(Problem { line, text });
@@ -67,7 +67,7 @@ impl Problems {
 pub struct Line<'a> {
     /// The line number, starting at 1.
     pub number: u64,
-    /// The text; control characters other than tabs are replaced, colour codes are gone.
+    /// The line's text, with colour codes removed and control characters other than tabs replaced.
     pub text: &'a str,
 }
 
@@ -81,7 +81,7 @@ pub struct Lines<'a> {
     finished: bool,
     /// The last line ended with CR, so an LF that follows belongs to it.
     after_cr: bool,
-    /// Reading ended with an error.
+    /// Whether reading the input ended with an error.
     pub(super) failed: bool,
 }
 
@@ -131,7 +131,7 @@ impl<'a> Lines<'a> {
             let decoder = DecodeReaderBytesBuilder::new().encoding(Some(encoding)).build(input);
             input = Box::new(BufReader::with_capacity(64 << 10, decoder));
         }
-        // Rotation by `copytruncate` leaves a hole of zeros as long as the old log.
+        // Skip leading zero bytes: log rotation with `copytruncate` leaves a hole of zeros as long as the old log.
         while let zeros @ 1.. =
             input.fill_buf().unwrap_or_default().iter().take_while(|byte| **byte == 0).count()
         {
@@ -149,7 +149,7 @@ impl<'a> Lines<'a> {
         })
     }
 
-    /// Whether the input came through gzip.
+    /// Whether the input is compressed with gzip.
     pub fn is_compressed(&self) -> bool {
         self.compressed
     }
@@ -159,7 +159,7 @@ impl<'a> Lines<'a> {
         self.input.fill_buf().unwrap_or_default()
     }
 
-    /// Lines handed out so far.
+    /// The number of lines returned so far.
     pub fn count(&self) -> u64 {
         self.number
     }

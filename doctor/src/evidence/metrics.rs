@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 /// Most distinct series that are kept.
 const MAX_SERIES: usize = 2048;
-/// Most individual values that are kept of one metric.
+/// The maximum number of samples that are kept for one metric.
 const MAX_POINTS: usize = 16_384;
 /// Longest label that is kept, in characters.
 const MAX_LABEL: usize = 256;
@@ -17,11 +17,11 @@ pub enum Metric {
     BufferPoolUsed,
     /// Sum of the capacities of a pool's buffers, in bytes.
     BufferPoolCapacity,
-    /// Buffers of a pool.
+    /// The number of buffers in a JVM buffer pool.
     BufferPoolCount,
     /// Kafka's request memory (KIP-72): bytes that may still be taken, `i64::MAX` when it is off.
     MemoryPoolAvailable,
-    /// Kafka's request memory: bytes taken.
+    /// The bytes in use in Kafka's memory pool for requests (KIP-72).
     MemoryPoolUsed,
     /// Kafka's request memory: the share of time that the pool was depleted, from 0 to 1.
     MemoryPoolAvgDepletedPercent,
@@ -36,9 +36,9 @@ pub enum Metric {
     NetworkProcessorIdle,
     /// Idle share of the request handlers, from 0 to 1.
     RequestHandlerIdle,
-    /// Remote reads that wait for a reader.
+    /// The number of tiered storage reads that wait for a reader thread.
     RemoteReaderQueueSize,
-    /// Idle share of the remote-log readers.
+    /// The fraction of time that the remote log reader threads are idle.
     RemoteReaderIdle,
     /// Bytes that lag behind in tiered storage.
     RemoteCopyLagBytes,
@@ -50,7 +50,7 @@ pub enum Metric {
     ResidentMemory,
     /// Threads of the JVM.
     Threads,
-    /// When the process was started, since 1970; in seconds or milliseconds, by the exporter.
+    /// The start time of the process since 1970. The unit is seconds or milliseconds, depending on the exporter.
     ProcessStart,
 }
 
@@ -79,24 +79,24 @@ fn has_history(metric: Metric, label: &str) -> bool {
 /// A summary of one series over the scrapes of a file.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Series {
-    /// The first value and its line.
+    /// The metric's first value, and its line number in the evidence file.
     pub first: (f64, u64),
-    /// The last value and its line.
+    /// The metric's last value, and its line number in the evidence file.
     pub last: (f64, u64),
-    /// The smallest value.
+    /// The smallest value of the metric's series.
     pub min: f64,
-    /// The largest value and its line.
+    /// The metric's largest value, and the line of the evidence file that has it.
     pub max: (f64, u64),
-    /// Number of values.
+    /// The number of samples of the metric.
     pub samples: u64,
 }
 
-/// Figures by metric and label.
+/// The metric values that were parsed from the evidence, by metric and label.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Metrics {
     /// Series by metric and label. The label is a pool, listener or processor, and is often empty.
     pub series: BTreeMap<(Metric, String), Series>,
-    /// Values one by one in the order of the file, of the few metrics that are judged over time.
+    /// The individual samples, in file order, of the few metrics whose course over time is checked.
     pub points: BTreeMap<Metric, Vec<Point>>,
     /// The PromQL selectors for the metrics of the `direct` buffer pool and of the process, as this exporter spells them.
     pub selectors: BTreeMap<Metric, String>,
@@ -107,7 +107,7 @@ pub struct Metrics {
 }
 
 impl Metrics {
-    /// The series of a metric that bears `label`.
+    /// Looks up the time series of `metric` that has this label.
     pub fn get(&self, metric: Metric, label: &str) -> Option<&Series> {
         self.series.get(&(metric, label.to_owned()))
     }
@@ -177,7 +177,7 @@ pub fn as_bytes(value: f64) -> Option<u64> {
     (value.is_finite() && value >= 0.0).then_some(value as u64)
 }
 
-/// Lower-case letters and digits only: what all spellings of a name have in common.
+/// Reduces a metric name to lower-case letters and digits, so that all its spellings compare equal.
 pub(crate) fn squash(text: &str) -> String {
     text.chars().filter(char::is_ascii_alphanumeric).map(|c| c.to_ascii_lowercase()).collect()
 }

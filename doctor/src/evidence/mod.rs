@@ -68,7 +68,7 @@ pub(crate) use details::{Details, Gauge, Sign};
 pub(crate) use lines::excerpt;
 pub(crate) use settings::affects_memory;
 
-/// The parsers themselves, for the fuzz entries.
+/// The evidence parsers, exported for the fuzz targets.
 pub(crate) mod parsers {
     pub(crate) use super::broker_log::BrokerLogParser;
     pub(crate) use super::class_histogram::ClassHistogramParser;
@@ -91,7 +91,7 @@ pub(crate) trait Parser {
     /// The result of parsing the text.
     type Output;
 
-    /// Takes the next line.
+    /// Parses the next line of the text.
     fn line(&mut self, line: Line<'_>, problems: &mut Problems);
 
     /// Ends parsing and returns the result.

@@ -19,7 +19,7 @@ pub struct Category {
     pub malloc: Option<u64>,
     /// Number of live `malloc`s.
     pub malloc_count: Option<u64>,
-    /// Most `malloc`ed bytes so far; JDK 11 does not say.
+    /// The peak of the bytes allocated with `malloc`. JDK 11 does not report it.
     pub malloc_peak: Option<u64>,
     /// The line number in the evidence file.
     pub line: u64,
@@ -30,7 +30,7 @@ pub struct Category {
 pub struct NativeMemory {
     /// The number of the line that says that Native Memory Tracking is off. The output then has no figures.
     pub disabled: Option<u64>,
-    /// The total over all categories.
+    /// The total memory of all Native Memory Tracking categories.
     pub total: Option<Category>,
     /// Categories by name, such as `Java Heap`, `Thread` or `Other`, which holds direct buffers.
     pub categories: BTreeMap<String, Category>,

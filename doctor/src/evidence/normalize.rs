@@ -6,15 +6,16 @@ use super::clock::date_ms;
 use super::kernel;
 use crate::pattern::{groups, pattern};
 
-/// Most prefixes that are removed from one line.
+/// The maximum number of prefixes that are stripped from one line of evidence.
 const MAX_PREFIXES: usize = 4;
 
-/// The line without color codes whose escape character was spelled out by a pager, syslog or a browser.
+/// Removes from a line the color codes whose escape character was spelled out by a pager, syslog or a browser.
 pub(super) fn without_colors(text: &str) -> Cow<'_, str> {
     pattern!(r"(?:\^\[|#033|\\033|\\x1[bB]|ESC|[␛�])\[[\d;]{0,20}m").replace_all(text, "")
 }
 
-/// A line as its program wrote it, and the timestamp that a runtime put before it.
+/// Strips the prefixes that a container runtime or `grep` put before a line. Returns the original line, and the timestamp in
+/// those prefixes if there is one.
 pub(super) fn without_prefixes(mut text: &str) -> (&str, Option<i64>) {
     let mut at_ms = None;
     for _ in 0..MAX_PREFIXES {
@@ -60,7 +61,7 @@ fn after_grep(text: &str) -> Option<&str> {
     (!kernel::is_head(text)).then(|| &text[number.len()..])
 }
 
-/// A histogram row of Eclipse MAT or VisualVM (`class | objects | bytes`) in the order of `jcmd`.
+/// Rewrites a class histogram row of Eclipse MAT or VisualVM (`class | objects | bytes`) in the format of `jcmd`.
 pub(super) fn histogram_row(text: &str) -> Option<String> {
     let row = pattern!(r"^\|? ?((?:[a-z]\w*\.)+[A-Z][\w$]*)[\s|]+(\d[\d,]*)[\s|]+(\d[\d,]*)(?:\s|\||$)");
     groups(row, text).map(|[class, objects, bytes]| format!("1: {objects} {bytes} {class}"))
@@ -92,7 +93,7 @@ pub(super) fn list_item(text: &str) -> Option<&str> {
     Some(&text[pattern!(r"^(?:(?:[-*•]|\d{1,2}[.)])\s+|\d{1,2}、)").find(text)?.end()..])
 }
 
-/// The command after a shell prompt.
+/// Returns the command that follows a shell prompt at the start of `text`, or `None` if there is no prompt.
 pub(super) fn command(text: &str) -> Option<&str> {
     let prompt =
         pattern!(r"^(?:[$%❯]|\[[^\]]+@[^\]]+\] ?[$#]|[\w.-]+@[\w.-]+:\S* ?[$#]|(?:ba)?sh-[\d.]+[$#]) ");

@@ -6,7 +6,7 @@ use super::normalize::quantity;
 use super::prometheus;
 use crate::pattern::{groups, pattern};
 
-/// The line as a Prometheus sample. `pool` is the buffer pool that the text named last.
+/// Converts a pasted line to a Prometheus sample. `pool` is the JVM buffer pool that the text named last.
 pub(super) fn as_sample(text: &str, pool: Option<&str>) -> Option<String> {
     let [name, labels, value] =
         groups(pattern!(r"^([A-Za-z][\w.]*)(\{[^}]*\})?(?:\s*[=:≈]\s*|\s+)(\d.*)$"), text)?;

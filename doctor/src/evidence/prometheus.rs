@@ -50,14 +50,14 @@ impl Sample<'_> {
         match (self.name.contains('.'), labels.is_empty()) {
             (false, true) => self.name.to_owned(),
             (false, false) => format!("{}{{{labels}}}", self.name),
-            // A name with dots stands inside of the braces, in quotes.
+            // In PromQL, a metric name with dots must be quoted and placed inside the braces.
             (true, true) => format!("{{\"{}\"}}", self.name),
             (true, false) => format!("{{\"{}\",{labels}}}", self.name),
         }
     }
 }
 
-/// A timestamp: Prometheus writes milliseconds, OpenMetrics seconds.
+/// Converts a sample's timestamp to milliseconds. Prometheus writes milliseconds, whereas OpenMetrics writes seconds.
 fn time_ms(stamp: f64) -> Option<i64> {
     const SECONDS_BELOW: f64 = 1e11;
     let ms = if stamp < SECONDS_BELOW { stamp * 1000.0 } else { stamp };

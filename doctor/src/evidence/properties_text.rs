@@ -13,7 +13,7 @@ pub(crate) struct Entry {
     pub(crate) line: u64,
 }
 
-/// Assembles lines into entries.
+/// Joins the lines of a properties file, including continued ones, into entries.
 #[derive(Debug, Default)]
 pub(crate) struct PropertiesText {
     pending: String,
@@ -116,7 +116,7 @@ impl PropertiesText {
     }
 }
 
-/// Cuts at the first unescaped `=`, `:` or blank.
+/// Splits a property line into its name and value at the first unescaped `=`, `:` or blank.
 fn split(text: &str) -> (&str, &str) {
     let mut escaped = false;
     for (index, c) in text.char_indices() {

@@ -2,7 +2,7 @@
 
 use crate::pattern::{groups, pattern};
 
-/// Most words of a line that counts as a title.
+/// A line counts as a title only if it has at most this many words.
 const MAX_TITLE_WORDS: usize = 6;
 
 /// `Some(true)` if a sentence or title proposes something, `Some(false)` if it describes the current state.
@@ -61,7 +61,7 @@ enum Numbering {
 /// Tracks the current position in a user's report, to decide whether the settings there are only proposed.
 #[derive(Debug, Default)]
 pub(super) struct Outline {
-    /// Level of the enclosing heading that proposes changes.
+    /// The level of the enclosing heading, if that heading introduces proposed changes.
     proposing_level: Option<usize>,
     /// Whether the sentence that introduces the next excerpt proposes something (true) or describes the current state
     /// (false).
@@ -75,14 +75,15 @@ pub(super) struct Outline {
     follows_proposal: bool,
     /// The index of the table column that has the settings' values, and whether those are proposed or current.
     column: Option<(usize, Option<bool>)>,
-    /// The present line is a command's output, which is never a proposal.
+    /// Whether the line being parsed is a command's output. Settings in such a line are in force, and never count as merely
+    /// proposed.
     is_output: bool,
     /// The last sentence introduced an example or a quotation.
     is_example: bool,
 }
 
 impl Outline {
-    /// Whether settings at this point are only proposed.
+    /// Whether settings at the current position in the text are only proposed, and not in effect.
     pub(super) fn is_proposing(&self) -> bool {
         let intent = self.column.and_then(|(_, intent)| intent).or(self.introduction);
         !self.is_output && intent.unwrap_or(self.proposing_level.is_some() || self.proposing_until.is_some())
@@ -114,7 +115,8 @@ impl Outline {
             || super::normalize::command(text).is_some_and(|command| reads.is_match(command));
     }
 
-    /// Takes a line that may be a numbered title. Its section includes subsections such as `5.1`.
+    /// Checks whether a line is a numbered section title, and tracks where a section of proposed settings begins and ends. A
+    /// section includes its subsections, such as `5.1`.
     pub(super) fn numbered(&mut self, text: &str) {
         let titles = pattern!(r"^(?:(\d{1,2})(?:[.)] |、)|[一二三四五六七八九十]+、)([^=\d]+)$");
         let Some([number, title]) = groups(titles, text).filter(|_| is_title(text)) else { return };
@@ -130,7 +132,7 @@ impl Outline {
         }
     }
 
-    /// Takes a Markdown heading below the top level.
+    /// Starts a new section at a Markdown heading below the top level, and notes whether its title introduces proposals.
     pub(super) fn heading(&mut self, level: usize, title: &str) {
         (self.introduction, self.is_titled) = (intent(title), false);
         self.proposing_until = None;
@@ -149,7 +151,7 @@ impl Outline {
         }
     }
 
-    /// Takes a line of prose. Its last sentence may introduce what follows.
+    /// Processes a line of prose in a user's report. Its last sentence may introduce the settings that follow.
     pub(super) fn prose(&mut self, text: &str, has_values: bool) {
         let last = sentences(text).last().unwrap_or_default();
         self.is_example = pattern!(
@@ -176,12 +178,13 @@ impl Outline {
         self.follows_proposal = self.introduction == Some(true);
     }
 
-    /// Ends the excerpt that the last sentence introduced.
+    /// Ends the current excerpt of a user's report, so that the sentence that introduced it no longer applies.
     pub(super) fn end_excerpt(&mut self) {
         self.introduction = None;
     }
 
-    /// A table row as `name = value`, from the column that holds current values. Any other line ends the table.
+    /// Converts a table row to `name = value`, taking the value from the column of current values. A line that is not a row
+    /// ends the table.
     pub(super) fn table_row(&mut self, text: &str) -> Option<String> {
         let Some(row) = text.strip_prefix('|').filter(|row| row.contains('|')) else {
             self.column = None;

@@ -16,16 +16,16 @@ use super::vm_command_line::VmCommandLineParser;
 use super::vm_flags::VmFlagsParser;
 use super::vm_version::VmVersionParser;
 
-/// A parser at work on a part of a file.
+/// A parser that is fed one section of an evidence file, line by line.
 pub(super) trait Reader {
-    /// Takes the next line.
+    /// Parses the next line of the evidence file.
     fn line(&mut self, line: Line<'_>, problems: &mut Problems);
 
     /// Stores the parser's result in the evidence. `at` identifies the file and the process that it belongs to.
     fn keep(self: Box<Self>, at: Found<()>, evidence: &mut Evidence, problems: &mut Problems);
 }
 
-/// A parser whose result is one piece of evidence.
+/// Pairs a parser that produces a single result with the list in the evidence to which that result is added.
 struct Single<P: Parser> {
     parser: P,
     list: fn(&mut Evidence) -> &mut Vec<Found<P::Output>>,

@@ -1,4 +1,4 @@
-//! Which kind of program output a line starts or continues.
+//! Recognizes which kind of program output a line of evidence starts or continues.
 
 use crate::language::{Text, text};
 use crate::pattern::pattern;
@@ -8,13 +8,13 @@ use super::{broker_log, gc_log, heap_info, jmx, kernel, prometheus, vm_version};
 /// The recognized kind of a file, or of a part of one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FileKind {
-    /// `jcmd VM.flags`.
+    /// The output of `jcmd VM.flags`.
     VmFlags,
     /// `jcmd VM.command_line`.
     VmCommandLine,
     /// `jcmd VM.version`.
     VmVersion,
-    /// `jcmd VM.system_properties`.
+    /// The output of `jcmd VM.system_properties`.
     SystemProperties,
     /// `jcmd VM.native_memory`.
     NativeMemory,
@@ -26,7 +26,7 @@ pub enum FileKind {
     ThreadPrint,
     /// Files of `/proc` and `/sys/fs/cgroup`.
     Kernel,
-    /// Metrics of an exporter.
+    /// Metrics from an exporter, in Prometheus' text format.
     Prometheus,
     /// Metrics as JMX text.
     Jmx,
@@ -43,7 +43,7 @@ pub enum FileKind {
 }
 
 impl FileKind {
-    /// The kind's name in a report.
+    /// The name of this kind of evidence file in a report.
     pub fn label(self) -> Text {
         match self {
             Self::Kernel => text!("kernel", "内核"),

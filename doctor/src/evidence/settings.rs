@@ -1,4 +1,5 @@
-//! Sorts the `name=value` pairs of one file by owner (broker, JVM, client, plugin) and by where they come from.
+//! Sorts the `name=value` pairs of one evidence file by what they configure (broker, JVM, client or plugin) and by their
+//! source.
 
 use std::collections::BTreeMap;
 
@@ -19,9 +20,9 @@ use crate::pattern::{groups, pattern};
 pub(super) enum Source {
     /// The settings come from the output of `kafka-configs.sh --describe`.
     Described,
-    /// `--override` on the command line.
+    /// The settings come from `--override` options on the broker's command line.
     Override,
-    /// `KAFKA_*` variables.
+    /// The settings come from `KAFKA_*` environment variables.
     Environment,
     /// A properties file or an excerpt of one.
     File,

@@ -8,9 +8,9 @@ use super::proposals::{is_negated, names_change};
 use crate::known_owners;
 use crate::pattern::{groups, pattern};
 
-/// The options of which a report may say that they are not set.
+/// The JVM options that a user's report may describe as not set.
 pub(super) const OPTIONS: [&str; 3] = ["maxCachedBufferSize", "MaxDirectMemorySize", "DisableExplicitGC"];
-/// Most dates that are kept of all reports.
+/// The maximum number of dates that are kept from all evidence files together.
 const MAX_DATES: usize = 1024;
 
 /// Scans the lines of one file for incidental facts, such as dates, client counts and unset JVM options.
@@ -18,7 +18,7 @@ const MAX_DATES: usize = 1024;
 pub(super) struct Signs {
     /// Whether the previous line said "not set:", so that the current line names an unset JVM option.
     announces_unset: bool,
-    /// The previous line opened YAML's `security:`.
+    /// Whether the previous line opened a `security:` section in YAML.
     in_security: bool,
     /// The last client id that ended in a number, as its prefix and that number.
     last_client: Option<(String, u64)>,
@@ -95,7 +95,7 @@ impl Signs {
             let is_denied = denial.is_match(clause) && !condition.is_match(clause);
             let mut named = OPTIONS.into_iter().filter(|name| clause.contains(name)).peekable();
             self.announces_unset = is_denied && named.peek().is_none() && clause.ends_with(':');
-            // "We use X=1 and have not set Y" denies only Y.
+            // A clause such as "We use X=1 and have not set Y" marks only Y as unset.
             let has_value = |name: &str| clause.contains(&format!("{name}=")) && clause.contains(" and ");
             for name in named.filter(|name| was_announced || (is_denied && !has_value(name))) {
                 details.unset.entry(name).or_insert_with(|| at.clone());
@@ -138,7 +138,8 @@ fn clients(text: &str, details: &mut Details) {
     }
 }
 
-/// A date in a heading or sentence starts a new observation. One with a time of day is a program's timestamp.
+/// Records a date in a heading or sentence, which starts a new observation in a user's report. A date with a time in seconds
+/// is a program's timestamp and is ignored.
 fn date(text: &str, at: &Located<()>, details: &mut Details) {
     let date = pattern!(
         r"(?:^|[\s(]|[^\x00-\x7f])(20\d\d) ?[-/年] ?(\d\d?) ?[-/月] ?(\d\d?)(?:$|[^\dT ]| [^\d]| \d\d:\d\d(?:$|[^:]))"

@@ -22,7 +22,7 @@ impl SystemProperties {
             .insert(entry.name, (entry.value.chars().take(MAX_VALUE_CHARACTERS).collect(), entry.line));
     }
 
-    /// A property and its line.
+    /// Returns the value of the system property `name`, and the number of its line.
     pub fn get(&self, name: &str) -> Option<(&str, u64)> {
         self.properties.get(name).map(|(value, line)| (value.as_str(), *line))
     }

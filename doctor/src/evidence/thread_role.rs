@@ -13,13 +13,13 @@ pub enum ThreadRole {
     RequestHandler,
     /// A replica fetcher.
     ReplicaFetcher,
-    /// A reader of tiered storage.
+    /// A remote log reader thread, which reads from tiered storage.
     RemoteLogReader,
     /// A log cleaner.
     LogCleaner,
-    /// The KRaft thread.
+    /// The thread that runs the KRaft protocol.
     Raft,
-    /// Any other role, or an unknown one.
+    /// The thread has another role, or its role is unknown.
     Other,
 }
 

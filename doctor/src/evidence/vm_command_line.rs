@@ -25,7 +25,7 @@ impl VmCommandLine {
         self.arguments.iter().rev().find_map(|(text, line)| Some((text.strip_prefix(prefix)?, *line)))
     }
 
-    /// The value of `-Dname=`.
+    /// The last value that a `-Dname=` argument gives the system property `name`, and its line.
     pub fn system_property(&self, name: &str) -> Option<(&str, u64)> {
         self.system_properties()
             .filter(|(known, _, _)| *known == name)
@@ -33,7 +33,7 @@ impl VmCommandLine {
             .map(|(_, value, line)| (value, line))
     }
 
-    /// All `-Dname=value` with their lines.
+    /// The name, value and line number of each `-Dname=value` argument.
     pub fn system_properties(&self) -> impl Iterator<Item = (&str, &str, u64)> {
         self.arguments.iter().filter_map(|(text, line)| {
             let pair = text.strip_prefix("-D")?;

@@ -8,7 +8,8 @@ use crate::pattern::{groups, pattern};
 /// The JVM's version.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct VmVersion {
-    /// The VM's description, such as `OpenJDK 64-Bit Server VM version 17.0.15+6`, and its line.
+    /// The JVM's description, such as `OpenJDK 64-Bit Server VM version 17.0.15+6`, and the number of the line on which it
+    /// was found.
     pub vm: Option<(String, u64)>,
     /// The Java version, such as `17.0.15`, and its line.
     pub java_version: Option<(String, u64)>,

@@ -76,7 +76,8 @@ fn is_misspelt(name: &str) -> bool {
         || strsim::levenshtein(&name, &wanted) <= 4
 }
 
-/// The size that a value was meant to be, as a number that the JDK accepts.
+/// Guesses the size in bytes that a malformed `jdk.nio.maxCachedBufferSize` value was meant to be, as a number that the JDK
+/// accepts.
 fn intended_bytes(value: &str) -> u64 {
     let size = crate::evidence::jvm_size(
         value.replace([',', '_', '"'], "").trim_end_matches(['L', 'l', 'b', 'B', 'i']),

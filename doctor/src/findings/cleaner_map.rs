@@ -5,7 +5,8 @@ use crate::evidence::{MemoryKind, OutOfMemory};
 
 const SIZE: &str = "log.cleaner.dedupe.buffer.size";
 
-/// Whether the failure is the allocation of the cleaner's map, and the map is a noticeable part of the heap.
+/// Whether the heap failure occurred while the log cleaner allocated its offset map, and that map is large enough to be the
+/// cause.
 pub(super) fn explains(facts: &Facts<'_>, failure: &OutOfMemory) -> bool {
     failure.kind == MemoryKind::Heap
         && failure

@@ -95,8 +95,9 @@ pub(super) fn check_protocol(failure: &OutOfMemory) -> Remedy {
     Remedy::new(action, true)
 }
 
-/// The fix for a TLS alert that the error does not prove. There is none if the alert's size cannot explain a failure in a
-/// heap of this size, unless the client is known to use plaintext or also ran out of direct memory.
+/// The fix for a client that may have read a TLS alert as a response size, although the error does not prove it. Returns
+/// `None` if that size is too small to exhaust this heap, unless the client is known to use plaintext or also ran out of
+/// direct memory.
 pub(super) fn protocol_fix(model: &Model<'_>, failure: &OutOfMemory) -> Option<Remedy> {
     let is_guess = model.sizes.heap.is_some_and(|heap| heap > 4 * TLS_ALERT_BYTES)
         && !model.details.signs.contains(&Sign::Plaintext)

@@ -7,13 +7,13 @@ use super::{Finding, Proof, Remedy, Severity, Text, decode_size, exact, human, t
 use crate::evidence::{Gauge, MemoryKind, OutOfMemory};
 use crate::pattern::pattern;
 
-/// The fetch size to recommend after a failure under an unknown limit.
+/// The fetch size to recommend after an out-of-memory failure if the JVM's memory limit is unknown.
 const SMALL_FETCH_BYTES: u64 = 4 << 20;
 const DEFAULT_FETCH_BYTES: u64 = 50 << 20;
 const DEFAULT_PARTITION_BYTES: u64 = 1 << 20;
 /// The `buffer.memory` to recommend for weir's Java consumer.
 const BOUNDED_BYTES: u64 = 32 << 20;
-/// The cluster size that is assumed when the evidence gives none.
+/// The number of brokers that is assumed when the evidence does not give one.
 const ASSUMED_BROKERS: u64 = 3;
 
 pub(super) fn is_consumer(failure: &OutOfMemory) -> bool {
@@ -26,13 +26,13 @@ pub(super) fn is_consumer(failure: &OutOfMemory) -> bool {
 
 /// A consumer's fetch settings, with defaults where the evidence has none.
 pub(super) struct Fetches {
-    /// The most that one consumer buffers.
+    /// The most bytes of fetched data that one consumer can buffer.
     pub(super) worst: u64,
     pub(super) fetch: u64,
     brokers: u64,
     /// Whether the value of `fetch.max.bytes` comes from the evidence and not from the default.
     is_given: bool,
-    /// Whether a setting is above its default.
+    /// Whether one of the consumer's fetch size settings is above its default.
     is_raised: bool,
     formula: Text,
     evidence: Vec<Proof>,
@@ -44,7 +44,8 @@ impl Fetches {
         let is_broker = facts.has_broker();
         let mut evidence = Vec::new();
         let mut setting = |name: &str, default: u64| {
-            // Quoted alone, fetch.max.bytes looks like the broker's property of the same name.
+            // A `fetch.max.bytes` that is quoted without context is parsed as the broker's property of that name, so look
+            // there too unless the process is a broker.
             let alone = facts.settings().filter(|_| !is_broker).and_then(|found| {
                 Some((found.file, found.value.line(name)?, found.value.text(name)?.parse().ok()?))
             });
@@ -98,7 +99,8 @@ impl Fetches {
         model.sizes.heap.map_or(is_raised, |heap| self.worst >= if is_raised { heap / 2 } else { heap })
     }
 
-    /// Whether figures of the evidence point at the fetches: raised settings, or a heap that one fetch nearly fills.
+    /// Whether the evidence points at the consumer's fetches as the cause: raised fetch settings can fill the heap, or one
+    /// fetch nearly fills it.
     pub(super) fn are_candidate(&self, model: &Model<'_>) -> bool {
         let is_tiny = model.sizes.heap.is_some_and(|heap| self.fetch.min(self.worst) >= heap / 4 * 3);
         is_tiny || (self.is_raised && self.fill_the_heap(model))
@@ -171,7 +173,8 @@ pub(super) fn find(model: &Model<'_>, blame: Option<Blame>) -> Option<Finding> {
     let requested = failures.iter().filter_map(|(_, failure)| failure.requested).max();
     let is_excluded =
         matches!(blame, Some(Blame::Other | Blame::Measured)) || requested.and_then(decode_size).is_some();
-    // Default settings are no evidence against a consumer when something else has failed.
+    // If another cause is blamed for the failure, report the consumer's fetch settings only if they are above their
+    // defaults.
     let is_large = !is_excluded
         && model.sizes.heap.is_some()
         && fetches.fill_the_heap(model)

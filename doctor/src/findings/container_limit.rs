@@ -1,4 +1,5 @@
-//! The process needs more memory than the machine or container has: because of the JVM's own limits, or beyond them.
+//! Reports that the process needs more memory than the machine or container has, either because the JVM's limits are too
+//! high or because it uses memory beyond them.
 
 use super::explanation::Explanation;
 use super::known_owner::has_native_room;
@@ -95,13 +96,13 @@ fn has_default_limit(model: &Model<'_>) -> bool {
     model.facts.limit.as_ref().is_none_or(|limit| limit.value.1 == LimitReason::Heap)
 }
 
-/// Whether the heap leaves too little for the rest of the JVM.
+/// Whether the heap is so large that too little of the container's memory is left for the rest of the JVM.
 fn heap_is_too_large(model: &Model<'_>) -> bool {
     let by_size = Sizes { direct: None, ..model.sizes }.fits().map(|fits| !fits);
     by_size.unwrap_or_else(|| model.facts.heap_percentage().is_some_and(|percent| percent.value >= 90.0))
 }
 
-/// Explains memory that ran out although the JVM had at most `used` bytes, which is too little to be the cause.
+/// Explains a memory shortage that the JVM cannot account for, because it used at most `used` bytes.
 fn elsewhere(model: &Model<'_>, used: Option<u64>) -> Explanation {
     let (used, memory) = (used.unwrap_or(0), model.sizes.container.unwrap_or(0));
     let (rest, used, memory) = (human(memory.saturating_sub(used)), human(used), human(memory));
@@ -159,7 +160,8 @@ fn explain_kill(model: &Model<'_>) -> Explanation {
         Some(owner) if !heap_is_too_large(model) && has_native_room(sizes) && has_default_limit(model) => {
             owner.and(Some(within_limits(model)))
         }
-        // Limits show what the JVM may use; only the heap is certain to grow to its limit.
+        // The JVM's limits are an unconfirmed cause here: they show only what it may use, and only the heap is certain to
+        // grow to its limit.
         _ if !heap_is_too_large(model) && sizes.heap.and(sizes.container).is_some() => {
             within_limits(model).unconfirmed().and(owner.or_else(|| Some(unknown_owner(model))))
         }

@@ -26,7 +26,7 @@ const MANY_CLIENT_THREADS: u64 = 32;
 pub(super) fn find(model: &Model<'_>) -> Option<Finding> {
     let facts = model.facts;
     let failures: Vec<_> = facts.failures(MemoryKind::Direct).collect();
-    // A failure under another limit is from an earlier run, and its figures do not apply.
+    // Ignore failures that report a different direct memory limit, because they are from an earlier run of the JVM.
     let limit = facts.limit.as_ref().map(|limit| limit.value.0);
     let current =
         || failures.iter().copied().filter(|(_, failure)| failure.limit.is_none() || failure.limit == limit);
@@ -84,7 +84,7 @@ fn explain(
     if let Some(found) = below_one_fetch(model, failure) {
         return found.unconfirmed();
     }
-    // A dump of the full pool shows its holders; a dump from another time does not.
+    // Only a heap dump taken while direct memory was at least half full shows what holds that memory.
     let full = facts.dumps.iter().rev().find(|dump| {
         dump.account.limit_bytes.is_some_and(|limit| dump.account.direct.found.bytes >= limit / 2)
     });
@@ -167,10 +167,11 @@ fn explain(
     found
 }
 
-/// The direct memory limit that lets every thread that can make the failed transfer do so at once, with a quarter to spare.
+/// The direct memory limit needed if all threads that can make an allocation like the failed one do so at once, plus a
+/// quarter to spare.
 fn needed(facts: &Facts<'_>, failure: &OutOfMemory, shortage: Shortage) -> u64 {
     let threads = match failure.role {
-        // A request is read by a network thread, and its batch is written by a handler.
+        // Count both thread pools, because a network thread reads a request and a request handler writes its batch.
         ThreadRole::Network | ThreadRole::RequestHandler => {
             facts.setting("num.network.threads").saturating_add(facts.setting("num.io.threads"))
         }
@@ -240,8 +241,9 @@ fn lower(setting: &str) -> Remedy {
     Remedy::new(text!("set {setting} well below the limit", "把 {setting} 设为远低于上限的值"), true)
 }
 
-/// Whether any figure bears on the threads' caches: the failed transfer, a broker's settings, or a consumer's fetches that
-/// can fill half of the limit. A stack alone shows only who allocated last.
+/// Whether the evidence has a number from which to judge the threads' buffer caches: the size of the failed allocation, a
+/// broker's settings, or consumer fetches that can fill half of the direct memory limit. A stack trace alone shows only who
+/// allocated last.
 fn has_figure(model: &Model<'_>, failure: &OutOfMemory) -> bool {
     failure.requested.is_some()
         || model.facts.plan(None).is_some()
@@ -249,7 +251,8 @@ fn has_figure(model: &Model<'_>, failure: &OutOfMemory) -> bool {
             && model.sizes.direct.is_some_and(|limit| Fetches::of(model).worst >= limit / 2))
 }
 
-/// What the threads' caches can hold, by the broker's settings or by the size of the failed transfer.
+/// Estimates the direct memory that the threads' temporary buffer caches can hold, from the broker's settings or from the
+/// size of the failed transfer.
 fn cached(model: &Model<'_>, failure: &OutOfMemory) -> Share {
     let facts = model.facts;
     // If the failed transfer is larger than the known settings allow, other settings are in force, so the estimate from them
@@ -278,7 +281,8 @@ fn cached(model: &Model<'_>, failure: &OutOfMemory) -> Share {
     }
 }
 
-/// Used bytes and limit at the failure: from its message, else from metrics of the same date that agree with it.
+/// Returns the used bytes and the limit of direct memory at the time of the failure. They come from the error message, or
+/// else from metrics of the same date that agree with that message.
 fn usage(model: &Model<'_>, file: usize, failure: &OutOfMemory) -> Option<(u64, u64)> {
     let Model { facts, details, .. } = model;
     let limit = failure.limit.or(model.sizes.direct)?;
@@ -339,7 +343,8 @@ fn thread_cache(
     if response(model, failure) == Some(Response::Either) {
         remedies.push(check_protocol(failure));
     }
-    // No fix frees more than is in use, nor more than emptying the caches does.
+    // Cap each fix's saving at what emptying the threads' buffer caches frees or, if that is unknown, at the direct memory
+    // in use.
     let most = remedies.first().and_then(|cap| cap.frees_bytes).or(used).unwrap_or(u64::MAX);
     if let Some((plan, settings)) = plan.as_ref().zip(facts.settings()) {
         let others = fixes::shrink_plan(plan, &settings.value, fixes::largest_request(facts))
@@ -462,7 +467,8 @@ mod tests {
         let smaller =
             "find the client that sends requests of 78.70 MiB, then set socket.request.max.bytes=18672515";
         assert!(found.remedies.iter().any(|remedy| remedy.action.en.contains(smaller)), "{found:?}");
-        // An estimate of 77 threads times the request size would exceed the memory that was ever in use.
+        // The remedy's saving must not be estimated as 77 threads times the request size, which is more memory than was ever
+        // in use.
         let fewer = found
             .remedies
             .iter()

@@ -4,19 +4,21 @@ use super::{Proof, Remedy, Text, human, text};
 
 const UNCONFIRMED: &str = "Unconfirmed";
 
-/// How much of the memory that ran out a cause can hold, in bytes.
+/// The bytes that a suspected cause can hold of the memory that ran out.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Share {
     /// The cause's size is unknown. Only a symptom points at it: a stack frame, a thread's name, or its mere presence.
     Unknown,
-    /// The worst case of the settings. It is never stated as the cause, because nothing shows that it is reached.
+    /// The most bytes that the settings allow a cause to hold. This is never reported as the cause of a failure, because no
+    /// evidence shows that it was reached.
     Possible(u64),
-    /// An estimate of the bytes that a cause holds. It rests on an assumed count, so the real figure may be higher.
+    /// An estimate of the bytes that a suspected cause of the failure holds. It is based on an assumed count, so the real
+    /// figure may be higher.
     About(u64),
     AtMost(u64),
 }
 
-/// A cause, its fixes, and the places that show it.
+/// The explanation of a failure: its cause, the fixes, and the evidence for that cause.
 #[derive(Debug)]
 pub(super) struct Explanation {
     pub(super) cause: Text,

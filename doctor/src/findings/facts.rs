@@ -15,12 +15,12 @@ use crate::secrets::redact;
 
 use super::{Proof, Text, exact, text};
 
-/// A heap dump and its account.
+/// A heap dump with the sums of its native allocations.
 #[derive(Debug, Clone, Copy)]
 pub struct Dump<'e> {
     /// The path of the heap dump, as the user gave it.
     pub path: &'e Path,
-    /// The parsed dump.
+    /// The parsed content of the heap dump.
     pub heap: &'e Heap,
     /// The sums of the dump's native allocations.
     pub account: &'e Account,
@@ -49,14 +49,14 @@ pub enum LimitReason {
     Flag,
     /// No flag is set, so the limit equals the maximum heap size.
     Heap,
-    /// Only a failure's message or a dump gives the limit.
+    /// The direct memory limit is known only from an OutOfMemoryError's message or from a heap dump.
     Message,
 }
 
 /// Facts about one JVM and its broker.
 #[derive(Debug)]
 pub struct Facts<'e> {
-    /// All text evidence.
+    /// All evidence that was read from text files.
     pub evidence: &'e Evidence,
     /// The heap dumps in the evidence.
     pub dumps: Vec<Dump<'e>>,
@@ -66,7 +66,7 @@ pub struct Facts<'e> {
     pub max_heap: Option<Cited<u64>>,
     /// The limit of direct memory in bytes.
     pub limit: Option<Cited<(u64, LimitReason)>>,
-    /// Bytes of the direct pool, as last seen in metrics.
+    /// The bytes in use in the JVM's direct buffer pool, as last seen in metrics.
     pub pool_used: Option<Cited<u64>>,
 }
 
@@ -127,7 +127,7 @@ impl<'e> Facts<'e> {
         })
     }
 
-    /// The direct pool as the last dump's JVM counted it.
+    /// The direct pool's used bytes, from the JVM's own counters in the last heap dump that has them.
     fn pool_of_dump(&self) -> Option<Cited<u64>> {
         self.dumps.iter().rev().find_map(|dump| {
             let pool = dump.account.direct.counted?;
@@ -212,7 +212,7 @@ impl<'e> Facts<'e> {
         })
     }
 
-    /// The text of a flag with a value that is not empty.
+    /// The value of the JVM flag `name` as text, unless the flag is missing or its value is empty.
     pub fn flag_text(&self, name: &str) -> Option<Cited<String>> {
         let flag = self.evidence.vm_flags.iter().find_map(|found| {
             let flag = found.value.get(name).filter(|flag| !flag.value.is_empty())?;
@@ -270,7 +270,7 @@ impl<'e> Facts<'e> {
         u64::try_from(number).ok()
     }
 
-    /// The broker's settings: the file's, else what the broker logged.
+    /// The broker's settings from its properties file or, if the evidence has no such file, from the broker's log.
     pub fn settings(&self) -> Option<&'e Found<ServerProperties>> {
         let from_log = |found: &&Found<ServerProperties>| {
             self.evidence.broker_logs.iter().any(|log| log.file == found.file)
@@ -368,7 +368,8 @@ impl<'e> Facts<'e> {
         self.evidence.native_memory.iter().rev().find(|found| found.value.total.is_some())
     }
 
-    /// A figure of the kernel from the last file that has it; `name` is how it is called where it is cited.
+    /// Returns the kernel statistic that `figure` selects, from the last evidence file that has it. `name` labels the
+    /// statistic where the report cites it.
     pub fn kernel(
         &self,
         name: impl Into<Text>,
@@ -519,7 +520,7 @@ impl<'e> Facts<'e> {
             }
             (None, None) => {
                 let heap = self.max_heap.as_ref()?;
-                // A pool above the heap size proves that a flag raised the limit.
+                // If the direct buffer pool is larger than the heap, a JVM flag must have raised the direct memory limit.
                 if self
                     .fullest_pool()
                     .is_some_and(|pool| pool.value > heap.value.saturating_add(heap.value / 100))
@@ -576,7 +577,7 @@ mod tests {
         assert_eq!(limit(&[heap, &message(1024)]), Some((1024, LimitReason::Heap)));
         assert_eq!(limit(&[both, &message(77)]), Some((77, LimitReason::Message)));
         assert_eq!(limit(&["jvm_buffer_pool_used_bytes{pool=\"direct\"} 1\n"]), None);
-        // Of two runs the later one counts, whatever the order of their logs.
+        // If the logs cover two runs of the JVM, the later run's limit applies, in whichever order the logs are given.
         let dated =
             |day: u32, limit: u64| format!("[2026-11-{day:02} 10:00:00,000] ERROR x (y)\n{}", message(limit));
         assert_eq!(limit(&[&dated(30, 88), &dated(29, 77)]), Some((88, LimitReason::Message)));

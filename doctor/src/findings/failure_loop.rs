@@ -1,5 +1,5 @@
-//! A network thread fails at the same request again and again: the exception escapes, the connection stays, each attempt
-//! costs half a second and a `System.gc()`.
+//! Detects a Kafka network thread that fails on the same request again and again, because the exception does not close the
+//! connection. Each attempt costs half a second and a `System.gc()`.
 
 use super::{Facts, Finding, Remedy, Severity, Text, text};
 use crate::evidence::{MemoryKind, OutOfMemory, Repeats, ThreadRole};

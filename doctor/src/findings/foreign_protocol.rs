@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{Facts, Finding, Proof, Remedy, Severity, Text, exact, text};
 use crate::evidence::MemoryKind;
 
-/// Most peers that are listed.
+/// The most peer addresses that the finding lists.
 const PEERS: usize = 8;
 
 /// The protocol whose first four bytes read as this size, if any.
@@ -31,7 +31,7 @@ pub fn decode_size(size: u64) -> Option<Text> {
     })
 }
 
-/// All that was seen of one protocol.
+/// The evidence that peers sent one particular non-Kafka protocol to a Kafka listener.
 #[derive(Default)]
 struct Seen {
     /// The bogus request sizes that this protocol's first bytes were read as, smallest first.

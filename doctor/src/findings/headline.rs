@@ -42,14 +42,14 @@ pub(super) fn rank(finding: &Finding) -> usize {
     place.filter(|_| finding.severity == Severity::Critical).unwrap_or(FAILURES.len())
 }
 
-/// The first lines of a report.
+/// The summary at the top of a report: what failed, why, and the best fix.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Headline {
     /// The severity of the first finding; `None` if there are no findings.
     pub severity: Option<Severity>,
     /// What failed, or the most severe finding if nothing did.
     pub what: Text,
-    /// The cause, if a finding is more severe than a note.
+    /// The cause that the report's headline gives. It is set only if some finding is more severe than a note.
     pub why: Option<Text>,
     /// The best fix.
     pub cure: Option<Remedy>,
@@ -68,7 +68,7 @@ impl Headline {
         }
         let cause = Self::explanation(findings);
         let why = match cause {
-            // `-XX:+DisableExplicitGC` shows what can happen, but not what holds the memory.
+            // `-XX:+DisableExplicitGC` is only a candidate cause, because it does not show what holds the memory.
             Some(flag) if flag.id == "explicit-gc-disabled" => {
                 let (cause, title) = (&first.cause, &flag.title);
                 text!("{cause} Another candidate: {title}.", "{cause}另一个候选原因：{title}。"; cause, title)
@@ -87,8 +87,8 @@ impl Headline {
             .filter(|first| first.severity == Severity::Critical || first.id == "direct-pool-level")?;
         let mut related = findings.iter().filter(|finding| causes(first.id).contains(&finding.id));
         let mut urgent = related.clone().filter(|finding| finding.severity != Severity::Note);
-        // If another protocol's bytes were read as a request size and allocated, that causes all later failures. A size that
-        // the broker rejected causes nothing.
+        // If another protocol's bytes were read as a request size and that size was allocated, this is the cause of all
+        // later failures. A size that the broker rejected is not a cause.
         let foreign = urgent
             .clone()
             .find(|finding| finding.id == "foreign-protocol" && finding.severity == Severity::Critical);

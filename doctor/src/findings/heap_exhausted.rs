@@ -9,7 +9,8 @@ use crate::evidence::{MemoryKind, OutOfMemory, ThreadRole};
 /// The first four bytes of a TLS ClientHello, read as a request size.
 const TLS_HELLO_BYTES: u64 = 0x1603_0100;
 
-/// Whether the JVM could not even print the error.
+/// Whether the JVM could not print this OutOfMemoryError's stack trace, because the uncaught exception handler itself ran
+/// out of memory.
 fn is_unprinted(failure: &OutOfMemory) -> bool {
     failure.stack.is_empty() && failure.message.contains("thrown from the Uncaught")
 }
@@ -23,7 +24,7 @@ pub(super) fn find(model: &Model<'_>) -> Option<(Finding, Blame)> {
         .failures(MemoryKind::Heap)
         .filter(|(_, failure)| !(cleaner_map::explains(facts, failure) || is_named && is_unprinted(failure)))
         .collect();
-    // A dump does not say which memory ran out, so a failure in the log decides what its OutOfMemoryError was about.
+    // A heap dump does not say which kind of memory its OutOfMemoryError was about, so a failure in the log decides that.
     let is_other = failures.is_empty()
         && [MemoryKind::Heap, MemoryKind::Metaspace]
             .into_iter()
@@ -68,7 +69,8 @@ pub(super) fn find(model: &Model<'_>) -> Option<(Finding, Blame)> {
     ))
 }
 
-/// The explanation without a dump of the full heap. `is_named`: the JVM could print at least one error.
+/// Explains a heap failure when there is no dump of the full heap. `is_named` tells whether the JVM was able to print at
+/// least one error.
 fn by_text(
     model: &Model<'_>,
     failures: &[(usize, &OutOfMemory)],
@@ -89,7 +91,8 @@ fn by_text(
     (Explanation::new(cause, Vec::new()).and(Some(found)), blame)
 }
 
-/// Only a request limit that admits a TLS handshake points at incoming requests; a network thread alone does not.
+/// Blames a full heap on incoming requests only if `socket.request.max.bytes` is high enough to accept a TLS handshake as a
+/// request size. A failure in a network thread is not enough.
 fn requests(model: &Model<'_>, receives: bool) -> (Explanation, Blame) {
     let request = model.facts.setting("socket.request.max.bytes");
     if !receives || request < TLS_HELLO_BYTES {

@@ -16,7 +16,7 @@ const MIB: u64 = 1 << 20;
 /// A holder may be internal to a library if its path ends with this many fields of one package root.
 const LIBRARY_STEPS: usize = 3;
 
-/// The heap holders from the dump that says most about the failure, with the size of that heap.
+/// The heap dump that is most relevant to the failure, with what holds its heap and the maximum heap size.
 struct Measured<'a> {
     heap: &'a HeapUse,
     holders: &'a Holders,
@@ -181,12 +181,12 @@ pub(super) fn failure(model: &Model<'_>) -> Option<Proof> {
     Some(Proof { file: heap.path.clone(), line: 0, says })
 }
 
-/// The JVM also writes a dump if Metaspace runs out.
+/// Whether the heap dump was written because Metaspace ran out, rather than the heap. The JVM writes a dump in both cases.
 fn is_of_metaspace(model: &Model<'_>) -> bool {
     Measured::of(model).is_some_and(|found| found.holders.is_loading_class && found.fills(75) == Some(false))
 }
 
-/// The method in which the failure of the dump occurred.
+/// The method that was running when the failure recorded in the heap dump occurred.
 pub(super) fn failed_in(model: &Model<'_>) -> Option<String> {
     Measured::of(model)?.holders.failed_in.as_deref().map(short_step)
 }
@@ -212,7 +212,7 @@ pub(super) fn explain(model: &Model<'_>) -> Option<Explanation> {
     is_full.then(|| found.explain(model).and(found.unreached()))
 }
 
-/// Why the dump of a failure names no holder.
+/// Explains why the heap dump of a failure reveals no holder of the memory.
 pub(super) fn without_holder(model: &Model<'_>) -> Option<Explanation> {
     if let Err(why) = &model.heap?.holders {
         let cause = text!("The doctor {why}.", "{why}。"; why);
@@ -259,7 +259,7 @@ pub(super) fn nearly_full(model: &Model<'_>) -> Option<Finding> {
     Some(Finding { id: "heap-retained", severity: Severity::Warning, title, cause, evidence, remedies })
 }
 
-/// A dump that was written when a class could not be defined, although the heap had space.
+/// Builds the finding for a heap dump that was written because metaspace ran out, although the heap had space.
 pub(super) fn metaspace(model: &Model<'_>) -> Option<Finding> {
     let found = Measured::of(model).filter(|_| is_of_metaspace(model))?;
     let action = text!(

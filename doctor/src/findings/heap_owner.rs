@@ -1,4 +1,5 @@
-//! Explains a heap failure by its owner: a known one, a client's responses, a plugin, fetches, or other code.
+//! Explains an exhausted heap by who holds the memory: a known owner, a client's responses, a plugin, fetches, or other
+//! code.
 
 use super::client_response::{Response, has_small_responses, protocol_fix, response, wrong_protocol};
 use super::consumer_fetch::{Fetches, is_consumer};
@@ -12,7 +13,7 @@ use crate::evidence::{MemoryKind, OutOfMemory, ThreadRole};
 use crate::known_owners::Area;
 use crate::pattern::pattern;
 
-/// What a heap failure is put down to, so that other findings do not contradict it.
+/// The cause to which a heap failure is attributed. Other findings check it so that they do not contradict it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Blame {
     /// The heap failure is attributed to a consumer's fetches, or to no particular cause.
@@ -24,7 +25,7 @@ pub(super) enum Blame {
 
 /// Explains a heap failure and says what it is attributed to. Returns `None` if the evidence points at no cause.
 pub(super) fn explain(model: &Model<'_>, failure: &OutOfMemory) -> Option<(Explanation, Blame)> {
-    // What fills the heap outranks the thread that happened to allocate last.
+    // Prefer evidence of what fills the heap to the stack trace, which shows only the thread that happened to allocate last.
     let measured = known_owner::by_count(model, Area::Heap, model.full_heap())
         .or_else(|| known_owner::by_histogram(model, failure));
     let known =
@@ -207,8 +208,8 @@ fn by_stack(model: &Model<'_>, failure: &OutOfMemory) -> Option<Explanation> {
     } else {
         return None;
     };
-    // A broker thread may fail in a heap that other code filled, so changing its settings is recommended only if a figure
-    // shows its memory use.
+    // A broker thread may fail because other code filled the heap. Recommend changing that thread's settings only if the
+    // evidence shows how much memory it uses.
     let is_guess = matches!(share, Share::Unknown)
         && !matches!(owner, Owner::TieredPlugin(_))
         && (failure.role == ThreadRole::ReplicaFetcher || is_remote_read);

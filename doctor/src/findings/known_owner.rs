@@ -40,14 +40,15 @@ fn is_of_broker(model: &Model<'_>) -> bool {
 
 /// Explains a failure by the known owner that has enough objects to account for a noticeable part of `size` bytes.
 pub(super) fn by_count(model: &Model<'_>, area: Area, size: Option<u64>) -> Option<Explanation> {
-    // In native memory an owner must explain half of the size instead of a tenth, because there is no limit to compare a
-    // smaller share with.
+    // In native memory, an owner's objects must account for half of `size` instead of a tenth, because native memory has no
+    // limit against which to judge a smaller share.
     let least = size.unwrap_or(0) / if area == Area::Native { 2 } else { 10 };
     let (bytes, owner, count, proof) = largest(model, area).filter(|(bytes, ..)| *bytes >= least)?;
     Some(weigh(model, area, explain(model, owner, area, count, Some(proof)), Share::AtMost(bytes)))
 }
 
-/// Explains a failure by the known owner whose code was allocating. That owner may only be the victim of another.
+/// Attributes a failure to the known owner of memory whose code was allocating when it occurred. Other code may still have
+/// used up the memory.
 pub(super) fn by_stack(model: &Model<'_>, area: Area, failure: &OutOfMemory) -> Option<Explanation> {
     let (owner, _) = by_frames()
         .iter()
@@ -57,7 +58,7 @@ pub(super) fn by_stack(model: &Model<'_>, area: Area, failure: &OutOfMemory) -> 
     Some(if area == Area::Threads { found.unconfirmed() } else { weigh(model, area, found, share) })
 }
 
-/// The fixes of the owner whose code declares a field that holds the heap.
+/// Returns the fixes for the known component whose code declares `field`, a field that holds heap memory.
 pub(super) fn by_field(model: &Model<'_>, field: &str) -> Option<Vec<Remedy>> {
     let mut owners = by_frames().iter().filter(|(owner, _)| owner.areas.contains(&Area::Heap));
     let (owner, _) = owners.find(|(_, frames)| frames.is_match(field))?;
@@ -72,7 +73,7 @@ fn weigh(model: &Model<'_>, area: Area, found: Explanation, share: Share) -> Exp
     }
 }
 
-/// What an owner's buffers hold, if the evidence gives their size.
+/// Estimates the memory in a known owner's buffers, if the evidence gives the buffer size.
 fn buffers(model: &Model<'_>, owner: &KnownOwner, area: Area) -> Share {
     let given =
         owner.buffer.and_then(|buffer| Some((buffer, model.details.foreign_settings.get(buffer.key)?)));
@@ -209,7 +210,8 @@ pub(super) fn byte_arrays(model: &Model<'_>) -> Option<ClassRow> {
 /// The bytes that each of `count` records can hold: its own objects and its share of the byte arrays.
 fn record_bytes(model: &Model<'_>, count: u64) -> Option<u64> {
     let arrays = byte_arrays(model)?;
-    // A record has a few arrays at most, and any JVM has tens of thousands of small ones for its strings.
+    // Divide the byte arrays among the records. A record has only a few arrays, and every JVM has tens of thousands of small
+    // ones for its strings.
     let sharers = count.max(arrays.instances.saturating_sub(STRING_ARRAYS) / 4);
     Some((arrays.bytes / sharers.max(1)).saturating_add(200))
 }
@@ -239,7 +241,8 @@ fn native_room(sizes: Sizes, container: u64) -> u64 {
     usable(container).saturating_sub(claimed.unwrap_or(container / 2)) / 2
 }
 
-/// Whether bounding a native owner is enough, without lowering the JVM's limits.
+/// Whether the JVM's limits leave enough of the container for native memory, so that limiting the owner of that memory is
+/// enough without lowering them.
 pub(super) fn has_native_room(sizes: Sizes) -> bool {
     sizes.container.is_none_or(|container| native_room(sizes, container) >= container / MIN_ROOM_SHARE)
 }

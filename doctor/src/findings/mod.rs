@@ -73,14 +73,14 @@ pub use crate::language::{Language, Text};
 pub enum Severity {
     /// Something has failed, or is about to.
     Critical,
-    /// Something will fail under enough load.
+    /// The finding is about something that will fail under enough load.
     Warning,
     /// Information that needs no immediate action.
     Note,
 }
 
 impl Severity {
-    /// `critical`, `warning` or `note`.
+    /// The severity's name: `critical`, `warning` or `note`.
     pub fn name(self) -> &'static str {
         match self {
             Self::Critical => "critical",
@@ -108,7 +108,7 @@ impl Severity {
     }
 }
 
-/// A place in the evidence.
+/// A citation of an evidence file: the file, the line, and what it says there.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Proof {
     /// The path of the evidence file, as the user gave it.
@@ -170,7 +170,7 @@ pub struct Finding {
     pub id: &'static str,
     /// How serious the finding is.
     pub severity: Severity,
-    /// A one-line summary.
+    /// A one-line summary of the finding.
     pub title: Text,
     /// The explanation of the cause.
     pub cause: Text,
@@ -181,7 +181,7 @@ pub struct Finding {
 }
 
 impl Finding {
-    /// The most that a remedy frees.
+    /// The most bytes that any one of this finding's fixes frees.
     pub fn frees_bytes(&self) -> u64 {
         self.remedies.iter().filter_map(|remedy| remedy.frees_bytes).max().unwrap_or(0)
     }
@@ -291,7 +291,7 @@ pub(crate) mod tests {
         checked(diagnose(&evidence, &[]))
     }
 
-    /// The findings about a dump and texts.
+    /// Diagnoses a heap dump together with text evidence, and returns the findings.
     pub(crate) fn findings_of_dump(heap: &Heap, texts: &[&str]) -> Vec<Finding> {
         let mut evidence = Evidence::default();
         for (index, text) in texts.iter().enumerate() {

@@ -36,7 +36,7 @@ impl Sizes {
         self.tracked.unwrap_or(128 * MIB + self.heap.unwrap_or(0) / 16)
     }
 
-    /// The most that the JVM uses within its own limits.
+    /// The most memory that the JVM can use within its own limits: heap, direct and non-heap memory together.
     pub(super) fn claimed(self) -> Option<u64> {
         Some(self.heap?.saturating_add(self.direct.unwrap_or(0)).saturating_add(self.non_heap()))
     }
@@ -46,7 +46,7 @@ impl Sizes {
         Some(self.claimed()? <= usable(self.container?))
     }
 
-    /// The smallest container that holds the JVM's limits with a margin.
+    /// The smallest container memory limit, in bytes, that covers the JVM's own memory limits with a margin.
     pub(super) fn container_needed(self) -> Option<u64> {
         (self.claimed()? / 9).saturating_mul(10).checked_add(MIB)?.checked_next_multiple_of(64 * MIB)
     }
@@ -168,7 +168,8 @@ impl<'a> Model<'a> {
         }
     }
 
-    /// Adds what the dumps say about the heap. A dump of the failure outranks any other measurement of its use.
+    /// Adds the heap usage from the heap dumps to the model. A dump written at the failure takes precedence over any other
+    /// measurement of heap usage.
     pub(crate) fn with_heaps(mut self, heaps: &'a [HeapUse]) -> Self {
         self.heap = most_telling(heaps);
         if let Some(heap) = self.heap.filter(|heap| heap.is_of_failure || self.heap_used.is_none())
@@ -214,7 +215,8 @@ impl<'a> Model<'a> {
         self.details.date(file, failure.repeats.first_line)
     }
 
-    /// The most that the process is known to have used: at its kill, or else when it was measured.
+    /// The most memory that the process is known to have used: its usage at the OOM kill if it was killed, or else its
+    /// measured resident memory.
     pub(super) fn peak(&self) -> Option<u64> {
         match self.kills {
             Some(_) => self.resident_at_kill.or(self.sizes.container),

@@ -1,4 +1,4 @@
-//! Netty's own count of direct memory reached Netty's own limit.
+//! Reports that the direct memory which Netty counts reached Netty's own limit, which is separate from the JVM's.
 
 use super::{Facts, Finding, Remedy, Severity, exact, text};
 use crate::evidence::MemoryKind;
@@ -39,7 +39,7 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
     }]
 }
 
-/// Netty's own counters in a dump, when they come near their limit.
+/// Reports each heap dump in which Netty's own direct memory counter has reached 80 % of Netty's limit.
 fn counters(facts: &Facts<'_>) -> Vec<Finding> {
     let mut findings = Vec::new();
     for dump in &facts.dumps {

@@ -1,4 +1,4 @@
-//! Whose code asked for the memory, judged by the stack and thread of a failure.
+//! Determines whose code requested the memory, from the stack trace and the thread of an `OutOfMemoryError`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -96,7 +96,7 @@ mod tests {
         assert!(one("request-pool-depleted", &[labelled]).unwrap().cause.en.contains("have not arrived"));
         let negative = "kafka_network_socketserver_memorypoolavailable -5\n";
         assert_eq!(one("request-pool-depleted", &[negative]).unwrap().severity, Severity::Warning);
-        // A brief depletion on a broker that has recovered.
+        // A brief depletion of the request memory pool, from which the broker has recovered, is only a note.
         let moment = "kafka_server_socket_server_metrics_memorypoolavgdepletedpercent 0.0003\n";
         assert_eq!(one("request-pool-depleted", &[moment]).unwrap().severity, Severity::Note);
     }

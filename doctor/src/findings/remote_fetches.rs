@@ -1,4 +1,4 @@
-//! Results of tiered reads wait on the heap for their consumers: up to a whole fetch each.
+//! Reports results of remote fetches that wait on the heap for their consumers. Each can be as large as a whole fetch.
 
 use super::{Facts, Finding, Remedy, Severity, TRANSFER_BYTES, exact, human, text};
 

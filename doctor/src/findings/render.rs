@@ -116,7 +116,7 @@ pub(crate) fn proofs(out: &mut String, layout: Layout, all: &[Proof], most: usiz
     }
 }
 
-/// What failed, why, and the fix: the first lines of a report.
+/// Renders the first lines of a report, which say what failed, why it failed, and how to fix it.
 pub fn headline_text(headline: &Headline, layout: Layout) -> String {
     let mut out = String::new();
     let (label, colour) = match headline.severity {
@@ -135,7 +135,7 @@ pub fn headline_text(headline: &Headline, layout: Layout) -> String {
     out
 }
 
-/// What to do, what it frees, and whether it takes a restart.
+/// Formats a recommended fix: its action, the memory that it frees, and whether it needs a restart.
 fn remedy_text(remedy: &Remedy) -> Text {
     let restart = match remedy.needs_restart {
         true => text!("needs a restart", "需要重启"),
@@ -177,7 +177,7 @@ pub(crate) fn labelled(out: &mut String, layout: Layout, label: &str, text: &str
     labelled_in(out, layout, label, text, None);
 }
 
-/// `label   text`, the text wrapped beside the label.
+/// Writes `label`, and `text` wrapped in a column beside it.
 pub(crate) fn labelled_in(out: &mut String, layout: Layout, label: &str, text: &str, colour: Option<&str>) {
     let indent = if colour.is_some() { 0 } else { 2 };
     let room = layout.width.saturating_sub(LABEL).max(20);

@@ -27,7 +27,7 @@ fn fewer_arenas() -> Remedy {
     )
 }
 
-/// How to find an owner that the evidence does not name.
+/// Builds the explanation for native memory whose owner the evidence does not show, with advice on how to find that owner.
 pub(super) fn unknown_owner(model: &Model<'_>) -> Explanation {
     let cause = text!(
         "The evidence does not show the owner of this native memory: malloc's arenas, a native library or thread stacks.",

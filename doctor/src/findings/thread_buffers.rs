@@ -31,7 +31,7 @@ pub(super) fn lasting() -> Text {
     )
 }
 
-/// Bytes that a cap on cached buffers would free.
+/// The bytes of the threads' cached buffers that are larger than `cap`, which a cap of that size would free.
 pub(super) fn above(heap: &Heap, cap: u64) -> u64 {
     heap.allocations
         .iter()
@@ -65,7 +65,7 @@ fn finding(facts: &Facts<'_>, dump: &Dump<'_>) -> Option<Finding> {
     let percent = u128::from(cached.bytes) * 100 / u128::from(whole_bytes.max(1));
     let (bytes, size, count) = (exact(cached.bytes), human(cached.bytes), exact(cached.count));
     let mut evidence: Vec<Proof> = Vec::new();
-    // Only significant groups are listed, always including the first.
+    // List only the thread groups that hold at least 1 % as much as the first group.
     let least = dump.account.groups.first().map_or(0, |group| group.spread.sum / 100).max(1);
     for group in dump.account.groups.iter().filter(|group| group.spread.sum >= least).take(GROUPS) {
         let says = {
@@ -207,7 +207,7 @@ fn remedies(facts: &Facts<'_>, heap: &Heap, account: &Account) -> Vec<Remedy> {
     if above > 0 {
         remedies.push(super::fixes::cap_thread_cache().frees(Some(above)));
     }
-    // Bytes by which the buffers of these roles exceed a smaller transfer size.
+    // Computes the bytes that a smaller transfer size would save in the cached buffers of the threads with the given roles.
     let beyond = |roles: &[ThreadRole]| -> u64 {
         let of_role = |thread: usize| {
             let name = heap.threads.get(thread).and_then(|thread| thread.name.as_deref());
@@ -240,7 +240,8 @@ fn remedies(facts: &Facts<'_>, heap: &Heap, account: &Account) -> Vec<Remedy> {
     let requests = beyond(&[ThreadRole::Network, ThreadRole::RequestHandler]);
     if requests > 0 {
         let network = account.groups.iter().filter(|group| group.role == ThreadRole::Network);
-        // With tiered storage a network thread's buffer can also be a response.
+        // With tiered storage, a network thread's cached buffer may have been sized by a response, so it does not reveal the
+        // largest request.
         let cached = network.map(|group| group.spread.max).max().filter(|_| reads == 0);
         let settings = facts.settings().map(|settings| settings.value.clone()).unwrap_or_default();
         let largest =

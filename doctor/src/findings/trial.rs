@@ -14,7 +14,8 @@ pub(super) fn test_fixes(model: &Model<'_>, finding: &mut Finding) {
     }
 }
 
-/// Removes the "(now …)" remark from a fix, for when the quoted value predates a configuration change.
+/// Removes the remark "(now …)", which quotes a setting's current value, from a fix. It is used if that value predates a
+/// configuration change.
 fn omit_present_value(fix: &mut Remedy) {
     for text in [&mut fix.action.en, &mut fix.action.zh] {
         *text = pattern!(r" \(now [^)]*\)|（现为[^）]*）").replace_all(text, "").into_owned();
@@ -32,7 +33,8 @@ fn is_in_force(model: &Model<'_>, action: &str) -> bool {
         })
 }
 
-/// Whether the fix lowers a limit that has already been reached, or below what is in use.
+/// Whether the fix `action` would lower a memory limit that has already been exhausted, or set the direct memory limit below
+/// the current usage.
 fn starves(model: &Model<'_>, action: &str) -> bool {
     let has_failed = |kind| model.facts.failures(kind).next().is_some();
     let lowers_heap = pattern!(r"^lower -Xmx|MaxRAMPercentage").is_match(action);

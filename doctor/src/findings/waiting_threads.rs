@@ -3,7 +3,7 @@
 use super::{Facts, Finding, Severity, fixes, text};
 use crate::evidence::NativeUse;
 
-/// Most threads that are listed.
+/// The maximum number of threads waiting for direct memory that the finding lists.
 const THREADS: usize = 8;
 
 pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {

@@ -15,10 +15,11 @@ const MAX_LABELS: usize = 1 << 19;
 const MAX_FRAMES: usize = 1 << 17;
 /// The number of arrays that must have space for 8-byte references before references count as uncompressed.
 const MIN_SAMPLES: u64 = 20;
-/// The most elements of an array whose offset in the dump is kept in case it holds the text of a name.
+/// The dump offset of an array with at most this many elements is kept, because the array may hold the text of a name.
 const MAX_TEXT_ELEMENTS: u32 = 32_767;
 
-/// Class 0 stands for a record that cannot be understood. The following ones are the primitive arrays, by their type's number.
+/// The names of the built-in classes, by index. Class 0 stands for an unreadable record, and the primitive array classes
+/// have the numbers of their HPROF types.
 pub(super) const BUILT_IN_CLASSES: [&str; 12] = [
     "?",
     "?",
@@ -143,7 +144,8 @@ impl Census {
         if self.id_bytes == 8 && self.samples >= MIN_SAMPLES && !self.has_overlap { 8 } else { 4 }
     }
 
-    /// The index of a class, which may be used before it is dumped.
+    /// Returns the index of the class `id`, and assigns one if needed, because a dump may refer to a class before its
+    /// record.
     #[inline]
     fn class_index(&mut self, id: u64) -> usize {
         if let Some(index) = self.class_by_id.get(id) {

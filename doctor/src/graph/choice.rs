@@ -22,7 +22,7 @@ const APPLICATION_SHARE: u64 = 20;
 /// The identity of a heap holder. Object groups on different paths with the same key are one holder.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Key {
-    /// An index of [`KNOWN_HOLDERS`].
+    /// A known holder, identified by its index in [`KNOWN_HOLDERS`].
     Known(u8),
     Label(u32),
 }
@@ -30,9 +30,9 @@ pub(super) enum Key {
 pub(super) struct Choice {
     /// The holders with their bytes, the largest first.
     pub(super) holders: Vec<(Key, u64)>,
-    /// The bytes of every holder that was considered.
+    /// The size in bytes of every candidate heap holder, whether or not it was chosen.
     pub(super) sizes: BTreeMap<Key, u64>,
-    /// For each group, the index of the holder that it belongs to.
+    /// For each object group, the index of the heap holder that it belongs to, if any.
     pub(super) holder_of: Vec<Option<u8>>,
 }
 
@@ -99,13 +99,14 @@ fn known_keys(classes: &Classes, groups: &Groups, process: Process) -> Vec<Optio
     keys
 }
 
-/// The search for holders among the bytes that no known holder has.
+/// Searches for further heap holders in the part of the heap that no known holder accounts for.
 struct Search<'a> {
     groups: &'a Groups,
     keys: &'a [Option<Key>],
-    /// The bytes that no known holder has, in and below each group.
+    /// For each object group, the bytes in and below it that belong to no known holder.
     rest: &'a [u64],
-    /// For each object group, the children that have enough bytes outside known holders to be searched.
+    /// For each group of heap objects, the child groups that are worth searching, because enough of their bytes belong to no
+    /// known holder.
     children: HashMap<u32, Vec<u32>>,
 }
 

@@ -23,10 +23,10 @@ const MAX_SUPERCLASSES: usize = 64;
 /// have the same method.
 const MAX_ALLOCATORS: usize = 16;
 
-/// The label of a reference inside a collection, which no path shows.
+/// The label of a reference that is internal to a collection. Such references are left out of the reported reference paths.
 pub(super) const TRANSPARENT: u32 = u32::MAX;
 
-/// A reference field.
+/// A field of a Java class that holds a reference to another object.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Slot {
     pub(super) offset: u32,
@@ -43,7 +43,7 @@ pub(super) enum Extra {
     Referent(u32),
     /// The `ThreadLocal` key of an entry in a thread's thread-local map. The entry does not keep that key alive.
     ThreadLocal(u32),
-    /// Whether a string is in UTF-16.
+    /// The `coder` field of a Java string, which tells whether the string is stored in UTF-16.
     Coder(u32),
     /// The machine words of a virtual thread's stack, which follow the fields in the JVM but not in the dump.
     StackWords(u32),
@@ -53,7 +53,7 @@ pub(super) enum Extra {
 pub(super) struct Layout {
     slots: Range<u32>,
     pub(super) extra: Extra,
-    /// The size of an instance's fields in the dump.
+    /// The bytes that the fields of one instance of this class take in the heap dump.
     pub(super) dumped_bytes: u32,
     /// The size of an instance in the JVM.
     pub(super) bytes: u32,
@@ -71,7 +71,7 @@ pub(super) struct Classes {
     names: Names,
 }
 
-/// The texts of the symbols that classes and labels use.
+/// The strings from the heap dump's symbol table that name classes and label references.
 struct Names {
     symbols: Vec<u64>,
     places: Vec<Range<u32>>,
@@ -209,7 +209,7 @@ impl Classes {
         layout.slots = first..slots.len() as u32;
     }
 
-    /// A class and its superclasses.
+    /// Iterates over `class` and then its superclasses.
     pub(super) fn lineage(&self, class: u32) -> impl Iterator<Item = u32> {
         let parent = |class: &u32| self.census.class_by_id.get(self.census.classes[*class as usize].super_id);
         std::iter::successors(Some(class), parent).take(MAX_SUPERCLASSES)
@@ -251,7 +251,7 @@ impl Classes {
         self.name(self.census.labels[label as usize].class)
     }
 
-    /// The name of a label's field or method.
+    /// The name of the field or method that a reference label stands for.
     pub(super) fn member(&self, label: u32) -> &str {
         self.names.get(self.census.labels[label as usize].symbol)
     }
@@ -260,7 +260,7 @@ impl Classes {
         self.census.labels[label as usize].kind
     }
 
-    /// Whether a label is a field or a method outside the JDK.
+    /// Whether the reference label `label` names a field or a method of a class outside the JDK.
     pub(super) fn is_outside_jdk(&self, label: u32) -> bool {
         self.kind(label) != LabelKind::BuiltIn && !is_jdk(&self.declaring(label))
     }
@@ -276,7 +276,7 @@ impl Classes {
         methods.filter(is_listed).take(MAX_ALLOCATORS).collect()
     }
 
-    /// A label as a step of a path: `Class.field`, with the whole name of the class.
+    /// Formats a reference label as one step of a reference path, such as `Class.field`, with the full class name.
     pub(super) fn step(&self, label: u32) -> String {
         let (class, member) = (self.declaring(label), self.member(label));
         match self.kind(label) {

@@ -17,7 +17,7 @@ struct Search {
     has_seen_heap: bool,
 }
 
-/// The serial of the thread that failed. Only the front of the dump is read.
+/// Finds the serial number of the thread that ran out of memory. It reads only the beginning of the heap dump.
 pub(super) fn failed_thread(origin: &Origin, header: &Header) -> io::Result<Option<u32>> {
     let mut search = Search { id_bytes: header.id_bytes, ..Search::default() };
     walk_whole(origin, header, &Progress::default(), &mut search)?;

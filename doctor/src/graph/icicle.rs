@@ -23,7 +23,7 @@ pub(crate) struct Icicle {
 }
 
 impl Icicle {
-    /// The box's last step, with an ellipsis for the others.
+    /// The label of this chart box: the last step of its reference path, with an ellipsis for any earlier steps.
     pub(crate) fn label(&self) -> String {
         let last = self.steps.last().map_or(String::new(), |step| short_step(step));
         if self.steps.len() > 1 { format!("… {last}") } else { last }

@@ -24,7 +24,7 @@ pub(super) fn entries(
     choice: &Choice,
 ) -> Vec<Option<(u32, u64)>> {
     let begins: Vec<_> = (0..groups.0.len() as u32).map(|group| choice.begins_at(groups, group)).collect();
-    // Each tally has the bytes, the holder, the class and the number of entries.
+    // Each tally is a tuple of the bytes, the heap holder, the Java class and the number of entries.
     let mut tallies: Vec<(u64, u8, u32, u64)> = Vec::new();
     let mut places = IdMap::default();
     for object in tree.objects() {

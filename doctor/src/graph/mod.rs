@@ -38,13 +38,13 @@ use scratch::Scratch;
 pub(crate) use sources::SourceKind;
 use tree::Tree;
 
-/// Which dumps get an object graph.
+/// Selects the heap dumps for which an object graph is built.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Scope {
-    /// All dumps except those of a direct memory failure, which the graph does not help with.
+    /// Build the object graph for every heap dump except those of a direct memory failure, which the graph cannot explain.
     Relevant,
-    /// Every dump, whatever failed.
+    /// Selects every heap dump, whichever kind of memory ran out.
     All,
 }
 
@@ -53,13 +53,13 @@ pub enum Scope {
 pub(crate) struct HeapUse {
     pub(crate) path: PathBuf,
     pub(crate) time_ms: u64,
-    /// The size of the dump.
+    /// The size of the heap dump, in bytes.
     pub(crate) size_bytes: u64,
     /// The JVM wrote the dump on an OutOfMemoryError.
     pub(crate) is_of_failure: bool,
     /// No part of the dump is missing.
     pub(crate) is_complete: bool,
-    /// The holders, or why the graph could not be built.
+    /// The objects that hold the most heap memory, or the reason why the object graph could not be built.
     pub(crate) holders: Result<Holders, Text>,
 }
 
@@ -71,11 +71,11 @@ pub(crate) struct Holders {
     /// The bytes of all other objects: garbage, or objects behind a reference that the dump omits.
     pub(crate) unreached_bytes: u64,
     pub(crate) max_heap_bytes: Option<u64>,
-    /// The first method outside the JDK on the stack of the thread that failed.
+    /// The first method outside the JDK on the stack of the thread that ran out of memory.
     pub(crate) failed_in: Option<String>,
     /// Whether the thread that ran out of memory was defining a class.
     pub(crate) is_loading_class: bool,
-    /// The holders, largest first. No byte counts for two of them.
+    /// The holders of heap memory, largest first. No byte is attributed to more than one holder.
     pub(crate) largest: Vec<Holder>,
     pub(crate) icicles: Vec<Icicle>,
     /// The bytes of each holder, keyed by [`Holder::key`]. It includes fields that are too small to be reported as holders.
@@ -94,7 +94,7 @@ pub(crate) struct Holder {
     pub(crate) path: Vec<String>,
     /// The heap bytes that are reached through the holding field.
     pub(crate) bytes: u64,
-    /// The holder's bytes that no other field keeps alive.
+    /// The heap bytes that this holding field keeps alive and no other field does.
     pub(crate) retained_bytes: u64,
     /// The class and the number of the holder's entries.
     pub(crate) entries: Option<(String, u64)>,
@@ -130,7 +130,7 @@ pub(crate) fn short(class: &str) -> &str {
     class.rsplit('.').next().unwrap_or(class)
 }
 
-/// A step of a path without the package.
+/// Removes the Java package name from one step of a reference path.
 pub(crate) fn short_step(step: &str) -> String {
     let (words, name) = step.split_at(step.rfind(' ').map_or(0, |blank| blank + 1));
     let start = name.rmatch_indices('.').nth(1).map_or(0, |(dot, _)| dot + 1);
@@ -162,7 +162,8 @@ pub fn read_dump(
     Some(heap)
 }
 
-/// Whether only direct memory has failed, or the dump shows it half full and nothing else has failed.
+/// Whether the problem is direct memory and not the heap: no heap failure was logged, and direct memory either ran out or is
+/// over half full in the dump.
 fn is_direct_failure(bundle: &Bundle, heap: &Heap) -> bool {
     let failures = || bundle.evidence.broker_logs.iter().flat_map(|log| &log.value.out_of_memory);
     let pool = heap.statics.direct.zip(heap.statics.max_direct_bytes);

@@ -12,11 +12,11 @@ use crate::heap::pass::walk_whole;
 use crate::heap::text::decode;
 use crate::hprof::{FieldType, Header, Origin, Reading, Root, Visitor, number};
 
-/// The mean number of objects for each entry of the address directory.
+/// The mean number of objects per bucket in the index that finds objects by their address.
 const OBJECTS_PER_BUCKET: usize = 8;
 /// The most bytes of a string that are read.
 const MAX_TEXT_BYTES: usize = 200;
-/// The frames that are searched for a method that is known to allocate a holder's memory.
+/// The maximum number of stack frames that are searched for a method known to allocate a heap holder's memory.
 const MAX_CALLERS: usize = 4;
 
 /// A GC root as `[rank, object, label]`. Roots claim objects in the order of their rank.
@@ -24,8 +24,9 @@ pub(super) type RankedRoot = [u32; 3];
 /// The lowest GC root rank of a local variable. Threads, static fields and the JVM's own roots have lower ranks, so they
 /// claim objects first.
 pub(super) const LOCAL_RANK: u32 = 3;
-/// Added to the root rank of a local variable of a JDK class, so that it claims objects last. It is usually part of a
-/// collection that is being changed, whose field is more informative.
+/// Added to the rank of a GC root that is a local variable of a JDK class, so that objects are attributed to it last. Such a
+/// variable usually points into a collection that is being changed, and the field that holds the collection is more
+/// informative.
 const JDK_RANK: u32 = 1 << 30;
 
 /// The lengths of the graph's arrays.
@@ -156,13 +157,13 @@ impl<'a> Graph<'a> {
         self.words[self.start[object as usize] as usize + self.references(object).len()]
     }
 
-    /// The object that a soft reference or a finalizer keeps.
+    /// If `object` is a soft reference or a finalizer, returns the object that it keeps alive.
     #[inline]
     pub(super) fn referent(&self, object: u32) -> Option<u32> {
         matches!(self.layout(object).extra, Extra::Referent(_)).then(|| self.extra(object))
     }
 
-    /// The `ThreadLocal` whose value an entry of a thread holds.
+    /// If `object` is an entry of a thread's map of thread-local values, returns the `ThreadLocal` that is its key.
     pub(super) fn thread_local(&self, object: u32) -> Option<u32> {
         let is_entry = matches!(self.layout(object).extra, Extra::ThreadLocal(_));
         is_entry.then(|| self.extra(object)).filter(|key| *key != 0)
@@ -242,7 +243,8 @@ impl Visitor for Addresses<'_> {
 /// Finds an object by its address. Unlike a hash table it keeps neighbours together, and most references are to neighbours.
 struct Index<'a> {
     addresses: &'a [u64],
-    /// The address space is divided into equal ranges. This holds the index of the first object in each.
+    /// For each of the equal ranges into which the heap's addresses are divided, the index of the first object in that
+    /// range.
     buckets: &'a [u32],
     lowest: u64,
     shift: u32,
@@ -274,7 +276,8 @@ impl<'a> Index<'a> {
     }
 }
 
-/// Fills the graph's arrays. It checks every length, because the file may have changed since it was counted.
+/// Fills the arrays of the object graph from the heap dump. It checks every length, because the dump may have changed since
+/// the pass that counted its objects.
 struct Linker<'a, 'i> {
     classes: &'a Classes,
     /// The labels of the methods that are known to allocate a holder's memory; see [`Classes::known_allocators`].

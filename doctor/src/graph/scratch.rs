@@ -21,8 +21,8 @@ const SPARE_BYTES: u64 = 16 << 20;
 pub(super) struct Scratch(MmapMut);
 
 impl Scratch {
-    /// Creates and maps the file. It reserves all disk blocks at once, because a full disk would otherwise end the process
-    /// with SIGBUS.
+    /// Creates a temporary file and maps it into memory. It reserves all disk blocks at once, because a full disk would
+    /// otherwise end the process with SIGBUS.
     pub(super) fn new(directory: &Path, bytes: u64) -> io::Result<Self> {
         // Check the file size limit (`ulimit -f`) first, because exceeding it raises a signal instead of returning an error.
         if let Some(limit) = getrlimit(Resource::Fsize).current.filter(|limit| *limit < bytes) {
@@ -42,7 +42,7 @@ impl Scratch {
         unsafe { MmapMut::map_mut(&file) }.map(Self)
     }
 
-    /// Views the mapping as `wide` 64-bit integers followed by 32-bit integers.
+    /// Splits the memory-mapped scratch file into two slices: `wide` 64-bit integers, and the rest as 32-bit integers.
     pub(super) fn split(&mut self, wide: usize) -> (&mut [u64], &mut [u32]) {
         let (first, rest) = self.0.split_at_mut(wide * 8);
         // SAFETY: every bit pattern is a valid integer. A mapping starts at a page boundary, so no prefix is cut off.

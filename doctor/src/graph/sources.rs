@@ -31,7 +31,8 @@ pub(crate) enum SourceKind {
     Store,
 }
 
-/// A class of Kafka, the fields that lead from it to a name, and what that names.
+/// Where to find names in a heap dump. Each row has a Kafka class, the path of fields from it to a name, and the kind of
+/// that name.
 const NAMED: [(&str, &[&str], SourceKind); 20] = [
     ("ProducerStateManager", &["topicPartition", "topic"], SourceKind::Topic),
     ("GroupMetadata", &["groupId"], SourceKind::GroupId),
@@ -114,7 +115,7 @@ pub(super) fn of(
             *least = Reverse((bytes, object));
         }
     }
-    // The holder, the kind and the bytes of each entry whose name is read.
+    // For each collection entry whose name will be read from the dump, collect its holder, its kind and its size.
     let (mut entries, mut names) = (Vec::new(), Vec::new());
     for (holder, samples) in samples.iter().enumerate() {
         let best = samples.iter().zip(NAMED).max_by_key(|(sample, _)| sample.bytes);
@@ -146,7 +147,7 @@ fn summarize<'a>(
     let examined = entries.len() as u64;
     let mut sources: BTreeMap<String, Source> = BTreeMap::new();
     for (name, bytes) in entries {
-        // A redacted dump has zeros for every character.
+        // Skip names without a readable character, because a redacted heap dump replaces every character with zero.
         let Some(name) = name.filter(|name| name.chars().any(|c| c != '\u{fffd}')) else { continue };
         let Some(shared) = shared_part(kind, name) else { continue };
         let exact = if kind == SourceKind::Address { &shared } else { name };

@@ -106,7 +106,8 @@ fn kafka_instances(graph: &Graph<'_>, tree: &Tree<'_>) -> HashMap<String, (Strin
     instances
 }
 
-/// The bytes that are reached through each of the largest fields, on whatever path.
+/// For each of the fields that hold the most heap, returns the bytes reached through that field, summed over all reference
+/// paths.
 fn field_sizes(graph: &Graph<'_>, groups: &Groups) -> BTreeMap<String, u64> {
     let mut by_label: BTreeMap<u32, u64> = BTreeMap::new();
     for group in &groups.0[1..] {

@@ -14,9 +14,9 @@ pub(super) struct Tree<'a> {
     /// For each object, the label of the reference from its parent. Grouping later replaces it with the object's group
     /// index.
     pub(super) mark: &'a mut [u32],
-    /// The live objects, each after its parent.
+    /// The live objects in search order, in which each object comes after its parent.
     pub(super) order: &'a mut [u32],
-    /// The bytes of an object and of all that is below it.
+    /// For each object, its size in bytes plus the sizes of all its descendants in the tree.
     pub(super) below: &'a mut [u64],
     pub(super) live: usize,
     pub(super) live_bytes: u64,
@@ -54,8 +54,8 @@ impl<'a> Tree<'a> {
             followed: 0,
         };
         for &[rank, object, label] in graph.roots {
-            // A local variable gets only what no field holds, or the failing thread would seem to own the collection that it
-            // was adding to.
+            // Follow field references first, so that a local variable is credited only with objects that no field holds.
+            // Otherwise the failing thread would seem to own the collection that it was adding to.
             if rank >= LOCAL_RANK {
                 tree.follow(graph, progress);
             }
@@ -109,7 +109,7 @@ impl<'a> Tree<'a> {
         let (class, slots) = (graph.class(object), graph.classes.slots(graph.layout(object)));
         for (slot, &target) in graph.references(object).iter().enumerate() {
             if self.parent[target as usize] == 0 {
-                // Objects that link to their own class form a collection too.
+                // A reference to an object of the same class, as in a linked list, also counts as internal to a collection.
                 let field = slots.get(slot).filter(|_| graph.class(target) != class);
                 let label = field.map_or(TRANSPARENT, |field| graph.classes.shown(field.label));
                 if label == TRANSPARENT || !only_transparent {

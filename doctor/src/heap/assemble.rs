@@ -199,7 +199,8 @@ impl Found {
         symbols
     }
 
-    /// Builds the allocations, and sums the unreachable buffers that have no cleaner.
+    /// Builds the list of the heap dump's native allocations. Also returns the totals of the unreachable buffers that have
+    /// no `Cleaner`.
     fn allocations(
         &self,
         naming: &Naming<'_>,
@@ -213,7 +214,8 @@ impl Found {
         let mut sought = self.sought.iter().peekable();
         let mut class_names: HashMap<u32, Name> = HashMap::new();
         let mut allocations: Vec<Allocation> = Vec::with_capacity(self.natives.buffers.len());
-        // For each owner, the index of its largest allocation and the search for that allocation's holder.
+        // For each owner of native memory, keep the index of its largest allocation and the search for the object that holds
+        // that allocation.
         let mut largest: HashMap<(Name, Books), (usize, &Sought)> = HashMap::new();
         for (index, buffer) in (0..).zip(&self.natives.buffers) {
             // The holder searches are in the same order as the buffers, so the two lists are walked together.

@@ -58,7 +58,7 @@ pub(crate) struct Chunks {
     open: Option<Chunk>,
 }
 
-/// How large chunks are in a dump of this size.
+/// The number of bytes that each chunk of the index covers in a heap dump of `dump_bytes`.
 pub(crate) fn chunk_bytes(dump_bytes: u64) -> u64 {
     MIN_CHUNK_BYTES.max(dump_bytes / (MAX_CHUNKS as u64 / 2))
 }
@@ -68,7 +68,8 @@ impl Chunks {
         Self { list: Vec::new(), chunk_bytes, open: None }
     }
 
-    /// Ends the current chunk at `place` if it is large enough, or regardless of its size if `must` is set.
+    /// Ends the current chunk of the heap dump at `place` if the chunk is large enough, or regardless of its size if `must`
+    /// is set.
     pub(crate) fn boundary(&mut self, place: Place, must: bool) {
         if let Some(open) = &mut self.open {
             if !must && place.at.saturating_sub(open.from.at) < self.chunk_bytes {

@@ -15,11 +15,11 @@ const MAX_DEPTH: usize = 200;
 const MAX_CLASSES: usize = 1 << 20;
 /// Most declared fields that are kept, over all classes.
 const MAX_FIELDS: usize = 1 << 20;
-/// Most static fields that are kept before their classes' names are known.
+/// The maximum number of static fields that are kept while the names of their classes are still unknown.
 const MAX_STATICS: usize = 1 << 18;
-/// Most fields in all layouts, counting inherited fields for each class.
+/// The maximum total number of fields in all class layouts. An inherited field counts once for each class that has it.
 const MAX_LAYOUT_FIELDS: usize = 1 << 24;
-/// Most references in all layouts.
+/// The maximum total number of reference fields in all class layouts.
 const MAX_REFERENCES: usize = 1 << 22;
 /// Most bytes of symbols that are kept, including their bookkeeping.
 const MAX_SYMBOL_BYTES: usize = 4 << 20;
@@ -365,13 +365,14 @@ impl Classes {
         self.layouts.get(index).map_or(Kind::Other, |layout| layout.kind)
     }
 
-    /// Offsets of the references in an object of this layout.
+    /// The byte offsets of the reference fields in a Java object with this layout.
     #[inline(always)]
     pub(crate) fn references(&self, layout: Layout) -> &[u32] {
         self.references.get(layout.from as usize..(layout.from + layout.count) as usize).unwrap_or_default()
     }
 
-    /// What the references in an object of this layout point at, 0 for null. `fields` are its bytes.
+    /// Returns the ids of the objects that an instance refers to, with 0 for null. `fields` are the instance's bytes, and
+    /// `layout` is that of its class.
     #[inline(always)]
     pub(crate) fn targets<'a>(&'a self, layout: Layout, fields: &'a [u8]) -> impl Iterator<Item = u64> + 'a {
         self.references(layout).iter().map(move |offset| {
@@ -428,7 +429,8 @@ impl Classes {
         })
     }
 
-    /// The symbol of the field that lies at `offset`.
+    /// Finds the field at `offset` in instances of the class `index`. Returns the class that declares it and the symbol id
+    /// of its name.
     pub(crate) fn field_at(&self, index: usize, offset: usize) -> Option<(usize, u64)> {
         let mut at = 0;
         for class in self.chain(index) {
@@ -448,7 +450,7 @@ impl Classes {
             .is_some_and(|(class, field)| self.known_name(class) == declared_by && self.symbol(field) == name)
     }
 
-    /// The static fields that are kept: class, name, type, value.
+    /// Returns the class name, field name, type and value of each static field that was kept from the dump.
     pub(crate) fn named_statics(&self) -> impl Iterator<Item = (&str, &str, FieldType, u64)> {
         self.statics.iter().filter_map(|entry| {
             let class = self.known_name(self.index(entry.class)?);
@@ -468,7 +470,8 @@ impl Classes {
         self.symbols.insert(id, String::from_utf8_lossy(bytes).into_owned());
     }
 
-    /// Notes the first object. HotSpot writes all classes before any object.
+    /// Notes that an object was reached, which ends this pass if `stop_at_objects` is set. HotSpot writes all classes before
+    /// any object.
     fn object(&mut self) {
         self.done |= self.stop_at_objects;
     }

@@ -77,7 +77,7 @@ pub(crate) struct Collector<'a> {
     pub(crate) virtual_threads: VirtualThreads,
     pub(crate) object_count: u64,
     pub(crate) roots: u64,
-    /// Whether this pass saw a class that the class pass had not found.
+    /// Whether this pass over the heap dump saw a class that the earlier search for classes had not found.
     pub(crate) late_classes: bool,
     pub(crate) symbols_end: u64,
     /// Whether the memory limit for kept objects was reached.
@@ -235,7 +235,7 @@ impl PartVisitor for Collector<'_> {
     }
 }
 
-/// The objects that all threads of the pass kept.
+/// The heap objects that were kept by all threads of one pass over the dump.
 #[derive(Debug, Default)]
 pub(crate) struct Objects {
     /// The objects, sorted by id.
@@ -273,12 +273,12 @@ impl Objects {
         self.list.len()
     }
 
-    /// Objects of a kind in the order of their ids.
+    /// The collected heap objects of this `kind`, in the order of their ids.
     pub(crate) fn of(&self, kind: Kind) -> impl Iterator<Item = &Object> {
         self.list.iter().filter(move |object| object.kind == kind)
     }
 
-    /// The object's fields; of an array, its elements that are not null, 8 bytes each.
+    /// Returns the raw bytes of an object's fields. For an array, it returns the non-null elements, 8 bytes each.
     pub(crate) fn bytes(&self, object: &Object) -> &[u8] {
         let from = object.from as usize;
         self.arenas

@@ -12,7 +12,8 @@ use super::text::{TextLookup, Texts};
 /// The most fields of a file mapping's holder that are examined for the file's name.
 const MAX_CANDIDATES: usize = 24;
 
-/// The objects that the next pass must find to complete strings: thread names, and possible names of mapped files.
+/// The ids of the objects that the next pass over the dump must read to obtain the text of thread names and of possible
+/// names of mapped files.
 pub(super) fn wanted_texts(
     classes: &Classes,
     natives: &Natives,

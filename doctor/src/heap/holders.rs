@@ -12,7 +12,7 @@ use super::search::{By, MAX_REFERRERS, Referrer};
 
 /// Most objects whose referrers are searched for in one pass.
 pub(crate) const MAX_FRONTIER: usize = 1 << 18;
-/// Most referrers that all passes together keep.
+/// The maximum number of referring objects that are kept over all passes through the heap dump.
 const MAX_KEPT: usize = 1 << 21;
 /// Most distinct steps that are kept of a path; a longer path loses those in the middle.
 const MAX_STEPS: u8 = 48;
@@ -27,9 +27,9 @@ const NONE: u32 = u32::MAX;
 pub(crate) enum Step {
     /// An instance field: the object's class, the declaring class and the symbol of the field's name.
     Field { class: usize, declared_by: usize, name: u64 },
-    /// An array element: the array's class and the index.
+    /// A reference from an array element, given by the array's class and the element's index.
     Element { class: usize, index: u32 },
-    /// A static field: the class and the symbol of the field's name.
+    /// A reference from a static field, given by its class and the symbol id of the field's name.
     Static { class: usize, name: u64 },
     /// A GC root.
     Root(Root),
@@ -64,11 +64,12 @@ impl Way {
 /// The last step of the path from a root to an object. Objects share the paths of their holders.
 #[derive(Debug, Clone, Copy)]
 struct Path {
-    /// The index of the path to this object's holder, or `NONE` at the root.
+    /// The index of the reference path to the object that holds this one, or `NONE` if the path starts here at a GC root.
     above: u32,
-    /// The index of the referring object's entry in the list of referrers, or `NONE` for path steps that are omitted.
+    /// The index of the referring object in the list of referrers. It is `NONE` if this entry stands for steps omitted from
+    /// a long reference path.
     referrer: u32,
-    /// Number of times that the step occurs in a row.
+    /// The number of times that this step repeats consecutively in the reference path.
     count: u32,
     /// The number of steps in the reference path, including repeats.
     length: u32,
@@ -82,7 +83,8 @@ pub(crate) struct Reached<'a> {
     graph: &'a Graph,
     classes: &'a Classes,
     paths: Vec<Path>,
-    /// The index of each object's path, stored at the position of that object's first referrer.
+    /// For each object, the index of its reference path in `paths`. It is stored at the position that the object's first
+    /// referrer has in `graph`.
     path_of: Vec<u32>,
 }
 
@@ -157,9 +159,9 @@ impl Reached<'_> {
 pub(crate) struct Graph {
     /// The referrers, sorted by target and then in file order.
     referrers: Vec<Referrer>,
-    /// Objects whose referrers were looked for, in order.
+    /// The ids of the objects whose referrers have been searched for, in order.
     searched: Vec<u64>,
-    /// Objects that have more referrers than are kept.
+    /// The ids of the heap objects that have more referrers than the search keeps for one object.
     overfull: Vec<u64>,
 }
 
@@ -226,13 +228,13 @@ impl Graph {
         self.referrers.get(place).filter(|referrer| referrer.target == id).map(|_| place)
     }
 
-    /// The referrers of an object that are kept.
+    /// Returns the stored referrers of the object `id`, which may be only some of its referrers.
     pub(crate) fn of(&self, id: u64) -> &[Referrer] {
         let rest = self.place(id).and_then(|place| self.referrers.get(place..)).unwrap_or_default();
         rest.get(..rest.iter().take_while(|referrer| referrer.target == id).count()).unwrap_or_default()
     }
 
-    /// Whether two referrers are the same step.
+    /// Whether two referrers are the same step in a reference path, such as the same field of the same class.
     fn are_alike(&self, one: u32, other: u32) -> bool {
         let by = |index: u32| self.referrers.get(index as usize).map(|referrer| referrer.by);
         match (by(one), by(other)) {
@@ -349,7 +351,8 @@ impl Graph {
         open
     }
 
-    /// The longest known path without a root, following the first referrer of each object.
+    /// Builds a reference path that does not reach a GC root, by following the first referrer of each object as far as it is
+    /// known.
     pub(crate) fn climb(&self, classes: &Classes, mut starts: impl Iterator<Item = u64>) -> Way {
         let mut steps: Vec<(Step, u32)> = Vec::new();
         let mut seen = HashSet::new();
@@ -371,7 +374,8 @@ impl Graph {
         Way { steps, complete: false, thread: None }
     }
 
-    /// Frames that hold one of `starts`: serial of the thread, number of the frame.
+    /// Returns the stack frames that hold one of the objects in `starts`, each as its thread's serial number and its frame
+    /// number.
     pub(crate) fn frames(&self, starts: impl Iterator<Item = u64>) -> Vec<(u32, i32)> {
         let mut frames: Vec<_> = starts
             .flat_map(|id| self.of(id))

@@ -117,7 +117,7 @@ impl IdSet {
         self.map.get(id).map(|place| place as usize)
     }
 
-    /// The ids, in order.
+    /// The object ids in ascending order.
     pub(crate) fn sorted(&self) -> &[u64] {
         &self.sorted
     }

@@ -35,7 +35,7 @@ pub use pass::Progress;
 pub struct Options {
     /// Number of reader threads; 0 means one per processor.
     pub threads: usize,
-    /// Most passes that follow references up to the roots.
+    /// The maximum number of passes over the dump that follow references towards the GC roots.
     pub max_levels: usize,
     /// The most bytes of relevant objects (threads, buffers and their holders) that are kept. Beyond this, the result is
     /// marked as incomplete.
@@ -48,7 +48,7 @@ impl Default for Options {
     }
 }
 
-/// The dump as a file, and what of it could not be read.
+/// The properties of a heap dump file, and the parts of it that could not be read.
 #[derive(Debug, Clone, Default)]
 pub struct Condition {
     /// The path of the file.
@@ -59,9 +59,9 @@ pub struct Condition {
     pub size_bytes: u64,
     /// Number of gzip members; 0 for an uncompressed file.
     pub gzip_members: usize,
-    /// The last number of the format's version 1.0.x.
+    /// The `x` in the dump's HPROF format version 1.0.x.
     pub version: u8,
-    /// Bytes of an object's id.
+    /// The size of an object id in this dump, in bytes.
     pub id_bytes: usize,
     /// When the dump was begun, milliseconds since 1970.
     pub time_ms: u64,
@@ -71,9 +71,9 @@ pub struct Condition {
     pub end_missing: bool,
     /// Records that could not be read.
     pub problems: Vec<Problem>,
-    /// Number of further problems that were not kept.
+    /// The number of further unreadable records, which are only counted and not listed in `problems`.
     pub more_problems: u64,
-    /// What is wrong with the gzip data.
+    /// The description of the corruption in the dump's gzip data, if there is any.
     pub gzip_problem: Option<Text>,
     /// Number of GC roots of all kinds.
     pub roots: u64,
@@ -91,7 +91,7 @@ pub struct Condition {
     pub late_classes: bool,
     /// Number of passes over the dump or parts of it, not counting those for names.
     pub passes: usize,
-    /// Bytes of the dump that all passes read.
+    /// The bytes of the heap dump that were read, summed over all passes.
     pub bytes_read: u64,
 }
 
@@ -124,7 +124,7 @@ pub struct Thread {
     pub caches: u32,
 }
 
-/// Where the JVM counts an allocation.
+/// The JVM buffer pool, if any, in which an allocation is counted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Books {
     /// The allocation counts in the JVM's `direct` buffer pool, and against its limit.
@@ -136,14 +136,15 @@ pub enum Books {
     None,
 }
 
-/// How an allocation is held.
+/// What keeps a native allocation from being freed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Held {
     /// The buffer is in the cache of the thread with this index; `None` if that thread was not found.
     Cached(Option<usize>),
-    /// A temporary buffer of an I/O call in progress, with the thread's index and the frame's class and method.
+    /// The buffer is the temporary buffer of an I/O call in progress. The values are the thread's index, and the class and
+    /// method that make the call.
     InFlight(Option<usize>, String),
-    /// Held by objects of the application or of the JDK.
+    /// The buffer is held by objects of the application or of the JDK.
     Objects(Holder),
     /// Unreachable: the memory is freed when the buffer's cleaner runs.
     Garbage,
@@ -151,27 +152,28 @@ pub enum Held {
     Unknown,
 }
 
-/// Who holds an allocation.
+/// The Java field that keeps a native allocation alive, and the reference path that leads to it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Holder {
-    /// `class.field` of the nearest holder that is no collection and no part of the JDK, else of the nearest one.
+    /// The `class.field` of the nearest holder that is neither a collection nor part of the JDK. If there is no such holder,
+    /// it is that of the nearest one.
     pub owner: Name,
     /// The steps from the root to the buffer. Empty except for each owner's largest buffer.
     pub path: Vec<String>,
-    /// Whether the path begins at a GC root.
+    /// Whether the reference path to the buffer begins at a GC root.
     pub complete: bool,
     /// The index of the thread at which the reference path begins.
     pub thread: Option<usize>,
 }
 
-/// Native memory that a Java object represents. It appears once, however many views it has.
+/// A native memory allocation that a Java object represents. It is listed once, however many buffers are views of it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Allocation {
     /// The id of the buffer, or of its cleaner if the buffer was already collected.
     pub id: u64,
     /// Class of the buffer.
     pub class: Name,
-    /// Bytes as the JVM counts them.
+    /// The allocation's size in bytes, as the JVM counts it.
     pub bytes: u64,
     /// The capacity of the allocated buffer, in bytes.
     pub capacity: u64,
@@ -185,7 +187,7 @@ pub struct Allocation {
     pub views: u64,
     /// The JVM pool that counts the allocation, if any.
     pub books: Books,
-    /// How the allocation is held.
+    /// What holds the native allocation, if anything: a buffer cache, an I/O call or other objects.
     pub held: Held,
     /// Name of the mapped file, where the dump has it.
     pub file: Option<String>,
@@ -195,7 +197,7 @@ pub struct Allocation {
 /// No Java object tracks their memory, so they do not count as allocations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Unheld {
-    /// Number of buffers.
+    /// The number of unreachable direct buffers without a cleaner.
     pub count: u64,
     /// The sum of the buffers' capacities.
     pub bytes: u64,
@@ -206,7 +208,7 @@ pub struct Unheld {
 pub struct Heap {
     /// The file's properties, and the parts that could not be read.
     pub condition: Condition,
-    /// Objects in the dump.
+    /// The number of objects in the heap dump.
     pub objects: u64,
     /// Classes in the dump.
     pub classes: usize,
@@ -220,7 +222,7 @@ pub struct Heap {
     pub lost_caches: u64,
     /// The number of temporary buffer caches whose own count differs from the buffers found in them.
     pub torn_caches: u64,
-    /// Every allocation, in the order of the dump.
+    /// All native memory allocations, in the order in which they appear in the heap dump.
     pub allocations: Vec<Allocation>,
     /// Unreachable direct buffers without a cleaner, which do not count as allocations.
     pub unheld: Unheld,

@@ -1,4 +1,4 @@
-//! A name that many allocations share.
+//! A string type for a name that many native allocations in a heap dump share.
 
 use std::borrow::Borrow;
 use std::fmt;

@@ -11,7 +11,7 @@ use super::read::{ALL_LEVELS, Sought};
 use super::symbols::Frame;
 use super::{Books, Held, Holder, Name};
 
-/// Turns ids into names.
+/// Translates a heap dump's ids of classes, symbols and threads into the names that a report shows.
 pub(super) struct Naming<'a> {
     pub(super) classes: &'a Classes,
     pub(super) symbols: HashMap<u64, String>,
@@ -22,7 +22,7 @@ pub(super) struct Naming<'a> {
     pub(super) has_virtual_threads: bool,
     pub(super) class_of_serial: HashMap<u32, usize>,
     pub(super) names: &'a [Option<String>],
-    /// The interned names, each of which many allocations can share.
+    /// The set of interned names, through which allocations with the same name share one string.
     pub(super) shared: RefCell<HashSet<Name>>,
 }
 
@@ -111,7 +111,8 @@ impl Naming<'_> {
         way.thread.and_then(|id| self.thread_index.get(&id).copied())
     }
 
-    /// `class.field` of the nearest holder that is no part of the JDK, else of the nearest one.
+    /// Names a buffer's owner as `class.field`: its nearest holder outside the JDK, or its nearest holder if all are in the
+    /// JDK.
     fn owner(&self, way: &Way) -> Name {
         let holder = |step: &Step| match *step {
             Step::Field { class, declared_by, .. } => Some((class, declared_by)),

@@ -21,7 +21,7 @@ pub(super) fn size(value: i64) -> u64 {
     u64::try_from(value).unwrap_or(0).min(MAX_BYTES)
 }
 
-/// How a buffer relates to its memory.
+/// Whether a buffer owns its native memory, maps a file or is a view of other memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Role {
     /// The buffer's cleaner frees `size` bytes of memory.
@@ -34,7 +34,7 @@ pub(crate) enum Role {
     Segment { size: u64, reserved: bool },
     /// The dump does not show what frees the memory.
     Foreign,
-    /// The memory is already freed.
+    /// The buffer's native memory has already been freed.
     Freed,
 }
 
@@ -52,7 +52,7 @@ pub(crate) struct Buffer {
     pub(crate) class: u32,
 }
 
-/// Memory whose buffer is gone while its cleaner has not run yet.
+/// Native memory whose buffer object was garbage-collected, but whose cleaner has not freed it yet.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Orphan {
     pub(crate) cleaner: u64,
@@ -70,14 +70,14 @@ pub(crate) struct ThreadObject {
     pub(crate) caches: u32,
 }
 
-/// A pool as the JVM counts it.
+/// The JVM's own counters for one of its buffer pools.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Pool {
-    /// Bytes in use.
+    /// The bytes in use in this JVM buffer pool.
     pub used_bytes: u64,
     /// The sum of the buffers' capacities. It may be below the bytes in use, because of page alignment and empty buffers.
     pub capacity_bytes: u64,
-    /// Number of buffers.
+    /// The number of buffers in the JVM's buffer pool.
     pub count: u64,
 }
 
@@ -86,13 +86,13 @@ pub struct Pool {
 pub struct Statics {
     /// The counters of the direct pool, from `java.nio.Bits`.
     pub direct: Option<Pool>,
-    /// The limit of the direct pool in force.
+    /// The effective limit of the JVM's direct buffer pool, in bytes.
     pub max_direct_bytes: Option<u64>,
     /// The counters of mapped files, from `FileChannelImpl`.
     pub mapped: Option<Pool>,
     /// The size of the largest temporary buffer that a thread may cache; `i64::MAX` means no limit.
     pub max_cached_buffer_bytes: Option<u64>,
-    /// Whether buffers are aligned to pages.
+    /// Whether the JVM aligns direct buffers to memory pages, if known.
     pub page_aligned: Option<bool>,
     /// Netty's own counters: bytes in use, limit.
     pub netty: Vec<(Option<u64>, Option<u64>)>,
@@ -100,7 +100,7 @@ pub struct Statics {
     pub cleaner_list: Option<(u64, u64)>,
 }
 
-/// The buffers, caches, threads and JVM counters found among the kept objects.
+/// The direct buffers, buffer caches, threads and JVM counters that were found in a heap dump.
 #[derive(Debug, Default)]
 pub(crate) struct Natives {
     pub(crate) buffers: Vec<Buffer>,
@@ -138,7 +138,7 @@ impl Views {
         rest.get(..rest.partition_point(|(of, _)| *of == id)).unwrap_or_default()
     }
 
-    /// The views of one buffer.
+    /// The object ids of the views, such as slices and duplicates, of the buffer `id`.
     pub(crate) fn of(&self, id: u64) -> impl Iterator<Item = u64> + Clone {
         self.range(id).iter().map(|(_, view)| *view)
     }
@@ -196,7 +196,7 @@ struct Cleaning {
     capacity: u64,
     address: u64,
     mapped: bool,
-    /// Whether the cleaner has yet to run.
+    /// Whether the buffer's cleaner has not run yet.
     live: bool,
 }
 
@@ -445,7 +445,7 @@ impl Natives {
     }
 }
 
-/// What a cleaner frees; none if it is no cleaner of memory.
+/// Returns the memory that the `cleaner` object frees, or `None` if it does not free memory.
 fn cleaning(reader: &Reader<'_>, cleaner: u64) -> Option<Cleaning> {
     let object = reader.object(cleaner, Kind::Cleaner)?;
     let field = |name: &'static str| {
@@ -470,7 +470,7 @@ fn cleaning(reader: &Reader<'_>, cleaner: u64) -> Option<Cleaning> {
     Some(Cleaning { size, capacity, address, mapped: true, live: waits && (address != 0 || size == 0) })
 }
 
-/// What an unmapper unmaps: bytes, capacity, address.
+/// Reads the size, capacity and address of a mapped file region from the JDK's unmapper object.
 pub(super) fn unmapping(reader: &Reader<'_>, unmapper: &Object) -> (u64, u64, u64) {
     const UNMAPPER: &str = "sun/nio/ch/FileChannelImpl$*";
     let address = reader.reference(unmapper, UNMAPPER, "address");

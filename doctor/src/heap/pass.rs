@@ -155,7 +155,7 @@ pub(crate) fn run<V: PartVisitor>(
     let next = AtomicUsize::new(0);
     let stop = AtomicBool::new(false);
     let failed = Mutex::new(None);
-    // Gzip that was never read to its end is decompressed by a thread of its own.
+    // A gzip dump that has not been read to its end yet is decompressed on a separate thread.
     let first_reading = origin.is_gzip() && origin.size_bytes().is_none();
     let threads = if origin.is_divisible() { threads.clamp(1, parts.len().max(1)) } else { 1 };
     let work = || {

@@ -24,12 +24,12 @@ use super::{Books, Heap, Options};
 /// the path's bytes.
 const TEXT_LEVELS: usize = 4;
 
-/// An allocation whose holder is looked for.
+/// The state of the search for the object that holds one native allocation.
 pub(super) struct Sought {
-    /// Index of the buffer.
+    /// The index in `Natives::buffers` of the buffer whose holder is searched for.
     pub(super) buffer: u32,
     pub(super) books: Books,
-    /// How many levels of referrers are searched: all of them, or only the nearest.
+    /// How many levels of referring objects are followed in the search for this buffer's holder.
     pub(super) levels: u8,
     done: bool,
 }
@@ -159,7 +159,7 @@ impl Pass<'_> {
         found.assemble(self.origin, self.header)
     }
 
-    /// Reads the classes, then all objects.
+    /// Makes the first pass over the heap dump, which reads the classes and then all objects.
     fn first(&self) -> io::Result<(First, Objects)> {
         let (first, objects) = self.try_first(true)?;
         if !first.late {
@@ -233,7 +233,8 @@ impl Pass<'_> {
     }
 }
 
-/// The buffers outside the caches, whose holders must be searched for.
+/// Lists the native buffers outside the threads' buffer caches. The heap dump must be searched for the objects that hold
+/// them.
 fn seek(natives: &Natives) -> Vec<Sought> {
     let mut sought = Vec::new();
     for (index, buffer) in natives.buffers.iter().enumerate() {
@@ -251,7 +252,7 @@ fn seek(natives: &Natives) -> Vec<Sought> {
     sought
 }
 
-/// The objects whose referrers the next pass has to search for.
+/// Returns the objects whose referrers the next pass over the heap dump has to find.
 fn frontier(
     classes: &Classes,
     natives: &Natives,

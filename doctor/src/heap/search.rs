@@ -10,7 +10,7 @@ use super::pass::PartVisitor;
 
 /// Most referrers that are kept of one object; further ones are only counted.
 pub(crate) const MAX_REFERRERS: usize = 16;
-/// Most referrers that one pass keeps.
+/// The maximum number of referring objects that one pass over the heap dump keeps.
 const MAX_HITS: usize = 1 << 20;
 /// The maximum length of a string that is read from the dump. Longer ones are truncated.
 const MAX_TEXT: usize = 16 << 10;
@@ -53,18 +53,19 @@ pub(crate) enum Found {
     Array(FieldType, Vec<u8>),
 }
 
-/// What a pass looks for.
+/// The objects that one pass over a heap dump looks for.
 #[derive(Debug)]
 pub(crate) struct Query {
-    /// The ids of the objects that make up the strings to read.
+    /// The ids of the heap objects whose contents are needed to read the requested Java strings.
     pub(crate) texts: IdSet,
-    /// Objects whose referrers are asked for.
+    /// The ids of the heap objects whose referrers the pass must find.
     pub(crate) targets: IdSet,
     /// The ids of the objects whose referrers are kept together with those referrers' field values.
     pub(crate) with_fields: IdSet,
 }
 
-/// The visitor of a later pass, which collects the referrers and texts that a query asks for.
+/// The visitor for the passes over a heap dump after the first. It collects the referring objects and the string contents
+/// that a `Query` asks for.
 pub(crate) struct Search<'a> {
     classes: &'a Classes,
     query: &'a Query,
@@ -73,7 +74,7 @@ pub(crate) struct Search<'a> {
     threads: usize,
     /// The referrers that this thread found, in file order.
     pub(crate) referrers: Vec<Referrer>,
-    /// The number of referrers of each target, including those not kept.
+    /// The number of referrers of each searched object, including referrers that were not kept.
     pub(crate) counts: Vec<u32>,
     pub(crate) holders: HashMap<u64, (usize, Box<[u8]>)>,
     pub(crate) found: HashMap<u64, Found>,

@@ -10,7 +10,7 @@ use super::classes::Kind;
 use super::collect::Object;
 use super::natives::{Buffer, MAX_BYTES, MAX_LINKS, Reader, Role, size, unmapping};
 
-/// State of a session that was closed.
+/// The value of the `state` field of a JDK memory session (the scope of an arena) once it is closed.
 const CLOSED: i64 = -1;
 const FOREIGN: &str = "jdk/internal/foreign/*";
 
@@ -68,8 +68,8 @@ pub(super) fn find(reader: &Reader<'_>, buffers: &mut Vec<Buffer>, views: &mut V
             links -= 1;
             at = reader.reference(cleanup, FOREIGN, "next");
             let Some(Freed { size, capacity, address, role }) = freed(reader, cleanup) else { continue };
-            // Of the segments within one arena allocation, the one that covers most of it represents the allocation; the
-            // others count as views.
+            // Several memory segments may lie within one arena allocation. The one that covers most of it counts as its
+            // owner, and the others count as views.
             let from = segments.partition_point(|each| each.address < address);
             let to = segments.partition_point(|each| each.address < address.saturating_add(size.max(1)));
             let mut owner = None;
@@ -94,7 +94,8 @@ pub(super) fn find(reader: &Reader<'_>, buffers: &mut Vec<Buffer>, views: &mut V
         }
     }
 
-    // Add the segments that no arena frees. Extremely long ones are views of the whole address space, not allocations.
+    // Add the `MemorySegment` objects that no arena frees. Skip extremely long ones, which are views of the whole address
+    // space and not allocations.
     let mut last: Option<(u64, u64)> = None;
     for segment in segments.iter().filter(|each| !each.taken && (1..MAX_BYTES).contains(&each.length)) {
         let Segment { object, address, length, session, .. } = *segment;

@@ -8,10 +8,10 @@ use crate::hprof::{Header, Origin, Part, Place, Visitor, number};
 
 use super::pass::{PartVisitor, Progress, run};
 
-/// Symbols that are kept at most.
+/// The most symbols that are kept from one heap dump.
 const MAX_SYMBOLS: usize = 1 << 18;
 
-/// One frame of a stack: symbol of the method, serial of the class.
+/// One stack frame, given by the symbol id of its method's name and the serial number of its class.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Frame {
     pub(crate) method: u64,

@@ -1,4 +1,4 @@
-//! Texts of Java objects, put together from what the passes found: `String` of every JDK, `File`, `Path`, char arrays.
+//! Reconstructs the text of Java objects in a heap dump: `String` in every JDK's layout, `File`, `Path` and char arrays.
 
 use std::collections::{HashMap, HashSet};
 
@@ -61,7 +61,8 @@ impl Texts {
                 let array = array.cast_unsigned();
                 let Some(Found::Array(kind, bytes)) = self.found.get(&array) else { return self.ask(array) };
                 let part = (value("java/lang/String", "offset"), value("java/lang/String", "count"));
-                // JDK 6 and before shared one array among strings.
+                // In JDK 6 and earlier, several strings could share one character array, so take only the part that `offset`
+                // and `count` select.
                 let bytes = match part {
                     (Some(offset), Some(count)) => {
                         let chars = |number: i64| usize::try_from(number).unwrap_or(0).saturating_mul(2);

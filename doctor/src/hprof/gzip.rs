@@ -10,17 +10,19 @@ use super::inflate::{Inflater, Status};
 use super::source::Store;
 use crate::language::{Text, text};
 
-/// The first bytes of a member.
+/// The magic bytes with which every gzip member begins.
 pub(super) const GZIP: [u8; 2] = [0x1f, 0x8b];
 /// The number of compressed bytes that are read from the file at once.
 const INPUT: usize = 128 << 10;
-/// Most bytes that are decompressed at once.
+/// The maximum number of decompressed bytes that one step produces.
 const OUTPUT: usize = 256 << 10;
 /// The initial distance between restart points in a member, in decompressed bytes.
 const POINT_BYTES: u64 = 4 << 20;
-/// Most restart points inside members, at about 48 KiB each. Beyond this, every other one is dropped.
+/// The maximum number of restart points inside gzip members, each of which takes about 48 KiB. Beyond this, every second
+/// point is dropped.
 const MAX_INSIDE: usize = 192;
-/// Most member starts that are recorded; later members are reached by decompressing from the last one.
+/// The maximum number of gzip members whose start is recorded as a restart point. Later members are reached by decompressing
+/// from the last recorded one.
 const MAX_MEMBERS: usize = 1 << 20;
 
 /// A restart point for decompression, with its offsets in the file and in the decompressed data.
@@ -58,7 +60,8 @@ impl Stored {
         (self.unread, self.at) = (0..0, at);
     }
 
-    /// The unread bytes; empty only at the end of the file.
+    /// Returns the unread compressed bytes, refilling the buffer if it is empty. The result is empty only at the end of the
+    /// file.
     fn rest(&mut self) -> io::Result<&[u8]> {
         while self.unread.is_empty() {
             match self.file.read_at(&mut self.bytes, self.at) {
@@ -87,7 +90,7 @@ enum State {
     Over,
 }
 
-/// Decompresses one member after another.
+/// Decompresses a gzip file sequentially, one gzip member after another.
 #[derive(Debug)]
 pub(super) struct Decoder {
     stored: Stored,
@@ -101,7 +104,7 @@ pub(super) struct Decoder {
     problem: Option<Text>,
 }
 
-/// The recorded restart points, in order.
+/// The recorded points at which gzip decompression can restart, in order.
 #[derive(Debug)]
 pub(super) struct Points {
     pub(super) list: Vec<Point>,
@@ -198,7 +201,7 @@ impl Decoder {
         Ok((self.at - start) as usize)
     }
 
-    /// Skips up to `most` bytes, 0 at the end.
+    /// Skips up to `most` decompressed bytes and returns how many it skipped, which is 0 at the end of the data.
     pub(super) fn skip(&mut self, most: u64) -> io::Result<u64> {
         let mut scratch = std::mem::take(&mut self.scratch);
         scratch.resize(OUTPUT, 0);

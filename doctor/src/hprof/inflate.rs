@@ -11,12 +11,12 @@ use libz_rs_sys as zlib;
 /// A 32 KiB window, with the gzip header and checksum handled by the library.
 const GZIP_WINDOW_BITS: c_int = 15 + 16;
 
-/// Why decompression returned.
+/// The outcome of one call to the gzip decompressor.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Status {
-    /// The input is used up or the output is full.
+    /// The gzip member is not finished: the input is used up or the output buffer is full.
     More,
-    /// The member ended and its checksum matched.
+    /// The gzip member ended and its checksum matched.
     End,
     /// The library's description of the corruption.
     Corrupt(String),
@@ -40,7 +40,7 @@ impl Inflater {
         Self::initialized(stream, code)
     }
 
-    /// An independent copy of a stream that has run, window included.
+    /// Returns an independent copy of a decompression stream that has already run, including its history window.
     pub(super) fn try_clone(&self) -> io::Result<Self> {
         let mut stream = Box::<zlib::z_stream>::default();
         // SAFETY: the source is initialized, and the destination is writable and owns no state.
@@ -55,7 +55,7 @@ impl Inflater {
         }
     }
 
-    /// Prepares for the next member.
+    /// Resets the decompressor for the next gzip member.
     pub(super) fn reset(&mut self) {
         // SAFETY: the stream is initialized.
         unsafe { zlib::inflateReset(&raw mut *self.0) };

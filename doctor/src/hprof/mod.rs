@@ -37,7 +37,7 @@ pub struct Header {
     pub id_bytes: usize,
     /// When the dump was begun, milliseconds since 1970.
     pub time_ms: u64,
-    /// Bytes of the header itself.
+    /// The size of the HPROF header, in bytes.
     pub size_bytes: u64,
 }
 

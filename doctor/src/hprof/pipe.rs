@@ -139,7 +139,7 @@ impl<'a> Piped<'a> {
     }
 }
 
-/// One thread that decompresses sequentially.
+/// A decompressor that reads the gzip file sequentially on one thread.
 #[derive(Debug)]
 struct InOrder {
     full: Option<Receiver<Block>>,
@@ -234,7 +234,7 @@ fn inflate(
     }
 }
 
-/// Threads that decompress members in parallel.
+/// A decompressor whose threads work on the members of a gzip file in parallel.
 #[derive(Debug)]
 struct Members {
     shared: Arc<Shared>,
@@ -248,7 +248,7 @@ struct Members {
 enum Next {
     Bytes(Vec<u8>, usize),
     End,
-    /// The next data cannot be decompressed in parallel.
+    /// The gzip data that follows cannot be decompressed in parallel.
     Unfit,
 }
 
@@ -264,12 +264,12 @@ struct Shared {
     room: Condvar,
 }
 
-/// A decompressed member: its buffer, its length, and its end in the file.
+/// A decompressed gzip member: its buffer, its length, and the file offset at which it ends.
 type Whole = (Vec<u8>, usize, u64);
 
 #[derive(Debug, Default)]
 struct State {
-    /// The next candidate member start that no worker has taken; `None` after the last.
+    /// The next file offset at which a gzip member may start and that no worker has taken; `None` if there are no more.
     next: Option<u64>,
     claimed: u64,
     taken: u64,
@@ -288,7 +288,7 @@ impl Shared {
     /// Finds the next candidate member start after `at`.
     fn beginning_behind(&self, at: u64, window: &mut Vec<u8>) -> Option<u64> {
         window.resize(64 << 10, 0);
-        // No gzip member is shorter than 18 bytes, so the search starts after them.
+        // Start the search 18 bytes after `at`, because no gzip member is shorter than that.
         let mut place = at + 18;
         let end = place.saturating_add(MAX_STORED).min(self.stored_bytes);
         while place < end {
@@ -374,7 +374,7 @@ impl Members {
             drop(state);
             self.shared.room.notify_all();
             if begins < self.expected {
-                // The candidate lies inside a member, so it was not a member start.
+                // This candidate for the start of a gzip member lies inside an earlier member, so discard it.
                 if let Some((bytes, ..)) = found {
                     self.give_back(bytes);
                 }

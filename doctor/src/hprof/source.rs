@@ -204,7 +204,7 @@ impl Reader<'_> {
     }
 }
 
-/// Reads gzip at any place.
+/// A reader that decompresses a gzip file starting at any position.
 #[derive(Debug)]
 struct GzipReader<'a> {
     origin: &'a Origin,
@@ -375,7 +375,7 @@ mod tests {
         check_everywhere(&origin, &content);
         assert_eq!(origin.members(), content.len().div_ceil(300_000));
 
-        // Corruption in the middle ends the data there.
+        // If the gzip file is corrupt in the middle, reading stops there and reports the corruption.
         let mut damaged = packed;
         let middle = damaged.len() / 2;
         damaged[middle..middle + 64].fill(0x55);

@@ -6,7 +6,7 @@ use super::source::Origin;
 use super::visitor::number;
 use super::walk::Place;
 
-/// A part of a dump.
+/// A byte range of a heap dump that can be read separately.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Part {
     /// The position in the dump at which reading of this part begins.

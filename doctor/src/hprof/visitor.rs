@@ -25,7 +25,7 @@ pub enum FieldType {
 }
 
 impl FieldType {
-    /// The type with this number in a dump.
+    /// The field type that a heap dump encodes as `number`, or `None` if the number is unknown.
     pub fn from_number(number: u8) -> Option<Self> {
         Some(match number {
             2 => Self::Object,
@@ -53,7 +53,7 @@ impl FieldType {
     }
 }
 
-/// A big-endian number of up to 8 bytes; longer input counts with its last 8.
+/// Reads a big-endian number of up to 8 bytes. Of longer input, only the last 8 bytes count.
 #[inline(always)]
 pub(crate) fn number(bytes: &[u8]) -> u64 {
     if let Ok(eight) = <[u8; 8]>::try_from(bytes) {
@@ -91,7 +91,7 @@ impl<'a> ClassDump<'a> {
     }
 }
 
-/// Static fields: name, type, value.
+/// An iterator over a class's static fields, each as the symbol id of its name, its type and its value.
 #[derive(Debug, Clone)]
 pub struct Statics<'a> {
     rest: &'a [u8],
@@ -111,7 +111,7 @@ impl Iterator for Statics<'_> {
     }
 }
 
-/// Instance fields: name, type.
+/// An iterator over a class's instance fields, which yields each field's name id and type.
 #[derive(Debug, Clone)]
 pub struct Fields<'a> {
     rest: &'a [u8],
@@ -138,14 +138,14 @@ pub enum Root {
     JniGlobal,
     /// A local reference of native code.
     JniLocal {
-        /// Serial of the thread.
+        /// The serial number of the thread that holds this JNI local reference.
         thread: u32,
         /// The frame number: 0 is the top frame, and -1 means none.
         frame: i32,
     },
-    /// A local variable.
+    /// A GC root that is a local variable of a Java method.
     JavaFrame {
-        /// Serial of the thread.
+        /// The serial number of the thread that holds this GC root.
         thread: u32,
         /// The frame number: 0 is the top frame, and -1 means none.
         frame: i32,
@@ -159,12 +159,12 @@ pub enum Root {
     StickyClass,
     /// A GC root that a thread block holds.
     ThreadBlock {
-        /// Serial of the thread.
+        /// The serial number of the thread that holds this GC root.
         thread: u32,
     },
-    /// A monitor in use.
+    /// A GC root that is an object whose monitor is in use.
     Monitor,
-    /// A live thread.
+    /// A GC root that is a live thread.
     Thread {
         /// Serial of the thread.
         thread: u32,
@@ -176,7 +176,7 @@ pub enum Root {
 /// Whether a visitor wants to receive an array's content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reading {
-    /// Skip the content.
+    /// The content is skipped and not passed to the visitor.
     Skip,
     /// Pass the content to the visitor in pieces.
     Show,
@@ -193,7 +193,7 @@ pub trait Visitor {
         let _ = (id, bytes);
     }
 
-    /// A class and the symbol of its name.
+    /// Visits the record of a loaded class: its serial number, its object id and the symbol id of its name.
     fn load_class(&mut self, serial: u32, class: u64, name: u64) {
         let _ = (serial, class, name);
     }

@@ -28,7 +28,7 @@ const MAX_PROBLEMS: usize = 20;
 /// A position in the dump at which reading can begin: at a record, or at a sub-record inside a heap dump record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Place {
-    /// The offset in the dump.
+    /// The byte offset in the heap dump.
     pub at: u64,
     /// The end offset of the heap dump record that contains `at`, or `at` itself if it is outside such a record.
     pub record_end: u64,
@@ -37,7 +37,7 @@ pub struct Place {
 /// Something in a dump that could not be read.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Problem {
-    /// Offset of the record.
+    /// The byte offset in the heap dump of the record that has the problem.
     pub at: u64,
     /// What is wrong with the record, and what data is lost.
     pub what: Text,
@@ -68,7 +68,7 @@ pub struct Walk<'a> {
     pub problems: Vec<Problem>,
     /// Number of further problems that were not kept.
     pub more_problems: u64,
-    /// Whether there was a dump record at all.
+    /// Whether the file contained at least one heap dump record.
     pub dump_seen: bool,
     /// Whether the record that ends a segmented dump was seen.
     pub end_seen: bool,
@@ -364,7 +364,7 @@ impl<'a> Walk<'a> {
     fn ends_inside(&mut self, at: u64, record_end: u64) -> io::Result<bool> {
         let end = self.size_bytes.unwrap_or(self.window.at() + self.window.bytes().len() as u64);
         if record_end == u64::MAX && self.size_bytes.is_none() && at >= end {
-            // A record without a length in a stream ends where the data ends.
+            // In a streamed dump, a record without a stated length ends at the end of the data.
             self.ended_at = at;
             return Ok(false);
         }
@@ -652,7 +652,8 @@ mod tests {
             body.extend(instance(11, 0));
             let bytes = dump(HEAP_DUMP, body.len() % 64, &body);
             let (ids, problems, stretched) = walked(gzip(&bytes), 64, u64::MAX);
-            // A truncated length of 0 looks like that of an interrupted writer, so it is reported.
+            // A record length that is truncated to 0 looks as if the dump's writer was interrupted, so a problem is
+            // reported.
             let said = usize::from(body.len().is_multiple_of(64));
             assert_eq!((ids, problems.len()), ((1..=11).collect(), said), "{extra}: {problems:?}");
             if said == 0 {

@@ -5,7 +5,7 @@ use std::io;
 
 use super::source::Reader;
 
-/// Bytes that are read at once.
+/// The number of bytes that are read from a heap dump at once.
 pub(crate) const WINDOW: usize = 512 << 10;
 /// The maximum size of the read buffer. It exceeds the largest class dump, which has three tables of 65,535 entries.
 pub(crate) const MAX_WINDOW: usize = 4 << 20;

@@ -1,4 +1,5 @@
-//! Which inputs of a plan the settings do not give: defaults that stand in, and values that cannot be read.
+//! Lists the inputs of a JVM memory plan that the broker's settings do not supply: defaults that are assumed, and values
+//! that cannot be parsed.
 
 use weir_metadata::properties::{Scope, lookup};
 

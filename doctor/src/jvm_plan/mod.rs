@@ -22,7 +22,7 @@ pub use what_if::WhatIf;
 const TLS_THREAD_BYTES: u64 = 16 << 10;
 /// The direct memory that each TLS connection keeps once it has been sent file data.
 pub const TLS_CONNECTION_BYTES: u64 = 32 << 10;
-/// Largest batch that the KRaft thread writes.
+/// The size in bytes of the largest batch that a JVM broker's KRaft thread writes.
 const RAFT_BATCH_BYTES: u64 = 8 << 20;
 
 /// The percentage of the direct memory limit that the threads' caches must stay under, which is also the first alert level.
@@ -47,13 +47,13 @@ pub struct JvmInputs<'a> {
 /// One thread pool's part of the direct memory estimate: its threads times their largest transfer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JvmTerm {
-    /// The role of the threads.
+    /// The role of the threads in this thread pool.
     pub role: ThreadRole,
     /// The listener, for network threads.
     pub listener: Option<String>,
-    /// Number of threads.
+    /// The number of JVM broker threads of this kind.
     pub threads: u64,
-    /// Largest transfer of one thread, in bytes.
+    /// The size in bytes of the largest read or write that one thread performs.
     pub each_bytes: u64,
     /// Bytes that one thread caches after its largest transfer.
     pub kept_each_bytes: u64,
@@ -89,7 +89,8 @@ pub struct JvmPlan {
     pub limit_is_flag: bool,
     /// The estimate for each thread pool, largest first.
     pub terms: Vec<JvmTerm>,
-    /// TLS listeners: each connection that is sent file data keeps [`TLS_CONNECTION_BYTES`] more.
+    /// The listeners that use TLS. On them, each connection that is sent file data keeps an additional
+    /// [`TLS_CONNECTION_BYTES`] of memory.
     pub tls_listeners: Vec<String>,
 }
 
@@ -104,7 +105,7 @@ impl JvmPlan {
         self.terms.iter().fold(0, |sum, term| sum.saturating_add(term.kept_bytes()))
     }
 
-    /// Bytes by which the peak exceeds the limit; 0 if it fits.
+    /// The bytes by which the estimated peak of direct memory exceeds the JVM's limit, or 0 if it fits.
     pub fn excess_bytes(&self) -> u64 {
         self.peak_bytes().saturating_sub(self.limit_bytes)
     }
@@ -193,7 +194,8 @@ pub fn jvm_plan(inputs: &JvmInputs<'_>) -> JvmPlan {
             tls_listeners.push(listener.name.clone());
             (TLS_THREAD_BYTES, text!("one TLS record", "一个 TLS 记录"))
         } else if tiered {
-            // Records from tiered storage are sent from the heap.
+            // With tiered storage, `fetch.max.bytes` counts too, because a network thread sends remote records from the
+            // heap.
             largest(&["socket.request.max.bytes", "fetch.max.bytes"])
         } else {
             largest(&["socket.request.max.bytes"])

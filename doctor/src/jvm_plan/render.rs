@@ -1,4 +1,4 @@
-//! The plan as text that fits a terminal, and as JSON.
+//! Renders the direct memory estimate of a JVM broker as terminal text and as JSON.
 
 use serde_json::{Value, json as value};
 

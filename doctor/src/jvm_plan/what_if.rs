@@ -8,7 +8,7 @@ use crate::evidence::ServerProperties;
 /// The JVM system property that limits the size of the direct buffers that threads cache.
 const MAX_CACHED_BUFFER: &str = "jdk.nio.maxCachedBufferSize";
 
-/// Settings of a JVM broker with overrides.
+/// A JVM broker's settings with the user's overrides applied, for a what-if memory estimate.
 #[derive(Debug, Clone, Default)]
 pub struct WhatIf {
     /// The broker's settings.

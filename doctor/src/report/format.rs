@@ -13,7 +13,7 @@ pub fn bytes(value: u64) -> String {
     text
 }
 
-/// Formats a difference with grouped digits and its sign.
+/// Formats a signed number with its sign and thousands separators.
 pub(crate) fn signed(value: i128) -> String {
     let sign = match value {
         0 => "",
@@ -39,7 +39,7 @@ pub fn size_with_decimals(value: u64, decimals: usize) -> String {
     format!("{scaled:.decimals$} {}", UNITS[unit - 1])
 }
 
-/// The one unit in which a column of values reads well, and its size.
+/// Chooses the unit for a table column of byte counts from its largest value. Returns the unit's name and its size in bytes.
 pub(super) fn unit(largest: u64) -> (&'static str, u64) {
     match largest {
         0..0x10_0000 => ("KiB", 1 << 10),

@@ -1,4 +1,4 @@
-//! What a page says beside its headline: how many findings there are, and where the memory of each dump stands, in exact
+//! Builds the summary shown next to a report's headline: the number of findings, and each heap dump's memory totals in exact
 //! bytes.
 
 use crate::account::{Account, Class};

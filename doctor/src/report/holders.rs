@@ -1,4 +1,4 @@
-//! What holds a heap, as sentences, as a section and as JSON.
+//! Reports the objects that hold most of a heap, as sentences, as a report section and as JSON.
 
 use serde_json::{Value, json};
 

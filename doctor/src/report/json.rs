@@ -11,7 +11,7 @@ fn sum(sum: Sum) -> Value {
     json!({"bytes": sum.bytes, "capacity_bytes": sum.capacity_bytes, "buffers": sum.count})
 }
 
-/// Where the JVM counts an allocation, by its name in JSON.
+/// Returns the JSON name of the JVM buffer pool that counts an allocation.
 pub(crate) fn books(books: Books) -> &'static str {
     match books {
         Books::Direct => "direct",
@@ -71,13 +71,13 @@ fn allocation(heap: &Heap, allocation: &Allocation) -> Value {
     value
 }
 
-/// The account of one dump as JSON, with its texts in one language. Allocations are serialized one at a time, because
-/// there may be many.
+/// Serializes the native memory report of one heap dump as JSON, in one language. Allocations are serialized one at a time,
+/// because there may be many.
 #[derive(Debug, Clone, Copy)]
 pub struct Json<'a> {
-    /// The dump's heap.
+    /// The contents of the heap dump to report on.
     pub heap: &'a Heap,
-    /// The account of the heap's native memory.
+    /// The breakdown of the native memory that the heap dump refers to.
     pub account: &'a Account,
     /// The language of texts.
     pub language: Language,
@@ -108,7 +108,7 @@ pub fn json(heap: &Heap, account: &Account, language: Language) -> Value {
     serde_json::to_value(Json { heap, account, language }).unwrap_or_default()
 }
 
-/// Every part of the JSON except the allocations.
+/// Builds all parts of a heap dump's JSON report except the list of allocations.
 fn sums(heap: &Heap, account: &Account, language: Language) -> Value {
     let condition = &heap.condition;
     let lines = account.lines.iter().map(|Line { class, books: of, sum: total }| {
@@ -243,7 +243,7 @@ mod tests {
         rest.split("\n## ").next().unwrap()
     }
 
-    /// The words of a text that are in backticks.
+    /// Returns the words that `text` encloses in backticks.
     fn words(text: &str) -> BTreeSet<&str> {
         text.split('`').skip(1).step_by(2).collect()
     }
@@ -253,7 +253,7 @@ mod tests {
             Value::Object(object) => {
                 for (key, value) in object {
                     found.insert(key.clone());
-                    // The keys under `numbers` are names of figures, which differ between checks.
+                    // Skip the JSON keys under `numbers`, because they name figures that differ from check to check.
                     if key != "numbers" {
                         keys(value, found);
                     }

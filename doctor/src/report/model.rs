@@ -34,7 +34,7 @@ pub(crate) struct Note {
 pub(crate) enum Kind {
     Words,
     Count,
-    /// Exact bytes, with the readable size beside them.
+    /// A column of exact byte counts, each with its human-readable size beside it.
     Bytes,
     /// A column of sizes. A narrow page shows all such columns of a table in one common unit.
     Sizes,
@@ -54,7 +54,7 @@ pub(crate) enum Cell {
     Of(u64, u64),
     Bytes(u64),
     Difference(i128),
-    /// A share from 0 to 1.
+    /// A table cell that holds a fraction from 0 to 1.
     Share(f64),
 }
 
@@ -87,7 +87,7 @@ pub(crate) struct Segment {
     pub(crate) bytes: u64,
 }
 
-/// A bar of several parts.
+/// A stacked bar in a chart, with its label.
 #[derive(Debug, Clone)]
 pub(crate) struct Bar {
     pub(crate) label: Text,
@@ -99,7 +99,7 @@ pub(crate) struct Bar {
 pub(crate) enum Chart {
     /// A chart of what fills direct memory, with its limit if there is one.
     Limit { bars: Vec<Bar>, limit: Option<u64> },
-    /// Bytes by group of threads.
+    /// A chart of the bytes that each group of threads holds.
     Groups(Vec<(Text, Spread)>),
     /// A chart of byte counts before and after, side by side.
     Pairs(Vec<(Text, u64, u64)>),
@@ -107,7 +107,7 @@ pub(crate) enum Chart {
     Icicle { icicles: Vec<Icicle>, live_bytes: u64 },
 }
 
-/// A piece of a section.
+/// One element of a report section, such as a note, a table or a chart.
 #[derive(Debug, Clone)]
 pub(crate) enum Block {
     Note(Note),
@@ -122,7 +122,7 @@ pub(crate) enum Block {
     Differ([Text; 3], Vec<[Text; 3]>),
 }
 
-/// An item with a one-word verdict.
+/// An entry of a report that states something, gives a one-word verdict on it, and may give the reason.
 #[derive(Debug, Clone)]
 pub(crate) struct Judged {
     pub(crate) tone: Tone,
@@ -210,7 +210,7 @@ fn thread_name(heap: &Heap, index: Option<usize>) -> Text {
 }
 
 impl Sections {
-    /// Builds the sections, with at most `rows` rows of each unbounded list.
+    /// Builds the sections of a heap dump's report. `rows` limits the length of the lists that could be arbitrarily long.
     pub(crate) fn of(heap: &Heap, account: &Account, rows: usize) -> Self {
         let sections = [
             memory(heap, account),
@@ -448,7 +448,7 @@ fn difference(name: &Text, pool: &Reconciled) -> Option<Vec<Cell>> {
     ])
 }
 
-/// The dump's sum and the JVM's count of a pool, as a sentence.
+/// Builds a sentence that compares the JVM's counters of a buffer pool with the buffers found in the heap dump.
 fn reconciled(name: &Text, source: &str, pool: &Reconciled) -> Option<Note> {
     let counted = pool.counted?;
     let (difference, _, more) = pool.difference()?;
@@ -500,7 +500,8 @@ fn limit_chart(account: &Account) -> Option<Chart> {
             bytes: left,
         });
     }
-    // Amounts too small to see beside the pool appear only in the table.
+    // Leave allocations outside the JVM's pools out of the chart if they are under a thousandth of the direct pool's size.
+    // They still appear in the table.
     let mut others = segments(Books::None);
     let beside = account.limit_bytes.unwrap_or(0).max(used);
     if others.iter().map(|segment| segment.bytes).sum::<u64>() < beside / 1_000 {

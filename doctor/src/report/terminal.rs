@@ -39,7 +39,7 @@ impl Layout {
         self.paint("32", text)
     }
 
-    /// A text in the layout's language, without control characters.
+    /// Returns `text` in the output language, without control characters.
     pub(crate) fn say(self, text: &Text) -> String {
         plain(text.get(self.language))
     }
@@ -65,7 +65,7 @@ pub(crate) fn text_columns(text: &str) -> usize {
     text.width()
 }
 
-/// Columns of a character.
+/// The width of a character in terminal columns.
 pub(crate) fn columns(c: char) -> usize {
     c.width().unwrap_or(1)
 }
@@ -115,7 +115,8 @@ fn pieces(text: &str) -> Vec<String> {
     pieces
 }
 
-/// Rows of at most `width` columns, broken at blanks and between Chinese characters; what is longer is broken anywhere.
+/// Wraps `text` into rows of at most `width` columns, breaking at spaces and between Chinese characters. A word that is
+/// longer than a row is broken anywhere.
 pub(crate) fn wrap(text: &str, width: usize) -> Vec<String> {
     let pieces = pieces(text);
     let mut rows: Vec<String> = Vec::new();
@@ -200,7 +201,8 @@ fn list(layout: Layout, heads: &[String], rows: &[Vec<String>]) -> String {
     for row in rows {
         let mut figures = String::new();
         for (head, cell) in heads.iter().zip(row).skip(1).filter(|(_, cell)| !cell.is_empty()) {
-            // A column without a header repeats the previous one in another form.
+            // A column without a header shows the previous column's value in another form, so the two are joined by an
+            // equals sign.
             let between = if figures.is_empty() {
                 ""
             } else if head.is_empty() {

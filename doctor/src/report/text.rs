@@ -31,7 +31,7 @@ pub fn text(heap: &Heap, account: &Account, layout: Layout) -> String {
     out
 }
 
-/// A section under its title.
+/// Writes a report section and its title as terminal text.
 pub(crate) fn section(out: &mut String, section: &Section, layout: Layout) {
     let sizes = section.blocks.iter().find_map(|block| match block {
         Block::Table(table) => largest(table),
@@ -115,7 +115,7 @@ fn largest(table: &Table) -> Option<u64> {
     cells.filter_map(|cell| if let Cell::Bytes(bytes) = cell { Some(*bytes) } else { None }).max()
 }
 
-/// A table; exact bytes have the readable size beside them.
+/// Renders a table as text. A column of exact byte counts gets a second column with the human-readable sizes.
 fn rows(out: &mut String, of: &Table, layout: Layout) {
     let (_, one) = unit(largest(of).unwrap_or(0));
     let heads: Vec<_> = of

@@ -31,7 +31,7 @@ pub(super) fn failures(facts: &Facts<'_>, since_ms: Option<i64>) -> Check {
         let repeats = &failure.repeats;
         match (since_ms, repeats.latest_ms) {
             (None, _) => new += repeats.count,
-            // If a group has failures both before and after the cutoff, at least its latest one counts.
+            // If a group of repeated failures spans the cutoff time, only its latest failure is known to be new.
             (Some(since), Some(latest)) if latest > since => {
                 let all = repeats.first_ms.is_some_and(|first| first > since);
                 new += if all { repeats.count } else { 1 };

@@ -22,7 +22,7 @@ use series::Scrapes;
 /// The user's options for a verification.
 #[derive(Debug, Clone, Default)]
 pub struct Options {
-    /// Failures up to this moment of the log's own clock do not count.
+    /// Failures that were logged up to this time, in milliseconds on the log's own clock, do not count.
     pub since_ms: Option<i64>,
     /// The limit of direct memory in bytes, used where the evidence does not say it.
     pub limit_bytes: Option<u64>,
@@ -41,7 +41,7 @@ pub struct Options {
 pub enum Outcome {
     /// The criterion holds.
     Passes,
-    /// The criterion does not hold.
+    /// The evidence shows that the check's criterion is not met.
     Fails,
     /// The evidence is insufficient to judge the criterion.
     NotJudged,
@@ -50,7 +50,7 @@ pub enum Outcome {
 }
 
 impl Outcome {
-    /// The identifier of this value in JSON.
+    /// The string that stands for this outcome of a check in the JSON report.
     pub fn name(self) -> &'static str {
         match self {
             Self::Passes => "passes",
@@ -68,13 +68,13 @@ pub struct Check {
     pub id: &'static str,
     /// The criterion that is checked, in words.
     pub criterion: Text,
-    /// Whether the criterion holds.
+    /// Whether the evidence meets this check's criterion.
     pub outcome: Outcome,
-    /// Whether a passing verdict needs this check to be judged.
+    /// Whether the verification can pass only if the evidence is enough to judge this check.
     pub required: bool,
-    /// What was found, or what is missing.
+    /// A description of what the check found, or of the evidence that it lacks.
     pub says: Text,
-    /// The figures, by name; those in bytes end in `_bytes`.
+    /// The figures that the check measured, by name. The names of figures in bytes end in `_bytes`.
     pub numbers: Vec<(&'static str, u64)>,
     /// The places in the evidence that show the figures.
     pub evidence: Vec<Proof>,
@@ -85,12 +85,12 @@ impl Check {
         Self { id, criterion, outcome, required: false, says, numbers: Vec::new(), evidence: Vec::new() }
     }
 
-    /// A check that the evidence does not decide.
+    /// Creates a check that cannot be judged from the evidence. `lacks` says what is missing.
     fn not_judged(id: &'static str, criterion: Text, lacks: Text) -> Self {
         Self::new(id, criterion, Outcome::NotJudged, lacks)
     }
 
-    /// A check that the evidence decides.
+    /// Creates a check for which the evidence is sufficient. It passes if `holds` is true, and fails otherwise.
     fn judged(id: &'static str, criterion: Text, holds: bool, says: Text) -> Self {
         Self::new(id, criterion, if holds { Outcome::Passes } else { Outcome::Fails }, says)
     }
@@ -110,12 +110,12 @@ impl Check {
     }
 }
 
-/// The overall result of the checks.
+/// The overall result of the checks of a verification.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
     /// Every check that could be judged passes, the required ones among them.
     Passes,
-    /// A check fails.
+    /// At least one check fails.
     Fails,
     /// No check fails, but a required check could not be judged, or no check could.
     TooLittle,
@@ -144,7 +144,7 @@ impl Verdict {
 /// The outcome of all checks.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Verification {
-    /// The checks, in the order of the documentation.
+    /// The results of the checks, in the order in which the documentation lists them.
     pub checks: Vec<Check>,
     /// Number of samples of the direct pool.
     pub values: u64,
@@ -229,7 +229,7 @@ pub fn moment_ms(text: &str) -> Option<i64> {
     date_ms(text).filter(|_| fits)
 }
 
-/// Judges every criterion.
+/// Checks the evidence against every acceptance criterion of a direct memory fix.
 pub fn verify(facts: &Facts<'_>, options: &Options) -> Verification {
     let scrapes = Scrapes::of(facts, &options.file_times);
     let limit = facts.limit.as_ref().map(|limit| (limit.value.0, limit.proofs.clone()));

@@ -1,4 +1,4 @@
-//! The direct pool: under its limit, not growing, in a bounded number of buffers.
+//! Checks that the JVM's direct buffer pool stays under its limit, does not grow, and has a bounded number of buffers.
 
 use super::series::{At, Course, Order, Scrapes, proof};
 use super::{Check, Outcome};
@@ -17,7 +17,7 @@ const LEAST_BUFFERS: u64 = 16;
 /// The direct memory limit in bytes, with the evidence for it.
 pub(super) type Limit = (u64, Vec<Proof>);
 
-/// The text that cites a sample of the direct pool's bytes.
+/// Formats a sample of the direct pool's used bytes for citing as evidence.
 fn used(value: String) -> Text {
     text!("direct pool = {value} bytes", "直接内存池 = {value} 字节")
 }
@@ -27,7 +27,7 @@ fn buffers(value: String) -> Text {
     text!("direct buffers = {value}", "直接缓冲区 = {value} 个")
 }
 
-/// Caveats about the samples.
+/// Builds the report's caveats about the direct buffer pool's metric samples, such as how many were unusable.
 fn remarks(scrapes: &Scrapes) -> Text {
     let mut all = text!("", "");
     let mut add = |text: Text| {
@@ -50,7 +50,7 @@ fn remarks(scrapes: &Scrapes) -> Text {
     all
 }
 
-/// A suffix that names the process, if there are several.
+/// A suffix for messages that names the scraped process. It is empty unless there are several processes.
 fn whose(course: &Course) -> String {
     if course.target.is_empty() { String::new() } else { format!(" ({})", course.target) }
 }
@@ -127,7 +127,8 @@ fn too_short(scrapes: &Scrapes, longest: usize) -> Option<Text> {
     })
 }
 
-/// A judged time series: its two compared values, and its growth beyond the tolerance.
+/// The result of checking a time series for growth: the earlier and the later sample that are compared, and the allowance
+/// that they are checked against.
 struct Grown<'c> {
     course: &'c Course,
     earlier: &'c At,
@@ -153,7 +154,7 @@ fn worst<'c>(courses: &'c [Course], allowed: impl Fn(u64) -> u64) -> Option<Grow
     judged.max_by_key(Grown::excess)
 }
 
-/// A figure that must not grow.
+/// A metric that a check requires not to grow over time.
 struct Figure<'c> {
     id: &'static str,
     criterion: Text,
@@ -163,7 +164,7 @@ struct Figure<'c> {
     says: fn(String) -> Text,
     /// The JSON names of the earlier value, the later value and the allowed value.
     numbers: [&'static str; 3],
-    /// Remarks that follow the result.
+    /// Remarks that are shown after the check's result.
     remarks: Text,
 }
 

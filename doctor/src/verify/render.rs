@@ -28,7 +28,7 @@ impl Outcome {
     }
 }
 
-/// The checks and the verdict.
+/// Renders a verification's checks and its verdict as terminal text.
 pub fn text(verification: &Verification, layout: Layout) -> String {
     let mut out = String::new();
     for check in &verification.checks {
@@ -48,7 +48,7 @@ pub fn text(verification: &Verification, layout: Layout) -> String {
 }
 
 impl Verification {
-    /// The verdict as a sentence.
+    /// States the overall result of the checks in one sentence.
     pub(crate) fn verdict_text(&self) -> Text {
         let (passed, failed) = (self.count(Outcome::Passes), self.count(Outcome::Fails));
         let open = || self.checks.iter().filter(|check| check.outcome == Outcome::NotJudged);

@@ -12,7 +12,7 @@ const SAME_START_MS: i64 = 2_000;
 /// How the order of the scrapes was determined.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Order {
-    /// There is nothing to order.
+    /// There are too few samples to need an order.
     #[default]
     Single,
     /// All samples come from one file, which gives their order.
@@ -28,7 +28,7 @@ pub enum Order {
 }
 
 impl Order {
-    /// The identifier of this value in JSON.
+    /// The name of this scrape ordering in JSON reports.
     pub fn name(self) -> &'static str {
         match self {
             Self::Single => "single",
@@ -54,14 +54,14 @@ pub(super) struct At {
 /// The time series of one metric of one process.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct Course {
-    /// The labels that tell processes apart; mostly empty.
+    /// The metric labels that identify the process that the values come from. It is usually empty.
     pub(super) target: String,
-    /// The values, the oldest first.
+    /// The samples of this time series, oldest first.
     pub(super) values: Vec<At>,
 }
 
 impl Course {
-    /// The largest value, the latest of equal ones.
+    /// Returns the sample with the largest value. If several are equal, it returns the latest.
     pub(super) fn max(values: &[At]) -> Option<&At> {
         values.iter().max_by_key(|at| at.value)
     }
@@ -74,12 +74,12 @@ impl Course {
     }
 }
 
-/// Values of the direct pool over time.
+/// The metrics of the JVM's direct buffer pool over time.
 #[derive(Debug, Default)]
 pub(super) struct Scrapes {
-    /// The pool's bytes, by process.
+    /// The bytes used in the direct buffer pool over time, with one series for each process.
     pub(super) used: Vec<Course>,
-    /// The pool's buffer count, by process.
+    /// The number of buffers in the direct pool over time, for each process.
     pub(super) count: Vec<Course>,
     /// How the order of the scrapes was determined.
     pub(super) order: Order,
@@ -90,7 +90,7 @@ pub(super) struct Scrapes {
 }
 
 impl Scrapes {
-    /// Puts the values of all files in order.
+    /// Collects the buffer pool samples of all metrics files and puts them in order.
     pub(super) fn of(facts: &Facts<'_>, file_times: &[Option<i64>]) -> Self {
         let mut scrapes = Self::default();
         let judged = [Metric::BufferPoolUsed, Metric::BufferPoolCount];
@@ -133,7 +133,7 @@ impl Scrapes {
         scrapes
     }
 
-    /// Number of samples of the pool's bytes.
+    /// The number of samples of the direct pool's used bytes.
     pub(super) fn values(&self) -> u64 {
         self.used.iter().map(|course| course.values.len() as u64).sum()
     }

@@ -1,4 +1,5 @@
-//! Each check passes, fails, and is not judged; the verdict never takes partial evidence for a pass.
+//! Tests each check when it passes, when it fails and when it cannot be judged. The verdict must never count partial
+//! evidence as a pass.
 
 use std::path::Path;
 
@@ -10,7 +11,7 @@ use crate::findings::{Dump, Layout};
 use crate::heap::{Books, Heap, Held, Pool};
 use crate::report::text_columns;
 
-/// Judges texts, each a file of its own, and a dump.
+/// Runs the verification on `texts`, each read as a separate evidence file, and on an optional heap dump.
 fn judged(texts: &[&str], heap: Option<&Heap>, options: &Options) -> Verification {
     let mut evidence = Evidence::default();
     for (index, text) in texts.iter().enumerate() {
@@ -113,7 +114,7 @@ fn growth_is_that_of_the_later_half() {
     let strict = Options { tolerance_bytes: Some(0), ..Options::default() };
     let verification = judged(&[&used(&[1, 2, 2]), LIMIT], None, &strict);
     assert_eq!(verification.checks[3].outcome, Outcome::Fails);
-    // Files without a time of their own cannot be put in order.
+    // Metric files without timestamps cannot be put in order, so the check is not judged.
     let files = [used(&[9_000_000_000]), used(&[1]), used(&[2])];
     let texts: Vec<_> = files.iter().map(String::as_str).chain([LIMIT]).collect();
     assert_eq!(outcome(id, &texts, None), Outcome::NotJudged);

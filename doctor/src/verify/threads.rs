@@ -1,5 +1,5 @@
-//! Checks the buffers that threads cache: that a dump has none above the configured cap, and on JDK 24 and later, the size
-//! of those that no pool counts.
+//! Checks the direct buffers that JVM threads cache. A heap dump must have none above the configured cap. On JDK 24 and
+//! later their size is checked too, because no JVM buffer pool counts them.
 
 use super::Check;
 use super::pool::Limit;
@@ -9,10 +9,11 @@ use crate::heap::Held;
 
 /// First JDK whose temporary buffers are in no pool.
 pub(super) const UNCOUNTED_FROM_JDK: u32 = 24;
-/// The most that the pool and the uncounted buffers may use together, in percent of the direct memory limit.
+/// The most that the direct buffer pool and the temporary buffers outside it may use together, in percent of the direct
+/// memory limit.
 const LEVEL: u64 = 90;
 
-/// The dump that was made last.
+/// The most recent heap dump in the evidence.
 fn latest<'f>(facts: &'f Facts<'_>) -> Option<&'f Dump<'f>> {
     facts.dumps.iter().max_by_key(|dump| dump.heap.condition.time_ms)
 }

@@ -43,7 +43,7 @@ const PREFIXES: [&str; 10] = [
     "May  1 10:00:00 host kafka[91]: ",
 ];
 
-/// The findings without the places they cite.
+/// Diagnoses `bytes`, and returns the findings as text without their citations of the evidence.
 fn findings(bytes: &[u8]) -> Vec<String> {
     let findings = Diagnosis::of(&bundle(bytes), &[]).findings;
     let fixes = |found: &weir_doctor::findings::Finding| {

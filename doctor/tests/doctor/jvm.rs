@@ -35,7 +35,7 @@ fn compile(home: &Path, to: &Path) {
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }
 
-/// A JVM that ends with the test.
+/// A JVM process for a test, which is killed when this value is dropped.
 struct Jvm {
     home: PathBuf,
     child: Child,

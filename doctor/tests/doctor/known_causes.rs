@@ -119,7 +119,8 @@ fn the_cause_is_named_or_left_open_and_never_another() {
         let named: Vec<_> =
             CAUSES.iter().filter(|(_, words)| why.contains(words)).map(|(id, _)| *id).collect();
         assert!(named.iter().all(|id| *id == cause), "{cause}: {why}\n{text}");
-        // Nothing in a consumer's own evidence proves that it never connected.
+        // A consumer's protocol mismatch may stay undecided, because nothing in its own evidence proves that it never
+        // connected.
         let may_stay_open = !is_complete || (cause == "protocol" && text.contains(CONSUMER));
         let is_open = UNDECIDED.iter().any(|words| why.contains(words));
         assert!(!named.is_empty() || (may_stay_open && is_open), "{cause}: {why}\n{text}");

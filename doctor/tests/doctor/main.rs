@@ -1,4 +1,4 @@
-//! Evidence as people send it: pasted, mixed, quoted and archived.
+//! Tests of the doctor on evidence in the forms in which people send it: pasted, mixed, quoted and archived.
 
 mod agreement;
 mod archives;
@@ -21,7 +21,8 @@ fn bundle(bytes: &[u8]) -> Bundle {
     Bundle::of_reader(Path::new("report"), bytes)
 }
 
-/// The text report on one line. Every setting that it recommends must be valid.
+/// Diagnoses `input` and returns the text report joined into one line. Also checks that every setting that the report
+/// recommends is valid.
 fn report(input: &str) -> String {
     let bundle = bundle(input.as_bytes());
     let diagnosis = Diagnosis::of(&bundle, &[]);

@@ -133,7 +133,8 @@ impl AclIndex {
             .map(|entry| &entry.acl)
     }
 
-    /// Decides one operation. Any denial wins, however specific the patterns are.
+    /// Decides whether the ACLs allow `who` to perform `operation` on `resource`. Any matching DENY wins, however specific
+    /// the resource patterns are.
     pub fn decide(&self, who: Requester<'_>, operation: Operation, resource: Resource<'_>) -> Verdict {
         let (kind, name) = (resource.type_code(), resource.name());
         let literal = self.patterns.get(&(kind, code::LITERAL));

@@ -70,7 +70,7 @@ impl Operation {
     }
 }
 
-/// What a request acts on.
+/// The resource on which a request's operation is authorized.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Resource<'a> {

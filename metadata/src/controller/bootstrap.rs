@@ -1,4 +1,4 @@
-//! The first records of a new log, and of a controller that takes over an existing one.
+//! Builds the first records of a new metadata log, and those that a controller writes when it takes over an existing log.
 
 use weir_protocol::messages::{
     AbortTransactionRecord, BeginTransactionRecord, EndTransactionRecord, FeatureLevelRecord,
@@ -11,7 +11,8 @@ use crate::metadata_version;
 use crate::properties::{BrokerConfig, keys};
 use crate::record_frame::{MetadataRecord, VersionedRecord};
 
-/// What a formatted log starts from: `metadata.version` at `level`, then the other features above 0.
+/// The first records of a newly formatted metadata log: `metadata.version` at `level`, then the other features whose level
+/// is above 0.
 pub fn bootstrap_records(level: i16, features: &[(&str, i16)]) -> Vec<VersionedRecord> {
     let record = |name: &str, feature_level| {
         let name = name.to_owned();

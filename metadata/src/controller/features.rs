@@ -156,7 +156,8 @@ impl Controller<'_> {
         })
     }
 
-    /// Validates and records one update. `metadata_level` is the `metadata.version` after the request.
+    /// Validates one feature update and adds its records to `batch`. `metadata_level` is the `metadata.version` after the
+    /// request.
     fn update_feature(
         &self,
         update: &FeatureUpdateKey,

@@ -48,7 +48,7 @@ pub struct ControllerResult<R> {
     /// Records to append, sync and replay before the response is sent. If there are none, the caller responds
     /// at once.
     pub records: Vec<VersionedRecord>,
-    /// The response, valid once the records are durable.
+    /// The response to the controller command. It may be sent only once the command's metadata records are durable.
     pub reply: R,
     /// Whether the records must be written in one batch. Otherwise the caller may split them anywhere.
     pub is_atomic: bool,
@@ -59,9 +59,10 @@ pub struct ControllerResult<R> {
 /// A limit that caused an item of a command to be refused.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LimitReached {
-    /// The property that sets the limit.
+    /// The name of the property that sets the limit which was reached.
     pub property: &'static str,
-    /// What was refused, with the limit's value: the client's error message for the first such item.
+    /// The error message that the client gets for the first refused item. It says what was refused and gives the limit's
+    /// value.
     pub message: String,
 }
 
@@ -94,7 +95,8 @@ impl<R> From<Result<ControllerResult<R>, ApiError>> for ControllerResult<Result<
 
 /// The memory budget from which the metadata is reserved as it grows.
 pub trait MetadataMemory: std::fmt::Debug + Sync + std::panic::RefUnwindSafe {
-    /// Reserves memory for a total of `partitions` and an image of `image_bytes`. Returns false if it is not available.
+    /// Reserves memory for `partitions` partitions in total and a metadata image of `image_bytes`. Returns false if that
+    /// memory is not available.
     fn reserve(&self, partitions: usize, image_bytes: usize) -> bool;
 
     /// Reserves memory like [`Self::reserve`], but for a change of a retention config. Such a change frees memory and disk
@@ -124,7 +126,7 @@ impl<'a> Controller<'a> {
         Self { memory: Some(memory), ..self }
     }
 
-    /// Offset that the first record of the next batch gets.
+    /// The offset in the metadata log that the next appended record will get.
     fn next_offset(&self) -> i64 {
         self.image.last_offset().saturating_add(1)
     }

@@ -56,7 +56,7 @@ impl Controller<'_> {
         )
     }
 
-    /// Lets a token expire after `period_ms`, and returns when. A negative period removes it.
+    /// Makes a delegation token expire after `period_ms`, and returns the expiry time. A negative period removes the token.
     pub fn expire_token(&self, id: &str, principal: &str, period_ms: i64, now_ms: i64) -> Decision<i64> {
         self.decide_tokens(match self.image.security().tokens().get(id) {
             None => Err(ErrorCode::DELEGATION_TOKEN_NOT_FOUND),

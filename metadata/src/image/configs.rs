@@ -76,7 +76,7 @@ impl ConfigsImage {
         self.of(resource_type::BROKER, "")
     }
 
-    /// All resources of a type with their overrides, by name.
+    /// The name and the config overrides of every resource of one type, ordered by name.
     pub fn resources(&self, resource_type: i8) -> impl Iterator<Item = (&str, &ConfigMap)> {
         let names = self.resources.get(&resource_type).into_iter();
         names.flatten().map(|(name, configs)| (name.as_str(), configs))

@@ -48,13 +48,13 @@ pub struct MetadataDelta {
     pub partitions_created: Vec<TopicPartitionName>,
     /// Partitions whose state differs: leader, epochs, ISR, directories.
     pub partitions_changed: Vec<TopicPartitionName>,
-    /// Resources whose overrides differ. A deleted topic's overrides are gone with it and are named too.
+    /// The resources whose config overrides differ between the two images. Deleted topics that had overrides are included.
     pub configs_changed: Vec<ConfigResourceName>,
     /// Brokers that registered, changed or are gone.
     pub brokers_changed: Vec<i32>,
-    /// Whether a feature's level differs.
+    /// Whether the level of any feature has changed.
     pub features_changed: bool,
-    /// Whether producer ids were allocated.
+    /// Whether a block of producer ids was allocated between the two images.
     pub producer_ids_changed: bool,
     /// Whether quotas, credentials, access control entries or tokens differ.
     pub security_changed: bool,

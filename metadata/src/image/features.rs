@@ -9,7 +9,7 @@ use crate::metadata_version;
 /// that Kafka 3.9 may have left.
 const KRAFT_VERSION: &str = "kraft.version";
 
-/// Finalized features.
+/// The cluster's finalized feature levels.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct FeaturesImage {
     /// The level of `metadata.version`; 0 until a record sets it.

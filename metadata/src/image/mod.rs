@@ -45,7 +45,7 @@ impl Default for Provenance {
     }
 }
 
-/// All metadata up to an offset.
+/// The cluster metadata as of one offset of the metadata log.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct MetadataImage {
     pub(crate) provenance: Provenance,
@@ -61,7 +61,7 @@ pub struct MetadataImage {
 /// The state of producer id allocation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ProducerIds {
-    /// The broker that was allocated the latest block.
+    /// The broker that was allocated the latest block of producer ids.
     pub broker_id: i32,
     /// The epoch of the broker that was allocated the latest block.
     pub broker_epoch: i64,
@@ -85,7 +85,7 @@ impl MetadataImage {
         self.provenance.last_contained_offset
     }
 
-    /// Whether no record with content was applied.
+    /// Whether the metadata image is empty, apart from its position in the log.
     pub fn is_empty(&self) -> bool {
         Self { provenance: Provenance::default(), ..self.clone() } == Self::default()
     }
@@ -100,7 +100,7 @@ impl MetadataImage {
         &self.cluster
     }
 
-    /// Topics and partitions.
+    /// The metadata of all topics and their partitions.
     pub fn topics(&self) -> &TopicsImage {
         &self.topics
     }
@@ -110,7 +110,7 @@ impl MetadataImage {
         &self.configs
     }
 
-    /// Quotas, credentials, access control entries and tokens.
+    /// The image's client quotas, SCRAM credentials, ACLs and delegation tokens.
     pub fn security(&self) -> &SecurityImage {
         &self.security
     }

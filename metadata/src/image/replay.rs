@@ -5,7 +5,8 @@ use super::{MetadataImage, Provenance};
 use crate::MetadataError;
 use crate::record_frame::MetadataRecord;
 
-/// Applies the records of the log and holds an open transaction back.
+/// Applies the metadata log's records to a metadata image. The changes of a metadata transaction stay hidden while it is
+/// open.
 #[derive(Debug, Clone, Default)]
 pub struct MetadataReplay {
     working: MetadataImage,
@@ -24,7 +25,7 @@ impl MetadataReplay {
         self.open.as_ref().map_or(&self.working, |(before, _)| before)
     }
 
-    /// The image with the records of an open transaction, which must not be published.
+    /// The metadata image including the records of an open transaction. It must not be published.
     pub fn pending_image(&self) -> &MetadataImage {
         &self.working
     }
@@ -34,7 +35,8 @@ impl MetadataReplay {
         self.working.last_offset()
     }
 
-    /// First offset of the open transaction. On activation a controller aborts it.
+    /// The first offset of the open metadata transaction, if any. A controller aborts that transaction when it becomes
+    /// active.
     pub fn open_transaction(&self) -> Option<i64> {
         self.open.as_ref().map(|(_, offset)| *offset)
     }

@@ -19,7 +19,7 @@ pub mod directory_id {
 
     /// The directory id of a replica whose log directory is unknown, because the replica predates directory ids.
     pub const MIGRATING: Uuid = Uuid::from_halves(0, 0);
-    /// The broker has not chosen a directory yet.
+    /// The directory id of a replica whose broker has not chosen a log directory for it yet.
     pub const UNASSIGNED: Uuid = Uuid::from_halves(0, 1);
     /// The directory id of a replica whose log directory is lost.
     pub const LOST: Uuid = Uuid::from_halves(0, 2);

@@ -51,8 +51,8 @@ fn is_custom_builder(name: &str, class: &str) -> bool {
         && Some(class) != built_in
 }
 
-/// The config names in `configs` whose value, as resolved in the dynamic configs `layer`, is a custom principal builder
-/// class.
+/// Returns the names in `configs` that set a custom principal builder class. Their values are looked up in the dynamic
+/// configs `layer`.
 pub(super) fn principal_builders<'a>(layer: &Layer, configs: &'a ConfigMap) -> Vec<&'a str> {
     let names = configs.keys().map(String::as_str);
     names.filter(|name| layer.text(name).is_some_and(|class| is_custom_builder(name, class.trim()))).collect()

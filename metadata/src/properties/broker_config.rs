@@ -167,7 +167,7 @@ impl BrokerConfig {
         Resolver::new(self.inner.providers.as_deref(), &self.inner.written, layers, &ignored)
     }
 
-    /// The dynamic configs of this broker, then those of all brokers.
+    /// The two levels of dynamic configs: this broker's own, then the cluster-wide defaults.
     pub(super) fn layers(&self) -> [&Layer; 2] {
         [&self.inner.dynamic, &self.inner.dynamic_default]
     }
@@ -223,7 +223,7 @@ impl BrokerConfig {
         Self { inner: Arc::new(Inner { derived, values, ..(*self.inner).clone() }) }
     }
 
-    /// The release whose defaults and validation apply.
+    /// The Kafka release whose defaults and validation apply to this configuration.
     pub fn release(&self) -> Release {
         self.inner.written.release()
     }
@@ -311,7 +311,7 @@ impl BrokerConfig {
         index_of(Scope::Broker, name).and_then(|index| self.inner.values.get(index)).and_then(Option::as_ref)
     }
 
-    /// The settings as they were written.
+    /// The broker's static properties as they were written.
     pub fn written(&self) -> &PropertySet {
         &self.inner.written
     }
@@ -321,7 +321,7 @@ impl BrokerConfig {
         &self.inner.dynamic.stored
     }
 
-    /// The dynamic configs of all brokers.
+    /// The cluster-wide dynamic defaults of the broker configs.
     pub fn dynamic_default(&self) -> &ConfigMap {
         &self.inner.dynamic_default.stored
     }
@@ -379,7 +379,7 @@ impl BrokerConfig {
         (!roles.is_empty() && roles.iter().all(|role| role == "broker")) || self.is_combined_node()
     }
 
-    /// Whether this is a `broker,controller` node that runs Kafka's controller, because it is one of several.
+    /// Whether this is a `broker,controller` node in a cluster of several nodes. Such a node runs Kafka's controller.
     pub fn is_combined_node(&self) -> bool {
         super::combined::is_combined(self.written())
     }

@@ -22,7 +22,8 @@ pub struct ControllerAddress {
     pub port: u16,
 }
 
-/// The static voters, then the bootstrap servers.
+/// The configured controller addresses: those of `controller.quorum.voters`, followed by those of
+/// `controller.quorum.bootstrap.servers`.
 pub fn controllers(config: &BrokerConfig) -> Vec<ControllerAddress> {
     let voters = config.get(keys::CONTROLLER_QUORUM_VOTERS);
     let servers = config.get(keys::CONTROLLER_QUORUM_BOOTSTRAP_SERVERS);
@@ -35,7 +36,8 @@ pub fn controllers(config: &BrokerConfig) -> Vec<ControllerAddress> {
 pub fn controller_listener(config: &BrokerConfig) -> Option<(String, SecurityProtocol)> {
     let name = config.get(keys::CONTROLLER_LISTENER_NAMES).first()?.to_ascii_uppercase();
     let map = protocol_map(&config.get(keys::LISTENER_SECURITY_PROTOCOL_MAP)).ok()?;
-    // As in Kafka, plaintext is assumed only while nothing suggests that the cluster is secured.
+    // As in Kafka, an unmapped controller listener defaults to PLAINTEXT only if `listener.security.protocol.map` is unset
+    // and all bound listeners use PLAINTEXT.
     let is_plain = config.written().get(keys::LISTENER_SECURITY_PROTOCOL_MAP.name).is_none()
         && config.listeners().bind.iter().all(|it| it.security_protocol == SecurityProtocol::Plaintext);
     let protocol = map.get(&name).copied().or(is_plain.then_some(SecurityProtocol::Plaintext))?;

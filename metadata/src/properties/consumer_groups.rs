@@ -14,7 +14,7 @@ pub fn assignor_name(entry: &str) -> Option<&'static str> {
     }
 }
 
-/// The contradictions among the `group.{kind}.*` properties.
+/// Returns a message for each contradiction among the broker's `group.{kind}.*` properties.
 pub(super) fn conflicts(config: &BrokerConfig, kind: &str) -> Vec<String> {
     const BOUNDED: [&str; 6] = [
         "session.timeout.ms",
@@ -49,7 +49,8 @@ pub(super) fn conflicts(config: &BrokerConfig, kind: &str) -> Vec<String> {
 
 pub(super) fn check(config: &BrokerConfig, notes: &mut Vec<Note>, errors: &mut Vec<MetadataError>) {
     errors.extend(conflicts(config, "consumer").into_iter().map(MetadataError::Conflict));
-    // Earlier versions ignored the properties of share and streams groups, so they do not stop a startup.
+    // Conflicting properties of share and streams groups cause only a warning at startup, because earlier weir versions
+    // ignored those properties.
     for conflict in ["share", "streams"].iter().flat_map(|kind| conflicts(config, kind)) {
         let name = conflict.split('=').next().unwrap_or_default();
         notes.push(note(NoteLevel::Warning, name, format!("{conflict}; Apache Kafka would not start")));

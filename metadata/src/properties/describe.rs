@@ -54,13 +54,14 @@ pub struct ConfigEntry {
     pub name: String,
     /// The effective value; `None` if there is none or it must not be shown.
     pub value: Option<String>,
-    /// Where the value comes from.
+    /// The source of the config's effective value.
     pub source: ConfigSource,
     /// Whether changing the config requires a restart.
     pub read_only: bool,
     /// Whether the value is a secret that must not be shown.
     pub sensitive: bool,
-    /// See [`PropertyType::config_type_id`](super::PropertyType::config_type_id), 0 for an unknown property.
+    /// The config's type as [`PropertyType::config_type_id`](super::PropertyType::config_type_id) numbers it, or 0 for an
+    /// unknown property.
     pub config_type: i8,
     /// The config's synonyms, which are the places that its value could come from, if they were requested.
     pub synonyms: Vec<ConfigSynonym>,

@@ -30,7 +30,7 @@ pub enum ConfigOp {
 }
 
 impl ConfigOp {
-    /// The operation with this wire code.
+    /// Converts a config operation's code in the Kafka protocol; `None` if the code is unknown.
     pub fn from_id(id: i8) -> Option<Self> {
         match id {
             0 => Some(Self::Set),
@@ -291,7 +291,7 @@ fn check_value(
     check_admits_clients(proposed, &ConfigMap::new(), name, &value)
 }
 
-/// Checks the rules between properties in which a changed one takes part.
+/// Checks for conflicts between properties. Only rules that involve a changed property are checked.
 fn check_conflicts(
     proposed: &BrokerConfig,
     before: &ConfigMap,

@@ -21,12 +21,12 @@ pub enum Origin {
     Embedded,
 }
 
-/// A value and where it was written.
+/// A property's value, and where it was set.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Setting {
     /// The value as it was written.
     pub value: String,
-    /// Where the value was written.
+    /// The place where the setting's value was given.
     pub origin: Origin,
 }
 
@@ -134,7 +134,7 @@ impl PropertySet {
         Self { release, ..self.clone() }
     }
 
-    /// The setting of `name`.
+    /// Looks up the setting of the property `name`.
     pub fn get(&self, name: &str) -> Option<&Setting> {
         self.settings.get(name)
     }

@@ -13,7 +13,7 @@ pub struct GroupConfig {
 }
 
 impl GroupConfig {
-    /// Puts the overrides of a group over the broker's values.
+    /// Creates a group's configuration, in which the group's `overrides` take precedence over the broker's values.
     pub fn resolve(broker: &BrokerConfig, overrides: &ConfigMap) -> Self {
         Self { broker: broker.clone(), overrides: overrides.clone() }
     }

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use weir_protocol::java::rewrite_properties;
 pub(super) use weir_protocol::java::trim;
 
-/// The zero of every script's decimal digits that Java's `Character.digit(char, 10)` knows.
+/// The code point of the digit zero in each script whose decimal digits Java's `Character.digit(char, 10)` accepts.
 const ZEROS: [u32; 37] = [
     0x30, 0x660, 0x6f0, 0x7c0, 0x966, 0x9e6, 0xa66, 0xae6, 0xb66, 0xbe6, 0xc66, 0xce6, 0xd66, 0xde6, 0xe50,
     0xed0, 0xf20, 0x1040, 0x1090, 0x17e0, 0x1810, 0x1946, 0x19d0, 0x1a80, 0x1a90, 0x1b50, 0x1bb0, 0x1c40,

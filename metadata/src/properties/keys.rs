@@ -27,7 +27,7 @@ impl<T: FromValue> Key<T> {
     }
 }
 
-/// A key's name, the table types it reads and whether it may have no value.
+/// A property key's name, the property types that it can read, and whether the property may have no value.
 pub(super) type KeyRow = (&'static str, &'static [PropertyType], bool);
 
 macro_rules! keys {

@@ -71,7 +71,7 @@ pub(super) struct Layer {
     pub(super) stored: ConfigMap,
     /// The resolved values of the stored configs that contain references.
     pub(super) provided: PropertySet,
-    /// By name, why a value with references could not be resolved.
+    /// For each config whose provider references could not be resolved, the reason.
     pub(super) failures: BTreeMap<String, String>,
     skipped: BTreeSet<String>,
 }

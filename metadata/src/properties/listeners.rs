@@ -9,7 +9,7 @@ use crate::MetadataError;
 /// Kafka's security protocols with their numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SecurityProtocol {
-    /// Neither encryption nor authentication.
+    /// The listener uses neither encryption nor authentication.
     Plaintext,
     /// TLS without SASL authentication.
     Ssl,

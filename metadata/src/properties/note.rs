@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// How much a note matters.
+/// The severity of a startup message about a property.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum NoteLevel {
     /// Information that needs no action.

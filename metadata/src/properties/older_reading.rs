@@ -1,6 +1,6 @@
 //! How weir 0.2.0 and older read the text of a properties file. Each function takes text that was read as ISO 8859-1.
 
-/// The bytes 0x80 to 0x9F in Windows-1252.
+/// The characters that Windows-1252 assigns to the bytes 0x80 to 0x9F.
 const WINDOWS_1252: &str = "€\u{81}‚ƒ„…†‡ˆ‰Š‹Œ\u{8d}Ž\u{8f}\u{90}‘’“”•–—˜™š›œ\u{9d}žŸ";
 
 /// Returns `text` as weir 0.2.0 and older read it from a properties file without a byte order mark.

@@ -46,7 +46,7 @@ pub fn overridden_property(name: &str) -> Option<&'static Property> {
     rows().find(|row| is_per_listener(row.name)).or_else(|| rows().next())
 }
 
-/// Whether `name` sets a property for one listener, with effect.
+/// Whether `name` is a listener-prefixed form of a property that weir honours per listener.
 pub(super) fn is_listener_override(name: &str) -> bool {
     overridden_property(name).is_some_and(|row| row.handling == Handling::Served && is_per_listener(row.name))
 }

@@ -11,7 +11,7 @@ use super::{ConfigMap, keys};
 
 /// The prefix of all properties that declare config providers.
 pub(super) const PROVIDERS: &str = keys::CONFIG_PROVIDERS.name;
-/// The most references among all dynamic configs of a broker.
+/// The maximum number of config provider references in all dynamic configs of a broker together.
 const MAX_REFERENCES: usize = 256;
 /// The maximum bytes that all references together may resolve to.
 const MAX_PROVIDED_BYTES: usize = 1 << 20;
@@ -39,7 +39,7 @@ pub trait ConfigProviders: Send + Sync + RefUnwindSafe {
     }
 }
 
-/// A configured provider. It is dropped once a set of properties is resolved.
+/// A config provider, which resolves references in property values. It is dropped once a set of properties is resolved.
 pub trait ConfigProvider {
     /// The present value of `reference`. It may block.
     ///
@@ -97,7 +97,8 @@ impl<'a> Resolver<'a> {
         Self { providers, settings, dynamic_names, opened, references, provided_bytes }
     }
 
-    /// Whether `provider` is declared. A reference to any other name is literal text, as in Kafka.
+    /// Whether the config provider named `provider` is declared. A reference to an undeclared provider is literal text, as
+    /// in Kafka.
     pub(super) fn has(&self, provider: &str) -> bool {
         self.settings.get(PROVIDERS).is_some_and(|names| is_listed(&names.value, provider))
             && self.settings.get(&class_property(provider)).is_some()

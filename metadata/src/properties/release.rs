@@ -21,7 +21,7 @@ pub enum Release {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Aspect {
-    /// The property's default.
+    /// The property's default value differs in Kafka 3.9.
     Default,
     /// The property's valid values.
     Range,
@@ -39,7 +39,7 @@ pub struct Difference {
     pub property: &'static Property,
     /// The aspect of the property that differs in Kafka 3.9.
     pub aspect: Aspect,
-    /// Whether a node that follows 3.9 behaves as 3.9 does.
+    /// Whether weir applies this difference on a node that follows Kafka 3.9's behavior.
     pub is_applied: bool,
     /// If the difference is applied, 3.9's default or range in the table's notation. Otherwise a description
     /// of the difference.

@@ -82,7 +82,8 @@ impl PropertySet {
         Self::hide_all(&[self], message)
     }
 
-    /// As [`PropertySet::hide`] for several sets at once, in which one value may be a part of another.
+    /// Redacts secrets in `message` like [`PropertySet::hide`], but for several property sets at once, because one secret
+    /// may contain another.
     pub(super) fn hide_all(sets: &[&Self], message: &str) -> String {
         let mut pieces = BTreeMap::new();
         for (value, reference) in sets.iter().flat_map(|set| set.provided.values().flatten()) {

@@ -52,7 +52,8 @@ enum Identity {
     },
 }
 
-/// The bootstrap server of a standalone server, unless the properties show that it is this node.
+/// Returns a standalone server's entry in `controller.quorum.bootstrap.servers`, unless the properties show that the entry
+/// is this node.
 pub fn unidentified_server(config: &BrokerConfig) -> Option<UnidentifiedServer> {
     let servers = config.get(keys::CONTROLLER_QUORUM_BOOTSTRAP_SERVERS);
     let text = servers.first().filter(|_| has_dynamic_quorum(config))?;

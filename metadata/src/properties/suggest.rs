@@ -2,7 +2,7 @@
 
 use super::table::{Scope, lookup, properties};
 
-/// Spellings of a unit, Kafka's first, and its size in the smallest unit of its kind.
+/// A unit of measurement: its spellings, starting with Kafka's, and its size as a multiple of the smallest unit of its kind.
 type Unit = (&'static [&'static str], f64);
 
 const DURATIONS: [Unit; 6] = [

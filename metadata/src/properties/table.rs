@@ -18,7 +18,7 @@ pub enum Scope {
     ClientMetrics,
 }
 
-/// How a property may change while the server runs.
+/// Whether a property can be changed while the server runs, and for which brokers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Change {
     /// Changing the property requires a restart.
@@ -53,7 +53,7 @@ pub enum Handling {
     Nothing,
 }
 
-/// One row of the table.
+/// The definition of one property in the property table.
 #[derive(Debug)]
 pub struct Property {
     /// The property's name.

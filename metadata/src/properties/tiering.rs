@@ -50,7 +50,8 @@ impl TopicTiering {
             local => local,
         };
         Some(Self {
-            // A broker default can make a tiered topic compacted: its remote segments must stay readable.
+            // A broker default can make a tiered topic compacted. Copying then stops, but its remote segments must stay
+            // readable.
             copies: !resolver.get::<bool>("remote.log.copy.disable") && !config.compact,
             local_retention_ms: local("local.retention.ms", config.retention_ms),
             local_retention_bytes: local("local.retention.bytes", config.retention_bytes),
@@ -58,7 +59,7 @@ impl TopicTiering {
     }
 }
 
-/// Where the remote store is.
+/// The location of the remote store for tiered storage.
 #[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum StoreLocation {

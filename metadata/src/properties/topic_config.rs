@@ -171,7 +171,8 @@ impl Resolver<'_> {
     }
 }
 
-/// The value of a topic config: override, else the broker's value, else the default.
+/// The value of a topic config. It is the topic's override if there is one, otherwise the broker's value, and otherwise the
+/// default.
 pub(super) fn topic_value(broker: &BrokerConfig, overrides: &ConfigMap, row: &Property) -> Option<Value> {
     if let Some(value) = overrides.get(row.name).and_then(|text| row.parse_stored(text).ok()) {
         return Some(value);

@@ -11,7 +11,7 @@ use super::value::Value;
 
 /// The prefix of the table's description for a property that Kafka's brokers do not read either.
 const FOR_CONTROLLERS: &str = "read by Kafka's controllers only";
-/// Families of properties outside the table that weir reads.
+/// The name prefixes of properties that weir reads although its property table does not list them.
 const READ_FAMILIES: [&str; 3] =
     ["config.providers.", "rsm.config.", "rlmm.config.remote.log.metadata.topic."];
 const REPORTERS: [&str; 2] = ["metric.reporters", "kafka.metrics.reporters"];
@@ -33,7 +33,7 @@ const FAMILIES: &[(&str, &str)] = &[
     ("ldap.", "belongs to a Java plug-in, which is not loaded"),
 ];
 
-/// The note for a property that is not in the table.
+/// Builds the note that is reported for a property which is not in the table of known properties.
 pub(super) fn unknown(name: &str, value: &str) -> Note {
     if let Some((_, text)) = FAMILIES.iter().find(|(family, _)| name.starts_with(family)) {
         return note(NoteLevel::Info, name, (*text).to_owned());

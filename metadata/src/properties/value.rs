@@ -80,25 +80,25 @@ pub enum Range {
         min: f64,
         /// The largest valid value of the property.
         max: f64,
-        /// A value outside the bounds that is also accepted.
+        /// One additional value that the property accepts although it is outside the range.
         or: Option<f64>,
     },
     /// One of the given words; for a list, each element must be one. A word that ends in `*` matches by
     /// prefix.
     OneOf {
-        /// The accepted words.
+        /// The values that the property accepts.
         words: Vec<&'static str>,
-        /// Whether the comparison ignores case.
+        /// Whether a property's value is compared with the accepted words without regard to case.
         ignore_case: bool,
     },
     /// Any value that is not empty.
     NonEmpty,
-    /// `partition:broker` pairs or `*`.
+    /// A list of throttled replicas: `partition:broker` pairs, or `*` for all.
     ThrottledReplicas,
 }
 
 impl Range {
-    /// Reads the range column of the table.
+    /// Parses a property's valid values from the range column of the property table.
     pub(super) fn parse(text: &'static str) -> Option<Self> {
         let words =
             |list: &'static str| list.strip_suffix('}').map(|list| list.split(',').collect::<Vec<_>>());
@@ -192,7 +192,7 @@ impl Range {
     }
 }
 
-/// A parsed value.
+/// The parsed value of a property.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Value {
     /// The value of a property of type [`PropertyType::Boolean`].

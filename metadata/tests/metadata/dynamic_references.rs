@@ -8,7 +8,7 @@ use weir_metadata::properties::{
     describe_broker, describe_broker_defaults, describe_topic, keys, properties, validate_broker_configs,
 };
 
-/// Provides the values that a test puts into it.
+/// A config provider that serves the values that a test stores in it.
 #[derive(Clone, Default)]
 struct Vault(Arc<Mutex<BTreeMap<String, String>>>);
 
@@ -59,7 +59,7 @@ fn a_reference_that_fails_keeps_the_value_in_effect() {
         config = next;
         vault.0.lock().unwrap().clear();
     }
-    // The provider is no longer declared.
+    // These dynamic configs refer to a config provider that they no longer declare.
     let undeclared = map(&[("log.retention.ms", "${v:ms}")]);
     let (next, _) = config.with_dynamic(&undeclared, &none);
     assert_eq!((next.topic_defaults().retention_ms, next.unresolved_dynamic().count()), (-1, 1));

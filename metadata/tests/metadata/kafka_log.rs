@@ -123,7 +123,8 @@ fn the_image_is_what_was_done() {
     assert_eq!(partition.directories.len(), 1);
 }
 
-/// The records of an image or a snapshot, features sorted, in the order of their bytes.
+/// Encodes the records of a metadata image or snapshot and sorts them by their bytes. The features within each registration
+/// record are sorted first.
 fn sorted(records: impl Iterator<Item = VersionedRecord>) -> Vec<Vec<u8>> {
     let bytes = records.map(|mut record| {
         match &mut record.record {

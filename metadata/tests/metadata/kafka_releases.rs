@@ -10,7 +10,7 @@ use weir_metadata::properties::{
     TopicConfig, describe_broker, describe_topic, differences_of_3_9, lookup, properties,
 };
 
-/// A row of Kafka's table.
+/// One property from the recorded table of Kafka's config definitions.
 struct Key {
     scope: String,
     name: String,
@@ -74,7 +74,8 @@ fn broker(release: Release, words: &str) -> BrokerConfig {
     BrokerConfig::from_properties(&set).unwrap().config.with_release(release)
 }
 
-/// Values at and beside every bound and word that either release or weir has for a property.
+/// Returns test values for a property: every limit and keyword that either Kafka release or weir has for it, and values next
+/// to them.
 fn probes(key: &Key, validators: &str) -> BTreeSet<String> {
     let row = lookup(key.scope(), &key.name).unwrap();
     let ranges = differences_of_3_9().iter().filter(|it| it.property.name == row.name && it.is_applied);

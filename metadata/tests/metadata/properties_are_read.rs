@@ -4,7 +4,8 @@ use std::path::{Path, PathBuf};
 
 use weir_metadata::properties::{Handling, Scope, properties};
 
-/// All source text of the crates that read properties, but for the list of keys.
+/// Reads the source text of the crates that use properties. Returns the text that declares the property keys, and all other
+/// text.
 fn sources() -> (String, String) {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let mut waiting: Vec<PathBuf> =
@@ -25,7 +26,7 @@ fn sources() -> (String, String) {
     (keys, rest)
 }
 
-/// Name and property of every key.
+/// Parses the source text that declares the property keys, and returns each key's Rust name and property name.
 fn keys(text: &str) -> Vec<(&str, &str)> {
     fn row(line: &str) -> Option<(&str, &str)> {
         let (name, rest) = line.trim().split_once(": ")?;

@@ -16,7 +16,8 @@ fn warned(loaded: &Loaded) -> Vec<&str> {
     warnings.map(|note| note.property.as_str()).collect()
 }
 
-/// What `config/kraft/server.properties` of 3.9 and `config/server.properties` of 4.x set.
+/// The properties set by Kafka's sample files: `config/kraft/server.properties` of 3.9 and `config/server.properties` of
+/// 4.x.
 const KAFKAS_OWN: &str = "process.roles=broker,controller\nnode.id=1\n\
     listeners=PLAINTEXT://:9092,CONTROLLER://:9093\ninter.broker.listener.name=PLAINTEXT\n\
     advertised.listeners=PLAINTEXT://localhost:9092,CONTROLLER://localhost:9093\ncontroller.listener.names=CONTROLLER\n\

@@ -338,7 +338,7 @@ impl<'a> Translator<'a> {
         Ok(members)
     }
 
-    /// A character, or the escape sequence that it begins.
+    /// Parses one member of a character class: the character `c`, or the escape sequence that `c` begins.
     fn item(&mut self, c: char) -> Parsed<Item> {
         if self.flags.has_comments && (c == '#' || SPACES.contains(&c)) {
             return Err("with the flag x, white space and # in a class must be escaped");
@@ -365,7 +365,7 @@ impl<'a> Translator<'a> {
             }
             'x' => return code(if self.eat("{") { self.until('}') } else { self.take(2) }, 16),
             'u' => return code(self.take(4), 16),
-            // With the flag x, Java reads the digits across white space.
+            // Reject octal escapes under the regex flag `x`, because Java then skips white space between their digits.
             '0' if self.flags.has_comments => return Err(BAD_ESCAPE),
             '0' => {
                 let most = if self.rest.starts_with(['0', '1', '2', '3']) { 3 } else { 2 };

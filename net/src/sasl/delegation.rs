@@ -36,7 +36,7 @@ impl std::fmt::Debug for TokenKey {
 }
 
 impl TokenKey {
-    /// The key for HMAC-SHA-512, as in Kafka.
+    /// Creates the key that signs delegation tokens with HMAC-SHA-512, as in Kafka.
     pub fn new(secret: &Secret) -> Self {
         TokenKey {
             key: hmac::Key::new(hmac::HMAC_SHA512, secret.expose().as_bytes()),

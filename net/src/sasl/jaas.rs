@@ -25,7 +25,7 @@ impl Module {
         self.class == mechanism.login_module()
     }
 
-    /// Refuses a module other than those of Kafka's mechanisms.
+    /// Refuses a JAAS login module that does not belong to one of Kafka's built-in SASL mechanisms.
     pub fn check(&self) -> Result<(), String> {
         self.require_built_in().map_err(|error| error.to_string())
     }
@@ -37,7 +37,7 @@ impl Module {
         Err(ConfigError::UnsupportedModule(self.class.clone()))
     }
 
-    /// The value of an option.
+    /// The value of this JAAS module's option `name`, if it is set.
     pub fn option(&self, name: &str) -> Option<&str> {
         self.options.get(name).map(Secret::expose)
     }
@@ -47,7 +47,7 @@ impl Module {
         self.option(name).is_some_and(|value| value.eq_ignore_ascii_case("true"))
     }
 
-    /// The options whose names begin with `prefix`, without it.
+    /// The JAAS module's options whose names begin with `prefix`. The prefix is removed from the returned names.
     pub fn prefixed<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = (&'a str, &'a str)> {
         self.options
             .iter()
@@ -141,7 +141,7 @@ impl Parser<'_> {
         Ok(Module { class, options })
     }
 
-    /// A word or a quoted string, as `java.io.StreamTokenizer` reads them.
+    /// Parses a word or a quoted string, as `java.io.StreamTokenizer` reads them.
     fn value(&mut self, what: &str) -> Result<String, SyntaxError> {
         self.skip()?;
         if let Some(quote) = self.rest.chars().next().filter(|c| matches!(c, '"' | '\'')) {

@@ -84,7 +84,7 @@ impl std::str::FromStr for Mechanism {
 pub struct Secret(Zeroizing<String>);
 
 impl Secret {
-    /// The secret text itself.
+    /// Returns the secret as plain text.
     pub fn expose(&self) -> &str {
         &self.0
     }
@@ -135,7 +135,7 @@ impl Refusal {
         Self { reason: reason.into(), user: None }
     }
 
-    /// A refusal of `user`.
+    /// Creates the error that refuses the login of `user` for `reason`.
     pub fn of(user: &str, reason: impl Into<String>) -> Self {
         Self { reason: reason.into(), user: Some(user.chars().take(128).collect()) }
     }

@@ -56,7 +56,7 @@ impl fmt::Debug for Accounts {
     }
 }
 
-/// A client's only message.
+/// Builds the one message that a client sends in SASL/PLAIN.
 pub(super) fn message(name: &str, password: &str) -> Vec<u8> {
     ["", name, password].join("\0").into_bytes()
 }

@@ -15,7 +15,7 @@ use super::{Identity, Refusal, Secret, Step};
 
 /// The iteration counts that Kafka allows.
 pub const ITERATIONS: RangeInclusive<u32> = 4096..=16384;
-/// The longest message of either side.
+/// The maximum size of a SCRAM message from a client or a server, in bytes.
 const MAX_MESSAGE_BYTES: usize = 8192;
 /// Nonces and salts have the length and the alphabet of Java's.
 const RANDOM_CHARACTERS: usize = 26;
@@ -73,7 +73,7 @@ impl Hash {
     }
 }
 
-/// A nonce or a salt from the system's secure random source.
+/// Generates text for a SCRAM nonce or salt from the system's secure random source.
 pub fn random_text() -> Result<String, String> {
     random_nonce().map_err(|error| error.to_string())
 }
@@ -92,7 +92,7 @@ fn base36(bytes: &[u8]) -> String {
         .collect()
 }
 
-/// What a server stores of a password.
+/// The SCRAM credential that a server stores in place of a password.
 #[derive(Clone)]
 pub struct Credential {
     /// The salt with which the password was hashed.
@@ -111,7 +111,7 @@ impl fmt::Debug for Credential {
     }
 }
 
-/// A server that has sent its first message.
+/// The server's state in a SCRAM exchange after it has sent its first message.
 #[derive(Debug)]
 pub struct Server {
     hash: Hash,
@@ -304,7 +304,7 @@ fn is_nonce(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic())
 }
 
-/// Decodes a `saslname`.
+/// Decodes a SCRAM user name (`saslname` in RFC 5802), in which `=2C` stands for a comma and `=3D` for an equals sign.
 pub(super) fn unescape(name: &str) -> Option<String> {
     let is_escaped = name.split('=').skip(1).all(|rest| rest.starts_with("2C") || rest.starts_with("3D"));
     (is_escaped && !name.is_empty()).then(|| name.replace("=2C", ",").replace("=3D", "="))

@@ -97,7 +97,7 @@ impl AdmissionQueue {
     }
 }
 
-/// The handshakes in progress.
+/// Accepts TLS connections, and tracks the handshakes in progress to enforce their limits.
 #[derive(Debug)]
 pub struct Acceptor {
     memory: TlsMemory,

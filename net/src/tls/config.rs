@@ -292,7 +292,8 @@ fn now_seconds() -> i64 {
 
 type Versions = Vec<&'static SupportedProtocolVersion>;
 
-/// The cipher suites and versions that the settings allow. Those that rustls lacks are left out, if any others remain.
+/// Selects the cipher suites and TLS versions that the settings allow. Those that rustls does not support are left out,
+/// provided that others remain.
 fn cryptography(
     settings: &TlsSettings,
     is_server: bool,
@@ -328,7 +329,8 @@ fn cryptography(
     Ok((Arc::new(CryptoProvider { cipher_suites, ..provider }), versions))
 }
 
-/// The supported items that a list names, in its order; all of them for an empty list.
+/// Selects the items of `supported` that the list in `property` names, in the list's order. An empty list selects all of
+/// them.
 fn select<T: Copy>(
     settings: &TlsSettings,
     property: &'static str,

@@ -57,7 +57,7 @@ impl Crls {
         lists.into_iter().enumerate().map(parse).collect::<Result<_, _>>().map(Crls)
     }
 
-    /// The size of the lists as DER.
+    /// The total size of the DER-encoded revocation lists, in bytes.
     pub(super) fn encoded_bytes(&self) -> usize {
         self.0.iter().map(|crl| crl.der.len()).sum()
     }

@@ -42,7 +42,7 @@ impl<'a> Iterator for Values<'a> {
 }
 
 impl<'a> Values<'a> {
-    /// The members of the one sequence that `bytes` hold.
+    /// Parses `bytes` as exactly one DER SEQUENCE, and returns the values inside it.
     pub(super) fn of_sequence(bytes: &'a [u8]) -> Option<Self> {
         let mut outer = Values(bytes);
         let sequence = outer.tagged(SEQUENCE)?;

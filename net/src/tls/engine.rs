@@ -44,7 +44,7 @@ macro_rules! either {
     };
 }
 
-/// The result of processing input records.
+/// The result of passing received TLS records to rustls.
 #[derive(Default)]
 pub(super) struct Processed {
     /// The number of input bytes that rustls has consumed. The rest, which rustls may have changed, must begin the next
@@ -83,7 +83,8 @@ impl Engine {
         }
     }
 
-    /// Encrypts `plaintext` into `out`, or close_notify for `None`. `held` is what [`Engine::process`] did not consume.
+    /// Encrypts `plaintext` into `out`, or writes a close_notify alert if it is `None`. `held` is the received input that
+    /// [`Engine::process`] has not consumed.
     pub(super) fn encrypt(
         &mut self,
         held: &mut [u8],
@@ -99,7 +100,7 @@ impl Engine {
     }
 }
 
-/// Handles one state of rustls, and returns whether there is more to do without more input.
+/// Handles one connection state that rustls reports. Returns whether processing can continue without more input.
 fn handle<Side>(
     status: UnbufferedStatus<'_, '_, Side>,
     processed: &mut Processed,

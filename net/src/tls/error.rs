@@ -78,7 +78,7 @@ pub enum TlsError {
     /// The handshake was evicted for another one, because it was the oldest that had stalled.
     #[error("the TLS handshake stalled while other connections were waiting for a handshake slot")]
     Evicted,
-    /// The memory for a session or a buffer is in use.
+    /// The memory budget cannot provide the memory for a TLS session or buffer.
     #[error("no memory for TLS: {0}")]
     Memory(#[from] weir_budget::BudgetError),
     /// The socket failed.

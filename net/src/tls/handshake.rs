@@ -20,7 +20,7 @@ pub(super) trait Throttle: Send {
     /// Waits until the handshake has the memory to hold `received` bytes from the peer.
     fn grow(&mut self, received: usize) -> impl Future<Output = Result<(), TlsError>> + Send;
 
-    /// Runs `work`, which processes `input` bytes, when there are memory and CPU time for it.
+    /// Runs `work`, a handshake step that processes `input` bytes, once memory and CPU time are available for it.
     fn compute<T>(
         &mut self,
         input: usize,
@@ -35,7 +35,8 @@ pub(super) struct Unthrottled(pub(super) Lease);
 impl Unthrottled {
     /// The memory for the key exchange and the client's own messages.
     pub(super) const BASE_BYTES: u64 = 16 * 1024;
-    /// The bytes held per byte received: the input, and the messages parsed from it.
+    /// The bytes of memory charged for each byte received in a TLS handshake. They cover the input and the messages parsed
+    /// from it.
     const HELD_PER_BYTE: u64 = 4;
 }
 
@@ -84,7 +85,7 @@ pub(super) async fn run<T: Throttle>(
     }
 }
 
-/// Appends one record to `input`. `received` counts all bytes of the handshake.
+/// Reads one TLS record and appends it to `input`. `received` counts all bytes received during the handshake.
 async fn read_record<T: Throttle>(
     receiver: &Receiver,
     input: &mut Vec<u8>,

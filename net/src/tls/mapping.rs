@@ -2,7 +2,7 @@
 
 use crate::java::{Pattern, PatternError, Replacement};
 
-/// Why the rules cannot be parsed.
+/// Why the rules in `ssl.principal.mapping.rules` cannot be parsed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum RulesError {
     #[error("expected DEFAULT or RULE:pattern/replacement/[LU], separated by commas")]
@@ -77,7 +77,7 @@ impl Rules {
         Ok(None)
     }
 
-    /// The errors of the rules whose replacement is invalid.
+    /// The errors of the principal mapping rules whose replacement text is invalid.
     pub(super) fn warnings(&self) -> impl Iterator<Item = &PatternError> {
         self.0.iter().filter_map(|rule| match rule {
             Rule::Default => None,

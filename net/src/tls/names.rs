@@ -110,7 +110,7 @@ impl<'a> Names<'a> {
         self.alternatives.into_iter().flatten().filter(move |it| it.tag == tag).map(|it| it.content)
     }
 
-    /// The DNS names or, without any, the common name.
+    /// The certificate's DNS names, or its common name if it has none.
     fn hosts(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
         let fallback = self.common_name.filter(|_| self.alternatives_of(DNS).next().is_none());
         self.alternatives_of(DNS).chain(fallback.map(str::as_bytes))

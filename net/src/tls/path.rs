@@ -32,8 +32,8 @@ pub(super) fn validate(trust: &Trust, chain: &[Outline<'_>], role: Role, now: i6
     }
 }
 
-/// The path to the trust store in the order in which the chain was sent, if there is one. The JDK then tries
-/// no other path.
+/// Returns the part of `chain` that leads to a trusted authority in the order in which the peer sent it, if there is one.
+/// The JDK then tries no other path.
 fn ordered_path<'a, 'b>(trust: &Trust, chain: &'a [Outline<'b>]) -> Option<&'a [Outline<'b>]> {
     for (index, (below, above)) in chain.iter().zip(chain.iter().skip(1)).enumerate() {
         if !is_same(below.issuer, above.subject) {
@@ -157,7 +157,8 @@ fn check_lengths(intermediates: &[Link<'_>]) -> Result<(), Refusal> {
 
 /// Whether an entry of the trust store may issue certificates. Any other entry is trusted only as itself.
 pub(super) fn check_anchor(entry: &Link<'_>) -> Result<(), &'static str> {
-    // A root of X.509 version 1 has no extensions to say what it is.
+    // Accept a self-issued root certificate of X.509 version 1, because it has no extensions that could mark it as an
+    // authority.
     if !entry.is_version_3() && entry.is_self_issued() { Ok(()) } else { entry.check_authority() }
 }
 

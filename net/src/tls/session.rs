@@ -24,7 +24,7 @@ use crate::transport::Transport;
 pub const SESSION_BYTES: u64 = 5 * 1024;
 /// The memory of one incoming record, in up to two allocations.
 const INCOMING_BYTES: u64 = 24 * 1024;
-/// The most plaintext in one send.
+/// The most plaintext bytes that are encrypted for one write to the socket.
 const SEND_BYTES: usize = 8 * PLAINTEXT_BYTES;
 /// The position in the encryption buffer at which plaintext begins. Encrypted records are written from the buffer's start,
 /// and never overwrite unencrypted bytes.
@@ -37,7 +37,7 @@ const SMALL_SEND_BYTES: usize = 4096;
 /// The maximum number of socket reads in one call, so that records without plaintext cannot occupy a thread.
 const MAX_READS: usize = 16;
 
-/// The memory that sessions share.
+/// The memory budgets and the buffer pool that TLS sessions share.
 #[derive(Debug, Clone)]
 pub struct TlsMemory {
     sessions: Budget,
@@ -180,7 +180,8 @@ impl Session {
 
     /// How many bytes the socket must still deliver before `bytes` can be read, not counting the records' overhead.
     pub(crate) fn missing(&self, bytes: usize) -> usize {
-        // A session that is running or waits for memory does not wait for its peer.
+        // Report no missing bytes while the TLS session is in use or waits for memory, because it is then not waiting for
+        // its peer.
         let Some(state) = self.state.try_lock().filter(|state| state.starved.is_none()) else { return 0 };
         match bytes.saturating_sub(state.decrypted.len() - state.taken) {
             0 => 0,

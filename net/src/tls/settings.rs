@@ -47,7 +47,7 @@ impl TlsSettings {
     ];
     /// The file of certificate revocation lists. Kafka has no such property; the name is librdkafka's.
     pub const CRL_LOCATION: &str = "ssl.crl.location";
-    /// The properties that only a client has; all but the first are librdkafka's.
+    /// The TLS properties that only a client has. The first is Kafka's, and the others are librdkafka's.
     const CLIENT_PROPERTIES: [&str; 4] = [
         "ssl.endpoint.identification.algorithm",
         "enable.ssl.certificate.verification",
@@ -80,7 +80,7 @@ impl TlsSettings {
         known.is_some()
     }
 
-    /// The first property that is set and not empty.
+    /// The name of the first TLS property that has a non-empty value.
     pub fn first(&self) -> Option<&'static str> {
         self.0.keys().copied().find(|property| self.get(property).is_some())
     }
@@ -96,7 +96,7 @@ impl TlsSettings {
             .map_err(|reason| self.error(Self::CRL_LOCATION, reason))
     }
 
-    /// The files that the stores are read from.
+    /// The paths of the files that the TLS settings name, such as the key store and the trust store.
     pub fn files(&self) -> impl Iterator<Item = &str> {
         self.0
             .keys()

@@ -85,7 +85,8 @@ static ALL: LazyLock<Vec<Algorithm>> = LazyLock::new(|| {
     [of_ring().all, &added].concat()
 });
 
-/// The schemes of a handshake, in order of preference. TLS 1.3 allows only the first algorithm of each.
+/// The signature schemes for a TLS handshake in order of preference, each with its verification algorithms. TLS 1.3 allows
+/// only the first algorithm of each scheme.
 static SCHEMES: LazyLock<Vec<(SignatureScheme, Vec<Algorithm>)>> = LazyLock::new(|| {
     let mut schemes: Vec<_> = of_ring().mapping.iter().map(|(scheme, all)| (*scheme, all.to_vec())).collect();
     for (scheme, algorithms) in &mut schemes {

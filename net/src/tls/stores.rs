@@ -108,8 +108,8 @@ pub(super) fn identity(settings: &TlsSettings) -> Result<Option<Identity>, TlsCo
     Ok(Some(Identity { key, chain, property }))
 }
 
-/// The trust store and its property, if one is configured. As in Java, one that trusts none of its certificates is no error
-/// unless peers are verified with it.
+/// Reads the trust store, if one is configured, and returns it with the property that names it. As in Java, a store without
+/// a trusted certificate is an error only if it is used to verify peers.
 pub(super) fn trusted(
     settings: &TlsSettings,
     verifies_peers: bool,
@@ -304,7 +304,7 @@ fn check_jks_lengths(mut bytes: &[u8]) -> Option<()> {
     Some(())
 }
 
-/// A password as JKS encodes it.
+/// Encodes a password as big-endian UTF-16, as JKS key stores do.
 fn utf16(password: &str) -> Zeroizing<Vec<u8>> {
     password.encode_utf16().flat_map(u16::to_be_bytes).collect::<Vec<u8>>().into()
 }

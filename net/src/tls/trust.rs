@@ -53,7 +53,7 @@ impl Trust {
         self.crls.as_ref()
     }
 
-    /// The entries with this subject.
+    /// Returns the trusted certificates whose subject is `name`.
     pub(super) fn named(&self, name: Value<'_>) -> impl Iterator<Item = Outline<'_>> {
         let has_name = move |entry: &&Entry| {
             Values(&entry.der[entry.subject.clone()]).next().is_some_and(|it| names::is_same(it, name))
@@ -89,7 +89,7 @@ impl Trust {
         ))
     }
 
-    /// Refuses an entry that its issuer has revoked.
+    /// Fails if the trust store's certificate `entry` is listed in its issuer's certificate revocation list.
     pub(super) fn check_not_listed(&self, entry: &Link<'_>) -> Result<(), Refusal> {
         let issuer =
             || self.named(entry.outline.issuer).find(|it| signatures::verify(it.key, &entry.outline.signed));

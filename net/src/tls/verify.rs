@@ -1,4 +1,5 @@
-//! rustls's verifiers for either end of a connection, which ask the [`Trust`] store.
+//! The certificate verifiers that rustls calls on the client and the server side. They check certificates against the
+//! [`Trust`] store.
 
 use std::sync::Arc;
 
@@ -53,7 +54,7 @@ macro_rules! signature_methods {
     };
 }
 
-/// A client's check of a broker.
+/// The verifier with which a client checks a broker's TLS certificate.
 #[derive(Debug)]
 pub(super) struct BrokerVerifier {
     pub(super) trust: Trust,
@@ -83,7 +84,7 @@ impl ServerCertVerifier for BrokerVerifier {
     signature_methods!();
 }
 
-/// A broker's check of a client.
+/// Verifies the certificate that a client presents to the broker in a TLS handshake.
 #[derive(Debug)]
 pub(super) struct ClientVerifier {
     trust: Arc<Trust>,

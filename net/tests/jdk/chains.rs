@@ -127,7 +127,8 @@ fn trusting(trust: &str, crls: &str, host: &str) -> TlsSettings {
     ])
 }
 
-/// weir's end of a handshake in which the JVM presents `identity` in `role`. Returns a client's user name.
+/// Runs weir's side of a TLS handshake in which the JVM presents `identity` in `role`. Returns the user name if the JVM is
+/// the client.
 fn handshake(settings: &TlsSettings, [role, version, identity, host]: [&str; 4]) -> Result<String, String> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {

@@ -9,7 +9,7 @@ use super::BatchError;
 /// buffers.
 pub const READ_WINDOW_BYTES: usize = 64 << 10;
 
-/// Fills the buffer with the bytes at a position, counted from the start of the body.
+/// A function that fills a buffer with the bytes at a given position, counted from the start of the batch's body.
 pub type ReadAt<'a> = dyn Fn(&mut [u8], u64) -> io::Result<()> + Sync + 'a;
 
 /// The bytes of a batch after its header.
@@ -21,7 +21,7 @@ pub struct Body<'a> {
 }
 
 impl<'a> Body<'a> {
-    /// A body in memory.
+    /// Creates a batch body from slices that are in memory.
     #[must_use]
     pub fn from_slices(slices: &'a [IoSlice<'a>]) -> Self {
         Self { slices, reader: None, size_bytes: slices.iter().map(|slice| slice.len()).sum() }
@@ -62,7 +62,8 @@ struct Mark<'a> {
     position: usize,
 }
 
-/// Reads a body. A failed read looks like the end of the body, so callers [`check`](Self::check) before they conclude.
+/// A reader of a batch's body. A failed read looks like the end of the body, so callers must call [`check`](Self::check)
+/// before they trust the result.
 pub(super) struct Input<'a> {
     at: Mark<'a>,
     size_bytes: usize,
@@ -86,13 +87,13 @@ impl<'a> Input<'a> {
         input
     }
 
-    /// Returns the error of an earlier failed read, if any.
+    /// Fails if an earlier read of the batch body has failed, with that read's error.
     #[inline]
     pub(super) fn check(&self) -> Result<(), BatchError> {
         self.failure.as_ref().map_or(Ok(()), |error| Err(error.clone()))
     }
 
-    /// The next contiguous bytes; empty only at the end.
+    /// The next contiguous bytes of the batch's body. The slice is empty only at the end of the body.
     #[inline]
     pub(super) fn current(&self) -> &[u8] {
         match self.reader {
@@ -130,7 +131,7 @@ impl<'a> Input<'a> {
         self.current().is_empty()
     }
 
-    /// Bytes left in the body.
+    /// The number of unread bytes in the batch body.
     pub(super) fn remaining(&self) -> usize {
         self.size_bytes - self.at.position
     }

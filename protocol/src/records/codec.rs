@@ -25,7 +25,7 @@ impl Codec {
     /// All codecs, by id.
     pub const ALL: [Self; 5] = [Self::None, Self::Gzip, Self::Snappy, Self::Lz4, Self::Zstd];
 
-    /// The id in a batch's attributes.
+    /// The number that identifies this codec in a record batch's attributes.
     #[must_use]
     pub fn id(self) -> u8 {
         match self {

@@ -19,7 +19,7 @@ pub enum ControlRecordType {
     KRaftVersion,
     /// The voters of the quorum (KIP-853).
     KRaftVoters,
-    /// A type we do not know: to be skipped.
+    /// A control record type that weir does not know. Such a record is to be skipped.
     Unknown(i16),
 }
 

@@ -26,11 +26,11 @@ pub struct RecordView<'a> {
     pub timestamp: i64,
     /// Sequence of the record, -1 without producer id.
     pub sequence: i32,
-    /// Key, `None` for null.
+    /// The record's key, or `None` if it is null.
     pub key: Option<&'a [u8]>,
     /// Value, `None` for null (a tombstone).
     pub value: Option<&'a [u8]>,
-    /// Headers in order; the same key may come more than once.
+    /// The record's headers, in order. The same key may occur more than once.
     pub headers: Headers<'a>,
     /// Size with its length field, in bytes, uncompressed.
     pub size_bytes: usize,

@@ -106,7 +106,7 @@ impl Compressor {
         })
     }
 
-    /// Compresses the next record bytes.
+    /// Compresses the next piece of the batch's records, and passes the output to `sink`.
     pub(super) fn write<E: From<BatchError>>(
         &mut self,
         mut bytes: &[u8],
@@ -144,7 +144,7 @@ impl Compressor {
         }
     }
 
-    /// Ends the stream. The next write starts another one.
+    /// Ends the compressed stream and writes its remaining bytes to `sink`. The next write starts a new stream.
     pub(super) fn finish<E: From<BatchError>>(
         &mut self,
         sink: &mut dyn FnMut(&[u8]) -> SinkResult<E>,

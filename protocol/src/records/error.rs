@@ -26,7 +26,7 @@ pub enum BatchError {
     /// The body given is not as long as the header declares.
     #[error("batch body is {found} bytes, the header declares {expected}")]
     BodyLength {
-        /// The size of the body that was given.
+        /// The actual size of the batch body, in bytes.
         found: u64,
         /// The body size that the header declares.
         expected: u64,
@@ -42,7 +42,7 @@ pub enum BatchError {
     /// The codec bits of the attributes name no codec.
     #[error("unknown compression codec {id}; the highest supported id is 4")]
     UnknownCompression {
-        /// Bits 0 to 2 of the attributes.
+        /// The unknown codec id, from bits 0 to 2 of the batch's attributes.
         id: u8,
     },
     /// A header field has a value that a client may not send.
@@ -107,7 +107,7 @@ pub enum BatchError {
     Decompress {
         /// The codec's name.
         codec: super::Codec,
-        /// What is wrong with the stream.
+        /// What is wrong with the compressed data.
         detail: &'static str,
     },
     /// The compressed stream would need more memory than the limits grant.
@@ -239,7 +239,7 @@ pub enum RecordFault {
         /// The field whose varint is invalid.
         field: Field,
     },
-    /// A length below its lowest legal value (0, or -1 where null is allowed).
+    /// A field of a record declares a length below the lowest legal one, which is 0, or -1 where null is allowed.
     #[error("{field} is {length}")]
     NegativeLength {
         /// The field whose length is invalid.
@@ -254,7 +254,7 @@ pub enum RecordFault {
         field: Field,
         /// The bytes that the field needs.
         needed: u64,
-        /// Bytes that the record's declared length leaves.
+        /// The bytes that remain in the record according to its declared length.
         left: u64,
     },
     /// The record ends after its batch.

@@ -77,7 +77,7 @@ pub struct BatchHeader {
     pub producer_epoch: i16,
     /// Sequence of the first record, -1 if none.
     pub base_sequence: i32,
-    /// Records in the body.
+    /// The number of records in the batch.
     pub record_count: i32,
 }
 

@@ -117,8 +117,8 @@ impl InPlaceCompressor {
         length: usize,
     ) -> Result<Option<usize>, BatchError> {
         let (out, out_bytes) = (&mut self.out, self.out_bytes);
-        // `lead` is the most compressed output that must be buffered because the input that it will overwrite has not been
-        // consumed yet.
+        // `lead` is the largest amount of compressed output that must wait in a buffer, because it would overwrite input
+        // that has not been compressed yet.
         let (mut total, mut lead) = (0, 0);
         match compressor {
             // When zstd gets the whole input in one call, it sizes its tables for that input and does not copy it.

@@ -19,7 +19,7 @@ pub(super) struct Run {
     /// The encoded attributes, timestamp delta and offset delta that the next record is expected to have.
     front: u64,
     front_bytes: usize,
-    /// The amount to add to the packed record prefix `front` to raise the offset delta in it by one.
+    /// Adding this amount to `front` increments the offset delta that is encoded in it.
     step: u64,
     /// The number of records until the offset delta needs one more byte.
     most: u32,
@@ -27,8 +27,8 @@ pub(super) struct Run {
 }
 
 impl Run {
-    /// Predicts the run of records with the same timestamp and consecutive offsets that may follow the record `last`.
-    /// Returns `None` if the encoded deltas do not fit in a word.
+    /// Predicts the encoding of the records that follow `last`, assuming that they have its timestamp and consecutive
+    /// offsets. Returns `None` if their encoded deltas do not fit in a 64-bit word.
     #[inline]
     pub(super) fn behind(last: RecordMeta) -> Option<Run> {
         let offset_delta = i64::from(last.offset_delta) + 1;

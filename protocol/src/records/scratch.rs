@@ -81,7 +81,7 @@ impl Scratch {
             + self.gzip.as_ref().map_or(0, |_| inflate::state_bytes(Codec::Gzip))
     }
 
-    /// Frees everything if more than `retain_bytes` is held.
+    /// Frees all decompression buffers and codec state if together they exceed `retain_bytes`.
     pub(super) fn settle(&mut self) {
         if self.held_bytes() > self.retain_bytes {
             *self = Self { limit_bytes: self.limit_bytes, ..Self::new(self.retain_bytes) };

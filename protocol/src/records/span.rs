@@ -7,7 +7,7 @@ use super::varint::{VarintError, read_i32, read_i64};
 use super::walk::{ParsedRecord, parse_record};
 use super::{Field, RecordFault};
 
-/// One record. Its ranges count from the start of its length field.
+/// One record's offset, timestamp and byte ranges. The ranges count from the start of the record's length field.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RecordSpan {

@@ -17,7 +17,7 @@ use super::{BatchError, Body, Codec, InflateLimits, RecordError, RefusedBecause}
 /// How many refused records of one batch are listed; all are counted.
 pub const MAX_RECORD_ERRORS: usize = 16;
 
-/// Who wrote the batch.
+/// The origin of a record batch, which decides the rules that it is validated against.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Origin {
     /// A producer: base offset 0, offset deltas 0, 1, 2…, no control batch, sequences where there is a producer id,
@@ -26,18 +26,18 @@ pub enum Origin {
     /// again. Kafka stores those of an uncompressed one unchanged, which breaks readers; here it is refused.
     #[default]
     Client,
-    /// A coordinator of this broker: as [`Self::Client`] but control batches are allowed and the topic's rules on
-    /// timestamps do not apply.
+    /// The batch comes from a coordinator of this broker. It is checked as for [`Self::Client`], but control batches are
+    /// allowed and the topic's timestamp rules do not apply.
     Coordinator,
-    /// A log or another replica: offset deltas grow and may have gaps (compaction), the batch may be empty, the
-    /// topic's rules do not apply.
+    /// The batch comes from a log or another replica. Its offset deltas increase but may have gaps from compaction, it may
+    /// be empty, and the topic's rules do not apply.
     Log,
 }
 
-/// What to check besides the format itself.
+/// What the validation of a batch checks in addition to its format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ValidateOptions {
-    /// Who wrote the batch.
+    /// The origin of the batch, which decides the rules that it is validated against.
     pub origin: Origin,
     /// Compacted topic: every record must have a key.
     pub key_required: bool,
@@ -161,7 +161,7 @@ impl BatchValidator {
         self
     }
 
-    /// Takes the next bytes of the body, in any split.
+    /// Passes the next bytes of the batch body to the validator. The body may be split anywhere.
     pub fn update(&mut self, bytes: &[u8]) {
         self.crc.update(bytes);
         self.body_bytes += bytes.len() as u64;
@@ -350,7 +350,7 @@ struct Checks {
     next_offset_delta: i64,
     key_required: bool,
     base_timestamp: i64,
-    /// The range of timestamp deltas that need no further check.
+    /// Records whose timestamp delta lies in this range need no further timestamp check.
     delta_range: std::ops::RangeInclusive<i64>,
     now_ms: i64,
     /// The earliest and the latest accepted record timestamp. With `None`, the only rule is that base timestamp plus delta

@@ -8,7 +8,7 @@ use crate::wire::Sink;
 pub(super) enum VarintError {
     /// The slice ends inside the varint; more bytes may complete it.
     Incomplete,
-    /// No more bytes could make it valid.
+    /// The varint is malformed, and no further bytes could make it valid.
     Invalid,
 }
 

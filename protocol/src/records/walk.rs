@@ -35,7 +35,7 @@ pub(super) trait Visitor {
     fn passed(&mut self, _count: u32) {}
 }
 
-/// The parts of a record that is in one slice, as positions in it.
+/// A parsed record that lies within one slice. Its parts are given as positions in that slice.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ParsedRecord {
     pub(super) timestamp_delta: i64,
@@ -149,7 +149,7 @@ pub(super) fn skip_headers(record: &[u8], mut at: usize, count: i32) -> Result<u
     Ok(at)
 }
 
-/// Takes a 32-bit varint of at most 3 bytes off the low end of a word.
+/// Decodes a 32-bit varint of at most 3 bytes from the low bytes of `word`, and removes it from there.
 #[inline(always)]
 fn take_i32(word: &mut u64, at: &mut usize) -> Option<i32> {
     let bytes = *word as u32;
@@ -172,9 +172,9 @@ fn word_at(piece: &[u8], at: usize) -> Option<u64> {
     Some(u64::from_le_bytes(*piece.get(at..)?.first_chunk()?))
 }
 
-/// The fast path for a typical record: well-formed, with short varints, and whole in the piece with some bytes after
-/// it. `None` only means that [`exact_record`] must decide. Two or three fields are taken from each word that is
-/// read.
+/// Parses a typical record quickly: one that is well-formed, has short varints, and lies wholly in `piece` with some bytes
+/// after it. It takes two or three fields from each 8-byte word that it reads. `None` only means that [`exact_record`] must
+/// parse the record instead.
 #[inline(always)]
 fn quick_record(piece: &[u8], mut at: usize, index: u32) -> Option<(usize, RecordMeta)> {
     let mut word = word_at(piece, at)?;
@@ -232,7 +232,7 @@ fn exact_record(piece: &[u8], mut at: usize, index: u32) -> Result<Option<(usize
     Ok(Some((at + size, RecordMeta { index, offset_delta, timestamp_delta, has_key: key_length >= 0 })))
 }
 
-/// The field being read in a record that spans pieces.
+/// The field of a record that the parser is reading, when that record is split across several pieces of input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stage {
     Length,
@@ -262,7 +262,7 @@ pub(super) struct Walk {
     /// The partial value of the varint that is being read, and the number of its bytes read so far.
     raw: u64,
     raw_bytes: u32,
-    /// Declared size of the record, and how much of it is left.
+    /// The declared size of the current record. `left` is the number of its bytes that are not parsed yet.
     size: u64,
     left: u64,
     /// Bytes of a key, value or header part to skip.
@@ -443,7 +443,8 @@ impl Walk {
         Ok(at)
     }
 
-    /// Takes one byte of a varint (or the attributes); returns whether the record is complete with it.
+    /// Parses the next byte of a record, which is part of a varint or is the attributes byte. Returns whether that byte
+    /// completes the record.
     fn varint_byte(&mut self, byte: u8) -> Result<bool, BatchError> {
         let stage = self.stage;
         if stage == Stage::Attributes {
@@ -474,7 +475,7 @@ impl Walk {
         self.value(varint::unzigzag32(raw))
     }
 
-    /// Acts on the value of a 32-bit varint; returns whether the record is complete with it.
+    /// Processes a decoded 32-bit varint field of the current record, and returns whether that field completes the record.
     fn value(&mut self, value: i32) -> Result<bool, BatchError> {
         match self.stage {
             Stage::Length => {

@@ -19,7 +19,7 @@ pub enum DecodeError {
     /// A varint has no end within its five (ten) bytes, or bits beyond 32 (64).
     #[error("varint at byte {at} is longer than {max_bytes} bytes or wider than its type")]
     BadVarint {
-        /// Where the varint starts.
+        /// The byte position at which the invalid varint starts.
         at: usize,
         /// Most bytes a varint of this type has.
         max_bytes: usize,
@@ -96,7 +96,7 @@ pub enum DecodeError {
         /// The highest supported version.
         max: i16,
     },
-    /// A type number is unknown.
+    /// A number that identifies a type, such as a record type, is unknown.
     #[error("unknown {what} {value}")]
     UnknownType {
         /// What the unknown number should identify.

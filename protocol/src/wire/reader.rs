@@ -5,7 +5,8 @@ use super::{DecodeError, Uuid};
 /// Longest string in bytes, in both the classic and the compact form (Kafka's `0x7fff`).
 pub const MAX_STRING_BYTES: usize = i16::MAX as usize;
 
-/// First capacity of a list in bytes; from there it doubles as elements arrive, up to its announced count.
+/// The initial capacity, in bytes, of a list that is being decoded. The capacity doubles as elements arrive, up to the
+/// list's declared length.
 const FIRST_LIST_BYTES: usize = 512;
 
 /// A cursor over untrusted bytes with a budget, in bytes, for what it may allocate.
@@ -24,7 +25,7 @@ pub struct Reader<'a> {
     peak: usize,
 }
 
-/// The end to restore after a tagged field.
+/// The reader's saved end position, which is restored after a tagged field has been read.
 pub(super) struct Outer(usize);
 
 impl<'a> Reader<'a> {
@@ -219,7 +220,7 @@ impl Reader<'_> {
         Ok((raw >> 1) as i64 ^ -((raw & 1) as i64))
     }
 
-    /// Turns a length as read (null is -1) into a count.
+    /// Converts a length field that was read at byte `at` to a count, or to `None` for -1, which means null.
     fn length(at: usize, length: i64) -> Result<Option<usize>, DecodeError> {
         match length {
             -1 => Ok(None),

@@ -115,7 +115,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// A tagged field that may be written.
+/// A known tagged field of a message, which is written only if it is present.
 pub struct KnownTag<'a> {
     /// The tag's number. A slice of known tags must be in ascending order.
     pub tag: u32,

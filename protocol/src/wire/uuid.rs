@@ -30,7 +30,8 @@ const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwx
 
 impl fmt::Display for Uuid {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // 128 bits in 22 digits of 6 bits: the last digit carries two bits, padded with zeros on the right.
+        // Encode the UUID's 128 bits as 22 Base64 digits. The last digit holds only two bits, padded with zeros on the
+        // right.
         let bits = u128::from_be_bytes(self.0);
         let mut text = [0u8; 22];
         for (i, digit) in text.iter_mut().enumerate() {

@@ -52,7 +52,7 @@ fn live_bytes_never_exceed_the_charge_nor_the_charge_the_budget() {
                     assert!(charged <= 2048, "{} v{version}: {charged} bytes for a promise", info.name);
                 }
             }
-            // Frames of one byte repeated: as many of the smallest elements as fit.
+            // Decode frames that repeat a single byte, because they hold as many of the smallest elements as fit.
             for byte in [0u8, 1, 2, 3, 0x7f, 0x80, 0xff] {
                 let mut frame = vec![byte; 32 << 10];
                 for budget_bytes in [0, 1 << 10, 64 << 10, 1 << 20, usize::MAX] {

@@ -166,7 +166,7 @@ fn well_formed() {
                 assert!(scratch.held_bytes() <= announced, "{name}");
                 drop(scratch);
 
-                // The next batch of the same kind allocates nothing at all.
+                // Validating a second batch with the same `Scratch` must allocate nothing.
                 let mut scratch = Scratch::new(usize::MAX);
                 validate(&header, &body, &options, &mut scratch).unwrap();
                 let (peak, _) = peak_of(|| validate(&header, &body, &options, &mut scratch).unwrap());

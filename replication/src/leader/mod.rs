@@ -29,7 +29,7 @@ pub struct PartitionState<'a> {
     pub leader_epoch: i32,
     /// The partition epoch, which increases with each change to the partition's state.
     pub partition_epoch: i32,
-    /// The assigned brokers, with those that a reassignment adds or removes.
+    /// The ids of the partition's replicas, including those that a reassignment is adding or removing.
     pub replicas: &'a [i32],
     /// The in-sync replicas.
     pub isr: &'a [i32],
@@ -44,7 +44,7 @@ pub struct Moment {
     pub log_end: i64,
     /// The current time on a monotonic clock.
     pub now_ms: i64,
-    /// `replica.lag.time.max.ms`.
+    /// How long a follower may lag behind before it is removed from the ISR (`replica.lag.time.max.ms`).
     pub max_lag_ms: i64,
 }
 
@@ -150,8 +150,8 @@ pub struct Leader {
 }
 
 impl Leader {
-    /// Broker `id` becomes the leader, with a log that ends at `log_end`. Positions of an earlier epoch are not carried
-    /// over, since followers may have truncated.
+    /// Creates the leader state for broker `id`, whose log ends at `log_end`. Follower positions of an earlier epoch are not
+    /// carried over, because followers may have truncated.
     pub fn new(
         id: i32,
         state: PartitionState<'_>,

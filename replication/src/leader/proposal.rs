@@ -6,14 +6,14 @@ use weir_protocol::messages::ErrorCode;
 
 use super::{Follower, Leader};
 
-/// The purpose of a proposal.
+/// The kind of ISR change that a leader proposes to the controller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// Adds a follower that has caught up.
+    /// The proposal adds a follower that has caught up to the ISR.
     Expand,
-    /// Removes followers that lag.
+    /// The proposal removes lagging followers from the ISR.
     Shrink,
-    /// Only reports the recovery after an unclean election.
+    /// The proposal only reports that the leader has recovered after an unclean election.
     Recover,
 }
 
@@ -30,10 +30,10 @@ pub struct Proposal {
     pub followers: Vec<(i32, i64)>,
 }
 
-/// The state with which the controller accepts a proposal.
+/// The partition state that the controller returns when it accepts a proposed ISR change.
 #[derive(Clone, Copy, Debug)]
 pub struct Committed<'a> {
-    /// The leader epoch, which the change may have raised.
+    /// The partition's leader epoch, which the ISR change may have raised.
     pub leader_epoch: i32,
     /// The new partition epoch.
     pub partition_epoch: i32,

@@ -9,7 +9,7 @@ fn state(partition_epoch: i32, isr: &[i32]) -> PartitionState<'_> {
     PartitionState { leader_epoch: 5, partition_epoch, replicas: &[1, 2, 3], isr, is_recovering: false }
 }
 
-/// A leader elected with a log that ends at 10, and a high watermark of 8.
+/// Creates a newly elected leader whose log end offset is 10 and whose high watermark is 8.
 fn elected(isr: &[i32], min_isr: i32) -> Leader {
     Leader::new(1, state(20, isr), min_isr, 10, 8, 0)
 }

@@ -46,7 +46,7 @@ pub(super) struct Broker {
     correlation_id: u64,
     fetching: Option<InFlight<i32>>,
     altering: Option<InFlight<Proposal>>,
-    /// Messages to send, with their destinations.
+    /// The messages that this simulated broker has yet to send, each with its destination's id.
     pub(super) outbox: Vec<(i32, Message)>,
     pub(super) truncations: u32,
 }

@@ -7,7 +7,7 @@ use weir_protocol::messages::ErrorCode;
 use super::{MIN_ISR, SESSION_MS};
 use crate::leader::{PartitionState, Proposal};
 
-/// The metadata at one point of its log.
+/// The simulated cluster metadata at one version of the metadata log.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Image {
     pub(super) version: i64,
@@ -133,14 +133,15 @@ impl Controller {
         self.set_leader(Some(id));
     }
 
-    /// An administrator's election.
+    /// Simulates a leader election that an administrator requests. Broker `id` becomes the leader if it is active and in the
+    /// ISR.
     pub(super) fn prefer(&mut self, id: i32) {
         if self.image.isr.contains(&id) && self.image.active.contains_key(&id) {
             self.set_leader(Some(id));
         }
     }
 
-    /// AlterPartition, with the checks in Kafka's order.
+    /// Handles an AlterPartition request, and runs its checks in the same order as Kafka.
     pub(super) fn alter(
         &mut self,
         id: i32,

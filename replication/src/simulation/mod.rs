@@ -41,7 +41,7 @@ struct Coverage {
     elections: i32,
     elr_elections: u32,
     truncations: u32,
-    /// Records that a crash took from a log after they were committed.
+    /// The number of committed records that simulated crashes removed from a replica's log.
     lost_in_crashes: i64,
     accepted_by_deposed: usize,
     refused_proposals: u32,
@@ -57,7 +57,7 @@ struct Simulation {
     latest_alters: BTreeMap<i32, u64>,
     /// A broker that has crashed and is not back in the ISR. A second crash could destroy the last copy of a record.
     crashed: Option<i32>,
-    /// The latest epoch in which a broker has begun to lead.
+    /// The latest leader epoch in which any broker has begun to lead the partition.
     latest_epoch: i32,
     accepted_by_deposed: Vec<Record>,
     acknowledged: Vec<(i64, Record)>,

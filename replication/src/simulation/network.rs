@@ -52,11 +52,11 @@ pub(super) struct Envelope {
 
 #[derive(Debug, Default)]
 pub(super) struct Network {
-    /// The messages by arrival time.
+    /// The messages that are in transit, keyed by their arrival time.
     in_transit: BTreeMap<i64, Vec<Envelope>>,
     /// For each cut link from one node to another, the time until which it drops all messages.
     cuts: BTreeMap<(i32, i32), i64>,
-    /// The chance of a loss, of a duplicate, and of a long delay.
+    /// The chance, in percent, of each message fault: a loss, a duplicate and a long delay.
     pub(super) fault_percent: u32,
 }
 

@@ -22,9 +22,11 @@ pub struct ResponseStream {
     pub topic: Option<Arc<str>>,
     /// The id of the current partition's topic, in Fetch versions from 13 on.
     pub topic_id: Uuid,
-    /// Set this to a node id before the end of the response, to get [`ResponseStream::endpoint`].
+    /// The id of a node whose address the caller wants from this Fetch response. Set it before the response is read to its
+    /// end; the address then appears in [`ResponseStream::endpoint`].
     pub wanted_endpoint: Option<i32>,
-    /// At the end of a response of version 16 or later, the wanted node's host and port, if they are listed.
+    /// The host and port of the node `wanted_endpoint`, if the response lists it. It is set at the end of a Fetch response
+    /// of version 16 or later.
     pub endpoint: Option<(String, i32)>,
     version: i16,
     is_flexible: bool,
@@ -59,7 +61,7 @@ pub struct PartitionHeader {
 }
 
 impl ResponseStream {
-    /// Reads the fields before the first topic.
+    /// Reads the fields of a Fetch response that precede its first topic.
     pub async fn begin(frame: &mut Frame<'_>, version: i16) -> Result<Self, FrameError> {
         let mut stream = Self { version, is_flexible: ApiKey::Fetch.is_flexible(version), ..Self::default() };
         stream.throttle_time_ms = frame.i32("throttle time").await?;

@@ -8,7 +8,7 @@ use weir_net::{Frame, FrameError};
 pub struct PartitionTags {
     /// The last epoch that the fetcher's log shares with the leader's, and its end offset.
     pub diverging_epoch: Option<(i32, i64)>,
-    /// The leader's id and epoch.
+    /// The broker id and the leader epoch of the partition's current leader.
     pub current_leader: Option<(i32, i32)>,
     /// The end offset and the epoch of a snapshot that the fetcher must load.
     pub snapshot_id: Option<(i64, i32)>,
@@ -65,7 +65,7 @@ pub(super) async fn endpoint(
 struct Section {
     fields_left: u32,
     previous: Option<u32>,
-    /// Bytes of the frame after the current value.
+    /// The number of bytes in the frame after the value of the current tagged field.
     after_value: usize,
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 const CHECKS: u32 = 4;
 
-/// Watches one fetch.
+/// Detects that one fetch has stopped making progress.
 #[derive(Debug, Default)]
 pub struct Watchdog {
     has_progress: AtomicBool,
@@ -29,7 +29,7 @@ impl Watchdog {
         self.has_progress.store(true, Relaxed);
     }
 
-    /// Suspends the timeout until the result is dropped.
+    /// Suspends the fetch timeout until the returned guard is dropped.
     pub fn stop(&self) -> impl Send {
         self.is_stopped.store(true, Relaxed);
         Stopped(self)

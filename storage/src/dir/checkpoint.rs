@@ -14,11 +14,11 @@ use crate::topic_partition::TopicPartition;
 
 /// The file of recovery points: each partition is flushed up to its offset.
 pub const RECOVERY_POINT_CHECKPOINT: &str = "recovery-point-offset-checkpoint";
-/// The file of high watermarks.
+/// The name of the checkpoint file that stores the partitions' high watermarks.
 pub const REPLICATION_OFFSET_CHECKPOINT: &str = "replication-offset-checkpoint";
 /// The file of log start offsets that are above the base offset of the first segment.
 pub const LOG_START_OFFSET_CHECKPOINT: &str = "log-start-offset-checkpoint";
-/// The file of the first dirty offset of each compacted partition.
+/// The name of the checkpoint file that holds each compacted partition's first dirty offset.
 pub const CLEANER_OFFSET_CHECKPOINT: &str = "cleaner-offset-checkpoint";
 
 /// The largest checkpoint that is read, bytes: more than a hundred thousand partitions with the longest names.
@@ -79,7 +79,7 @@ pub fn parse_offsets(bytes: &[u8], path: &Path) -> Result<OffsetMap, StorageErro
     Ok(offsets)
 }
 
-/// Writes an offset checkpoint as bytes.
+/// Returns the content of an offset checkpoint file that holds `offsets`.
 pub fn format_offsets<'a>(
     offsets: impl ExactSizeIterator<Item = (&'a TopicPartition, i64)> + Clone,
 ) -> Vec<u8> {

@@ -161,8 +161,8 @@ fn parse_properties(text: &str) -> BTreeMap<String, String> {
     values
 }
 
-/// Reads the marker of a clean shutdown: its broker epoch, `None` when an old release wrote it (an empty file) or when it
-/// is not readable as JSON. Input is untrusted.
+/// Returns the broker epoch in a clean-shutdown marker file. Returns `None` if the file is empty, as old releases wrote it,
+/// or is not readable as JSON. Input is untrusted.
 pub fn parse_clean_shutdown(bytes: &[u8]) -> Option<i64> {
     let text = std::str::from_utf8(bytes).ok()?;
     let after = text.split_once("\"brokerEpoch\"")?.1.trim_start().strip_prefix(':')?.trim_start();
@@ -447,7 +447,7 @@ impl LogDir {
         self.cordoned.load(Ordering::Relaxed)
     }
 
-    /// Sets [`Self::is_cordoned`].
+    /// Cordons or uncordons this log directory; see [`Self::is_cordoned`].
     pub fn set_cordoned(&self, is_cordoned: bool) {
         self.cordoned.store(is_cordoned, Ordering::Relaxed);
     }
@@ -574,7 +574,7 @@ impl LogDir {
     ) -> Result<(), StorageError> {
         let _turn = self.checkpointing.lock();
         let mut offsets = match checkpoint::read_offsets(&self.disk, &self.path.join(name)) {
-            // Startup ignores a corrupt checkpoint, so there is nothing to lower.
+            // A corrupt checkpoint file needs no lower offset written to it, because startup ignores such a file.
             Err(StorageError::CorruptFile { .. }) => return Ok(()),
             other => other?,
         };
@@ -788,7 +788,7 @@ mod tests {
         let version = dir.set_log_start(&name, Some(7));
         dir.persist_log_starts(version).unwrap();
         dir.unlock();
-        // From here on, the directory belongs to another server.
+        // From here on, the log directory is locked by another server.
         let other = LogDir::lock(&Disk::new(), root.path()).unwrap();
         let version = dir.set_log_start(&name, Some(3));
         assert!(dir.persist_log_starts(version).is_err());
@@ -808,7 +808,7 @@ mod tests {
         assert!(second.had_clean_shutdown());
         assert_eq!(second.previous_broker_epoch(), Some(42));
         drop(second);
-        // A startup that only locks the directory leaves the marker in place.
+        // A startup that only locks the directory leaves the clean shutdown marker in place.
         let third = LogDir::lock(&Disk::new(), dir.path()).unwrap();
         assert!(third.had_clean_shutdown());
         third.take_clean_shutdown_marker().unwrap();

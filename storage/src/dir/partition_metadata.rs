@@ -46,7 +46,7 @@ pub fn parse(bytes: &[u8], path: &Path) -> Result<Uuid, StorageError> {
     Ok(parsed)
 }
 
-/// Serializes the file for `topic_id`.
+/// Returns the content of a `partition.metadata` file for `topic_id`.
 pub fn format(topic_id: Uuid) -> Vec<u8> {
     format!("version: 0\ntopic_id: {topic_id}").into_bytes()
 }
@@ -93,7 +93,7 @@ pub(crate) fn ensure(disk: &Disk, dir: &Path, topic_id: Uuid, is_new: bool) -> R
     disk.replace(&path, &format(topic_id), false).context("write", &path).map(|()| true)
 }
 
-/// Syncs the file in `dir` and its directory entry.
+/// Syncs the `partition.metadata` file in `dir`, and its directory entry.
 pub(crate) fn sync(disk: &Disk, dir: &Path) -> Result<(), StorageError> {
     let path = dir.join(PARTITION_METADATA);
     disk.open_read(&path).and_then(|file| disk.sync_data(&file, &path)).context("sync", &path)?;

@@ -16,7 +16,7 @@ use super::{no_wait, page_cache};
 /// The most slices per system call: 1 MiB of 16 KiB chunks, in an array small enough for the stack.
 const SLICES_PER_WRITE: usize = 64;
 
-/// Bytes per `copy_file_range` call.
+/// The most bytes that one `copy_file_range` call copies.
 const COPY_STEP_BYTES: u64 = 8 << 20;
 /// The size of the stack buffer for file copies that the kernel cannot do itself.
 const COPY_WINDOW_BYTES: usize = 32 * 1024;
@@ -28,7 +28,7 @@ pub enum Op {
     OpenRead,
     /// Open or create a file for reading and writing.
     OpenWrite,
-    /// Read bytes.
+    /// Read bytes from a file.
     Read,
     /// Write bytes.
     Write,
@@ -68,12 +68,12 @@ pub struct Attempt<'a> {
     pub length: u64,
 }
 
-/// What a [`FaultHook`] decides about an [`Attempt`].
+/// A [`FaultHook`]'s decision on whether a disk operation ([`Attempt`]) proceeds or fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
     /// Perform the operation normally.
     Proceed,
-    /// Fail with this `errno`.
+    /// The disk access fails with this `errno`.
     Fail(i32),
     /// [`Op::Write`] only: write this many bytes and report that many.
     Short(usize),
@@ -338,7 +338,7 @@ impl Disk {
         Ok(entries)
     }
 
-    /// [`Self::list`] without collecting the names.
+    /// Calls `visit` for each directory entry that [`Self::list`] would return, without building a list.
     pub(crate) fn visit_entries(&self, path: &Path, mut visit: impl FnMut(String, bool)) -> io::Result<()> {
         self.check(Op::List, path, 0)?;
         for entry in fs::read_dir(path)? {

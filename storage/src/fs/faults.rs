@@ -99,7 +99,7 @@ impl Faults {
         self.state.lock().mutations
     }
 
-    /// How often an operation was tried.
+    /// The number of times that the file system operation `op` was attempted.
     pub fn count(&self, op: Op) -> u64 {
         self.state.lock().counts.get(&op).copied().unwrap_or(0)
     }
@@ -132,7 +132,7 @@ impl Faults {
             }
             Op::SyncDir => {
                 for (path, lengths) in &mut state.lengths {
-                    // Only `syncfs` of a whole log directory reaches files in partition directories.
+                    // A `syncfs` of a log directory makes the files in its partition directories durable.
                     if path.parent().and_then(Path::parent) == Some(attempt.path) {
                         let now = length(path);
                         *lengths = (now, now);

@@ -104,12 +104,12 @@ impl HandleSlot {
     }
 }
 
-/// What the caller wants to do with a file.
+/// Whether a file is opened for reading or for writing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Access {
     /// Read an existing file.
     Read,
-    /// Write, creating the file if needed.
+    /// Open the file for writing, and create it if it is missing.
     Write,
 }
 

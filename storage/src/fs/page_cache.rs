@@ -35,7 +35,7 @@ const EVICTED_BYTES: u64 = 16 << 20;
 /// setting that this module accepts.
 const REACH_BYTES: u64 = 2 << 20;
 
-/// The read-ahead of a block device, or of the disk of a partition.
+/// The kernel's read-ahead size in bytes for a block device. For a disk partition, it is that of the whole disk.
 fn read_ahead_bytes(device: u64) -> Option<u64> {
     let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
     let read =

@@ -114,7 +114,7 @@ impl Drop for Preallocation {
     }
 }
 
-/// Whether a file of `size` bytes has preallocated blocks, as a crash leaves it.
+/// Whether a file of `size` bytes still has disk blocks preallocated beyond its end, as happens after a crash.
 pub(crate) fn has_preallocated_blocks(file: &File, size: u64) -> bool {
     file.metadata().is_ok_and(|metadata| metadata.blocks() * 512 > size + NOTABLE_BYTES)
 }

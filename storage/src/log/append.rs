@@ -247,7 +247,7 @@ impl Log {
         })
     }
 
-    /// Makes the batch that was written at the end of the active segment part of the log.
+    /// Adds a batch to the log's in-memory state, after its bytes were written at the end of the active segment.
     pub(super) fn publish_batch(
         &self,
         writer: &mut Writer,

@@ -37,7 +37,7 @@ impl Body<'_> {
         Ok(ControlMarker::parse(&prefix[..length], header.base_timestamp))
     }
 
-    /// Writes `header` and this body at `position`.
+    /// Writes the batch's `header`, followed by this body, to the file `target` at `position`.
     pub(super) fn write(
         self,
         disk: &Disk,

@@ -50,7 +50,8 @@ fn has_valid_gap(
 }
 
 impl Loader<'_> {
-    /// Whether a gap in or after `segments[index]` is legitimate. Examines that segment, the next and the oldest.
+    /// Whether an offset gap in or after `segments[index]` is legitimate. It looks for signs of compaction in that segment,
+    /// the next one and the oldest one.
     pub(super) fn allows_gap(&self, segments: &[Arc<Segment>], index: usize) -> Result<bool, StorageError> {
         for index in [index, index + 1].into_iter().chain((index > 0).then_some(0)) {
             if self.is_contiguous()
@@ -81,7 +82,7 @@ impl Loader<'_> {
 }
 
 impl Log {
-    /// Whether a gap inside `segment` is legitimate.
+    /// Whether `segment` may have gaps in its offsets, which is the case if the log is or was compacted.
     pub(super) fn allows_gap(&self, segment: &Segment) -> Result<bool, StorageError> {
         let base = segment.base_offset;
         if self.is_contiguous() && !self.integrity.is_known_uncompacted(base) {

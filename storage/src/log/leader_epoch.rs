@@ -10,7 +10,7 @@ use crate::dir::checkpoint::parse_lines;
 use crate::error::{IoContext, StorageError};
 use crate::fs::disk::Disk;
 
-/// The name of the file in a partition's directory.
+/// The name of the leader epoch checkpoint file in a partition's directory.
 pub const LEADER_EPOCH_CHECKPOINT: &str = "leader-epoch-checkpoint";
 
 /// The largest `leader-epoch-checkpoint` file that is read, in bytes.
@@ -19,7 +19,7 @@ const LIMIT_BYTES: u64 = 8 << 20;
 /// One leader epoch and the first offset that was written in it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EpochEntry {
-    /// The epoch, from 0.
+    /// The leader epoch, which is 0 or higher.
     pub epoch: i32,
     /// The first offset written in the epoch.
     pub start_offset: i64,
@@ -41,7 +41,7 @@ pub struct LeaderEpochs {
 }
 
 impl LeaderEpochs {
-    /// The entries, oldest first.
+    /// The leader epochs with their start offsets, oldest first.
     pub fn entries(&self) -> &[EpochEntry] {
         &self.entries
     }
@@ -51,7 +51,7 @@ impl LeaderEpochs {
         self.entries.last().copied()
     }
 
-    /// The oldest epoch.
+    /// The oldest leader epoch of the log, with its start offset.
     pub fn earliest(&self) -> Option<EpochEntry> {
         self.entries.first().copied()
     }
@@ -189,7 +189,8 @@ impl LeaderEpochs {
         text.into_bytes()
     }
 
-    /// Reads the file of the partition in `dir`; `None` when it is missing or empty.
+    /// Reads the `leader-epoch-checkpoint` file in the partition directory `dir`. Returns `None` if the file is missing or
+    /// empty.
     pub(crate) fn read(disk: &Disk, dir: &Path) -> Result<Option<Self>, StorageError> {
         let path = dir.join(LEADER_EPOCH_CHECKPOINT);
         match disk.read_small(&path, LIMIT_BYTES) {
@@ -203,8 +204,8 @@ impl LeaderEpochs {
         }
     }
 
-    /// Writes the file if it is out of date for a log that ends at `log_end`. It is not synced, because entries lost in a power
-    /// failure are rebuilt from the batches.
+    /// Writes the leader epoch checkpoint if it is out of date for a log that ends at `log_end`. It is not synced, because
+    /// entries lost in a power failure are rebuilt from the batches.
     pub(crate) fn write_if_behind(
         &mut self,
         disk: &Disk,

@@ -23,7 +23,7 @@ const SYNC_EVERY_BYTES: u64 = 32 << 20;
 /// coarse.
 const SETTLED_SECONDS: i64 = 2;
 
-/// The metadata that changes whenever a file's content does.
+/// The file system attributes of a file that change whenever its content changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Stamp {
     inode: u64,
@@ -35,7 +35,7 @@ struct Stamp {
 /// Called with the bytes copied in each step, and may sleep. Returning false ends the pass with an error.
 pub(crate) type Pace<'a> = &'a mut dyn FnMut(u64) -> bool;
 
-/// A file of the log at one moment.
+/// The state of one of the log's files at one moment.
 #[derive(Debug, Default)]
 struct Version {
     /// The file's inode, length and change time, by which a later pass detects changes. `None` if the file could change
@@ -56,7 +56,7 @@ impl Version {
     }
 }
 
-/// A copy in progress.
+/// An unfinished copy of a log's files in another directory.
 #[derive(Debug)]
 pub(crate) struct Mirror {
     log: Arc<Log>,
@@ -66,7 +66,7 @@ pub(crate) struct Mirror {
 }
 
 impl Mirror {
-    /// Starts a copy into `dir`, which must exist and be empty.
+    /// Starts a copy of the log's files in `dir`, which must exist and be empty.
     pub(crate) fn new(log: Arc<Log>, dir: PathBuf) -> Self {
         Self { log, dir, files: BTreeMap::new() }
     }
@@ -86,7 +86,7 @@ impl Mirror {
         self.log.all_segments().iter().map(missing).sum()
     }
 
-    /// Copies and syncs what has changed.
+    /// Brings the copy of the log up to date: copies what has changed since the last pass, and syncs it.
     pub(crate) fn pass(&mut self, pace: Pace<'_>) -> Result<(), StorageError> {
         let (disk, is_closed) = (self.log.shared.handles.disk().clone(), self.log.is_out_of_service());
         let entries = disk.list(self.log.dir()).context("list", self.log.dir())?;
@@ -172,7 +172,8 @@ impl Mirror {
 }
 
 impl Log {
-    /// Closes a log that is about to be reopened, and drops its producers so that they are not counted twice.
+    /// Closes a log that is about to be reopened. It drops the log's producer state, so that the producers do not count
+    /// twice against their limit.
     pub(crate) fn abandon_for_successor(&self) {
         self.abandon();
         let mut writer = self.writer.lock();

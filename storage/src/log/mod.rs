@@ -74,7 +74,7 @@ use crate::topic_partition::TopicPartition;
 /// The most disk space preallocated by all logs together.
 const PREALLOCATION_BYTES: u64 = 1 << 30;
 
-/// What the logs of a process share.
+/// The caches and limits that all logs of a process share.
 #[derive(Debug)]
 pub struct LogShared {
     /// The cache of open files that all logs share.
@@ -87,7 +87,7 @@ pub struct LogShared {
     pub room: Arc<RoomQuota>,
     /// `producer.id.expiration.ms`.
     pub producer_id_expiration_ms: AtomicI64,
-    /// How long a read-only log waits before it tries a write again, ms.
+    /// How long a read-only log waits before it tries to write again, in milliseconds.
     pub probe_interval_ms: i64,
     /// The event counters of all logs.
     pub counters: StorageCounters,
@@ -173,14 +173,14 @@ pub(crate) struct Writer {
     truncation: Option<truncate::Truncation>,
 }
 
-/// Offsets of a batch that is known to be corrupt.
+/// The position and the offset range of a batch that is known to be corrupt.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Damage {
     /// The base offset of the segment that contains the corrupt batch.
     pub segment_base_offset: i64,
     /// Where in the segment the corrupt batch begins.
     pub position: u64,
-    /// The first offset that cannot be read.
+    /// The first offset of the corrupt range, which cannot be read.
     pub first_offset: i64,
     /// The first offset after the corrupt range that is known to be readable.
     pub end_offset: i64,
@@ -402,7 +402,7 @@ impl Log {
         self.writer.lock().producers.active_producer(producer_id)
     }
 
-    /// How many producer ids the log remembers.
+    /// The number of producer ids for which the log keeps state.
     pub fn producer_count(&self) -> usize {
         self.writer.lock().producers.len()
     }
@@ -440,7 +440,8 @@ impl Log {
         Place { handles: &self.shared.handles, dir: &self.dir, base_offset }
     }
 
-    /// True when each offset between log start and log end must exist.
+    /// Whether every offset between the log start and the log end must exist, which holds unless the log is marked as
+    /// compacted.
     pub(crate) fn is_contiguous(&self) -> bool {
         !self.integrity.is_compacted()
     }
@@ -454,7 +455,7 @@ impl Log {
         StorageError::Io { action, path: self.place(base_offset).path(crate::segment::LOG_SUFFIX), source }
     }
 
-    /// The segment that covers `offset` and the base offset of the one after it.
+    /// Returns the segment that covers `offset`, and the base offset of the next segment if there is one.
     pub(crate) fn segment_for(&self, offset: i64) -> (Arc<Segment>, Option<i64>) {
         let segments = self.segments.read();
         let index = segments.partition_point(|segment| segment.base_offset <= offset).saturating_sub(1);
@@ -504,7 +505,7 @@ impl Log {
         self.log_end_offset()
     }
 
-    /// All segments, oldest first.
+    /// All segments of the log, oldest first.
     pub(crate) fn all_segments(&self) -> Vec<Arc<Segment>> {
         self.segments.read().clone()
     }

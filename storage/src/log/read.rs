@@ -75,8 +75,8 @@ pub struct LogRead {
     /// The records; `None` when there are none yet, or when the first batch is larger than `max_bytes` and `min_one_batch` is
     /// false.
     pub range: Option<FileRange>,
-    /// Bytes within `max_bytes` that are left out after the range, since they end in the middle of a large batch: a
-    /// reader would drop that part and ask for it again.
+    /// The bytes after `range` that would fit in `max_bytes` but are left out, because they are only the start of a large
+    /// batch. A reader would drop that partial batch and fetch it again.
     pub withheld_bytes: u32,
     /// The base offset of the first batch, or the requested offset if there is no batch.
     pub base_offset: i64,
@@ -248,7 +248,7 @@ impl Log {
         is_strict && self.offsets.written_end() > bound
     }
 
-    /// The position after the batch of `segment` that holds `offset`.
+    /// The file position just after the batch of `segment` that holds `offset`.
     fn end_of_batch(&self, segment: &Segment, offset: i64, size: u64) -> Result<u64, StorageError> {
         if let Some(recent) = self.recent.lock().find(offset) {
             return Ok(size.min(u64::from(recent.position) + u64::from(recent.size_bytes)));
@@ -286,7 +286,7 @@ impl Log {
         (batch.header.last_offset() == entry.offset).then_some(batch.header.base_offset)
     }
 
-    /// The batch that holds `offset`, or the next one in a log with gaps.
+    /// Finds the batch that contains `offset`, or the next batch if that offset falls in a gap of the log.
     fn locate(&self, offset: i64) -> Result<(Arc<Segment>, Option<i64>, Located), StorageError> {
         let (segment, next_base) = self.segment_for(offset);
         if next_base.is_none()
@@ -324,7 +324,7 @@ impl Log {
                 }
                 Find::Hole { next } => next,
                 Find::PastEnd { next_offset } => match next_base {
-                    // A missing end of a segment is not an error in a compacted log.
+                    // In a compacted log, offsets may be missing at the end of a segment, so continue in the next segment.
                     Some(next) if !self.is_contiguous() => {
                         (segment, next_base) = self.segment_for(next);
                         continue;
@@ -496,7 +496,7 @@ impl Log {
         }
     }
 
-    /// The stored batch that holds `offset` (or the next one), with its segment.
+    /// Finds the stored batch that holds `offset`, or else the next batch, and returns it with its segment.
     pub(crate) fn batch_at(&self, offset: i64) -> Result<Option<(Arc<Segment>, StoredBatch)>, StorageError> {
         let (mut segment, mut next_base) = self.segment_for(offset);
         loop {
@@ -521,7 +521,7 @@ impl Log {
         self.aborted_transactions_at_most(from, to, usize::MAX)
     }
 
-    /// [`Self::aborted_transactions`], limited to `most` entries.
+    /// Lists aborted transactions like [`Self::aborted_transactions`], but returns at most `most` of them.
     fn aborted_transactions_at_most(
         &self,
         from: i64,

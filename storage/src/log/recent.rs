@@ -3,7 +3,7 @@
 /// The number of recently appended batches whose positions a log remembers.
 const BATCHES: usize = 16;
 
-/// A batch of the active segment.
+/// The offsets and the file position of a batch that was recently appended to the active segment.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct RecentBatch {
     pub(crate) base_offset: i64,
@@ -12,7 +12,7 @@ pub(crate) struct RecentBatch {
     pub(crate) size_bytes: u32,
 }
 
-/// The last appended batches. Takes no memory until the first one.
+/// The batches that were most recently appended to a log. No memory is allocated until the first append.
 #[derive(Debug, Default)]
 pub(crate) struct RecentBatches {
     batches: Option<Box<[RecentBatch; BATCHES]>>,

@@ -36,7 +36,7 @@ pub fn batch_size_bytes(bytes: &[u8]) -> Option<usize> {
     Some(LOG_OVERHEAD_BYTES + length.max(0) as usize)
 }
 
-/// The whole batches at the beginning of `bytes`.
+/// Iterates over the complete batches at the start of `bytes`.
 fn whole_batches(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {
         let (batch, rest) = bytes.split_at_checked(batch_size_bytes(bytes)?)?;
@@ -179,7 +179,7 @@ impl Log {
         Replicated { size_bytes, needs_flush: self.is_flush_needed(config) }
     }
 
-    /// Writes as many of the verified `batches` as go into one segment, and returns their size.
+    /// Appends as many of the verified `batches` as fit in one segment, and returns their size in bytes.
     fn append_run(
         &self,
         writer: &mut Writer,

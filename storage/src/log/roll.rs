@@ -59,7 +59,8 @@ impl Log {
         })
     }
 
-    /// Whether a batch certainly needs no roll after `unwritten_bytes` more have gone into the active segment.
+    /// Whether a batch can certainly be appended without a segment roll, once `unwritten_bytes` more have been written to
+    /// the active segment.
     pub(super) fn can_follow_unwritten(
         &self,
         writer: &mut Writer,

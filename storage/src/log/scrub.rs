@@ -42,12 +42,12 @@ pub struct ScrubReport {
     pub pass_finished: bool,
 }
 
-/// The scrub's position, and its state for the current segment.
+/// The position of the scrub (the background check of stored batches), and its state for the segment that it is reading.
 #[derive(Debug, Default)]
 struct Cursor {
     /// The log that the scrub is reading. The next one is found by name order, so logs may be created and deleted meanwhile.
     log: Option<TopicPartition>,
-    /// Base offset and size of the segment that was active when the scrub came to the log.
+    /// The base offset and size of the segment that was active when the scrub of this log began.
     end: (i64, u64),
     base_offset: i64,
     /// The segment that the scrub is reading, kept only to compare its address: the cleaner may replace it by another with
@@ -57,17 +57,16 @@ struct Cursor {
     expected: i64,
     next_slot: u32,
     last_entry: u64,
-    /// The offset in the last index entry read.
+    /// The record offset in the offset index entry that the scrub read last.
     entry_offset: Option<i64>,
-    /// The offset of an index entry that points to an earlier batch than the one that ends with this offset. The scrub has
-    /// yet to reach that later batch.
+    /// The offset in an index entry whose batch the scrub has yet to reach, because the entry points to an earlier batch.
     pending_offset: Option<i64>,
     largest_timestamp: i64,
     is_index_corrupt: bool,
     saw_marker: bool,
     /// The log's truncation count when the scrub recorded where the log ends.
     truncations: u64,
-    /// A part of the segment was skipped, so the correct content of its indexes is unknown.
+    /// Whether the scrub skipped a part of the segment, so that the correct content of the segment's indexes is unknown.
     has_skipped_bytes: bool,
 }
 
@@ -107,7 +106,7 @@ impl Scrubber {
         Self { window: vec![0; SCAN_WINDOW_BYTES].into_boxed_slice(), cursor: Cursor::default() }
     }
 
-    /// The log being read.
+    /// The partition whose log the scrub is reading.
     pub(crate) fn current_log(&self) -> Option<&TopicPartition> {
         self.cursor.log.as_ref()
     }
@@ -320,7 +319,7 @@ impl Scrubber {
         Ok(())
     }
 
-    /// Checks that the transaction index matches the markers that were read.
+    /// Checks that the segment's transaction index matches the transaction markers that the scrub has read.
     fn check_transactions(
         &self,
         log: &Log,

@@ -43,10 +43,10 @@ pub enum Tiering {
     },
 }
 
-/// What a log knows about its remote part.
+/// A log's tiered storage state: its tiering mode and the offsets that separate its local and remote parts.
 #[derive(Debug)]
 pub(crate) struct TierState {
-    /// The tiering mode. Changed under the writer's lock.
+    /// The log's tiered storage mode. It is changed only while the log's writer lock is held.
     mode: Mutex<Tiering>,
     /// No local segment begins below this offset.
     pub(super) local_floor: AtomicI64,
@@ -93,7 +93,8 @@ pub struct SealedSegment {
     pub leader_epochs: LeaderEpochs,
 }
 
-/// The state that a follower restores from the remote segment after which its local log starts.
+/// The offsets, leader epochs and producer snapshot that a follower restores from tiered storage, so that its local log can
+/// start after a remote segment.
 #[derive(Debug)]
 pub struct RemoteStart {
     offsets: Range<i64>,
@@ -131,12 +132,14 @@ impl Log {
         self.tier.local_floor.load(Ordering::Acquire).max(self.log_start_offset().get())
     }
 
-    /// Lets local retention delete segments below `offset`. Their copies and the copies' metadata must be durable.
+    /// Lets local retention delete the segments below `offset`. Their remote copies, and the metadata of those copies, must
+    /// already be durable.
     pub fn set_copied_end(&self, offset: i64) {
         self.tier.copied_end.store(offset, Ordering::Release);
     }
 
-    /// The settings by which local segments are deleted.
+    /// The log configuration that governs the deletion of local segments. While the log is copied to remote storage, it has
+    /// the local retention limits.
     pub(super) fn local_retention(&self, config: Arc<LogConfig>) -> Arc<LogConfig> {
         match self.tiering() {
             Tiering::Copying { local_retention_ms, local_retention_bytes } => Arc::new(LogConfig {
@@ -156,7 +159,8 @@ impl Log {
             .then(|| copied_end.max(self.log_start_offset().get()))
     }
 
-    /// The closed segments that end above `offset`: their number, their bytes, and the active segment's bytes.
+    /// Returns the number and the total bytes of the sealed segments that end above `offset`, and the bytes of the active
+    /// segment.
     pub fn segments_above(&self, offset: i64) -> (usize, u64, u64) {
         let segments = self.segments.read();
         let first = segments.partition_point(|segment| segment.base_offset <= offset).saturating_sub(1);

@@ -18,7 +18,7 @@ use crate::log::read::FileRange;
 use crate::segment::scan::{LOOKUP_WINDOW_BYTES, ScanError, Scanner, StoredBatch};
 use crate::segment::{LOG_SUFFIX, Segment};
 
-/// One whole batch in a segment file.
+/// The header and the location of one whole batch in a segment file.
 #[derive(Debug, Clone)]
 pub struct BatchRange {
     /// The batch's header.
@@ -131,7 +131,8 @@ impl Log {
             }
         }
         let mut found: Option<(TimestampedOffset, i32)> = None;
-        // The log may start inside of a batch whose largest timestamp is gone.
+        // Search the batch at the log start separately, because its record with the largest timestamp may lie before the log
+        // start offset.
         for offset in at_start.into_iter().chain(best.map(|(_, offset)| offset)) {
             let other = self.max_timestamp_in(offset, search)?;
             if let Some(other) = other

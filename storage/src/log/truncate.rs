@@ -21,7 +21,7 @@ use crate::segment::time_index::TimestampOffset;
 use crate::segment::transaction_index;
 use crate::segment::{Find, FindError, IndexBuilder, Segment};
 
-/// A truncation that has begun.
+/// A truncation of the log that has begun but not finished.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Truncation {
     To(i64),

@@ -123,7 +123,7 @@ impl LogManager {
         }
     }
 
-    /// Remembers that the checkpoints of `dir` may still name a deleted partition.
+    /// Remembers that the checkpoint files of `dir` may still list the deleted partition `name`.
     pub(super) fn note_deleted(&self, dir: &Arc<LogDir>, name: &TopicPartition) {
         for (other, last) in self.dirs.iter().zip(&self.last_checkpoints) {
             if Arc::ptr_eq(other, dir) {

@@ -1,4 +1,5 @@
-//! What startup asks the metadata about each partition directory, and what it reports.
+//! The interface through which startup asks the cluster metadata what to do with each partition directory on disk, and the
+//! summary of the logs that startup loaded.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -30,7 +31,7 @@ pub enum Claim {
 
 /// Tells startup which partitions exist, according to the cluster metadata.
 pub trait LogTopics: Sync {
-    /// What to do with the directory of `name`.
+    /// Decides what startup does with the directory of the partition `name`.
     fn claim(&self, name: &TopicPartition) -> Claim;
 
     /// Whether the topic with this id is known to be deleted. A directory that a crash left of such a topic is treated as
@@ -74,7 +75,7 @@ impl<F: Fn(&TopicPartition) -> Claim + Sync> LogTopics for F {
 pub struct StartSummary {
     /// The number of logs that startup opened.
     pub opened: usize,
-    /// Directories that no topic claimed, or that belong to another topic id.
+    /// The partition directories that belong to no known topic, or to another topic id.
     pub strays: Vec<PathBuf>,
     /// The number of deleted partitions' directories that are still to be removed.
     pub deleting: usize,

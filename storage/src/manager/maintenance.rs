@@ -18,7 +18,7 @@ const TOPIC_ID_SYNC_TIME: Duration = Duration::from_millis(100);
 const MAX_LOGGED_FAILURES: usize = 5;
 
 impl LogManager {
-    /// All logs but those of hung directories.
+    /// All partition logs, except those in a log directory whose disk hangs.
     pub fn responsive_logs(&self) -> impl Iterator<Item = Arc<Log>> + use<> {
         self.logs().into_iter().filter(|log| !log.log_dir().is_hung())
     }

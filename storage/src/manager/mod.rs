@@ -41,7 +41,7 @@ use crate::producer::quota::ProducerIdQuota;
 use crate::segment::quota::SegmentQuota;
 use crate::topic_partition::TopicPartition;
 
-/// The limits of a manager.
+/// The limits that the log manager enforces.
 #[derive(Debug, Clone)]
 pub struct LogManagerConfig {
     /// The most unused files that stay open.
@@ -110,7 +110,7 @@ struct Unopened {
     is_deferred: bool,
 }
 
-/// All logs of all directories.
+/// Manages the partition logs in all log directories.
 #[derive(Debug)]
 pub struct LogManager {
     shared: Arc<LogShared>,
@@ -240,7 +240,7 @@ impl LogManager {
         &self.shared.counters
     }
 
-    /// The log of a partition.
+    /// Looks up the open log of a partition.
     pub fn get(&self, name: &TopicPartition) -> Option<Arc<Log>> {
         self.logs.read().get(name).cloned()
     }
@@ -256,7 +256,7 @@ impl LogManager {
         (logs.len() <= most).then(|| logs.values().cloned().collect())
     }
 
-    /// Up to `most` logs in the order of their names, from `first` on, or from the beginning.
+    /// Returns up to `most` logs, ordered by topic and partition. The list starts at `first` if that is given.
     pub(crate) fn logs_from(&self, first: Option<&TopicPartition>, most: usize) -> Vec<Arc<Log>> {
         let names = (first.map_or(Bound::Unbounded, Bound::Included), Bound::Unbounded);
         self.logs

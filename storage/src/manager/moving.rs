@@ -224,7 +224,7 @@ impl Drop for MovingLog<'_> {
     }
 }
 
-/// How to open a closed log again, in `dir`.
+/// Returns the settings with which the closed `log` can be reopened in the log directory `dir`.
 fn reopening(log: &Log, dir: &Arc<LogDir>, clean: bool, now_ms: i64) -> Box<Unopened> {
     Box::new(Unopened {
         dir: Arc::clone(dir),

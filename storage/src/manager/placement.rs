@@ -74,8 +74,8 @@ impl LogManager {
         }
     }
 
-    /// Whether the directory of `name` in `dir` is a copy: the partition belongs in another log directory, and exists
-    /// there.
+    /// Whether the directory of partition `name` in `dir` is a surplus copy, because the partition belongs in another log
+    /// directory and exists there.
     pub(crate) fn is_copy(&self, dir: &LogDir, name: &TopicPartition, home: Option<Uuid>) -> bool {
         home.filter(|home| dir.id() != Some(*home))
             .and_then(|home| self.dir_with_id(home))

@@ -159,7 +159,8 @@ impl LogManager {
         }
     }
 
-    /// Ends the partition's move, if it has one. The caller holds the lock that serializes log creation and deletion.
+    /// Ends the partition's move between log directories, if it has one. The caller holds the lock that serializes log
+    /// creation and deletion.
     pub(super) fn end_move_of(&self, name: &TopicPartition) {
         let Some(planned) = self.planned_move(name) else { return };
         if let Err(error) = self.remove_record(&planned) {
@@ -236,8 +237,8 @@ impl LogManager {
         let topic_id = partition_metadata::read(dir.disk(), path)?;
         self.discard(dir, path, name)?;
         let resumed = log.filter(|log| log.topic_id() == topic_id && !future.is_home(topics));
-        // A move that is resumed at startup leases no memory: its entry fitted in the budget before, and is small beside the
-        // memory charged for its log.
+        // A replica move that is resumed at startup leases no memory. Its entry fitted in the budget before the restart, and
+        // is small compared with the memory charged for its log.
         resumed.map_or(Ok(()), |log| self.record_move(&log, dir, None))
     }
 }

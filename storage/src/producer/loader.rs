@@ -22,7 +22,7 @@ pub(crate) struct ProducerLoader<'a> {
     pub(crate) dir: &'a Path,
     pub(crate) segments: &'a [Arc<Segment>],
     pub(crate) now_ms: i64,
-    /// Transactions that ended below this offset are not kept.
+    /// The log's high watermark. Transactions that ended below it are not kept in the producer state.
     pub(crate) high_watermark: i64,
 }
 

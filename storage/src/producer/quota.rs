@@ -15,7 +15,8 @@ use crate::producer::table::{Key, Seen, Slot, Table};
 /// The number of producer entries that an iteration over one log handles each time it takes the lock.
 const PAGE_ENTRIES: usize = 128;
 
-/// The producer entries (one per producer id and partition) of all logs that share it.
+/// The quota on producer entries, of which there is one per producer id and partition. It counts the entries of all logs
+/// that share the quota.
 #[derive(Debug)]
 pub struct ProducerIdQuota {
     limit: usize,
@@ -95,8 +96,8 @@ impl ProducerIdQuota {
         covered
     }
 
-    /// Takes the quota's lock, unless it is held while the memory lease grows. Its holder may then be the caller itself, or
-    /// wait for the caller in a memory pressure callback.
+    /// Takes the producer quota's lock, or returns `None` if its holder is growing the memory lease. Waiting could then
+    /// deadlock: the holder may be this thread, or may be waiting for it in a memory pressure callback.
     fn lock_unless_growing(&self) -> Option<MutexGuard<'_, Inner>> {
         loop {
             match self.inner.try_lock() {

@@ -67,7 +67,7 @@ pub(crate) enum Check {
     Duplicate(BatchMetadata),
 }
 
-/// A finished transaction.
+/// A transaction that a commit or abort marker has ended, with its range of offsets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct CompletedTxn {
     pub(crate) producer_id: i64,
@@ -76,7 +76,7 @@ pub(crate) struct CompletedTxn {
     pub(crate) aborted: bool,
 }
 
-/// The producers of one log.
+/// The state of the idempotent and transactional producers that have written to one log.
 #[derive(Debug)]
 pub(crate) struct ProducerState {
     quota: Arc<ProducerIdQuota>,
@@ -90,7 +90,7 @@ pub(crate) struct ProducerState {
     ongoing: BTreeMap<i64, i64>,
     /// Maps the first offset to the last offset for each transaction that ended at or above the high watermark.
     unreplicated: BTreeMap<i64, i64>,
-    /// The state reflects all batches below this offset.
+    /// The producer state reflects all batches below this offset.
     map_end_offset: i64,
 }
 
@@ -254,7 +254,7 @@ impl ProducerState {
         self.apply_seen(header, marker, Seen::Appended(seen_ms), seen_ms)
     }
 
-    /// [`Self::apply`] for a batch that recovery reads.
+    /// Updates the producer state like [`Self::apply`], for a batch that is read during log recovery.
     pub(crate) fn replay(
         &mut self,
         header: &BatchHeader,
@@ -328,7 +328,7 @@ impl ProducerState {
         aborted
     }
 
-    /// What [`Self::complete`] will return for a marker that is not applied yet.
+    /// The aborted transaction that [`Self::complete`] will return for this transaction marker, which is not applied yet.
     pub(crate) fn aborted_by(&self, header: &BatchHeader, marker: &ControlMarker) -> Option<AbortedTxn> {
         let (producer_id, last_offset) = (header.producer_id, header.base_offset);
         let first_offset =
@@ -399,7 +399,7 @@ impl ProducerState {
         self.get(producer_id).map(|entry| ActiveProducer::of(entry.to_snapshot(producer_id)))
     }
 
-    /// The entries of a snapshot, by producer id.
+    /// The log's producer entries as a snapshot stores them, in order of producer id.
     pub(crate) fn snapshot_entries(&self) -> impl Iterator<Item = SnapshotEntry> {
         self.quota.entries(self.log, |id, slot| slot.entry.to_snapshot(id))
     }

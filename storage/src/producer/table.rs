@@ -75,7 +75,7 @@ impl Table {
         self.slots.get(&key).map(|slot| &**slot)
     }
 
-    /// The entries of one log by producer id, starting at `first`.
+    /// Iterates over the producer entries of one log in order of producer id, starting at the id `first`.
     pub(super) fn of_log(&self, log: u64, first: i64) -> impl Iterator<Item = (i64, &Slot)> {
         self.slots.range((log, first)..=(log, i64::MAX)).map(|(key, slot)| (key.1, &**slot))
     }

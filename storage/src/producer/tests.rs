@@ -132,7 +132,7 @@ fn a_snapshot_keeps_what_recognises_the_last_batch_and_forgets_the_expired() {
     assert_eq!(loaded.len(), 3);
     assert_eq!(loaded.first_unstable_offset(), Some(11));
     assert!(matches!(check(&loaded, &batch(1, 0, 0, 10, 12)), Ok(Check::Duplicate(_))));
-    // Producer 1 was idle for too long, or its records are old. Producer 3 has an open transaction.
+    // Producer 1's records are old enough to expire, but loading keeps it. Producer 3 has an open transaction.
     load(&mut loaded, 2005);
     assert_eq!(loaded.len(), 3, "it may send its last batch again");
     assert_eq!(loaded.remove_expired(3005, 1000), 2);

@@ -24,7 +24,7 @@ const BLOCK_BYTES: usize = 4096;
 /// The unit in which `FileHandle::search_hint` stores where the last index lookup ended.
 const HINT_ENTRIES: u32 = 32;
 
-/// Where the files of a segment are.
+/// The location of a segment's files: their directory and base offset.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Place<'a> {
     pub(crate) handles: &'a FileHandles,
@@ -42,7 +42,7 @@ impl Place<'_> {
     }
 }
 
-/// An index with entries of `N` bytes.
+/// A segment's index file, whose entries have `N` bytes each.
 #[derive(Debug)]
 pub(crate) struct IndexFile<const N: usize> {
     slot: Arc<HandleSlot>,

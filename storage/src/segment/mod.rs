@@ -44,11 +44,11 @@ pub(crate) const LONGEST_WALK_BYTES: u64 = 1 << 20;
 /// The result of looking for an offset in a segment.
 #[derive(Debug)]
 pub(crate) enum Find {
-    /// The first batch that ends at or after the offset.
+    /// The segment's first batch that ends at or after the requested offset.
     Found(StoredBatch),
     /// The requested offset is missing from the segment. The next offset that exists is `next`.
     Hole { next: i64 },
-    /// The segment ends before the offset; `next_offset` is the one after its last record.
+    /// The segment ends before the requested offset. `next_offset` is the offset after the segment's last record.
     PastEnd { next_offset: i64 },
 }
 
@@ -83,7 +83,7 @@ impl From<io::Error> for FindError {
 pub(crate) struct SegmentEnd {
     /// The offset after the last record.
     pub(crate) next_offset: i64,
-    /// The largest timestamp from the last index entry on.
+    /// The largest timestamp in the batches from the last index entry to the end of the segment, with its offset.
     pub(crate) largest: TimestampOffset,
     /// The leader epoch of the last batch, -1 for none.
     pub(crate) last_epoch: i32,
@@ -99,7 +99,7 @@ pub(crate) struct Segment {
     pub(crate) time_index: TimeIndex,
     /// The largest timestamp in the segment, once it is known.
     max_timestamp: Mutex<Option<TimestampOffset>>,
-    /// How often the indexes were rebuilt; the lock prevents concurrent rebuilds.
+    /// The number of times that the segment's indexes were rebuilt. Its lock prevents concurrent rebuilds.
     rebuilt: Mutex<u32>,
     #[expect(dead_code, reason = "held for its drop")]
     counted: Counted,
@@ -127,7 +127,7 @@ impl Segment {
         Ok(segment)
     }
 
-    /// An existing segment whose first `size` bytes are valid.
+    /// Creates the state for a segment that already exists on disk and whose first `size` bytes are valid.
     pub(crate) fn existing(base_offset: i64, size: u64, counted: Counted) -> Self {
         Self {
             base_offset,
@@ -235,7 +235,7 @@ impl Segment {
         }
     }
 
-    /// Finds the segment's end by scanning from the last index entry.
+    /// Finds the end of the segment's batches by scanning from the last index entry.
     pub(crate) fn find_end(
         &self,
         place: Place<'_>,
@@ -385,7 +385,7 @@ impl Segment {
         }
     }
 
-    /// The first batch after `position` that an index entry names and that is at that position.
+    /// Finds the first batch after byte `position` that has an offset index entry and really begins where that entry says.
     pub(crate) fn indexed_batch_after(
         &self,
         place: Place<'_>,
@@ -417,7 +417,7 @@ impl Segment {
         }
     }
 
-    /// The largest timestamp as known in memory.
+    /// The segment's largest timestamp, if it is cached in memory.
     pub(crate) fn known_max_timestamp(&self) -> Option<TimestampOffset> {
         *self.max_timestamp.lock()
     }
@@ -426,8 +426,8 @@ impl Segment {
         *self.max_timestamp.lock() = Some(largest);
     }
 
-    /// The largest timestamp of a sealed segment: what its time index ends with, checked against the batch that it
-    /// names and against the batches at the end of the segment.
+    /// The largest timestamp of a sealed segment. It is taken from the last time index entry, and checked against that
+    /// entry's batch and the batches at the end of the segment.
     pub(crate) fn max_timestamp(
         &self,
         place: Place<'_>,
@@ -508,7 +508,7 @@ impl IndexBuilder {
         Self { bytes_since_entry: 0, largest: TimestampOffset { timestamp: -1, offset: -1 } }
     }
 
-    /// Notes a batch that was added at `position`.
+    /// Updates the segment's indexes for a batch that was appended at `position`.
     pub(crate) fn add(
         &mut self,
         segment: &Segment,

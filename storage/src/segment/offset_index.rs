@@ -75,31 +75,31 @@ impl OffsetIndex {
         Self(IndexFile::empty(INDEX_SUFFIX))
     }
 
-    /// The last entry whose offset is at most `target`.
+    /// The last offset index entry whose offset is at most `target`.
     pub(crate) fn lookup(&self, place: Place<'_>, target: i64) -> io::Result<Option<OffsetPosition>> {
         let base = place.base_offset;
         let found = self.0.last_where(place, |bytes| OffsetPosition::decode(bytes, base).offset <= target)?;
         Ok(found.map(|(_, bytes)| OffsetPosition::decode(&bytes, base)))
     }
 
-    /// The last entry that is at or before `position`.
+    /// The last offset index entry that points at or before the file position `position`.
     pub(crate) fn last_at(&self, place: Place<'_>, position: u64) -> io::Result<Option<OffsetPosition>> {
         Ok(self.last_below(place, position + 1)?.map(|(_, entry)| entry))
     }
 
-    /// The first entry that is at or after `position`.
+    /// The first offset index entry that points at or after the byte `position` of the segment.
     pub(crate) fn first_at(&self, place: Place<'_>, position: u64) -> io::Result<Option<OffsetPosition>> {
         let slot = self.last_below(place, position)?.map_or(0, |(slot, _)| slot + 1);
         Ok(self.0.entry(place, slot)?.map(|bytes| OffsetPosition::decode(&bytes, place.base_offset)))
     }
 
-    /// Keeps the entries that are below `position`.
+    /// Truncates the offset index to the entries that point below the file position `position`.
     pub(crate) fn truncate_to_position(&self, place: Place<'_>, position: u64) -> io::Result<()> {
         let keep = self.last_below(place, position)?.map_or(0, |(slot, _)| slot + 1);
         self.0.truncate(place, keep)
     }
 
-    /// The last entry that is below `position`, with its slot.
+    /// Returns the last offset index entry that points before the byte `position`, with its slot number in the index.
     fn last_below(&self, place: Place<'_>, position: u64) -> io::Result<Option<(u32, OffsetPosition)>> {
         let decode = |bytes: &[u8; OFFSET_ENTRY_BYTES]| OffsetPosition::decode(bytes, place.base_offset);
         let found = self.0.last_where(place, |bytes| u64::from(decode(bytes).position) < position)?;

@@ -84,7 +84,8 @@ impl SegmentQuota {
         Self::build(limit, None)
     }
 
-    /// Like [`Self::new`] (`usize::MAX` for no cap), with the segments charged to `budget`.
+    /// Creates a quota of `limit` segments like [`Self::new`], and charges the segments' memory to `budget`. `usize::MAX`
+    /// means no limit.
     pub fn with_budget(limit: usize, budget: &Budget) -> Arc<Self> {
         Self::build(limit, Some(budget))
     }
@@ -147,7 +148,8 @@ impl SegmentQuota {
         is_due
     }
 
-    /// Leases memory for `charged` of the `segments` segments on disk, until [`Self::end_reservation`].
+    /// Reserves memory for `charged` segments until [`Self::end_reservation`] is called. `segments` is the total number of
+    /// segments on disk, which the error reports.
     pub(crate) fn reserve(&self, segments: usize, charged: usize) -> Result<(), StorageError> {
         let mut inner = self.lock();
         if !inner.cover(charged) {
@@ -177,7 +179,7 @@ impl SegmentQuota {
     }
 }
 
-/// One log's part of the quota.
+/// One log's account in the segment quota that all logs share.
 #[derive(Debug)]
 pub(crate) struct SegmentAccount {
     quota: Arc<SegmentQuota>,

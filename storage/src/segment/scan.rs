@@ -85,7 +85,7 @@ impl<'a> Scanner<'a> {
         Self { disk, handle, window, window_start: 0, window_length: 0, position, end, sparse: false }
     }
 
-    /// Where the next batch would begin.
+    /// The position in the segment file at which the scan expects the next batch.
     pub(crate) fn position(&self) -> u64 {
         self.position
     }
@@ -174,7 +174,7 @@ impl<'a> Scanner<'a> {
         Ok(crc.finalize() == u64::from(batch.header.crc))
     }
 
-    /// Passes the bytes of `batch` after the first `skip` to `visit`, a window at a time.
+    /// Passes the bytes of `batch`, except the first `skip`, to `visit`, one read buffer at a time.
     fn read_from(
         &mut self,
         batch: &StoredBatch,
@@ -198,7 +198,8 @@ impl<'a> Scanner<'a> {
         Ok(())
     }
 
-    /// The valid legacy message that follows the corrupt one at the current position, going by its length field.
+    /// Skips the corrupt legacy message at the current position by its length field, and returns the next message if that is
+    /// a valid legacy one.
     pub(crate) fn skip_legacy_message(&mut self) -> io::Result<Option<StoredBatch>> {
         let bytes = self.bytes_at(self.position, HEADER_SIZE_BYTES, false)?;
         let Some((_, size_bytes)) = parse_old(bytes) else { return Ok(None) };

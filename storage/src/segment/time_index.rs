@@ -79,7 +79,8 @@ impl TimeIndex {
         Ok(self.0.last(place)?.map(|bytes| TimestampOffset::decode(&bytes, place.base_offset)))
     }
 
-    /// The last entry whose timestamp is below `target`: everything up to its offset is older.
+    /// Finds the last time index entry whose timestamp is below `target`. All records up to its offset are older than
+    /// `target`.
     pub(crate) fn lookup_below(&self, place: Place<'_>, target: i64) -> io::Result<Option<TimestampOffset>> {
         let base = place.base_offset;
         let found =

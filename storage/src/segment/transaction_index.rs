@@ -43,7 +43,7 @@ impl AbortedTxn {
         bytes
     }
 
-    /// Reads an entry. Input is untrusted; `None` for another version.
+    /// Decodes a transaction index entry; returns `None` if it has an unknown version. Input is untrusted.
     pub fn decode(bytes: &[u8; TXN_ENTRY_BYTES]) -> Option<Self> {
         fn long(bytes: &[u8; TXN_ENTRY_BYTES], position: usize) -> i64 {
             let mut out = [0; 8];
@@ -152,7 +152,7 @@ pub(crate) fn append(place: Place<'_>, txn: &AbortedTxn) -> Result<(), StorageEr
     })
 }
 
-/// Makes the file hold exactly `entries`; without entries there is no file.
+/// Replaces the content of the transaction index file with `entries`. If there are no entries, the file is removed.
 pub(crate) fn replace(place: Place<'_>, entries: &[AbortedTxn]) -> Result<(), StorageError> {
     let path = place.path(TXN_INDEX_SUFFIX);
     let disk: &Disk = place.handles.disk();

@@ -57,7 +57,7 @@ fn seal(log: &Log) {
     log.flush(NOW).unwrap();
 }
 
-/// Runs passes while one is due, and returns their number.
+/// Runs log cleaner passes until no more are due, and returns how many ran.
 fn clean(log: &Log, config: &CleanerConfig, now_ms: i64) -> Result<usize, CleanerError> {
     let (memory, mut passes) = (Budget::root("cleaner", 8 << 20), 0);
     while log.cleaner_backlog(config, now_ms)?.is_due {

@@ -28,7 +28,7 @@ impl Batch {
         Self { header: BatchHeader::parse(header).unwrap(), body: body.to_vec() }
     }
 
-    /// `records` records with values of `value_bytes`, timestamps from `timestamp` on.
+    /// Builds a batch of `records` records with values of `value_bytes` bytes. Their timestamps count up from `timestamp`.
     pub(crate) fn new(records: usize, value_bytes: usize, timestamp: i64) -> Self {
         let mut builder = BatchBuilder::new(Codec::None);
         for n in 0..records {
@@ -190,7 +190,7 @@ impl Home {
     }
 }
 
-/// The bytes of a range.
+/// Reads all bytes of a file range.
 pub(crate) fn bytes_of(range: &weir_storage::FileRange) -> Vec<u8> {
     let mut bytes = vec![0; range.length as usize];
     let count = range.read_at(&mut bytes, 0).unwrap();

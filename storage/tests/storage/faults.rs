@@ -238,7 +238,7 @@ fn after_a_power_cut_everything_below_the_recovery_point_is_there() {
     }
 }
 
-/// Three sealed segments and an active one, cleanly closed.
+/// Writes a log with at least three sealed segments and an active one, closes it cleanly, and returns its segments.
 fn sealed(home: &Home) -> Vec<(i64, u64)> {
     let log = home.open(false);
     for n in 0..80 {
@@ -634,7 +634,7 @@ fn the_recovery_point_does_not_pass_records_that_were_lost_while_their_file_was_
     for is_lost in [false, true] {
         let home = Home::small_segments(200);
         let log = home.open(false);
-        // More files than handles, so the first segment is closed before it is synced.
+        // Create more segment files than the cache keeps open, so that the first segment is closed before it is synced.
         for _ in 0..100 {
             Batch::new(1, 100, NOW).append(&log).unwrap();
         }

@@ -225,7 +225,8 @@ impl Broker {
         output.trim().rsplit(':').next().unwrap().parse().unwrap_or_else(|_| panic!("{output}"))
     }
 
-    /// Records that a `read_committed` consumer gets. On a busy machine it can time out before it has joined its group.
+    /// Counts the records that a `read_committed` consumer gets. It retries, because on a busy machine the consumer can time
+    /// out before it has joined its group.
     fn consume(&self, kafka: &Kafka, topic: &str) -> usize {
         let deadline = Instant::now() + Duration::from_secs(240);
         loop {
@@ -291,7 +292,7 @@ fn format_directory(kafka: &Kafka, root: &Path) -> (PathBuf, String) {
     (properties, format!("127.0.0.1:{client}"))
 }
 
-/// Opens the directory as a broker would whose metadata says what `partition.metadata` says.
+/// Opens the log directory as a broker would whose cluster metadata agrees with each `partition.metadata` file.
 fn open(data: &Path) -> (LogManager, Arc<Log>) {
     let manager =
         LogManager::lock(&Disk::new(), &[data.to_path_buf()], &LogManagerConfig::default()).unwrap();
@@ -387,7 +388,7 @@ fn a_directory_goes_from_kafka_to_here_and_back_without_a_lost_record() {
     let rebuilt = manager.counters().files_rebuilt.load(std::sync::atomic::Ordering::Relaxed)
         + manager.counters().index_rebuilds.load(std::sync::atomic::Ordering::Relaxed);
     assert_eq!(rebuilt, 0);
-    // The lock excludes a broker of Kafka, too.
+    // weir's lock on the log directory also prevents a Kafka broker from starting on it.
     let mut second = kafka.java(&["kafka.Kafka", properties.to_str().unwrap()]);
     let status = second.stdout(Stdio::null()).stderr(Stdio::null()).status().unwrap();
     assert!(!status.success(), "a broker started on a locked directory");

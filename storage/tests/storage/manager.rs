@@ -211,7 +211,8 @@ fn directories_of_other_topics_are_set_aside_and_corrupt_partition_metadata_is_r
     }
 }
 
-/// One topic was deleted, another took the name of a deleted one; the crash came before the directories were renamed.
+/// Test metadata in which one topic was deleted, and another was deleted and recreated under the same name. The broker
+/// crashed before it renamed their partition directories.
 struct AfterInterruptedDeletions;
 
 impl LogTopics for AfterInterruptedDeletions {

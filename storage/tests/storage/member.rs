@@ -50,7 +50,7 @@ fn open(manager: &LogManager, topic_id: Uuid) -> Arc<Log> {
     manager.get_or_create(&TopicPartition::new("t", 0), Some(topic_id), None, Arc::default(), NOW).unwrap()
 }
 
-/// Leaves a log with the offsets 1 to 5, of which 3 are committed.
+/// Creates a log with log start offset 1, high watermark 3 and log end offset 5.
 fn fill(root: &Path, is_clean: bool) {
     let (manager, _) = start(&Disk::new(), root, &Topics::default());
     let log = open(&manager, TOPIC_ID);

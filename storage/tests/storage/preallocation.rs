@@ -9,7 +9,7 @@ use weir_storage::faults::ENOSPC;
 use crate::common::{Batch, Home, NOW, Opened, read_all};
 
 const MIB: u64 = 1 << 20;
-/// What a file system may take beside the bytes of a file.
+/// The disk space that a file system may use for a file in addition to its content.
 const SLACK: u64 = MIB / 4;
 
 /// Bytes on the disk beyond the length of the segment that begins with `base_offset`.

@@ -17,7 +17,7 @@ struct Writer {
     epoch: i32,
     /// Stored bytes of each acknowledged batch with its last offset.
     acknowledged: Vec<(i64, Vec<u8>)>,
-    /// The batch that was refused because of the disk.
+    /// The batch whose append failed with a disk error, so that it may or may not be in the log.
     in_doubt: Option<Vec<u8>>,
 }
 
@@ -411,8 +411,8 @@ fn a_producer_whose_last_batches_were_deleted_goes_on_with_its_next_sequence_aft
         let home = Home::small_segments(800);
         let log = home.open(false);
         let mut sequence = 0;
-        // Append until the newest producer snapshot can lie below the log start, with batches of the producer between the
-        // two.
+        // Append until the active segment holds several of the producer's batches, so that the log start offset can later be
+        // moved past them and past the newest producer snapshot.
         loop {
             Batch::idempotent(3, 9, 2, sequence).append(&log).unwrap();
             sequence += 3;
@@ -504,7 +504,7 @@ fn a_snapshot_above_the_end_of_a_truncated_log_does_not_apply_to_later_appends()
         let snapshot = segments[3].0;
         assert!(home.file(snapshot, ".snapshot").exists());
         drop(log);
-        // A power cut took the end of an earlier segment.
+        // Simulate a power failure that cut off the end of an earlier segment.
         let (base, size) = segments[2];
         let file = std::fs::OpenOptions::new().write(true).open(home.file(base, ".log")).unwrap();
         file.set_len(size - 1).unwrap();

@@ -9,7 +9,7 @@ use weir_storage::disk::{Disk, Op};
 use weir_storage::faults::{EIO, ENOSPC, Faults};
 use weir_storage::{Claim, Log, LogConfig, LogManager, LogManagerConfig, TopicPartition};
 
-/// Two directories on one file system.
+/// Opens a log manager with two log directories on one file system, and returns it with its fault injector.
 fn open(root: &Path) -> (LogManager, Faults) {
     let faults = Faults::new();
     let disk = Disk::with_hook(Arc::new(faults.clone()));

@@ -1,4 +1,5 @@
-//! Segments under a budget and under a cap: retention keeps working, and startup counts first.
+//! Tests the memory budget for segments and the limit on their number. Retention must keep working at the limits, and
+//! startup must count the segments before it loads them.
 
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;

@@ -7,7 +7,7 @@ use super::lane::Shape;
 
 const KIB: u64 = 1024;
 const MIB: u64 = 1024 * KIB;
-/// The unit in which batch headers are downloaded.
+/// The size of the blocks in which a remote segment is downloaded to read its batch headers.
 pub(super) const BLOCK_BYTES: u64 = 16 * KIB;
 /// The memory of one cache entry plus one reader's reservation of entries, each with an object key for the longest topic
 /// name.

@@ -92,7 +92,7 @@ struct Claim {
     /// The chunk up to which to read ahead for this reader, if the cache has space.
     want_end: u64,
     held: Range<u64>,
-    /// Whether the reader's last call found its bytes missing.
+    /// Whether the bytes that the reader last asked for were not cached.
     is_waiting: bool,
     served_bytes: u64,
     requested_at: Instant,
@@ -105,20 +105,21 @@ enum State {
     Failed { error: StoreError, at: Instant, is_reported: bool },
 }
 
-/// What a reader asks for.
+/// A reader's request to the cache for bytes of a remote object.
 pub(super) struct ReadRequest {
     pub(super) key: Arc<str>,
     pub(super) owner: u64,
-    /// The object's size, or `None` when a whole object is requested.
+    /// The size in bytes of the remote object. It is `None` if the reader requests the whole object rather than a range.
     pub(super) size_bytes: Option<u64>,
     /// The byte range that the reader must have. It is not empty, and lies within the object.
     pub(super) need: Range<u64>,
     pub(super) want_end: u64,
-    /// Whether the reader will continue in this object, so the cache keeps its chunks for it and reads ahead.
+    /// Whether the reader will go on reading this remote object. If so, the cache keeps the object's chunks and reads ahead.
     pub(super) is_sequential: bool,
 }
 
-/// A download that the lane has started. If `size_bytes` is unknown, it only fetches the object's size.
+/// A download from the remote store that the cache has started. If `size_bytes` is unknown, it only fetches the object's
+/// size.
 #[derive(Debug)]
 pub(super) struct Download {
     pub(super) key: Arc<str>,
@@ -174,11 +175,11 @@ impl Lane {
         self.claims.iter().filter(|(id, claim)| waits(claim) && !self.has_all(&id.0, &claim.need)).count()
     }
 
-    /// Serves a reader, or records what it waits for.
+    /// Returns the cached file ranges for a read request, or records which bytes the reader waits for.
     pub(super) fn request(&mut self, request: &ReadRequest, now: Instant) -> Lookup<Vec<FileRange>> {
         let id = (Arc::clone(&request.key), request.owner);
-        // Limit a response to a quarter of this part of the cache, or to the bytes that the reader must have if those are
-        // more. One response must not pin so much that others cannot read.
+        // One response must not pin so much of the cache that others cannot read. Limit it to a quarter of this cache lane's
+        // capacity, or to the bytes that the reader needs if that is more.
         let end =
             request.want_end.min(request.need.start + self.shape.capacity_bytes / 4).max(request.need.end);
         let end = if request.size_bytes.is_some() { end } else { request.want_end };
@@ -191,7 +192,8 @@ impl Lane {
         }
     }
 
-    /// Reads ahead from the start of an object that the reader will come to, unless others wait for space.
+    /// Prefetches the start of a remote object that the reader will need next, unless other readers are waiting for cache
+    /// space.
     pub(super) fn prefetch(&mut self, request: &ReadRequest, now: Instant) {
         let id = (Arc::clone(&request.key), request.owner);
         if self.claims.contains_key(&id)
@@ -298,8 +300,8 @@ impl Lane {
         Lookup::Pending(wait)
     }
 
-    /// The chunk up to which to read ahead. The distance grows with what the reader has read, up to its `share` of the
-    /// cache.
+    /// The chunk up to which the cache reads ahead. The distance grows with the bytes that the reader has read so far, up to
+    /// its `share` of the cache.
     fn read_ahead_end(&self, claim: &Claim, request: &ReadRequest, from: u64, share: u64) -> u64 {
         let (Some(size_bytes), true) = (request.size_bytes, request.is_sequential) else { return 0 };
         let distance = (request.want_end - request.need.start).max(claim.served_bytes.saturating_mul(4));
@@ -545,7 +547,8 @@ impl Lane {
         });
     }
 
-    /// Starts the most urgent download: what a reader waits for, in order of arrival, then the nearest read-ahead.
+    /// Starts the most urgent download. Bytes that readers wait for come first, in order of arrival, followed by the
+    /// read-ahead nearest to its reader.
     pub(super) fn start_download(&mut self, may_read_ahead: bool) -> Option<Download> {
         let candidates = self.claims.iter().filter_map(|((key, _), claim)| {
             let is_reserved =
@@ -605,8 +608,8 @@ impl Lane {
         for (id, claim) in self.claims.extract_if(|id, _| id.0.starts_with(prefix)).collect::<Vec<_>>() {
             self.close(&id.0, claim);
         }
-        // Only cached files and running downloads of the invalidated objects are left. The cache space of both is released
-        // later.
+        // The invalidated objects' remaining entries are cached files or running downloads. The cache space of both kinds is
+        // released later, not here.
         for (_, entry) in self.entries.extract_if(|id, _| id.0.starts_with(prefix)) {
             if let Content::Ready(range) = entry.content {
                 self.retired.push(range);

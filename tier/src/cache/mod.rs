@@ -49,19 +49,20 @@ pub struct Object<'a> {
     pub size_bytes: u64,
 }
 
-/// The result of asking for bytes.
+/// The result of looking up bytes of a remote object in the cache.
 #[derive(Debug)]
 #[must_use]
 pub enum Lookup<T> {
     /// The bytes are cached.
     Ready(T),
-    /// The bytes are queued or being downloaded. Ask again after the wait, or at any other time.
+    /// The bytes are queued for download or being downloaded. Repeat the lookup when the `Wait` completes, or at any other
+    /// time.
     Pending(Wait),
-    /// The last download failed. It is tried again when it is asked for after a short pause.
+    /// The last download failed. A lookup after a short pause starts it again.
     Failed(StoreError),
 }
 
-/// A future that completes when the lookup should be repeated. Dropping it cancels nothing.
+/// A future that completes when the cache lookup should be repeated. Dropping it does not cancel any download.
 #[derive(Debug)]
 pub struct Wait(Pin<Box<OwnedNotified>>);
 
@@ -85,25 +86,25 @@ pub async fn until_ready<T>(mut request: impl FnMut() -> Lookup<T>) -> Result<T,
     }
 }
 
-/// Counters since startup, and a snapshot of the state.
+/// The statistics of the tiered storage cache: counters since startup, and its current usage.
 #[derive(Clone, Copy, Debug, Default)]
 #[non_exhaustive]
 pub struct CacheStats {
-    /// Reads of records that did not have to wait.
+    /// The number of record reads that the cache served without waiting for a download.
     pub hits: u64,
-    /// Reads of records that had to wait, each counted once.
+    /// The number of reads of records that missed the cache and had to wait. Each read is counted once.
     pub misses: u64,
     /// Bytes downloaded.
     pub downloaded_bytes: u64,
     /// Downloads that failed after their retries.
     pub failed_downloads: u64,
-    /// Files evicted.
+    /// The number of files that were evicted from the cache.
     pub evictions: u64,
     /// Bytes cached or reserved for downloads.
     pub used_bytes: u64,
     /// The configured capacity of the cache, in bytes.
     pub capacity_bytes: u64,
-    /// Files cached or reserved.
+    /// The number of files that are in the cache or have space reserved in it.
     pub entries: usize,
     /// Reads that wait for cache space or for the store: Kafka's reader queue size.
     pub waiting_reads: usize,
@@ -161,7 +162,8 @@ impl Cache {
         self.0.prefetch(reader, object, want_bytes);
     }
 
-    /// Forgets all objects whose key begins with `prefix`, after they were deleted. Open responses stay valid.
+    /// Removes the objects whose key begins with `prefix` from the cache, after they were deleted from the remote store.
+    /// Responses that are still sending their bytes stay valid.
     pub fn invalidate(&self, prefix: &str) {
         self.0.invalidate(prefix);
     }

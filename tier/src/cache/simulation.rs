@@ -1,4 +1,4 @@
-//! Seeded runs of many readers on one lane, with simulated time, downloads and sockets.
+//! Seeded simulations of many readers on one lane of the remote storage cache, with simulated time, downloads and sockets.
 
 use std::fs::File;
 use std::sync::Arc;

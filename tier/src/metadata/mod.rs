@@ -79,14 +79,14 @@ impl SegmentState {
 pub struct Annotation {
     /// The broker that copied the segment.
     pub broker_id: i32,
-    /// When the copy started or finished.
+    /// The time at which the segment's copy to remote storage started or finished, in milliseconds.
     pub event_ms: i64,
     /// The custom metadata that the storage plug-in returned when it copied the segment.
     pub custom_metadata: Option<Box<[u8]>>,
 }
 
 impl Annotation {
-    /// Creates an annotation for a segment that `broker_id` copied.
+    /// Creates the additional metadata of a remote segment that the broker `broker_id` copied.
     pub fn new(broker_id: i32, event_ms: i64, custom_metadata: Option<Box<[u8]>>) -> Self {
         Self { broker_id, event_ms, custom_metadata }
     }
@@ -128,8 +128,8 @@ pub struct RemoteSegment {
     pub state: SegmentState,
     /// True if the segment is known to have no transaction index (KIP-1058).
     pub txn_index_empty: bool,
-    /// True if the segment is known to have a transaction index. For a segment copied by Kafka 3.9, neither
-    /// flag is set.
+    /// True if the segment is known to have a transaction index. For a segment copied by Kafka 3.9, neither this nor
+    /// `txn_index_empty` is set.
     pub has_txn_index: bool,
     /// True if another broker is known to have copied the segment.
     pub is_foreign: bool,

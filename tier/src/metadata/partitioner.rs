@@ -4,7 +4,8 @@ use weir_protocol::java::murmur2;
 
 use super::PartitionId;
 
-/// As Kafka's `RemoteLogMetadataTopicPartitioner`, for a metadata topic of `count` partitions.
+/// Chooses which of the `count` partitions of the remote log metadata topic holds the records for `id`, as Kafka's
+/// `RemoteLogMetadataTopicPartitioner` does.
 pub fn metadata_partition(id: &PartitionId, count: i32) -> i32 {
     let bits = u128::from_be_bytes(id.topic_id.0);
     let of_long = |long: u64| (long ^ long >> 32) as u32;

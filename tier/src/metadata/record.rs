@@ -11,10 +11,10 @@ use weir_storage::leader_epoch::EpochEntry;
 use super::{Annotation, PartitionId, RemoteSegment, SegmentState};
 
 const FRAME_VERSION: u32 = 1;
-/// Decoding a value of n bytes allocates at most this many times n, plus a little.
+/// Decoding a record's value allocates at most this many bytes for each encoded byte, plus a small constant.
 pub const DECODE_FACTOR: usize = 8;
 
-/// A record's data about one segment.
+/// A record of `__remote_log_metadata`, which describes a change to one remote segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Record {
@@ -22,7 +22,7 @@ pub struct Record {
     pub partition: PartitionId,
     /// The change that the record describes.
     pub change: Change,
-    /// A storage plug-in attached its own data, which LocalTieredStorage never does.
+    /// Whether a storage plug-in attached custom metadata to the segment. Kafka's LocalTieredStorage never does.
     pub has_custom_metadata: bool,
     /// The broker that wrote the record.
     pub broker_id: i32,
@@ -30,10 +30,10 @@ pub struct Record {
     pub annotation: Annotation,
 }
 
-/// What happened to a segment.
+/// The change that a remote log metadata record makes to a remote segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// The segment's copy started. The epochs are in order.
+    /// The copy of a segment to remote storage has started. The segment's leader epochs are listed in order.
     Added(RemoteSegment, Vec<EpochEntry>),
     /// The segment with this id changed its state.
     Moved(Uuid, SegmentState),

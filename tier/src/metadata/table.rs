@@ -35,7 +35,7 @@ pub struct Readable {
 /// The remote segments of one partition. In its methods, `chain` is always the log's leader epochs.
 #[derive(Debug)]
 pub struct SegmentTable {
-    /// The segments, sorted by start offset.
+    /// The partition's remote segments, sorted by start offset.
     segments: VecDeque<RemoteSegment>,
     /// The leader epochs of the segments that have more than one.
     epochs: BTreeMap<Uuid, Box<[EpochEntry]>>,
@@ -130,7 +130,7 @@ impl SegmentTable {
         self.annotations.as_ref()?.get(&id)
     }
 
-    /// The segment with this start offset and id, in any state.
+    /// Looks up the remote segment with this start offset and id, whatever its state.
     pub fn get(&self, start_offset: i64, id: Uuid) -> Option<&RemoteSegment> {
         self.around(start_offset).find(|segment| segment.id == id)
     }
@@ -322,7 +322,7 @@ impl SegmentTable {
         candidates.filter_map(move |segment| self.readable(segment, offset.max(segment.start_offset), chain))
     }
 
-    /// The first offset from `offset` on that no segment serves.
+    /// The first offset at or after `offset` that cannot be read from any remote segment.
     pub fn copied_end(&self, mut offset: i64, chain: &[EpochEntry]) -> i64 {
         while let Some(found) = self.find(offset, chain) {
             offset = found.end;

@@ -1,4 +1,4 @@
-//! Tests of the records, the partitioner and the table.
+//! Tests of the remote log metadata: its records, its partitioner and the table of remote segments.
 
 use weir_budget::{Budget, Holder};
 use weir_storage::leader_epoch::EpochEntry;

@@ -15,7 +15,7 @@ pub(crate) const MAX_TRANSACTIONAL_BATCHES: usize = 1000;
 /// The smallest message of magic 0 or 1, after its offset and length.
 const MIN_LEGACY_LENGTH: i32 = 14;
 
-/// Why an object's bytes cannot be used.
+/// Why the bytes of a remote segment's object cannot be used.
 #[derive(Debug)]
 pub(crate) enum Unusable {
     Io(io::Error),
@@ -63,7 +63,7 @@ pub(crate) fn parse_header(bytes: &[u8]) -> Result<BatchHeader, String> {
     Ok(header)
 }
 
-/// The whole size of a batch of any magic.
+/// The size of a batch in bytes, including its offset and length fields. It is valid for every magic value.
 pub(crate) fn size_of_batch(header: &BatchHeader) -> u64 {
     LOG_OVERHEAD_BYTES as u64 + header.batch_length as u64
 }
@@ -72,9 +72,9 @@ pub(crate) fn size_of_batch(header: &BatchHeader) -> u64 {
 #[derive(Debug, Default)]
 pub(crate) struct Verified {
     pub(crate) bytes: u64,
-    /// The offset after the last batch.
+    /// The offset after the last verified batch.
     pub(crate) next_offset: i64,
-    /// The producer of each transactional batch, if asked for.
+    /// The producer id of each transactional batch, if the caller asked for them.
     pub(crate) producers: Vec<i64>,
 }
 

@@ -33,7 +33,7 @@ fn last_entry<const N: usize>(
     Ok(found)
 }
 
-/// The offset index's last entry at or below `offset`.
+/// Finds the last entry at or below `offset` in a remote segment's offset index.
 pub(crate) fn position_before(
     read: &ReadAt<'_>,
     length: u64,
@@ -84,7 +84,7 @@ impl AbortedSearch {
         self.offsets.clone()
     }
 
-    /// The most memory that the search can use while its result grows.
+    /// The most bytes of memory that the search for aborted transactions can use while its result grows.
     pub fn memory_bytes(&self) -> u64 {
         (self.most * (size_of::<i64>() + 3 * size_of::<AbortedTxn>())) as u64
     }

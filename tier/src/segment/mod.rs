@@ -69,7 +69,7 @@ impl Segments {
     /// The memory of the reader threads' buffers, which the caller must include in the process's memory plan.
     pub const MEMORY_BYTES: u64 = (THREADS * (WINDOW_BYTES + 32 * MAX_TRANSACTIONAL_BATCHES)) as u64;
 
-    /// Reads through `cache`.
+    /// Creates a reader of remote segments that gets their bytes through `cache`.
     pub fn new(cache: Cache) -> Self {
         Self { cache, threads: Arc::new(Semaphore::new(THREADS)) }
     }
@@ -79,7 +79,7 @@ impl Segments {
         &self.cache
     }
 
-    /// A reader of one segment.
+    /// Creates a reader for the remote segment `found` of `partition`.
     pub fn open<'a>(&'a self, partition: &'a PartitionId, found: Readable) -> SegmentReader<'a> {
         SegmentReader {
             segments: self,
@@ -106,7 +106,7 @@ pub struct Located {
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Batches {
-    /// The file ranges that hold the batches, in order.
+    /// The file ranges that hold the batches read from the remote segment, in order.
     pub ranges: Vec<FileRange>,
     /// The position in the segment after the last batch.
     pub next_position: u64,
@@ -176,7 +176,7 @@ impl SegmentReader<'_> {
         Ok(self.examine(&key, vec![index], work).await?.0)
     }
 
-    /// The batch that begins at `position`; `None` at the end of the segment.
+    /// Looks up the batch that begins at byte `position` of the remote segment. Returns `None` at the end of the segment.
     pub async fn batch_at(&self, position: u64) -> Result<Option<Located>, StoreError> {
         let (object, segment) = (self.object(), &self.found.segment);
         if position >= object.size_bytes {
@@ -219,7 +219,7 @@ impl SegmentReader<'_> {
         Ok(batch.filter(|batch| batch.header.base_offset < self.found.end))
     }
 
-    /// The batch that holds `offset`, or the next one in a log that was compacted once.
+    /// Finds the batch that holds `offset`, or the next batch if compaction has removed that offset.
     pub async fn locate(&self, offset: i64) -> Result<Option<Located>, StoreError> {
         let base = self.found.segment.start_offset;
         let mut hint = None;
@@ -241,7 +241,8 @@ impl SegmentReader<'_> {
         self.first_from(first, |header| header.last_offset() >= offset).await
     }
 
-    /// The first batch with offsets from `from` on whose largest timestamp reaches `timestamp`.
+    /// Finds the segment's first batch that has an offset of at least `from` and a largest timestamp of at least
+    /// `timestamp`.
     pub async fn locate_time(&self, timestamp: i64, from: i64) -> Result<Option<Located>, StoreError> {
         let segment = self.found.segment;
         let search = move |read: &ReadAt<'_>, length| {
@@ -294,12 +295,14 @@ impl SegmentReader<'_> {
         })
     }
 
-    /// Starts to download the first `max_bytes`, for a reader that is near the end of the segment before this one.
+    /// Starts to download the first `max_bytes` of this remote segment, for a reader that is near the end of the previous
+    /// segment.
     pub fn prefetch(&self, reader: u64, max_bytes: u64) {
         self.segments.cache.prefetch(reader, self.object(), max_bytes);
     }
 
-    /// Continues `search` with this segment's markers from offset `from` on. Returns false if it has no transaction index.
+    /// Continues the `search` for aborted transactions in this segment's transaction index, from offset `from` on. Returns
+    /// false if the segment has no transaction index.
     pub async fn find_aborted(&self, search: &mut AbortedSearch, from: i64) -> Result<bool, StoreError> {
         let key = self.key(Part::TransactionIndex);
         let index = match until_ready(|| self.segments.cache.whole(&key)).await {

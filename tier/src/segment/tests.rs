@@ -19,7 +19,7 @@ fn reader(data: &[u8]) -> impl Fn(&mut [u8], u64) -> io::Result<()> + Send + Syn
     }
 }
 
-/// Transactional batches of one record each, and the position after each.
+/// Builds a log of transactional batches with one record each. Returns its bytes and the end position of each batch.
 fn log(value_bytes: impl IntoIterator<Item = usize>) -> (Vec<u8>, Vec<u64>) {
     let (mut bytes, mut ends) = (Vec::new(), Vec::new());
     for (offset, size) in (0..).zip(value_bytes) {

@@ -25,7 +25,7 @@ impl SendTurns {
     /// The most bytes to send after one [`SendTurns::wait`].
     pub const TURN_BYTES: u64 = 512 * 1024;
 
-    /// Waits in arrival order, and then lets the other tasks that are ready run first.
+    /// Waits for the caller's turn, in arrival order, and then yields so that other ready tasks run first.
     pub async fn wait(&self) {
         let _turn = self.0.acquire().await;
         tokio::task::yield_now().await;

@@ -24,7 +24,7 @@ pub(super) struct Class {
 }
 
 enum Memory {
-    /// Each attempt leases this much of the store's budget.
+    /// Each attempt at a request leases this many bytes from the remote store's memory budget.
     Reserved(&'static str, u64),
     /// The memory lease of an extra upload that runs beyond the store's own concurrency limit and memory budget.
     Borrowed(Arc<Lease>),
@@ -80,7 +80,7 @@ impl Class {
 }
 
 impl Attempt {
-    /// Reports that `bytes` were moved.
+    /// Records that this request to the remote store has transferred `bytes` more.
     pub(super) fn progress(&self, bytes: u64) {
         self.0.progress.fetch_add(bytes, Relaxed);
         self.0.class_progress.fetch_add(bytes, Relaxed);

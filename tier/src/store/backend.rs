@@ -40,7 +40,7 @@ pub(crate) trait Backend: Send + Sync {
     async fn delete_prefix(&self, prefix: &str, attempt: &Attempt) -> Result<(), Failure>;
 }
 
-/// A file that has a range of an object at `position`.
+/// A fetched byte range of a remote object. The bytes start at `position` in `file`.
 #[derive(Debug)]
 pub(crate) struct Fetched {
     pub(crate) file: File,
@@ -61,12 +61,12 @@ enum Content {
 }
 
 impl Source {
-    /// `length` bytes of an open file, from `position`.
+    /// Creates an upload source from `length` bytes of an open file, starting at `position`.
     pub fn file(file: Arc<impl AsFd + Send + Sync + 'static>, position: u64, length: u64) -> Self {
         Source { content: Content::File(file, position), length }
     }
 
-    /// A small object in memory, which the caller's lease covers.
+    /// Creates an upload source from a small object in memory. The caller's memory lease must cover the bytes.
     pub fn bytes(bytes: impl Into<Bytes>) -> Self {
         let bytes = bytes.into();
         Source { length: bytes.len() as u64, content: Content::Bytes(bytes) }

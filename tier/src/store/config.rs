@@ -17,12 +17,12 @@ const HIDDEN: &str = "[hidden]";
 #[derive(Clone)]
 pub struct StoreConfig {
     kind: StoreKind,
-    /// The bucket, the container or the NameNode with its port.
+    /// The authority of the store's URL: the bucket, the container, or the NameNode with its port.
     pub(super) authority: String,
     /// The URL's path, absolute and percent-decoded.
     pub(super) path: PathBuf,
     options: BTreeMap<String, String>,
-    /// The options that were taken from environment variables.
+    /// The names of the store options whose values came from environment variables.
     from_environment: BTreeSet<&'static str>,
     pub(super) timeout: Duration,
     pub(super) retries: u32,
@@ -98,7 +98,7 @@ impl StoreConfig {
         }
     }
 
-    /// The kind of store.
+    /// The kind of the configured remote store.
     pub fn kind(&self) -> StoreKind {
         self.kind
     }

@@ -57,7 +57,7 @@ impl StoreError {
         StoreError { kind, key: key.into(), is_of_plugin: false, detail: detail.into() }
     }
 
-    /// What the failure means.
+    /// The category of this remote store error.
     pub fn kind(&self) -> ErrorKind {
         self.kind
     }

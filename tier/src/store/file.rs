@@ -16,7 +16,7 @@ use super::volume::Volume;
 
 /// The suffix added to the name of an object until it is complete.
 pub(super) const PARTIAL_SUFFIX: &str = ".partial";
-/// The most that one system call moves, so that progress shows and cancellation works.
+/// The most bytes that one system call transfers, so that progress is visible and a transfer can be cancelled.
 const STEP_LIMIT_BYTES: u64 = 4 << 20;
 /// An upload is synced in steps: one sync of 2 GiB would look like a stall.
 const SYNC_EVERY_BYTES: u64 = 64 << 20;
@@ -30,7 +30,7 @@ struct Call {
     volume: Arc<Volume>,
     path: PathBuf,
     attempt: Attempt,
-    /// Whether the root existed when the call began.
+    /// Whether the store's root directory existed when the call began.
     had_root: bool,
 }
 

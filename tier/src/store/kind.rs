@@ -67,7 +67,7 @@ impl StoreKind {
         Ok(kind)
     }
 
-    /// The scheme of its URLs, without `://`.
+    /// The URL scheme of this kind of store, without `://`.
     pub fn scheme(self) -> &'static str {
         match self {
             StoreKind::File => "file",
@@ -98,7 +98,7 @@ impl StoreKind {
         self.limits().downloads
     }
 
-    /// The bytes that an [`super::UploadSlot`] leases.
+    /// The memory in bytes that an [`super::UploadSlot`] leases for one extra concurrent upload.
     pub(super) fn upload_slot_bytes(self) -> u64 {
         /// The memory of the task that runs an extra concurrent upload.
         const CALLER_BYTES: u64 = 32 * KIB;
@@ -131,7 +131,8 @@ impl StoreKind {
                 delete_bytes: 36 * KIB,
                 client_bytes: 64 * KIB,
             },
-            // A connection has two 64 KiB HTTP buffers and TLS records. A delete holds a page of a listing.
+            // Each connection to a cloud store needs two 64 KiB HTTP buffers and its TLS records. A delete also holds one
+            // page of an object listing.
             StoreKind::S3 | StoreKind::Azure | StoreKind::Gcs => Limits {
                 workers: 2,
                 blocking_threads: 2,

@@ -104,7 +104,7 @@ impl<T> Drop for AbortOnDrop<T> {
     }
 }
 
-/// One request, which may be attempted several times.
+/// One request to the remote store, which may be attempted several times.
 enum Request {
     Upload(Source, Option<Arc<Class>>),
     Fetch { range: Range<u64>, size_bytes: u64, cache_dir: Arc<Path> },
@@ -172,12 +172,13 @@ impl Store {
         })))
     }
 
-    /// The kind of store.
+    /// The kind of this remote store.
     pub fn kind(&self) -> StoreKind {
         self.0.config.kind()
     }
 
-    /// As [`StoreError::new`], but the message names a plug-in's segment as the plug-in knows it.
+    /// Creates an error like [`StoreError::new`]. If the store is a plug-in, the message uses the plug-in's own name for the
+    /// segment.
     pub fn error(&self, kind: ErrorKind, key: &str, detail: impl fmt::Display) -> StoreError {
         let mut error = StoreError::new(kind, key, detail);
         error.is_of_plugin = self.plugin().is_some();
@@ -203,7 +204,8 @@ impl Store {
         Some(UploadSlot(Arc::new(Class::borrowed(lease))))
     }
 
-    /// As [`Store::upload`]. With a `slot` it does not wait for other uploads.
+    /// Uploads an object like [`Store::upload`]. If `slot` is given, the upload uses that concurrency slot and does not wait
+    /// for other uploads.
     pub async fn upload_in(
         &self,
         slot: Option<&UploadSlot>,

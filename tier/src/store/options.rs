@@ -5,12 +5,12 @@ use super::kind::StoreKind::{self, Azure, File, Gcs, Hdfs, S3};
 /// Options below this prefix are passed to the HDFS client as Hadoop properties.
 pub(super) const HADOOP_PREFIX: &str = "hdfs.conf.";
 
-/// What a value must look like.
+/// The kind of value that an option of the remote store accepts.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Value {
     Text,
-    /// A value that is never shown. Options that give credentials are read from the environment only if none of
-    /// them is set.
+    /// A secret option of the remote store, whose value is never shown. Credentials are read from environment variables only
+    /// if no option that gives credentials is set.
     Secret,
     /// An option whose value identifies the client to the remote store, or says where its credentials are.
     Identity,
@@ -92,7 +92,7 @@ impl StoreOption {
         matches!(self.value, Secret | Identity)
     }
 
-    /// Returns `value` with defaults filled in: `https://` for a token service without a scheme.
+    /// Returns the option's `value`, with `https://` prepended if it is the address of a token service and has no scheme.
     pub(super) fn completed(&self, value: &str) -> String {
         let lacks_scheme = self.value == TokenService && !value.is_empty() && !value.contains("://");
         if lacks_scheme { format!("https://{value}") } else { value.to_string() }

@@ -1,4 +1,5 @@
-//! Copies and deletes whole segments: object by object in a native store, in one call through a plug-in.
+//! Copies segments to the remote store and deletes them there. A built-in store handles each object separately; a plug-in
+//! handles a whole segment in one call.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -21,7 +22,7 @@ impl Store {
         }
     }
 
-    /// The process that hosts a plug-in.
+    /// The supervisor of the child process that hosts the storage plug-in, or `None` if the store is not a plug-in.
     pub fn child(&self) -> Option<&Supervisor> {
         self.plugin().map(|plugin| &plugin.child)
     }

@@ -1,4 +1,4 @@
-//! The store's configuration, the `file://` store, and retries, timeouts and slots.
+//! Tests of the remote store: its configuration, the `file://` store, retries, timeouts and concurrency limits.
 
 use std::collections::BTreeMap;
 use std::fs;

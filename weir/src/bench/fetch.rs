@@ -30,7 +30,7 @@ pub(crate) struct FetchOptions {
     pub(crate) client: ClientConfig,
     pub(crate) topic: String,
     pub(crate) consumers: usize,
-    /// Most bytes of records in one response.
+    /// The most bytes of records in one Fetch response.
     pub(crate) fetch_size_bytes: i32,
     /// Stop after this many records, summed over all consumers.
     pub(crate) records: Option<u64>,
@@ -77,7 +77,7 @@ pub(crate) async fn fetch(options: &FetchOptions) -> Result<Report, String> {
     Ok(lanes.report(began.elapsed()))
 }
 
-/// One connection for each consumer and each broker that leads some of its partitions.
+/// Opens a connection from each consumer to each broker that leads some of that consumer's partitions.
 async fn connect(options: &FetchOptions) -> Result<Vec<(Fetcher, Vec<Position>)>, String> {
     let target = Target::open(&options.client, &options.topic, None).await?;
     let (starts, ends) =

@@ -97,7 +97,7 @@ impl Lanes {
         }
     }
 
-    /// Prints the progress on standard error until the result is dropped.
+    /// Prints the benchmark's progress on standard error until the returned guard is dropped.
     fn watch(&self) -> Watch {
         let bar = std::io::stderr().is_terminal().then(|| {
             let bar = indicatif::ProgressBar::new_spinner();

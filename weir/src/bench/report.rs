@@ -1,4 +1,4 @@
-//! The result of a run, as text or JSON.
+//! Formats the result of a benchmark run as text or JSON.
 
 use std::time::Duration;
 
@@ -34,7 +34,7 @@ impl Report {
         count as f64 / self.took.as_secs_f64().max(1e-9)
     }
 
-    /// The report as text, in the terms of Kafka's own tools.
+    /// Renders the benchmark's report as text, in the terms of Kafka's own performance tools.
     pub(crate) fn text(&self) -> String {
         let mut text = format!(
             "{} records {} in {:.1} s, {:.1} records/s ({:.2} MiB/s)\n",

@@ -18,7 +18,7 @@ pub(super) const INBOX: &str = "dump.partial";
 pub(super) struct Folder(File);
 
 impl Folder {
-    /// Takes over an empty folder that is not a symbolic link.
+    /// Opens the folder for a capture and makes it private. It must be empty and must not be a symbolic link.
     pub(super) fn claim(path: &Path) -> io::Result<Self> {
         let folder = Self(openat(CWD, path, NO_LINK | OFlags::DIRECTORY, Mode::empty())?.into());
         folder.check_empty()?;

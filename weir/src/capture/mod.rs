@@ -21,7 +21,7 @@ pub(crate) use target::Target;
 
 /// The assumed rate at which a JVM writes a heap dump to a slow disk, in bytes per second.
 const DUMP_BYTES_PER_SECOND: u64 = 125 << 20;
-/// Bytes of heap that a class histogram walks over in a second.
+/// The assumed speed at which the JVM scans its heap for a class histogram, in bytes per second.
 const WALK_BYTES_PER_SECOND: u64 = 1 << 30;
 /// The minimum timeout of a heap dump. The timeout is ten times the estimated duration if that is longer.
 const DUMP_TIMEOUT: Duration = Duration::from_secs(600);
@@ -31,7 +31,7 @@ pub(crate) const DUMP: &str = "heap.hprof";
 /// One `jcmd` command whose output is captured.
 #[derive(Debug, Clone, Copy)]
 struct JcmdCommand {
-    /// The file that gets the output.
+    /// The name of the file to which the command's output is written.
     file: &'static str,
     /// The arguments of `jcmd`.
     words: &'static [&'static str],
@@ -78,9 +78,9 @@ pub(crate) struct FileOutcome {
 /// The estimated cost of a heap dump.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct DumpEstimate {
-    /// The heap that is in use.
+    /// The bytes of the JVM's heap that are in use.
     pub(crate) heap_bytes: u64,
-    /// How long the dump pauses the JVM.
+    /// The estimated time for which taking the heap dump pauses the JVM.
     pub(crate) pause: Duration,
 }
 
@@ -111,7 +111,7 @@ impl<'t> Capture<'t> {
         Ok(Self { target, place, jcmd, timeout, live, heap_bytes: None })
     }
 
-    /// The `jcmd` that is used.
+    /// The path of the `jcmd` executable that this capture runs.
     pub(crate) fn jcmd(&self) -> &Path {
         &self.jcmd
     }
@@ -191,7 +191,7 @@ impl<'t> Capture<'t> {
         self.note(question.file, question.words, began, outcome)
     }
 
-    /// Writes a text that has already been collected, or the reason why it is missing.
+    /// Writes already collected text to the capture file `name`, or records the reason why the text is missing.
     fn text(&self, name: &str, text: Result<String, String>) -> FileOutcome {
         self.note(name, &[], Instant::now(), text.and_then(|text| self.write(name, &text)))
     }
@@ -232,6 +232,6 @@ impl<'t> Capture<'t> {
 pub(crate) struct Settings {
     /// The file's path as the broker process names it.
     pub(crate) path: PathBuf,
-    /// The file's content, or why it cannot be read.
+    /// The content of the broker's properties file, or the reason why it cannot be read.
     pub(crate) text: Result<String, String>,
 }

@@ -214,7 +214,8 @@ mod tests {
                 "{error}"
             );
         }
-        // Without information from the process, a log directory is recognized by its content.
+        // If the captured process reveals no log directories, a Kafka log directory must still be recognized by the files in
+        // it.
         let unknown = target(Vec::new());
         fs::write(partition.join("00000000000000000042.log"), b"").unwrap();
         for (dir, mark) in [

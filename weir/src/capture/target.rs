@@ -25,7 +25,7 @@ pub(crate) struct Target {
     pub(crate) exe: Option<PathBuf>,
     /// Whether the JVM is in this process's mount namespace, and not in a container of its own.
     pub(crate) same_mounts: bool,
-    /// The broker's settings, if it is a broker.
+    /// The broker's settings, if the captured JVM is a Kafka broker.
     pub(crate) settings: Option<Settings>,
     /// The broker's log directories, as the JVM names them.
     pub(crate) log_dirs: Vec<PathBuf>,
@@ -101,7 +101,7 @@ impl Target {
         }
     }
 
-    /// Whether the JVM reaches the same folder by the same path.
+    /// Whether `path` names the same folder for the target JVM as for this process.
     pub(crate) fn sees(&self, path: &Path) -> bool {
         let identity = |path: &Path| fs::metadata(path).ok().map(|data| (data.dev(), data.ino()));
         identity(path).is_some_and(|here| identity(&self.seen(path)) == Some(here))

@@ -86,7 +86,8 @@ impl ClientProperties {
                     return Err(format!("unsupported security property {name:?}"));
                 }
                 Err(Error::UnknownProperty(_)) => unknown.push(name),
-                // librdkafka has further partitioners, which its files may name.
+                // Only warn about an unknown partitioner, because a properties file for librdkafka may name one that weir
+                // lacks.
                 Err(Error::Config { .. }) if name == "partitioner" => {
                     warn(&format!("ignoring the unsupported partitioner {written:?}"));
                 }

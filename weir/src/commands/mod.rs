@@ -1,4 +1,4 @@
-//! One file per command.
+//! The commands of the `weir` program, one module for each.
 
 use std::io::{self, ErrorKind, Write};
 

@@ -32,7 +32,8 @@ pub(crate) fn run(
     while_running: bool,
     as_json: bool,
 ) -> Result<ExitCode, String> {
-    // A file that cannot be read says nothing about the node: that is a failure, not a verdict.
+    // An unreadable properties file says nothing about the Kafka node, so the command fails instead of giving a takeover
+    // verdict.
     if properties.file().is_some_and(|path| path.is_dir() || access(path, Access::READ_OK).is_err()) {
         properties.load()?;
     }

@@ -29,7 +29,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
 /// timeout.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// What to read and when to stop.
+/// The options of `weir consume`: which records to read, and when to stop.
 #[derive(Debug)]
 pub(crate) struct Options {
     pub(crate) config: ConsumerConfig,
@@ -211,7 +211,7 @@ async fn confirm_idle(consumer: &Consumer) -> Result<(), String> {
     }
 }
 
-/// Fails if `error` ends the command.
+/// Handles an error of the consumer. Returns an error only if `weir consume` must stop because of it.
 fn handle(consumer: &Consumer, error: &Error, skip_errors: bool) -> Result<(), String> {
     match error {
         Error::RecordTooLarge { partition, last_offset, .. }

@@ -8,7 +8,7 @@ use weir_client::{Record, TimestampType};
 
 use super::flag;
 
-/// The output format.
+/// The format in which the console consumer prints records.
 #[derive(Debug, Clone)]
 pub(crate) struct Format {
     /// One JSON object per record. Only `line_separator` applies to it.
@@ -166,7 +166,8 @@ pub(super) fn write_key_and_value(
     write_json_field(out, "value", value)
 }
 
-/// Bytes that are not UTF-8 get a field of another name, so that no reader takes them for text.
+/// Writes `bytes` as the JSON field `name`. Bytes that are not UTF-8 are written as base64, in a field whose name ends in
+/// `_base64`, so that no reader takes them for text.
 fn write_json_field(out: &mut impl Write, name: &str, bytes: Option<&[u8]>) -> io::Result<()> {
     if let Ok(text) = bytes.map(str::from_utf8).transpose() {
         write!(out, r#""{name}":"#)?;

@@ -41,7 +41,7 @@ impl Signals {
 
 /// Shows the client's warnings on standard error, so that a lost broker does not look like an idle topic.
 fn show_warnings() {
-    // The command reports failed deliveries itself.
+    // Turn off the producer queue's warnings, because the command reports failed deliveries itself.
     let filter = EnvFilter::new("warn,weir_client::producer::queue=off");
     let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
     let _ = log.without_time().with_target(false).with_ansi(false).log_internal_errors(false).try_init();
@@ -56,7 +56,7 @@ pub(crate) fn flag(name: &str, value: &str) -> Result<bool, String> {
         .map_err(|_| format!("{name} must be true or false, not {value:?}"))
 }
 
-/// A separator that is given as a flag.
+/// A delimiter that is given as a command-line option.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Delimiter(pub(crate) Vec<u8>);
 

@@ -12,7 +12,7 @@ use super::flag;
 /// A key or a value. `None` is null.
 pub(crate) type Field<'a> = Option<Cow<'a, [u8]>>;
 
-/// The record that a line describes.
+/// The record that was parsed from one line of input.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Parsed<'a> {
     pub(crate) key: Field<'a>,
@@ -83,7 +83,7 @@ impl Parser {
         line: &mut Vec<u8>,
         buffer_memory_bytes: usize,
     ) -> Result<bool, String> {
-        // JSON takes up to six characters for a byte.
+        // Allow a JSON line six times the size, because JSON can escape one byte as six characters.
         let limit_bytes = buffer_memory_bytes.saturating_mul(if self.json { 6 } else { 1 });
         let last = self.line_separator.last().copied().unwrap_or(b'\n');
         let mut input = input.take(limit_bytes.saturating_add(self.line_separator.len()) as u64);
@@ -156,7 +156,7 @@ impl Parser {
         Ok(parsed)
     }
 
-    /// Removes and returns what precedes `separator`.
+    /// Returns the bytes of `rest` before the first `separator`, and advances `rest` past that separator.
     fn take<'a>(
         &self,
         rest: &mut &'a [u8],

@@ -201,7 +201,7 @@ impl Write for Output {
         Ok(bytes.len())
     }
 
-    /// Writes the complete records.
+    /// Writes the completely formatted records to the output, and keeps a partial one in the buffer.
     fn flush(&mut self) -> io::Result<()> {
         write_blocking(&self.file, &self.buffer[..self.complete_bytes])?;
         self.buffer.drain(..std::mem::take(&mut self.complete_bytes));

@@ -26,7 +26,7 @@ pub(crate) struct Options {
     pub(crate) topic_timeout: Duration,
     pub(crate) partition: Option<i32>,
     pub(crate) parser: Parser,
-    /// The key of records that have none.
+    /// The key that is given to records whose input line has none.
     pub(crate) key: Option<String>,
     /// The headers that are added to every record.
     pub(crate) headers: Vec<(String, Option<String>)>,
@@ -171,7 +171,7 @@ impl Reader {
         self.send(parser.without_bom(line)?).await
     }
 
-    /// Returns `None` for a line without a record.
+    /// Parses one input line and sends its record. Returns `None` if the line has no record.
     async fn send(&self, line: &[u8]) -> Result<Option<Sent>, String> {
         let options = &self.options;
         let Some(parsed) = options.parser.parse(line)? else { return Ok(None) };

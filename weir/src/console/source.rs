@@ -11,7 +11,7 @@ use weir_client::{Admin, ConsumerHandle, ErrorCode, ListedOffset, OffsetSpec, To
 pub(crate) enum Topics {
     /// All partitions of these topics, or one partition of each.
     Named(Vec<String>, Option<i32>),
-    /// The topics whose whole name matches, without internal ones.
+    /// All topics whose whole name matches this regular expression, except internal topics.
     Matching(String),
 }
 

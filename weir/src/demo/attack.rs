@@ -29,14 +29,14 @@ const MAX_DUE: u32 = 500;
 const RECORD_BYTES: usize = 100;
 /// How long a huge request may take, from its first byte to its response.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long the consumer may take to see what was acknowledged.
+/// How long the demo's consumer may take to read all records that the broker has acknowledged.
 const CATCH_UP: Duration = Duration::from_secs(60);
 
-/// The shortest session that a broker accepts by default.
+/// The shortest group session timeout that a broker accepts by default.
 pub(super) const SESSION_TIMEOUT_MS: i32 = 6000;
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The sizes and counts of the load.
+/// The numbers of connections and the request sizes of the demo's load.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Plan {
     /// Connections that each send a huge request at once.
@@ -66,7 +66,7 @@ impl Plan {
         })
     }
 
-    /// Bytes of one huge request.
+    /// The total bytes of the batches in one of the demo's huge Produce requests.
     pub(crate) fn request_bytes(&self) -> u64 {
         self.batches as u64 * self.batch_bytes as u64
     }
@@ -113,7 +113,7 @@ pub(crate) struct WellBehavedOutcome {
     /// The consumer's records. Their latency runs from when a record was due at the producer until it was
     /// consumed.
     pub(crate) consumer: Outcome,
-    /// Heartbeats of the group member.
+    /// The measurements of the heartbeats that the demo's group member sends.
     pub(crate) heartbeats: Outcome,
     /// The number of records that were acknowledged but not consumed.
     pub(crate) missing: u64,
@@ -145,7 +145,7 @@ pub(super) struct Attack {
 }
 
 impl Attack {
-    /// Creates the topics.
+    /// Creates the demo's two topics: one to flood, and one for the well-behaved clients.
     pub(super) async fn prepare(address: SocketAddr, plan: Plan) -> Result<Arc<Self>, String> {
         let fail = |error: LoadError| error.to_string();
         let mut client = Client::connect(address, "weir-demo").await.map_err(fail)?;

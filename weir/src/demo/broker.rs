@@ -75,7 +75,8 @@ fn make_dir(root: &Path) -> io::Result<(tempfile::TempDir, File)> {
     for entry in std::fs::read_dir(root)?.flatten() {
         if entry.file_name().as_encoded_bytes().starts_with(PREFIX.as_bytes()) && is_abandoned(&entry.path())
         {
-            // What cannot be removed is left to whoever cleans the directory.
+            // Ignore a failure to remove an earlier demo's abandoned directory; it is left to whoever cleans the parent
+            // directory.
             let _ = std::fs::remove_dir_all(entry.path());
         }
     }

@@ -10,8 +10,8 @@ const BESIDE_COLUMNS: usize = 12 + 6;
 const HEIGHT: usize = 16;
 const EIGHTHS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
 
-/// Draws `samples` (seconds, bytes), the line at `limit` and the boundaries of the idle, attack and after
-/// phases, for an output that is `columns` wide.
+/// Draws a chart of memory `samples` (seconds, bytes) for an output that is `columns` wide. It marks `limit`, and the times
+/// at which the attack began and ended.
 pub(super) fn draw(
     samples: &[(f64, u64)],
     limit: u64,

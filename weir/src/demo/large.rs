@@ -1,4 +1,5 @@
-//! The second load: each connection sends one batch larger than the budget, and all are read back after kill -9.
+//! The demo's second load test. Each connection sends one batch that is larger than the broker's memory budget, and all
+//! batches are read back after the broker is killed with `kill -9`.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -23,7 +24,7 @@ const HEADERS_BYTES: usize = 1024;
 const ASSIGNED_BYTES: usize = 16;
 const TIMEOUT: Duration = Duration::from_secs(600);
 
-/// What became of the large batches.
+/// The results of the demo's test with large batches.
 #[derive(Clone, Debug, Default)]
 pub(super) struct LargeOutcome {
     pub(super) connections: usize,
@@ -33,7 +34,7 @@ pub(super) struct LargeOutcome {
     pub(super) identical: u64,
 }
 
-/// One batch, which every connection sends to the same partition.
+/// The demo's load of large batches, in which every connection sends the same batch to the same partition.
 pub(super) struct LargeBatches {
     address: SocketAddr,
     pub(super) connections: usize,

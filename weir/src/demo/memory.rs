@@ -28,12 +28,12 @@ struct Figures {
 }
 
 impl Memory {
-    /// The last sample in bytes.
+    /// The latest sample of the process's anonymous memory, in bytes.
     pub(super) fn last(&self) -> u64 {
         self.0.last.load(Ordering::Relaxed)
     }
 
-    /// The largest sample in bytes.
+    /// The highest sampled memory use of the process, in bytes.
     pub(super) fn peak(&self) -> u64 {
         self.0.peak.load(Ordering::Relaxed)
     }
@@ -47,7 +47,7 @@ pub(super) struct Sampler {
 }
 
 impl Sampler {
-    /// Starts to sample the process `pid`.
+    /// Starts a thread that samples the anonymous memory of the process `pid`.
     pub(super) fn start(pid: u32) -> Result<Self, String> {
         let path = PathBuf::from(format!("/proc/{pid}/status"));
         if anonymous_bytes(&path).is_none() {
@@ -110,7 +110,7 @@ pub(crate) struct Page {
     pub(crate) stalled: u64,
 }
 
-/// Asks the broker for `/memory`.
+/// Fetches and parses the broker's `/memory` HTTP page.
 pub(super) async fn fetch(http: SocketAddr) -> Result<Page, String> {
     let bytes = tokio::time::timeout(Duration::from_secs(5), get(http)).await;
     let bytes = bytes.map_err(|_| "no response".to_string())?.map_err(|error| error.to_string())?;

@@ -32,11 +32,11 @@ const AFTER: Duration = Duration::from_secs(3);
 /// The options of `weir demo`.
 #[derive(Clone, Debug)]
 pub(crate) struct Options {
-    /// How long new huge requests are sent, seconds.
+    /// For how many seconds the demo starts new huge requests.
     pub(crate) seconds: u64,
-    /// Connections that each send a huge request.
+    /// The number of connections that each send a huge request.
     pub(crate) connections: usize,
-    /// Batches of 1 MiB in a huge request.
+    /// The number of 1 MiB batches in each of the demo's huge Produce requests.
     pub(crate) batches: i32,
     /// `memory.budget.bytes` of the broker.
     pub(crate) budget: String,
@@ -122,7 +122,7 @@ pub(crate) async fn run(options: &Options) -> Result<Report, String> {
     })
 }
 
-/// Progress on standard error while it runs: a bar on a terminal, a line every two seconds elsewhere.
+/// Shows the demo's progress on standard error: as a progress bar on a terminal, and otherwise as a line every two seconds.
 struct ProgressDisplay {
     bar: Option<indicatif::ProgressBar>,
 }

@@ -94,7 +94,7 @@ fn chart(report: &Report) -> String {
     svg
 }
 
-/// Renders the page.
+/// Renders the demo's report as an HTML page.
 pub(super) fn render(report: &Report) -> String {
     let mut rows = String::new();
     for row in report.rows() {

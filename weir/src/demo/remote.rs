@@ -18,7 +18,7 @@ use crate::load::produce::Produce;
 
 const TOPIC: &str = "history";
 const MAX_READERS: usize = 200;
-/// Batches of about 1 MiB in one fetch, and in one segment.
+/// The most batches, of about 1 MiB each, in one fetch and in one segment.
 const MAX_BATCHES: i64 = 55;
 const SEGMENTS: i64 = 3;
 const WINDOW_BYTES: usize = 64 << 10;
@@ -26,7 +26,7 @@ const WINDOW_BYTES: usize = 64 << 10;
 const ASSIGNED_BYTES: usize = 16;
 const TIMEOUT: Duration = Duration::from_secs(600);
 
-/// What became of the remote reads.
+/// The results of the demo's reads from tiered storage.
 #[derive(Clone, Debug, Default)]
 pub(super) struct RemoteOutcome {
     pub(super) fetch_bytes: u64,
@@ -36,7 +36,7 @@ pub(super) struct RemoteOutcome {
     pub(super) took: Duration,
 }
 
-/// A tiered topic that repeats one batch.
+/// The demo's reads from tiered storage, which use a topic filled with copies of one batch.
 pub(super) struct RemoteReads {
     address: SocketAddr,
     pub(super) readers: usize,
@@ -65,7 +65,7 @@ impl RemoteReads {
         Ok(Arc::new(RemoteReads { address, readers, batches, batch, tally, verified_bytes }))
     }
 
-    /// Runs all readers at once.
+    /// Runs all of the demo's readers of tiered storage concurrently.
     pub(super) async fn run(self: &Arc<Self>) -> RemoteOutcome {
         let began = Instant::now();
         let readers: JoinSet<()> =

@@ -21,7 +21,7 @@ const KAFKA: [&str; 4] = [
     "recorded, not part of this run",
 ];
 
-/// Everything that was measured.
+/// All measurements of one run of the demo.
 pub(crate) struct Report {
     pub(super) plan: Plan,
     pub(super) attacked: Attacked,
@@ -36,7 +36,7 @@ pub(crate) struct Report {
     pub(super) logged_error: Option<String>,
     /// The broker's `/memory` report after the load, or `None` if it did not respond.
     pub(super) at_rest: Option<Page>,
-    /// When the attack began and ended, seconds since the start.
+    /// When the demo's attack load began and ended, in seconds since the demo started.
     pub(super) phases: (f64, f64),
 }
 
@@ -74,7 +74,7 @@ impl Report {
         (bytes as f64 / self.attacked.took.as_secs_f64().max(0.001)) as u64
     }
 
-    /// What went wrong, if anything did.
+    /// Describes each problem that the demo found. The list is empty if there was none.
     pub(crate) fn faults(&self) -> Vec<String> {
         let mut faults = Vec::new();
         if self.at_rest.is_none() {

@@ -1,4 +1,4 @@
-//! The only member of a group: it joins and sends heartbeats.
+//! A load-test client that joins a group as its only member and sends heartbeats.
 
 use std::time::{Duration, Instant};
 
@@ -34,7 +34,7 @@ fn check(api: ApiKey, group: &str, code: ErrorCode) -> Result<(), LoadError> {
 }
 
 impl Member {
-    /// Joins `group` on a single broker.
+    /// Joins `group`, in a cluster that has only one broker.
     pub(crate) async fn join(
         mut client: Client,
         group: &str,

@@ -33,15 +33,15 @@ pub(crate) enum LoadError {
     /// A streamed response ended early or is malformed.
     #[error("{0}")]
     Stream(#[from] weir_net::FrameError),
-    /// There is no connection, or what was read back differs.
+    /// The connection failed, or the data that was read back differs from what was written.
     #[error("{0}")]
     Io(#[from] std::io::Error),
-    /// No response in time.
+    /// The broker did not respond before the timeout.
     #[error("no {api:?} response within {seconds} s")]
     TimedOut {
         /// The request's API.
         api: ApiKey,
-        /// The timeout that expired.
+        /// The length of the request timeout that expired, in seconds.
         seconds: u64,
     },
     /// The request cannot be encoded.
@@ -50,7 +50,7 @@ pub(crate) enum LoadError {
     /// A batch cannot be built or read.
     #[error("records: {0}")]
     Records(#[from] BatchError),
-    /// The response has an error code.
+    /// The broker responded with an error code.
     #[error("{api:?} for {what} failed with {code}{}", message.as_ref().map(|m| format!(": {m}")).unwrap_or_default())]
     Refused {
         /// The request's API.
@@ -59,7 +59,7 @@ pub(crate) enum LoadError {
         what: String,
         /// The error code in the response.
         code: ErrorCode,
-        /// The broker's explanation.
+        /// The error message in the broker's response, if it has one.
         message: Option<String>,
     },
 }

@@ -18,7 +18,7 @@ const VERSION: i16 = 9;
 /// A batch up to this size is sent in the same socket write as the request bytes that precede it.
 const SMALL_BATCH_BYTES: usize = 16 * 1024;
 
-/// The same batch for the partitions 0 to `partitions` - 1 of a topic.
+/// A Produce request that sends the same batch to the partitions 0 to `partitions` - 1 of a topic.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Produce<'a> {
     pub(crate) topic: &'a str,
@@ -45,17 +45,17 @@ impl Produce<'_> {
         put_bytes_len(w, true, Some(self.batch.len()))
     }
 
-    /// Writes what follows the batch of partition `index`.
+    /// Writes the empty tagged fields that follow the batch of partition `index` in the Produce request.
     fn put_end(&self, w: &mut dyn Sink, index: i32) {
         put_empty_tags(w);
         if index == self.partitions - 1 {
-            // The tagged fields of the topic and of the request.
+            // After the last partition, write the empty tagged fields of the topic and of the request.
             put_empty_tags(w);
             put_empty_tags(w);
         }
     }
 
-    /// Bytes of the request's body.
+    /// The size of the Produce request's body, in bytes.
     pub(crate) fn body_bytes(&self) -> Result<usize, LoadError> {
         let mut count = Counter::default();
         self.put_start(&mut count)?;

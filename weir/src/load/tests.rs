@@ -1,4 +1,4 @@
-//! The load against a broker in this process.
+//! Tests the load generator against a broker that runs in this process.
 
 use std::path::Path;
 

@@ -4,7 +4,7 @@
 
 use super::{Options, RecordsAs, dump};
 
-/// The file names that the dump recognizes, indexed by the first byte.
+/// The file names that the log dump recognizes. The first byte of a fuzz input selects one.
 pub(super) const NAMES: [&str; 14] = [
     "t-0/00000000000000000000.log",
     "__consumer_offsets-0/00000000000000000000.log",
@@ -22,7 +22,8 @@ pub(super) const NAMES: [&str; 14] = [
     ".kafka_cleanshutdown",
 ];
 
-/// Shows `data` as a file. Input is untrusted.
+/// Fuzzes the log dump: the first byte of `data` chooses a file name, and the rest is the file's content. Input is
+/// untrusted.
 pub(super) fn fuzz_log_dump(data: &[u8]) {
     let Some((kind, bytes)) = data.split_first() else { return };
     let dir = tempfile::tempdir().expect("a temporary directory");

@@ -13,7 +13,7 @@ use super::print::Printer;
 use super::segment::header_at;
 use super::{end_list, note_zeros, open};
 
-/// Entries of a fixed size, read one after the other.
+/// A sequential reader of an index file whose entries are `N` bytes each.
 struct Entries<const N: usize> {
     source: BufReader<File>,
     length: u64,
@@ -178,14 +178,15 @@ struct LogWalk {
     file: File,
     length: u64,
     position: u64,
-    /// The largest timestamp of the batches before the one that was read last.
+    /// The largest timestamp of all batches that precede the most recently read batch.
     max_timestamp: i64,
     /// The last offset and the largest timestamp of the batch that was read last.
     passed: Option<(i64, i64)>,
 }
 
 impl LogWalk {
-    /// Goes to the batch that holds `offset` and returns its largest timestamp and that of the batches before it.
+    /// Advances to the batch that holds `offset`. Returns that batch's largest timestamp, and the largest timestamp of all
+    /// batches before it.
     fn find(&mut self, offset: i64) -> io::Result<Option<(i64, i64)>> {
         if let Some((last_offset, timestamp)) = self.passed
             && last_offset >= offset

@@ -7,7 +7,7 @@ use weir_protocol::records::{BatchBuilder, BatchHeader, Codec, HEADER_SIZE_BYTES
 
 use super::*;
 
-/// The lines of one type in the dump of a segment, and the number of corrupt places.
+/// Dumps `segment` as JSON. Returns the output lines of type `kind`, and the number of corruptions that were found.
 fn lines_of(segment: &[u8], kind: &str) -> (Vec<Value>, u64) {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, segment).unwrap();
@@ -22,7 +22,7 @@ fn lines_of(segment: &[u8], kind: &str) -> (Vec<Value>, u64) {
 
 #[test]
 fn every_record_is_shown_once_whatever_its_size_and_window() {
-    // The last value repeats the first, so zstd needs more history than the dump starts with.
+    // The last value repeats the first, so zstd needs a larger history buffer than the log dump allocates at first.
     let repeated: String = (0..5000).map(|n| format!("{n:04}")).collect();
     let mut builder = BatchBuilder::new(Codec::None);
     for value in [repeated.as_bytes(), &vec![b'x'; MAX_RECORD_BYTES + 1], repeated.as_bytes()] {

@@ -8,7 +8,7 @@ use std::path::Path;
 
 use super::{Options, Totals};
 
-/// One value of a line.
+/// The value of one field in a line of the log dump's output.
 #[derive(Clone, Debug)]
 pub(super) enum Field<'a> {
     Number(i64),
@@ -25,7 +25,7 @@ pub(super) enum Field<'a> {
 
 use Field::{Bytes, Flag, Hex, Number, Prefix, Text};
 
-/// Writes lines and counts corrupt ranges.
+/// Prints the lines of a log dump, and counts the corrupt ranges that it reports.
 pub(super) struct Printer<'a> {
     out: &'a mut dyn Write,
     json: bool,
@@ -177,7 +177,7 @@ impl<'a> Printer<'a> {
         writeln!(self.out, "{text}")
     }
 
-    /// The part of a field's bytes that is printed, and the field's length.
+    /// Returns the bytes of a field that fit the print width, and the field's full length.
     fn shown<'b>(&self, bytes: &'b [u8], field: &Field<'_>) -> (&'b [u8], usize) {
         let length = if let Prefix(_, length) = field { *length } else { bytes.len() };
         (bytes.get(..self.width).filter(|_| self.width > 0).unwrap_or(bytes), length)

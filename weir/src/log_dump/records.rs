@@ -105,7 +105,7 @@ fn control(record: &RecordView<'_>) -> Result<(String, String), String> {
     Ok((format!("{kind:?}"), text))
 }
 
-/// A message whose first field is its version.
+/// Decodes a message whose first field is its version, and formats it as text.
 fn message<T: std::fmt::Debug>(
     value: &[u8],
     decode: fn(&mut Reader<'_>, i16) -> Result<T, DecodeError>,

@@ -21,7 +21,7 @@ const WINDOW_BYTES: usize = 64 * 1024;
 /// The smallest message of magic 0, after its offset and size.
 const MIN_OLD_MESSAGE_BYTES: u64 = 14;
 
-/// The kind of file that holds the batches.
+/// Whether the dumped file is a log segment or a metadata snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     /// A segment of a log.

@@ -217,7 +217,7 @@ fn lines(
     Ok(true)
 }
 
-/// Reads a whole small file and lets `show` describe it.
+/// Reads a small file completely, and prints the description that `show` makes of its content.
 fn small(
     path: &Path,
     kind: &'static str,

@@ -166,7 +166,8 @@ fn property_of(name: &str, value: &str) -> Option<String> {
         Some(rest) => {
             let plain = dotted(rest);
             let joined = plain.replace("sasl.ssl", "sasl_ssl").replace("sasl.plaintext", "sasl_plaintext");
-            // In LISTENER_NAME_SASL_SSL_KEYSTORE_TYPE, the listener is SASL.
+            // Do not take `SASL_SSL` as the listener's name if that would split a property's name: in
+            // LISTENER_NAME_SASL_SSL_KEYSTORE_TYPE, the listener is SASL.
             let splits_property =
                 overridden_property(&joined).is_none() && overridden_property(&plain).is_some();
             when_set(if splits_property { &plain } else { &joined })

@@ -126,7 +126,7 @@ fn deletes_more(before: &BrokerConfig, after: &BrokerConfig) -> bool {
             Some(Value::Long(bytes)) => *bytes,
             _ => -1,
         };
-        // A negative value means no limit.
+        // A negative retention limit means unlimited retention.
         [ms, bytes, config.get(keys::OFFSETS_RETENTION_MINUTES).into()]
             .map(|it| u64::try_from(it).unwrap_or(u64::MAX))
     };

@@ -13,7 +13,7 @@ fn stderr(output: &Output) -> String {
     String::from_utf8(output.stderr.clone()).unwrap()
 }
 
-/// The reason with which a command that failed ended.
+/// Asserts that the command failed, and returns its final error message.
 fn reason(output: &Output) -> String {
     assert_eq!(output.status.code(), Some(1), "{}", stderr(output));
     let text = stderr(output);
@@ -410,7 +410,7 @@ fn every_signal_that_ends_a_server_ends_it_cleanly_and_nohup_holds() {
         let data = dir.path().join("data");
         let mut command = Command::new(if ends { "env" } else { "nohup" });
         if ends {
-            // Whoever runs the tests may ignore signals, and a program inherits that.
+            // Reset the signal handlers, because the server would inherit any signals that the test runner ignores.
             command.arg("--default-signal");
         }
         command

@@ -58,7 +58,7 @@ struct Lifecycle {
 pub struct Metrics {
     /// The metrics of the consumer's memory pool, which `buffer.memory` limits.
     pub pool: PoolMetrics,
-    /// The assigned partitions.
+    /// The state of each partition that is assigned to the consumer.
     pub partitions: Vec<PartitionState>,
     /// The number of delivered records.
     pub records_consumed: u64,

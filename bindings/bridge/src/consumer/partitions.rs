@@ -97,7 +97,7 @@ impl Consumer {
         self.control.assignment()
     }
 
-    /// Moves an assigned partition, and continues it if an error had stopped it.
+    /// Seeks an assigned partition to `to`, and resumes reading it if an error had stopped it.
     pub fn seek(&self, partition: &TopicPartition, to: Start) -> Result<()> {
         self.call(|| {
             self.partition_state(partition)?;

@@ -1,4 +1,4 @@
-//! Polls, lookups, errors and tokens, without group membership.
+//! Tests of the bridge's polls, lookups, errors and SASL tokens for a consumer that is not a group member.
 
 use std::time::Duration;
 

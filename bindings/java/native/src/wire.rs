@@ -78,7 +78,7 @@ impl<'a> Reader<'a> {
 pub(crate) struct Writer(Vec<u8>);
 
 impl Writer {
-    /// A new writer that holds what `write` writes.
+    /// Creates a writer and fills it by calling `write`.
     pub(crate) fn of(write: impl FnOnce(&mut Self) -> &mut Self) -> Self {
         let mut writer = Self::default();
         write(&mut writer);

@@ -11,7 +11,7 @@ use weir_bridge::{
 /// The duration that stands for no timeout.
 const FOREVER: Duration = Duration::from_secs(365 * 24 * 3600);
 
-/// A topic and a partition.
+/// A topic name and a partition index.
 pub(crate) type Key = (String, i32);
 /// An offset, its leader epoch and its metadata.
 pub(crate) type Position = (i64, Option<i32>, Option<String>);

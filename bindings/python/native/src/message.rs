@@ -11,7 +11,7 @@ type Field = Option<Py<PyAny>>;
 const COMPARED: [&str; 9] =
     ["topic", "partition", "offset", "key", "value", "headers", "error", "timestamp", "leader_epoch"];
 
-/// A consumed record or an error. `isinstance` takes it for a `confluent_kafka.Message`.
+/// A consumed record or an error, as a Python object. Python's `isinstance` accepts it as a `confluent_kafka.Message`.
 #[pyclass(module = "weir", generic)]
 pub(crate) struct Message {
     topic: Field,

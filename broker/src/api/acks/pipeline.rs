@@ -165,7 +165,8 @@ impl Responder {
         while let Some(mut current) = next {
             current.complete(&self.broker, self.state.listener).await;
             next = self.shared.take();
-            // One fetch of the followers often commits several requests: their responses share a packet.
+            // One follower fetch often commits several Produce requests, so send their responses in one packet if the next
+            // is ready too.
             let more = next.as_mut().is_some_and(|next| next.settle());
             let began = Instant::now();
             let owes_progress = self.state.holds(Holding::Acks);

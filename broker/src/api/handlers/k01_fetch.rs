@@ -242,9 +242,9 @@ impl FetchParams {
 /// The memory that a fetch request needs in each of its two states.
 #[derive(Clone, Copy)]
 struct Needs {
-    /// Bytes needed while the response is built and sent.
+    /// The bytes of memory that a fetch needs while its response is built and sent.
     plan_bytes: u64,
-    /// Bytes needed while the request waits.
+    /// The bytes of memory that the Fetch request needs while it waits.
     waiting_bytes: u64,
 }
 
@@ -302,7 +302,8 @@ fn note_limit(request: &Request, property: Option<&'static str>) {
     );
 }
 
-/// The empty response to a client that is over its quota. Only an incremental session is kept.
+/// Builds the empty Fetch response for a client that is over its quota. The fetch session is kept only if the request was
+/// incremental.
 fn over_quota(request: &Request, context: &Context) -> Result<Response, ConnectionError> {
     let mut session_id = context.session_id();
     if matches!(context, Context::Full(_)) {

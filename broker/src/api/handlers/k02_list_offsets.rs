@@ -1,7 +1,8 @@
-//! ListOffsets: the ends of partitions, and offsets by timestamp, down to the record inside a compressed batch.
+//! ListOffsets: returns a partition's start or end offset, or looks up an offset by timestamp, even inside a compressed
+//! batch.
 //!
-//! Ends are read from memory. A lookup by timestamp reads files (`replica::lookup`). If it has to wait, the request moves
-//! to the budget of waiting requests, so that control traffic never waits behind data.
+//! Start and end offsets are read from memory. A lookup by timestamp reads files (`replica::lookup`). If it has to wait, the
+//! request moves to the memory budget for waiting requests, so that control traffic never waits behind data.
 
 use std::pin::pin;
 use std::time::{Duration, Instant};

@@ -136,7 +136,7 @@ fn work_bytes(request: &Request, asked: &OffsetCommitRequest) -> usize {
 
 /// A commit's topics, split into refused and accepted partitions.
 struct SplitCommit {
-    /// The results that are decided without the coordinator.
+    /// The results for the partitions that are refused without asking the group coordinator.
     refused: Vec<OffsetCommitResponseTopic>,
     /// The response entry for each topic whose offsets go to the coordinator, still awaiting the coordinator's result.
     accepted: Vec<OffsetCommitResponseTopic>,

@@ -26,7 +26,7 @@ use crate::coordinators::groups::kept;
 /// state.
 const PROTOCOL_BYTES: usize = 320;
 
-/// Responds to one member, possibly after a wait.
+/// Handles a JoinGroup request. The response may wait for the group's rebalance.
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, ConnectionError> {
     let asked = request.decode(JoinGroupRequest::decode)?;
     if let Err(code) = request.access().check(Operation::Read, Resource::Group(&asked.group_id)) {

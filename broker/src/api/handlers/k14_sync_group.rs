@@ -23,7 +23,7 @@ const FIRST_WITH_PROTOCOL: i16 = 5;
 /// Memory of one assignment of a request excluding its own bytes.
 const ASSIGNMENT_BYTES: usize = 256;
 
-/// Responds to one member, possibly after a wait.
+/// Handles a member's SyncGroup request. The response may have to wait for the group's assignment.
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, ConnectionError> {
     let asked = request.decode(SyncGroupRequest::decode)?;
     request.lease_more(work_bytes(&asked)).await?;

@@ -22,7 +22,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
     Ok(Some(request.respond(|w| response.encode(w, request.version)).await?))
 }
 
-/// The response to a request of a supported version. It notes the connection's client software.
+/// Builds the ApiVersions response for a supported request version, and records the connection's client software.
 pub(crate) fn response(
     asked: &ApiVersionsRequest,
     version: i16,

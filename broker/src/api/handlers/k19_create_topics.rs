@@ -29,7 +29,8 @@ use crate::telemetry::audit::Caller;
 
 /// The maximum number of topics in one command to the controller.
 const TOPICS_AT_ONCE: usize = 64;
-/// The maximum memory of one command. Topics with long configs are sent in smaller groups to stay within it.
+/// The maximum memory of one command to the controller. Topics with long configs are sent in smaller groups to stay within
+/// it.
 const BYTES_AT_ONCE: usize = 128 * 1024;
 /// The memory for a topic while it is validated, encoded and replayed, excluding its partitions and configs.
 const TOPIC_BYTES: usize = 1024;

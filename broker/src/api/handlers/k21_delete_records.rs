@@ -32,7 +32,7 @@ const NO_LOW_WATERMARK: i64 = -1;
 /// The request is rare, so polling is enough.
 const CHECK_EVERY: Duration = Duration::from_millis(20);
 
-/// A partition whose log start was moved, or why it was not.
+/// The DeleteRecords result for one partition: the partition and its moved log start, or an error code.
 type Moved = Result<(Arc<Partition>, MovedLogStart), ErrorCode>;
 
 /// Handles DeleteRecords, and responds once the new log start offsets are on disk.

@@ -18,7 +18,8 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
     let result = match (permitted, &asked.transactional_id) {
         (Err(code), _) => Err(code),
         _ if (expected.id == -1) != (expected.epoch == -1) => Err(ErrorCode::INVALID_REQUEST),
-        // A new id of epoch 0, whatever id the producer had before, as in Kafka.
+        // As in Kafka, a producer without a transactional id always gets a new producer id with epoch 0, whatever id it had
+        // before.
         (_, None) => request
             .broker
             .role

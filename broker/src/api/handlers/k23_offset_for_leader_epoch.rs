@@ -13,7 +13,7 @@ use crate::api::request::Request;
 use crate::api::response::Response;
 use crate::broker::Broker;
 
-/// Responds from the epochs that the logs hold in memory.
+/// Handles OffsetForLeaderEpoch from the leader epochs that the logs hold in memory.
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, ConnectionError> {
     let asked = request.decode(OffsetForLeaderEpochRequest::decode)?;
     let partitions: usize = asked.topics.iter().map(|topic| topic.partitions.len()).sum();

@@ -14,7 +14,7 @@ use crate::api::response::{Part, Response};
 
 type Acl = Arc<AccessControlEntryRecord>;
 
-/// The only pattern type that version 0 knows.
+/// The code of the LITERAL pattern type, which is the only one in version 0 of DescribeAcls.
 const LITERAL: i8 = 3;
 
 /// Handles DescribeAcls from this broker's copy of the cluster metadata.

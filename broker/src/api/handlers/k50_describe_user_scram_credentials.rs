@@ -14,7 +14,7 @@ use crate::api::response::Response;
 /// The memory for one user's result, excluding the name and a message that repeats it.
 const USER_BYTES: usize = size_of::<DescribeUserScramCredentialsResult>() + 320;
 
-/// Describes the users that are named, or all.
+/// Describes the SCRAM credentials of the users that the request names, or of all users if it names none.
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, ConnectionError> {
     let asked = request.decode(DescribeUserScramCredentialsRequest::decode)?;
     let named = asked.users.as_deref().unwrap_or_default();

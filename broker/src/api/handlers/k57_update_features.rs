@@ -10,8 +10,8 @@ use crate::api::response::Response;
 use crate::broker::StandaloneRole;
 use crate::cluster::errors::controller_code;
 
-/// The memory for one update of a request and for its result, which repeats the message of the update that
-/// failed.
+/// The memory for one feature update in a request and for its result. Every result repeats the error message of the update
+/// that failed.
 const FEATURE_BYTES: usize = 768;
 
 /// Handles UpdateFeatures, and responds once the new feature levels are in force.

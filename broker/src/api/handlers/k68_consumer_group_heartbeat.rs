@@ -32,7 +32,7 @@ const NAME_BYTES: usize = 96;
 /// The memory for one partition that a member reports as owned, in a growing list and in a set.
 const PARTITION_BYTES: usize = 64;
 
-/// An error code and its message.
+/// The error code and message with which a heartbeat is refused.
 type Refusal = (ErrorCode, Option<String>);
 
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, ConnectionError> {

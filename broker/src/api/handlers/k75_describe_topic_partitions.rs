@@ -45,7 +45,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
     Ok(Some(request.respond(|w| response.encode(w, request.version)).await?))
 }
 
-/// A cursor must name a partition, of a topic that is asked for.
+/// Checks that the request's cursor, if it has one, names a requested topic and a non-negative partition index.
 fn check(asked: &DescribeTopicPartitionsRequest) -> Result<(), ErrorCode> {
     match &asked.cursor {
         None => Ok(()),

@@ -45,7 +45,7 @@ async fn heartbeat(
         .groups
         .change(&slot, |shard, now_ms, token| shard.share_heartbeat(now_ms, token, asked, client))
         .await?;
-    // If the initialization fails, a later heartbeat repeats it.
+    // If initializing the share state fails, a later heartbeat tries again.
     if let Some(change) = change
         && let Ok(initialization) =
             Box::pin(Initialization::prepare(&broker, slot, &asked.group_id, change)).await

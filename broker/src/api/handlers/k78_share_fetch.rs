@@ -32,7 +32,8 @@ const WATCH_BYTES: usize = 4 * size_of::<usize>();
 const MAX_ENTRIES: usize = 128;
 /// The memory for an acquired range, as a value and encoded.
 const RANGE_BYTES: usize = 72;
-/// The memory for a partition with records or an error, as a value and encoded.
+/// The memory for one partition's result in the response, which has records or an error. It covers both the struct and its
+/// encoding.
 const RESULT_BYTES: usize = 384;
 /// The maximum bytes of records in one ShareFetch response. With its headers, the response must fit the frame's size field.
 const MAX_RECORD_BYTES: i32 = 1 << 30;
@@ -294,7 +295,8 @@ impl Fetch {
         } else if self.max_bytes == 0
             || (self.min_bytes > 1 && !is_last && !self.has_min_bytes(request, &access).await)
         {
-            // Unlike Fetch, a request for no bytes gets no first batch, as in Kafka.
+            // As in Kafka, a ShareFetch request for zero bytes gets no records, whereas a Fetch request would still get its
+            // first batch.
             return false;
         }
         let (sources, mut is_first) = (broker.sources(), true);

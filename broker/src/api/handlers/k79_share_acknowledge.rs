@@ -8,7 +8,7 @@ use crate::api::request::Request;
 use crate::api::share_session::{PartitionResult, SessionRequest};
 use crate::coordinators::errors::Refusal;
 
-/// The memory for one partition, as a result and in the response.
+/// The memory for one partition's acknowledgement result and for its entry in the response.
 const PARTITION_BYTES: usize = 320;
 
 pub(crate) async fn handle(mut request: Request) -> Responded {

@@ -15,7 +15,8 @@ use crate::api::denied::Responded;
 use crate::api::request::Request;
 use crate::coordinators::errors::Refusal;
 
-/// The memory of the topology's copy and of the reported tasks, for each byte of the request.
+/// The bytes of memory that are leased per request byte, for a copy of the topology and for the tasks that the member
+/// reports.
 const WORK_FACTOR: usize = 24;
 
 pub(crate) async fn handle(mut request: Request) -> Responded {

@@ -22,7 +22,7 @@ use crate::broker::Broker;
 use crate::coordinators::errors::Refusal;
 use crate::share::lifecycle::lease_calls;
 
-/// The memory for one group or topic in the response. The next constant is that for one partition.
+/// The memory for one group or topic in a DescribeShareGroupOffsets response.
 const NAMED_BYTES: usize = 448;
 const PARTITION_BYTES: usize = 96;
 const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -91,8 +91,8 @@ async fn describe(
     Ok(topics)
 }
 
-/// Returns the response's topics, still without offsets, and those of their partitions that exist and that the client may
-/// describe.
+/// Returns the response's topic entries, still without offsets. Also returns the partitions that exist and that the client
+/// may describe.
 fn select(
     request: &Request,
     asked: &AskedGroup,

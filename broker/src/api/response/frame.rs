@@ -34,7 +34,7 @@ pub(crate) struct Response {
 }
 
 impl Response {
-    /// A response that is encoded while it is sent.
+    /// Creates a response that is encoded part by part while it is sent.
     pub(in crate::api) async fn in_parts(mut parts: Parts) -> Result<Response, ConnectionError> {
         let first_error = parts.count().await?;
         Ok(Response {
@@ -84,7 +84,7 @@ impl Response {
         }
     }
 
-    /// The whole frame of a response that consists of bytes alone.
+    /// Returns the encoded bytes of the response. They are its whole frame only if it has no file ranges or unencoded parts.
     pub(in crate::api) fn bytes(&self) -> &[u8] {
         &self.bytes
     }

@@ -19,7 +19,7 @@ pub(crate) struct GrowingResponse {
 }
 
 impl GrowingResponse {
-    /// Begins with the frame's size, which [`GrowingResponse::finish`] sets, and the header.
+    /// Starts a response with its header and a placeholder for the frame's size, which [`GrowingResponse::finish`] fills in.
     pub(crate) fn new(header: ResponseHeader) -> Self {
         const BYTES: usize = FREE_RESPONSE_BYTES / 2;
         let mut bytes = Vec::with_capacity(BYTES);
@@ -27,7 +27,8 @@ impl GrowingResponse {
         GrowingResponse { header, sink: Bounded::new(bytes, BYTES), lease: None }
     }
 
-    /// Whether the response exceeds what every connection may hold without a lease.
+    /// Whether the response holds a memory lease, which it needs once it outgrows the size that every connection may use
+    /// without one.
     pub(crate) fn is_leased(&self) -> bool {
         self.lease.is_some()
     }

@@ -20,7 +20,7 @@ use crate::runtime::scheduling::yield_now;
 /// A part of a response that is encoded part by part.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Part {
-    /// The fields before the items, including the item count.
+    /// The response fields that precede the list of items, including the item count.
     Head,
     /// The element with this index in the response's list of items.
     Item(usize),
@@ -28,7 +28,7 @@ pub(crate) enum Part {
     Tail,
 }
 
-/// The parts of a response with `items` items.
+/// Lists the parts of a response in order: its head, `items` items and its tail.
 fn parts(items: usize) -> impl Iterator<Item = Part> {
     std::iter::once(Part::Head).chain((0..items).map(Part::Item)).chain([Part::Tail])
 }
@@ -43,7 +43,7 @@ const PART_BYTES: usize = 1024;
 struct Turn(usize);
 
 impl Turn {
-    /// Counts a part of `bytes`, and yields to other tasks once `TURN_BYTES` have accumulated.
+    /// Counts a response part of size `bytes`, and yields to other tasks once `TURN_BYTES` have accumulated.
     async fn took(&mut self, bytes: usize) {
         self.0 += PART_BYTES + bytes;
         if self.0 >= TURN_BYTES {
@@ -119,7 +119,7 @@ impl Sink for Window<'_> {
     }
 }
 
-/// Counts bytes and notes the first error code among them.
+/// A sink that counts the encoded bytes of a response and notes its first error code.
 #[derive(Default)]
 struct CountedResponse {
     bytes: usize,

@@ -8,7 +8,8 @@ use super::header::ResponseHeader;
 use super::sinks::{Bounded, Watched};
 use crate::net::Holding;
 
-/// Usual bytes of a response before the part that is written from changing state: size, header and a few fields.
+/// The usual size in bytes of a response's leading fields (size, header and a few others), which precede the part that is
+/// encoded from changing state.
 pub(in crate::api) const FRONT_BYTES: usize = 32;
 
 /// A response that is encoded from state that other requests may change. Its buffer reserves space for the leading fields,

@@ -1,4 +1,4 @@
-//! Decides which controller the observer asks next, from the quorum leader that the responses name. Pure.
+//! Decides which controller the metadata observer asks next, from the quorum leader that the responses name. It does no I/O.
 
 use std::net::IpAddr;
 

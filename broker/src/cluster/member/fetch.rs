@@ -48,7 +48,7 @@ pub(super) struct Response {
     pub(super) leader_endpoint: Option<(String, i32)>,
 }
 
-/// The destination of the fetched batches.
+/// The local log to which fetched metadata batches are appended.
 pub(super) trait Destination {
     fn end_offset(&self) -> i64;
     /// Spools the next piece of a metadata batch that is larger than the receive buffer.
@@ -87,7 +87,8 @@ impl Destination for LogDestination<'_> {
     }
 }
 
-/// Appends the batches up to `max_epoch` to `log`, and returns the rest of the response.
+/// Reads a Fetch response for the metadata log. Appends its batches up to leader epoch `max_epoch` to `log`, and returns the
+/// response's other fields.
 pub(super) async fn read_response(
     frame: &mut Frame<'_>,
     version: i16,
@@ -129,8 +130,8 @@ async fn append_batches(
         stream.read_records(frame, &mut header_bytes).await?;
         let header = BatchHeader::parse(&header_bytes).map_err(invalid)?;
         let body_bytes = header.body_size_bytes();
-        // The last batch may be incomplete. A batch of a later epoch may replace what the leader has truncated
-        // (KAFKA-18723).
+        // Stop at an incomplete batch, which can only be the last, or at one whose epoch is above `max_epoch`. Such a batch
+        // may have replaced records that the leader truncated (KAFKA-18723).
         if body_bytes > stream.records_left(frame) || header.partition_leader_epoch > max_epoch {
             break;
         }
@@ -159,7 +160,7 @@ async fn append_batches(
     Ok(())
 }
 
-/// A log in memory.
+/// An in-memory stand-in for the metadata log, which collects the fetched bytes in tests.
 #[derive(Default)]
 struct Collected {
     end_offset: i64,

@@ -26,7 +26,7 @@ const REGISTRATION_BACKOFF: Duration = Duration::from_millis(250);
 pub(crate) struct Registration {
     pub(crate) config: BrokerConfig,
     pub(crate) cluster_id: String,
-    /// The listeners with their advertised addresses.
+    /// The broker's listeners with their advertised addresses.
     pub(crate) listeners: Vec<Listener>,
     /// The usable log directories that can hold partitions.
     pub(crate) dirs: Vec<Arc<LogDir>>,

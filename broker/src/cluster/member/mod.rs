@@ -85,7 +85,7 @@ pub(crate) struct Member {
     pub(crate) link: ControllerLink,
     pub(crate) peers: Peers,
     pub(crate) forwarder: Arc<Forwarder>,
-    /// The observer's traffic with the controllers.
+    /// The metrics of the metadata observer's traffic with the controllers.
     pub(crate) channel_metrics: Arc<ChannelMetrics>,
     /// The rate of metadata records that the observer fetches.
     pub(crate) fetched_records: Rate,
@@ -151,7 +151,8 @@ impl Member {
             .is_none_or(|it| it.fenced || it.broker_epoch != self.broker_epoch())
     }
 
-    /// Refuses an image in which this broker's id has passed to another process: its leaderships are not ours.
+    /// Refuses a metadata image in which another process has registered this broker's id, because its partition leaderships
+    /// belong to that process.
     pub(crate) fn check_registration(&self, image: &MetadataImage) -> Result<(), String> {
         match image.cluster().broker(self.node_id) {
             Some(registered) if registered.broker_epoch == self.broker_epoch() => Ok(()),
@@ -170,7 +171,8 @@ impl Member {
         )
     }
 
-    /// Why the controller counts as lost: no heartbeat or no metadata fetch has succeeded for a whole session.
+    /// Returns the reason why the controller counts as unreachable, if heartbeats or metadata fetches have not succeeded for
+    /// a whole session timeout.
     pub(crate) fn lost_controller(&self) -> Option<String> {
         let status = self.status.borrow();
         [
@@ -197,13 +199,13 @@ impl Member {
         status.failure.clone().map_or(Ok(status), Err)
     }
 
-    /// Notes the image that the server uses from now on. Heartbeats report its offset.
+    /// Records the metadata image that this broker uses from now on. Broker heartbeats report its offset.
     pub(crate) fn set_published(&self, image: &MetadataImage) {
         self.published_offset.store(image.last_offset(), Ordering::Release);
         self.status.send_modify(|_| {});
     }
 
-    /// Whether the server uses the image at `offset` or a later one.
+    /// Whether this broker uses a metadata image at `offset` or later.
     pub(crate) fn has_published(&self, offset: i64) -> bool {
         self.published_offset.load(Ordering::Acquire) >= offset
     }
@@ -224,7 +226,7 @@ impl Member {
         removed.push_back((offset, id));
     }
 
-    /// Whether records after `image` were skipped by loading a snapshot.
+    /// Whether this broker has loaded a metadata snapshot that skipped records after `image`.
     pub(crate) fn has_skipped_records_after(&self, image: &MetadataImage) -> bool {
         self.fetched_snapshot_offset.load(Ordering::Acquire) > image.last_offset() + 1
     }
@@ -320,7 +322,7 @@ impl Member {
     pub(crate) fn stop(&self) {
         self.enter(Phase::Stopped);
         for thread in std::mem::take(&mut *self.threads.lock()) {
-            // The thread's panic was already caught.
+            // Ignore the result of the join, because any panic of the thread was already caught.
             let _ = thread.join();
         }
     }
@@ -342,7 +344,7 @@ impl Member {
     }
 }
 
-/// The runtime of one thread. Dropping it does not wait for a name lookup.
+/// A Tokio runtime that belongs to one thread. Dropping it does not wait for a DNS lookup in progress.
 struct OwnRuntime(Option<Runtime>);
 
 impl OwnRuntime {

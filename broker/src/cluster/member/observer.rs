@@ -35,7 +35,7 @@ const MAX_BACKOFF: Duration = Duration::from_millis(250);
 const MEMORY_TIMEOUT: Duration = Duration::from_secs(30);
 const LOG_EVERY: Duration = Duration::from_secs(30);
 
-/// Why a round of fetching made no progress.
+/// Why an attempt to fetch the metadata log from the controllers made no progress.
 enum Interruption {
     /// The failure is temporary: the next fetch of the metadata log may succeed.
     Retry(String),

@@ -15,9 +15,9 @@ use crate::replica::segment_files;
 pub(crate) struct Inspected {
     /// The image up to the log's end, which on a running node may be ahead of what the quorum has committed.
     pub(crate) image: MetadataImage,
-    /// Why this node could not lead the quorum alone.
+    /// The reason why this node could not lead the metadata quorum alone, if there is one.
     pub(crate) cannot_lead: Option<MetadataLogError>,
-    /// Why this node could not follow other controllers.
+    /// Why this node could not use this metadata log as an observer of other controllers, if it could not.
     pub(crate) cannot_observe: Option<MetadataLogError>,
 }
 
@@ -69,7 +69,7 @@ pub(crate) fn inspect(log_dir: &Path, node_id: i32) -> Result<Inspected, Metadat
 pub(crate) enum StoredQuorum {
     /// The directory stores no quorum: it is empty, or weir has only formatted it.
     Unknown,
-    /// Kafka's storage tool formatted the directory without voters, and it has no records.
+    /// Kafka's storage tool formatted the metadata log directory without quorum voters, and the metadata log has no records.
     WithoutVoters,
     /// The metadata log directory names the quorum's voters or contains records.
     Established,

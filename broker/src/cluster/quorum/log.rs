@@ -78,7 +78,7 @@ pub(crate) enum MetadataLogError {
         "the cluster metadata does not fit in memory: {0}; raise memory.budget.bytes or max.metadata.bytes"
     )]
     Memory(weir_budget::BudgetError),
-    /// The directory was written by newer software.
+    /// The metadata log was written by newer software, with an unsupported `kraft.version`.
     #[error(
         "the metadata log in {dir} was written by newer software: kraft.version is {version}, and this \
          server supports 0 and 1"
@@ -151,7 +151,8 @@ impl MetadataLog {
                     (image, quorum) = read;
                     break;
                 }
-                // An older snapshot and more of the log give the same image, as long as the log reaches back to it.
+                // Skip an unreadable snapshot: an older one gives the same metadata image, as long as the metadata log
+                // reaches back to it.
                 Err(error) => tracing::warn!("skipping a metadata snapshot: {error}"),
             }
         }
@@ -323,7 +324,8 @@ impl MetadataLog {
         if records.is_empty() {
             return Ok(());
         }
-        // A full disk refuses only new partitions. Any other change may be the operator's remedy, or lead to it.
+        // On a full disk, only the creation of partitions is refused. Other metadata changes may use the reserved disk
+        // space, because the operator may need them to free space.
         let creates = records.iter().any(|it| matches!(it.record, MetadataRecord::Partition(_)));
         let _reserve = (!creates).then(|| self.log.log_dir().use_reserve());
         self.truncate_refused_batch(now_ms)?;

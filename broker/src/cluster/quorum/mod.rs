@@ -71,7 +71,7 @@ enum Job {
     Stop(oneshot::Sender<()>),
 }
 
-/// How handlers reach the controller.
+/// The handle through which request handlers send commands to the controller.
 #[derive(Clone, Debug)]
 pub(crate) struct ControllerHandle {
     jobs: mpsc::Sender<Job>,
@@ -89,7 +89,7 @@ pub(crate) fn channel() -> (ControllerHandle, ControllerQueue) {
 }
 
 impl ControllerHandle {
-    /// A handle whose changes are logged as those of `caller`.
+    /// Returns a controller handle whose metadata changes are logged as made by `caller`.
     pub(crate) fn on_behalf_of(&self, caller: Option<Caller>) -> Self {
         ControllerHandle { jobs: self.jobs.clone(), caller }
     }
@@ -143,7 +143,7 @@ impl ControllerHandle {
     }
 }
 
-/// When the controller makes snapshots by itself.
+/// The thresholds at which the controller writes a metadata snapshot automatically.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SnapshotPolicy {
     /// The bytes of metadata records after which a snapshot is due (`metadata.log.max.record.bytes.between.snapshots`).
@@ -169,14 +169,14 @@ impl SnapshotPolicy {
 
 /// The interface through which the controller's thread uses the rest of the server.
 pub(crate) trait Publisher: Send {
-    /// The configuration under which commands are decided.
+    /// The broker configuration with which the controller handles commands.
     fn config(&self) -> Arc<BrokerConfig>;
-    /// Makes the server follow the metadata from `old` to `new`.
+    /// Applies the changes between the metadata images `old` and `new` to the server.
     fn publish(&mut self, old: &MetadataImage, new: &MetadataImage, caller: Option<&Caller>);
     /// Returns the next batch of records that publishing has made necessary, such as the directory assignments of new partitions.
     /// The result is empty when none are left.
     fn follow_up(&mut self, image: &MetadataImage) -> Vec<VersionedRecord>;
-    /// Called when a limit refused a part of a command.
+    /// Called when the controller has refused a part of a command because a limit was reached.
     fn limit_reached(&self, limit: &LimitReached);
     /// The metrics that count the controller's work, if there are any.
     fn metrics(&self) -> Option<&ControllerMetrics> {
@@ -188,8 +188,8 @@ pub(crate) trait Publisher: Send {
     fn failed(&self);
 }
 
-/// The controller's loop. It ends with [`ControllerHandle::stop`], or when a step after the decision panics. In that case the queued
-/// commands are refused and the server is notified.
+/// Runs the controller's command loop until [`ControllerHandle::stop`] is called, or until a panic occurs after a command
+/// was decided. After such a panic, the queued commands are refused and the server is notified.
 pub(crate) fn run(
     log: MetadataLog,
     queue: ControllerQueue,
@@ -222,8 +222,8 @@ fn serve(
                 limits.iter().for_each(|limit| publisher.limit_reached(limit));
                 let outcome = commit(&mut log, &records, publisher);
                 let count = records.len();
-                // Drop the records before publishing opens the logs, because a partition's records and its log share the partition's
-                // charge.
+                // Drop the metadata records before publishing opens the new partitions' logs, because the memory charged for
+                // a partition covers its records or its log, not both.
                 drop(records);
                 if let Err(error) = &outcome {
                     tracing::error!("cannot append {count} metadata records: {error}");
@@ -306,7 +306,7 @@ pub(crate) fn write_bootstrap(
     )
 }
 
-/// What the `bootstrap.checkpoint` in `dir` holds, if there is one.
+/// Reads the metadata image from `bootstrap.checkpoint` in `dir`, if that file exists.
 pub(crate) fn read_bootstrap(disk: &Disk, dir: &Path) -> Result<Option<MetadataImage>, MetadataLogError> {
     let file = snapshot::SnapshotFile { end_offset: 0, epoch: 0, path: dir.join(BOOTSTRAP_FILE) };
     Ok(file.path.exists().then(|| snapshot::read(disk, &file)).transpose()?.map(|(image, _)| image))

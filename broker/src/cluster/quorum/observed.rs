@@ -42,7 +42,8 @@ enum Trust {
     Sound,
     /// The metadata image is based on a snapshot without weir's current version stamp, so it may be wrong.
     Doubtful,
-    /// The image is being fetched again. The value is the offset up to which it had been committed.
+    /// The metadata image is being rebuilt by fetching the log again. The value is the offset up to which the old image was
+    /// committed.
     Rebuilding(i64),
 }
 
@@ -52,7 +53,7 @@ pub(crate) struct ObservedLog {
     replay: MetadataReplay,
     quorum: Quorum,
     trust: Trust,
-    /// The newest snapshot, or (0, 0) if there is none.
+    /// The id of the newest metadata snapshot, or (0, 0) if there is none.
     snapshot: SnapshotId,
     bytes_since_snapshot: u64,
     /// The leader epoch from `quorum-state` or from the log, whichever is newer.
@@ -65,7 +66,7 @@ pub(crate) fn was_sole_voter(log_dir: &Path, node_id: i32) -> bool {
     state.ok().flatten().is_some_and(|it| it.is_voter && it.is_alone && !it.is_observer)
 }
 
-/// The quorum records at the end of the log in `dir`, committed or not. It writes nothing.
+/// The quorum state at the end of the metadata log in `dir`, including uncommitted records. This function writes nothing.
 fn latest_quorum(disk: &Disk, dir: &Path) -> io::Result<Quorum> {
     let newest = snapshot::list(disk, dir)?.pop();
     let from = newest.as_ref().map_or(0, |file| file.end_offset);
@@ -107,8 +108,11 @@ impl ObservedLog {
         Ok(())
     }
 
-    /// Opens or creates the log and loads its newest snapshot. The records after it wait for a high watermark.
-    /// `is_beside_controller`: partition 0 is the log of this node's controller, so the copy is partition 1, which Kafka ignores.
+    /// Opens or creates the local copy of the metadata log and loads its newest snapshot. Later records are applied only
+    /// once a high watermark is known.
+    ///
+    /// If `is_beside_controller` is set, this node's controller uses partition 0, so the copy is stored as partition 1,
+    /// which Kafka ignores.
     pub(crate) fn open(
         shared: Arc<LogShared>,
         log_dir: Arc<LogDir>,
@@ -220,7 +224,8 @@ impl ObservedLog {
             .map_err(|error| self.io_error(error))
     }
 
-    /// Truncates what the leader does not have. In the leader's log, `epoch` ends at `end_offset`.
+    /// Removes the records that the quorum leader does not have from the local metadata log. In the leader's log, `epoch`
+    /// ends at `end_offset`.
     pub(crate) fn truncate(
         &mut self,
         epoch: i32,
@@ -356,7 +361,7 @@ impl ObservedLog {
         self.remove_snapshots(|file| file.end_offset < end_offset)
     }
 
-    /// Bytes applied since the last snapshot; 0 while no snapshot can be taken.
+    /// The bytes of metadata records applied since the last snapshot, or 0 while no snapshot can be taken.
     pub(crate) fn bytes_since_snapshot(&self) -> u64 {
         let is_possible = self.trust == Trust::Sound && self.replay.open_transaction().is_none();
         if is_possible { self.bytes_since_snapshot } else { 0 }

@@ -26,7 +26,7 @@ use crate::replica::replay::{ReplayError, for_each_batch_in, for_each_batch_of};
 const SUFFIX: &str = ".checkpoint";
 /// A data batch of a snapshot is closed when it has this many bytes.
 const BATCH_BYTES: usize = 256 * 1024;
-/// What decoding one metadata record may allocate.
+/// The most bytes that decoding one metadata record may allocate.
 pub(super) const RECORD_DECODE_BYTES: usize = 8 << 20;
 /// The tagged field of the header record that holds [`STAMP`]. Kafka skips tags that it does not know.
 const STAMP_TAG: u32 = 0x7765;
@@ -61,7 +61,7 @@ pub(super) fn list(disk: &Disk, dir: &Path) -> io::Result<Vec<SnapshotFile>> {
     Ok(found)
 }
 
-/// The snapshot that the file `name` in `dir` is, if it is one.
+/// Parses a metadata snapshot's end offset and epoch from its file name; `None` if `name` is not that of a snapshot.
 pub(super) fn named(dir: &Path, name: &str) -> Option<SnapshotFile> {
     let (end, epoch) = name.strip_suffix(SUFFIX)?.split_once('-')?;
     Some(SnapshotFile { end_offset: end.parse().ok()?, epoch: epoch.parse().ok()?, path: dir.join(name) })

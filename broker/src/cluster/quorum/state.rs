@@ -13,13 +13,13 @@ const OBSERVER: &str = "weirObserver";
 /// The fields of the `quorum-state` file that matter to a quorum with a single voter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct QuorumState {
-    /// Epoch of the last leader.
+    /// The epoch of the quorum's last leader.
     pub(super) leader_epoch: i32,
     /// The node id of the last leader.
     pub(super) leader_id: i32,
-    /// Whether the voters listed are this node alone; true where the file lists none.
+    /// Whether this node is the only voter that the `quorum-state` file lists. It is also true if the file lists none.
     pub(super) is_alone: bool,
-    /// Whether this node is among the voters listed. Only a static quorum lists them.
+    /// Whether the `quorum-state` file lists this node as a voter. Only a static quorum lists its voters there.
     pub(super) is_voter: bool,
     /// Whether a cluster member wrote the file. The log is then a copy, even if a voter has this node's id.
     pub(super) is_observer: bool,
@@ -36,8 +36,8 @@ pub(super) fn is_voters_log(
         && (state.is_some_and(|it| it.is_voter || it.leader_id == node_id) || voters.any(|id| id == node_id))
 }
 
-/// Reads the state; `None` when it is missing, empty or not what Kafka writes, since it can be derived from the log.
-/// Input is untrusted.
+/// Parses the `quorum-state` file. Returns `None` if it is empty or not in Kafka's format, which is no error because the
+/// state can be derived from the log. Input is untrusted.
 pub(super) fn parse(bytes: &[u8], node_id: i32) -> Option<QuorumState> {
     let json: serde_json::Value = serde_json::from_slice(bytes).ok()?;
     let number = |name: &str| json.get(name)?.as_i64().and_then(|number| i32::try_from(number).ok());

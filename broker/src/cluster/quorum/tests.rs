@@ -1,4 +1,4 @@
-//! Panics in the controller's thread, during a decision and after it, and records that do not fit.
+//! Tests of the controller's thread: panics during and after a decision, and records that do not fit.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 

@@ -14,7 +14,7 @@ use weir_protocol::wire::{DecodeError, EncodeError, Reader, Uuid};
 
 /// The highest kraft.version that this server leads.
 const MAX_KRAFT_VERSION: i16 = 1;
-/// What decoding one record of the quorum may allocate.
+/// The most bytes that decoding one KRaft control record may allocate.
 const DECODE_BYTES: usize = 1 << 20;
 
 /// Why a control record cannot be read.
@@ -197,7 +197,7 @@ mod tests {
         let dir = root.path().join("__cluster_metadata-0");
         for start in 0..3 {
             let mut log = open(root.path()).unwrap();
-            // Only an empty log is turned into a dynamic quorum. On later startups, this log is recognized as one.
+            // The first startup turns the empty log into a dynamic quorum. Later startups must recognize it as one.
             log.lead(1, Some(&voter()), 1).unwrap();
             assert_eq!(log.voter_directory_id(), DIRECTORY, "{start}");
             log.append(&bootstrap_records(metadata_version::DEFAULT_LEVEL, &[]), 1).unwrap();

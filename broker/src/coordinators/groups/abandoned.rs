@@ -11,7 +11,7 @@ const SAMPLE: usize = 512;
 const MAX_PREFIX_BYTES: usize = 128;
 
 impl Groups {
-    /// Whether a limit has refused group state since the last call.
+    /// Whether the group coordinator has refused to store state because of a limit since the last call.
     pub(crate) fn take_refusal(&self) -> bool {
         self.coordinator.has_refused.swap(false, Ordering::Relaxed)
     }

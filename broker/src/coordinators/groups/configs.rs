@@ -118,7 +118,7 @@ impl GroupConfigs {
         self.current.store(Arc::new(config.clone()));
     }
 
-    /// The dynamic value of a broker property.
+    /// The value of the broker property `name`, if a dynamic config sets it.
     pub(super) fn dynamic(&self, name: &str) -> Option<i32> {
         let current = self.current.load();
         current.dynamic_value(name).and_then(|_| i32::from_value(current.value(name)))

@@ -22,7 +22,7 @@ struct Bounded {
     max: i32,
 }
 
-/// The `group.consumer.*` properties and the metadata.
+/// Supplies consumer groups with the `group.consumer.*` properties and the cluster metadata.
 #[derive(Debug)]
 pub(crate) struct Consumers {
     image: Arc<ArcSwap<MetadataImage>>,

@@ -201,7 +201,7 @@ impl Groups {
         self.submit_with(slot, |shard, now_ms, token| shard.handle(now_ms, token, command))
     }
 
-    /// As [`Groups::submit`], for a request that is not a [`Command`].
+    /// Runs a request on a group coordinator shard like [`Groups::submit`], but takes a closure instead of a [`Command`].
     pub(crate) fn submit_with<'a>(
         &'a self,
         slot: &'a Slot,
@@ -246,7 +246,8 @@ impl Groups {
         }
     }
 
-    /// Whether the groups or the pending member ids are near their caps.
+    /// Whether the number of groups has reached seven eighths of its limit, or the number of pending member ids exceeds half
+    /// of its limit.
     pub(crate) fn are_near_caps(&self) -> bool {
         let (usage, limits) = (self.usage(), &self.coordinator.limits);
         usage.groups() >= limits.groups - limits.groups / 8
@@ -269,8 +270,8 @@ impl Groups {
     }
 }
 
-/// A copy of `text` for a waiting request to keep. Returns `None` for a longer string, which is rare and can be
-/// omitted.
+/// Copies `text` for a waiting request to keep. Returns `None` if it exceeds `MAX_KEPT_BYTES`; such strings are rare and can
+/// be omitted.
 pub(crate) fn kept(text: &str) -> Option<Box<str>> {
     (text.len() <= MAX_KEPT_BYTES).then(|| text.into())
 }

@@ -32,14 +32,15 @@ pub(crate) enum BatchKind {
     Plain,
     /// The records are written as part of the producer's transaction.
     Transactional(Producer, VerificationGuard),
-    /// A transaction marker is written in place of the records.
+    /// The append writes a transaction marker to the log instead of the coordinator's records.
     Marker {
         marker: Marker,
         coordinator_epoch: i32,
     },
 }
 
-/// Why a batch is not in the log: the error for the shard, and the error code for a transactional request.
+/// Why a coordinator's batch was not appended: the error to report to the shard, and the Kafka error code to return to a
+/// transactional request.
 type Refusal = (AppendError, ErrorCode);
 
 const UNAVAILABLE: Refusal = (AppendError::NotAvailable, ErrorCode::COORDINATOR_NOT_AVAILABLE);
@@ -75,7 +76,7 @@ impl Unwritten {
 }
 
 impl<C: Coordinator> Slot<C> {
-    /// Waits until appends or updates have made `is_done` true, at most [`DISK_TIMEOUT`].
+    /// Waits until writes to the coordinator shard have made `is_done` true, for at most [`DISK_TIMEOUT`].
     pub(in crate::coordinators) async fn wait_for_writes(&self, is_done: impl Fn(&C::Shard) -> bool) {
         let wait = async {
             loop {
@@ -91,7 +92,7 @@ impl<C: Coordinator> Slot<C> {
 }
 
 impl<C: Coordinator> Runtime<C> {
-    /// Whether an append is in progress, also of a shard that has been unloaded.
+    /// Whether any coordinator shard has an append in progress, including shards that have been unloaded.
     pub(crate) fn is_writing(&self) -> bool {
         Arc::strong_count(&self.writers) > 1
     }
@@ -148,8 +149,9 @@ impl<C: Coordinator> Runtime<C> {
         if let Err(code) = partition.check_min_isr(partition.replication_status().min_isr as i32) {
             return Err((AppendError::NotAvailable, code));
         }
-        // Requests lease the records that they cause. A record that holds all of a group or transaction is in memory as
-        // the record, in the builder and in the batch.
+        // Lease memory only for large records, such as one that holds a whole group or transaction; requests lease the
+        // memory for other records. A large record is in memory three times: as the record, in the batch builder and in the
+        // batch.
         let sizes = records.iter().map(|record| record.value.as_ref().map_or(0, Vec::len));
         let large_bytes = 3 * sizes.filter(|size| *size > LARGE_RECORD_BYTES).sum::<usize>() as u64;
         let lease = || self.services.work.try_lease(large_bytes, Holder::new("coordinator record", 0));
@@ -216,7 +218,7 @@ impl<C: Coordinator> Runtime<C> {
         next
     }
 
-    /// Reports an append to its shard, and takes the next one.
+    /// Reports the result of an append to its coordinator shard, and returns the next queued append.
     fn finish(
         &self,
         slot: &Slot<C>,

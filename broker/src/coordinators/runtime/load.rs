@@ -129,19 +129,20 @@ impl<C: Coordinator> Runtime<C> {
         self.to_load.notify_one();
     }
 
-    /// Whether the shard of one of these ids is still to be loaded.
+    /// Whether the coordinator shard of any of these ids has yet to finish loading.
     pub(crate) fn are_loading(&self, ids: &[String]) -> bool {
         ids.iter().any(|id| {
             self.home(id).is_ok_and(|slot| matches!(slot.lock().load, Load::Wanted | Load::Running))
         })
     }
 
-    /// Waits until none of the shards of these ids is still loading, or until `deadline`.
+    /// Waits until the coordinator shards responsible for the keys in `ids`, such as group ids, are no longer loading, or
+    /// until `deadline`.
     pub(crate) async fn wait_loaded(&self, ids: &[String], deadline: Instant) {
         loop {
             let loaded = self.loaded.notified();
             tokio::pin!(loaded);
-            // Register before checking, so that the end of a load cannot be missed.
+            // Register for the notification before checking the shards, so that a load that ends in between is not missed.
             loaded.as_mut().enable();
             if !self.are_loading(ids) || tokio::time::timeout_at(deadline.into(), loaded).await.is_err() {
                 return;
@@ -149,7 +150,7 @@ impl<C: Coordinator> Runtime<C> {
         }
     }
 
-    /// Loads the shards that are due. Never returns.
+    /// Loads each coordinator shard when it becomes due for loading. It never returns.
     pub(crate) async fn load_all(self: Arc<Self>) {
         loop {
             let (due, early): (Vec<_>, Vec<_>) = (self.all().into_iter().filter(|slot| slot.is_due()))
@@ -210,8 +211,8 @@ impl<C: Coordinator> Runtime<C> {
         }
     }
 
-    /// Replays the committed records of one partition and serves them. Blocks as long as that takes. `lease` covers the
-    /// batches.
+    /// Loads a coordinator shard by replaying its partition's committed records, after which it serves requests. It blocks
+    /// until then. `lease` covers the memory of the batches that are read.
     fn load(&self, slot: &Slot<C>, lease: &mut Lease) {
         let partition = &slot.partition;
         let (log_end, end) = (partition.log_end_offset().get(), partition.high_watermark().get());
@@ -319,7 +320,7 @@ impl<C: Coordinator> Runtime<C> {
         Ok(())
     }
 
-    /// The groups or transactional ids that have records at these offsets.
+    /// The ids of the groups or transactions that have records at `offsets` in the coordinator's partition.
     fn ids_in(
         &self,
         slot: &Slot<C>,
@@ -337,7 +338,7 @@ impl<C: Coordinator> Runtime<C> {
         Ok(ids)
     }
 
-    /// Calls `each` for the batches whose last offset is among `offsets`.
+    /// Reads the coordinator's partition, and calls `each` for every batch whose last offset is in `offsets`.
     fn read(
         &self,
         slot: &Slot<C>,

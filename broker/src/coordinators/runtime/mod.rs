@@ -56,7 +56,7 @@ const LOCK_TIMEOUT: Duration = Duration::from_millis(1);
 /// The capacity that a coordinator shard's table of waiting requests keeps when it shrinks.
 const KEPT_WAITING: usize = 16;
 
-/// The responses and appends that result from one call to a shard.
+/// The responses and log appends that result from one call to a coordinator shard.
 pub(crate) struct Step<R> {
     pub(crate) replies: Vec<(Token, R)>,
     pub(crate) appends: Vec<Append>,
@@ -67,12 +67,13 @@ pub(crate) trait Coordinator: Send + Sync + Sized + 'static {
     type Shard: Send + 'static;
     type Effects;
     type Response: Send + 'static;
-    /// The internal topic. Its keys are a type and then the id that selects the partition.
+    /// The name of the coordinator's internal topic. Each record key in it begins with a type, followed by the id that
+    /// selects the partition.
     const TOPIC: &'static str;
 
     /// The memory usage of all shards together.
     fn usage(&self) -> &Usage;
-    /// Resizes the lease that covers the shards' state.
+    /// Resizes the memory lease to match the state of all coordinator shards.
     fn settle(&self);
     /// Creates an empty coordinator shard that is in the loading state.
     fn new_shard(&self) -> Self::Shard;
@@ -88,13 +89,13 @@ pub(crate) trait Coordinator: Send + Sync + Sized + 'static {
     /// Pauses the shard's replay at the high watermark, and lets it serve reads. `uncommitted` has the ids with records
     /// above the high watermark.
     fn serve_committed(shard: &mut Self::Shard, uncommitted: UncommittedIds);
-    /// Tells the shard that the pause of its replay is not about to end.
+    /// Tells a shard whose replay is paused at the high watermark that the high watermark is not about to advance.
     fn replication_stalled(_: &mut Self::Shard) {}
-    /// Why the shard's own work is stuck, if it is.
+    /// The reason why the coordinator shard's own work makes no progress, or `None` if it is not stuck.
     fn stuck(_: &Self::Shard, _now_ms: i64) -> Option<String> {
         None
     }
-    /// Ends the replay. The effects are carried out in order.
+    /// Tells the shard that the replay of its log is complete. The caller carries out the returned effects in order.
     fn loaded(&self, shard: &mut Self::Shard, partition: &Partition, now_ms: i64) -> Vec<Self::Effects>;
     fn append_done(
         shard: &mut Self::Shard,
@@ -123,7 +124,7 @@ pub(crate) struct Slot<C: Coordinator> {
     partition: Arc<Partition>,
     epoch: i32,
     state: Mutex<SlotState<C>>,
-    /// Signals that an append or an update has ended.
+    /// Signals that an append to the shard's log, or an update of the shard, has ended.
     wrote: Notify,
 }
 
@@ -180,8 +181,8 @@ pub(crate) fn coordinator_of(image: &MetadataImage, topic: &str, id: &str) -> Op
     topic.partition(partition_for(id, count)).map(|it| it.leader).filter(|leader| *leader >= 0)
 }
 
-/// Evicts idle state for a shard that is loading, and returns whether that freed memory. It blocks, and takes the locks
-/// of shards.
+/// A callback that evicts idle state to make room for a coordinator shard that is loading, and returns whether it freed
+/// memory. It blocks, and takes the locks of shards.
 pub(crate) type FreeMemory = Box<dyn Fn() -> bool + Send + Sync>;
 
 /// The parts of the server that a coordinator runtime uses.
@@ -189,7 +190,7 @@ pub(crate) type FreeMemory = Box<dyn Fn() -> bool + Send + Sync>;
 pub(crate) struct Services {
     /// The budget for large records while they are written to the log.
     pub(crate) work: Budget,
-    /// The budget for the batches that are replayed.
+    /// The memory budget for the batches that are read while a coordinator shard replays its log.
     pub(crate) receive: Budget,
     pub(crate) image: Arc<ArcSwap<MetadataImage>>,
     pub(crate) telemetry: Arc<Telemetry>,
@@ -218,7 +219,7 @@ impl PartitionCounts {
 /// All shards of one coordinator on this broker.
 pub(crate) struct Runtime<C: Coordinator> {
     this: Weak<Self>,
-    /// Runs the tasks that append; commands also come from other threads.
+    /// The Tokio runtime on which append tasks are spawned. It is stored because commands also come from threads outside it.
     executor: Handle,
     /// Tracks the running append tasks: each of them holds a clone of this `Arc`.
     writers: Arc<()>,
@@ -234,10 +235,10 @@ pub(crate) struct Runtime<C: Coordinator> {
     began: (Instant, i64),
 }
 
-/// A response, or why the log refused the request's batch.
+/// The coordinator's response to a request, or the error with which the log refused that request's records.
 type Outcome<C> = Result<<C as Coordinator>::Response, ErrorCode>;
 
-/// A response, or a handle to wait for it.
+/// The result of submitting a request to a coordinator: its response, or a handle to wait for that response.
 pub(crate) type Submitted<'a, C> = Result<<C as Coordinator>::Response, Waiting<'a, C>>;
 
 impl<C: Coordinator> Runtime<C> {
@@ -277,15 +278,15 @@ impl<C: Coordinator> Runtime<C> {
         self.slots.read().values().cloned().collect()
     }
 
-    /// The shard of a partition, or NOT_COORDINATOR.
+    /// Returns the coordinator shard of a partition of the internal topic, or NOT_COORDINATOR if this broker has none.
     pub(crate) fn slot(&self, index: i32) -> Result<Arc<Slot<C>>, ErrorCode> {
         self.slots.read().get(&index).cloned().ok_or(ErrorCode::NOT_COORDINATOR)
     }
 
-    /// The number of partitions of the internal topic, if it exists.
+    /// The number of partitions of the coordinator's internal topic, or `None` if that topic does not exist.
     pub(super) fn partition_count(&self) -> Option<usize> {
-        // Take the partition count from the metadata image, which names the topic only once all of its partitions are here.
-        // The count must never seem to change.
+        // Take the partition count from the metadata image, which lists the topic only once all of its partitions exist
+        // locally. The count must never appear to change.
         self.services.image.load().topics().by_name(C::TOPIC).map(|topic| topic.partitions().len())
     }
 
@@ -298,7 +299,8 @@ impl<C: Coordinator> Runtime<C> {
         self.slot(partition_for(id, i32::try_from(count).unwrap_or(i32::MAX)))
     }
 
-    /// Runs a request on a shard. Its last append is written as `kind`.
+    /// Runs a request on a coordinator shard. `kind` says how the last batch that the request appends is written: plain,
+    /// transactional, or as a transaction marker.
     pub(super) fn request<'a>(
         &'a self,
         slot: &'a Slot<C>,
@@ -343,7 +345,7 @@ impl<C: Coordinator> Runtime<C> {
         look(&slot.lock().shard)
     }
 
-    /// Looks at every shard in turn, each under its lock.
+    /// Calls `look` with each shard in turn, while holding that shard's lock.
     pub(crate) fn for_each_shard(&self, mut look: impl FnMut(&C::Shard)) {
         for slot in self.all() {
             look(&slot.lock().shard);
@@ -397,7 +399,8 @@ impl<C: Coordinator> Runtime<C> {
         }
     }
 
-    /// Calls shards when a deadline is reached or a high watermark has moved. Never returns.
+    /// Runs the coordinator shards whenever one of their deadlines is reached or their partition's high watermark has moved.
+    /// Never returns.
     pub(crate) async fn tick(&self) {
         let mut grace_end_ms = i64::MIN;
         loop {
@@ -469,8 +472,9 @@ pub(crate) struct Waiting<'a, C: Coordinator> {
 }
 
 impl<C: Coordinator> Waiting<'_, C> {
-    /// The response. NOT_COORDINATOR if the shard is unloaded first, COORDINATOR_NOT_AVAILABLE if the disk or
-    /// replication takes too long, and the log's code if it refuses a transactional batch or a marker.
+    /// Waits for the coordinator's response. Fails with NOT_COORDINATOR if the shard is unloaded first,
+    /// COORDINATOR_NOT_AVAILABLE if the disk or replication takes too long, and the log's error code if it refuses a
+    /// transactional batch or a marker.
     pub(crate) async fn response(mut self) -> Result<C::Response, ErrorCode> {
         let response = match self.refusal {
             Some(code) => Ok(Err(code)),

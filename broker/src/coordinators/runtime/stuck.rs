@@ -4,7 +4,8 @@ use super::{Coordinator, Load, Runtime, Slot};
 use crate::replica::COMMIT_TIMEOUT;
 
 impl<C: Coordinator> Runtime<C> {
-    /// How many shards are stuck, and why the first one is.
+    /// Describes the coordinator shards that are stuck: why the first one is, and how many others there are. Returns `None`
+    /// if none is stuck.
     pub(crate) fn stuck(&self) -> Option<String> {
         let mut slots = self.all();
         slots.sort_unstable_by_key(|slot| slot.index());

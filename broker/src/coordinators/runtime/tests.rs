@@ -161,12 +161,12 @@ async fn responses_wait_for_the_high_watermark_and_a_shard_ends_with_its_leader_
     replicate();
     assert_eq!(waiting.response().await, Ok(4));
 
-    // A new epoch replays what is committed at once, and each later record once it is.
+    // In a new leader epoch, the shard replays the committed records at once, and each later record when it is committed.
     for _ in 0..2 {
         drop(runtime.request(&slot, BatchKind::Plain, count));
     }
     written(&runtime).await;
-    // An append that is still queued ends with its epoch.
+    // An append that is still queued is dropped when the leader epoch changes.
     drop(runtime.request(&slot, BatchKind::Plain, count));
     elect(true, 3);
     runtime.follow(&partition);

@@ -13,13 +13,13 @@ use crate::replica::COMMIT_TIMEOUT;
 /// How long a request waits for an append while the ISR is below its minimum: Kafka's `offsets.commit.timeout.ms`.
 const BELOW_MIN_ISR_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// An append that the high watermark has not passed.
+/// An append to a coordinator's log that is not committed yet, because the high watermark has not passed it.
 pub(super) struct Uncommitted {
     id: AppendId,
     first_offset: i64,
     last_offset: i64,
     appended_ms: i64,
-    /// When the responses that wait for this append were last failed.
+    /// When the requests that wait for this uncommitted append were last failed for waiting too long.
     swept_ms: i64,
 }
 
@@ -79,7 +79,7 @@ impl<C: Coordinator> Runtime<C> {
         self.wake.notify_one();
     }
 
-    /// Reports the appends that the high watermark has passed.
+    /// Tells the coordinator shard which of its appends are committed, because the high watermark has passed them.
     pub(super) fn commit(&self, slot: &Slot<C>, state: &mut SlotState<C>, now_ms: i64) {
         while let Some(&Uncommitted { id, first_offset, last_offset, .. }) = state.uncommitted.front() {
             if !slot.partition.is_committed(last_offset, slot.epoch) {

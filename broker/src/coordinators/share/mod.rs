@@ -57,17 +57,17 @@ impl ShareStates {
         Runtime::new(coordinator, groups.services.clone())
     }
 
-    /// The connections for share state, in a cluster.
+    /// The connections to other brokers for share state requests; `None` on a standalone server.
     pub(crate) fn peers(&self) -> Option<&Peers> {
         self.coordinator.peers.as_ref()
     }
 
-    /// The connections for dead letters, in a cluster.
+    /// The connections over which dead letters are sent to other brokers, or `None` on a standalone server.
     pub(crate) fn dead_letter_peers(&self) -> Option<&Peers> {
         self.coordinator.dead_letter_peers.as_ref()
     }
 
-    /// Runs a command for a key that this broker coordinates.
+    /// Runs a share state command for a share partition whose share coordinator is on this broker.
     pub(crate) async fn run_here(
         &self,
         key: &ShareKey,

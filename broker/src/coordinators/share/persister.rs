@@ -28,7 +28,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(1);
 type Outcome = Result<ShareState, ErrorCode>;
 
 impl ShareStates {
-    /// The memory of one call, without its batches.
+    /// The memory in bytes for one call to the share coordinator, not counting its state batches.
     pub(crate) fn call_bytes(&self, group_id: &str) -> usize {
         768 + 3 * group_id.len() + self.peers().map_or(0, |_| WAITING_CALL_BYTES)
     }

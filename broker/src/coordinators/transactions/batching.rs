@@ -26,7 +26,7 @@ const OVERDUE_AFTER: Duration = Duration::from_millis(100);
 const MAX_IN_FLIGHT: usize = 4;
 const MAX_RETRIES_IN_FLIGHT: usize = 2;
 
-/// One transaction's part of a request.
+/// One transaction's part of a request to another broker. The parts of several transactions are sent together.
 pub(super) trait Item: Send + Sync + Sized + 'static {
     type Request: PeerRequest + Send;
     type Outcome: Send + 'static;
@@ -51,7 +51,7 @@ pub(super) trait Item: Send + Sync + Sized + 'static {
 /// outcome.
 type Waiter<T> = (oneshot::Sender<<T as Item>::Outcome>, Lease);
 type Queue<T> = VecDeque<(T, Waiter<T>)>;
-/// A queue with the signal that an item was added.
+/// A queue, paired with a notification that fires when an item is added.
 type WatchedQueue<T> = (Queue<T>, Arc<Notify>);
 
 pub(super) struct Batcher<T: Item> {
@@ -132,7 +132,8 @@ impl<T: Item> Batcher<T> {
         items
     }
 
-    /// Takes the next batch for a broker. `None` ends the broker's task.
+    /// Takes the next batch of queued items to send to the broker `node_id`. `None` tells the task that sends to that broker
+    /// to end.
     fn next_batch(&self, node_id: i32, in_flight: &[Arc<[T]>]) -> Option<(Vec<T>, Vec<Waiter<T>>)> {
         let mut queues = self.queues.lock();
         let batch = take_batch(&mut queues.get_mut(&node_id)?.0, in_flight);

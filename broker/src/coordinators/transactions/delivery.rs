@@ -31,9 +31,11 @@ impl Drop for Delivery<'_> {
 }
 
 impl Transactions {
-    /// Makes one attempt to write the id's markers, if it has any. Returns true if there were markers and all were
-    /// written. In a cluster it only begins the attempt, so that an unreachable leader delays neither a response nor
-    /// other transactions.
+    /// Makes one attempt to write the pending transaction markers of the transactional id `id`. Returns true if there were
+    /// markers and all were written.
+    ///
+    /// In a cluster it only begins the attempt, so that an unreachable leader delays neither a response nor other
+    /// transactions.
     pub(super) async fn deliver(
         self: &Arc<Self>,
         slot: &Arc<Slot<TransactionCoordinator>>,

@@ -30,7 +30,7 @@ pub(crate) struct MarkerWrite<'a> {
     index: i32,
     marker: Marker,
     coordinator_epoch: i32,
-    /// The result, as in a WriteTxnMarkers response.
+    /// The result of writing the marker, as the error code of a WriteTxnMarkers response.
     pub(crate) code: ErrorCode,
 }
 

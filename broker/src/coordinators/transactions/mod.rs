@@ -58,7 +58,7 @@ pub(crate) struct TransactionCoordinator {
     /// The lock that is held while transactional ids are evicted, taken before any shard's lock. It guards the time of the
     /// last log line about eviction.
     evicting: Mutex<Option<Instant>>,
-    /// A replay that has asked for memory does not ask again until the transactional ids take this many bytes.
+    /// After a loading shard has asked for memory, it does not ask again until the transactional ids take this many bytes.
     next_replay_check_bytes: AtomicU64,
     local: LocalMarkers,
     /// The means to reach other brokers, or `None` on a standalone server.

@@ -30,7 +30,7 @@ const CHECK_EVERY: Duration = Duration::from_millis(100);
 /// The memory for a task, or for an item in a queue with its channel.
 const FIXED_BYTES: usize = 1024;
 
-/// What a cluster member's transaction coordinator has besides its shards.
+/// The state with which a transaction coordinator in a cluster sends requests to other brokers.
 pub(crate) struct Remote {
     node_id: i32,
     image: Arc<ArcSwap<MetadataImage>>,
@@ -125,7 +125,8 @@ impl Remote {
         Arc::new(remaining)
     }
 
-    /// Asks the id's coordinator whether the partition is in the transaction, or with `adds` to add it.
+    /// Asks the coordinator of the transactional id `id` whether the partition is in the producer's transaction. If `adds`
+    /// is set, it asks the coordinator to add the partition instead.
     pub(super) async fn verify(
         &self,
         id: &str,
@@ -156,7 +157,7 @@ impl Remote {
         }
     }
 
-    /// Waits for an outcome, unless new metadata shows that the wrong broker was asked.
+    /// Waits for `outcome`, but gives up if `has_moved` finds in newer metadata that the request went to the wrong broker.
     async fn unless<T>(
         &self,
         has_moved: impl Fn(&MetadataImage) -> bool,
@@ -207,7 +208,7 @@ fn filter(partitions: &Partitions, mut keep: impl FnMut(&str, i32) -> bool) -> P
     )
 }
 
-/// A marker for the partitions that one broker leads.
+/// A transaction marker to be written to the partitions that one broker leads.
 struct BrokerMarker {
     marker: Marker,
     coordinator_epoch: i32,

@@ -1,7 +1,8 @@
-//! What the partitions know of transactional producers at startup, so that no transaction outlives its state.
+//! Collects the transactional producers that the partitions know at startup, so that no transaction stays open without state
+//! in a coordinator.
 //!
-//! Each shard claims its producers as it loads. What is left when all have loaded belongs to no coordinator and is
-//! aborted. This holds only while every partition and every shard is on this broker.
+//! Each transaction shard claims its producers as it loads. Once all shards have loaded, the open transactions of unclaimed
+//! producers are aborted. This is valid only while every partition and every shard is on this broker.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,7 +16,7 @@ use crate::replica::Topics;
 /// The memory for one producer id in the startup survey's map, or for one open transaction in that producer's list.
 const ENTRY_BYTES: u64 = 128;
 
-/// The producers that no shard of the transaction coordinator has claimed as its own.
+/// The producers that were found in the partitions, and that no shard of the transaction coordinator has claimed as its own.
 #[derive(Default)]
 pub(super) struct Survey {
     producers: BTreeMap<i64, ProducerTraces>,

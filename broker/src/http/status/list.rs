@@ -1,4 +1,5 @@
-//! Bounded lists: the first rows of a long scan, and JSON that stops before the document is full.
+//! Size-limited lists for the status page. They keep only the top rows of a long scan, and stop writing JSON before the
+//! response is full.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Write};

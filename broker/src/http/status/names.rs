@@ -1,4 +1,4 @@
-//! Whether a response may show topics, groups, client ids, principals and addresses: `http.show.names`.
+//! Decides, by `http.show.names`, whether an HTTP response may show topics, groups, client ids, principals and addresses.
 
 use std::net::IpAddr;
 

@@ -15,7 +15,7 @@ use crate::runtime::lease_or_retry;
 /// The memory for one connection to another node: its socket, the node's API versions, a small read buffer, and
 /// [`INCLUDED_BYTES`] for small messages.
 pub(super) const CONNECTION_BYTES: u64 = 6 * 1024;
-/// A message up to this size needs no lease, so a heartbeat never waits for memory.
+/// A message of up to this many bytes needs no memory lease, so a heartbeat never waits for memory.
 const INCLUDED_BYTES: usize = 2 * 1024;
 /// The bytes allowed for a request's size prefix and header, assuming the longest client id that this broker sends.
 const HEADER_BYTES: usize = 128;

@@ -49,7 +49,7 @@ struct Connections {
     idle: Mutex<Vec<PeerConnection>>,
 }
 
-/// The right to use one connection to a broker.
+/// A reservation of one connection to another broker.
 pub(crate) struct Turn<'a> {
     peers: &'a Peers,
     peer: Arc<Peer>,

@@ -54,7 +54,7 @@ pub(super) struct Security {
     login: Mutex<Option<(LoginSource, Arc<Login>)>>,
 }
 
-/// The mechanism, and the values of [`LOGIN_PROPERTIES`].
+/// The settings that a login to a peer is built from: the SASL mechanism, and the values of [`LOGIN_PROPERTIES`].
 type LoginSource = (String, Vec<(&'static str, ListenerSetting)>);
 
 impl Security {
@@ -145,7 +145,8 @@ impl Security {
         let jaas_name = self.jaas_property(&mechanism);
         let setting = |property| {
             let setting = config.listener_setting(&self.listener, Some(&mechanism), property)?;
-            // Kafka reads a broker's module only under the prefix of listener and mechanism.
+            // Kafka reads a broker's `sasl.jaas.config` only if its name is prefixed with both the listener and the SASL
+            // mechanism.
             (!setting.is_default && (property != JAAS || setting.name == jaas_name))
                 .then_some((property, setting))
         };

@@ -17,7 +17,7 @@ use crate::net::Holding;
 use crate::replica::jobs::JobError;
 use crate::runtime::task::block_in_place;
 
-/// Bytes of records that any codec compresses within a few milliseconds.
+/// Any codec compresses records of up to this many bytes within a few milliseconds.
 const SHORT_RECOMPRESSION_BYTES: u64 = 16 << 10;
 /// The most decompression memory for a batch that is held in memory, enough for a zstd window of 8 MiB. A batch that needs
 /// more is spooled to a file.
@@ -69,7 +69,7 @@ impl<'a> PendingBatch<'a> {
                 self.prepare(&validator, &[IoSlice::new(body)], None, None)
             });
             let header = match prepared {
-                // A batch is never recompressed when no memory was leased for the work.
+                // Only the header is needed: a batch is never recompressed here, because no memory was leased for that.
                 Ok((header, _)) => header,
                 Err(Stopped::Failed(error)) => return Some(Err(error)),
                 Err(Stopped::NeedsTurn | Stopped::NeedsMemory) => return None,

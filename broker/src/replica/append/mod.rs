@@ -53,7 +53,7 @@ pub(crate) struct Appender {
 }
 
 impl Appender {
-    /// `spool_files` is the number of file descriptors for spools.
+    /// Creates the state that all appends share. `spool_files` is the number of file descriptors available for spool files.
     pub(crate) fn new(
         config: &BrokerConfig,
         budgets: &Memory,

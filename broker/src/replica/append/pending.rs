@@ -175,7 +175,8 @@ impl<'a> PendingBatch<'a> {
         Some(Rewrite { to, renumbers })
     }
 
-    /// The header with the append time, or with a corrected maximum timestamp.
+    /// Returns the batch header to store. It has the log append time if the topic uses `LogAppendTime`, and otherwise a
+    /// corrected maximum timestamp if one is needed.
     pub(super) fn stamped(&self, summary: &BatchSummary, now_ms: i64) -> BatchHeader {
         let mut header = self.header;
         if self.settings.config.message_timestamp_type == TimestampType::LogAppendTime {
@@ -186,7 +187,7 @@ impl<'a> PendingBatch<'a> {
         header
     }
 
-    /// Writes the new body to `sink`, within `max.message.bytes`, and returns the header to append.
+    /// Writes the recompressed batch body to `sink`, limited by `max.message.bytes`, and returns the batch header to append.
     pub(super) fn recompress<E: From<BatchError>>(
         &self,
         body: Body<'_>,

@@ -30,8 +30,8 @@ impl Uncommitted {
             return Some(ErrorCode::NOT_LEADER_OR_FOLLOWER);
         };
         if epoch != self.leader_epoch {
-            // A reassignment raises the epoch and keeps the leader. But this broker may also have followed another leader
-            // meanwhile, and hold that leader's records at these offsets.
+            // A reassignment raises the leader epoch without changing the leader. But this broker may instead have followed
+            // another leader meanwhile and replaced the batch, so check that the log still has it in its epoch.
             let end = partition.end_offset_for_epoch(self.leader_epoch);
             if !end.is_some_and(|(found, end)| found == self.leader_epoch && end > self.last_offset) {
                 return Some(ErrorCode::NOT_LEADER_OR_FOLLOWER);

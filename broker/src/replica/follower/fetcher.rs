@@ -27,7 +27,7 @@ const RESETTING_WAIT: Duration = Duration::from_millis(50);
 const SUCCESSION_WAIT: Duration = Duration::from_millis(10);
 /// After this many early responses without records, the fetcher pauses instead of spinning.
 const MAX_FRUITLESS_FETCHES: u8 = 8;
-/// Errors that newer metadata resolves are logged when they have occurred this often in a row.
+/// A fetch error that newer metadata would resolve is logged only once it has occurred this many times in a row.
 const LOGGED_FAILURES: u8 = 8;
 /// Errors that last this long degrade `/health`. A dead leader is fenced sooner with the default session timeout.
 const STUCK_AFTER: Duration = Duration::from_secs(15);
@@ -179,7 +179,7 @@ impl Fetcher<'_> {
     fn resume(&mut self, key: Key) {
         let Some(replica) = self.session.get(key) else { return };
         let cause = Cause::before_fetching(&replica.assignment);
-        // The reset of an empty log is repeated until it succeeds.
+        // An empty replica's log is reset before it fetches, and that reset is repeated until it succeeds.
         replica.is_checked = matches!(cause, Some(Cause::Empty));
         let state = match cause {
             Some(cause) => {
@@ -316,7 +316,8 @@ impl Fetcher<'_> {
     }
 }
 
-/// Applies one partition of a response, whose `header` has been read. Also returns the bytes that were appended.
+/// Applies one partition of the leader's Fetch response, whose `header` has been read. Returns the outcome and the number of
+/// bytes that were appended.
 pub(super) async fn apply(
     intake: &Intake,
     (frame, stream, watchdog): (&mut Frame<'_>, &ResponseStream, &Watchdog),
@@ -357,7 +358,7 @@ pub(super) async fn apply(
     Ok((outcome.unwrap_or_else(Outcome::Failed), appended_bytes))
 }
 
-/// Follows the leader's high watermark and log start.
+/// Advances the follower's high watermark and log start offset to follow those in the leader's Fetch response.
 fn follow(log: &Log, leader: &PartitionHeader) -> Result<Outcome, StorageError> {
     let (log_start, log_end) = (log.log_start_offset().get(), log.log_end_offset().get());
     let high_watermark = follower::high_watermark(log.high_watermark().get(), leader.high_watermark, log_end);

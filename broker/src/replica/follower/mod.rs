@@ -89,7 +89,7 @@ pub(crate) struct Context {
     pub(crate) telemetry: Arc<Telemetry>,
 }
 
-/// The properties that do not change while the broker runs.
+/// The replica fetcher settings that do not change while the broker runs.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Settings {
     node_id: i32,
@@ -150,7 +150,8 @@ impl<T> Mailbox<T> {
 pub(crate) struct Followers(Mailbox<Option<Assignment>>);
 
 impl Followers {
-    /// Starts, changes or, with `None`, stops the replication of a partition. Its role must have been applied.
+    /// Starts or changes the replication of a partition, or stops it if `assignment` is `None`. This broker's role for the
+    /// partition must already have been applied.
     pub(crate) fn assign(&self, topic_id: Uuid, index: i32, assignment: Option<Assignment>) {
         self.0.put((topic_id, index), assignment);
     }
@@ -206,7 +207,7 @@ struct Table {
 
 struct Handle {
     mailbox: Arc<Mailbox<Option<Assignment>>>,
-    /// Why the fetcher is stuck, if it is.
+    /// The reason why the replica fetcher is stuck, or `None` if it is not.
     problem: Arc<Mutex<Option<String>>>,
     partitions: usize,
     task: Task,

@@ -101,13 +101,14 @@ pub(super) struct Target<'a> {
 }
 
 impl<'a> Target<'a> {
-    /// A fetcher stays out of a hung directory, because it also serves the partitions of others.
+    /// Returns the partition's disk queues, or an error if its log directory is hung. A fetcher must not block there,
+    /// because it also serves partitions in other directories.
     fn disk(&self) -> Result<&'a DiskQueues, StorageError> {
         let disk = &*self.assignment.partition.disk;
         disk.dir().check_responsive().map(|()| disk)
     }
 
-    /// Calls [`Target::change`] to change the follower's log with a write into the page cache.
+    /// Runs [`Target::change`] for a change of the follower's log that only writes to the page cache.
     pub(super) async fn write<R>(
         &mut self,
         change: impl FnOnce(&Arc<Log>) -> Result<R, StorageError>,
@@ -203,7 +204,7 @@ impl<'a> RecordReader<'a> {
         }
     }
 
-    /// The first `count` bytes of the next batch.
+    /// Returns the first `count` bytes of the next record batch without consuming them.
     async fn peek<'b>(&'b mut self, frame: &'b mut Frame<'_>, count: usize) -> Result<&'b [u8], FrameError> {
         if self.filled == 0 {
             return frame.peek("batch header", count).await;

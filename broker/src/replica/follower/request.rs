@@ -13,11 +13,11 @@ use weir_rpc::fetch::SessionEpoch;
 use super::{Key, Settings};
 use crate::net::peer::PeerRequest;
 
-/// The feature level of metadata version 4.1-IV1.
+/// The feature level of metadata version 4.1-IV1, from which followers may send Fetch v18.
 const FETCH_V18_METADATA_VERSION: i16 = 27;
 const REPLICA_STATE_TAG: u32 = 1;
 
-/// One partition of a request.
+/// The position from which a follower's Fetch request reads one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Position {
     pub(super) leader_epoch: i32,

@@ -34,7 +34,8 @@ pub(super) enum Cause {
 }
 
 impl Cause {
-    /// Why a replica must not be fetched at its log end, if the leader could not determine whether their logs match.
+    /// Handles a replica whose leader could not determine whether their logs match. Returns the reason, if any, why it must
+    /// not continue fetching at its log end offset.
     pub(super) fn before_fetching(assignment: &Assignment) -> Option<Self> {
         let partition = &assignment.partition;
         let log_end = partition.log_end_offset().get();

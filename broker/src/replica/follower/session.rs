@@ -29,7 +29,7 @@ pub(super) struct Replica {
     pub(super) lag: Option<u64>,
     /// The number of consecutive fetch errors of this partition.
     pub(super) failures: u8,
-    /// Whether the last error was local to this broker or in the records.
+    /// Whether the partition's last fetch error was a local failure of this broker or was caused by the fetched records.
     pub(super) is_failed: bool,
     /// Whether the follower's log was compared with the leader's under this leader epoch, or a reset in progress is doing
     /// that.
@@ -69,7 +69,7 @@ pub(super) struct Session {
     pub(super) epoch: SessionEpoch,
     pub(super) requests: u64,
     replicas: HashMap<Key, Replica>,
-    /// The partitions whose position or state may differ from what was sent.
+    /// The partitions whose position or state may differ from what the last Fetch request told the leader.
     changed: Vec<Key>,
     /// The removed partitions that the leader's session still has.
     forgotten: Vec<Key>,
@@ -133,7 +133,7 @@ impl Session {
         Some((&replica.assignment, replica.sent?))
     }
 
-    /// The partitions that [`Self::plan`] has left out until the caller has reset them.
+    /// Takes the partitions that [`Self::plan`] leaves out of Fetch requests until the caller has reset their logs.
     pub(super) fn take_unchecked(&mut self) -> Vec<Key> {
         std::mem::take(&mut self.unchecked)
     }
@@ -142,7 +142,7 @@ impl Session {
         self.next_retry
     }
 
-    /// The largest lag and the number of failed partitions.
+    /// Returns the largest replication lag among the session's partitions, and the number of partitions that have failed.
     pub(super) fn status(&self) -> (u64, u64) {
         let lag = self.replicas.values().filter_map(|it| it.lag).max();
         (lag.unwrap_or(0), self.replicas.values().filter(|it| it.is_failed).count() as u64)
@@ -207,8 +207,8 @@ impl Session {
         Some(Changes { session: self.epoch, wanted, forgotten })
     }
 
-    /// Delays the throttled partitions that are out of sync. Between two pauses, only a changed partition can newly need
-    /// the delay.
+    /// Delays fetching the throttled partitions that are out of sync. While a delay is in force, only the partitions that
+    /// have changed need to be checked.
     fn throttle(&mut self, now: Instant, is_throttled: impl Fn(&Assignment) -> bool) {
         if let Some(until) = self.throttled_until.filter(|until| *until > now) {
             for at in 0..self.changed.len() {

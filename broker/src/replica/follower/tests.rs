@@ -1,4 +1,5 @@
-//! Scripted responses against a real log, and the requests of a session.
+//! Tests of the follower: scripted Fetch responses are applied to a real log, and the requests of its fetch session are
+//! checked.
 
 use std::io::Write;
 use std::time::Instant;
@@ -53,7 +54,8 @@ impl Follower {
         Assignment { partition, leader: 1, leader_epoch: EPOCH, is_electable: false }
     }
 
-    /// Applies a response that has `data` twice, as it arrives in random pieces; the second time is only skipped.
+    /// Applies a Fetch response that arrives in random pieces and contains the partition `data` twice. The second copy is
+    /// skipped.
     async fn receive(&self, assignment: &Assignment, data: FetchResponsePartitionData) -> Outcome {
         let topic = FetchableTopicResponse { partitions: vec![data.clone(), data], ..Default::default() };
         let mut bytes = Vec::new();
@@ -101,7 +103,7 @@ fn records(bytes: Vec<u8>, high_watermark: i64) -> FetchResponsePartitionData {
     FetchResponsePartitionData { high_watermark, records: Some(bytes), ..Default::default() }
 }
 
-/// The log start, the high watermark and the log end.
+/// Returns the partition's log start offset, high watermark and log end offset.
 fn offsets(Assignment { partition, .. }: &Assignment) -> [i64; 3] {
     [partition.log_start_offset().get(), partition.high_watermark().get(), partition.log_end_offset().get()]
 }

@@ -29,7 +29,7 @@ use crate::replica::throttle::ReplicationThrottle;
 /// The number of partitions of an incremental response for which a waiting follower fetch keeps memory.
 pub(crate) const FIRST_RESULTS: usize = 4;
 
-/// What the partitions that this broker leads have in common.
+/// The replication state and settings that are shared by all partitions that this broker leads.
 #[derive(Debug)]
 pub(crate) struct Leaders {
     /// The memory budget for the requests of followers and the responses to them.

@@ -4,7 +4,7 @@ use parking_lot::Mutex;
 
 use crate::replica::wakeup::{Waiter, Wakeup};
 
-/// What has changed in a partition, by urgency.
+/// The kind of change in a partition, ordered from least to most urgent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Urgency {
     /// Nothing has changed, but the partition must be checked again.
@@ -63,7 +63,7 @@ impl Inbox {
         posts.awaited.take_if(|awaited| urgency >= *awaited).is_some()
     }
 
-    /// Empties the inbox, oldest slot first.
+    /// Empties the inbox, and calls `each` with the slot number of every posted partition, oldest first.
     pub(crate) fn drain(&self, mut each: impl FnMut(u32)) {
         let posts = &mut *self.posts.lock();
         (posts.most_urgent, posts.awaited) = (Urgency::None, None);

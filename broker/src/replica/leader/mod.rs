@@ -87,7 +87,7 @@ impl State {
     }
 }
 
-/// The state that a replica has in addition to that of a standalone partition.
+/// The replication state of a partition, which a standalone server's partitions do not need.
 #[derive(Debug, Default)]
 pub(super) struct Replication(Mutex<State>);
 
@@ -97,7 +97,7 @@ fn clock_ms() -> i64 {
     START.elapsed().as_millis() as i64
 }
 
-/// The epoch of a broker that may enter an ISR.
+/// Returns the broker's epoch if the broker is active, and may therefore join an ISR.
 fn active_epoch(image: &MetadataImage, broker_id: i32) -> Option<i64> {
     let cluster = image.cluster();
     cluster.broker(broker_id).filter(|_| cluster.is_active(broker_id)).map(|broker| broker.broker_epoch)
@@ -126,7 +126,7 @@ impl Partition {
         self.apply(node_id, leadership, state, min_insync_replicas);
     }
 
-    /// As [`Partition::apply_state`], without the metadata's types.
+    /// Does the same as [`Partition::apply_state`], but its arguments do not use the types of the metadata image.
     pub(crate) fn apply(
         &self,
         node_id: i32,
@@ -165,7 +165,8 @@ impl Partition {
         self.watchers.wake();
     }
 
-    /// Ends both roles of a replica that leaves this broker, so that nothing waits for it any longer.
+    /// Ends the leader or follower role of a replica that is removed from this broker, so that nothing waits for it any
+    /// longer.
     pub(crate) fn resign(&self) {
         self.end_roles(self.leader_epoch());
     }
@@ -249,7 +250,7 @@ impl Partition {
         self.advance(&mut state)
     }
 
-    /// Makes the followers' sessions look at this partition.
+    /// Notifies the followers' fetch sessions that this partition has changed.
     pub(super) fn wake_followers(&self) {
         if let Some(state) = self.state() {
             state.notify_followers(Urgency::Offsets);
@@ -369,7 +370,7 @@ impl Partition {
         self.look_at_leader(|leader| leader.unresolved_refusal(clock_ms())).flatten()
     }
 
-    /// Applies the controller's response to `sent`.
+    /// Applies the controller's AlterPartition response to the proposed ISR change `sent`.
     pub(crate) fn resolve_isr_proposal(&self, sent: &Proposal, response: Result<Committed<'_>, ErrorCode>) {
         self.change_leader(|leader| leader.resolve(sent, response, clock_ms()));
         // Requests that wait for the high watermark must check whether the ISR is now below its minimum.

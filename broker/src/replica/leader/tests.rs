@@ -97,7 +97,7 @@ impl Fixture {
         self.partition(index).append_built(batch.build(), None, -1, 0).unwrap();
     }
 
-    /// Sends these partitions and offsets, and returns the plan for the response.
+    /// Sends a follower's fetch for these partitions and offsets, and returns the plan for the response.
     fn fetch(&mut self, offsets: impl IntoIterator<Item = (i32, i64)>) -> (FetchPlan, Context) {
         let wanted = offsets.into_iter().map(|(partition, fetch_offset)| Wanted {
             topic: TopicKey::Id(TOPIC_ID),

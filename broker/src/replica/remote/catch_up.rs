@@ -104,7 +104,8 @@ impl RemoteLogManager {
         }
     }
 
-    /// Catches up logs that share a metadata partition. Returns whether any is still behind.
+    /// Reads the latest remote segment metadata for logs that share one partition of `__remote_log_metadata`. Returns
+    /// whether any of the logs is still behind.
     async fn catch_up(&self, all: Vec<Arc<RemoteLog>>) -> bool {
         let MetadataTopic::Replicated(client) = &self.metadata else { return false };
         // Read the leader epochs before the metadata, so that the metadata has everything that the leaders of earlier
@@ -129,7 +130,7 @@ impl RemoteLogManager {
         all.iter().any(|remote| self.is_behind(remote))
     }
 
-    /// Reconciles the local log with a segment table that was caught up under `epoch`.
+    /// Reconciles the local log with the table of remote segments, which was brought up to date in leader epoch `epoch`.
     async fn settle(
         &self,
         client: &MetadataClient,

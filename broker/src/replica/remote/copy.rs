@@ -15,7 +15,8 @@ use crate::replica::remote_log::UncheckedCopy;
 use crate::runtime::now_ms;
 
 impl RemoteLogManager {
-    /// The partition, if this broker leads it and a closed segment waits to be copied.
+    /// Returns the partition of the remote log `remote`, if this broker leads it and a closed segment is waiting to be
+    /// copied.
     pub(super) fn with_backlog(&self, remote: &RemoteLog) -> Option<LedPartition> {
         self.led(remote).filter(|lead| {
             let log = lead.partition.log();
@@ -29,7 +30,8 @@ impl RemoteLogManager {
         work.await
     }
 
-    /// Returns whether a segment was copied, so that another may be due.
+    /// Copies the partition's next segment to remote storage if one is due. Returns whether it copied one, in which case
+    /// another may be due.
     pub(super) async fn copy_next(
         &self,
         remote: &Arc<RemoteLog>,
@@ -62,7 +64,8 @@ impl RemoteLogManager {
             return Ok(false);
         }
         if sealed.base_offset > from {
-            // Retention has just deleted that segment, or the log starts before its first segment.
+            // Either retention has just deleted the segment that contains `from`, or the log start offset precedes the first
+            // segment.
             let own = Arc::clone(&log);
             if log.local_start_offset() == from && log.log_start_offset().get() == from {
                 blocking(move || own.delete_records(sealed.base_offset)).await?;
@@ -118,7 +121,8 @@ impl RemoteLogManager {
             // This broker no longer leads the partition. The next leader deletes the segment's remote copy.
             _ if lead.is_deposed() => Ok(true),
             Ok(()) => self.finish_copy(remote, &described).await.map(|()| true),
-            // The replacement copy gets other custom metadata, so this is the last chance to delete this one.
+            // Delete the unreadable remote copy now. Its replacement gets different custom metadata, after which this copy
+            // can no longer be deleted.
             Err(_) if unchecked.is_given_up(self.plugin_timeout, Instant::now()) => {
                 // A plug-in may never be able to delete a broken copy, and that must not stop the partition's copies.
                 if let Err(error) = self.delete_objects(remote, &described).await {
@@ -203,8 +207,8 @@ impl RemoteLogManager {
     /// Records that a segment's copy to remote storage is finished, after the copy has passed its check.
     async fn finish_copy(&self, remote: &Arc<RemoteLog>, described: &Described) -> Result<(), TaskError> {
         if self.has_plugin() {
-            // Forget the plug-in's copy before recording it as finished. That record may be committed although its write
-            // fails, and a repeated copy would then delete a finished one.
+            // Stop tracking the plug-in's copy as unfinished before writing the record that finishes it. That record may be
+            // committed even if its write reports a failure, and a retry would then delete a finished copy.
             let mut state = remote.state.lock();
             (state.own_copy, state.unchecked_copy) = (None, None);
         }
@@ -256,8 +260,8 @@ impl RemoteLogManager {
         Ok(annotate(described, custom_metadata)?)
     }
 
-    /// Removes a plug-in's unfinished copy. The plug-in may be unable to overwrite it, and no other broker knows its custom
-    /// metadata.
+    /// Deletes an unfinished remote copy that a storage plug-in made. The plug-in may be unable to overwrite it, and no
+    /// other broker knows its custom metadata.
     async fn discard_copy(&self, described: &Described) {
         if self.has_plugin()
             && let Err(error) = self.store.delete_segment(described).await

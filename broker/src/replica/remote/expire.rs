@@ -14,7 +14,8 @@ use crate::runtime::now_ms;
 const AT_ONCE: usize = 32;
 
 impl RemoteLogManager {
-    /// Deletes some of the segments that are due. Returns whether there may be more.
+    /// Deletes some of a partition's remote segments that have expired, or whose topic was deleted. Returns whether there
+    /// may be more to delete.
     pub(super) async fn expire_next(&self, remote: &Arc<RemoteLog>) -> Result<bool, TaskError> {
         let lead = self.led(remote);
         if let Some(lead) = &lead {
@@ -82,7 +83,7 @@ impl RemoteLogManager {
         Ok(())
     }
 
-    /// Removes the empty directory of a deleted partition, once nobody can add to it.
+    /// Removes a deleted partition's empty directory from the remote store, once nothing can copy segments into it.
     async fn forget_if_deleted(&self, remote: &Arc<RemoteLog>) -> Result<(), TaskError> {
         // A remote log is unused if only the manager's map of logs and this task refer to it: no partition is left, and no
         // copy is running.
@@ -123,7 +124,8 @@ async fn apply_retention(remote: &RemoteLog, partition: Arc<Partition>) -> Resul
     let mut state = remote.state.lock();
     let uploading = state.uploading;
     state.table.doom(|segment| {
-        // The copying task repeats an unfinished copy until its offsets are in remote storage.
+        // Keep a failed segment upload that the copying task will retry, which it does until those offsets are in remote
+        // storage.
         let is_failed = segment.state == SegmentState::CopyStarted && uploading != Some(segment.id);
         segment.end_offset < log_start || (is_failed && (!copies || segment.end_offset < copied_end))
     });

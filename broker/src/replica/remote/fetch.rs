@@ -94,7 +94,8 @@ impl Drop for RunningRead {
     }
 }
 
-/// Each connection has one slot for each partition that it reads.
+/// The key under which a remote read is tracked. Each connection has one slot for each partition that it reads from tiered
+/// storage.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct SlotKey {
     connection: u64,
@@ -102,7 +103,7 @@ struct SlotKey {
     partition: i32,
 }
 
-/// The offset and the isolation level of a read.
+/// The offset at which a remote read starts, and its isolation level.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct ReadStart {
     offset: i64,
@@ -413,7 +414,8 @@ impl RemoteReads {
     ) -> Result<Option<Ready>, ReadError> {
         let mut lease = self.memory.empty_lease(Holder::new("remote records", fetch.connection));
         let (log, mut offset) = (partition.log(), fetch.offset);
-        // A log that was compacted once may have no batch from the offset to the end of a segment.
+        // Continue through later segments, because a log that was ever compacted may have no batch between the offset and
+        // the end of its segment.
         while offset < log.local_start_offset() {
             let Some(found) = remote.find(log, offset) else {
                 let reason = format!("no remote segment holds offset {offset}");

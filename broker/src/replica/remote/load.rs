@@ -36,7 +36,7 @@ impl Tables {
 /// The state that was replayed from the `__remote_log_metadata` topic.
 #[derive(Default)]
 pub(crate) struct Loaded {
-    /// The partitions that have segments, by topic id and index.
+    /// The partitions that have remote segments, by topic id and partition index.
     pub(crate) partitions: HashMap<(Uuid, i32), LoadedPartition>,
     /// For each partition of `__remote_log_metadata`, the offset up to which its records were applied to the tables of
     /// remote segments.

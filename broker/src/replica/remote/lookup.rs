@@ -13,7 +13,7 @@ use crate::replica::Partition;
 use crate::replica::jobs::JobError;
 use crate::replica::lookup::TimestampLookups;
 
-/// A record and the leader epoch of its batch.
+/// The result of a timestamp lookup: the record's offset and timestamp, and the leader epoch of its batch.
 type Found = Option<(TimestampedOffset, i32)>;
 
 /// Why a timestamp lookup in tiered storage has no result.
@@ -23,7 +23,8 @@ pub(crate) enum LookupError {
     Store(Option<ErrorCode>),
 }
 
-/// As [`TimestampLookups::find`], with the remote segments. It waits for the store until `deadline`.
+/// Looks up an offset by timestamp like [`TimestampLookups::find`], but also in remote segments. It waits for the remote
+/// store until `deadline`.
 pub(crate) async fn find_timestamp(
     lookups: &TimestampLookups,
     reads: Option<&RemoteReads>,
@@ -47,8 +48,8 @@ pub(crate) async fn find_timestamp(
             return Ok(found);
         }
         let local = lookups.find(partition, timestamp, connection).await.map_err(LookupError::Job)?;
-        // The search is valid only if retention has not meanwhile moved a segment from the part of the log searched last to
-        // the part searched first.
+        // The result is valid only if local retention has not meanwhile made a segment remote-only, because neither the
+        // remote nor the local search would have covered that segment.
         if log.local_start_offset() == local_start || partition.remote_holding(local_start).is_none() {
             return Ok(latest(found, local));
         }
@@ -96,8 +97,8 @@ impl Search<'_> {
                 return Ok(latest(best, Some(found)));
             }
             if timestamp.is_none() {
-                // DeleteRecords removed the record with the segment's largest timestamp. Each hit raises the
-                // minimum for the next search.
+                // DeleteRecords removed the record with the segment's largest timestamp. Find the largest remaining one by
+                // searching repeatedly for a later timestamp than the last match.
                 let mut least = 0;
                 while let Some(found) = self.in_segment(segment, from, least).await? {
                     (best, from) = (latest(best, Some(found)), found.0.offset);

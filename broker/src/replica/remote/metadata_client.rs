@@ -51,7 +51,7 @@ struct MetadataPartition {
 }
 
 impl MetadataPartition {
-    /// The partition of a response, unless it has an error.
+    /// Returns a response's entry for this metadata partition. Fails if the entry is missing or has an error code.
     fn checked<T>(&self, partition: Option<T>, code: impl Fn(&T) -> ErrorCode) -> Result<T, TaskError> {
         let Self { index, leader, .. } = self;
         let partition = partition.ok_or_else(|| {
@@ -113,7 +113,7 @@ impl MetadataClient {
         request: &R,
     ) -> Result<PeerResponse<R::Response>, PeerError> {
         let peers = if R::KEY == ApiKey::OffsetForLeaderEpoch { &self.as_follower } else { &self.peers };
-        // The future is boxed, to keep it out of the future of every task.
+        // Box the future of this request, so that it does not enlarge the future of every tiered storage task.
         let call = Box::pin(peers.call(node_id, request, REQUEST_TIMEOUT));
         let _lease = self.lease(size_of_val(&*call)).await?;
         call.await
@@ -132,7 +132,8 @@ impl MetadataClient {
         Some(self.topic.load().as_ref()?.partitions().len() as i32).filter(|count| *count > 0)
     }
 
-    /// Kafka's check at startup: the count decides where the records of each log are, so it must never change.
+    /// Checks that `__remote_log_metadata` has the configured partition count, as Kafka does at startup. The count decides
+    /// which partition holds each log's records, so it must never change.
     pub(super) fn check_partition_count(&self) -> Result<(), TaskError> {
         match self.partition_count().filter(|count| *count != self.configured_partitions) {
             Some(actual) => Err(TaskError::PartitionCount { actual, configured: self.configured_partitions }),
@@ -244,7 +245,7 @@ impl MetadataClient {
         Ok(())
     }
 
-    /// As [`Self::catch_up`], in one metadata partition.
+    /// Reads one partition of the remote log metadata topic to its end, as [`Self::catch_up`] does for each partition.
     async fn read_to_end(
         &self,
         home: MetadataPartition,
@@ -252,8 +253,8 @@ impl MetadataClient {
         refused: &mut impl FnMut(&RemoteLog, TaskError),
     ) -> Result<(), TaskError> {
         if logs.iter().any(|remote| self.index_of(remote) != Some(home.index)) {
-            // The logs were grouped by metadata partition while the metadata topic had no partitions, or before one log
-            // moved to its fallback metadata partition.
+            // The caller grouped `logs` under the wrong metadata partition: the metadata topic had no partitions then, or a
+            // log has since moved to its fallback metadata partition.
             return Err(unavailable("it was just created or repartitioned"));
         }
         logs.sort_unstable_by_key(|remote| remote.key());

@@ -83,7 +83,7 @@ pub(super) fn batch_of(
 
 /// Where the `__remote_log_metadata` topic is stored, and so how this server reaches it.
 enum MetadataTopic {
-    /// A standalone server has the whole topic, and is its only writer.
+    /// A standalone server stores all of `__remote_log_metadata` locally, and is its only writer.
     Local(MetadataLog),
     /// Any broker of the cluster may lead a partition of the topic, and any broker may write to it.
     Replicated(MetadataClient),
@@ -115,7 +115,7 @@ impl MetadataTopic {
     }
 }
 
-/// A partition that this broker leads, and the epoch that fences its work.
+/// A partition that this broker leads, with the leader epoch under which its tiered storage tasks run.
 struct LedPartition {
     partition: Arc<Partition>,
     epoch: i32,
@@ -127,7 +127,7 @@ impl LedPartition {
     }
 }
 
-/// Runs file work off the runtime's threads.
+/// Runs blocking file I/O on Tokio's blocking threads, so that it does not stall async tasks.
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     match tokio::task::spawn_blocking(work).await {
         Ok(done) => done,
@@ -137,7 +137,7 @@ async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) 
     }
 }
 
-/// What startup prepares before any log is opened.
+/// The parts of tiered storage that startup prepares before it opens any partition's log.
 pub(crate) struct Opened {
     pub(crate) store: Store,
     pub(crate) cache: Cache,
@@ -146,7 +146,7 @@ pub(crate) struct Opened {
     pub(crate) max_borrowed_copies: usize,
 }
 
-/// The remote logs of all partitions, and the work on them.
+/// Manages tiered storage for all partitions: their remote logs and the tasks that work on them.
 pub(crate) struct RemoteLogManager {
     pub(crate) reads: Arc<RemoteReads>,
     pub(crate) store: Store,
@@ -163,7 +163,8 @@ pub(crate) struct RemoteLogManager {
     /// The memory budget for segment copies beyond those that the remote store's reserved memory covers.
     upload_memory: Budget,
     max_borrowed_copies: usize,
-    /// However many copies upload, only a few at a time use a blocking thread or the metadata topic.
+    /// Permits that let only a few segment copies at a time use a blocking thread or the metadata topic, however many are
+    /// uploading.
     copy_turns: Semaphore,
     copy_quota: Quota,
     task_interval: std::time::Duration,
@@ -245,7 +246,7 @@ impl RemoteLogManager {
         self.reads.quota.set_rate(config.get(keys::REMOTE_LOG_MANAGER_FETCH_MAX_BYTES_PER_SECOND));
     }
 
-    /// Joins a log that was just opened with its remote segments. Call it before the log gets a leader epoch or a request.
+    /// Connects a newly opened log to its remote segments. Call it before the log gets a leader epoch or a request.
     pub(crate) fn open(&self, log: &Log, tiering: Option<TopicTiering>) -> Result<(), StorageError> {
         if self.is_replicated() {
             // In a cluster the log is not reconciled with its remote segments yet: their table is still empty, and a
@@ -270,7 +271,8 @@ impl RemoteLogManager {
         }
     }
 
-    /// Applies a topic's configuration to one of its logs. Returns its remote log, if it has or had one.
+    /// Applies a topic's tiered storage configuration to one of its logs. Returns the partition's remote log, if it has or
+    /// had one.
     fn configure(&self, log: &Log, tiering: Option<TopicTiering>) -> Option<Arc<RemoteLog>> {
         let (name, topic_id) = (log.topic_partition(), log.topic_id()?);
         let key = (topic_id, name.partition());

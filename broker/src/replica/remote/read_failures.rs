@@ -31,7 +31,7 @@ fn segment_of(error: &StoreError) -> &str {
 }
 
 impl ReadFailures {
-    /// Notes a read that ran from `began` and failed `now`.
+    /// Records that a read from the remote store, which started at `began`, failed at `now`.
     pub(super) fn failed(&self, error: &StoreError, began: Instant, now: Instant) {
         let mut all = self.0.lock();
         let earlier = all.iter().position(|it| segment_of(&it.latest) == segment_of(error));

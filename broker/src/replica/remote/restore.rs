@@ -27,7 +27,7 @@ const EPOCHS_FACTOR: u64 = 20;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LeaderStart {
     pub(crate) node_id: i32,
-    /// The leader epoch under which this broker follows that leader.
+    /// The leader epoch in which this broker follows the leader `node_id`.
     pub(crate) leader_epoch: i32,
     /// The leader's result for ListOffsets with timestamp -2 (earliest).
     pub(crate) log_start_offset: i64,

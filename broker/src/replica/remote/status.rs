@@ -125,7 +125,7 @@ impl RemoteLogManager {
         (count, named)
     }
 
-    /// The share of copying and deleting slots that was idle lately.
+    /// The fraction of the slots for copying and deleting remote segments that was idle recently.
     pub(crate) fn idle_ratio(&self) -> f64 {
         self.idle.update(0)
     }

@@ -18,7 +18,8 @@ use crate::replica::remote_log::{Alarm, CONFIRMATION_KEY};
 
 /// The maximum number of other partitions whose segments are looked for if a partition's own segments are inconclusive.
 const MAX_OTHER_LOGS: usize = 8;
-/// A store that has failed twice and taken this long is down, and is not asked for further segments.
+/// A check gives up on the remote store, and asks for no further segments, once the store has failed twice and the check has
+/// taken this long.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(10);
 
 /// Whether a segment's objects are in the store. That includes a segment that awaits deletion, because the objects stay until
@@ -141,8 +142,8 @@ impl RemoteLogManager {
     ) -> Vec<(Arc<RemoteLog>, RemoteSegment, Part)> {
         let logs = self.logs.lock();
         let others = || logs.values().filter(|other| other.key() != remote.key());
-        // A broker that uses a different store from the rest of its cluster finds its own copies there, so they cannot replace
-        // a check of another broker's copy.
+        // Where another broker's segment copy must be checked, this broker's own copies are no substitute. A broker that is
+        // configured with the wrong remote store still finds its own copies there.
         let needs_foreign = match last {
             Some(last) => last.is_foreign,
             None => others().any(|other| newest(other).is_some_and(|it| it.is_foreign)),

@@ -1,4 +1,5 @@
-//! Schedules copying and deleting. Each has its own queue, in which partitions take turns step by step.
+//! Schedules the copying of segments to remote storage and their deletion from it. Each of the two has its own queue, in
+//! which partitions take turns one step at a time.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -32,7 +33,8 @@ pub(super) enum Task {
 pub(super) struct IdleMeter(Mutex<(Option<Instant>, usize, f64)>);
 
 impl IdleMeter {
-    /// Notes that the number of running steps changes by `more`, and returns the idle share of all slots.
+    /// Changes the count of running tiered storage tasks by `more`, and returns the average fraction of task slots that are
+    /// idle.
     pub(super) fn update(&self, more: isize) -> f64 {
         let (since, running, average) = &mut *self.0.lock();
         let passed = since.replace(Instant::now()).map_or(Duration::ZERO, |since| since.elapsed());

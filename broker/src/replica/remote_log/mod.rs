@@ -1,5 +1,5 @@
-//! The remote part of one partition's log, and how it fits to the local part. A partition owns it; `remote` has the
-//! work that reads and changes it.
+//! Tracks the remote segments of one partition's log, and how they connect to its local segments. The partition owns this
+//! state; the `remote` module has the tasks that read and change it.
 
 mod error;
 mod replay;
@@ -62,13 +62,14 @@ pub(super) struct State {
     pub(super) unchecked_copy: Option<Box<UncheckedCopy>>,
     /// Why no further segment is copied to remote storage in this leader epoch.
     pub(super) copy_refusal: Option<Box<(i32, StoreError)>>,
-    /// The progress of the metadata replay. A standalone server does not use it.
+    /// How far this log has been replayed from the `__remote_log_metadata` topic. A standalone server does not use it.
     pub(super) replay: Replay,
     /// The time since which a closed segment has waited for its copy to remote storage while no segment was copied.
     pub(super) waiting_since: Option<Instant>,
     /// For each background task of tiered storage, the error of its last step on this log, if that failed.
     pub(super) errors: [Option<Box<str>>; 3],
-    /// The alarm held by each task that has found a wrong store.
+    /// For each background task of tiered storage, the alarm that it has raised if it found the remote store to be the wrong
+    /// one.
     pub(super) alarms: [Option<Alarm>; 3],
 }
 
@@ -106,7 +107,7 @@ impl RemoteLog {
         }
     }
 
-    /// Topic id and partition.
+    /// The topic id and partition index that identify this remote log.
     pub(super) fn key(&self) -> (Uuid, i32) {
         (self.id.topic_id, self.id.partition)
     }
@@ -116,7 +117,8 @@ impl RemoteLog {
         !self.is_replicated || self.state.lock().replay.is_current(leader_epoch)
     }
 
-    /// Waits a short time for [`Self::is_current`].
+    /// Waits a short time for the table of remote segments to catch up with earlier leaders (see [`Self::is_current`]).
+    /// Returns whether it has.
     pub(super) async fn becomes_current(&self, leader_epoch: impl Fn() -> i32) -> bool {
         let began = Instant::now();
         while !self.is_current(leader_epoch()) {
@@ -154,14 +156,14 @@ impl RemoteLog {
         self.state.lock().table.annotation(segment)?.custom_metadata.clone()
     }
 
-    /// The segment that serves `offset`.
+    /// Finds the remote segment from which `offset` can be read under the log's leader epochs.
     pub(super) fn find(&self, log: &Log, offset: i64) -> Option<Readable> {
         let chain = log.leader_epochs();
         self.state.lock().table.find(offset, chain.entries())
     }
 
-    /// The first offset that is still to be copied. Local retention may delete what is below it from now on,
-    /// unless the store is wrong.
+    /// The first offset that is not copied to remote storage yet. From now on, local retention may delete the offsets below
+    /// it, unless the remote store is the wrong one.
     pub(crate) fn copied_end(&self, log: &Log) -> i64 {
         // On a cluster member, only offsets up to the log end count as copied, because what a follower has not fetched yet
         // may turn out to differ from the remote segments.
@@ -169,7 +171,8 @@ impl RemoteLog {
         let chain = log.leader_epochs();
         let state = self.state.lock();
         let end = state.table.copied_end(log.local_start_offset(), chain.entries()).min(log_end);
-        // Hold the lock, so that no segment is marked for deletion in between.
+        // Keep the lock until the end of the copied offsets is set, so that no remote segment is marked for deletion
+        // meanwhile.
         if self.wrong_store.is_raised() {
             log.set_copied_end(0);
         } else if !self.is_replicated || state.replay.is_settled() {
@@ -225,7 +228,8 @@ impl RemoteLog {
         Ok(self.fit_start(log, first)?)
     }
 
-    /// Adjusts the log start and the oldest leader epochs to the first remote segment, which starts at `first`.
+    /// Adjusts the log start offset and the oldest leader epochs to match the first remote segment, whose start offset is
+    /// `first`.
     fn fit_start(&self, log: &Log, first: Option<i64>) -> Result<(), StorageError> {
         let start = first.unwrap_or(i64::MAX).min(log.local_start_offset());
         if start > log.log_start_offset().get() {

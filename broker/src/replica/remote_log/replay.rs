@@ -1,4 +1,5 @@
-//! How far a cluster member has replayed the metadata of one remote log, and what its table may be used for.
+//! Tracks how far a cluster member has replayed the metadata of one remote log, and what its table of remote segments may
+//! therefore be used for.
 
 use std::time::{Duration, Instant};
 
@@ -22,7 +23,7 @@ pub(in crate::replica) struct Replay {
     pub(in crate::replica) has_records: bool,
     /// The fallback metadata partition, which is read because the expected one had no record for this log.
     pub(in crate::replica) second_home: Option<i32>,
-    /// Whether this broker led the partition in the last image that had it.
+    /// Whether this broker led the partition in the last metadata image that contained the partition.
     pub(in crate::replica) was_leader: bool,
     /// Set once the topic is deleted: the time since which no other broker has made progress deleting its remote objects,
     /// and how long to wait before taking over.
@@ -81,13 +82,14 @@ impl Replay {
         }
     }
 
-    /// The last leader deletes the objects at once. Any other replica takes over after `grace` without progress.
+    /// Records that the partition was deleted. Its last leader deletes the remote objects at once, and any other replica
+    /// takes over after `grace` without progress.
     pub(in crate::replica) fn note_deleted(&mut self, grace: Duration) {
         let wait = if self.was_leader { Duration::ZERO } else { grace };
         self.deleted.get_or_insert_with(|| (Instant::now(), wait));
     }
 
-    /// Whether the topic was deleted and it is this broker's turn to delete its objects.
+    /// Whether the topic was deleted and this broker has waited long enough to delete the partition's remote objects itself.
     pub(in crate::replica) fn may_delete_all(&self) -> bool {
         self.deleted.is_some_and(|(since, wait)| since.elapsed() >= wait)
     }
@@ -156,7 +158,7 @@ mod tests {
             Self { replay: Replay::default(), table: SegmentTable::new(lease) }
         }
 
-        /// Offers the records of one fetch.
+        /// Replays the records from `from` to `next` of `log`, as if one fetch had returned them.
         fn fetch(&mut self, log: &[Change], from: usize, next: usize) -> Result<(), TaskError> {
             let id = PartitionId::new("t".into(), Uuid([1; 16]), 0);
             let header =
@@ -174,7 +176,8 @@ mod tests {
         }
     }
 
-    /// Copies `count` segments, and deletes each one after `kept` more.
+    /// Builds the metadata changes for `count` copied segments, in which each segment is deleted once `kept` later ones have
+    /// been copied.
     fn history(count: i64, kept: i64) -> Vec<Change> {
         let id = |n: i64| Uuid::from_halves(7, n as u64);
         let mut log = Vec::new();

@@ -10,7 +10,7 @@ use weir_protocol::wire::Uuid;
 /// The maximum number of completed copies of one segment.
 const MAX_COPIES: u32 = 5;
 
-/// A copy that the plug-in has completed, and that has not passed its check.
+/// A remote segment copy that the storage plug-in has completed, but that has not been verified yet.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::replica) struct UncheckedCopy {
     pub(in crate::replica) id: Uuid,

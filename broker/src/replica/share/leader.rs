@@ -33,7 +33,8 @@ pub(crate) struct Context<'a> {
 }
 
 struct State {
-    /// The record state: `None` while it is being read, and an error once the share partition is closed.
+    /// The delivery state of the share partition's records. It is `None` while that state is being read, and an error once
+    /// the share partition is closed.
     records: Result<Option<SharePartition>, ErrorCode>,
     charge: Charge,
     changed_ms: i64,
@@ -83,7 +84,7 @@ impl ShareLeader {
         fits
     }
 
-    /// Runs `read` on the record state. Returns `None` while the state is being read.
+    /// Calls `read` with the share partition's record state. Returns `None` while that state is still being loaded.
     pub(crate) fn inspect<R>(&self, read: impl FnOnce(&SharePartition) -> R) -> Result<Option<R>, ErrorCode> {
         self.state.lock().records.as_ref().map(|records| records.as_ref().map(read)).map_err(|code| *code)
     }
@@ -169,8 +170,8 @@ impl ShareLeader {
         self.evicted_at.get().copied()
     }
 
-    /// Closes the share partition if that loses nothing and it has not changed for `quiet_ms`. Returns the bytes that it
-    /// held.
+    /// Closes the share partition if it is idle, so that no state is lost, and has not changed for `quiet_ms`. Returns the
+    /// bytes of memory that it held.
     fn evict(&self, quiet_ms: i64) -> Option<u64> {
         let (mut state, now_ms) = (self.state.lock(), self.now_ms());
         let start_offset = state.records.as_ref().ok()?.as_ref().filter(|it| it.is_idle())?.start_offset();
@@ -297,7 +298,8 @@ impl ShareLeaders {
         table.len() < count
     }
 
-    /// Keeps the locks of `partition` while its log is reopened in another directory, until [`Self::end_move`].
+    /// Preserves the share groups' record locks on `partition` while its log is reopened in another directory, until
+    /// [`Self::end_move`].
     pub(crate) fn begin_move(&self, partition: &Arc<Partition>) {
         for leader in self.table.lock().values().filter(|it| Arc::ptr_eq(&it.partition(), partition)) {
             leader.is_moving.store(leader.is_led(), Ordering::Release);

@@ -18,12 +18,12 @@ pub(crate) const PERIOD: Duration = Duration::from_secs(65);
 const ACCOUNT_BYTES: u64 = 384;
 /// The most memory that a share group keeps reserved for share partitions that are closed.
 const KEPT_PARTITION_BYTES: u64 = 64 * 1024;
-/// A share group reserves memory for acknowledgements: the memory of its share partitions beyond [`KEPT_PARTITION_BYTES`],
-/// divided by this number.
+/// The divisor that sizes a share group's memory reserve for acknowledgements. The reserve is this fraction of the memory
+/// that the group's share partitions use beyond [`KEPT_PARTITION_BYTES`].
 const ACKNOWLEDGEMENT_FRACTION: u64 = 8;
 /// A share group counts as large if it holds more than the memory budget for share groups divided by this number.
 const LARGE_FRACTION: u64 = 64;
-/// Above this many sixteenths of the budget, idle share partitions are closed.
+/// Idle share partitions are closed once more than this many sixteenths of the share groups' memory budget are in use.
 const PRESSURE_SIXTEENTHS: u64 = 9;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -80,7 +80,7 @@ struct Usage {
     session_bytes: Recent,
     partition_bytes: Recent,
     acknowledgement_bytes: Recent,
-    /// Once a group has opened a share partition, it always has the memory for one.
+    /// The memory for one share partition. It stays reserved once the share group has opened any share partition.
     one_partition_bytes: u64,
 }
 
@@ -112,7 +112,7 @@ pub(super) struct Account {
 }
 
 impl Account {
-    /// Whether the group has fewer sessions than it had recently.
+    /// Whether the share group has fewer share sessions than at its recent peak.
     pub(super) fn lacks_a_session(&self) -> bool {
         let sessions = self.state.lock().0.sessions;
         sessions.now < sessions.peak()
@@ -123,7 +123,7 @@ impl Account {
         lease.bytes() > lease.budget().limit() / LARGE_FRACTION
     }
 
-    /// Stops keeping the memory of the share partitions that have been closed, or are about to be.
+    /// Releases the memory that the group still reserves for share partitions that have been closed, or are about to be.
     pub(super) fn forget_partitions(&self) {
         self.update(|usage| usage.partition_bytes.peaks = [0; 2]);
     }
@@ -240,7 +240,7 @@ impl Accounts {
         Some(charge)
     }
 
-    /// How many bytes idle share partitions should release.
+    /// The bytes of memory that should be freed by closing idle share partitions.
     pub(crate) fn excess_bytes(&self) -> u64 {
         self.budget.used().saturating_sub(self.budget.attainable() / 16 * PRESSURE_SIXTEENTHS)
     }

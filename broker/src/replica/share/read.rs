@@ -23,7 +23,7 @@ pub(crate) const SCAN_BYTES: usize = MAX_BATCHES * (size_of::<FetchedBatch>() + 
 /// The size of the buffer for reading batch headers, so that the headers of several small batches take one read.
 const WINDOW_BYTES: usize = 4096;
 
-/// Whole batches, and which of their records the member has acquired.
+/// The whole batches to send to a share group member, and the offset ranges in them that the member has acquired.
 pub(crate) struct Delivery {
     pub(crate) records: RecordSource,
     pub(crate) acquired: Vec<StateBatch>,
@@ -53,7 +53,7 @@ impl ShareLeader {
         Ok(read.records.map(|records| (records, read.aborted)))
     }
 
-    /// The batch that has `offset`, for its dead letter.
+    /// Locates the batch that contains `offset`, so that the record can be copied to the dead letter queue.
     pub(crate) async fn batch_at(
         &self,
         sources: Sources<'_>,
@@ -69,7 +69,7 @@ impl ShareLeader {
         Ok(self.locate(sources, fetch).await?.map(|(records, _)| records))
     }
 
-    /// The offsets to read, unless the log has none of them yet.
+    /// The range of offsets that a share fetch should read next, or `None` if there is nothing to read yet.
     fn wanted(&self, max_records: i64, settings: &DeliverySettings) -> Result<Option<(i64, i64)>, ErrorCode> {
         if self.is_moving() {
             return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
@@ -88,8 +88,8 @@ impl ShareLeader {
         Ok(wanted.filter(|(first, _)| *first < end))
     }
 
-    /// The bytes that this share partition counts towards a fetch's `min_bytes`. Waiting adds nothing to a sealed
-    /// segment.
+    /// The bytes that this share partition counts towards a fetch's `min_bytes`. A fetch need not wait on a sealed segment,
+    /// because that cannot grow.
     pub(crate) async fn readable_bytes(
         &self,
         sources: Sources<'_>,
@@ -169,7 +169,8 @@ impl ShareLeader {
     }
 }
 
-/// The whole batches up to the one with `last_offset`, and the position of each one's end.
+/// Scans `records` for whole batches up to the one that contains `last_offset`. Returns those batches and the byte position
+/// at which each ends.
 fn scan(
     records: &RecordSource,
     last_offset: i64,

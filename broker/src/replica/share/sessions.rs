@@ -22,11 +22,11 @@ pub(crate) const FINAL_EPOCH: i32 = -1;
 /// The memory for a share session, its member id and its entry in the map of sessions.
 const SESSION_BYTES: usize = 512;
 
-/// Group id and member id.
+/// The key of a share session: the group id and the member id.
 type SessionKey = (Arc<str>, Arc<str>);
 type Entry = (PartitionId, Slot);
 
-/// What a session knows of one of its share partitions.
+/// The state of one share partition within a share session.
 #[derive(Clone)]
 pub(crate) enum Slot {
     /// The share partition is not open. The next fetch that reaches it opens it.
@@ -60,7 +60,7 @@ struct State {
     next_epoch: i32,
     /// The session's partitions, sorted by id.
     partitions: Vec<Entry>,
-    /// The first partition that the last response had records or an error for.
+    /// The first partition for which the share session's last response carried records or an error.
     last_served: Option<PartitionId>,
     charge: Charge,
 }
@@ -74,7 +74,7 @@ impl Session {
         self.state.lock().partitions.len()
     }
 
-    /// The partition at `index`, which wraps around.
+    /// Returns the share session's partition at `index` modulo the number of partitions, or `None` if the session has none.
     pub(crate) fn partition(&self, index: usize) -> Option<Entry> {
         let partitions = &mut self.state.lock().partitions;
         let index = index.checked_rem(partitions.len())?;

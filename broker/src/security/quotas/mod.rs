@@ -276,8 +276,8 @@ impl Quotas {
         Some(result)
     }
 
-    /// The key of the quota meter to use, which exists or has just been leased: the matching rule's own meter, or else the
-    /// one that the user's other clients share.
+    /// Chooses the quota meter for a client and returns its key: the matching rule's own meter, or else the one that the
+    /// user's other clients share. If the meter does not exist yet, its memory is leased here.
     fn place(&self, meters: &mut Meters, kind: Kind, rule: Rule) -> Option<MeterKey> {
         let (own, bytes) = ((kind, rule.meter), self.meter_bytes());
         if meters.by_key.contains_key(&own) {

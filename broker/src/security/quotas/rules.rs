@@ -15,7 +15,7 @@ pub(super) const ABSENT: u64 = 0;
 /// meter of their own.
 pub(super) const DEFAULT: u64 = 1;
 
-/// Hashes names with a key that clients do not know.
+/// Hashes the names of quota entities with a random key that clients do not know.
 #[derive(Debug, Default)]
 pub(super) struct Names(RandomState);
 
@@ -53,7 +53,7 @@ impl Names {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Rule {
     pub(super) per_second: f64,
-    /// The user and client whose usage is added up; [`ABSENT`] where the quota's entity has no such part.
+    /// The user and the client whose usage is metered together. A part that the quota's entity lacks is [`ABSENT`].
     pub(super) meter: (u64, u64),
     /// Whether each client id or address gets its own quota meter, so that clients decide how many meters there are.
     pub(super) is_per_client: bool,

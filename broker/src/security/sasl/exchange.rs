@@ -40,7 +40,8 @@ impl Verifier {
 }
 
 impl Exchange {
-    /// Responds to a client's message. `image` has the SCRAM users, and `work` lends memory to parse a token.
+    /// Responds to a client's SASL message. `image` supplies the SCRAM credentials, and the memory for parsing a token is
+    /// leased from `work`.
     pub(crate) async fn step(
         &mut self,
         verifier: &Verifier,

@@ -24,7 +24,7 @@ const JWKS_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub(crate) struct SaslListener {
     pub(crate) verifiers: Vec<Verifier>,
-    /// The largest frame of a login.
+    /// The maximum size in bytes of a frame that a client may send during a SASL login.
     pub(crate) max_frame_bytes: usize,
     /// How long a login may take.
     pub(crate) timeout: Duration,
@@ -33,13 +33,13 @@ pub(crate) struct SaslListener {
     /// The counts of successful first logins and of successful re-authentications, in that order.
     pub(crate) successes: [Counter; 2],
     pub(crate) failures: [Counter; 2],
-    /// Logins of clients that cannot re-authenticate.
+    /// The number of SASL logins by clients that do not support re-authentication.
     pub(crate) without_reauthentication: Counter,
     /// Connections closed because their session had expired.
     pub(crate) expired: Counter,
 }
 
-/// One enabled mechanism.
+/// The settings of one SASL mechanism that a listener has enabled.
 #[derive(Debug)]
 pub(crate) struct Verifier {
     pub(crate) mechanism: Mechanism,
@@ -51,7 +51,8 @@ pub(crate) struct Verifier {
 #[derive(Debug)]
 pub(super) enum Method {
     Plain(Accounts),
-    /// SCRAM, with the key from which the salts of unknown users are derived.
+    /// The SCRAM mechanism: its hash function, and the secret key from which a salt is derived for a user that does not
+    /// exist.
     Scram(Hash, Secret),
     /// OAUTHBEARER. Without keys, tokens are unsecured.
     Bearer(Validator, Option<Arc<Keys>>),
@@ -124,7 +125,7 @@ impl Settings<'_> {
 
     fn list(&self, property: &str) -> Vec<String> {
         let text = self.text(property).unwrap_or_default();
-        // This is Java's trim, which keeps Unicode white space.
+        // Trim the list items as Java does, which keeps Unicode white space.
         text.split(',')
             .map(weir_protocol::java::trim)
             .filter(|item| !item.is_empty())

@@ -123,7 +123,7 @@ impl Logins {
     }
 }
 
-/// The memory of one login.
+/// A SASL login in progress, with its memory lease.
 #[derive(Debug)]
 pub(crate) struct Login {
     logins: Arc<Logins>,
@@ -162,7 +162,8 @@ impl Login {
         Ok(())
     }
 
-    /// Raises this login's part of the memory set aside for SASL logins to `total` bytes, if that fits.
+    /// Raises the memory counted for this login to `total` bytes. Returns false if all pending SASL logins together would
+    /// then exceed their memory limit.
     fn count(&self, total: u64) -> bool {
         let mut pending = self.logins.pending.lock();
         let Some(&(since, held)) = pending.by_age.get(&self.id).filter(|(_, held)| *held < total) else {

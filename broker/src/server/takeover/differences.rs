@@ -23,7 +23,7 @@ pub(super) fn list(config: &BrokerConfig, image: &MetadataImage, report: &mut Re
     broker_configs(config, report);
     topic_configs(config, image, report);
     group_configs(config, image, report);
-    // For a node that already runs weir, the other differences are already in effect.
+    // Skip the remaining differences from Kafka if the node already runs weir, because they are already in effect.
     let Some(replaced) = origin::of_broker(image, config.node_id()) else { return };
     if replaced == Release::Kafka3_9 {
         kafka_3_9(config, image, report);

@@ -79,7 +79,7 @@ pub struct Node {
     pub partitions: u64,
     /// The number of local segments on this node.
     pub segments: u64,
-    /// The total size of the local segments.
+    /// The total size of this node's local log segments, in bytes.
     pub log_bytes: u64,
     /// The number of producer entries in the newest producer snapshots of the node's partitions.
     pub producer_entries: u64,
@@ -104,7 +104,7 @@ pub struct Report {
     pub warnings: Vec<Finding>,
     /// The checks that the takeover report could not make, because only a real startup can.
     pub not_checked: Vec<Finding>,
-    /// Checks that were run on request and passed.
+    /// The optional takeover checks that the user requested and that passed.
     pub verified: Vec<Finding>,
 }
 

@@ -115,7 +115,8 @@ async fn read_whole(store: &Store, described: Described, found: Readable) -> Out
     ))
 }
 
-/// The segment that retention is least likely to delete meanwhile, of the first local metadata partition that has any.
+/// Finds the newest remote segment, which retention is least likely to delete meanwhile. It comes from the first local
+/// partition of `__remote_log_metadata` that lists any.
 fn newest_segment(config: &BrokerConfig, tables: &Tables) -> Outcome<Option<(Described, Readable)>> {
     for log_dir in config.log_dirs() {
         for (name, _) in Disk::new().list(Path::new(&log_dir))? {

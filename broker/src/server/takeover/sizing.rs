@@ -40,7 +40,7 @@ pub(super) struct State<'a> {
 }
 
 impl State<'_> {
-    /// The memory that the coordinators lease once all evictable transactional ids are gone.
+    /// The memory that the coordinators would lease after all evictable transactional ids were evicted.
     fn pinned_coordinator_bytes(&self) -> u64 {
         let ids = self.node.evictable_id_bytes;
         self.node.coordinator_bytes.saturating_sub(ids + ids / 8)

@@ -1,4 +1,4 @@
-//! Configs: described with their sources, altered, listed.
+//! Tests of describing configs with their sources, and of altering and listing them.
 
 use weir_protocol::messages::*;
 use weir_protocol::records::Codec;

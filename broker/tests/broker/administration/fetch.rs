@@ -83,7 +83,7 @@ fn very_many_partitions_in_error_keep_no_other_from_its_turn() {
     let mut client = running.client();
     client.create(&[("t", 1, &[]), ("u", 1, &[])]);
     client.produce("u", 0, Codec::None, &[1]);
-    // Only the first partition of the topic exists; the topic behind it has the records.
+    // Only partition 0 of topic `t` exists. Topic `u`, which follows it in the request, has the records.
     let mut many = FetchRequest { session_epoch: 0, ..fetch(1..1500) };
     let mut last = fetch(0..1).topics.remove(0);
     last.topic = "u".to_string();
@@ -103,7 +103,7 @@ fn a_fetch_of_many_partitions_reports_aborted_transactions() {
     let mut server = Running::start("");
     server.client().create(&[("t", 100, &[])]);
     server.stop();
-    // An aborted transaction as Kafka leaves it; recovery builds the transaction index.
+    // Write a segment with an aborted transaction, as Kafka would leave it. Log recovery then builds the transaction index.
     let batch = |sequence| {
         BatchBuilder::new(Codec::None).partition_leader_epoch(0).producer(9, 0, sequence).transactional()
     };

@@ -10,7 +10,7 @@ pub(crate) fn now_ms() -> i64 {
     std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap().as_millis() as i64
 }
 
-/// Records with these timestamps, a key and a value each.
+/// Returns a batch builder with one record for each of `timestamps`. Every record has a key, a value and a header.
 pub(crate) fn builder(codec: Codec, timestamps: &[i64]) -> BatchBuilder {
     let mut builder = BatchBuilder::new(codec);
     for (index, timestamp) in timestamps.iter().enumerate() {
@@ -64,7 +64,7 @@ pub(crate) fn with_body(batch: &[u8], change: impl FnOnce(&mut Vec<u8>)) -> Vec<
     with_header(&changed, |header| header.batch_length = changed.len() as i32 - 12)
 }
 
-/// A message of a format before record batches.
+/// Builds a message in a legacy format (magic 0 or 1), from before Kafka had record batches.
 pub(crate) fn old_message(magic: u8) -> Vec<u8> {
     let mut message = vec![magic, 0];
     if magic == 1 {

@@ -1,5 +1,5 @@
-//! The cluster: its APIs, features, quorum, disks, and what one node responds to requests about leaders, replicas, quotas
-//! and security.
+//! Compares weir with Kafka on cluster-level requests: API versions, features, the quorum, log directories, leaders,
+//! replicas, quotas and security.
 
 use weir_protocol::messages::*;
 

@@ -39,7 +39,7 @@ pub(crate) fn compare(pair: &mut Pair) {
     }
 }
 
-/// Resources to describe, with the keys that are wanted of each.
+/// The resources of a DescribeConfigs request, each with its type, its name and the config keys to ask for.
 type Wanted<'a> = &'a [(i8, &'a str, Option<&'a [&'a str]>)];
 
 fn ask_describe(pair: &mut Pair, version: i16, resources: Wanted<'_>, synonyms: bool, documentation: bool) {

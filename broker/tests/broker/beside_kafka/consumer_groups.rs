@@ -121,7 +121,8 @@ pub(crate) fn compare(pair: &mut Pair) {
     }
 }
 
-/// Makes epochs independent of time, and waits until the group's coordinator is ready.
+/// Configures the group to compute assignments without delay, so that its epochs do not depend on timing. Waits until the
+/// group's coordinator is ready.
 fn assign_at_once(pair: &mut Pair, group: &str) {
     pair.on(0).scene("group configs");
     let config = |name: &str, value: &str| IncrementalAlterConfigsRequestAlterableConfig {

@@ -59,7 +59,7 @@ fn by_name(name: &str) -> Topic {
     Topic { name: name.to_string(), id: Both::same(Uuid::ZERO) }
 }
 
-/// Commits an offset of a topic that exists as a member.
+/// Commits an offset for an existing topic on behalf of the group member `member`.
 pub(crate) fn commit_as(pair: &mut Pair, version: i16, member: &Member) {
     let who = Committer {
         generation: member.generation,

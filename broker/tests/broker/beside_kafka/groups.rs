@@ -75,7 +75,8 @@ impl Member {
         }
     }
 
-    /// Joins as a client does, with the id that it is given at first (KIP-394).
+    /// Joins the group as a client does: after MEMBER_ID_REQUIRED, it joins again with the member id that it was given
+    /// (KIP-394).
     pub(crate) fn join(&mut self, pair: &mut Pair, version: i16) -> Both<JoinGroupResponse> {
         let responses = self.join_once(pair, version);
         match responses.kafka.error_code {

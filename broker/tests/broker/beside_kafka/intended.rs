@@ -1,5 +1,5 @@
-//! What may differ: places whose values mean nothing to the other broker, lists without an order, and the differences
-//! that are intended, each with its reason. An entry that nothing needs any more fails the test.
+//! Lists how the responses of weir and Kafka may differ: fields whose values mean nothing to the other broker, unordered
+//! lists, and intended differences, each with its reason. An entry that is no longer needed fails the test.
 
 use weir_protocol::messages::ApiKey;
 
@@ -11,7 +11,7 @@ pub(crate) struct Place {
     api: ApiKey,
     /// The prefix of the names of the test scenarios to which this entry applies; empty for all scenarios.
     scene: &'static str,
-    /// Field names from the root, `[]` for each element of a list.
+    /// The field's path from the root of the response, with `[]` for each element of a list.
     pub(crate) path: &'static str,
 }
 

@@ -62,7 +62,7 @@ impl<T> Both<Option<T>> {
     }
 }
 
-/// Which versions are compared.
+/// The Kafka release that weir is compared with, which decides the API versions that are tested.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Release {
     /// Compare all API versions that Kafka 4.4 has.
@@ -496,15 +496,16 @@ impl Pair {
     pub(crate) fn finish(mut self, is_whole: bool) {
         for (api, min, max) in self.advertised().into_iter().filter(|_| is_whole) {
             for version in self.versions(api).filter(|version| (min..=max).contains(version)) {
-                // Produce is advertised from 0 for librdkafka's sake, and supported from 3, as in Kafka.
+                // Skip Produce versions below 3. As in Kafka, they are advertised for the sake of librdkafka, but not
+                // supported.
                 let never = !self.asked.contains(&(api.code(), version));
                 if never && !(api == ApiKey::Produce && version < 3) {
                     self.note(version, format!("{api} was never asked for"));
                 }
             }
         }
-        // Against Kafka 3.9 only a few API versions are compared, so most entries of the shared tables are not expected to
-        // be used.
+        // Against Kafka 3.9 only a few API versions are compared, so most entries in the tables of masked and unordered
+        // fields are not expected to be used.
         let (table, places) = match self.release {
             Release::Kafka4_4 => (INTENDED, MASKED.iter().chain(UNORDERED)),
             Release::Kafka3_9 => (INTENDED_3_9, [].iter().chain(&[])),
@@ -540,7 +541,7 @@ pub(crate) fn upgrade(feature: &str, max_version_level: i16) -> UpdateFeaturesRe
     UpdateFeaturesRequest { feature_updates: vec![update], ..Default::default() }
 }
 
-/// The request whose response has the feature levels.
+/// Builds an ApiVersions request, whose response lists the finalized feature levels.
 pub(crate) fn features() -> ApiVersionsRequest {
     let (client_software_name, client_software_version) = ("test".to_string(), "1".to_string());
     ApiVersionsRequest { client_software_name, client_software_version, ..Default::default() }

@@ -40,7 +40,7 @@ impl Side {
     }
 }
 
-/// A struct with defaults for the fields that are not given.
+/// Builds a struct, with defaults for the fields that are not given.
 macro_rules! new {
     ($type:ident { $($field:ident $(: $value:expr)?),* $(,)? }) => { $type { $($field $(: $value)?,)* ..Default::default() } };
 }

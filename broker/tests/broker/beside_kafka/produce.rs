@@ -18,7 +18,7 @@ pub(crate) struct Topic {
     pub(crate) id: Both<Uuid>,
 }
 
-/// Creates topics and keeps their ids.
+/// Creates the topics on both Kafka and weir, and returns each topic's name with its id on each broker.
 pub(crate) fn topics(pair: &mut Pair, topics: &[crate::support::NewTopic<'_>]) -> Vec<Topic> {
     let ids = pair.create(topics);
     let topic = |((name, _, _), id): (&crate::support::NewTopic<'_>, Both<Uuid>)| Topic {
@@ -28,7 +28,7 @@ pub(crate) fn topics(pair: &mut Pair, topics: &[crate::support::NewTopic<'_>]) -
     topics.iter().zip(ids).map(topic).collect()
 }
 
-/// Records for a partition of a topic.
+/// One partition's part of a Produce request: the topic, the partition index and the records.
 type Part<'a> = (&'a Topic, i32, Option<Vec<u8>>);
 
 fn request(version: i16, acks: i16, parts: &[Part<'_>], pick: fn(&Both<Uuid>) -> Uuid) -> ProduceRequest {

@@ -1,4 +1,4 @@
-//! Transactions: the life of one, what is refused on the way, markers, and the admin APIs.
+//! Compares transactions in Kafka and weir: their life cycle, refused requests, markers and the admin APIs.
 
 use weir_protocol::messages::*;
 use weir_protocol::wire::Uuid;
@@ -141,7 +141,7 @@ impl Session {
         );
     }
 
-    /// Also waits until Kafka has written the markers.
+    /// Ends the transaction with EndTxn, and waits until Kafka has written the transaction markers.
     fn end(&self, pair: &mut Pair, version: i16, scene: &str, committed: bool) {
         let requests = self.producer.map(|&(producer_id, producer_epoch)| EndTxnRequest {
             transactional_id: self.id.clone(),

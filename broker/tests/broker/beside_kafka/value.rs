@@ -5,7 +5,7 @@ use std::io::IoSlice;
 
 use weir_protocol::records::{BatchHeader, InflateLimits, RecordCursor, Scratch, TimestampType};
 
-/// A value of a response.
+/// A value in a decoded response, in the form in which Kafka's and weir's responses are compared.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Value {
     /// A number, a name, or a string with its quotes; `null` for what is absent.
@@ -37,7 +37,7 @@ const SHORTEST_ID_BYTES: usize = 20;
 /// One field in which Kafka's and weir's responses differ.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Difference {
-    /// Field names from the response's root, `[]` for each list.
+    /// The path of the differing field from the response's root, with `[]` in place of each list index.
     pub(crate) path: String,
     /// The path of the differing field, including its index in each list.
     pub(crate) place: String,

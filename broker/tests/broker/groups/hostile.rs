@@ -20,7 +20,7 @@ fn a_commit_whose_records_would_repeat_a_long_name_very_often_is_refused() {
     client.create(&[("orders", 1, &[])]);
     let group = "g".repeat(30_000);
     client.find_coordinator(&group);
-    // 2,000 partitions × 30 kB: a small request for 60 MB of records.
+    // This small request would produce 60 MB of records, because each of its 2,000 partitions repeats the group id of 30 kB.
     let request = OffsetCommitRequest {
         group_id: group,
         generation_id_or_member_epoch: -1,

@@ -1,4 +1,4 @@
-//! Committed offsets: who may commit, what is deleted with what.
+//! Tests of committed offsets: who may commit them, and which deletions remove them.
 
 use weir_protocol::messages::*;
 use weir_testkit::wait_until;

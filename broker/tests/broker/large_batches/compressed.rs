@@ -13,7 +13,7 @@ fn noise(length: u64) -> Vec<u8> {
     bytes
 }
 
-/// Records with the timestamps 100, 101 and so on.
+/// Builds a batch of `values` whose records have the timestamps 100, 101 and so on.
 fn batch_of(codec: Codec, values: &[&[u8]]) -> Vec<u8> {
     let mut builder = BatchBuilder::new(codec);
     for (timestamp, value) in (100..).zip(values) {

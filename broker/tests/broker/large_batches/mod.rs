@@ -1,5 +1,5 @@
-//! Large batches, several of them on their way at once: they are taken, stamped, corrected and refused, and what is in the
-//! log is what was sent.
+//! Tests of producing several large batches at once: how the broker accepts, timestamps, corrects or refuses them, and that
+//! the log holds what was sent.
 
 mod compressed;
 mod spool;

@@ -12,7 +12,7 @@ fn wait_for(server: &Running, metric: &str, condition: impl Fn(u64) -> bool) {
     );
 }
 
-/// Connections that send the first `bytes` of a batch of 12 MB.
+/// Opens connections that each send the first `bytes` of a Produce request with a 12 MB batch, and then stall.
 fn stall(server: &Running, connections: usize, bytes: usize) -> Vec<TcpStream> {
     let frame = support::frame(&produce_request("t", 0, batch(40_000)), 9, 1, &[]);
     let connect = |count| {

@@ -22,9 +22,9 @@ pub(crate) trait Call {
     type Response: std::fmt::Debug;
     /// The api key.
     const API: ApiKey;
-    /// Writes the request.
+    /// Encodes this Kafka request in the given API version.
     fn write(&self, w: &mut dyn Sink, version: i16) -> Result<(), EncodeError>;
-    /// Reads the response.
+    /// Decodes the response to this type of request.
     fn read(r: &mut Reader<'_>, version: i16) -> Result<Self::Response, DecodeError>;
 }
 
@@ -197,7 +197,7 @@ impl Running {
         line.unwrap_or_else(|| panic!("{name} is not on the page:\n{page}")).parse().unwrap()
     }
 
-    /// The HTTP response for `path`.
+    /// Requests `path` from the server's HTTP listener, and returns the whole response.
     pub(crate) fn page(&self, path: &str) -> String {
         let address = self.server.as_ref().unwrap().http_address().unwrap();
         let mut stream = TcpStream::connect(address).unwrap();
@@ -207,7 +207,7 @@ impl Running {
         page
     }
 
-    /// How often the limit that a property sets was reached.
+    /// Returns how often the server has reached the limit that `property` sets.
     pub(crate) fn limit_reached(&self, property: &str) -> u64 {
         self.metric(&format!("weir_limit_reached_total{{property=\"{property}\"}}"))
     }
@@ -263,7 +263,7 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    /// A new connection to whatever broker listens there.
+    /// Connects to the broker at `address`, which may be weir or Kafka.
     pub(crate) fn connect(address: SocketAddr) -> Client {
         let stream = TcpStream::connect(address).unwrap();
         stream.set_read_timeout(Some(Duration::from_secs(120))).unwrap();
@@ -287,7 +287,7 @@ impl Client {
         self.exchange(request, version, &[]).unwrap()
     }
 
-    /// As [`Client::call`], with bytes after the request that no field explains.
+    /// Sends a request like [`Client::call`], with the extra bytes `tail` after its last field.
     pub(crate) fn call_with_tail<C: Call>(&mut self, request: &C, version: i16, tail: &[u8]) -> C::Response {
         self.exchange(request, version, tail).unwrap()
     }

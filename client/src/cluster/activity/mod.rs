@@ -28,11 +28,11 @@ const MAX_TOPICS: usize = 10_000;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Measure {
-    /// An established connection.
+    /// A connection to a broker was established.
     Connect,
     /// The end of a connection, or of an attempt to connect.
     Close,
-    /// A new connection that has completed TLS, SASL or both.
+    /// A new connection has completed its TLS handshake, its SASL login or both.
     Authentication,
     /// A new connection that TLS or SASL refused.
     FailedAuthentication,
@@ -40,9 +40,9 @@ pub enum Measure {
     Reauthentication,
     /// A SASL session that could not be renewed.
     FailedReauthentication,
-    /// The size of a request.
+    /// The size of a request that the client sent, in bytes.
     Request,
-    /// The size of a response.
+    /// The measurement is the size of a response.
     Response,
     /// The size of a request or a response.
     Transfer,
@@ -66,9 +66,9 @@ pub enum Measure {
     Join,
     /// The time of a successful SyncGroup.
     Sync,
-    /// An attempt to join that the coordinator refused, or that got no response.
+    /// The measurement is of an attempt to join the group that the coordinator refused, or that got no response.
     FailedRebalance,
-    /// The time until the response to a commit.
+    /// The time from sending an offset commit until its response arrives.
     Commit,
 }
 
@@ -76,12 +76,12 @@ pub enum Measure {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Subject {
-    /// The whole client.
+    /// The measurements are about the client as a whole.
     Client,
     /// A node, numbered as by Java's client: a broker by its id, a coordinator by `i32::MAX` minus its id, and the bootstrap
     /// servers from -1 down.
     Node(i32),
-    /// A topic.
+    /// The measurements belong to the topic with this name.
     Topic(Arc<str>),
 }
 
@@ -250,7 +250,7 @@ impl Activity {
         self.state.lock().node_ids = bootstrap.chain(brokers).collect();
     }
 
-    /// Records a value for the client and for the node at `address`.
+    /// Records a measurement in the metrics of the whole client and in those of the node at `address`.
     fn record_of_node(&self, address: &Address, key: ApiKey, measure: Measure, value: u64) {
         self.update(|state, window, now| {
             state.client.entry(measure).or_default().record(value, window, now);

@@ -25,7 +25,7 @@ impl Window {
 pub struct Statistics {
     /// The number of values so far.
     pub total_count: u64,
-    /// The sum of the values so far.
+    /// The sum of all values ever recorded for the metric.
     pub total_sum: u64,
     /// The number of values recorded within the metric's sliding time window.
     pub count: u64,
@@ -36,7 +36,7 @@ pub struct Statistics {
     /// The duration to divide by when computing a rate. It is at least the length of the sliding window less one sample, so
     /// that the first recorded value does not show as a spike.
     pub span: Duration,
-    /// The time since the last value.
+    /// The time since a value was last recorded in this series.
     pub idle: Option<Duration>,
 }
 

@@ -19,7 +19,7 @@ pub(in crate::consumer) struct Position {
 #[derive(Debug, Clone)]
 pub(in crate::consumer) struct Chunk {
     pub(in crate::consumer) spans: VecDeque<Span>,
-    /// The log position after the chunk's batches, including those that were skipped.
+    /// The consumer's position after all batches of this chunk, including skipped ones.
     pub(in crate::consumer) end: Position,
 }
 

@@ -38,7 +38,7 @@ pub(super) struct Decompression {
     record: Option<PartialRecord>,
 }
 
-/// A record that spans several pieces of the codec's output.
+/// A partly decompressed record, whose bytes span several pieces of the decompressor's output.
 #[derive(Debug)]
 struct PartialRecord {
     offset: i64,

@@ -42,7 +42,7 @@ struct Fetcher<'a> {
     session: Session,
 }
 
-/// What can be fetched from the broker now.
+/// The partitions that the consumer can fetch from one broker now, and when others can be retried.
 #[derive(Default)]
 struct Plan {
     /// The partitions to fetch, the least recently served first.
@@ -188,8 +188,8 @@ impl Fetcher<'_> {
             rack_id: config.client_rack.clone().unwrap_or_default(),
             ..self.session.request(wanted, bytes(config.max_partition_fetch_bytes), supports_ids)
         };
-        // A connection failure applies to the request's partitions, so it is returned only after the request
-        // is built.
+        // Return a failure to connect only now that the Fetch request is built, because the error must be applied to that
+        // request's partitions.
         let mut connection = connection?;
         let watchdog = Watchdog::default();
         let exchange = async {

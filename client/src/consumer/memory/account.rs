@@ -55,9 +55,9 @@ pub(in crate::consumer) struct Account {
     admission_turn: Semaphore,
 }
 
-/// A soft reservation of one fetch's `max_bytes`. It keeps other fetches from asking for the same memory, so that a response
-/// normally gets memory without waiting. It does not keep received batches from using that memory, because a long poll must
-/// not delay a large batch from another broker.
+/// A soft reservation of memory for one fetch's `max_bytes`. Other fetches cannot request the same memory, so a response
+/// normally gets memory without waiting. Batches that have already arrived may still use it, because a long poll must not
+/// delay a large batch from another broker.
 #[derive(Debug)]
 pub(in crate::consumer) struct Grant<'a> {
     account: &'a Account,
@@ -229,8 +229,8 @@ impl Account {
         }
     }
 
-    /// Reclaims memory for a consumer that has been unable to progress for `starved_for`, and waits for `changed` or until it
-    /// may reclaim more.
+    /// Reclaims memory for a consumer that has been unable to progress for `starved_for`. Then waits until the future
+    /// `changed` completes or more memory may be reclaimed.
     pub(in crate::consumer) async fn relieve(
         &self,
         starved_for: Duration,

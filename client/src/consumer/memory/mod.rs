@@ -67,7 +67,7 @@ pub struct PoolMetrics {
     pub idle_bytes: usize,
     /// Live copies made by [`Record::detach`](super::Record::detach), which are outside the limit.
     pub detached_bytes: usize,
-    /// Fetches and decompressions that wait for memory.
+    /// The number of fetches and decompressions that are waiting for memory.
     pub waiters: usize,
     /// The total time during which a fetch or a decompression waited for memory (KIP-81's
     /// `memory-pool-depleted-time-total`).

@@ -19,7 +19,7 @@ use crate::config::Value;
 pub enum Assignor {
     /// Splits each topic into consecutive ranges. Topics with equal partition counts are split alike, which suits joins.
     Range,
-    /// Deals out the partitions of all topics in turn.
+    /// Assigns the partitions of all topics to the members in round-robin order.
     RoundRobin,
     /// Balances the partitions and moves few of them. If it is a consumer's only assignor, a rebalance revokes only the
     /// partitions that move (KIP-429); otherwise it revokes all.
@@ -48,7 +48,7 @@ struct Topic<'a> {
 impl Assignor {
     const ALL: [Self; 3] = [Self::Range, Self::RoundRobin, Self::CooperativeSticky];
 
-    /// The name on the wire, which is also librdkafka's.
+    /// The assignor's name in the group protocol, which is the same as in librdkafka.
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::Range => "range",
@@ -57,7 +57,7 @@ impl Assignor {
         }
     }
 
-    /// The partitions of each of `members`, in the same order.
+    /// Runs the assignor, and returns the partitions assigned to each of `members`, in the same order.
     pub(super) fn assign(self, members: &[Subscriber], counts: &PartitionCounts) -> Vec<Partitions> {
         let mut order: Vec<_> = (0..members.len()).collect();
         order.sort_by_key(|member| members[*member].rank());

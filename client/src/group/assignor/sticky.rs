@@ -11,7 +11,7 @@ use super::{Subscriber, Topic};
 use crate::TopicPartition;
 use crate::group::shared::Partitions;
 
-/// The members that list a partition as theirs.
+/// The previous owner of a partition, according to the group members that report owning it.
 struct Claim {
     generation: i32,
     /// The member with the newest generation among those that claim the partition. It is `None` if several tie, and then all

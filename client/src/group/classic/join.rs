@@ -24,7 +24,7 @@ pub(super) struct Joined {
     pub(super) member_id: String,
     pub(super) generation: i32,
     pub(super) assignment: Partitions,
-    /// The topics that the member joined with.
+    /// The topics that the member was subscribed to when it joined the group.
     pub(super) subscribed: Topics,
     /// The partition counts that the assignment was computed from, if this member is the leader.
     pub(super) counts: Option<PartitionCounts>,
@@ -82,7 +82,7 @@ pub(super) async fn attempt(shared: &Shared, topics: &mut TopicWatch) -> Result<
     })
 }
 
-/// The member's subscription for each of its assignors.
+/// Builds the protocols of a JoinGroup request: one encoded subscription for each of the member's assignors.
 async fn protocols(shared: &Shared, subscribed: &Topics) -> Result<Vec<JoinGroupRequestProtocol>> {
     let settings = &shared.settings;
     if let Some(hosting) = settings.assigning_host() {

@@ -40,7 +40,8 @@ pub(super) async fn participate(
         let rebalancing = Arc::new(Notify::new());
         heartbeats.start(shared, heartbeat::run(shared.clone(), member_id, generation, rebalancing.clone()));
 
-        // A static member that restarts with another subscription gets its former assignment until it joins once more.
+        // Drop assigned partitions of topics that are not subscribed. A static member that restarts with another
+        // subscription gets its former assignment until it joins again.
         let assigned = assignment.len();
         assignment.retain(|partition| subscribed.contains(&partition.topic));
         let is_outdated = assignment.len() < assigned;

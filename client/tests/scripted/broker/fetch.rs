@@ -1,4 +1,4 @@
-//! Reading: Fetch with its sessions (KIP-227), ListOffsets and OffsetForLeaderEpoch.
+//! The scripted broker's handlers for Fetch with its sessions (KIP-227), ListOffsets and OffsetForLeaderEpoch.
 
 use std::time::Duration;
 

@@ -33,7 +33,7 @@ pub(crate) enum Action {
     Edit(Box<dyn FnOnce(Vec<u8>) -> Vec<u8> + Send>),
     /// Sends these bytes in place of a frame, and keeps the connection open.
     Raw(Vec<u8>),
-    /// Handles the request, sends at most this many bytes of the frame, and closes the connection.
+    /// Handles the request, sends at most this many bytes of the response frame, and closes the connection.
     Cut(usize),
     /// Handles the request and sends this many bytes of the response, then the rest when the test opens the gate.
     StallAfter(usize, Gate),

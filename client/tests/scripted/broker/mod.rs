@@ -50,7 +50,7 @@ pub(crate) struct Cluster {
     thread: Option<JoinHandle<()>>,
 }
 
-/// Access to the cluster, for hooks and tasks.
+/// A handle through which test hooks and tasks access the scripted cluster.
 #[derive(Clone)]
 pub(crate) struct Handle(Arc<Shared>);
 
@@ -68,7 +68,7 @@ pub(crate) struct State {
     pub(crate) brokers: Vec<Broker>,
     pub(crate) topics: BTreeMap<String, Vec<Partition>>,
     pub(crate) groups: HashMap<String, Group>,
-    /// The coordinator of all groups and transactions.
+    /// The id of the broker that coordinates all groups and transactions.
     pub(crate) coordinator: i32,
     /// The advertised versions by API key.
     pub(crate) versions: BTreeMap<i16, RangeInclusive<i16>>,
@@ -161,7 +161,7 @@ impl Handle {
         result
     }
 
-    /// Reads or changes a partition.
+    /// Calls `change` to read or modify one partition of the scripted cluster.
     pub(crate) fn partition<T>(
         &self,
         topic: &str,
@@ -217,7 +217,7 @@ impl Handle {
         self.state(|state| state.versions.insert(key.code(), versions));
     }
 
-    /// Advertises what Kafka 2.1 does, the oldest release that the client supports.
+    /// Advertises the API versions of Kafka 2.1, the oldest release that the client supports.
     pub(crate) fn advertise_kafka_2_1(&self) {
         self.state(|state| state.versions = metadata::kafka_2_1_versions());
     }

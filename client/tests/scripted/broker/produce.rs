@@ -1,4 +1,4 @@
-//! Writing: Produce with the idempotent producer's sequence checks, and InitProducerId.
+//! The scripted broker's handlers for InitProducerId and for Produce, with the sequence checks of idempotent producers.
 
 use weir_protocol::messages::*;
 use weir_protocol::records::{BatchHeader, Crc32c, increment_sequence};

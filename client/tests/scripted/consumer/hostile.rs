@@ -1,4 +1,5 @@
-//! Sizes that a peer or a batch declares are not trusted, and a foreign protocol is named.
+//! Tests that the consumer does not trust sizes that a peer or a batch declares, and names the protocol of a peer that does
+//! not speak Kafka.
 
 use weir_protocol::messages::FetchableTopicResponse;
 use weir_protocol::records::HEADER_SIZE_BYTES;
@@ -29,7 +30,7 @@ async fn a_foreign_protocol_or_an_absurd_size_fails_the_connect_with_its_cause()
     }
 }
 
-/// Reads to the end. Invalid responses may be reported, but must not stop a partition.
+/// Consumes all partitions to their end. The consumer may report invalid responses, but they must not stop a partition.
 async fn read_despite_protocol_errors(cluster: &Cluster) {
     let config = with(config(cluster, MIB), &[("request.timeout.ms", "500")]);
     let mut consumer = assigned(cluster, config).await;
@@ -101,7 +102,7 @@ async fn a_control_response_beyond_its_own_limit_is_a_typed_error() {
     finish(consumer).await;
 }
 
-/// A batch of one offset with a valid checksum around `body`.
+/// Builds a batch of one offset that has the given `body` and a valid CRC.
 fn forged(codec: Codec, body: &[u8]) -> Vec<u8> {
     let header = &batch(codec, [b""])[..HEADER_SIZE_BYTES];
     reseal([header, body].concat(), |_| ())
@@ -144,7 +145,7 @@ async fn sizes_declared_inside_a_batch_are_never_allocated() {
         ),
         forged(Codec::Snappy, &[xerial_header.as_slice(), b"\x7f\xff\xff\xff\x01\x00\x7e"].concat()),
         forged(Codec::Lz4, b"\x04\x22\x4d\x18\x60\x40\x82\xff\xff\xff\x7f\x00"),
-        // An empty stream whose trailer declares 4 GiB.
+        // This batch is an empty gzip stream whose trailer declares a size of 4 GiB.
         forged(Codec::Gzip, b"\x1f\x8b\x08\0\0\0\0\0\0\0\x03\0\0\0\0\0\xff\xff\xff\xff"),
         reseal(forged(Codec::None, b""), |header| header.record_count = i32::MAX),
         reseal(forged(Codec::None, b""), |header| header.record_count = -1),

@@ -5,7 +5,7 @@ use weir_protocol::records::BatchBuilder;
 
 use super::support::*;
 
-/// One partition with the offsets 10 to 29.
+/// Creates a cluster with one partition, whose log holds the offsets 10 to 29.
 fn trimmed() -> Cluster {
     let cluster = cluster(1, 1);
     Data::new(10, 100).fill(&cluster, 3);

@@ -80,7 +80,7 @@ impl Data {
         (base_offset..).take(self.records).map(move |offset| self.value(partition, offset))
     }
 
-    /// The batch that would be next in the partition.
+    /// Builds the batch that follows the partition's last one, without appending it.
     pub(super) fn next_batch(self, cluster: &Cluster, partition: i32) -> Vec<u8> {
         let base_offset = cluster.partition(TOPIC, partition, |log| log.end_offset);
         let level = matches!(self.codec, Codec::Gzip | Codec::Zstd).then_some(1);
@@ -99,7 +99,7 @@ impl Data {
     }
 }
 
-/// Checks that the value is intact and belongs where the record says it is.
+/// Checks that a record's value has a valid checksum, and contains the record's own partition and offset.
 pub(super) fn verify(record: &Record) {
     let place = (record.partition(), record.offset());
     let (body, checksum) = record.value().unwrap().split_last_chunk().unwrap();
@@ -128,7 +128,7 @@ pub(super) fn with(mut config: ConsumerConfig, properties: &[(&str, &str)]) -> C
     config
 }
 
-/// A consumer of all partitions.
+/// Connects a consumer and assigns it all partitions of the test topic.
 pub(super) async fn assigned(cluster: &Cluster, config: ConsumerConfig) -> Consumer {
     let mut consumer = Consumer::connect(config).await.unwrap();
     consumer.assign(tps(0..end_offsets(cluster).len() as i32)).unwrap();
@@ -249,7 +249,7 @@ pub(super) async fn poll_until(
     }
 }
 
-/// Polls, expecting no record, until the position is `offset`.
+/// Polls until the consumer's position in `partition` is `offset`. No record may arrive meanwhile.
 pub(super) async fn reach_position(consumer: &mut Consumer, partition: i32, offset: i64) {
     let what = format!("the position is {offset}");
     poll_until(consumer, &what, |consumer| {

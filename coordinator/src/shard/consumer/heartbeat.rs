@@ -177,7 +177,7 @@ impl<'a> Turn<'a> {
         let admitted = resolved.as_ref().map(|(regex, it)| self.admit_regex(consumer, regex, it)).transpose();
         let (_for_regex, resolved) = match admitted {
             Ok(scratch) => (scratch, resolved),
-            // While memory is short, a member keeps the topics that its expression matched before.
+            // While memory is short, a member keeps the topics that its regular expression matched before.
             Err(error)
                 if error.is_retriable()
                     && resolved.as_ref().is_some_and(|(regex, _)| consumer.resolved(regex).is_some()) =>

@@ -67,7 +67,8 @@ impl<'a> Turn<'a> {
         self.scratch(&consumer.roster.id, growth + 2 * record_charge_bytes(record_bytes)).map(Some)
     }
 
-    /// Applies an admitted update and restarts the member's session. Returns whether its subscription changed.
+    /// Applies an accepted update to a consumer group member, and restarts the member's session. Returns whether its
+    /// subscription changed.
     pub(super) fn update_consumer(
         &mut self,
         consumer: &mut ConsumerGroup,

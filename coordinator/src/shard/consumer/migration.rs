@@ -70,7 +70,7 @@ pub(super) fn encode_assignment(member: &Member, topics: &dyn TopicCatalog) -> A
     bytes.into()
 }
 
-/// The first of `candidates` that every classic member of the group supports.
+/// The first protocol in `candidates` that every classic member of the group supports.
 pub(super) fn common_protocol<'a>(
     candidates: &'a [Protocol],
     consumer: &ConsumerGroup,
@@ -202,7 +202,7 @@ fn upgraded(
 ) -> Result<Member, &'static str> {
     const MALFORMED: &str = "the embedded consumer protocol is malformed";
     let mut protocols = classic.protocols.clone();
-    // In a consumer group a member's first protocol is the one in use.
+    // Put the classic group's chosen protocol first, because a consumer group uses each member's first protocol.
     protocols.sort_by_key(|protocol| Some(&protocol.name) != group.protocol_name());
     let subscription = protocols.first().and_then(|it| decode_subscription(&it.metadata)).ok_or(MALFORMED)?;
     let assignment = match classic.assignment.is_empty() {

@@ -32,7 +32,7 @@ struct RequestTarget<'a> {
 }
 
 impl Shard {
-    /// All share and streams groups; none unless the shard can be read.
+    /// Lists the shard's share groups and streams groups. The list is empty while the shard does not serve reads.
     pub fn typed_groups(&self) -> impl Iterator<Item = TypedGroupView<'_>> {
         let groups = self.groups.values().filter(|_| self.check_readable().is_ok());
         groups.filter_map(|group| group.typed.as_deref()).map(TypedGroupView)
@@ -95,7 +95,8 @@ impl Shard {
         let (group_id, error) = match &command {
             Command::JoinGroup(request) => (&request.group_id, GroupError::InconsistentGroupProtocol),
             Command::LeaveGroup(request) => (&request.group_id, GroupError::UnknownMemberId),
-            // The group's classic state has no members, so the classic handlers refuse the other commands.
+            // Pass other commands on to the classic protocol's handlers, which refuse them because the group has no classic
+            // members.
             _ => return Some(command),
         };
         let (groups, mut turn) = self.turn(now_ms, effects);
@@ -177,7 +178,8 @@ impl Turn<'_> {
         let environment = self.consumers.ok_or(GroupError::NotCoordinator)?;
         let writable = check_writable(group);
         if let Some(typed) = group.typed.as_mut().filter(|it| it.kind() == to.kind) {
-            // A member that is refused for lack of memory or of a writable log is still alive.
+            // Renew the member's session first: the member is alive even if its request is refused for lack of memory or of
+            // a writable log.
             typed.touch(to.member_id, self.after(session_timeout_ms(environment, typed)));
             writable?;
             return change(self, typed, environment);
@@ -298,7 +300,8 @@ fn is_blank(text: &str) -> bool {
     text.trim().is_empty()
 }
 
-/// INVALID_REQUEST with the message of the first rule that is violated.
+/// Fails with INVALID_REQUEST and the message of the first violated rule. Each rule is a flag that says whether it is
+/// violated, and a message.
 fn check_rules(rules: &[(bool, &str)]) -> Result<(), ConsumerError> {
     let violated = rules.iter().find(|(is_violated, _)| *is_violated);
     violated.map_or(Ok(()), |(_, message)| Err(ConsumerError::new(ErrorCode::INVALID_REQUEST, *message)))

@@ -57,7 +57,7 @@ impl GroupProtocol for Share {
 pub struct StateChange {
     /// The state epoch, which fences the leaders that have read an earlier state.
     pub state_epoch: i32,
-    /// The partitions to initialize or delete.
+    /// The partitions whose share state must be initialized or deleted.
     pub partitions: Assignment,
     pub(crate) added: Assignment,
 }

@@ -33,7 +33,7 @@ struct Placement {
     before: Vec<(Role, usize)>,
     /// The highest changelog offset that each process has reported.
     offsets: Vec<(usize, i64)>,
-    /// The members that get the task, the active one first.
+    /// The members that are assigned this task, starting with the one that runs it as the active task.
     members: Vec<usize>,
 }
 
@@ -61,9 +61,9 @@ struct Assignor<'a> {
     processes: Vec<Process>,
     process_of: Vec<usize>,
     tasks: Vec<Placement>,
-    /// The tasks that each member has got so far.
+    /// For each member of the streams group, the tasks that have been assigned to it so far.
     held: Vec<Vec<usize>>,
-    /// The members that report state but have no tasks.
+    /// The members that report local task state but have no assigned tasks.
     returned: Vec<usize>,
     /// Every member gets `quota` active tasks, and `extra` members that are not yet chosen get one more.
     quota: usize,
@@ -79,7 +79,8 @@ impl StreamsGroup {
         768 * self.roster.len() + tasks * (512 + copies * (48 + Tasks::ENTRY_BYTES)) + 32 * offsets
     }
 
-    /// Computes each member's target tasks, in the order of the members. They are empty while the topology lacks topics.
+    /// Computes each member's target tasks, in the order of the members. No tasks are assigned while topics of the topology
+    /// are missing.
     pub(crate) fn assign(&self, topics: &dyn TopicCatalog, settings: &StreamsSettings) -> Vec<Tasks> {
         let mut targets = vec![Tasks::default(); self.roster.len()];
         let Some(topology) = self.topology.as_ref().filter(|_| self.is_ready() && !targets.is_empty()) else {
@@ -230,7 +231,7 @@ impl<'a> Assignor<'a> {
         best.map(|(_, member)| member)
     }
 
-    /// Places or moves an active task.
+    /// Assigns an active task to `member`, and takes it from its previous member if it has one.
     fn activate(&mut self, task: usize, member: usize) {
         if let Some(donor) = self.tasks[task].members.pop() {
             self.extra += usize::from(self.held[donor].len() > self.quota);
@@ -322,8 +323,8 @@ impl<'a> Assignor<'a> {
         }
     }
 
-    /// Chooses the member for a standby task. Having held the task or its state gives a member priority while it is below
-    /// its quota; beyond that it only breaks ties between equal loads.
+    /// Chooses the member for a standby task. A member that has held the task or its state has priority while it is below
+    /// its task quota. Above the quota, that history only breaks ties between equally loaded members.
     fn best_standby(
         &self,
         task: usize,

@@ -19,7 +19,7 @@ use crate::typed_group::strings_charge_bytes;
 pub(crate) enum Role {
     Active,
     Standby,
-    /// No assignor creates warm-up tasks yet, in weir or in Kafka.
+    /// The role of a warm-up task. No assignor creates such tasks yet, in weir or in Kafka.
     Warmup,
 }
 
@@ -28,8 +28,8 @@ pub(crate) const ROLES: [Role; 3] = [Role::Active, Role::Standby, Role::Warmup];
 /// A streams task in one role: the role (active, standby or warm-up), the subtopology id and the partition.
 pub(crate) type Task = (Role, Arc<str>, i32);
 
-/// A set of tasks. An active task of a current assignment maps to the member epoch in which it was assigned,
-/// any other to 0.
+/// A set of streams tasks. An active task of a current assignment maps to the member epoch in which it was assigned; any
+/// other task maps to 0.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Tasks(pub(crate) BTreeMap<Task, i32>);
 

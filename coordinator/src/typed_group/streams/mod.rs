@@ -50,7 +50,7 @@ pub(crate) struct StreamsGroup {
     pub(crate) topology: Option<Topology>,
     /// The problem that the last check of the topology against the topics found.
     pub(crate) problem: Option<(Status, String)>,
-    /// The member that asked all others to shut down.
+    /// The id of the member that asked all other members of the streams group to shut down.
     pub(crate) shutdown_by: Option<String>,
     /// An epoch that changes whenever the tasks of a member with an interactive query endpoint change.
     pub(crate) endpoint_epoch: i32,
@@ -149,7 +149,7 @@ impl StreamsGroup {
         (self.topology, self.roster.topics_version) = (Some(topology), None);
     }
 
-    /// Compares the topology with the topics, and returns whether the tasks must be assigned again.
+    /// Checks the streams topology against the current topics, and returns whether the tasks must be assigned again.
     pub(crate) fn refresh_topics(&mut self, topics: &dyn TopicCatalog) -> bool {
         let Some(topology) = &self.topology else { return false };
         self.roster.topics_version = Some(topics.version());

@@ -1,4 +1,4 @@
-//! Copies a streams group into messages. The broker leases their memory first.
+//! Copies the state of a streams group into protocol messages. The broker leases the memory for those messages first.
 
 use weir_protocol::messages::k88_streams_group_heartbeat::*;
 use weir_protocol::messages::k89_streams_group_describe::*;
@@ -13,7 +13,8 @@ use crate::roster::Member;
 #[derive(Debug, Clone, Default, PartialEq)]
 #[non_exhaustive]
 pub struct StreamsHeartbeatReply {
-    /// The response without the parts that grow with the group, which [`crate::TypedGroupView::complete`] adds.
+    /// The StreamsGroupHeartbeat response, still without the tasks and endpoints, whose size grows with the group.
+    /// [`crate::TypedGroupView::complete`] adds them.
     pub response: StreamsGroupHeartbeatResponse,
     pub(crate) sends_tasks: bool,
     pub(crate) sends_endpoints: bool,

@@ -9,7 +9,7 @@ use crate::charge;
 use crate::consumer_group::{ConsumerError, TopicCatalog};
 use crate::partition::java_string_hash;
 
-/// The codes of a heartbeat response's status.
+/// The status codes of a StreamsGroupHeartbeat response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Status {
     StaleTopology = 0,
@@ -21,7 +21,7 @@ pub(crate) enum Status {
     MissingClientTags = 6,
 }
 
-/// Why a topology has no tasks.
+/// The reason why no tasks can be derived from a streams topology.
 #[derive(Debug)]
 pub(crate) enum Problem {
     /// A problem that creating or changing topics can fix.
@@ -100,7 +100,7 @@ impl Topology {
         Ok(Topology { value, charge_bytes: charge::block(reader.charged() * 3 / 2), by_id })
     }
 
-    /// The subtopologies by id.
+    /// Iterates over the subtopologies in the order of their ids.
     pub(super) fn sorted(&self) -> impl DoubleEndedIterator<Item = &StreamsSubtopology> {
         self.by_id.iter().map(|index| &self.value.subtopologies[*index])
     }
@@ -194,7 +194,7 @@ fn summary(names: BTreeSet<&str>) -> Option<String> {
 struct Counts<'a, 'b> {
     topics: &'b dyn TopicCatalog,
     rules: Rules,
-    /// The repartition topics whose count the application has set.
+    /// The partition counts that the application has set for its repartition topics.
     fixed: BTreeMap<&'a str, i32>,
     decided: BTreeMap<&'a str, i32>,
 }
@@ -218,7 +218,8 @@ impl<'a> Counts<'a, '_> {
         }
     }
 
-    /// A repartition topic gets the count of the largest known input of the first subtopology that writes it.
+    /// Derives the partition counts of repartition topics. Each gets the count of the largest known input topic of the first
+    /// subtopology that writes to it.
     fn propagate(&mut self, all: &[&'a StreamsSubtopology]) -> Result<(), Problem> {
         let mut waiting = all.to_vec();
         if self.rules == Rules::Weir020 {

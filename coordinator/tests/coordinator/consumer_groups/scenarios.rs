@@ -1,4 +1,4 @@
-//! One test for each rule of the protocol.
+//! One test for each rule of the consumer group protocol (KIP-848).
 
 use weir_coordinator::*;
 use weir_protocol::messages::{ConsumerGroupHeartbeatRequest as Request, ErrorCode};

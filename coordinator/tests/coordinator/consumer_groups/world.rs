@@ -1,4 +1,4 @@
-//! A shard with its log, its topics and a clock.
+//! The test environment for consumer groups: a coordinator shard with its log, its topics and a clock.
 
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::sync::{Arc, Mutex};

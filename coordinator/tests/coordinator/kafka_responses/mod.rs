@@ -24,11 +24,11 @@ pub(crate) struct Response {
     pub(crate) member_id: String,
 }
 
-/// A coordinator that a script can talk to.
+/// A group coordinator to which a test script can send requests.
 pub(crate) trait Peer {
-    /// Sends a request on a connection; each has at most one under way.
+    /// Sends a request on a connection. Each connection has at most one request in flight.
     fn send(&mut self, connection: &'static str, command: Command);
-    /// The response to the last request of the connection.
+    /// Returns the response to the last request that was sent on `connection`.
     fn receive(&mut self, connection: &'static str) -> Response;
     /// Describes a group as text: its state, protocol type, protocol and members.
     fn describe(&mut self, group: &str) -> String;

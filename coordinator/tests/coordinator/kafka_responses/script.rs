@@ -1,4 +1,4 @@
-//! The script: every request that has more than one possible response, in every state of a group.
+//! The test script that sends every group request with more than one possible response, in every state of a group.
 
 use weir_coordinator::{
     Command, DeleteGroups, Heartbeat, JoinGroup, LeaveGroup, LeavingMember, OffsetCommit,

@@ -23,11 +23,11 @@ use super::{failure, jvm_options, normalize, pasted_metrics};
 use crate::language::text;
 use crate::pattern::{groups, pattern};
 
-/// Most command outputs that are kept of one file. Its log lines are read regardless.
+/// The maximum number of command outputs that are kept from one file. The file's log lines are still read beyond this limit.
 pub(super) const MAX_OUTPUTS: usize = 200;
 /// The most threads that are kept over all thread dumps. Beyond this, only threads that use direct memory are kept.
 const MAX_THREADS: usize = 40_000;
-/// Levels of JSON inside JSON strings, such as a JSON log in Docker's log file.
+/// The maximum depth to which JSON nested in JSON strings is parsed, such as a JSON log line inside Docker's JSON log file.
 const MAX_JSON_DEPTH: usize = 2;
 
 /// Reads one text file.
@@ -38,15 +38,15 @@ pub(super) struct Sections<'b> {
     kinds: Vec<FileKind>,
     /// The kind of the previous line.
     active: Option<FileKind>,
-    /// One parser per kind, so that a section can resume after an interruption.
+    /// One parser for each kind of evidence in the file, so that a section can resume after lines of another kind.
     readers: Vec<(FileKind, Found<()>, Box<dyn Reader>)>,
     outputs: usize,
     log: BrokerLogParser,
     container: ContainerParser,
     json: Document,
-    /// The buffer pool that the text named last.
+    /// The JVM buffer pool that was mentioned most recently in the file being read.
     pool: Option<&'static str>,
-    /// The class whose `… values:` block is being logged.
+    /// The Kafka config class whose logged block of settings, such as `KafkaConfig values:`, is being parsed.
     logged_config: Option<String>,
     settings: Settings,
     properties: PropertiesText,
@@ -54,8 +54,8 @@ pub(super) struct Sections<'b> {
     variable: Option<String>,
     outline: Outline,
     signs: Signs,
-    /// The numbers of the lines whose JVM options are in neither command output nor configuration. They count as prose if
-    /// the file turns out to have any.
+    /// The numbers of the lines that have JVM options outside command output and configuration. These options count as prose
+    /// if the file turns out to contain prose.
     loose_options: Vec<u64>,
     has_prose: bool,
     in_fence: bool,
@@ -91,7 +91,7 @@ impl<'b> Sections<'b> {
         }
     }
 
-    /// Takes the next line of the file.
+    /// Parses the next line of the evidence file.
     pub(super) fn line(&mut self, line: Line<'_>) {
         self.unwrap(line, 0);
     }
@@ -173,7 +173,7 @@ impl<'b> Sections<'b> {
         }
     }
 
-    /// Routes a line that a program printed; returns whether it is one.
+    /// Passes a line to the matching parser if it is the output of a program, and returns whether it is.
     fn output(&mut self, line: Line<'_>) -> bool {
         let text = line.text;
         let is_frame = self.active != Some(FileKind::ThreadPrint) && failure::frame(text).is_some();
@@ -237,7 +237,7 @@ impl<'b> Sections<'b> {
             groups(pattern!(r"(\w+)Config values:"), line.text).map(|[class]| class.to_owned());
     }
 
-    /// Hands a line to the parser of its kind.
+    /// Passes a line of evidence to the parser for the kind of output, `kind`, that the line belongs to.
     fn feed(&mut self, kind: FileKind, line: Line<'_>) {
         if kind == FileKind::HeapInfo && self.active != Some(kind) {
             // A GC log or crash log repeats the heap description many times, so only the first is read unless it comes from
@@ -319,7 +319,7 @@ impl<'b> Sections<'b> {
         self.outputs <= MAX_OUTPUTS
     }
 
-    /// Remembers a line whose JVM options stand in a sentence, by themselves, or in an example.
+    /// Records the number of a line whose JVM options are in an example, or outside any command line or variable assignment.
     fn note_loose(&mut self, line: Line<'_>) {
         let is_assigned =
             pattern!(r#"^(?:export |Environment=|value:|["']?[A-Z_]{4,}["']?\s*[=:])|CICompilerCount"#)
@@ -340,7 +340,7 @@ impl<'b> Sections<'b> {
         Located { file: self.at.file, line, value }
     }
 
-    /// Finishes the parsers of some kinds and stores their results.
+    /// Finishes the parsers for the file kinds that `ends` selects, and stores their results in the evidence.
     fn keep(&mut self, ends: impl Fn(FileKind) -> bool) {
         let evidence = &mut self.bundle.evidence;
         for (_, at, reader) in self.readers.extract_if(.., |(kind, ..)| ends(*kind)) {

@@ -59,7 +59,8 @@ impl Sections<'_> {
         }
     }
 
-    /// Takes the command after a shell prompt. Only one that starts a JVM or sets its environment says what is in force.
+    /// Handles a command that follows a shell prompt. Its settings count as in effect only if it starts a JVM or sets its
+    /// environment.
     pub(super) fn command(&mut self, line: Line<'_>) {
         self.enter(None);
         self.container.command(line.text);
@@ -72,7 +73,8 @@ impl Sections<'_> {
         }
     }
 
-    /// Takes a line of a logged `… values:` block; returns whether it is one.
+    /// Parses a `name = value` line of a config that Kafka logged, such as the block after `KafkaConfig values:`. Returns
+    /// whether the line belongs to such a block.
     pub(super) fn logged_setting(&mut self, line: Line<'_>) -> bool {
         let Some(class) = &self.logged_config else { return false };
         let Some([name, value]) = groups(pattern!(r"^([\w.-]+) =\s*(.*)"), line.text) else {
@@ -112,7 +114,8 @@ impl Sections<'_> {
     pub(super) fn property(&mut self, line: Line<'_>) {
         self.enter(Some(FileKind::ServerProperties));
         if let Some(entry) = self.properties.line(line, &mut self.problems) {
-            // `x=8 # proposed` is a proposal; `x=40 # suggest 8` is not.
+            // A comment after a setting can mark it as only proposed, as in `x=8 # proposed`. A comment that names another
+            // value, as in `x=40 # suggest 8`, does not.
             let remark = entry.value.split_once(['#', '(']).map(|(_, remark)| remark);
             let remark = remark.filter(|remark| {
                 !self.is_properties_file && !pattern!(r"\d|lower|reduc|rais|降|调|减").is_match(remark)
@@ -166,7 +169,7 @@ impl Sections<'_> {
         }
     }
 
-    /// Takes the JVM options of a text; returns whether it has any.
+    /// Records the JVM options in a line, as proposed or as current. Returns whether the line has any.
     pub(super) fn options(&mut self, line: Line<'_>, proposed: bool) -> bool {
         let Some(found) = jvm_options::parse(line.text, line.number) else { return false };
         if proposed {
@@ -182,7 +185,8 @@ impl Sections<'_> {
         true
     }
 
-    /// Takes a heap size or container limit that a clause states in words; returns whether it has one.
+    /// Records a heap size or memory limit that a clause of a user's report states in words. Returns whether the clause has
+    /// one.
     fn sizes(&mut self, line: Line<'_>, proposed: bool) -> bool {
         let sizes = pattern!(
             r"(?i)(?:^|[^\w-])(direct memory limit|max(?:imum)? heap(?: size)?|heap (?:size|limit)|(?:container|memory) limit|(?:container|pod)s? (?:(?:is|are|was|were) )?(?:limited|set)",
@@ -214,7 +218,7 @@ impl Sections<'_> {
         self.options(Line { text: &option, ..line }, proposed)
     }
 
-    /// Takes the settings and options inside sentences; returns whether there are any.
+    /// Extracts the settings and JVM options from the sentences of a line, and returns whether it found any.
     pub(super) fn inline(&mut self, line: Line<'_>) -> bool {
         let assignment = pattern!(
             r#"(?:^|[^\w.-])([a-z]+(?:\.\w+)+)["']?\s*(?:[=:]|(?:is |was )?(?:set )?to |is |was |(?:设置|配置|设)?[为是])\s*["']?(\d+(?:L? ?[*×] ?\d+)+|\d+(?:,\d{3})*(?:\.\d+)?(?: ?[KMG]i?B|[A-Za-z]+)?|true|false)"#
@@ -222,7 +226,7 @@ impl Sections<'_> {
         let mut any = false;
         self.overrides(line);
         for sentence in sentences(line.text) {
-            // A line that a diff adds is not in force yet.
+            // A setting on a line that a diff adds (`+`) counts as proposed, because it is not in force yet.
             let mut proposed = self.outline.is_proposing() || pattern!(r"^\+ ?[a-z]+\.").is_match(sentence);
             for text in clauses(sentence) {
                 proposed = intent(text).unwrap_or(proposed);

@@ -170,7 +170,7 @@ fn icicle_chart(page: &mut Page, icicles: &[Icicle], live_bytes: u64, id: &str) 
         let (x, width) = (percent(offset, live_bytes), percent(value, live_bytes));
         part(page, class, (&x, &width), (y, row), &sized(says, value), value);
         if value >= live_bytes / 16 {
-            // An inner viewport clips the name to its box at any width of the page.
+            // A nested `svg` element clips the label to its box at any page width.
             page.raw("<svg class=\"name\"");
             page.attribute("x", &x);
             page.attribute("y", &y.to_string());

@@ -1,4 +1,4 @@
-//! The page of a comparison.
+//! Renders the comparison of two captures as an HTML page.
 
 use crate::compare::{Comparison, headline, sections};
 use crate::evidence::Evidence;

@@ -1,4 +1,5 @@
-//! The only way into the page: markup is written by this program alone (`&'static str`), everything else is escaped.
+//! Builds an HTML page safely: only this program's own strings (`&'static str`) are written as markup, and all other text is
+//! escaped.
 
 use std::fmt::Write as _;
 
@@ -52,7 +53,7 @@ impl Page {
         push_escaped(&mut self.out, text);
     }
 
-    /// A text in the page's language.
+    /// Writes `text` in the page's language, escaped for HTML.
     pub(super) fn say(&mut self, text: &Text) {
         self.text(text.get(self.language));
     }
@@ -73,7 +74,7 @@ impl Page {
         self.text(&text[end..]);
     }
 
-    /// An attribute of the tag that is open: ` name="value"`.
+    /// Appends ` name="value"` to the HTML tag that is being written, with the value escaped.
     pub(super) fn attribute(&mut self, name: &'static str, value: &str) {
         self.raw(" ");
         self.raw(name);

@@ -58,7 +58,7 @@ pub(crate) struct Summary<'a> {
     pub(crate) memory: Option<Section>,
     /// Used bytes and limit of the direct pool, for the chart of a report without a dump.
     pub(crate) direct: Option<(u64, u64)>,
-    /// The holders of a heap that failed. They take the place of the direct pool's chart.
+    /// The report section about the holders of a heap that ran out of memory. It replaces the chart of the direct pool.
     pub(crate) failed_heap: Option<Section>,
     pub(crate) other_heaps: Vec<Section>,
 }

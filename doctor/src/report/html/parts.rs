@@ -1,4 +1,4 @@
-//! What every page is made of: its frame, tables, lists, places of evidence.
+//! Writes the parts that all HTML reports share: the page's head and footer, tables, lists, and references to the evidence.
 
 use crate::evidence::{Evidence, FileKind, FileNote};
 use crate::findings::Proof;
@@ -37,7 +37,7 @@ pub(super) fn main(page: &mut Page, links: &[(String, Text)]) {
     page.raw("</ul></nav>\n<main>\n");
 }
 
-/// Ends a page.
+/// Appends the footer and the closing tags to an HTML page, and returns the finished page.
 pub(super) fn end(mut page: Page) -> String {
     page.raw("</main>\n<footer>");
     let version = env!("CARGO_PKG_VERSION");
@@ -76,7 +76,7 @@ pub(super) fn badges(page: &mut Page, counts: impl IntoIterator<Item = (&'static
     page.raw("</ul>");
 }
 
-/// The head of a page up to its body.
+/// Writes the start of an HTML page, from the doctype up to the body.
 fn head(page: &mut Page, title: &Text) {
     page.raw("<!DOCTYPE html>\n<html");
     page.attribute(

@@ -1,4 +1,4 @@
-//! What the page holds, for every kind of evidence, and what can never be in it.
+//! Tests what the HTML report contains for every kind of evidence, and what it must never contain.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -115,7 +115,7 @@ fn nothing_from_outside_becomes_markup_or_hides() {
     }
 }
 
-/// The hostile name as it is shown.
+/// The malicious test name as it appears in a page, escaped for HTML.
 const SHOWN: &str =
     "&lt;/title&gt;&lt;script&gt;alert(1)&lt;/script&gt;&quot;&#39;&gt;&lt;img src=x onerror=y&gt;&amp;lt;";
 
@@ -141,7 +141,7 @@ fn harmless(page: &str) -> Vec<String> {
     texts
 }
 
-/// Both captures of a comparison, the second without its largest thread.
+/// Compares two captures, of which the second lacks the largest thread's buffer. Returns the comparison and its HTML page.
 fn compared(language: Language) -> (Comparison, String) {
     let (before, mut after) = (heap(), heap());
     after.allocations.remove(0);
@@ -228,7 +228,7 @@ fn the_structure_is_that_of_the_account() {
         ]
     );
     assert!(ids.len() - sections.len() >= 5, "{ids:?}");
-    // Exact numbers, readable ones beside them, and the difference to the JVM's own count.
+    // The page must show exact byte counts, readable sizes beside them, and the difference from the JVM's own count.
     for part in [
         "80,000,000<small>76.29 MiB</small>",
         "+1,234",
@@ -238,7 +238,7 @@ fn the_structure_is_that_of_the_account() {
     ] {
         assert!(page.contains(part), "{part}");
     }
-    // Every chart says what it shows.
+    // Check that every chart has an image role and a text description.
     let charts = tags.iter().filter(|tag| tag.starts_with("svg class"));
     assert!(charts.clone().count() == 3 && charts.clone().all(|tag| tag.contains("role=\"img\"")));
     assert_eq!(page.matches("<desc").count(), 3);
@@ -271,7 +271,7 @@ fn without_evidence_there_is_still_a_page() {
     let page = page_of(&Evidence::default(), &[], Language::English);
     parse(&page);
     assert!(page.contains("<h1>Not enough evidence for a diagnosis</h1>") && !page.contains("<svg"));
-    // A dump without anything in it.
+    // Render the page for an empty heap dump.
     let page = page_of(&Evidence::default(), &[Heap::default()], Language::Chinese);
     parse(&page);
     assert!(page.contains("<html lang=\"zh-CN\">") && page.contains("转储中没有记录"), "{page}");

@@ -1,4 +1,4 @@
-//! The page of a verification.
+//! Renders the result of `weir doctor --verify` as an HTML page.
 
 use crate::evidence::Evidence;
 use crate::language::{Language, text};

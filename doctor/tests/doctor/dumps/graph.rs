@@ -84,7 +84,7 @@ impl Jvm {
         self.record(id, 4, Vec::new())
     }
 
-    /// A list of objects that `make` creates from their number and a payload of 1,000 bytes.
+    /// Writes a list of `count` objects. `make` creates each one from its index and a payload of 1,000 bytes.
     fn many(&mut self, count: usize, make: impl Fn(&mut Self, usize, u64) -> u64) -> u64 {
         let mut elements = Vec::new();
         for number in 0..count {
@@ -107,7 +107,7 @@ impl Jvm {
         self.writer.java_frame(local, 1, 1);
     }
 
-    /// The bytes that the roots reach without passing through `cut`.
+    /// The bytes of the objects that are reachable from the GC roots without passing through the object `cut`.
     fn reached(&self, cut: u64) -> u64 {
         let (mut seen, mut pending, mut bytes) = (HashSet::from([0, cut]), self.roots.clone(), 0);
         while let Some(id) = pending.pop() {
@@ -181,7 +181,8 @@ fn generate(random: &mut Rng) -> (Jvm, u64, usize) {
     jvm.root("app/Main", "APPLICATION", top);
     let mut shared: Vec<_> = (0..random.usize(..40)).map(|_| *random.choice(&payloads).unwrap()).collect();
     shared.extend(random.bool().then_some(entries[0]));
-    // The second owner is far from the roots, so the shortest paths stay in the cache.
+    // Put the second owner of the shared objects far from the GC roots, so that their shortest reference paths still go
+    // through the cache.
     let far = (0..20)
         .fold(jvm.list(&shared), |next, depth| jvm.object(&format!("app/Far{depth}"), &[("next", next)]));
     jvm.root("app/Other", "SHARED", far);
@@ -223,7 +224,7 @@ fn the_holder_of_a_generated_heap_is_found_with_its_exact_sizes() {
     }
 }
 
-/// The dump of a failure in which `class.field` has 200 entries, and `others` have an instance each.
+/// Builds a heap dump of a failure in which `class.field` holds 200 entries, and each class in `others` has one instance.
 fn held_by(class: &str, field: &str, entry: &str, others: &[&str]) -> Vec<u8> {
     let mut jvm = Jvm::new(8);
     let entries = jvm.many(200, |jvm, _, payload| jvm.object(entry, &[("payload", payload)]));

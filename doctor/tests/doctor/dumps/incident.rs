@@ -18,7 +18,8 @@ use super::writer::{Bits, Broker, Shape, Value};
 
 /// The incident's direct memory limit, which equals its heap size of 16 GiB.
 const LIMIT: u64 = 17_179_869_184;
-/// The pool when the request failed: 595 buffers, one of them empty, for which the JVM reserves a byte.
+/// The JVM's direct pool counters when the incident's request failed. One of the 595 buffers is empty, and the JVM reserves
+/// a byte for it.
 const POOL: Bits = Bits { limit: LIMIT, reserved: 17_134_924_451, capacity: 17_134_924_450, count: 595 };
 const REQUEST: u64 = 77_908_729;
 /// The number of the incident's direct buffers that have an owner, and their total bytes.
@@ -42,7 +43,8 @@ fn readers() -> Vec<u64> {
     (0..200).map(|at| 57_669_856 + at * 1_212 / 199).collect()
 }
 
-/// The network threads: 230 buffers in 40 threads, 168.7 MiB in the three of the first one.
+/// The buffer sizes of the incident's network threads: 230 buffers in 40 threads. The first thread has three, of 168.7 MiB
+/// in total.
 fn processors() -> Vec<Vec<u64>> {
     let first = vec![RECEIVED, REQUEST - 1, 19_827_000];
     let rest = even(227, 3_274_912_563 - first.iter().sum::<u64>());
@@ -79,7 +81,7 @@ fn dump(readers: &[u64]) -> Vec<u8> {
     for (at, size) in fetchers().iter().enumerate() {
         broker.thread(&format!("ReplicaFetcherThread-{}-{}", at % 4, at / 4), &[*size]);
     }
-    // 43 threads with little, 31 that kept nothing, and three buffers of plugins.
+    // Add 43 threads that cache little memory, 31 threads that cache none, and three buffers that plugins hold.
     let held = [8_388_608, 2_097_152, 1_510_660];
     let others =
         OWNERS.1 - 11_534_092_301 - 3_274_912_563 - 1_900_523_028 - 412_090_368 - held.iter().sum::<u64>();
@@ -149,7 +151,8 @@ fn the_account_names_the_threads_and_the_bytes_of_the_incident() {
     assert_eq!(LIMIT - counted.used_bytes, 44_944_733);
     // The JVM compares a reservation with the pool's capacity, which is one byte less than its reserved bytes.
     assert_eq!(LIMIT - counted.capacity_bytes, 44_944_734);
-    // The pool was read at another moment than the dump was taken, and that is shown.
+    // The direct pool's metrics were read at a different moment than the dump was taken, so the report must show the
+    // difference.
     assert!(!account.direct.is_exact());
     let json = report::json(&heap, &account, Language::English);
     assert_eq!(json["direct"]["difference"]["bytes"], -2_818_732);

@@ -239,7 +239,7 @@ fn check(jvm: &Jvm, heap: &Heap, account: &Account, page_aligned: bool) -> u64 {
     garbage.len() as u64
 }
 
-/// The parts of a report that must be equal for two dumps of an idle program.
+/// Extracts the parts of a report that must be equal for two heap dumps of an idle program.
 fn essence(heap: &Heap, account: &Account) -> Value {
     let json = report::json(heap, account, Language::English);
     serde_json::json!({"threads": json["thread_buffers"], "groups": json["groups"], "owners": json["owners"]})
@@ -262,7 +262,8 @@ fn exact(flags: &[&str], page_aligned: bool) {
             assert_eq!(line.books, if major < 24 { Books::Direct } else { Books::None }, "JDK {major}");
         }
 
-        // A collection finds the garbage; its cleaners run a little later.
+        // Dump the heap repeatedly until the unreachable buffers are freed, because their cleaners run some time after the
+        // garbage collection that finds them.
         let deadline = Instant::now() + Duration::from_secs(240);
         let mut number = 0;
         let (heap, account) = loop {

@@ -101,7 +101,7 @@ fn every_kind_of_record_is_known_and_can_be_cut_at_every_byte() {
         let heap = read(&whole);
         assert!(heap.condition.is_complete(), "{:?}", heap.condition);
         assert_eq!((heap.classes, heap.threads.len()), (3, 1));
-        // The 18 GC roots are eight kinds of root and the thread, each written twice.
+        // The dump has 18 GC roots: eight kinds of root and one thread root, each written twice.
         assert_eq!(heap.condition.roots, 18);
         let header = Writer::new(id_bytes).header(2).len();
         for end in header..whole.len() {

@@ -28,7 +28,7 @@ fn refused(bytes: &[u8]) -> DoctorError {
     Heap::read_origin(&origin, &Options::default(), &Progress::default()).unwrap_err()
 }
 
-/// The parts of a dump's report that do not depend on the order of its records.
+/// Extracts the parts of a heap dump's JSON report that do not depend on the order of the records in the dump.
 fn essence(heap: &Heap, account: &Account) -> Value {
     let json = report::json(heap, account, Language::English);
     let mut allocations: Vec<Value> = json["allocations"].as_array().unwrap().clone();

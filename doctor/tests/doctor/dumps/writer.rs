@@ -1,4 +1,5 @@
-//! Writes heap dumps of shapes that no JVM at hand makes. For tests: what it writes is a small broker with known buffers.
+//! Writes synthetic heap dumps for tests, in variants that no available JVM produces. The dumps show a small broker with
+//! known buffers.
 
 use std::collections::HashMap;
 use std::io::Write;
@@ -26,7 +27,8 @@ impl Value {
     }
 }
 
-/// Collects records; sub-records one by one, so that they can be put into any order and cut anywhere.
+/// Builds a test heap dump. It keeps sub-records separate, so that tests can reorder them and split the dump between any
+/// two.
 pub(crate) struct Writer {
     pub(crate) id_bytes: usize,
     /// How numbers are written: unchanged, as zeros like in a redacted dump, or as their maximum values.
@@ -47,7 +49,7 @@ enum Numbers {
     Largest,
 }
 
-/// How the records are put together.
+/// The options for the layout of a generated heap dump's records.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Shape {
     pub(crate) id_bytes: usize,
@@ -309,7 +311,7 @@ pub(crate) struct Bits {
     pub(crate) count: u64,
 }
 
-/// A broker under construction, as JDK 8 lays it out.
+/// Builds a synthetic heap dump of a broker, with the object layout of JDK 8.
 pub(crate) struct Broker {
     pub(crate) w: Writer,
     address: u64,
@@ -374,7 +376,7 @@ impl Broker {
         id
     }
 
-    /// A buffer that the JVM counts.
+    /// Writes a direct buffer of `size` bytes, and adds it to the JVM's direct memory counters.
     pub(crate) fn buffer(&mut self, size: u64) -> u64 {
         self.bits.reserved += size;
         self.bits.capacity += size;
@@ -410,7 +412,7 @@ impl Broker {
         w.stack(thread, serial, &[("java/lang/Object", "wait")]);
     }
 
-    /// The list of cleaners and the JVM's own counters end the dump.
+    /// Finishes the heap dump by writing the JVM's list of cleaners and its direct memory counters.
     pub(crate) fn finish(mut self) -> Writer {
         use Value::{Int, Long, Ref};
         let (l, i, j) = (2, 10, 11);

@@ -1,4 +1,4 @@
-//! The limits of DeleteAcls, and the memory of ACLs and quotas.
+//! Tests of the limits of DeleteAcls, and of the memory that ACLs and quotas take.
 
 use super::*;
 

@@ -106,7 +106,8 @@ fn differences(ours: &MetadataImage, kafkas: &[VersionedRecord], is_kafka_4: boo
         .collect()
 }
 
-/// Runs one sequence, and returns the types of its records.
+/// Replays one random sequence of metadata records in weir and in Kafka, and compares the resulting images. Returns the
+/// record types that occurred.
 fn run(oracle: &mut Oracle, types: &[i16], seed: u64) -> BTreeSet<i16> {
     let is_kafka_4 = types.contains(&ClearElrRecord::KEY);
     let compare = |ours: &MetadataImage, kafkas: &[VersionedRecord], after: &[VersionedRecord]| {
@@ -132,7 +133,7 @@ fn run(oracle: &mut Oracle, types: &[i16], seed: u64) -> BTreeSet<i16> {
             image.apply(&stray[0].record, 0).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
             compare(&image, &kafkas, &stray);
         }
-        // The sequence continues from Kafka's snapshot, or from our own.
+        // Sometimes restart the replay from a snapshot, alternating between Kafka's and weir's.
         let snapshot = match number % 16 {
             7 => kafkas,
             15 => replay.image().snapshot_records().collect(),

@@ -9,7 +9,8 @@ use weir_protocol::messages::*;
 use weir_protocol::wire::Uuid;
 use weir_testkit::Rng;
 
-/// The first level with every record type of Kafka 3.9, and before directories had ids.
+/// The first `metadata.version` level that has every record type of Kafka 3.9. At this level, log directories have no ids
+/// yet.
 const LOWEST_LEVEL: i16 = 15;
 const TOPICS: [&str; 4] = ["a", "b.c", "b_c", "d"];
 /// The record types that get a batch to themselves, because Kafka's result would depend on where its metadata deltas end.
@@ -23,7 +24,7 @@ pub(crate) struct Generator {
     /// often.
     types: Vec<i16>,
     highest_level: i16,
-    /// Whether the record being made must fit the image.
+    /// Whether the record being generated must be consistent with the current metadata image.
     fits: bool,
 }
 
@@ -33,7 +34,7 @@ impl Generator {
         Self { rng: Rng::with_seed(seed), types: [types, &frequent].concat(), highest_level, fits: true }
     }
 
-    /// The next batch, which is applied to `replay`.
+    /// Generates the next random batch of metadata records, and applies it to `replay`.
     pub(crate) fn batch(&mut self, replay: &mut MetadataReplay) -> Vec<VersionedRecord> {
         self.fits = true;
         let (mut batch, size) = (Vec::new(), 1 + self.rng.usize(..12));
@@ -52,7 +53,8 @@ impl Generator {
             replay.apply(&versioned.record, replay.last_offset() + 1).unwrap();
             let key = versioned.record.key();
             batch.push(versioned);
-            // Kafka discards an aborted transaction only when it publishes.
+            // End the batch after an abort record, because Kafka discards an aborted metadata transaction only when it
+            // publishes an image.
             if key == AbortTransactionRecord::KEY || ALONE.contains(&key) {
                 break;
             }

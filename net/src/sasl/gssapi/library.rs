@@ -199,7 +199,7 @@ pub(super) struct Context {
     library: &'static Library,
     context: Raw,
     credential: Handle,
-    /// The service that an initiator asks for.
+    /// The name of the Kerberos service to authenticate to, if this context is the client's side.
     target: Option<Handle>,
     peer: String,
 }
@@ -229,7 +229,8 @@ impl Context {
         Ok(Self { library, context: null_mut(), credential, target, peer: String::new() })
     }
 
-    /// Takes the peer's token. Returns the next one, and whether the context is established. Input is untrusted.
+    /// Processes the peer's GSSAPI token, which is untrusted. Returns the token to send back, and whether the security
+    /// context is now established.
     pub(super) fn step(&mut self, token: &[u8]) -> Result<(Vec<u8>, bool), KerberosError> {
         let (library, credential, token) = (self.library, self.credential.0, input(token));
         let (context, mut flags) = (&mut self.context, 0);

@@ -21,7 +21,8 @@ pub const CONTEXT_BYTES: usize = 32 << 10;
 /// The mask of security layers with only "none" set, and a maximum message size of 0.
 const NO_LAYER: [u8; 4] = [1, 0, 0, 0];
 
-/// A service's keys and its rules for user names.
+/// The server side of Kerberos authentication: the service's principal and keytab, and the rules that map principals to user
+/// names.
 #[derive(Debug)]
 pub struct Acceptor {
     principal: String,

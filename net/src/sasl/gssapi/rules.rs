@@ -23,7 +23,7 @@ enum RulesError {
 #[derive(Debug)]
 pub struct Rules(Vec<Option<Rule>>);
 
-/// A rule other than `DEFAULT`.
+/// A rule that maps a Kerberos principal to a user name, other than the rule `DEFAULT`.
 #[derive(Debug)]
 struct Rule {
     components: usize,
@@ -121,7 +121,7 @@ impl Rule {
     }
 }
 
-/// Replaces `$0`, `$1` and so on by `parts`. There are no escapes.
+/// Replaces `$0`, `$1` and so on in `format` with the corresponding elements of `parts`. A `$` cannot be escaped.
 fn expand(format: &str, parts: &[&str]) -> Option<String> {
     let mut pieces = format.split('$');
     let mut text = pieces.next()?.to_owned();

@@ -146,7 +146,7 @@ impl fmt::Debug for Endpoint {
     }
 }
 
-/// The `ssl.*` options of `module`.
+/// Reads the TLS settings from the `ssl.*` options of a JAAS module.
 fn settings_of(module: &Module) -> Result<TlsSettings, ConfigError> {
     let mut settings = TlsSettings::default();
     for (name, value) in module.prefixed("ssl.") {
@@ -158,7 +158,7 @@ fn settings_of(module: &Module) -> Result<TlsSettings, ConfigError> {
     Ok(settings)
 }
 
-/// The TLS configuration from the `ssl.*` options of `module`; `None` if it has none.
+/// The TLS configuration from the `ssl.*` options of a JAAS module, or `None` if it has no such options.
 fn tls_of(module: &Module) -> Result<Option<Tls>, ConfigError> {
     let settings = settings_of(module)?;
     let tls = settings.first().map(|_| ClientTls::load(&settings)).transpose();

@@ -19,7 +19,8 @@ pub(in crate::sasl) const TOKEN_URL: &str = "sasl.oauthbearer.token.endpoint.url
 pub(in crate::sasl) enum TokenSource {
     /// A token file, which is read for every login so that another process can replace it.
     File(Endpoint),
-    /// The client credentials grant. `cached` holds the last token and the time to replace it.
+    /// Tokens are requested with OAuth's client credentials grant. `cached` holds the last token and the time at which to
+    /// replace it.
     Grant {
         endpoint: Endpoint,
         authorization: Secret,

@@ -27,7 +27,7 @@ pub(super) struct Gzip {
     phase: Phase,
     members: u32,
     crc: Digest,
-    /// Decompressed bytes of the member, modulo 2³² as in its trailer.
+    /// The number of bytes decompressed from the current gzip member, modulo 2³² as in its trailer.
     length: u32,
 }
 

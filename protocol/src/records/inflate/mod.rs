@@ -35,9 +35,9 @@ pub(super) fn state_bytes(codec: Codec) -> usize {
 /// How strictly a compressed stream is read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Rules {
-    /// A producer's batch must also be readable by Java consumers.
+    /// The batch comes from a producer, so it must also be readable by Java consumers.
     Produced,
-    /// A stored batch only has to be decodable.
+    /// The rules for a batch that is already stored, which only require that it can be decompressed.
     Stored,
 }
 
@@ -131,7 +131,7 @@ impl State {
     }
 }
 
-/// Record bytes of a body in pieces, in the manner of `BufRead`.
+/// A reader that yields the uncompressed record bytes of a batch body piece by piece, as `BufRead` does.
 pub(super) struct Source<'a, 's> {
     input: Input<'a>,
     scratch: &'s mut Scratch,

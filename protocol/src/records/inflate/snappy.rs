@@ -29,7 +29,7 @@ fn corrupt(detail: &'static str) -> BatchError {
 
 const SHORT: &str = "stream is truncated";
 
-/// Size of the buffer for a block that decompresses to `length` bytes.
+/// The size of the output buffer for a snappy block that decompresses to `length` bytes.
 fn buffer_bytes(length: u64, history: usize) -> usize {
     let length = usize::try_from(length).unwrap_or(usize::MAX);
     let held = if length <= history { length } else { history + history / 2 };
@@ -258,7 +258,8 @@ impl Snappy {
         Ok(())
     }
 
-    /// Decodes the elements whose tags are whole in `piece`; returns how much of it was used.
+    /// Decodes the Snappy elements whose tags lie completely within `piece`. Returns the number of bytes of `piece` that
+    /// were consumed.
     fn decode_piece(&mut self, piece: &[u8], out: &mut [u8]) -> Result<usize, BatchError> {
         let mut i = 0;
         loop {
@@ -318,7 +319,7 @@ impl Snappy {
         self.element(tag, bytes.get(..extra).unwrap_or_default())
     }
 
-    /// Starts an element: a literal's length, or a copy's length and offset.
+    /// Starts a Snappy element by decoding a literal's length, or a copy's length and offset.
     #[inline(always)]
     fn element(&mut self, tag: u8, bytes: &[u8]) -> Result<(), BatchError> {
         let mut value = 0_u32;

@@ -1,4 +1,4 @@
-//! The corpus of the fuzz entry, and some thousand mutations of it.
+//! Runs the record batch fuzz target on its corpus, and on a few thousand mutations of that corpus.
 
 use weir_testkit::{corpus, fuzz};
 

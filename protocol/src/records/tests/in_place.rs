@@ -4,7 +4,8 @@ use super::*;
 
 const BODY_BYTES: usize = 200 << 10;
 
-/// `length` bytes of which each has `bits` random bits. The first `noise` bytes are incompressible.
+/// Generates `length` bytes of test data. The first `noise` bytes are fully random, and each later byte has only `bits`
+/// random bits, so that it compresses.
 fn data(rng: &mut Rng, length: usize, bits: u32, noise: usize) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(length);
     while bytes.len() < length {

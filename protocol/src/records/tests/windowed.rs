@@ -74,7 +74,7 @@ fn a_truncated_record_keeps_its_real_sizes_and_the_next_record_follows() {
 #[test]
 fn a_snappy_copy_beyond_the_limit_of_the_scratch_asks_for_more_memory() {
     let literal = weir_testkit::rng().noise((1 << 20) - 4);
-    // A block of 1 MiB: one literal, then a copy of its first four bytes.
+    // Build a snappy block that decompresses to 1 MiB: one long literal, then a copy of that literal's first four bytes.
     let length = literal.len() as u32;
     let body = [
         &[0x80, 0x80, 0x40, 0xfc][..],

@@ -4,7 +4,7 @@ use std::io::Write;
 
 use super::*;
 
-/// A streamed frame without a checksum, flushed every `flush_bytes`.
+/// Compresses `data` into a streamed zstd frame without a checksum, flushing after every `flush_bytes` bytes.
 fn frame(window_log: u32, data: &[u8], flush_bytes: usize) -> Vec<u8> {
     let mut encoder = zstd::Encoder::new(Vec::new(), 3).unwrap();
     encoder.window_log(window_log).unwrap();
@@ -31,7 +31,7 @@ fn small_frames_need_little_whatever_they_declare() {
         let memory = working_memory_bytes(&header, &[IoSlice::new(body)], &InflateLimits::default());
         assert!(memory.unwrap() < 300 << 10);
         check(&batch, &log_options()).unwrap();
-        // Java consumers read windows up to 2^27.
+        // Validation refuses zstd windows above 2^27 bytes by default, because Java consumers cannot read them.
         assert_eq!(check(&batch, &ValidateOptions::default()).is_ok(), window_log <= 27);
     }
 }

@@ -7,7 +7,7 @@ use crate::error::StorageError;
 use crate::log::Log;
 use crate::log::tiered::Tiering;
 
-/// What the cleaner has to do in one log.
+/// The compaction work that is outstanding in one log.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct CleanerBacklog {
@@ -26,7 +26,7 @@ pub struct CleanerBacklog {
 }
 
 impl CleanerBacklog {
-    /// The dirty part of the cleanable bytes, 0 to 1.
+    /// The fraction of the log's cleanable bytes that is not yet compacted, from 0 to 1.
     pub fn dirty_ratio(&self) -> f64 {
         self.dirty_bytes as f64 / (self.clean_bytes + self.dirty_bytes).max(1) as f64
     }

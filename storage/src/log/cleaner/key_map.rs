@@ -79,7 +79,7 @@ impl KeyMap {
         true
     }
 
-    /// Whether the key has a record after `offset`.
+    /// Whether the key with this hash has a newer record than the one at `offset`.
     #[inline]
     pub(super) fn supersedes(&self, hash: u128, offset: i64) -> bool {
         let relative = self.slots[self.find(hash)] as u32;

@@ -64,7 +64,7 @@ impl Default for CleanerConfig {
 pub struct CleanerStats {
     /// The bytes of the log's dirty section whose keys were added to the key map.
     pub mapped_bytes: u64,
-    /// Bytes of the segments that were filtered.
+    /// The bytes of the segments that the cleaner read and filtered.
     pub read_bytes: u64,
     /// Bytes that remain of the filtered segments.
     pub retained_bytes: u64,

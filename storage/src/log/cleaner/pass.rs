@@ -226,7 +226,8 @@ impl<'a> Pass<'a> {
         Ok(Some(ended))
     }
 
-    /// How many of the first segments can be merged into one without exceeding a segment's limits.
+    /// Returns how many segments from the start of `segments` the cleaner can merge into one, without exceeding the size
+    /// limits of a segment and its indexes.
     fn group_length(&self, segments: &[Arc<Segment>]) -> usize {
         let config = self.log.config();
         let limits = [config.segment_bytes, config.segment_index_bytes, config.segment_index_bytes];
@@ -243,7 +244,8 @@ impl<'a> Pass<'a> {
         fitting.count().max(1)
     }
 
-    /// Cleans all but the last of `segments` into one. Returns `None` for a single segment in which nothing changes.
+    /// Compacts all but the last of `segments` into one new segment. Returns `None` if that is a single segment and
+    /// compaction changes nothing in it.
     fn clean_group(
         &mut self,
         segments: &[Arc<Segment>],

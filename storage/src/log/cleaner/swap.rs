@@ -113,7 +113,8 @@ impl Log {
         disk.sync_dir(&self.dir).context("sync", &self.dir)
     }
 
-    /// The reverse of [`Self::stage`]. While `.log.cleaned` exists, a startup discards the other `.swap` files.
+    /// Undoes [`Self::stage`] for a cleaned segment. While the `.log.cleaned` file exists, a startup discards the segment's
+    /// `.swap` files.
     fn unstage(&self, output: &Output<'_>) -> Result<(), StorageError> {
         if self.has_stuck_swap() {
             // Keep the `.swap` files so that a startup completes the replacement, because the original segments are already

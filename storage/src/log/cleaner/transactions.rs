@@ -53,7 +53,8 @@ impl<'a> Transactions<'a> {
         }
     }
 
-    /// Notes a data batch and returns whether it was aborted.
+    /// Updates the cleaner's transaction state with a data batch, and returns whether the batch belongs to an aborted
+    /// transaction.
     pub(super) fn on_data(&mut self, header: &BatchHeader) -> Result<bool, CleanerError> {
         if !header.is_transactional() {
             return Ok(false);

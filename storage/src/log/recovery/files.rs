@@ -76,7 +76,8 @@ pub(crate) fn list(disk: &Disk, dir: &Path) -> std::io::Result<Listing> {
     Ok(listing)
 }
 
-/// Removes leftovers, finishes interrupted swaps, and returns what remains.
+/// Removes leftover files from a partition's directory, finishes interrupted segment swaps, and returns the files that
+/// remain.
 pub(crate) fn remove_leftovers(disk: &Disk, dir: &Path, mut listing: Listing) -> Result<Files, StorageError> {
     if listing.has_swaps && finish_swaps(disk, dir, &disk.list(dir).context("list", dir)?)? {
         listing = list(disk, dir).context("list", dir)?;
@@ -219,7 +220,8 @@ pub(crate) fn remove_snapshots_above(
     beyond.iter().try_for_each(|offset| remove(disk, &snapshot::path(dir, *offset)))
 }
 
-/// Keeps the snapshots that belong to a segment, and the latest one if it is after all of them.
+/// Deletes stray producer snapshots. It keeps those that belong to a segment, and the latest one if it is after all
+/// segments.
 pub(crate) fn remove_stray_snapshots(
     disk: &Disk,
     dir: &Path,

@@ -51,8 +51,9 @@ impl Log {
         Self::open_as(shared, log_dir, options, false, None)
     }
 
-    /// As [`Self::open`]. A tiered log keeps its checkpointed start, and its epochs, below the first local segment. A
-    /// replicated log has the `high_watermark` of its checkpoint, which appends do not move.
+    /// Opens a log like [`Self::open`], but it may be tiered or replicated. A tiered log keeps its checkpointed start offset
+    /// and its leader epochs, even below the first local segment. A replicated log starts with its checkpoint's
+    /// `high_watermark`, which appends do not move.
     pub(crate) fn open_as(
         shared: Arc<LogShared>,
         log_dir: Arc<LogDir>,
@@ -230,7 +231,7 @@ impl<'a> Loader<'a> {
         Ok(())
     }
 
-    /// [`Segment::find_end`], rebuilding a wrong index once.
+    /// Finds the end of a segment with [`Segment::find_end`]. If the index is wrong, rebuilds it and tries once more.
     fn find_end(&self, segment: &Segment, window: &mut [u8]) -> Result<SegmentEnd, FindError> {
         let place = self.place(segment.base_offset);
         let size = segment.size_bytes();
@@ -251,7 +252,7 @@ impl<'a> Loader<'a> {
         }
     }
 
-    /// Rebuilds the writer's index state for a segment that ends as `end` describes.
+    /// Rebuilds the state needed to continue adding index entries to a recovered segment. `end` describes the segment's end.
     fn resume_index(&self, segment: &Segment, end: SegmentEnd) -> Result<IndexBuilder, StorageError> {
         let place = self.place(segment.base_offset);
         let size = segment.size_bytes();

@@ -14,7 +14,7 @@ use crate::producer::state::ProducerState;
 use crate::segment::scan::{LOOKUP_WINDOW_BYTES, SCAN_WINDOW_BYTES};
 use crate::segment::{FindError, IndexBuilder, LOG_SUFFIX, Segment};
 
-/// What the phases have learned about the log so far.
+/// The state of one log that the phases of log recovery have built so far.
 struct Recovery {
     segments: Vec<Arc<Segment>>,
     epochs: LeaderEpochs,

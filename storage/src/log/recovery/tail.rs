@@ -99,8 +99,8 @@ impl Loader<'_> {
         Ok(end)
     }
 
-    /// Position of the batch with the recovery point, if the indexes below it can be kept. `None`: the segment must be
-    /// read from its beginning.
+    /// The byte position in the segment of the batch at the recovery point, if the index entries before it can be kept.
+    /// `None` means that recovery must read the segment from its beginning.
     fn recovery_start(&self, segment: &Segment, recovery_point: i64) -> Result<Option<u64>, StorageError> {
         let place = self.place(segment.base_offset);
         let mut window = [0; LOOKUP_WINDOW_BYTES];
@@ -201,8 +201,8 @@ impl Loader<'_> {
         Ok(None)
     }
 
-    /// The largest timestamp in the first `end` bytes. The active segment's time index is not synced with the log and
-    /// may have lost entries, so the headers after its last entry are read.
+    /// Finds the largest timestamp in the first `end` bytes of `segment`. The active segment's time index is not synced with
+    /// the log and may have lost entries, so the batch headers after its last entry are read.
     fn largest_timestamp_before(&self, segment: &Segment, end: u64) -> std::io::Result<TimestampOffset> {
         // Use a small read buffer, so that the records between the batch headers are not read.
         let window = &mut [0; LOOKUP_WINDOW_BYTES];

@@ -117,7 +117,8 @@ impl Offsets {
         self.is_high_watermark_manual.store(is_manual, Ordering::Release);
     }
 
-    /// The first offset of an open transaction, between the log start and the high watermark.
+    /// The last stable offset: the first offset of any open transaction, limited to the range from the log start offset to
+    /// the high watermark.
     pub(in crate::log) fn last_stable(&self) -> i64 {
         // The high watermark is loaded first, because a transaction is published before any offset that covers it.
         let high_watermark = self.high_watermark();

@@ -1,4 +1,4 @@
-//! The segments of a log, and what lets a lookup notice that some were removed.
+//! The list of a log's segments, with counters by which a lookup detects that segments were removed meanwhile.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -107,7 +107,7 @@ impl Unsynced {
         self.dir.store(true, Ordering::Relaxed);
     }
 
-    /// Calls `sync` if the partition's directory is not synced.
+    /// Calls `sync` if the partition's directory has changes that are not yet synced to disk.
     pub(in crate::log) fn sync_dir(
         &self,
         sync: impl FnOnce() -> Result<(), StorageError>,

@@ -45,7 +45,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// only their length matters.
 static ZEROS: [u8; 1 << 20] = [0; 1 << 20];
 
-/// One pool of connections, for the store and its token service.
+/// An HTTP client with one connection pool, used for both the remote store and its token service.
 #[derive(Clone, Debug)]
 pub(super) struct Http(Client<HttpsConnector<connect::HttpConnector>, Either<HttpRequestBody, UploadBody>>);
 

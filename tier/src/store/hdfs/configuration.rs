@@ -69,7 +69,8 @@ impl<'a> Configuration<'a> {
         self.values.keys().map(String::as_str)
     }
 
-    /// The value with its variables expanded, from the left up to the first one that is not defined.
+    /// Returns the value of the property `name` with its variables expanded. Expansion goes from left to right and stops at
+    /// the first undefined variable.
     pub(super) fn get(&self, name: &str) -> Result<Option<String>, String> {
         let Some(written) = self.values.get(name) else { return Ok(None) };
         self.count(written)?;

@@ -9,8 +9,8 @@ const MAX_DEPTH: usize = 10;
 /// The replacement texts of each XML entity name. A declaration in a comment counts too, so there can be several.
 type Declared<'a> = BTreeMap<&'a str, Vec<&'a str>>;
 
-/// What is left of `limit_bytes` after every reference in `text` is expanded; `None` if it is too little. `external` has
-/// the texts of external entities by URI.
+/// Returns how much of `limit_bytes` remains after expanding all XML entity references in `text`, or `None` if they exceed
+/// it. `external` has the texts of external entities by URI.
 pub(super) fn left_after_expansion(
     text: &str,
     external: &BTreeMap<String, String>,
@@ -28,7 +28,7 @@ pub(super) fn left_after_expansion(
     expand(text, &declared, 0, limit_bytes)
 }
 
-/// The name and the text of the entity whose declaration continues with `rest`.
+/// Parses the rest of an XML entity declaration from `rest`, and returns the entity's name and replacement text.
 fn declaration<'a>(rest: &'a str, external: &'a BTreeMap<String, String>) -> Option<(&'a str, &'a str)> {
     let (name, rest) = rest.trim_ascii_start().split_once(|c: char| c.is_ascii_whitespace())?;
     let rest = rest.trim_ascii_start();

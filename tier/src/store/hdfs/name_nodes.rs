@@ -45,7 +45,8 @@ impl NameNodes {
         Ok(NameNodes { clients, first: AtomicUsize::new(0), timeout: config.timeout * 2 / 3 })
     }
 
-    /// Tries each NameNode once. `call` may therefore take effect twice.
+    /// Runs `call` on the active NameNode, trying each NameNode at most once. After a failover, `call` may have taken effect
+    /// twice.
     pub(super) async fn call<'a, T, F: Future<Output = Result<T, HdfsError>>>(
         &'a self,
         attempt: &Attempt,

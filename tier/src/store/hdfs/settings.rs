@@ -15,7 +15,7 @@ const UMASK: &str = "fs.permissions.umask-mode";
 const DEFAULT_PORT: &str = ":8020";
 
 pub(super) struct Settings {
-    /// The URL's host, if it is a name service.
+    /// The host of the `hdfs://` URL, if it names an HDFS name service.
     pub(super) name_service: Option<String>,
     /// The NameNodes, each as `host:port`. There is at least one.
     pub(super) name_nodes: Vec<String>,

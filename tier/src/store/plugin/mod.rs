@@ -36,7 +36,7 @@ const MIN_COPY_BYTES_PER_SECOND: u64 = 256 * 1024;
 /// have been failing.
 const MIN_FAILURES: u32 = 3;
 
-/// A plug-in, and how to host it.
+/// The settings of a Java RemoteStorageManager plug-in and of the child process that hosts it.
 #[non_exhaustive]
 pub struct PluginConfig {
     /// `remote.log.storage.manager.class.path`.
@@ -144,7 +144,7 @@ impl Plugin {
         }
     }
 
-    /// Serves a request for a key.
+    /// Serves a remote store request for the object `key` through the plug-in.
     pub(super) async fn serve(
         self: &Arc<Self>,
         key: &str,
@@ -282,7 +282,8 @@ impl Plugin {
         Err(Failure::new(kind, self.child.launch().redact(&response.payload)))
     }
 
-    /// Restarts a child whose calls only fail, as they do once it has leaked its descriptors or connections.
+    /// Records a call's result, and restarts the plug-in's process if all of its calls keep failing, as they do once it has
+    /// leaked its file descriptors or connections.
     fn note(&self, session: &Session, failure: Option<&Failure>) {
         let mut run = self.failures.lock();
         let Some(Failure { detail, .. }) = failure else { return *run = None };

@@ -1,5 +1,5 @@
-//! Lets fewer calls run at once after the child has run out of memory. The calls that failed together are retried together,
-//! and would otherwise exhaust its heap again.
+//! Lowers the number of concurrent calls to the storage plug-in after its child JVM has run out of memory. The calls that
+//! failed together are retried together, and would otherwise exhaust its heap again.
 
 use std::time::{Duration, Instant};
 
@@ -21,7 +21,8 @@ struct Halvings {
 }
 
 impl Halvings {
-    /// Returns the current number of halvings, at most `most`. `failures` is the child's total of memory failures.
+    /// Returns how many times the limit on concurrent plug-in calls is currently halved, at most `most`. `failures` is the
+    /// child JVM's total number of out-of-memory failures.
     fn update(&mut self, failures: u64, most: u32, now: Instant) -> u32 {
         let left = self.latest.map_or(0, |(count, at)| {
             u64::from(count).saturating_sub((now - at).as_secs() / RECOVER_AFTER.as_secs())

@@ -15,7 +15,7 @@ use weir_doctor::heap::{Heap, Options, Progress};
 /// The dump size from which a progress bar is shown. Smaller dumps are read before a bar would be seen.
 const BAR_FROM: u64 = 64 << 20;
 
-/// A dump that was read.
+/// A parsed heap dump with the memory breakdown that was computed from it.
 pub(super) struct ReadDump {
     /// The parsed content of the dump.
     pub(super) heap: Heap,
@@ -106,7 +106,7 @@ fn read(bundle: &mut Bundle, index: usize, holders: Option<Scope>) -> Option<Hea
     })
 }
 
-/// Draws a bar until the dump is read.
+/// Draws a progress bar until the heap dump has been read.
 fn show(file: &Path, bar: &ProgressBar, progress: &Progress, done: &AtomicBool) {
     let stored = std::fs::metadata(file).map_or(0, |metadata| metadata.len());
     let template = "{msg} {wide_bar} {bytes}/{total_bytes}, {eta} left";

@@ -37,7 +37,8 @@ pub(super) const RESULT_BYTES: usize =
 pub(super) const RESPONSE_BYTES: usize = 1280;
 /// Encoded size of an aborted transaction.
 const ENCODED_ABORTED_BYTES: usize = 17;
-/// Ranges are copied into a response up to this total, which is cheaper than system calls and a packet for each.
+/// The most bytes of segment file ranges that are copied into a fetch response's buffer. Copying small ranges is cheaper
+/// than sending each with its own system calls and packet.
 const COPY_BYTES: u64 = 64 * 1024;
 
 /// The settings for sending the planned response to a fetch.
@@ -145,7 +146,8 @@ impl FetchPlan {
             takes_copy(&mut left, result.record_bytes());
         }
         let (total, budget) = (COPY_BYTES - left, self.lease.budget());
-        // Clients that read their copied records slowly must not keep other fetches from being planned.
+        // Copy records into the response only while at most a quarter of the budget is in use, so that slow clients cannot
+        // take the memory that other fetches need.
         let is_spare = total > 0 && budget.used() + total <= budget.limit() / 4;
         if is_spare && self.lease.try_grow(total).is_ok() { total } else { 0 }
     }

@@ -15,7 +15,7 @@ use crate::net::Holding;
 /// The memory for the futures that acquire and send, and for the response's own fields.
 pub(super) const FIXED_BYTES: usize = 2048;
 
-/// Returns the response and the bytes of its records.
+/// Encodes the ShareFetch response, and returns it with the size of its records in bytes.
 pub(super) fn encode(
     request: &Request,
     mut share: SessionRequest,

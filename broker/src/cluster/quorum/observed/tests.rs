@@ -221,7 +221,8 @@ fn removal(number: u64) -> MetadataRecord {
     RemoveTopicRecord { topic_id: id(number), ..Default::default() }.into()
 }
 
-/// What the observer does with a response. Returns whether it has caught up, and how many deletions it heard of.
+/// Applies the log up to `high_watermark`, as the metadata observer does after a fetch. Returns whether it has caught up,
+/// and how many deletions were reported.
 fn follow(log: &mut ObservedLog, charge: &mut ImageCharge, high_watermark: i64) -> (bool, usize) {
     let mut removed = 0;
     log.apply(high_watermark, charge, |_, _| removed += 1).unwrap();

@@ -10,14 +10,15 @@ use std::ops::Range;
 
 use zstd::zstd_safe::{get_error_name, zstd_sys as sys};
 
-/// Memory of a context (libzstd 1.5 needs 94 KiB).
+/// The memory counted for one zstd decompression context. libzstd 1.5 needs 94 KiB.
 pub(in crate::records) const CONTEXT_BYTES: usize = 112 << 10;
 
 /// A dummy buffer whose second byte has an address at which no other buffer starts or ends, so libzstd never takes it for
 /// adjacent to real data.
 static ISOLATED: [u8; 3] = [0; 3];
 
-/// Where the output of one block and its history are in a buffer.
+/// The layout of the zstd decompression buffer: where one block's output goes, and where the earlier output (the history)
+/// is.
 pub(super) struct Layout {
     /// The buffer range of the older part of the decompression history. It is empty, or lies after the range `output`.
     pub(super) older: Range<usize>,

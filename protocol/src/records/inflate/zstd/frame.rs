@@ -14,7 +14,7 @@ const FLAG_CHECKSUM: u64 = 0x04;
 pub(super) struct Frame {
     /// The window size in bytes that the frame header declares.
     pub(super) window_bytes: u64,
-    /// The declared content size.
+    /// The decompressed size that the zstd frame's header declares, if any.
     pub(super) content_bytes: Option<u64>,
     /// An upper bound of the zstd frame's decompressed size, in bytes.
     pub(super) max_output_bytes: u64,

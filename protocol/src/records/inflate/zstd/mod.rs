@@ -42,7 +42,8 @@ fn max_window_bytes(limits: &InflateLimits) -> usize {
     1 << limits.max_zstd_window_log.clamp(MIN_WINDOW_LOG, MAX_WINDOW_LOG)
 }
 
-/// Sizes of the ring and of the staging area for a block that is not contiguous in the input.
+/// Returns the sizes of two buffers for a zstd frame: the output ring buffer, and the buffer that assembles a block that is
+/// not contiguous in the input.
 fn buffer_bytes(frame: &Frame, max_window_bytes: usize) -> (usize, usize) {
     let wrapping = frame.window_bytes.min(max_window_bytes as u64) + RING_OVERHEAD_BYTES as u64;
     // Add one byte to the ring buffer, because the decoder needs a non-empty output buffer even after the last block.
