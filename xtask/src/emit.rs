@@ -684,12 +684,12 @@ pub const FRAME_VERSION: u32 = 1;
 /// The last version of its type.
 #[must_use] pub fn max_version(&self) -> i16 {{ match self {{ {maxima} }} }}
 
-/// Decodes a record of type `key` from bytes that do not include the record's frame header. Input is untrusted.
+/// Reads the record of type `key` without its frame. Input is untrusted.
 pub fn decode(r: &mut Reader<'_>, key: i16, version: i16) -> Result<Self, DecodeError> {{
     Ok(match key {{ {decodes} _ => return Err(DecodeError::UnknownType {{ what: \"record type\", value: i64::from(key) }}) }})
 }}
 
-/// Encodes the record without its leading frame version, type and version.
+/// Writes the record without its frame.
 pub fn encode(&self, w: &mut dyn Sink, version: i16) -> Result<(), EncodeError> {{ match self {{ {encodes} }} }}
 
 /// Reads a record's whole value: frame version, type, version, record, and nothing after it. Input is untrusted.

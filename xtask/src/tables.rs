@@ -49,7 +49,7 @@ use std::fmt;
 /// An inclusive range of versions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct VersionRange {{
-    /// The first version in the range.
+    /// First version.
     pub min: i16,
     /// Last version.
     pub max: i16,
@@ -75,11 +75,11 @@ struct Facts {{
     on_controller: bool,
 }}
 
-/// The facts about each API, in the order of the API keys and without gaps, so that a key is an index.
+/// In the order of the keys, without gaps.
 static FACTS: &[Facts] = &[ {facts} ];
 
 impl ApiKey {{
-    /// The API key with this number, if Kafka has one.
+    /// The key with this number, if Kafka has one.
     #[must_use] pub fn from_code(code: i16) -> Option<Self> {{
         FACTS.get(usize::try_from(code).ok()?).map(|f| f.key)
     }}
@@ -95,19 +95,19 @@ impl ApiKey {{
     /// Its number on the wire.
     #[must_use] pub const fn code(self) -> i16 {{ self as i16 }}
 
-    /// Kafka's name for this API.
+    /// Kafka's name.
     #[must_use] pub const fn name(self) -> &'static str {{ self.facts().name }}
 
-    /// The stable versions of this API that a broker or controller of Kafka 4.4 supports; `None` if the API was removed.
+    /// Versions that a broker or controller of Kafka 4.4 has for it (stable ones); `None` if it is retired.
     #[must_use] pub const fn kafka_4_4(self) -> Option<VersionRange> {{ self.facts().kafka_4_4 }}
 
-    /// The versions of this API in Kafka 3.9, or `None` if the API was added later.
+    /// Versions that Kafka 3.9 has for it; `None` if it came later.
     #[must_use] pub const fn kafka_3_9(self) -> Option<VersionRange> {{ self.facts().kafka_3_9 }}
 
-    /// Whether Kafka 4.4 serves this API on the listeners of brokers.
+    /// Whether Kafka 4.4 serves it on the listeners of brokers.
     #[must_use] pub const fn is_on_broker(self) -> bool {{ self.facts().on_broker }}
 
-    /// Whether Kafka 4.4 serves this API on controller listeners.
+    /// Whether Kafka 4.4 serves it on the listeners of controllers.
     #[must_use] pub const fn is_on_controller(self) -> bool {{ self.facts().on_controller }}
 
     /// Whether requests and responses of this version have compact lengths and tagged fields (KIP-482).
@@ -177,7 +177,7 @@ impl ErrorCode {{
     /// Whether Kafka's clients send the request again.
     #[must_use] pub const fn is_retriable(self) -> bool {{ matches!(self, {}) }}
 
-    /// Whether Kafka's clients refresh their metadata before they retry after this error.
+    /// Whether Kafka's clients refresh their metadata before.
     #[must_use] pub const fn is_invalid_metadata(self) -> bool {{ matches!(self, {}) }}
 }}
 
@@ -220,7 +220,7 @@ pub fn index(schemas: &[SchemaFile]) -> String {
     out.push_str(
         "\nuse crate::wire::{DecodeError, EncodeError, Reader, Sink};
 
-/// The kind of a protocol message, such as request or response.
+/// What a message is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Kind {
     /// A request of an api.
@@ -229,7 +229,7 @@ pub enum Kind {
     Response,
     /// A value without a type number.
     Data,
-    /// The message is a record that is stored with a frame, as in the metadata log.
+    /// A record of a log of framed records.
     Record,
     /// The key of a coordinator's record.
     Key,
@@ -237,24 +237,24 @@ pub enum Kind {
     Value,
 }
 
-/// A function that decodes a message in one version and encodes it in another.
+/// Reads a message at the first version and writes it at the second.
 type Recode = fn(&mut Reader<'_>, i16, &mut dyn Sink, i16) -> Result<Result<(), EncodeError>, DecodeError>;
 
 /// One row of [`MESSAGES`].
 pub struct MessageInfo {
-    /// The message's name in Kafka's schema.
+    /// Kafka's name.
     pub name: &'static str,
-    /// The name of the Rust module that defines the message.
+    /// The module it is in.
     pub module: &'static str,
     /// What it is.
     pub kind: Kind,
-    /// The message's API key or record type, if it has one.
+    /// Its api key or record type.
     pub key: Option<i16>,
     /// First version.
     pub min_version: i16,
     /// Last version.
     pub max_version: i16,
-    /// Decodes the message at one version and encodes it at another, for tools, tests and fuzzing.
+    /// Reads a message at the first version and writes it at the second: for tools, tests and fuzzing.
     pub recode: Recode,
 }
 
