@@ -153,7 +153,7 @@ impl Broker {
         ids.find(|id| self.address_of(image, *id, listener).is_some()).unwrap_or(-1)
     }
 
-    /// Returns a number for a session id that nobody can guess cheaply.
+    /// Returns a random number for use as a fetch session id, so that clients cannot easily guess the id.
     pub(crate) fn random_i32(&self) -> i32 {
         // SplitMix64 (Steele et al., 2014) over a counter with a random start.
         let mut z = self.node.random_state.fetch_add(0x9e37_79b9_7f4a_7c15, Ordering::Relaxed);

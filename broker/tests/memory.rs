@@ -34,8 +34,8 @@ const PROPERTIES: &str = "memory.budget.bytes=64MiB\nmax.partitions=10100\noffse
                           group.initial.rebalance.delay.ms=0\nsocket.listen.backlog.size=2000\n\
                           receive.stall.timeout.ms=500\nlog.flush.offset.checkpoint.interval.ms=200\n\
                           log.initial.task.delay.ms=86400000";
-/// The unleased memory that a test load may use beyond the planned cost of its connections: the runtime's own, the buffers
-/// of the clients in this process, and one small unit of work.
+/// The memory outside any lease that a test may use beyond the planned cost of its connections. It covers the async runtime,
+/// the buffers of the test's clients, and one small unit of work.
 const SLACK: u64 = 3 * MIB / 2;
 /// The size of the runtime's pool of blocking threads, which is more than the server uses at once.
 const BLOCKING_THREADS: usize = 64;
@@ -324,7 +324,7 @@ fn produces(server: &Running) {
     attack_and_read(server, "Produce to all partitions", 20, &bytes_of(&request, 9), false, more);
     for codec in [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
         let mut bomb = BatchBuilder::new(codec);
-        // 48 MiB of zeros, which compress to a batch of a few KiB to a few MiB.
+        // The batch holds 48 MiB of zeros (12 MiB for Snappy), which compress to between a few KiB and a few MiB.
         let zeros = vec![0; 1 << 20];
         for _ in 0..if codec == Codec::Snappy { 12 } else { 48 } {
             bomb.append(1, None, Some(&zeros), &[]).unwrap();
@@ -399,7 +399,7 @@ fn commands(server: &Running) {
     attack(server, "DeleteRecords", 50, &bytes_of(&request, 2));
 }
 
-/// Sends small requests whose responses are large for each partition.
+/// Sends small requests that get large responses, for example because each partition's error repeats a long topic name.
 fn errors_that_repeat_a_name(server: &Running) {
     let name = "!".repeat(20_000);
     let indexes = || 0..2000;

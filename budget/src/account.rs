@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 static ACCOUNTED: AtomicU64 = AtomicU64::new(0);
 
-/// Bytes under any live [`crate::Lease`], plus idle chunks kept for reuse.
+/// The bytes that all live [`crate::Lease`] values cover, plus those of the idle chunks that are kept for reuse.
 pub fn accounted_bytes() -> u64 {
     ACCOUNTED.load(Ordering::Relaxed)
 }

@@ -13,7 +13,8 @@ pub struct ChunkChain {
     chunks: Vec<Chunk>,
     len: usize,
     capacity: usize,
-    // The lease is declared last, so that the chunks go back to the pool before the bytes go back to the budget.
+    // The memory lease is declared last, so that on drop the chunks return to the chunk pool before the lease returns its
+    // bytes to the budget.
     lease: Lease,
 }
 

@@ -95,7 +95,7 @@ impl ChunkPool {
         Chunk { bytes, pool: self.clone() }
     }
 
-    /// Bytes of idle chunks.
+    /// The total size in bytes of the unused chunks that this pool keeps for reuse.
     pub fn idle_bytes(&self) -> u64 {
         let idle = lock(&self.0.idle);
         (idle.chunks.len() * self.0.chunk_bytes) as u64
@@ -174,7 +174,7 @@ impl Drop for Beside {
     }
 }
 
-/// Memory that returns to its pool when dropped.
+/// A byte buffer borrowed from a pool of chunks. It returns to that pool when dropped.
 #[derive(Debug)]
 pub struct Chunk {
     bytes: Box<[u8]>,

@@ -104,7 +104,7 @@ pub fn peak_allocated_bytes() -> u64 {
     PEAK.load(Ordering::Relaxed).max(0) as u64
 }
 
-/// Most bytes, at any instant, that were allocated without a lease: what the fixed base must cover.
+/// The peak number of bytes that were allocated without a lease. The memory plan's fixed overhead must cover them.
 pub fn peak_unaccounted_bytes() -> u64 {
     PEAK_UNACCOUNTED.load(Ordering::Relaxed).max(0) as u64
 }

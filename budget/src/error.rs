@@ -6,9 +6,9 @@ pub enum BudgetError {
     /// The request is larger than the whole budget: waiting cannot help.
     #[error("{bytes} bytes can never fit in budget {budget}, whose limit is {limit} bytes")]
     NeverFits {
-        /// The budget's name.
+        /// The name of the budget that is too small for the request.
         budget: String,
-        /// The bytes requested.
+        /// The number of bytes that were requested from the budget.
         bytes: u64,
         /// The budget's limit in bytes.
         limit: u64,
@@ -18,7 +18,7 @@ pub enum BudgetError {
     Exhausted {
         /// The budget's name.
         budget: String,
-        /// The bytes requested.
+        /// The number of bytes that were requested from the budget.
         bytes: u64,
         /// The bytes of the budget that are already leased.
         used: u64,

@@ -1,4 +1,5 @@
-//! Budgets and their leases: all-or-nothing grants in arrival order, released by drop.
+//! Memory budgets and their leases. A lease is granted completely or not at all, in the order of the requests, and is
+//! released when it is dropped.
 
 use std::fmt;
 use std::pin::Pin;
@@ -112,7 +113,7 @@ impl Budget {
         grant(ledger);
     }
 
-    /// Bytes leased from this budget itself.
+    /// The bytes that are currently leased from this budget, excluding leases from its child budgets.
     pub fn used(&self) -> u64 {
         self.ledger().accounts[self.0.index].used
     }
@@ -134,7 +135,7 @@ impl Budget {
         self.ledger().attainable(self.0.index)
     }
 
-    /// Whether a request waits for this budget now.
+    /// Whether any request for memory is currently waiting in this budget's queue.
     pub fn has_waiters(&self) -> bool {
         !self.ledger().accounts[self.0.index].queue.is_empty()
     }
@@ -149,7 +150,7 @@ impl Budget {
         !account.queue.is_empty() || (account.borrowed() > 0 && is_short)
     }
 
-    /// A lease of 0 bytes, for state that grows and shrinks.
+    /// Creates a lease of 0 bytes, which its holder can later grow and shrink.
     pub fn empty_lease(&self, holder: Holder) -> Lease {
         let slot = self.ledger().hold(self.0.index, holder, 0);
         self.lease_of(0, slot)
@@ -340,7 +341,7 @@ impl Lease {
         if bytes > self.bytes { self.try_grow(bytes - self.bytes) } else { Ok(()) }
     }
 
-    /// Grows or shrinks to exactly `bytes`. Shrinking never fails.
+    /// Grows or shrinks this lease to exactly `bytes`. Shrinking never fails.
     pub fn try_resize(&mut self, bytes: u64) -> Result<(), BudgetError> {
         self.shrink_to(bytes);
         self.try_cover(bytes)

@@ -18,15 +18,17 @@ pub const MAX_PASSES: u32 = 32;
 /// When a budget has no leases left, its table of lease holders stays allocated if it is no larger than this.
 const KEPT_HOLDERS: usize = 256;
 
-/// How long a budget's leases live, which decides how much of a pool it may borrow.
+/// How long a budget's leases are held. This decides how much the budget may borrow from its memory pool.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Lifetime {
-    /// Memory that is released when a request ends. Such a budget borrows from the pool only while as much stays free as it
-    /// has borrowed already: a flood of requests takes half of what is free, and a single request can take all of it.
+    /// Memory that is released when a request ends. Such a budget may borrow from the pool only while the pool's free memory
+    /// stays at least as large as what the budget has already borrowed. Many requests together therefore take half of the
+    /// free memory, but a single request can take all of it.
     #[default]
     Transient,
-    /// Memory that is held indefinitely. All such budgets together stay within the pool's limit for state.
+    /// The budget is for long-lived state, whose memory is held indefinitely. The shared pool has one limit for all budgets
+    /// of this kind together.
     State,
     /// Cached data, which is dropped whenever another budget needs the memory.
     Cache,
@@ -42,7 +44,7 @@ pub(crate) struct Ledger {
     /// The bytes borrowed from the pool, indexed by [`Lifetime`].
     borrowed: [u64; 3],
     pub(crate) peak_borrowed: u64,
-    /// Bytes returned to the pool that the allocator may still hold.
+    /// The bytes that were returned to the memory pool, but that the allocator may not have returned to the kernel yet.
     unpurged: u64,
     /// The bytes of allocator overhead (resident but not allocated) that the application has budgeted outside the pool.
     pub(crate) allowed_overhead: u64,
@@ -51,7 +53,7 @@ pub(crate) struct Ledger {
     pub(crate) fragmented: u64,
     /// The number of waiting requests in all queues.
     pub(crate) waiters: usize,
-    /// When a request last failed for lack of pool memory.
+    /// The last time at which a request for a lease failed because the shared memory pool had too little free memory.
     pub(crate) last_shortage: Option<Instant>,
     pub(crate) reclaimers: Vec<Reclaimer>,
 }
@@ -196,7 +198,8 @@ impl Ledger {
         self.borrowed_for(Lifetime::State) + self.fragmented
     }
 
-    /// The bytes by which a lease of `held` bytes can grow now or, with `without_caches`, once the caches are dropped.
+    /// The bytes by which a lease of `held` bytes on the budget `index` can grow now. With `without_caches`, the memory that
+    /// dropping the caches would free is included.
     pub(crate) fn available(&self, index: usize, held: u64, without_caches: bool) -> u64 {
         let account = &self.accounts[index];
         let free = self.free();
@@ -228,7 +231,8 @@ impl Ledger {
         slot
     }
 
-    /// Sets the size of a lease. The caller has checked that growth is available.
+    /// Sets the size of a memory lease. If the lease grows, the caller must have checked that the budget has the additional
+    /// bytes.
     pub(crate) fn resize(&mut self, index: usize, slot: u32, bytes: u64) {
         let account = &mut self.accounts[index];
         let before = account.borrowed();

@@ -50,7 +50,8 @@ pub struct PlanError {
     pub property: &'static str,
 }
 
-/// The error message's advice to lower `property`. It is empty for `memory.budget.bytes`, which is the limit itself.
+/// Returns the part of the error message that advises lowering `property`. It is empty for `memory.budget.bytes`, because
+/// that property is the exceeded limit itself.
 fn alternative(property: &str) -> String {
     if property == "memory.budget.bytes" { String::new() } else { format!(", or lower {property}") }
 }

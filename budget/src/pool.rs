@@ -17,7 +17,7 @@ pub struct Pool(Arc<Mutex<Ledger>>);
 pub struct PoolReport {
     /// The size of the memory pool in bytes.
     pub bytes: u64,
-    /// The bytes currently borrowed.
+    /// The bytes that budgets currently borrow from the memory pool.
     pub used: u64,
     /// The most bytes borrowed at once.
     pub peak: u64,

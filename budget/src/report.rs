@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-/// Who holds a lease, for `/memory` and the log.
+/// Identifies the holder of a memory lease, for the `/memory` page and for log messages.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Holder {
-    /// What the bytes are for, such as `"produce batch"`.
+    /// The purpose of the leased memory, such as `"produce batch"`.
     pub what: &'static str,
     /// A connection or partition number that identifies the holder, or 0 if there is only one of its kind.
     pub id: u64,

@@ -32,7 +32,8 @@ fn read_line() -> Result<Option<String>> {
     Ok(stdin().lines().next().transpose()?)
 }
 
-/// Reports a step and waits while the driver reads this process's CPU clock.
+/// Prints a benchmark step's result, then waits for a line on standard input while the benchmark driver reads this process's
+/// CPU time.
 fn step(name: &str, records: usize, checksum: usize) -> Result {
     println!("{name} {records} {checksum}");
     read_line().map(drop)
@@ -46,7 +47,7 @@ async fn produce(bootstrap: &str, topic: &str, codec: &str, size: usize, count: 
     let producer = Producer::connect(config).await?;
     producer.send(ProducerRecord::new(topic).value(b"first")).await?.await?;
     step("ready", 0, 0)?;
-    // As many records as fit in the buffer may be unacknowledged, and every delivery is checked.
+    // Allow as many unacknowledged records as fit in the producer's buffer, and check the result of every delivery.
     let window = (32 << 20) / size;
     let mut deliveries = VecDeque::new();
     for value in values.chunks_exact(size).cycle().take(count) {

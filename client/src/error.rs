@@ -124,7 +124,7 @@ pub enum Error {
     BudgetHeld {
         /// The bytes of buffers that cannot be freed because the application still holds their records.
         held_bytes: usize,
-        /// The number of buffers that the delivered records refer to.
+        /// The number of buffers that cannot be freed because the application still holds records from them.
         leases: usize,
         /// How long the application has held records of the oldest buffer that is still in use.
         oldest_age: Duration,
@@ -155,7 +155,7 @@ pub enum Error {
     #[error("{partition}: cannot read offsets {base_offset} to {last_offset}: {reason}")]
     #[non_exhaustive]
     UnreadableBatch {
-        /// The partition that stopped.
+        /// The partition that contains the unreadable batch.
         partition: TopicPartition,
         /// The first offset of the batch that was not delivered.
         base_offset: i64,
@@ -216,7 +216,8 @@ pub enum Error {
         /// The current value of the property that is too low for the record.
         limit_bytes: usize,
     },
-    /// Records failed, and their [`Delivery`](crate::Delivery) has not returned the error to anybody.
+    /// Some records could not be delivered, and no [`Delivery`](crate::Delivery) has returned their error to the
+    /// application.
     #[error("{records} {} not delivered: {first}", if *records == 1 { "record was" } else { "records were" })]
     #[non_exhaustive]
     Undelivered {

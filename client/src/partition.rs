@@ -65,11 +65,11 @@ pub enum OffsetSpec {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ListedOffset {
-    /// The offset that was found.
+    /// The offset that the ListOffsets lookup found.
     pub offset: i64,
     /// The record's timestamp, for a lookup by time.
     pub timestamp_ms: Option<i64>,
-    /// The leader epoch at the offset, if the broker knows it.
+    /// The leader epoch of the offset that was looked up, if the broker knows it.
     pub leader_epoch: Option<i32>,
 }
 
@@ -84,7 +84,8 @@ pub enum IsolationLevel {
     ReadCommitted = 1,
 }
 
-/// Groups `items` by topic, as requests list them. Topics and their items keep the order of first appearance.
+/// Groups `items` by topic, the way that Kafka requests list partitions. Topics and their items stay in the order in which
+/// they first appear.
 pub(crate) fn by_topic<T>(items: impl IntoIterator<Item = (Arc<str>, T)>) -> Vec<(String, Vec<T>)> {
     let mut topics: Vec<(String, Vec<T>)> = Vec::new();
     let mut indexes = BTreeMap::new();

@@ -25,7 +25,8 @@ pub(crate) const fn tree_entry(size_bytes: usize) -> usize {
     size_bytes * 5 / 2 + 8
 }
 
-/// The cost of a B-tree's first node, which is as large for one entry of `size_bytes` as for eleven.
+/// The memory cost of a B-tree's first node, for entries of `size_bytes`. The node always has room for eleven entries, even
+/// if it holds one.
 pub(crate) const fn tree_node(size_bytes: usize) -> usize {
     block(11 * size_bytes + 16)
 }

@@ -75,7 +75,7 @@ pub struct SyncGroup {
     pub group_id: String,
     /// Generation that the member joined.
     pub generation_id: i32,
-    /// Member id.
+    /// The id of the member that sends the SyncGroup request.
     pub member_id: String,
     /// `group.instance.id` of a static member.
     pub group_instance_id: Option<String>,
@@ -166,7 +166,7 @@ pub struct OffsetCommitPartition {
 /// An OffsetDelete request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OffsetDelete {
-    /// Group id; empty is INVALID_GROUP_ID.
+    /// The id of the group whose offsets are deleted. An empty id is refused with INVALID_GROUP_ID.
     pub group_id: String,
     /// The topics and partitions whose offsets are to be deleted.
     pub topics: Vec<(String, Vec<i32>)>,
@@ -327,7 +327,7 @@ pub struct Effects {
     pub replies: Vec<(Token, Reply)>,
     /// Batches to append, in this order.
     pub appends: Vec<Append>,
-    /// Events for the broker's log.
+    /// The events that the broker should write to its server log.
     pub notices: Vec<Notice>,
 }
 
@@ -338,7 +338,7 @@ impl Effects {
     }
 }
 
-/// An event to log or to count in a metric.
+/// An event in the group coordinator that the broker should log or count in a metric.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Notice {
     /// A rebalance begins.
@@ -370,7 +370,7 @@ pub enum Notice {
     Empty {
         /// The group id.
         group_id: Arc<str>,
-        /// The generation of the empty group.
+        /// The generation in which the group became empty.
         generation_id: i32,
     },
     /// A member was removed without asking to leave: it missed a deadline, or disconnected before it received its member id.
@@ -396,9 +396,9 @@ pub enum Notice {
         /// The coordinator limit that caused the request to be refused.
         limit: Unavailable,
     },
-    /// An append failed; its requests got an error.
+    /// An append to `__consumer_offsets` failed, and the requests that waited for it got an error.
     AppendFailed {
-        /// The id of the failed append.
+        /// The id of the append to `__consumer_offsets` that failed.
         id: AppendId,
         /// Why the append to `__consumer_offsets` failed.
         error: AppendError,

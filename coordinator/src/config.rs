@@ -1,4 +1,4 @@
-//! Properties, limits and the shared accounting of all shards' memory.
+//! The group coordinator's properties and limits, and the memory accounting that all of its shards share.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
@@ -99,14 +99,14 @@ pub struct Usage {
 pub enum Growth {
     /// The coordinator's state grows because a group is created.
     NewGroup,
-    /// An existing group gains members, assignments or offsets.
+    /// The coordinator's state grows because an existing group gains members, assignments or offsets.
     ExistingGroup,
     /// The coordinator's state grows because records from its log are replayed.
     Replay,
-    /// State grows because a group without members gains offsets. Such offsets stay for days, so they must leave memory for
-    /// members.
+    /// The coordinator's state grows because offsets are committed for a group without members. Such offsets stay for days,
+    /// so they must not take the memory that members need.
     Offsets,
-    /// Members come back to a group, into the memory that was reserved when they left.
+    /// State grows because members return to a group. They use the memory that was reserved when they left.
     Return,
 }
 
@@ -125,8 +125,8 @@ pub trait GroupMemory: std::fmt::Debug + Send + Sync + std::panic::RefUnwindSafe
 }
 
 impl Usage {
-    /// Creates usage counters that start at zero. State grows only within [`Limits::state_bytes`] and if `memory` grants the
-    /// reservation.
+    /// Creates the coordinator's usage counters, starting at zero. The coordinator's state may grow only within
+    /// [`Limits::state_bytes`], and only if `memory` grants a reservation for it.
     pub fn with_memory(memory: Arc<dyn GroupMemory>) -> Self {
         Usage { memory: Some(memory), ..Usage::default() }
     }

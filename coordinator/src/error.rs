@@ -74,7 +74,7 @@ pub enum GroupError {
     OffsetMetadataTooLarge {
         /// The length of the committed offset's metadata string in UTF-16 units, as Kafka counts it.
         length: usize,
-        /// `offset.metadata.max.bytes`.
+        /// The maximum length of an offset's metadata string (`offset.metadata.max.bytes`).
         limit: usize,
     },
     /// One commit request is larger than one batch of the offsets topic may be.
@@ -119,7 +119,8 @@ impl GroupError {
     }
 }
 
-/// Why a coordinator is not available for a request; a limit names the field of [`crate::Limits`].
+/// Why a coordinator is not available for a request. A variant for a reached limit is named after its field in
+/// [`crate::Limits`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum Unavailable {
     /// The group is being deleted now.
@@ -128,7 +129,7 @@ pub enum Unavailable {
     /// `__consumer_offsets` cannot be written at the moment.
     #[error("the offsets topic cannot be written")]
     LogNotWritable,
-    /// [`crate::Limits::groups`] is reached.
+    /// The number of groups has reached the limit [`crate::Limits::groups`].
     #[error("limit of {limit} groups reached")]
     Groups {
         /// The maximum number of groups.
@@ -146,7 +147,7 @@ pub enum Unavailable {
         /// The maximum number of pending members.
         limit: usize,
     },
-    /// [`crate::Limits::offsets`] is reached.
+    /// The number of committed offsets has reached [`crate::Limits::offsets`].
     #[error("limit of {limit} committed offsets reached")]
     Offsets {
         /// The maximum number of committed offsets.
@@ -201,7 +202,7 @@ pub enum ReplayError {
     Malformed {
         /// The name of the key or value type that could not be decoded.
         what: &'static str,
-        /// The decoder's error.
+        /// The message that says why the record's key or value could not be decoded.
         reason: String,
     },
     /// The value has a version that this coordinator does not know.

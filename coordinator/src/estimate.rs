@@ -23,7 +23,7 @@ use crate::uncommitted::hash_of;
 struct Sample {
     hash: u64,
     bytes: u32,
-    /// The time from which the key counts as idle for eviction, in seconds since 1970.
+    /// The time from which the sampled record key counts as idle for eviction, in seconds since 1970.
     idle_since_s: u32,
 }
 
@@ -39,7 +39,7 @@ pub struct StateEstimate {
 }
 
 impl StateEstimate {
-    /// Creates an empty estimate that samples at most `capacity` keys.
+    /// Creates an empty estimate of a coordinator partition's memory, which samples at most `capacity` record keys.
     pub fn new(capacity: usize) -> Self {
         StateEstimate { samples: Vec::with_capacity(capacity + 1), capacity, threshold_bytes: 1 }
     }

@@ -28,7 +28,7 @@ pub fn fuzz_replay(data: &[u8]) {
             Some((value, after)) => (Some(value), after),
             None => (None, &[][..]),
         };
-        // An empty value stands for a tombstone here.
+        // In the fuzz input, an empty record value stands for a tombstone.
         let value = value.filter(|value| !value.is_empty());
         let _ = shard.replay(key, value);
         estimate.add_group_record(key, value);
@@ -68,7 +68,8 @@ pub fn fuzz_transaction_replay(data: &[u8]) {
     assert_eq!(usage.bytes(), 0);
 }
 
-/// Replays length-prefixed keys and values of `__share_group_state`, and lets a leader continue from each key.
+/// Fuzzes the replay of `__share_group_state` from length-prefixed keys and values. For each replayed key, a share partition
+/// then acquires and acknowledges records from the stored state.
 pub fn fuzz_share_replay(data: &[u8]) {
     let usage = Arc::new(Usage::default());
     let mut shard = ShareShard::new(Arc::clone(&usage), 2, 1);

@@ -16,8 +16,8 @@ pub(crate) struct Protocol {
 /// an admitted member can always wait. A member never has more than one waiting request.
 pub const WAITING_REQUEST_BYTES: usize = 2560;
 
-/// How many copies of a group's member list may exist at once for its leader: one in the response to a
-/// rebalance, and those that handlers are encoding.
+/// How many copies of a group's member list, which JoinGroup returns to the leader, may exist at once. They are the copy in
+/// the response that ends a rebalance, and those that handlers are still encoding.
 const MEMBER_LIST_COPIES: usize = 4;
 
 /// The bytes charged per member besides its strings and byte strings: the struct, its entries in the group's
@@ -27,7 +27,8 @@ const MEMBER_CHARGE_BYTES: usize = WAITING_REQUEST_BYTES
     + charge::block(size_of::<Member>())
     + charge::tree_entry(size_of::<(Arc<str>, Box<Member>)>())
     + 2 * charge::hash_entry(size_of::<(Token, Arc<str>)>());
-/// The bytes charged for a static member's map entry, besides its instance id.
+/// The bytes charged for a static member's entry in its group's map from instance ids to member ids, excluding the instance
+/// id's text.
 const STATIC_CHARGE_BYTES: usize = charge::tree_entry(size_of::<(Arc<str>, Arc<str>)>());
 /// The bytes charged per protocol besides its name and metadata: the struct and the group's count of its
 /// supporters.

@@ -7,7 +7,7 @@ use crate::charge;
 /// One committed offset.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CommittedOffset {
-    /// The committed offset.
+    /// The offset from which the group resumes consuming the partition.
     pub offset: i64,
     /// Leader epoch of the last consumed record, -1 if unknown.
     pub leader_epoch: i32,
@@ -21,7 +21,7 @@ pub struct CommittedOffset {
 
 /// One partition's offset as it is stored.
 pub(crate) type Entry = (i32, CommittedOffset);
-/// One topic's offsets as they are stored.
+/// A topic's name and a group's committed offsets for its partitions, in the form in which they are kept in memory.
 pub(crate) type Topic = (Arc<str>, Vec<Entry>);
 
 impl CommittedOffset {
@@ -44,7 +44,7 @@ pub(crate) struct GroupOffsets {
     bytes: usize,
 }
 
-/// Inserts into a sorted vector that grows by an eighth instead of doubling.
+/// Inserts `item` at index `at`. A full vector grows by an eighth instead of doubling.
 fn insert<T>(list: &mut Vec<T>, at: usize, item: T) {
     if list.len() == list.capacity() {
         list.reserve_exact(1 + list.len() / 8);

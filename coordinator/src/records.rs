@@ -52,7 +52,8 @@ pub enum Decoded {
         /// The classic group's stored state, or `None` for a tombstone.
         value: Option<GroupMetadataValue>,
     },
-    /// A record of another kind of group, by its key type.
+    /// A record that belongs to a group of another protocol type than classic. The value is the record type that its key
+    /// states.
     Other(i16),
 }
 

@@ -43,8 +43,8 @@ pub(crate) trait GroupProtocol: Debug + Default {
     /// The bytes charged for a member's entries in the group's maps.
     const ENTRY_BYTES: usize = charge::tree_entry(size_of::<(Arc<str>, Box<u8>)>());
 
-    /// The memory in bytes accounted for a member's target and current assignments. The current assignment counts as at
-    /// least as large as the target, so that reconciliation never needs more memory.
+    /// The bytes charged for a member's target and current assignments. The current assignment is charged at least as much
+    /// as the target, so that reconciliation never needs more memory.
     fn assignments_charge_bytes(target: &Self::Target, current: &Self::Current) -> usize {
         let target_bytes = target.charge_bytes();
         target_bytes + current.charge_bytes().max(target_bytes)
@@ -63,8 +63,8 @@ pub(crate) struct Member<P: GroupProtocol> {
 }
 
 impl<P: GroupProtocol> Member<P> {
-    /// The fixed memory accounted for each member. It includes the member's tombstones, so that a member can always be
-    /// removed.
+    /// Returns the memory that is charged for a group member regardless of its metadata and assignments. It includes the
+    /// member's tombstones, so that a member can always be removed.
     pub(crate) fn base_charge_bytes(group_id: &str, id: &str) -> usize {
         charge::block(size_of::<Self>())
             + P::ENTRY_BYTES
@@ -155,7 +155,7 @@ impl<P: GroupProtocol> Roster<P> {
         self.get(id).ok_or_else(|| ConsumerError::unknown_member(&self.id, id))
     }
 
-    /// Whether the target assignment is outdated and may be computed now.
+    /// Whether the group's target assignment is outdated and may be recomputed now.
     pub(crate) fn is_assignment_due(&self, now_ms: i64) -> bool {
         self.epoch != self.assignment_epoch && (now_ms >= self.next_assignment_ms || self.len() <= 1)
     }

@@ -31,7 +31,7 @@ pub fn visit_subscription_topics<'a>(metadata: &'a [u8], mut visit: impl FnMut(&
 /// very many other topics with very short names.
 #[derive(Debug)]
 pub(crate) enum SubscribedTopics<'a> {
-    /// The group subscribes to exactly these of the requested topics.
+    /// The topics, among those that the caller asked about, to which the group subscribes.
     These(HashSet<&'a str>),
     /// The subscription is unknown, so every topic counts as in use.
     Unknown,

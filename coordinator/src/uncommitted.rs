@@ -21,7 +21,7 @@ impl Default for UncommittedIds {
 impl UncommittedIds {
     pub(crate) const CHARGE_BYTES: usize = charge::block(size_of::<[u64; WORDS]>());
 
-    /// Adds an id, as the bytes that a record's key holds.
+    /// Adds a group id or transactional id to the set. `id` is given as the bytes that a record's key holds.
     pub fn insert(&mut self, id: &[u8]) {
         for (word, mask) in bits(id) {
             self.0[word] |= mask;

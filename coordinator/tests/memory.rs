@@ -47,7 +47,8 @@ impl Sink {
         }
     }
 
-    /// The bytes that are really allocated, and the bytes that the shard accounts for.
+    /// Checks that the memory that the shard accounts for covers the bytes really allocated, and is at most about three
+    /// times as much.
     fn check(&self, what: &str) {
         let real = (allocated_bytes() - self.at_start) as usize;
         // The shard accounts for the memory of members' waiting requests, but the broker allocates it, so this test does not

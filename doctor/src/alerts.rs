@@ -17,7 +17,7 @@ const UNCOUNTED_FROM_JDK: u32 = 24;
 
 /// Where the direct memory limit in the alert rules comes from.
 enum Limit {
-    /// A known limit in bytes, with a description of its source.
+    /// The direct memory limit in bytes, with a description of where that value comes from.
     Bytes(u64, Text),
     /// The metric of the maximum heap size, used if the direct memory limit is unknown. Without a JVM flag, the two are
     /// equal.

@@ -14,7 +14,7 @@ pub enum DoctorError {
         /// The operating system's error.
         source: io::Error,
     },
-    /// The content is not a heap dump.
+    /// The file is not a heap dump.
     #[error("{path} is not a heap dump: it begins with {found}")]
     NotAHeapDump {
         /// The path of the file.

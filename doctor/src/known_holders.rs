@@ -38,15 +38,17 @@ impl Process {
 pub(crate) struct KnownHolder {
     /// The holder's identifier in JSON.
     pub(crate) id: &'static str,
-    /// The fields that this row matches. Each is `Class.field` without the package, which differs between releases; or
-    /// `Class.*`; or a package with its final dot.
+    /// The Java fields by which this known heap holder is recognized. Each is `Class.field`, `Class.*`, or a package with
+    /// its final dot; class names omit the package, which differs between releases.
     fields: &'static [&'static str],
     process: Option<Process>,
-    /// If this list is not empty, the row matches only if a class name on the reference path contains one of these strings.
+    /// If this list is not empty, the known holder matches a field only if a class name on the reference path to that field
+    /// contains one of these strings.
     under: &'static [&'static str],
-    /// The class whose instances are counted as the holder's entries, if the holder's collections do not reveal it.
+    /// The class whose instances are counted as this heap holder's entries, for when its collections do not show what an
+    /// entry is.
     pub(crate) counts: &'static str,
-    /// The cause, as a sentence in English and in Chinese.
+    /// The explanation of why this field holds so much of the heap, as one sentence in English and one in Chinese.
     pub(crate) cause: [&'static str; 2],
     /// The fixes, best first, each with whether it needs a restart.
     pub(crate) fixes: &'static [([&'static str; 2], bool)],
@@ -58,7 +60,8 @@ pub(crate) fn is_kafka(class: &str) -> bool {
 }
 
 impl KnownHolder {
-    /// Whether this row of the table matches a field. `above` are the classes on the reference path to the field.
+    /// Whether this known holder of memory matches the Java field `field` of `class`. `above` yields the classes on the
+    /// reference path to that field.
     pub(crate) fn matches(
         &self,
         process: Process,

@@ -42,7 +42,8 @@ pub(crate) struct Population {
     pub(crate) gauge: Option<Gauge>,
     /// An object count that is higher than a healthy process has.
     pub(crate) many: u64,
-    /// A generous estimate of the bytes that each object retains, or [`RECORD_BYTES`].
+    /// A generous estimate of the bytes that each counted object retains. The special value [`RECORD_BYTES`] means that the
+    /// size is estimated from the class histogram.
     pub(crate) each_bytes: u64,
 }
 
@@ -62,7 +63,7 @@ pub(crate) struct KnownOwner {
     pub(crate) traces: &'static [&'static str],
     pub(crate) population: Option<Population>,
     pub(crate) buffer: Option<Buffer>,
-    /// The cause, in English and in Chinese.
+    /// The explanation of why this owner holds so much memory, in English and in Chinese.
     pub(crate) cause: [&'static str; 2],
     pub(crate) fix: [&'static str; 2],
     pub(crate) second_fix: Option<[&'static str; 2]>,
@@ -554,7 +555,8 @@ pub(crate) static KNOWN_OWNERS: [KnownOwner; 27] = [
     },
 ];
 
-/// The owners that can be recognized by stack frames, each with its compiled regular expression.
+/// Returns the known owners of memory that can be recognized in a stack trace, each with the regular expression that matches
+/// its frames.
 pub(crate) fn by_frames() -> &'static [(&'static KnownOwner, Regex)] {
     static FRAMES: LazyLock<Vec<(&KnownOwner, Regex)>> = LazyLock::new(|| {
         let owners = KNOWN_OWNERS.iter().filter(|owner| !owner.frames.is_empty());

@@ -1,5 +1,5 @@
-//! The two languages of the reports. A sentence that is made anywhere is made in both, side by side, so that neither can be
-//! forgotten; JSON keys, ids and what is quoted from evidence are the same in both.
+//! The languages of the doctor's reports, English and Chinese. Every sentence is written in both, side by side, so that no
+//! translation can be forgotten. JSON keys, ids and quotations from the evidence are not translated.
 
 use std::fmt;
 
@@ -71,7 +71,7 @@ impl From<String> for Text {
     }
 }
 
-/// Uses the string verbatim in both languages.
+/// Converts a string to a report text that is the same in English and Chinese.
 impl From<&str> for Text {
     fn from(text: &str) -> Self {
         Self::verbatim(text)

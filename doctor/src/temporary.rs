@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 const TMPFS_MAGIC: u32 = 0x0102_1994;
 const RAMFS_MAGIC: u32 = 0x8584_58f6;
 
-/// `TMPDIR` if it is set. Otherwise `/tmp`, or `/var/tmp` if that keeps the files out of memory.
+/// Returns the directory for temporary files, which is `TMPDIR` if that is set. Otherwise it is `/tmp`, or `/var/tmp` if
+/// `/tmp` is in memory and `/var/tmp` is a writable directory on disk.
 pub(crate) fn directory() -> PathBuf {
     let usual = env::temp_dir();
     if env::var_os("TMPDIR").is_some() { usual } else { prefer_disk(usual, Path::new("/var/tmp")) }

@@ -150,7 +150,8 @@ fn the_graph_of_a_long_chain_costs_no_memory() {
     assert!(peak < FIXED_BYTES + (4 << 20), "{peak} bytes for {links} links");
 }
 
-/// A dump with `count` classes of three fields each, whose objects form a tree in which every path is different.
+/// Builds a heap dump with `count` classes of three fields each. Its objects form a tree in which every reference path is
+/// different.
 fn with_classes(count: u64) -> Vec<u8> {
     let address = |number: u64| if number < 2 * count { 0x1000_0000 + 32 * number } else { 0 };
     let mut w = Writer::new(4);

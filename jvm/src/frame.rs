@@ -7,7 +7,7 @@ use std::io::{self, Read};
 
 use bytes::{Buf, BufMut};
 
-/// The largest payload of a response.
+/// The maximum size in bytes of the payload in a child JVM's response.
 pub const MAX_PAYLOAD_BYTES: usize = 16 * 1024;
 /// The id of the first request to a child JVM, which carries its configuration properties. The response to it ends the
 /// child's startup.
@@ -25,7 +25,7 @@ pub(crate) const DENIAL_ID: u64 = u64::MAX - 2;
 pub enum Status {
     /// The call to the child JVM succeeded.
     Done,
-    /// The call threw an exception.
+    /// The call threw an exception in the child JVM.
     Failed,
     /// The requested object does not exist.
     NotFound,
@@ -35,17 +35,17 @@ pub enum Status {
     LocalFailure,
 }
 
-/// A child's response.
+/// A child JVM's response to a call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Response {
     /// The status with which the call to the child JVM ended.
     pub status: Status,
-    /// The call's result, or its error message.
+    /// The result of the call to the child JVM, or the error message if the call failed.
     pub payload: Vec<u8>,
 }
 
-/// Appends `bytes` with their length.
+/// Appends `bytes` to a frame's `body`, preceded by their length as a 32-bit integer.
 pub fn put_bytes(body: &mut Vec<u8>, bytes: impl AsRef<[u8]>) {
     body.put_u32(bytes.as_ref().len() as u32);
     body.put_slice(bytes.as_ref());

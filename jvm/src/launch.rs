@@ -196,9 +196,9 @@ impl Launch {
 
     /// Formats a message from the child JVM as one line, with secrets redacted.
     pub fn redact(&self, message: &[u8]) -> String {
-        // Output is read line by line, so redact each line of a secret separately.
+        // The child JVM's output is read line by line, so redact each line of a multi-line secret separately.
         let mut lines = Vec::from_iter(self.secrets.iter().flat_map(|secret| secret.lines()).map(str::trim));
-        // Redact the longest first, because one secret may contain another.
+        // Redact the longest secrets first, because one secret may contain another.
         lines.sort_by_key(|line| std::cmp::Reverse(line.len()));
         let hide = |message: String, secret: &str| message.replace(secret, "[hidden]");
         let message = String::from_utf8_lossy(message).into_owned();

@@ -1,4 +1,4 @@
-//! Decides which of the options that were written for one Kafka JVM a child gets.
+//! Decides which of the JVM options that were written for a Kafka process are passed on to weir's child JVMs.
 
 use crate::option_files::{options_in, quote, unquote, words};
 
@@ -21,7 +21,8 @@ const SIZES: [&str; 10] = [
 ];
 /// The variables from which a JVM takes options by itself.
 pub(crate) const JVM_VARIABLES: [&str; 3] = ["JAVA_TOOL_OPTIONS", "JDK_JAVA_OPTIONS", "_JAVA_OPTIONS"];
-/// The variables that Kafka's scripts put on the command line, in their order there.
+/// The environment variables whose JVM options Kafka's start scripts put on the `java` command line, in the order in which
+/// they appear there.
 const SCRIPT_VARIABLES: [&str; 8] = [
     "KAFKA_HEAP_OPTS",
     "KAFKA_JVM_PERFORMANCE_OPTS",

@@ -9,7 +9,7 @@ const MAX_NAME_BYTES: usize = 128;
 pub struct Metrics(Arc<str>);
 
 impl Metrics {
-    /// Wraps a metrics payload from the child. Input is untrusted.
+    /// Stores the metrics text that the child JVM sent. Input is untrusted.
     pub(crate) fn new(payload: &[u8]) -> Self {
         Self(std::str::from_utf8(payload).unwrap_or_default().into())
     }
@@ -20,7 +20,7 @@ impl Metrics {
         self.0.lines().filter_map(parse_series)
     }
 
-    /// The value of a metric without a label.
+    /// Returns the value of the child JVM's metric `name`, if it has a series without a label.
     pub fn get(&self, name: &str) -> Option<f64> {
         self.series().find(|it| it.0 == name && it.1.is_empty()).map(|it| it.2)
     }
@@ -48,7 +48,7 @@ pub struct Denial<'a> {
     pub operation: &'a str,
     /// The ACL resource type, such as `Topic`.
     pub resource_type: &'a str,
-    /// The resource's name.
+    /// The name of the resource to which access was denied.
     pub resource: &'a str,
 }
 

@@ -67,8 +67,8 @@ impl Session {
         let _ = self.socket.shutdown(Shutdown::Read);
     }
 
-    /// Writes a request. One thread of the child does nothing but read, so this waits only for a child that
-    /// is stuck.
+    /// Writes a request to the child JVM's socket. The child has a thread that only reads requests, so this blocks only if
+    /// the child is stuck.
     pub(crate) fn send(&self, id: u64, body: &[u8]) {
         let _alone = self.writing.lock();
         if (&self.socket).write_all(&frame::request(id, body)).is_err() {

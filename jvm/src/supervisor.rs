@@ -39,11 +39,11 @@ pub struct Supervisor {
     thread: Mutex<Option<JoinHandle<()>>>,
 }
 
-/// What monitoring shows of a child.
+/// The health of a child JVM, as reported to monitoring.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Health {
-    /// Why the child is down, or was restarted recently.
+    /// The reason why the child JVM is down, or was restarted recently.
     pub problem: Option<String>,
     /// How often the child has exited without being stopped.
     pub failures: u64,
@@ -95,7 +95,7 @@ impl Supervisor {
         Ok(Self { shared, thread: Mutex::new(Some(thread)) })
     }
 
-    /// How the child is started.
+    /// Returns the settings with which the child JVM is launched.
     pub fn launch(&self) -> &Launch {
         &self.shared.launch
     }
@@ -112,7 +112,7 @@ impl Supervisor {
         session.ok_or_else(|| state.last_failure.clone().unwrap_or_else(|| "weir is stopping".to_owned()))
     }
 
-    /// The child's state now.
+    /// Returns the child JVM's current health: its problem, if any, and its failure counts.
     pub fn health(&self) -> Health {
         let state = self.shared.state.borrow();
         let outcome = if state.ready_since.is_some() { "was restarted" } else { "is being restarted" };
@@ -132,7 +132,7 @@ impl Supervisor {
         latest.filter(|(at, _)| at.elapsed() < METRICS_LIFETIME).map(|(_, it)| it).unwrap_or_default()
     }
 
-    /// Lets the child shut down, and blocks until it is gone.
+    /// Tells the child JVM to shut down, and blocks until it has exited.
     pub fn stop(&self) {
         self.shared.state.send_modify(|state| {
             state.is_stopping = true;

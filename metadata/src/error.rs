@@ -19,7 +19,7 @@ pub enum MetadataError {
     /// Properties that contradict each other.
     #[error("{0}")]
     Conflict(String),
-    /// A property or value that requests something this server does not support.
+    /// A property, or its value, requests a feature that this server does not support.
     #[error("{name} requests {what}; {remedy}")]
     NotServed {
         /// The name of the property that requests an unsupported feature.
@@ -34,12 +34,12 @@ pub enum MetadataError {
     UnknownConfig {
         /// The kind of resource that has no such config: `topic`, `group` or `client metrics`.
         scope: &'static str,
-        /// The unknown config name.
+        /// The config name that was not recognized.
         name: String,
         /// The known config name that is most similar to the unknown one.
         nearest: Option<String>,
     },
-    /// A properties file that cannot be read as such.
+    /// A properties file has a line that cannot be parsed.
     #[error("properties file, line {line}: {reason}")]
     MalformedFile {
         /// The number of the malformed line in the properties file, from 1.
@@ -47,7 +47,7 @@ pub enum MetadataError {
         /// Why the line cannot be parsed.
         reason: String,
     },
-    /// An override that is not `name=value`.
+    /// A property override is not of the form `name=value`.
     #[error("override {0} is not of the form name=value")]
     MalformedOverride(String),
     /// A metadata record of a type that this version does not know: the log was written by a newer Kafka.
@@ -79,7 +79,7 @@ pub enum MetadataError {
     Encode {
         /// Kafka's name for the type of the metadata record that cannot be encoded.
         what: &'static str,
-        /// The encoder's error.
+        /// The error from encoding the metadata record.
         source: EncodeError,
     },
     /// A metadata record that does not fit the records before it: the log is corrupt.
@@ -104,7 +104,7 @@ impl MetadataError {
         false
     }
 
-    /// The message in the words that Kafka's tools and clients know.
+    /// Formats this error with the wording that Kafka's tools and clients expect.
     pub fn kafka_message(&self) -> String {
         match self {
             Self::InvalidValue { name, value, reason } => {

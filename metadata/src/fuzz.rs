@@ -1,4 +1,5 @@
-//! Fuzz targets for every decoder of untrusted bytes, and for replay. They must return for any input.
+//! Fuzz targets for this crate's decoders of untrusted bytes, and for the replay of metadata records. No input may make them
+//! panic or hang.
 
 use crate::image::{MetadataDelta, MetadataImage, MetadataReplay};
 use crate::properties::{BrokerConfig, PropertySet};

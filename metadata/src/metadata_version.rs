@@ -9,7 +9,7 @@ pub const MINIMUM_LEVEL: i16 = 21;
 /// Highest level whose records this server reads and writes.
 pub const MAXIMUM_LEVEL: i16 = 33;
 
-/// Level of a new log that both Kafka 3.9 and 4.x must be able to open.
+/// The `metadata.version` level of a new metadata log, chosen so that both Kafka 3.9 and 4.x can open it.
 pub const DEFAULT_LEVEL: i16 = 21;
 
 /// First level that Kafka 4.x software supports.

@@ -16,7 +16,7 @@ use crate::sockopt;
 
 const KIB: u32 = 1024;
 const MIN_BYTES: u32 = 16 * KIB;
-/// The buffer size for transfers of a few KiB at a time.
+/// The size of the kernel buffer for a socket that transfers a few KiB at a time.
 const MEDIUM_BYTES: u32 = 256 * KIB;
 const MAX_BYTES: u32 = 8 * KIB * KIB;
 /// The kernel can queue one segment of this size beyond a buffer's size.
@@ -26,8 +26,8 @@ pub(crate) const BULK_BYTES: usize = 4096;
 /// The memory limit for socket buffers is divided into equal shares. This many shares stay free for buffers that become busy
 /// before the buffer sizes are next adjusted.
 const SPARE_SHARES: u64 = 4;
-/// A socket buffer may lose its share of the memory limit after this many periodic size adjustments without a large
-/// transfer.
+/// The number of periodic buffer size adjustments without a large transfer after which a socket buffer may lose its share of
+/// the memory limit.
 const IDLE_ROUNDS: u8 = 10;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -64,8 +64,8 @@ impl SocketBuffers {
 
     /// Makes a listener's connections start with a small receive window. Call it before `listen`.
     pub fn prepare_listener(listener: &impl AsFd) {
-        // Set the buffer size only if the kernel can unlock it again, because a locked size fixes the TCP window scale and
-        // the window could never grow. Other kernels keep their default initial window.
+        // Setting the receive buffer's size locks it, which fixes the TCP window scale so that the window can never grow. So
+        // the size is set only if the kernel can unlock it again; other kernels keep their default initial window.
         let unlock = || sockopt::unlock_buffers(listener);
         let shrink = |()| SockRef::from(listener).set_recv_buffer_size(MIN_BYTES as usize / 2);
         let _ = unlock().and_then(shrink).and_then(|()| unlock());
@@ -76,7 +76,7 @@ impl SocketBuffers {
         self.limit
     }
 
-    /// Bytes by which all buffers together exceed their minimum.
+    /// The bytes by which all socket buffers together exceed their minimum sizes.
     pub fn granted(&self) -> u64 {
         self.granted.load(Relaxed)
     }
@@ -105,8 +105,8 @@ struct Buffer {
     /// The size that this socket buffer should have for its current traffic; 0 unless the buffer is busy.
     wanted: u32,
     size: u32,
-    /// The bytes of the shared limit that this socket buffer holds. After the buffer shrinks, they still cover its queued
-    /// bytes.
+    /// The bytes that this socket buffer has reserved from the memory limit that all sockets share. After the buffer
+    /// shrinks, the reservation still covers the bytes queued in it.
     granted: u32,
     idle_rounds: u8,
 }
@@ -130,7 +130,8 @@ impl Buffers {
         buffers
     }
 
-    /// Records a transfer of at least [`BULK_BYTES`].
+    /// Records a read or a send of at least [`BULK_BYTES`], and grows the socket's kernel buffer for that direction if
+    /// needed.
     pub(crate) fn transfer(&self, socket: &TcpStream, direction: Direction, bytes: usize) {
         let wanted = if bytes < SEGMENT_BYTES as usize / 2 { MEDIUM_BYTES } else { u32::MAX };
         let wanted = wanted.min(self.total.max_bytes[direction as usize]);

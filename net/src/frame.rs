@@ -12,10 +12,10 @@ const MAX_STRING_BYTES: usize = 512;
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum FrameError {
-    /// The socket ended or failed.
+    /// The connection was closed or failed while the request was being read.
     #[error(transparent)]
     Receive(#[from] ReceiveError),
-    /// The bytes are not a request of the announced version.
+    /// The frame's bytes are not a valid request of the API version that its header names.
     #[error("malformed request: {what} {value} at {remaining} bytes before the end of the frame")]
     Malformed {
         /// The name of the malformed field.
@@ -157,7 +157,7 @@ impl<'a> Frame<'a> {
         self.length(what, flexible, Width::Short).await
     }
 
-    /// A string of at most 512 bytes, `None` for null.
+    /// Reads a string of at most 512 bytes from the frame. Returns `None` for a null string.
     pub async fn string(&mut self, what: &'static str, flexible: bool) -> Result<Option<String>, FrameError> {
         let Some(length) = self.length(what, flexible, Width::Short).await? else { return Ok(None) };
         if length > MAX_STRING_BYTES {

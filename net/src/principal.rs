@@ -6,7 +6,8 @@ use std::sync::Arc;
 const USER: &str = "User";
 const ANONYMOUS: &str = "User:ANONYMOUS";
 
-/// A type and a name, such as `User:alice`. Cheap to clone. The default is `User:ANONYMOUS`, which owns no memory.
+/// A Kafka principal, which consists of a type and a name, such as `User:alice`. It is cheap to clone. The default is
+/// `User:ANONYMOUS`, which owns no memory.
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
 pub struct Principal(Option<Arc<Named>>);
 

@@ -62,7 +62,7 @@ impl ConnectionState {
         }
     }
 
-    /// Who the peer is; `User:ANONYMOUS` until it has authenticated.
+    /// Returns the principal of the connection's peer, which is `User:ANONYMOUS` until the peer has authenticated.
     pub fn principal(&self) -> Principal {
         self.principal.lock().clone()
     }
@@ -78,7 +78,8 @@ impl ConnectionState {
         self.clock.elapsed().as_millis() as u64
     }
 
-    /// Records that the current request has waited since `began` for something other than its peer.
+    /// Adds the time since `began` to the time that the current request has waited for something other than the connection's
+    /// peer.
     pub fn waited(&self, began: Instant) {
         let us = u32::try_from(began.elapsed().as_micros()).unwrap_or(u32::MAX);
         self.waited_us.fetch_add(us, Ordering::Relaxed);
@@ -114,7 +115,7 @@ impl ConnectionState {
         Duration::from_millis(self.now_ms().saturating_sub(self.last_active_ms.load(Ordering::Relaxed)))
     }
 
-    /// The transport, while the connection is open.
+    /// Returns the connection's transport, or `None` if the connection is not open.
     pub fn transport(&self) -> Option<Arc<Transport>> {
         self.socket.get()?.upgrade()
     }

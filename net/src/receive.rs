@@ -486,7 +486,7 @@ pub(super) mod tests {
         assert!(!stalled_since(then), "it was read");
         let then = moment(&state);
         assert!(stalled_since(then), "it was read, and nothing has come since");
-        // A peer that sends one byte at a time, each of which is read at once.
+        // A peer that sends one byte at a time still counts as stalled, even though each byte is read at once.
         for _ in 0..10 {
             peer.write_all(&[1]).unwrap();
             wait_for_unread(&socket, 1);
@@ -534,7 +534,7 @@ pub(super) mod tests {
             wait_for_unread(&socket, (BODY - first) as u64);
             reading.await.unwrap();
             assert_eq!(chain.len(), BODY);
-            // The peer receives its response, and then the connection closes.
+            // Check that the peer still receives its response before the connection closes.
             socket.socket().writable().await.unwrap();
             assert_eq!(socket.try_send(b"answer").unwrap(), 6);
             assert!(!state.give_up(), "it waits for nothing");

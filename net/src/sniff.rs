@@ -3,7 +3,8 @@
 //! Each of these prefixes read as a size is a number of hundreds of megabytes, so no Kafka frame starts like this
 //! below any sensible `socket.request.max.bytes`.
 
-/// What the first four bytes of a connection are, if they are not a Kafka frame size. Input is untrusted.
+/// Names the other protocol, such as TLS or HTTP, that a connection's first four bytes belong to. Returns `None` if it
+/// recognizes none. Input is untrusted.
 pub fn foreign_protocol(first: [u8; 4]) -> Option<&'static str> {
     match &first {
         [0x16, 0x03, 0..=4, _] => Some("a TLS handshake"),

@@ -174,7 +174,7 @@ impl Transport {
         Ok(rustix::net::shutdown(&self.stream, how)?)
     }
 
-    /// Whether a send waits for the peer to read.
+    /// Whether sending on this socket is blocked until the peer reads.
     pub(crate) fn is_send_blocked(&self) -> bool {
         self.send_blocked.load(Ordering::Relaxed)
     }

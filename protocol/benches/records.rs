@@ -1,6 +1,6 @@
-//! Speed of checking, reading and changing record batches: `cargo bench -p weir-protocol --bench records`.
+//! Measures the speed of validating, reading and changing record batches: `cargo bench -p weir-protocol --bench records`.
 //!
-//! Plain clock, best of several rounds, bodies in 16 KiB slices as the broker holds them.
+//! It reports the best wall-clock time of several rounds. Batch bodies are in 16 KiB slices, as the broker holds them.
 
 use std::hint::black_box;
 use std::io::IoSlice;
@@ -68,7 +68,7 @@ fn crc() {
     report("stamp a 1 MiB batch with the append time", 0, 1000, time);
 }
 
-/// Small records of differing sizes, from one to many in a millisecond.
+/// Benchmarks batches of small records of differing sizes, with 1 to 1000 records sharing each millisecond timestamp.
 fn runs() {
     const RECORDS: usize = 10_000;
     for per_ms in [1, 2, 10, 1000] {

@@ -7,9 +7,11 @@ use crate::wire::{Counter, DecodeError, Reader, Sink, Uuid};
 /// The initial decode budget while fuzzing. A decode that exceeds its budget is retried with a larger one.
 const FIRST_BUDGET_BYTES: usize = 256;
 
-/// Fuzzes every message decoder. The first four bytes choose the message and its version: kind, api key or record type
-/// (big-endian; the position among its kind if no message has that key), version above the first. The rest is the message.
-/// What is read is written, read and written again, and must be the same then.
+/// Fuzzes every message decoder. A decoded message is encoded, decoded and encoded again, and both encodings must be equal.
+///
+/// The first input byte selects the kind of message. The next two are its big-endian API key or record type, or its position
+/// among that kind if no message has that key. The fourth is its version, counted from the lowest, and the rest is the
+/// message.
 pub fn fuzz_message(data: &[u8]) {
     let Some(([kind, key_high, key_low, version], body)) = data.split_first_chunk() else { return };
     let kinds = [Kind::Request, Kind::Response, Kind::Data, Kind::Record, Kind::Key, Kind::Value];

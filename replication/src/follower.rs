@@ -18,7 +18,7 @@ pub fn truncation_offset(leader: EpochEnd, own: Option<EpochEnd>, log_end: i64, 
     leader.end_offset.min(own_end).min(log_end)
 }
 
-/// What to do with a fetched batch.
+/// What a follower does with a batch that it has fetched from the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
     /// Append the fetched batch. Its base offset may lie above the log end, where the leader has compacted.

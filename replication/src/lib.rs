@@ -14,6 +14,7 @@ mod simulation;
 pub struct EpochEnd {
     /// The log's largest leader epoch that is not above the requested epoch, or -1 if unknown.
     pub epoch: i32,
-    /// The start offset of the next epoch, or the log end offset; -1 if unknown.
+    /// The offset at which `epoch` ends, which is the start offset of the next leader epoch or the log end offset. It is -1
+    /// if unknown.
     pub end_offset: i64,
 }

@@ -9,13 +9,13 @@ const NO_VERSIONS: RangeInclusive<i16> = RangeInclusive::new(0, -1);
 
 /// A Kafka request type, with its API key, its versions and the type of its response.
 pub trait Request: Sync {
-    /// The decoded response.
+    /// The type into which the response to this request is decoded.
     type Response: Send;
     /// The API key.
     const KEY: ApiKey;
     /// The versions that a client sends; empty if it does not call the API.
     const CLIENT_VERSIONS: RangeInclusive<i16> = NO_VERSIONS;
-    /// The versions that a broker sends to its peers; empty if it does not call the API.
+    /// The versions of this request that a broker sends to its peers. The range is empty if brokers never send it.
     const BROKER_VERSIONS: RangeInclusive<i16> = NO_VERSIONS;
 
     /// Encodes the request's body.

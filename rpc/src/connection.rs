@@ -73,7 +73,8 @@ impl Connection {
             client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
             ..Default::default()
         };
-        // A broker rejects a version that it lacks with a response of version 0.
+        // A broker that does not support the request's ApiVersions version responds with UNSUPPORTED_VERSION in the format
+        // of version 0.
         let decode = |reader: &mut Reader<'_>, version| {
             if reader.rest().starts_with(&ErrorCode::UNSUPPORTED_VERSION.0.to_be_bytes()) {
                 return Ok(None);

@@ -17,7 +17,7 @@ const RENEW_AFTER: f64 = 0.85;
 const MAX_SESSION: Duration = Duration::from_secs(1 << 30);
 
 impl Connection {
-    /// Authenticates, or renews the session. No request may be in flight.
+    /// Authenticates the connection with SASL, or renews its SASL session. No request may be in flight.
     pub async fn log_in(&mut self, login: &Login) -> Result<()> {
         let (address, mechanism) = (&self.writer.address, login.mechanism().name());
         let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64);

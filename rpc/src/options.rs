@@ -11,7 +11,8 @@ use crate::Observer;
 /// The number of read buffers that connections share. A connection that gets none reads through a 1 KiB buffer of its own.
 const WINDOWS: usize = 8;
 
-/// The settings of a connection. Connections that are opened with the same options share their memory.
+/// The settings of a connection. Connections that are opened with the same options share their read buffers and other
+/// memory.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Options {
@@ -21,7 +22,7 @@ pub struct Options {
     pub keepalive: bool,
     /// The kernel's receive buffer; by default the kernel sizes it.
     pub receive_buffer_bytes: Option<usize>,
-    /// The kernel's send buffer; by default the kernel sizes it.
+    /// The size in bytes of the socket's kernel send buffer. By default, the kernel chooses it.
     pub send_buffer_bytes: Option<usize>,
     /// A memory limit that this connection's kernel socket buffers share with those of other sockets.
     pub sockets: Option<Arc<SocketBuffers>>,

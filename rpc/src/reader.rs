@@ -1,4 +1,5 @@
-//! The receiving half of a connection: response framing, correlation and size limits. Input is untrusted.
+//! The receiving half of a connection. It splits the stream into responses, matches them to requests by correlation id, and
+//! enforces size limits. Input is untrusted.
 
 use std::io;
 

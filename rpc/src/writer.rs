@@ -81,12 +81,12 @@ impl RequestWriter {
         self.transport.rebalance_buffers();
     }
 
-    /// The peer's versions of an API.
+    /// Returns the versions of an API that the peer supports, or `None` if it does not support the API.
     pub fn versions(&self, key: ApiKey) -> Option<RangeInclusive<i16>> {
         self.versions.get(&key.code()).cloned()
     }
 
-    /// The highest API version in `ours` that the peer supports.
+    /// Returns the highest version of the API `key` that is within the range `ours` and that the peer supports.
     pub fn common_version(&self, key: ApiKey, ours: RangeInclusive<i16>) -> Result<i16> {
         let (address, name) = (&self.address, key.name());
         let Some(theirs) = self.versions(key) else {
@@ -105,7 +105,7 @@ impl RequestWriter {
         Ok(version)
     }
 
-    /// The highest version that a client and the peer have in common.
+    /// Returns the highest version of the API `R` that both weir's client and the peer support.
     pub fn version<R: Request>(&self) -> Result<i16> {
         const { assert!(*R::CLIENT_VERSIONS.end() >= 0, "the API list has no client versions of this API") };
         self.common_version(R::KEY, R::CLIENT_VERSIONS)
@@ -116,7 +116,8 @@ impl RequestWriter {
         self.send_from(&mut Vec::new(), request, version).await
     }
 
-    /// Like [`RequestWriter::send`], through an empty buffer whose capacity the caller has leased.
+    /// Like [`RequestWriter::send`], but encodes the request into `frame`. That buffer must be empty, and the caller must
+    /// have leased memory for its capacity.
     pub async fn send_from<R: Request>(
         &mut self,
         frame: &mut Vec<u8>,

@@ -1,8 +1,8 @@
-//! How fast batches are appended, with the bare `pwritev` of the same bytes beside it, in one run.
+//! Measures how fast batches are appended to a log, compared with a plain `pwritev` of the same bytes in the same run.
 //!
-//! `cargo run --release -p weir-storage --example append [DIR]`. The directory should be on the disk that is meant; the
-//! default is a temporary one. Each contender writes the same number of bytes; both files are removed and written once
-//! before, because the first touch of a virtual machine's memory is several times dearer than the second.
+//! Run it with `cargo run --release -p weir-storage --example append [DIR]`. The directory should be on the disk to measure;
+//! the default is a temporary one. Both files are written once and removed before the measurement, because a virtual
+//! machine's first access to its memory is several times slower than later ones.
 
 use std::io::IoSlice;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,5 @@
-//! What ten thousand partitions cost: to make, to stop, to start after a clean stop, after a crash, and to hold.
+//! Measures the cost of ten thousand partitions: creating them, shutting down, starting after a clean shutdown and after a
+//! crash, and keeping them open.
 //!
 //! `cargo run --release -p weir-storage --example partitions [COUNT] [DIR]`.
 

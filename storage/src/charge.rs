@@ -20,7 +20,8 @@ impl Charge {
         self.budget.as_ref().map_or(u64::MAX, Budget::limit)
     }
 
-    /// Grows the lease to cover `items`. Returns false, and changes nothing, if the budget refuses.
+    /// Grows the memory lease so that it covers the given number of `items`. Returns false, and changes nothing, if the
+    /// memory budget refuses.
     pub(crate) fn cover(&mut self, items: usize) -> bool {
         let Some(budget) = &self.budget else { return true };
         let bytes = items as u64 * self.item_bytes;
@@ -34,7 +35,7 @@ impl Charge {
         }
     }
 
-    /// Shrinks the lease to the size that `items` items need.
+    /// Shrinks the memory lease to `items` times the size of one item, and drops the lease if `items` is 0.
     pub(crate) fn shrink_to(&mut self, items: usize) {
         match &mut self.lease {
             Some(lease) if items > 0 => lease.shrink_to(items as u64 * self.item_bytes),

@@ -30,7 +30,7 @@ pub struct StorageCounters {
     pub segments_rolled: AtomicU64,
     /// Segments deleted by retention.
     pub segments_deleted: AtomicU64,
-    /// Syncs of segments.
+    /// The number of times that segments were synced to disk.
     pub flushes: AtomicU64,
     /// Flushes that shared another flush's sync (group commit).
     pub flushes_joined: AtomicU64,

@@ -44,7 +44,7 @@ pub enum StorageError {
         offset: i64,
         /// The log start offset.
         start: i64,
-        /// The upper bound: log end offset or high watermark.
+        /// The upper bound of the valid offset range, which is the log end offset or the high watermark.
         end: i64,
     },
     /// Expected records are missing: a file was truncated or removed externally.
@@ -54,7 +54,7 @@ pub enum StorageError {
         topic_partition: TopicPartition,
         /// The offset that was requested but is missing from the log.
         offset: i64,
-        /// The first offset that exists after the missing records.
+        /// The next offset that the log contains after the gap.
         next: i64,
         /// The segment that should contain the missing offset.
         path: PathBuf,
@@ -242,7 +242,7 @@ pub enum StorageError {
     /// A partition's directory belongs to an earlier or later topic of the same name, which has another topic id.
     #[error("{} belongs to topic id {found}, not {expected}", path.display())]
     TopicIdMismatch {
-        /// The partition's directory.
+        /// The partition directory that has the unexpected topic id.
         path: PathBuf,
         /// The topic id found in the directory's `partition.metadata` file.
         found: weir_protocol::wire::Uuid,
@@ -254,7 +254,7 @@ pub enum StorageError {
     UnknownLog {
         /// The partition that the refused operation named.
         topic_partition: TopicPartition,
-        /// Why the operation does not apply to this partition.
+        /// The reason why the refused operation does not apply to this partition.
         reason: &'static str,
     },
     /// The log is in a directory that cannot be used now; it must not be recreated in another.
@@ -268,13 +268,13 @@ pub enum StorageError {
     /// No log directory is usable.
     #[error("no usable log directory: {reason}")]
     NoLogDir {
-        /// Why no directory is usable.
+        /// The reason why no log directory is usable.
         reason: String,
     },
 }
 
 impl StorageError {
-    /// True when the same call may succeed later without a change by the caller.
+    /// Whether the storage operation that failed with this error may succeed if it is retried unchanged.
     pub fn is_retriable(&self) -> bool {
         match self {
             Self::Io { .. }

@@ -169,7 +169,8 @@ fn check_directory(root: &Path, dir: &Path, fetched: &[u8]) {
             }
             match log.read(offset, 1 << 20, true, Isolation::LogEnd) {
                 Ok(read) => {
-                    // Messages of magic 0 and 1 may follow each other with gaps.
+                    // Do not expect consecutive offsets, because messages of magic 0 and 1 may have offset gaps between
+                    // them.
                     assert!(read.range.is_some());
                     offset = read.base_offset.max(offset) + 1;
                 }

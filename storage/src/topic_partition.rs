@@ -41,8 +41,8 @@ impl TopicPartition {
         format!("{}-{}", self.topic, self.partition)
     }
 
-    /// The name of the directory while its files wait for their removal:
-    /// `<topic>-<partition>.<unique>-delete`, the topic cut so that the name stays within 255 bytes.
+    /// The name that a deleted partition's directory has until it is removed: `<topic>-<partition>.<unique>-delete`. The
+    /// topic name is shortened so that the whole name stays within 255 bytes.
     pub fn delete_dir_name(&self, unique: &[u8; 16]) -> String {
         self.suffixed(unique, DELETE_SUFFIX)
     }
@@ -93,7 +93,7 @@ pub(crate) const FUTURE_SUFFIX: &str = "-future";
 /// The parsed name of a directory within a log directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum DirName {
-    /// A partition that is in use.
+    /// The directory holds the current log of this partition.
     Partition(TopicPartition),
     /// The directory belongs to a deleted partition whose files have not been removed yet.
     Delete,
@@ -105,7 +105,7 @@ pub enum DirName {
     Other,
 }
 
-/// Reads a directory name. Input is untrusted; a topic must be a legal topic name.
+/// Parses the name of a subdirectory of a log directory. Input is untrusted, so the topic in it must be a legal topic name.
 pub fn parse_dir_name(name: &str) -> DirName {
     if let Some((head, tail)) = name.rsplit_once('.')
         && !head.is_empty()

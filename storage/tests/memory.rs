@@ -42,7 +42,8 @@ fn memory_stays_within_the_leases_and_fixed_windows() {
     }
 }
 
-/// Returns a check that the memory allocated from now on is leased, except for open files and tree roots.
+/// Returns a closure that asserts that all memory allocated from now on is leased from a budget. It allows 8 KiB more, for
+/// open files and the root nodes of trees.
 fn meter(home: &Budgeted) -> impl Fn(usize) {
     let before = weir_budget::allocated_bytes();
     move |items| {

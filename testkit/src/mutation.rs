@@ -4,7 +4,8 @@ use std::path::Path;
 
 use fastrand::Rng;
 
-/// Bytes at the limits of integer types. `TEXT_BYTES` has the digits and punctuation of text formats.
+/// Byte values at the limits of integer types, which mutations put into fuzz inputs. `TEXT_BYTES` likewise holds the digits
+/// and punctuation of text formats.
 const EDGE_BYTES: &[u8] = b"\0\x01\x02\x7f\x80\xff";
 const TEXT_BYTES: &[u8] = b"0123456789-+=:{}[]()\"\\\n\t ";
 

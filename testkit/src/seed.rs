@@ -16,7 +16,7 @@ fn print(seed: u64) -> u64 {
     seed
 }
 
-/// The seed of a test that has only one.
+/// Prints and returns the random seed for a test that uses only one seed.
 pub fn seed() -> u64 {
     print(first_seed())
 }

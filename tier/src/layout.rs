@@ -12,9 +12,9 @@ const ID_LENGTH: usize = 22;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Part {
-    /// The record batches.
+    /// The object that holds the remote segment's record batches.
     Log,
-    /// The index from offsets to positions.
+    /// The segment's offset index, which maps offsets to byte positions.
     OffsetIndex,
     /// The index from timestamps to offsets.
     TimeIndex,
@@ -54,12 +54,12 @@ pub fn partition_prefix(partition: &PartitionId) -> String {
     format!("kafka-tiered-storage/{}-{}-{}/", partition.topic, partition.partition, partition.topic_id)
 }
 
-/// The common prefix of a segment's keys.
+/// Returns the prefix that the object keys of a remote segment's files share.
 pub fn segment_prefix(partition: &PartitionId, segment: &RemoteSegment) -> String {
     format!("{}{:020}-{}.", partition_prefix(partition), segment.start_offset, segment.id)
 }
 
-/// The key of one object.
+/// Returns the key under which one part of a segment, such as its log or an index, is stored in the remote store.
 pub fn key(partition: &PartitionId, segment: &RemoteSegment, part: Part) -> String {
     segment_prefix(partition, segment) + part.suffix()
 }

@@ -22,7 +22,8 @@ pub(crate) fn cargo() -> Command {
     command(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
 }
 
-/// A subcommand on the whole workspace. `--package` would select other features, and so rebuild the dependencies.
+/// Builds a Cargo command that runs `subcommand` on the whole workspace. Using `--package` would select other features, and
+/// so rebuild the dependencies.
 pub(crate) fn workspace(subcommand: &str) -> Command {
     let mut command = cargo();
     command.args([subcommand, "--profile", "checked", "--workspace"]);

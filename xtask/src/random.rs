@@ -79,14 +79,13 @@ impl Filler<'_> {
                     && field.is_nullable()
                     && self.rng.u64(..3) == 0
                 {
-                    // Write a null; inside a tagged field its marker is a uvarint. Report whether null differs from the
-                    // field's default.
+                    // Write a null value, whose marker is a uvarint inside a tagged field. Return whether null differs from
+                    // the field's default.
                     out.push(0);
                     return field.default.is_none();
                 }
-                // A non-null, non-empty value or a non-zero number differs from every implicit default. A
-                // struct differs as soon as one of its numbers does, which setting the number's low bit
-                // ensures.
+                // Generate a value that differs from the field's implicit default, as any non-null, non-empty value or
+                // non-zero number does. A struct differs if it contains a number, because each number's low bit is set.
                 self.some(field, true, depth, true, out);
                 match field.base {
                     Base::Struct(index) if !field.is_list => {

@@ -39,7 +39,7 @@ impl Versions {
         other.lo > other.hi || (self.lo <= other.lo && other.hi <= self.hi)
     }
 
-    /// The versions that are in both ranges.
+    /// Returns the range of versions that are in both `self` and `other`.
     pub fn intersect(self, other: Self) -> Self {
         Self { lo: self.lo.max(other.lo), hi: self.hi.min(other.hi) }
     }
@@ -109,7 +109,7 @@ pub struct Struct {
     pub fields: Vec<Field>,
 }
 
-/// The kind of a message.
+/// What a message in the protocol schema is used as, such as a request, a response or a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[allow(missing_docs, reason = "see the schema's README")]
 pub enum Kind {
@@ -126,9 +126,9 @@ pub enum Kind {
 pub struct Message {
     /// Whether the message is a request, a response, a record or another kind.
     pub kind: Kind,
-    /// Api key or record type.
+    /// The message's API key or record type, if it has one.
     pub key: Option<i16>,
-    /// The versions that the message has.
+    /// The range of the message's valid versions.
     pub valid: Versions,
     /// The versions in which the message uses the flexible encoding (KIP-482).
     pub flexible: Versions,
@@ -269,7 +269,7 @@ fn parse_head(words: &[&str], api: Option<i16>) -> Option<Message> {
     Some(Message { kind, key, valid: Versions::parse(valid)?, flexible, structs: vec![root] })
 }
 
-/// Parses a field; the second value is the index of the struct that it introduces.
+/// Parses a field of a message schema. If the field introduces a struct, that struct's index is returned too.
 fn parse_field(words: &[&str], message: &mut Message) -> Result<(Field, Option<usize>), String> {
     let [name, kind, rest @ ..] = words else { return Err("a field needs a name and a type".into()) };
     let (is_list, base_name) = match kind.strip_prefix("[]") {

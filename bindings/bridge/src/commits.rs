@@ -44,8 +44,8 @@ pub(crate) struct Commits {
     reports_automatic: bool,
     queue: Mutex<Vec<Entry>>,
     queued: Notify,
-    /// The sum of [`weight`] over the commits that wait to be sent, or whose results wait for the
-    /// application.
+    /// The total [`weight`] (number of offsets, at least 1 per commit) of the commits that wait to be sent or whose results
+    /// the application has not taken yet.
     waiting: AtomicUsize,
     progress: watch::Sender<Progress>,
     pub(crate) succeeded: AtomicU64,
@@ -111,8 +111,8 @@ impl Commits {
         Ok(())
     }
 
-    /// Reports the result of an automatic commit, unless the queue is half full. The other half is left to the application's
-    /// own commits.
+    /// Reports the result of an automatic commit to the application, unless the queue of commit results is half full. The
+    /// other half is left for the application's own commits.
     pub(crate) fn report_automatic(&self, offsets: Offsets, error: Option<Error>) {
         if self.reports_automatic && self.waiting.load(Ordering::Relaxed) < MAX_WAITING_OFFSETS / 2 {
             self.waiting.fetch_add(weight(&offsets), Ordering::Relaxed);
@@ -152,8 +152,8 @@ impl Commits {
         }
     }
 
-    /// Sends the queued commits in `entries` as one request, and reports their results. It returns the commits that have to
-    /// be sent again one by one, because one commit's invalid topic or metadata must not fail the others.
+    /// Sends the queued commits in `entries` as one request, and reports their results. Returns any commits that must be
+    /// resent one by one, so that one commit's invalid topic or metadata does not fail the others.
     async fn send(&self, control: &Control, mut entries: Vec<Entry>) -> Vec<Entry> {
         while !entries.is_empty() {
             let mut offsets = Offsets::new();

@@ -10,7 +10,7 @@ use crate::{ErrorCode, TopicPartition};
 /// The result of a call into the bridge.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// The class of an [`Error`].
+/// The category of an [`Error`], such as a timeout or a closed consumer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     /// [`Consumer::wakeup`](crate::Consumer::wakeup) was called.
@@ -67,7 +67,7 @@ pub enum Kind {
 /// Why a call failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Error {
-    /// The class of the error.
+    /// The category of the error, such as a timeout or a closed consumer.
     pub kind: Kind,
     /// A one-line description of the error that includes its cause.
     pub message: String,

@@ -26,7 +26,7 @@ pub enum Event {
     Revoked { id: EventId, partitions: Vec<TopicPartition> },
     /// The consumer has lost `partitions`, and another member may own them already.
     Lost { id: EventId, partitions: Vec<TopicPartition> },
-    /// An asynchronous commit has ended, or an automatic one if there is no `id`.
+    /// An offset commit has ended. `id` identifies an asynchronous commit, and is `None` for an automatic commit.
     Committed { id: Option<u64>, offsets: Offsets, error: Option<Error> },
     /// The partition has been read up to its end, `offset`.
     EndOfPartition { partition: TopicPartition, offset: i64 },
@@ -45,7 +45,7 @@ pub enum Event {
     Assignment { id: EventId, assignor: String, assignment: Vec<u8> },
 }
 
-/// The outcome of an [`Event`].
+/// The application's answer to an [`Event`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answer {
     /// The application's callback for the event has run.
@@ -63,8 +63,8 @@ pub enum Answer {
 /// Which events a blocking call may return. Each variant also includes the events of the variants before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Scope {
-    /// Only the events that must be handled for a pending request to finish, and that run none of the application's
-    /// listeners.
+    /// The call returns only the events that a pending request needs in order to finish, and that run none of the
+    /// application's listeners.
     Lookup,
     Commit,
     All,
@@ -109,7 +109,7 @@ impl Drop for Asking<'_> {
 }
 
 impl Events {
-    /// Queues an event that needs no answer.
+    /// Queues an event for the application, without waiting for an answer.
     pub(crate) fn tell(&self, event: Event) {
         self.push(|_| event, None);
     }

@@ -38,7 +38,7 @@ pub struct Options {
 }
 
 impl Options {
-    /// Options without properties and without optional events.
+    /// Creates consumer options for `dialect`, with no properties set and all optional events turned off.
     pub fn new(dialect: Dialect) -> Self {
         Self {
             dialect,

@@ -44,7 +44,7 @@ struct Copied {
     releases: u64,
 }
 
-/// The state of a [`Process`] at one instant. Without a limit, only the consumers are counted.
+/// The metrics of a [`Process`] at one instant. If it has no memory limit, only its consumers are counted.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ProcessMetrics {
@@ -61,7 +61,8 @@ pub struct ProcessMetrics {
 }
 
 impl Process {
-    /// A process whose consumers together stay within `size`, such as `32MiB`.
+    /// Creates the process-wide state with a memory limit of `size`, such as `32MiB`, which all consumers of the process
+    /// share.
     pub fn with_limit(size: &str) -> Result<Self> {
         let bytes = parse_size(size).filter(|bytes| *bytes >= MIN_LIMIT_BYTES).ok_or_else(|| {
             Error::new(
@@ -94,8 +95,9 @@ impl Process {
         self.limit.as_ref().map_or(usize::MAX, |limit| limit.bytes / 4 / consumers)
     }
 
-    /// Charges the memory for the records that one poll copies into the language's heap. It waits only if single records
-    /// exceed their consumers' shares. A copy that exceeds the sum of all shares runs while no other does.
+    /// Charges memory for the records that one poll copies into the host language's heap. It waits only when an oversized
+    /// record makes some consumer exceed its share of the memory for such copies. A copy larger than all shares together
+    /// runs alone.
     pub fn charge_copies(self: &Arc<Self>, bytes: usize) -> Option<Copies> {
         let limit = self.limit.as_ref()?;
         let mut copies = limit.copies.lock();
@@ -133,7 +135,7 @@ impl Process {
     }
 }
 
-/// Parses a size as the consumer's properties write it.
+/// Parses a size in bytes, in the same notation as the consumer's size properties.
 pub fn parse_size(text: &str) -> Option<usize> {
     usize::try_from(weir_client::embed::parse_size(text.trim())?).ok()
 }

@@ -27,7 +27,8 @@ struct State {
     token: Option<(OAuthToken, Instant)>,
     /// Why the application's last attempt to get a token failed.
     failure: Option<String>,
-    /// When the next token is due, or `None` before the application's first response.
+    /// When the application must be asked for the next OAUTHBEARER token, or `None` before it has responded to the first
+    /// request for one.
     refresh_at: Option<Instant>,
 }
 

@@ -195,7 +195,7 @@ async fn run(
         receiver.ensure(CLIENT_ID_POSITION.min(size)).await?;
         let end = client_id_end(receiver.available()).min(size);
         receiver.ensure(end).await?;
-        // Every request gets its context here, before any memory is leased for it.
+        // Build the request's context, with its API and client id, before any memory is leased for the request.
         let context = Box::new(RequestContext {
             connection: Arc::clone(&receiver.state),
             api: api.key,

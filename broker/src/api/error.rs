@@ -36,7 +36,7 @@ pub(crate) enum ConnectionError {
     /// A request came after the end of the SASL session.
     #[error("the SASL session expired and the client did not re-authenticate")]
     SessionExpired,
-    /// A streamed request is malformed.
+    /// A request that is parsed while it arrives, such as Produce, is malformed.
     #[error("{0}")]
     Frame(FrameError),
     /// A request is malformed.
@@ -61,7 +61,7 @@ pub(crate) enum ConnectionError {
     /// A response cannot be encoded in the request's version. This is a bug in the broker.
     #[error("cannot encode the response: {0}")]
     Encode(#[from] EncodeError),
-    /// A response that no frame can hold: the request repeats names whose results are large.
+    /// The response would exceed the maximum frame size, because the request repeats names whose results are large.
     #[error("the {0:?} response would exceed the maximum frame size; ask for less in one request")]
     TooLarge(ApiKey),
     /// The encoded size of a response differs from its counted size. This is a bug in the broker.

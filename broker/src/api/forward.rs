@@ -1,4 +1,4 @@
-//! Admin requests in a cluster: the active controller authorizes and executes them.
+//! Forwards a cluster member's admin requests to the active controller, which authorizes and executes them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -116,7 +116,8 @@ fn is_checked_here(resource_type: i8) -> bool {
     matches!(resource_type, resource_type::BROKER | resource_type::BROKER_LOGGER)
 }
 
-/// Writes sizes with a unit as plain numbers, which Apache Kafka's brokers and controllers can read.
+/// Rewrites a config value that is a size with a unit as a plain number, which Apache Kafka's brokers and controllers can
+/// read.
 fn canonicalize(resource_type: i8, name: &str, value: &mut Option<String>) {
     let scope = match resource_type {
         resource_type::BROKER => Scope::Broker,

@@ -28,7 +28,8 @@ pub(super) fn log_response(request: &Request, response: &[u8]) {
         _ => return,
     };
     let limits = [request.body(), response].map(|bytes| DECODE_FACTOR * bytes.len());
-    // The response already holds a memory lease, so do not wait for the memory needed to log its changes.
+    // Do not wait for the memory needed to log the forwarded request's changes, because its response already holds a memory
+    // lease.
     let bytes = limits.iter().sum::<usize>().saturating_sub(SMALL_WORK_BYTES) as u64;
     let holder = Holder::new(request.api.name(), request.connection.id);
     let lease = (bytes > 0).then(|| request.broker.memory.budgets.work.try_lease(bytes, holder)).transpose();

@@ -36,7 +36,8 @@ pub(super) struct Session {
 }
 
 impl Session {
-    /// Whether a request of `api` begins a re-authentication. Any other closes an expired session's connection.
+    /// Whether a request of `api` begins a SASL re-authentication. If the session has expired, any other request closes the
+    /// connection.
     pub(super) fn is_renewed_by(
         &self,
         api: ApiKey,

@@ -33,7 +33,7 @@ const FUTURE_BYTES: u64 = 2048;
 /// The bytes of memory for the futures and timers of a request that waits for other nodes.
 const PEER_WAIT_BYTES: u64 = 2048;
 
-/// What decoding a frame of up to [`SMALL_BYTES`] bytes may allocate.
+/// The most bytes that decoding a request frame of up to [`SMALL_BYTES`] bytes may allocate.
 const SMALL_DECODE_BYTES: u64 = 15 * 1024;
 /// Bytes that a handler may use in addition to the decoded values without taking another lease.
 pub(super) const SMALL_WORK_BYTES: usize = 8 * 1024;
@@ -97,7 +97,7 @@ pub(crate) struct Request {
     /// The bytes that the handler has taken as working memory from the unused part of the request's memory lease.
     taken: usize,
     work: Option<Lease>,
-    /// The memory leases that the request shares with work that was started for it.
+    /// The memory leases that this request shares with any work started on its behalf.
     held: Option<Arc<Held>>,
     /// Whether the handler has asked for the client's permissions, or has declared that it needs no authorization.
     is_authorized: AtomicBool,
@@ -181,7 +181,7 @@ impl Request {
             // topics ends with three bytes too many.
             match decode(&mut reader, self.version) {
                 Ok(value) => {
-                    // The memory of the request's frame is freed when this function returns.
+                    // Count the request body's bytes as spare memory, because the body is freed when this function returns.
                     self.spare = (limit + body.len()).saturating_sub(reader.charged());
                     return Ok(value);
                 }
@@ -205,8 +205,8 @@ impl Request {
         Shared(Arc::new((value, lease)))
     }
 
-    /// Moves the request's memory to the `waiting` budget before a long wait, so that it does not block other requests. That
-    /// budget is never waited for: if it is full, this returns false and the request must not wait. Call it at most once.
+    /// Moves the request's memory to the `waiting` budget before a long wait, so that other requests can use the memory it
+    /// held. If that budget is full, this returns false at once and the request must not wait. Call it at most once.
     pub(crate) fn may_wait(&mut self) -> bool {
         let bytes = self.lease.bytes().saturating_sub(self.spare as u64);
         let holder = Holder::new(self.api.name(), self.connection.id);
@@ -253,7 +253,8 @@ impl Request {
         true
     }
 
-    /// Like [`Request::may_wait_for_peers`], with the error that makes a coordinator's client retry.
+    /// Like [`Request::may_wait_for_peers`], but reports a refusal as COORDINATOR_LOAD_IN_PROGRESS, which makes the client
+    /// retry.
     pub(crate) fn prepare_to_replicate(&mut self) -> Result<(), ErrorCode> {
         self.may_wait_for_peers().then_some(()).ok_or(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS)
     }

@@ -18,7 +18,7 @@ use crate::runtime::lease_with_timeout;
 /// The result of [`Request::try_respond`].
 pub(crate) enum RespondAttempt {
     Response(Response),
-    /// The response needs this many bytes, which are not free now.
+    /// The response needs this many bytes of memory, which are not available now.
     Needs(u64),
 }
 
@@ -42,8 +42,8 @@ impl Request {
         Ok(Response::encode(budget, self.header(), encode).await?.holding(holding))
     }
 
-    /// As [`Request::respond`], but never waits: without memory, it returns how much the response takes, so that
-    /// what it is made from can be dropped before the wait.
+    /// Encodes a response like [`Request::respond`], but never waits for memory. If none is free, it returns the bytes that
+    /// the response needs, so that the caller can drop the response's source data before it waits.
     pub(crate) fn try_respond(
         &self,
         encode: impl Fn(&mut dyn Sink) -> Result<(), EncodeError>,
@@ -125,7 +125,7 @@ impl Request {
         }
     }
 
-    /// Allocates a response with capacity for `body_bytes` plus a margin.
+    /// Allocates the buffer for a response whose body has `body_bytes`, with a margin in case the body grows.
     async fn state_response(&self, body_bytes: usize) -> Result<StateResponse, BudgetError> {
         let size = body_bytes + body_bytes / 8 + 2 * FRONT_BYTES;
         let lease = match size {
@@ -143,9 +143,9 @@ impl Request {
         Ok(StateResponse { sink: Bounded::new(bytes, size), lease })
     }
 
-    /// A response of many items that is encoded while it is sent, so that it takes a window and the values of one item,
-    /// however large it is. `encode` must write the same bytes each time it is called for a part; for each call
-    /// `work_bytes` are leased.
+    /// Creates a response of many items that is encoded while it is sent, so that at any size it needs memory only for one
+    /// send buffer and one item's values. `encode` must write the same bytes each time it is called for the same part, and
+    /// `work_bytes` are leased for each call.
     pub(crate) async fn respond_in_parts(
         &self,
         items: usize,

@@ -1,4 +1,4 @@
-//! Reports requests to the table of largest requests on the status page.
+//! Records the sizes of requests for the status page's table of the largest requests.
 
 use std::sync::Arc;
 
@@ -122,7 +122,8 @@ struct Batch {
     outcome: Outcome,
 }
 
-/// Follows the batches of a Produce request. On drop it reports the largest that was appended and the largest that failed.
+/// Tracks the sizes of a Produce request's batches. When dropped, it reports the largest batch that was appended and the
+/// largest that failed.
 pub(super) struct ProduceSizes<'a> {
     broker: &'a Broker,
     context: &'a RequestContext,

@@ -23,7 +23,7 @@ use crate::broker::{MemberRole, Role, StandaloneRole};
 /// The boxed future of a handler.
 pub(crate) type Handling = Pin<Box<dyn Future<Output = Result<Option<Response>, ConnectionError>> + Send>>;
 
-/// Bytes for the boxed future that watches for the peer's disconnect while a handler runs.
+/// The memory, in bytes, for the boxed future that detects a client's disconnect while its request is being handled.
 #[cfg(test)]
 pub(crate) const LOOK_BYTES: usize = 384;
 
@@ -103,7 +103,8 @@ impl Api {
         Api { is_delayed: true, ..self }
     }
 
-    /// Marks an API whose large requests consist of byte strings, which do not grow when decoded.
+    /// Marks an API whose large requests consist of byte strings, so that a decoded request takes no more memory than its
+    /// encoded form.
     const fn opaque(self) -> Self {
         Api { decode_factor: 1, ..self }
     }

@@ -17,10 +17,10 @@ use crate::security::quotas::Client;
 /// has gone.
 const TICK_MS: u32 = 250;
 
-/// A connection's state of throttling.
+/// The quota throttling state of one connection.
 #[derive(Default)]
 pub(super) struct Throttle {
-    /// The client that the current request is metered for.
+    /// The client against whose quota the current request is counted.
     client: Option<Client>,
     /// The microseconds that threads have worked for this connection and that are not recorded in its quota yet.
     busy_us: u32,

@@ -89,7 +89,8 @@ pub(super) async fn change_expiry(
     respond_with_expiry(&request, result).await
 }
 
-/// RenewDelegationToken and ExpireDelegationToken have the same response.
+/// Responds with a token's expiry time to RenewDelegationToken or ExpireDelegationToken, whose responses have the same
+/// format.
 async fn respond_with_expiry(request: &Request, result: Result<i64, ErrorCode>) -> Responded {
     let (error_code, expiry_timestamp_ms) = (result.err().unwrap_or(ErrorCode::NONE), result.unwrap_or(-1));
     let response = RenewDelegationTokenResponse { error_code, expiry_timestamp_ms, ..Default::default() };

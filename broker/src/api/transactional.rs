@@ -80,7 +80,7 @@ pub(super) async fn verify(
     })
 }
 
-/// Runs a command that may need a new producer id.
+/// Runs a command on the transaction coordinator, and supplies a new producer id if the command needs one.
 pub(super) async fn run(
     broker: &Broker,
     id: &str,

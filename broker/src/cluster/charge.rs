@@ -26,7 +26,8 @@ impl MetadataCharge {
         MetadataCharge { leases: Mutex::new(leases), spare_bytes: 0 }
     }
 
-    /// Keeps memory for the configs of about a hundred topics, so that their retention can be lowered when the budget is full.
+    /// Makes the metadata's memory charge include spare memory for the configs of about a hundred topics, so that their
+    /// retention can be lowered when the budget is full.
     pub(crate) fn with_spare(self) -> Self {
         Self { spare_bytes: 32 * 1024, ..self }
     }

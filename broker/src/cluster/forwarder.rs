@@ -33,7 +33,7 @@ impl Client {
         Client { principal: connection.principal(), address, client_id: client_id.to_owned() }
     }
 
-    /// The memory that an envelope needs in addition to the request's body.
+    /// The memory that an Envelope request from this client needs in addition to the body of the request that it forwards.
     pub(crate) fn envelope_bytes(&self) -> usize {
         256 + 3 * (self.principal.as_str().len() + self.client_id.len())
     }

@@ -61,7 +61,8 @@ impl ControllerLink {
     }
 }
 
-/// One connection that follows the active controller. Concurrent calls take turns.
+/// A connection to the active controller, which reconnects when another controller becomes active. Concurrent calls use it
+/// one at a time.
 #[derive(Debug)]
 pub(crate) struct ControllerChannel {
     link: ControllerLink,

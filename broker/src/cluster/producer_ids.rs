@@ -16,7 +16,7 @@ use super::link::ControllerChannel;
 use super::quorum::ControllerHandle;
 use crate::cluster::errors::controller_code;
 
-/// The next block is requested when this few ids are left.
+/// The next block of producer ids is requested when only this many ids are left in the current block.
 const PREFETCH_BELOW: i64 = 100;
 /// How long a request waits for a new block of producer ids before its client gets a retriable error.
 const BLOCK_WAIT: Duration = Duration::from_secs(2);
@@ -55,7 +55,7 @@ impl ProducerIds {
             let Ok(_asking) = self.allocation_permit.acquire().await else {
                 return Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS);
             };
-            // Another request may have fetched a block meanwhile.
+            // Another request may have fetched a block of producer ids while this one waited for the permit.
             if !self.left.lock().is_empty() {
                 continue;
             }

@@ -271,7 +271,7 @@ fn log_results(telemetry: &Telemetry, response: &CreateTopicsResponse) {
         match topic.error_code {
             ErrorCode::NONE => tracing::info!(topic = topic.name, "topic auto-created"),
             ErrorCode::TOPIC_ALREADY_EXISTS => {}
-            // If a limit caused the error, that limit is logged separately.
+            // If the topic was refused because a limit was reached, a separate log line reports that limit.
             code => {
                 if let Some(suppressed) = telemetry.client_log.allow() {
                     let why = topic.error_message.as_deref().unwrap_or_default();

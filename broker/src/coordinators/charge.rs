@@ -54,7 +54,8 @@ impl Leases {
             return true;
         }
         let rest = self.own.budget().available().min(bytes - self.bytes());
-        // Growing either memory lease can fail, if another budget has taken the pool's memory meanwhile.
+        // Ignore a failure to grow either lease. It can happen if another budget has taken the pool's free memory meanwhile,
+        // and the result below then reports it.
         let _ = self.failover.try_grow(bytes - self.bytes() - rest).and_then(|()| self.own.try_grow(rest));
         self.bytes() >= bytes
     }
@@ -116,8 +117,8 @@ impl StateCharge {
     /// The largest size in bytes that the coordinator's memory lease may reach for the given kind of state growth.
     fn ceiling(&self, growth: Growth) -> u64 {
         let sixteenths = match growth {
-            // New groups leave 1.5 times the transactional ids' minimum free. The extra half is for the margin of the ids'
-            // lease, and for new ids while older ones are being evicted.
+            // New groups must leave free 1.5 times the minimum memory that is kept for transactional ids. The extra half
+            // covers the margin of the transactional ids' lease, and new ids that arrive while older ones are being evicted.
             Growth::NewGroup if self.yields_to.is_none() => {
                 return self
                     .available_bytes()
@@ -144,8 +145,8 @@ impl GroupMemory for StateCharge {
             (growth != Growth::NewGroup && bytes <= leases.bytes()) || bytes <= self.ceiling(growth);
         let mut is_covered = is_allowed && leases.cover(bytes, growth);
         if !is_covered && growth == Growth::Replay && self.budget.attainable() < self.budget.limit() {
-            // Evict producer entries to free memory for the coordinator's replay. Log recovery runs first, and may have
-            // loaded entries that were evicted before the restart.
+            // Evict entries of the logs' producer state to free memory for replaying the coordinator's log. Log recovery
+            // runs first, and may have reloaded entries that were evicted before the restart.
             self.producers.reclaim(bytes - leases.bytes() + STEP_BYTES, 0, now_ms());
             is_covered = leases.cover(bytes, growth);
         }

@@ -17,7 +17,8 @@ use super::transactions::TRANSACTION_STATE_TOPIC;
 use crate::replica::replay::{ReplayError, StoredBatch};
 use crate::replica::{Partition, Topics};
 
-/// The total number of keys that the estimates of one topic keep, which makes their sum accurate to a few percent.
+/// The number of record keys that are sampled over all partitions of a coordinator's internal topic. It makes the topic's
+/// memory estimate accurate to a few percent.
 const SAMPLES: usize = 8192;
 const SAMPLES_PER_PARTITION: (usize, usize) = (128, 4096);
 const HOLDER: Holder = Holder::new("failover estimate", 0);
@@ -96,7 +97,8 @@ impl Forecast {
         })
     }
 
-    /// Whether the followed coordinator partitions have committed records that were not read yet.
+    /// Whether any coordinator partition that this broker follows has committed records that the failover estimate has not
+    /// read yet.
     pub(crate) fn is_behind(&self) -> bool {
         self.followed.values().any(|it| it.unread().is_some())
     }
@@ -127,8 +129,8 @@ impl Forecast {
             let Some(state) = image.topics().by_name(topic).and_then(|it| it.partition(*index)) else {
                 continue;
             };
-            // If the leader fails, the controller elects the first replica that is in sync. This broker's replica is assumed
-            // to be in sync by then.
+            // If the partition's leader fails, the controller elects the first other replica that is in sync. Assume that
+            // this broker's replica is in sync by then.
             let is_eligible = |id: &&i32| **id != state.leader && (**id == node_id || state.isr.contains(id));
             if state.leader >= 0 && state.replicas.iter().find(is_eligible) == Some(&node_id) {
                 *by_leader.entry(state.leader).or_insert(0) += followed.estimate.pinned_bytes(idle_before_ms);

@@ -65,7 +65,8 @@ const CONNECTION_DEADLINE: Duration = Duration::from_secs(15);
 const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long an HTTP request may wait for the memory for its response body.
 const MEMORY_TIMEOUT: Duration = Duration::from_secs(2);
-/// The size of a connection's buffer, which is the smallest that hyper accepts. Larger headers are refused.
+/// The size of an HTTP connection's buffer, which is the smallest that hyper accepts. Requests with larger headers are
+/// refused.
 const HEADER_BYTES: usize = 8192;
 /// How long to pause after `accept` has failed.
 const REST: Duration = Duration::from_millis(100);
@@ -214,7 +215,8 @@ async fn metrics(broker: &Arc<Broker>, is_ready: bool) -> Response<Content> {
     let lease = broker.memory.budgets.http.lease(PAGE_BYTES, Holder::new("metrics", 0));
     let Ok(Ok(lease)) = tokio::time::timeout(MEMORY_TIMEOUT, lease).await else { return too_many() };
     let (sender, pieces) = mpsc::channel(1);
-    // The task ends when the page is complete, or when the client disconnects and sending fails.
+    // The spawned task ends when it has rendered the whole metrics page, or when sending fails because the client has
+    // disconnected.
     tokio::spawn(metrics_page::render(Arc::clone(broker), is_ready, Page::new(sender, lease)));
     response(StatusCode::OK, PROMETHEUS, Content::Pieces(pieces))
 }

@@ -2,7 +2,7 @@
 
 use super::site::{Site, Stage};
 
-/// The body of a response: `Ok` for 200, `Err` for 503.
+/// The result of a health probe, with the response body: `Ok` gives HTTP status 200, and `Err` gives 503.
 pub(super) type Verdict = Result<&'static str, &'static str>;
 
 /// The liveness probe. It fails only when a restart would fix the problem.

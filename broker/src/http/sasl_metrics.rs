@@ -27,8 +27,8 @@ pub(super) async fn render(page: &mut Page, broker: &Broker) -> Result<(), Disco
         return Ok(());
     }
     for (name, help, count) in COUNTERS {
-        // The one Kafka metric here whose name ends in "count" is written as a gauge, because the JMX exporter adds no
-        // `_total` suffix to it.
+        // A metric whose name ends in "count" is written as a gauge, because the JMX exporter adds no `_total` suffix to
+        // Kafka's metric of that name.
         let kind = if name.ends_with("count") { Kind::Gauge } else { Kind::Counter };
         page.family(&format!("kafka_server_socket_server_metrics_{name}"), help, kind).await?;
         for (name, listener) in &listeners {

@@ -33,7 +33,7 @@ pub(super) enum Stage {
 #[derive(Clone, Default)]
 pub(super) struct State {
     pub(super) stage: Stage,
-    /// The broker, present only while its logs are open.
+    /// The broker that the HTTP routes report on. It is `None` unless the broker's logs are open.
     pub(super) broker: Option<Arc<Broker>>,
 }
 

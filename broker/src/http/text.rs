@@ -20,7 +20,7 @@ pub(super) const PAGE_BYTES: u64 = 3 * (PIECE_BYTES + MAX_LINE_BYTES) as u64;
 pub(super) const QUANTILES: [(&str, f64); 6] =
     [("0.50", 0.50), ("0.75", 0.75), ("0.95", 0.95), ("0.98", 0.98), ("0.99", 0.99), ("0.999", 0.999)];
 
-/// Labels of one series.
+/// The labels of one Prometheus time series, as pairs of name and value.
 pub(super) type Labels<'a> = &'a [(&'a str, &'a str)];
 
 /// The type of a Prometheus metric family.
@@ -37,7 +37,7 @@ pub(super) enum Kind {
 }
 
 impl Kind {
-    /// The two ways in which dashboards name the count of one of Kafka's meters.
+    /// The two kinds of metric under which the count of a Kafka meter is exported, because dashboards use either name.
     pub(super) const COUNTER_AND_METER: [Kind; 2] = [Kind::Counter, Kind::Meter];
 }
 

@@ -1,4 +1,4 @@
-//! The budgets that a connection can hold while it waits for its peer.
+//! Identifies the memory budgets from which a connection can hold memory while it waits for its peer.
 
 use crate::plan::Budgets;
 
@@ -26,12 +26,13 @@ pub(crate) enum Holding {
     Spool = 7,
     /// The connection holds cached files of remote segments for a Fetch response that is being sent.
     RemoteCache = 12,
-    /// The connection holds memory for delayed Produce responses, of which the first is being sent.
+    /// The connection holds memory for its delayed Produce responses while it sends the first of them.
     Acks = 20,
 }
 
 impl Holding {
-    /// The kinds of held memory that other requests are waiting for, each with the name of its budget.
+    /// Returns the purposes for which connections hold memory whose budget other requests are waiting for, each with that
+    /// budget's name.
     pub(crate) fn contended(budgets: &Budgets) -> Vec<(Holding, &str)> {
         let all = [
             (Holding::Receive, &budgets.receive),

@@ -313,7 +313,7 @@ impl Registry {
         counts
     }
 
-    /// The peer of an open connection.
+    /// Returns the peer's address of the connection `id`, or `None` if that connection is not open.
     pub(crate) fn peer(&self, id: u64) -> Option<SocketAddr> {
         self.open.lock().entries.get(&id).map(|entry| entry.state.peer)
     }

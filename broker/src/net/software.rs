@@ -8,10 +8,10 @@ const TEXT_BYTES: usize = 40;
 /// A connection's entry in the table of client software names and versions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Place {
-    /// The connection has announced no software.
+    /// The client has not sent its software name and version.
     #[default]
     Unknown,
-    /// The connection's client software is not recorded, because the table of names and versions was full.
+    /// The connection's client software is not recorded, because the table of software names and versions was full.
     Other,
     Slot(u8),
 }
@@ -56,8 +56,8 @@ impl SoftwareTable {
     }
 
     pub(super) fn enter(&mut self, software: Software) -> Place {
-        // Software named `unknown` or `other` gets no slot: those labels stand for the connections without a slot, and a
-        // metric series must not appear twice.
+        // Client software whose name and version are both `unknown` or both `other` gets no counter of its own. Those metric
+        // labels already stand for the connections without one, and a metric series must not appear twice.
         match (software.name(), software.version()) {
             ("unknown", "unknown") => return Place::Unknown,
             ("other", "other") => return Place::Other,

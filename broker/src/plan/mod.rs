@@ -92,7 +92,7 @@ pub struct Counts {
     pub partitions: u64,
     /// The maximum number of segments, summed over partitions and excluding the active segments.
     pub segments: u64,
-    /// The maximum bytes of metadata.
+    /// The maximum memory for the cluster metadata, in bytes.
     pub metadata_bytes: u64,
     /// The maximum number of producer ids, summed over partitions.
     pub producer_ids: u64,
@@ -138,9 +138,9 @@ pub struct Layout {
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct ChildPlan {
-    /// The child's name in metrics and in `/health`.
+    /// The name of the child process in metrics and in `/health`.
     pub name: &'static str,
-    /// A description of the program that the child runs.
+    /// A description of the program that the child JVM runs.
     pub description: String,
     /// The child's memory limit. A child that exceeds it is restarted.
     pub bytes: u64,
@@ -150,7 +150,7 @@ pub struct ChildPlan {
     pub property: &'static str,
 }
 
-/// The share of the memory plan for one purpose that has its own budget.
+/// The part of the memory plan that describes one memory budget.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct UsePlan {
@@ -178,8 +178,8 @@ impl PlanInputs {
         }
     }
 
-    /// Rejects configured limits, such as `max.partitions`, whose memory does not fit in the total budget beside the fixed
-    /// overheads in `fixed`. Returns the memory that all these limits need.
+    /// Fails if the memory for the configured limits, such as `max.partitions`, plus the overheads in `fixed` exceeds the
+    /// total budget. Otherwise returns the memory that those limits need.
     fn check_caps(&self, fixed: &Plan) -> Result<u64, PlanError> {
         let mut plan = fixed.clone();
         for row in USES {
@@ -288,7 +288,8 @@ impl Layout {
         let rows = || USES.iter().filter(|row| row.key.feature().is_none_or(|it| features.contains(&it)));
         let reserves: u64 = rows().map(|row| row.reserve_bytes(scale, features)).sum();
         let pool_bytes = plan.limit.saturating_sub(plan.sum() + reserves).max(MIN_POOL_BYTES);
-        // An eighth of the shared memory pool is kept for requests, unless the operator's caps ask for more state.
+        // Long-lived state may use seven eighths of the shared memory pool, so that the rest stays free for requests. It may
+        // use more if the limits that the operator has configured need more.
         let state_bytes =
             (pool_bytes / 8 * 7).max(capped_bytes.saturating_add(capped_bytes / 4)).min(pool_bytes);
         let (mut uses, mut counts) = (BTreeMap::new(), BTreeMap::new());
@@ -346,8 +347,8 @@ impl Layout {
         self.uses.values()
     }
 
-    /// The container memory limit that covers the budget, the socket buffers and the children. The page cache uses what they
-    /// leave.
+    /// The container memory limit that covers the memory budget, the socket buffers and the child JVMs. The page cache uses
+    /// whatever those leave free.
     pub fn container_bytes(&self) -> u64 {
         let own = self.plan.limit.saturating_add(self.socket_buffer_bytes);
         self.children.iter().map(|child| child.bytes).fold(own, u64::saturating_add)

@@ -24,8 +24,8 @@ impl Memory {
         }
     }
 
-    /// The leased bytes that evicting the idle transactional ids would free. The coordinators lease an eighth more than they
-    /// hold.
+    /// The leased bytes that evicting the idle transactional ids would free. This is an eighth more than their size, because
+    /// the coordinators lease that much more than they use.
     fn evictable_id_lease_bytes(&self) -> u64 {
         self.evictable_id_bytes.load(Ordering::Relaxed) / 8 * 9
     }
@@ -45,8 +45,8 @@ impl Memory {
         borrowed(&self.cache) + self.evictable_bytes()
     }
 
-    /// For each memory limit at which new state is refused, the fraction that is in use: first that of the shared pool,
-    /// named `all`, then that of each budget.
+    /// Returns the used fraction of each memory limit at which the broker refuses new state. The shared memory pool comes
+    /// first under the name `all`, followed by the individual budgets.
     pub(crate) fn pressure(&self, layout: &Layout) -> Vec<(&'static str, f64)> {
         let ratio = |used: u64, limit: u64| used as f64 / limit.max(1) as f64;
         let pool = self.pool.report();

@@ -27,7 +27,7 @@ struct Request {
     stages: Vec<(Budget, u64)>,
     held: Vec<Lease>,
     pending: Option<LeaseFuture>,
-    /// A request runs only when it was woken, so a lost wake-up shows as a deadlock.
+    /// Records whether the simulated request was woken. It runs only then, so a lost wake-up shows as a deadlock.
     woken: Arc<Woken>,
 }
 
@@ -110,7 +110,7 @@ fn mixed_demand_stays_within_the_budget_and_never_deadlocks() {
                 }
                 10 => drop((0..rng.u8(..)).map(|_| chunks.take()).collect::<Vec<_>>()),
                 11..25 => requests.push(Request::new(&mut rng, &memory)),
-                // Random events 25 and 26 simulate a peer that disconnects.
+                // If the random number `event` is 25 or 26, the request is dropped unfinished, as when its peer disconnects.
                 event if at < requests.len() && (event < 27 || requests[at].step()) => {
                     drop(requests.swap_remove(at))
                 }

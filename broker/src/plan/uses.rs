@@ -69,8 +69,8 @@ pub(super) struct Row {
     pub(super) key: Use,
     pub(super) name: &'static str,
     pub(super) lifetime: Lifetime,
-    /// The memory reserved for this budget, in KiB, if the server's total budget is below 256 MiB. With a larger total, a
-    /// multiple is reserved.
+    /// The memory in KiB that is reserved for this budget when the server's total budget is below 256 MiB. A server with a
+    /// larger total reserves a multiple of this amount.
     pub(super) reserve_kib: u64,
     /// The most that this memory budget may borrow, in eighths of the shared pool.
     pub(super) pool_eighths: u64,

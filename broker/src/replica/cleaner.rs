@@ -18,9 +18,10 @@ use crate::runtime::now_ms;
 const RETRY_BACKOFFS: i64 = 20;
 /// The most uncleanable logs for which the cleaner keeps the error message.
 const MAX_REASONS: usize = 20;
-/// When a pass runs out of memory, it is repeated with smaller key maps down to this size.
+/// The smallest size of the cleaner's key map, in bytes. A cleaner pass that runs out of memory is repeated with smaller
+/// maps, down to this size.
 const MIN_MAP_BYTES: u64 = 64 << 10;
-/// The throttle and the stop flag are checked after this much I/O.
+/// The log cleaner applies its I/O throttle, and checks whether it must stop, each time it has done this many bytes of I/O.
 const PACE_BYTES: u64 = 64 << 10;
 
 /// What metrics and `/health` report about the cleaner.

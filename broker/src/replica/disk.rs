@@ -174,7 +174,7 @@ pub(crate) struct Queue {
     waiting: AtomicU64,
 }
 
-/// A permit to block a thread with one disk call.
+/// A permit to make one disk call, which blocks a thread. Dropping the permit releases it.
 pub(crate) struct Permit<'a>(&'a [Arc<Semaphore>]);
 
 impl Drop for Permit<'_> {
@@ -210,7 +210,7 @@ impl Queue {
         if let Some(permit) = self.try_admit() {
             return Ok(permit);
         }
-        // The wait for a permit is boxed, to keep its timer out of the future of every request.
+        // Box the future that waits for a disk permit, so that its timer does not enlarge every request's future.
         Box::pin(self.wait()).await
     }
 

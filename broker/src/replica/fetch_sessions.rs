@@ -24,7 +24,7 @@ use super::leader::Inbox;
 use super::subscription::{POSITION_BYTES, Subscription};
 use crate::plan::SESSION_PARTITION_BYTES;
 
-/// A session may be evicted for another one after idling this long; Kafka uses the same figure.
+/// A fetch session that has been idle for this long may be evicted to make room for another, as in Kafka.
 const MIN_EVICTION: Duration = Duration::from_secs(120);
 const UNSUBSCRIBE_AFTER: Duration = Duration::from_secs(10);
 /// The size charged for a fetch session itself and its slot, in units of one cached partition.
@@ -125,7 +125,8 @@ impl Worklist {
         is_time
     }
 
-    /// Queues the changed partitions for the follower's next response, or every partition if `all` is set.
+    /// Queues the fetch session's changed partitions for the next response to the follower, or every partition if `all` is
+    /// set.
     pub(crate) fn collect(&mut self, partitions: &mut [Cached], all: bool) {
         self.inbox.drain(|slot| Self::add(&mut self.due, partitions, slot));
         if all {
@@ -294,7 +295,7 @@ fn units(partitions: usize, own_names: usize) -> usize {
 /// Why a request cannot use the session it names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SessionError {
-    /// No such session: evicted, closed, or never created.
+    /// The fetch session does not exist: it was evicted, closed or never created.
     NotFound,
     /// The session would grow beyond `max.fetch.session.partitions` and has been closed.
     Full,
@@ -352,7 +353,7 @@ struct Table {
     evictions: u64,
 }
 
-/// All sessions of the server.
+/// All fetch sessions of this broker, and the limits on them.
 #[derive(Debug)]
 pub(crate) struct FetchSessions {
     max_slots: usize,
@@ -411,7 +412,7 @@ impl FetchSessions {
         (self.max_slots, self.max_units)
     }
 
-    /// Finds or creates the session that serves the request. `new_id` generates random ids for new sessions.
+    /// Finds or creates the fetch session for a Fetch request. `new_id` generates random ids for new sessions.
     pub(crate) fn begin(
         &self,
         request: SessionRequest,
@@ -490,8 +491,8 @@ impl FetchSessions {
             .iter()
             .filter(|wanted| session.find(&wanted.topic, wanted.partition).is_err())
             .count();
-        // The request's names of unknown topics are added to the fetch session's count of stored names, although it may
-        // already store some of them. That count is reset only with the session.
+        // A fetch session is charged for the unknown topic names that it stores. Add all such names in the request, even
+        // those that the session already stores; the count is reset only with the session.
         let own_names = session.own_names + request.own_names;
         let is_over = !self.admits(&mut table, others + units(session.len() + added, own_names));
         if is_over || request.is_too_long() {
@@ -524,8 +525,8 @@ impl FetchSessions {
         Ok((Context::Incremental(shared), None))
     }
 
-    /// Leases the memory for all fetch sessions together to grow to `units`, where a partition is one unit. Returns false if
-    /// that exceeds the limit or the available memory.
+    /// Leases enough memory for all fetch sessions together to hold `units` partitions. Returns false if that exceeds the
+    /// limit on cached partitions or the available memory.
     fn admits(&self, table: &mut Table, units: usize) -> bool {
         units <= self.max_units && table.lease.try_cover(units as u64 * SESSION_PARTITION_BYTES).is_ok()
     }
@@ -807,7 +808,7 @@ mod tests {
         let (context, _) = sessions.begin(forgets, now, || 0).unwrap();
         assert_eq!(positions(&context), [(-1, 3), (0, 2), (5000, 3)]);
         assert_eq!(sessions.stats().partitions, 3);
-        // The capacity for the removed partitions is no longer charged, so it must be freed too.
+        // The fetch session is no longer charged for the removed partitions, so its vector must have freed their capacity.
         assert!(context.session().lock().partitions.capacity() <= 4);
     }
 

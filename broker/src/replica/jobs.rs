@@ -16,8 +16,8 @@ pub(super) const UNLIMITED: InflateLimits = InflateLimits {
     max_zstd_window_log: 27,
     max_snappy_history_bytes: usize::MAX,
 };
-/// The first scratch size to try. It is enough for default gzip, lz4 and snappy. Four times as much fits a zstd
-/// window of 2 MiB, and 16 times as much fits one of 8 MiB.
+/// The size of the codecs' working memory that is tried first for a batch. It is enough for default gzip, lz4 and snappy.
+/// Four times as much fits a zstd window of 2 MiB, and 16 times as much fits one of 8 MiB.
 const FIRST_SCRATCH_BYTES: u64 = 640 << 10;
 
 /// Why work on a batch failed.
@@ -61,9 +61,9 @@ impl<'a> Turn<'a> {
         Ok(Turn { _thread: queue.admit().await?, memory })
     }
 
-    /// Runs `work` with memory leased for a read buffer, a decompression buffer and `extra_bytes`. Only decompression
-    /// reveals how much history a batch uses, so `work` is repeated with a larger decompression buffer while it fails for
-    /// lack of memory.
+    /// Runs `work` with memory leased for a read buffer, a decompression buffer and `extra_bytes`. The buffer size that a
+    /// batch needs shows only during decompression, so `work` is retried with a larger decompression buffer whenever it
+    /// fails for lack of memory.
     pub(super) async fn run<T>(
         &self,
         holder: Holder,
@@ -71,8 +71,8 @@ impl<'a> Turn<'a> {
         mut work: impl FnMut(&mut Scratch) -> Result<T, JobError>,
     ) -> Result<T, JobError> {
         let fixed_bytes = READ_WINDOW_BYTES as u64 + extra_bytes;
-        // A job uses at most three quarters of the memory budget. The rest is left to small batches, and to the requests
-        // that wait for this job.
+        // Blocking work on one batch uses at most three quarters of the memory budget. The rest is left to small batches,
+        // and to the requests that wait for this work.
         let usable = |bytes: u64| (bytes / 4 * 3).saturating_sub(fixed_bytes);
         let mut bytes = 0;
         loop {

@@ -59,8 +59,9 @@ impl LeadershipCell {
         (self.get(), guard)
     }
 
-    /// Waits for the appends in progress, and blocks new ones while the returned guard lives. Returns `None` if they may
-    /// never end because the log directory has failed; its logs then accept no further append.
+    /// Waits for the partition's appends in progress, and blocks new ones while the returned guard lives. Returns `None` if
+    /// those appends may never end because the log directory has failed; that directory's logs then accept no further
+    /// append.
     pub(super) fn fence(&self, dir: &LogDir) -> Option<RwLockWriteGuard<'_, ()>> {
         while dir.is_online() || !dir.is_hung() {
             if let Some(guard) = self.appends.try_write_for(CHECK_EVERY) {

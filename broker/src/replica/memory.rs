@@ -59,10 +59,10 @@ pub(crate) struct ReplicaMemory {
     segments: Budget,
     /// Logs on disk that startup left closed, with the bytes that their segments will be charged.
     deferred: BTreeMap<TopicPartition, u64>,
-    /// The highest number of logs that the replicas' memory has covered at one time.
+    /// The highest number of logs for which this broker has had replica memory reserved at the same time.
     peak_logs: usize,
-    /// The number of this broker's replicas whose partitions have several replicas, and the metadata offset at which they were
-    /// counted.
+    /// The number of this broker's replicas whose partitions have more than one replica. `counted_at` is the metadata offset
+    /// at which they were counted.
     replicated: usize,
     counted_at: Option<i64>,
     /// The number of replicas for which the memory needed to run as a follower is reserved.
@@ -167,8 +167,8 @@ impl ReplicaMemory {
         self.lease.budget().limit() / MARGIN_DIVISOR
     }
 
-    /// The memory that the replica fetchers may need beyond what they hold. They hold whatever is leased from the budget
-    /// apart from the replicas' own lease.
+    /// The memory that the replica fetchers may need beyond what they already hold. Everything leased from the budget,
+    /// except the replicas' own lease, counts as held by the fetchers.
     fn fetcher_bytes(&self, logs: usize, limits: Limits) -> u64 {
         let held = self.lease.budget().used().saturating_sub(self.lease.bytes());
         (limits.fetchers.min(logs) as u64 * FETCHER_BYTES).saturating_sub(held)
@@ -185,8 +185,9 @@ impl ReplicaMemory {
         fits
     }
 
-    /// Grows the replicas' memory lease to `bytes`, if `segment_bytes` for log segments and a margin of `spare_bytes` remain
-    /// free in addition. The budgets for replicas and for segments borrow from one memory pool.
+    /// Grows the replicas' memory lease to `bytes`, but only if that leaves `segment_bytes` free for log segments, plus a
+    /// margin of `spare_bytes`. Segments matter here because their budget borrows from the same memory pool as the replicas'
+    /// budget.
     fn cover(&mut self, bytes: u64, segment_bytes: u64, spare_bytes: u64) -> bool {
         let reserved = self.segments.reserve().saturating_sub(self.segments.used());
         let needed = bytes + segment_bytes.saturating_sub(reserved) + spare_bytes;

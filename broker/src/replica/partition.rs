@@ -31,10 +31,10 @@ use crate::telemetry::metrics::Traffic;
 /// How long the broker's own appends wait for the high watermark.
 pub(crate) const COMMIT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The result of [`Partition::read`].
+/// The records, aborted transactions and log offsets that [`Partition::read`] returns.
 pub(crate) struct PartitionRead {
     pub(crate) records: Option<RecordSource>,
-    /// The bytes within the read's size limit that belong to a batch that was left out because it did not fit whole.
+    /// The bytes of the read's size limit that went unused because the next batch did not fit whole and was left out.
     pub(crate) withheld_bytes: u32,
     pub(crate) aborted: Vec<AbortedTxn>,
     pub(crate) high_watermark: HighWatermark,

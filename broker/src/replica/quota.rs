@@ -1,4 +1,5 @@
-//! A broker-wide byte rate: a token bucket that holds one second and may be overdrawn.
+//! A broker-wide limit on bytes per second. It is a token bucket that holds one second's worth of bytes and may be
+//! overdrawn.
 
 use std::time::{Duration, Instant};
 

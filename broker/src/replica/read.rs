@@ -35,7 +35,7 @@ pub(crate) const FEW_RESULTS: usize = 16;
 /// size divided by this number, a response carries the records of one partition only.
 pub(crate) const EVICTED_FILES_DIVISOR: usize = 8;
 
-/// The request's fields apart from its partitions.
+/// The parameters of a Fetch request that apply to all of its partitions.
 pub(crate) struct FetchParams {
     pub(crate) connection: u64,
     pub(crate) version: i16,
@@ -47,7 +47,7 @@ pub(crate) struct FetchParams {
     pub(crate) reads_followers: bool,
 }
 
-/// The places from which a fetch reads records.
+/// The parts of the broker that a fetch uses to read local and remote records.
 #[derive(Clone, Copy)]
 pub(crate) struct Sources<'a> {
     pub(crate) topics: &'a Topics,
@@ -104,7 +104,7 @@ pub(crate) struct PartitionFetch {
     pub(crate) records: Option<RecordSource>,
     /// A record lookup that was deferred because it needs the disk, with the leader epoch under which the fetch was checked.
     deferred: Option<(Arc<Partition>, Lookup, i32)>,
-    /// Whether the records count against the leader's replication throttle.
+    /// Whether the records fetched from this partition count against the leader's replication throttle.
     pub(super) is_throttled: bool,
     /// The topic's traffic counters, if the topic exists.
     pub(super) traffic: Option<Arc<Traffic>>,
@@ -225,7 +225,7 @@ pub(crate) struct FetchPlan {
 }
 
 impl FetchPlan {
-    /// An empty plan with space for `capacity` partitions.
+    /// Creates an empty plan for a Fetch response, with space for `capacity` partitions.
     pub(super) fn new(capacity: usize, lease: Lease) -> FetchPlan {
         let results = Vec::with_capacity(capacity);
         FetchPlan {
@@ -293,8 +293,8 @@ impl FetchPlan {
             if is_included || wanted.fetch_offset != result.high_watermark {
                 subscription.mark(position);
             }
-            // If the lookup of the first batch awaits the disk, that batch may displace all later partitions from the
-            // response. Those must then come first in the next response.
+            // If the lookup of the response's first batch is deferred because it needs the disk, that batch may leave no
+            // room for later partitions. So those partitions must come first in the next Fetch response.
             if result.has_records() && !is_first_deferred {
                 is_first_deferred = last.is_none() && result.deferred.is_some();
                 last = Some(position);
@@ -342,7 +342,7 @@ impl FetchPlan {
         self.read(sources, wanted, partition, params, isolation)
     }
 
-    /// Locates as many of a partition's records as the plan's remaining limits allow.
+    /// Locates as many of a partition's records as still fit within the byte limits of the fetch.
     pub(super) fn read(
         &mut self,
         sources: Sources<'_>,
@@ -357,8 +357,8 @@ impl FetchPlan {
             return PartitionFetch::of(wanted, partition);
         }
         if !first && sources.lacks_descriptors() {
-            // Respond at once, because waiting for `min_bytes` would not add this partition's records. The client fetches
-            // them next.
+            // File descriptors are short, so this partition's records are left for the client's next fetch. If it has any,
+            // respond at once, because waiting for `min_bytes` would not add them.
             self.is_urgent |= wanted.fetch_offset < partition.high_watermark().get();
             return PartitionFetch::of(wanted, partition);
         }
@@ -401,7 +401,8 @@ impl FetchPlan {
                 }
                 None => {}
             }
-            // The first batch may have turned out larger than was assumed. A follower accepts a response of any size.
+            // Drop this partition's records if its first batch turned out larger than assumed and takes the response over
+            // `max_bytes`. That is not needed for a follower, which accepts a response of any size.
             if !is_first && !is_follower && self.record_bytes + result.record_bytes() > params.max_bytes {
                 (result.records, result.aborted, self.is_urgent) = (None, Vec::new(), true);
             }
@@ -411,7 +412,7 @@ impl FetchPlan {
         self.results = results;
     }
 
-    /// Fills in `result` from the lookup in the local log, or from remote storage.
+    /// Fills in one partition's fetch `result` from the local log's lookup, or from remote storage.
     fn complete(
         &mut self,
         result: &mut PartitionFetch,
@@ -442,14 +443,15 @@ impl FetchPlan {
             Ok(read) => read,
             Err(code) => return result.fail(code),
         };
-        // A failed send would close the connection, and so lose the records of the other partitions too.
+        // If the log directory is hung, refuse records that are not in the page cache. A failed send would close the
+        // connection, and so lose the other partitions' records too.
         if let Some(records) = read.records.as_ref().filter(|_| partition.disk.dir().is_hung())
             && !records.ranges().iter().all(|it| records.is_cached(it, it.position, it.length.into()))
         {
             return result.fail(ErrorCode::KAFKA_STORAGE_ERROR);
         }
-        // As in Kafka, a fetch with remote records does not wait for `min_bytes`, because they pin files in the cache of
-        // remote segments.
+        // As in Kafka, a fetch that has read remote records does not wait for `min_bytes`. While it waited, those records
+        // would pin files in the cache of remote segments.
         self.is_urgent |= read.records.as_ref().is_some_and(RecordSource::is_remote);
         let aborted_bytes = (read.aborted.len() * ABORTED_BYTES) as u64;
         if aborted_bytes > 0 && self.lease.try_grow(aborted_bytes).is_err() {

@@ -11,7 +11,7 @@ use weir_storage::FileHandle;
 /// The wait per MiB above which a disk counts as slow. A longer wait limits one reader to less than about 300 MiB/s.
 const SLOW_WAIT: Duration = Duration::from_millis(3);
 
-/// The moving average of a directory's waits for uncached records.
+/// Tracks the moving average of how long reads in one log directory wait for records that are not in the page cache.
 #[derive(Debug, Default)]
 pub(crate) struct ReadAhead(Mutex<Duration>);
 

@@ -11,7 +11,7 @@ use super::disk::DiskQueues;
 /// For a file range above this size, checking whether it is in the page cache costs little compared with sending it.
 const UNCHECKED_BYTES: u32 = 64 << 10;
 
-/// Where the bytes of fetched records are.
+/// The location of a Fetch response's records: a local segment, or the cache of the remote store.
 pub(crate) enum RecordSource {
     /// The fetched records are in a local log segment.
     Local(LocalRecords),
@@ -33,7 +33,7 @@ impl RecordSource {
         self.ranges().iter().map(|range| u64::from(range.length)).sum()
     }
 
-    /// Narrows the source to the byte range `bytes`.
+    /// Shortens the file ranges of these records so that they cover only `bytes`, counted from the start of the records.
     pub(super) fn narrow(&mut self, bytes: std::ops::Range<u64>) {
         let (mut skipped, mut kept) = (bytes.start, bytes.end - bytes.start);
         let mut narrow = |range: &mut FileRange| {

@@ -19,7 +19,7 @@ const READ_BYTES: u32 = 1 << 20;
 /// Why a log or snapshot could not be read back.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ReplayError {
-    /// The log returned an error.
+    /// The storage layer returned an error while the log was being replayed.
     #[error(transparent)]
     Storage(#[from] StorageError),
     /// A file of the log being replayed could not be read.
@@ -29,7 +29,7 @@ pub(crate) enum ReplayError {
         what: String,
         error: io::Error,
     },
-    /// The stored data is corrupt.
+    /// The log or snapshot that is being replayed is corrupt.
     #[error("{what} at offset {offset}: {reason}")]
     Corrupt {
         /// The file that is corrupt.
@@ -59,7 +59,7 @@ pub(crate) struct StoredBatch<'a> {
 }
 
 impl StoredBatch<'_> {
-    /// Calls `each` for the records in order.
+    /// Calls `each` for every record of this batch, in order.
     pub(crate) fn for_each_record<E: From<ReplayError>>(
         &self,
         what: &str,
@@ -84,15 +84,15 @@ impl StoredBatch<'_> {
         if stored == computed { Ok(()) } else { Err(BatchError::Crc { stored, computed }) }
     }
 
-    /// Finds and reserves the memory that reading the records takes.
+    /// Determines how much memory reading this batch's records takes, and reserves it by calling `reserve`.
     fn reserve<E: From<ReplayError>>(
         &mut self,
         what: &str,
         reserve: &mut impl FnMut(u64) -> Result<(), E>,
     ) -> Result<(), E> {
         loop {
-            // Reserve two read buffers. The second holds the truncated records of the first pass, which only measures the
-            // records.
+            // Reserve two read buffers. The second is for the truncated records of a preliminary pass over the batch, which
+            // only finds the size of its largest record.
             let bytes = 2 * READ_WINDOW_BYTES as u64 + self.scratch_bytes;
             reserve(bytes)?;
             match self.largest_record_bytes() {

@@ -1,7 +1,7 @@
 //! Tracks which partitions of a consumer's fetch session have changed, so that a fetch need not look at the others.
 //!
-//! Partitions are known by their positions in the session. A position is due from a change until a plan takes it, which the
-//! plan does before it reads the partition.
+//! A partition is identified by its position in the session. A change marks that position as due, and a fetch clears the
+//! mark before it reads the partition.
 //!
 //! A fetch still visits all of its partitions once a second, after a change of metadata, and before it times out.
 
@@ -89,7 +89,8 @@ impl Subscribers {
 pub(super) struct Subscription {
     pub(super) changes: Arc<Changes>,
     partitions: Box<[Option<Arc<Subscribers>>]>,
-    /// When all partitions of the session were last marked for checking, and under which metadata offset.
+    /// The time at which all partitions of the fetch session were last marked as changed, and the metadata log offset at
+    /// that time.
     swept: Option<(Instant, i64)>,
 }
 
@@ -100,8 +101,8 @@ impl Subscription {
         Subscription { changes, partitions: vec![None; count].into(), swept: None }
     }
 
-    /// Begins planning a Fetch response. All partitions are marked for checking if `all` is set, after a change of metadata,
-    /// and once a second.
+    /// Begins planning a Fetch response. All of the session's partitions are marked to be checked for changes if `all` is
+    /// set, if the metadata has changed, or if that was last done a second or more ago.
     pub(super) fn begin(&mut self, all: bool, now: Instant, metadata_offset: i64) {
         self.changes.wakeup.clear();
         if all || self.swept.is_none_or(|(at, offset)| offset != metadata_offset || now - at >= SWEEP_EVERY) {
@@ -110,8 +111,8 @@ impl Subscription {
         }
     }
 
-    /// Finds the first partition of the fetch session that is marked for checking and whose index is in `range`. Clears the
-    /// mark, moves the start of `range` past that index, and returns it.
+    /// Returns the first index in `range` whose partition is marked to be checked by the session's next fetch. It clears
+    /// that mark and moves the start of `range` past the index.
     pub(super) fn take(&self, range: &mut std::ops::Range<usize>) -> Option<usize> {
         while range.start < range.end {
             let (word, bit) = (&self.changes.due[range.start / 64], range.start % 64);

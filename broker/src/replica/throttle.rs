@@ -25,7 +25,7 @@ const UNLIMITED: u64 = u64::MAX;
 pub(crate) struct ReplicationThrottles {
     /// Throttles what this broker sends to followers.
     pub(crate) leader: Arc<ReplicationThrottle>,
-    /// Throttles what this broker fetches from leaders.
+    /// The throttle on the replication traffic that this broker fetches from leaders.
     pub(crate) follower: Arc<ReplicationThrottle>,
 }
 
@@ -58,7 +58,7 @@ impl ReplicationThrottles {
     }
 }
 
-/// The replication throttle of either the leader side or the follower side.
+/// Limits the rate of replication traffic in one direction: sent as a leader, or fetched as a follower.
 #[derive(Debug)]
 pub(crate) struct ReplicationThrottle {
     rate_property: &'static str,
@@ -129,7 +129,8 @@ impl ReplicationThrottle {
         meter.rate(self.windows, self.now_ms())
     }
 
-    /// The meter's clock. Call it under the meter's lock, so that the meter never sees time go backwards.
+    /// Returns the current time in milliseconds for the throttle's rate meter. Call it under the meter's lock, so that the
+    /// meter never sees time go backwards.
     fn now_ms(&self) -> u64 {
         self.clock.elapsed().as_millis() as u64
     }

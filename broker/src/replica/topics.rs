@@ -54,7 +54,7 @@ pub(crate) struct Topic {
 struct Partitions {
     /// The number of partitions of this topic in the whole cluster.
     count: usize,
-    /// This broker's replicas, ascending by index; `None` for one whose log is not open.
+    /// This broker's replicas of the topic, sorted by partition index. A replica whose log is not open is `None`.
     local: Vec<(i32, Option<Arc<Partition>>)>,
 }
 
@@ -69,7 +69,7 @@ impl Partitions {
 }
 
 impl Topic {
-    /// A topic without partitions yet.
+    /// Creates a topic that has no partitions yet.
     pub(crate) fn new(name: Arc<str>, id: Uuid, internal: bool, config: TopicConfig) -> Self {
         let settings = ArcSwap::from_pointee(TopicSettings::new(config));
         Topic { name, id, internal, settings, traffic: Arc::default(), partitions: RwLock::default() }
@@ -139,7 +139,7 @@ struct Tables {
     by_id: HashMap<Uuid, Arc<Topic>>,
 }
 
-/// All topics.
+/// The broker's table of all topics, by name and by id.
 #[derive(Debug, Default)]
 pub(crate) struct Topics {
     tables: RwLock<Tables>,

@@ -157,8 +157,10 @@ impl Partition {
         .inspect(|_| self.traffic.appended(header.record_count as u32, bytes.len()))
     }
 
-    /// Wakes the watchers once the last stable offset has followed the high watermark, if a busy writer has delayed that.
-    /// A fetch of committed records calls this before it reads. Each task belongs to a blocked thread, which bounds their number.
+    /// If a busy log writer has delayed the update of the last stable offset, spawns a task that wakes the delayed fetches
+    /// after that update. A `read_committed` fetch calls this before it reads.
+    ///
+    /// The number of these tasks is bounded, because each one waits for a thread that is blocked in a write.
     pub(super) fn wake_when_stable(self: &Arc<Self>) {
         if !self.log().is_last_stable_offset_late()
             || self.watchers.awaits_stable_offset.swap(true, Ordering::AcqRel)

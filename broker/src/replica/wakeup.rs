@@ -18,8 +18,8 @@ const CHAIN_LENGTH: usize = 3;
 pub(super) struct Wakeup<S> {
     is_set: AtomicBool,
     notify: Notify,
-    /// `Some` while a fetch waits. It holds the next session in the wake-up chain, which this fetch wakes when its wait
-    /// ends.
+    /// Waiting fetch sessions wake each other in a chain. While this session's fetch waits, this is `Some` and holds the
+    /// next session, if any, which is woken when the wait ends.
     successor: Mutex<Option<Option<Arc<S>>>>,
 }
 

@@ -61,7 +61,7 @@ impl Failure {
         }
     }
 
-    /// The name of the part of the server that has failed, if any.
+    /// The name of the server component that has failed, if any.
     pub(crate) fn part(&self) -> Option<&'static str> {
         self.part.get().copied()
     }

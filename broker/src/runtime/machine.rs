@@ -4,11 +4,11 @@
 use std::fs::read_to_string;
 use std::path::{Path, PathBuf};
 
-/// The memory that this process can have at most.
+/// A limit on this process's memory, and what imposes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct MemoryLimit {
     pub(crate) bytes: u64,
-    /// A description of what imposes this memory limit.
+    /// A text that names the source of this limit on the process's memory.
     pub(crate) of: &'static str,
 }
 

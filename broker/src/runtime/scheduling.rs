@@ -26,7 +26,8 @@ use tokio::runtime::Handle;
 
 const INTERVAL: Duration = Duration::from_millis(25);
 
-/// The tasks that have yielded since the watchdog's last check.
+/// The wakers of the tasks that have yielded since the last check by the watchdog, which wakes them in case their Tokio
+/// worker is blocked.
 static YIELDED: Mutex<Vec<Waker>> = Mutex::new(Vec::new());
 
 fn note_yield(context: &Context<'_>) {

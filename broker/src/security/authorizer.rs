@@ -148,7 +148,8 @@ impl Access {
         self.0.is_none()
     }
 
-    /// Authorizes an operation that the client asked for. A denial is audited, and the error is Kafka's for the resource.
+    /// Authorizes an operation that the client asked for. A denial is audited, and returns Kafka's authorization error code
+    /// for that type of resource.
     pub(crate) fn check(&self, operation: Operation, resource: Resource<'_>) -> Result<(), ErrorCode> {
         let Some(client) = self.0.as_ref().filter(|client| !client.allows(operation, resource)) else {
             return Ok(());
@@ -157,7 +158,8 @@ impl Access {
         Err(denial_code(resource))
     }
 
-    /// Like [`Access::check`] without the audit: for filtering lists, for the first of two alternatives, and for encoders.
+    /// Authorizes like [`Access::check`], but does not write a denial to the audit log. Use it to filter lists, to try the
+    /// first of two alternative permissions, and while encoding a response.
     pub(crate) fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
         self.0.as_ref().is_none_or(|client| client.allows(operation, resource))
     }
@@ -180,7 +182,7 @@ impl Access {
 
     /// Whether the client may do `operation` on at least one topic.
     pub(crate) fn allows_on_some_topic(&self, operation: Operation) -> bool {
-        // Kafka first authorizes this hard-coded topic name, and that check decides the result if
+        // Like Kafka, first authorize a topic with the literal name `hardcode`. That check decides the result if
         // `allow.everyone.if.no.acl.found` is set.
         self.0.as_ref().is_none_or(|client| {
             client.allows(operation, Resource::Topic("hardcode"))

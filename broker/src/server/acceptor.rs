@@ -89,8 +89,8 @@ pub(crate) async fn accept_all(broker: Arc<Broker>, listener: TcpListener, index
                     && is_protected
                     && displace_client(&broker, refused, |it| it != index).await
                 {
-                    // Close other clients' connections repeatedly for the connection limit, since many can be above a
-                    // lowered limit. Close only one for memory, which may be short for reasons other than connections.
+                    // At the connection limit, keep closing other clients' connections, because a lowered limit can leave
+                    // many above it. If memory is short, close only one, because connections may not be the cause.
                     let was_memory = matches!(refused, Refused::Memory);
                     registered = broker.network.registry.register(peer, index);
                     if was_memory {
@@ -149,8 +149,8 @@ async fn free_login_memory(broker: &Broker, index: usize, is_protected: bool) ->
         {
             break;
         }
-        // Closing any connection frees memory of the shared pool, but at the limit on TLS sessions only closing a TLS
-        // connection helps.
+        // Closing any connection frees memory in the shared pool. But if the budget for TLS sessions is full, only closing a
+        // TLS connection helps.
         let needs_tls = sessions.is_some_and(|it| it.used() + LOGIN_BYTES > it.limit());
         let helps = |listener: usize| !needs_tls || sessions_of(listener).is_some();
         let is_freed = displace_idle(broker, &Refused::Memory, helps).await

@@ -11,7 +11,8 @@ use weir_storage::LogDir;
 use super::error::ServerError;
 use crate::cluster::quorum;
 
-/// The initial records for an empty metadata log in `dir`.
+/// Returns the first records for an empty metadata log: those of the bootstrap checkpoint in `dir`, or those of a new
+/// cluster if it has none.
 pub(super) fn records(dir: &LogDir, config: &BrokerConfig) -> Result<Vec<VersionedRecord>, ServerError> {
     let image = quorum::read_bootstrap(dir.disk(), dir.path())?;
     Ok(image.map_or_else(|| new_cluster_records(config), |image| records_of(&image)))

@@ -36,8 +36,8 @@ fn ceiling_bytes() -> u64 {
     machine::memory_limit().map_or(u64::MAX, |limit| limit.bytes)
 }
 
-/// The memory plan to use at startup: that of the broker properties, with the budget raised as it was when the broker last
-/// ran. `config` has no dynamic values.
+/// Builds the memory plan for startup from the broker properties. If the memory budget had been raised when the broker last
+/// ran, the raised value applies. `config` contains no dynamic configs.
 pub(super) fn startup_plan(config: &BrokerConfig) -> Result<Layout, PlanError> {
     let is_ignored =
         config.get(keys::DYNAMIC_CONFIG_IGNORE).iter().any(|it| it == keys::MEMORY_BUDGET_BYTES.name);

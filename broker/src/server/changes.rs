@@ -11,7 +11,7 @@ use weir_protocol::messages::AccessControlEntryRecord;
 
 use crate::telemetry::audit::{Caller, audit};
 
-/// A longer config value, such as a list of throttled replicas, is truncated.
+/// A config value longer than this many bytes, such as a list of throttled replicas, is truncated when its change is logged.
 const MAX_VALUE_BYTES: usize = 256;
 
 // Kafka's names for the ACL resource types, starting at wire code 2.
@@ -76,7 +76,7 @@ fn topics(delta: &MetadataDelta, new: &MetadataImage, caller: Option<&Caller>) {
 fn configs(resource: &ConfigResourceName, old: &MetadataImage, new: &MetadataImage, caller: Option<&Caller>) {
     let name = resource.name.as_str();
     let (kind, scope) = match resource.resource_type {
-        // The configs of a deleted topic are deleted with it.
+        // Do not log the config changes of a deleted topic, because its configs are deleted with it.
         resource_type::TOPIC if new.topics().by_name(name).is_none() => return,
         resource_type::TOPIC => ("topic", Scope::Topic),
         resource_type::BROKER if name.is_empty() => ("all brokers", Scope::Broker),

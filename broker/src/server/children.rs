@@ -46,7 +46,8 @@ fn heap(config: &BrokerConfig, program: Program) -> (u64, &'static str) {
 /// The JVM heap that the storage plug-in needs for the buffers of all concurrent calls. The sizes, and the settings that
 /// raise them, are those of Aiven's plug-in; without such settings the result is the default heap size.
 fn plugin_heap_bytes(settings: &BTreeMap<String, String>) -> u64 {
-    /// The heap for class data, the store's client, and the caches of manifests and indexes.
+    /// The storage plug-in's JVM heap for class data, its client of the remote store, and its caches of manifests and
+    /// indexes.
     const BASE_BYTES: u64 = 64 * MIB;
     const UPLOAD_BUFFERS: [&str; 3] = [
         "storage.s3.multipart.upload.part.size",
@@ -59,8 +60,8 @@ fn plugin_heap_bytes(settings: &BTreeMap<String, String>) -> u64 {
     };
     let chunk = size("chunk.size").max(4 * MIB);
     let upload_buffer = UPLOAD_BUFFERS.into_iter().map(size).fold(25 * MIB, u64::max);
-    // Allow for copies of each buffer: the remote store's client may copy its buffer, and compression and encryption each
-    // copy a chunk.
+    // Allow twice the buffer sizes for each segment upload: the remote store's client may duplicate its upload buffer, and
+    // compression and encryption each duplicate a chunk.
     let copy = 2 * (upload_buffer + chunk);
     let read = size("fetch.chunk.cache.prefetch.max.size").max(4 * chunk);
     let is_on_heap = settings.get("fetch.chunk.cache.class").is_some_and(|it| it.contains("Memory"));
@@ -119,7 +120,8 @@ pub(super) fn launch(
         Program::Plugin => (!config.is_combined_node(), Some("remote.log.storage.plugin.jvm.options")),
         _ => (false, None),
     };
-    // Not every child JVM inherits the Java agents in these options, because two children cannot listen on one port.
+    // Not every child JVM inherits the Java agents in `kafka.jvm.options`, because an agent may open a port and two children
+    // cannot listen on the same one.
     launch.add_options(options("kafka.jvm.options"), inherits_agents);
     launch.add_options(own.map_or("", options), true);
     launch.inherits_agents = inherits_agents;

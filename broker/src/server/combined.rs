@@ -21,7 +21,8 @@ use crate::telemetry::LogLimiter;
 const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 const LOCK_POLL: Duration = Duration::from_millis(20);
 
-/// Calls `lock`. On a combined node it waits for the previous controller, which holds a lock for a moment after kill -9.
+/// Locks the log directories by calling `lock`. A combined node retries for a while, because the previous controller process
+/// still holds a directory lock for a moment after kill -9.
 pub(super) async fn lock_directories(
     config: &BrokerConfig,
     lock: impl Fn() -> Result<LogManager, StorageError>,

@@ -58,7 +58,8 @@ pub(super) fn raised_plan(config: &BrokerConfig, raised_bytes: u64) -> Result<La
     Ok(layout)
 }
 
-/// The directories to lock, and the one among them that is for the metadata log alone.
+/// Returns all log directories that the server must lock, and separately the metadata log's directory if it is not one of
+/// `log.dirs`.
 pub(super) fn directories(config: &BrokerConfig) -> (Vec<PathBuf>, Option<PathBuf>) {
     let mut paths: Vec<PathBuf> = config.log_dirs().into_iter().map(PathBuf::from).collect();
     let metadata = PathBuf::from(config.metadata_log_dir());
@@ -80,8 +81,8 @@ pub(super) fn written_connections(config: &BrokerConfig) -> Option<u64> {
     written(config, keys::MAX_CONNECTIONS).filter(|count| *count < i32::MAX as u64)
 }
 
-/// One directory may await deletion for each of this many bytes of the memory budget. Such directories hold no memory lease,
-/// so they must be few enough to fit in the plan's fixed overhead.
+/// The memory budget divided by this number is how many directories may await deletion. They hold no memory lease, so they
+/// must be few enough to fit in the memory plan's fixed overhead.
 const BUDGET_PER_PENDING_DELETE: u64 = 20 * 1024;
 
 const MAX_RECOVERY_THREADS: usize = 8;

@@ -6,7 +6,7 @@ use crate::replica::read::EVICTED_FILES_DIVISOR;
 /// File descriptors reserved for everything other than connections and segments.
 const RESERVED_DESCRIPTORS: u64 = 256;
 
-/// The lowest limit on open log files.
+/// The minimum for the broker's limit on the number of open segment files.
 pub(super) const MIN_FILES: u64 = 64;
 
 /// A number of file descriptors that is enough for the largest file cache of any memory plan, and for the files that

@@ -32,7 +32,7 @@ const UNCONFIRMED: &str = "weir.format.unconfirmed";
 /// The id of the cluster that the log directories belong to, and whether they are new.
 pub(crate) struct Identity {
     pub(crate) cluster_id: String,
-    /// Whether no directory was formatted before this startup.
+    /// Whether none of the log directories was formatted before this startup.
     pub(crate) is_new: bool,
 }
 
@@ -48,9 +48,8 @@ pub(super) fn is_first_start(paths: &[PathBuf]) -> bool {
     !paths.iter().any(|path| path.join(META_PROPERTIES).exists())
 }
 
-/// Refuses what looks like a first startup but may not be one: no directory is formatted although formatting must be
-/// requested explicitly, or a disk that the system knows of is not mounted. Only these checks distinguish an emptied
-/// directory from a new one.
+/// If no log directory is formatted, refuses to start when automatic formatting is off or a disk that the system knows of is
+/// not mounted. Only these checks distinguish an emptied log directory from a new one.
 pub(crate) fn refuse_doubtful_first_start(
     paths: &[PathBuf],
     config: &BrokerConfig,
@@ -301,7 +300,7 @@ pub(super) fn confirm_format(
 pub(crate) struct Settled {
     /// Ids of the directories that can be used.
     pub(crate) directories: Vec<Uuid>,
-    /// The partitions that are in a different directory than the metadata says.
+    /// The partitions that were found in a different log directory than the one that the metadata assigns to them.
     pub(crate) moved: Vec<Assignment>,
 }
 
@@ -379,7 +378,8 @@ pub(crate) fn settle(
                 identity.cluster_id
             ));
         } else if !dir.is_online() && dir.path().exists() {
-            // The directory exists, but the system does not let the broker use it.
+            // The log directory exists but is offline, because the operating system does not let the broker use it. It is
+            // not formatted.
         } else {
             match dir
                 .bring_in()

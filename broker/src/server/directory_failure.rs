@@ -18,11 +18,11 @@ const CHECK_EVERY: Duration = Duration::from_millis(250);
 /// Write errors that last this long mark a log directory as failed. Shorter ones, such as a full disk that retention frees,
 /// do not.
 const FAIL_AFTER: Duration = Duration::from_secs(5);
-/// Write errors less than this far apart count as one lasting failure, because a full disk passes a log's probe and fails
-/// its next append.
+/// Write errors that are less than this far apart count as one lasting failure. Gaps must be allowed, because on a full disk
+/// a log's test write succeeds and its next append fails again.
 const MAX_GAP: Duration = Duration::from_secs(3);
 
-/// What is known about the health of one log directory.
+/// The health of one log directory: its recent errors, and whether it has been taken out of service.
 #[derive(Clone, Debug, Default)]
 struct Health {
     /// When the log directory's current series of errors was first and last seen.
@@ -75,8 +75,9 @@ async fn watch(broker: &Arc<Broker>, member: &Arc<Member>) {
     }
 }
 
-/// Takes a failed log directory out of service, with a timeout. That waits for the thread that applies metadata changes, and
-/// if that thread hangs in the failed directory, this broker would continue with stale metadata.
+/// Takes a failed log directory out of service, which has to wait for the thread that applies metadata changes. If that wait
+/// times out and the directory hangs, the broker's cluster membership fails, because the broker would otherwise continue
+/// with stale metadata.
 async fn retire_in_time(broker: &Arc<Broker>, member: &Arc<Member>, dir: &Arc<LogDir>) {
     let timeout =
         Duration::from_millis(broker.config.load().get(keys::LOG_DIR_FAILURE_TIMEOUT_MS).max(0) as u64);

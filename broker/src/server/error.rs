@@ -46,9 +46,9 @@ pub enum ServerError {
          and raise memory.budget.bytes if the memory plan no longer fits"
     )]
     Limit {
-        /// The kind of item that exceeds the limit.
+        /// The kind of item of which the metadata log contains more than a broker property allows.
         what: &'static str,
-        /// How many of the limited items the metadata log contains.
+        /// How many items of the kind that exceeds the limit the metadata log contains.
         count: u64,
         /// The broker property that the operator must raise.
         property: &'static str,
@@ -88,7 +88,7 @@ pub enum ServerError {
     /// An operating system call failed that no other variant covers.
     #[error("{what}: {error}")]
     System {
-        /// The operation that failed.
+        /// A description of the operating system call that failed.
         what: &'static str,
         /// The I/O error that the failed operating system call returned.
         error: std::io::Error,

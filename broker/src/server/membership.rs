@@ -77,8 +77,8 @@ impl Joining {
         let identity = identify(config, logs, &probed.cluster_id)?;
 
         let membership = Membership(Member::new(config, link, peers, memory));
-        // The metadata log is written while the clean-shutdown marker still exists, so its end is always checked, as in
-        // Kafka.
+        // The metadata log is written while the clean-shutdown marker still exists. So the end of that log is checked at
+        // every startup, as in Kafka.
         let options = metadata_log_options(config, false);
         let place = (Arc::clone(logs.shared()), Arc::clone(dir));
         let observer = Observer::open(&membership, config, &identity.cluster_id, place, &options, memory)?;
@@ -137,7 +137,8 @@ impl Joining {
         Ok(())
     }
 
-    /// Starts the thread that makes `broker` follow the metadata. While it opens logs, later images are merged.
+    /// Starts the thread that applies metadata changes to `broker`. Changes that arrive while it is busy, such as when it
+    /// opens logs, are applied together afterwards.
     pub(super) fn publish(self, broker: &Arc<Broker>) -> Result<Membership, ServerError> {
         let Self { membership, image: mut old, .. } = self;
         let (broker, runtime) = (Arc::clone(broker), tokio::runtime::Handle::current());

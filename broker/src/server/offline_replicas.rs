@@ -82,8 +82,8 @@ impl Broker {
             // A replica in a failed log directory needs no report of its own, because the broker's heartbeats report the
             // directory.
             Some(log) => {
-                // The controller holds a leader election with each directory assignment, but bases it on the directory that
-                // the replica had before.
+                // The controller holds a leader election whenever a replica is assigned to a log directory, but bases it on
+                // the replica's previous directory. A replica that awaits election is therefore assigned again.
                 let awaits_election = state.leader < 0
                     && may_be_elected(state, node_id)
                     && image.cluster().is_active(node_id)

@@ -305,8 +305,9 @@ impl Broker {
         self.report_directory(image, &topic, state);
     }
 
-    /// Runs for every local partition that was opened or whose `state` has changed, and without a state for one that was
-    /// removed. A replica that is reassigned away first gets the state that no longer names this broker.
+    /// Applies a partition's new `state` to its local replica, after the replica was opened or the state changed; `state` is
+    /// `None` if the replica was removed. Before a reassigned replica is removed, it gets the state that no longer names
+    /// this broker.
     fn on_partition_change(&self, topic: &Topic, partition: &Arc<Partition>, state: Option<&PartitionState>) {
         if let Some(state) = state {
             partition.apply_state(self.node.id, state, topic.settings.load().config.min_insync_replicas);

@@ -82,8 +82,8 @@ pub(super) fn check_segments(logs: &LogManager, config: &BrokerConfig) -> Result
     if config.is_cluster_member() { logs.check_segment_cap() } else { logs.check_segments_fit() }
 }
 
-/// Reserves memory for the logs on a cluster member's disks. If not all fit, those of which no other broker may have a copy
-/// come first, then internal topics.
+/// Reserves memory for the logs on a cluster member's disks. If not all logs fit, priority goes to those that may have no
+/// copy on another broker, and then to internal topics.
 pub(super) fn choose_replicas(
     logs: &LogManager,
     config: &BrokerConfig,

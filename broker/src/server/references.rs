@@ -2,8 +2,9 @@
 
 use weir_metadata::properties::{BrokerConfig, Handling, Scope, keys, lookup};
 
-/// Checks `config`, which has the stored dynamic configs. At startup there is no previous value to keep, and the file's value
-/// or the default could delete data. Only a property that has no effect in weir may stay unresolved.
+/// Fails if a stored dynamic config in `config` has an unresolved config provider reference, unless the property has no
+/// effect in weir. At startup there is no previous value to keep, and falling back to the file's value or the default could
+/// delete data.
 pub(super) fn check(config: &BrokerConfig) -> Result<(), String> {
     let has_effect =
         |name: &str| lookup(Scope::Broker, name).is_none_or(|row| row.handling == Handling::Served);

@@ -40,7 +40,8 @@ pub(super) struct Registered {
     pub(super) removed_topics: HashSet<Uuid>,
 }
 
-/// The source of cluster metadata after the broker's registration, before it publishes changes.
+/// The source of cluster metadata during startup, when the broker has registered but metadata changes are not yet applied to
+/// it.
 pub(super) enum PendingSource {
     Standalone {
         role: Arc<StandaloneRole>,
@@ -62,7 +63,8 @@ fn was_clean(logs: &LogManager) -> bool {
 }
 
 impl MetadataSource {
-    /// Identifies the directories and reads the current metadata. It changes no partition and no clean-shutdown marker.
+    /// Determines the cluster id of the log directories and reads the current cluster metadata. It changes no partition and
+    /// no clean-shutdown marker.
     pub(super) async fn open(
         config: &BrokerConfig,
         logs: &LogManager,
@@ -152,8 +154,8 @@ impl PendingSource {
     pub(super) fn run(self, broker: &Arc<Broker>) -> Result<RunningSource, ServerError> {
         match self {
             Self::Standalone { role, log, queue, charge } => {
-                // The startup scan for open transactions treats each one without a local coordinator as abandoned, which is
-                // true only on a standalone server.
+                // Scan for open transactions only on a standalone server. The scan treats each transaction without a local
+                // coordinator as abandoned, which would be wrong in a cluster.
                 broker.coordinators.transactions.survey(&broker.replicas.topics);
                 let policy = SnapshotPolicy::of(&broker.config.load());
                 let publisher = ServerPublisher { broker: Arc::clone(broker), role: Arc::clone(&role) };

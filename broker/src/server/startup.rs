@@ -134,7 +134,8 @@ struct Applied {
     idle: Idle,
 }
 
-/// A broker that runs no task yet, with the resources that its tasks will take over.
+/// A broker during startup, before its background tasks run, with the listeners and other resources that those tasks will
+/// use.
 struct Idle {
     broker: Arc<Broker>,
     probes: Vec<hung_directories::Probe>,

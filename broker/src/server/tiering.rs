@@ -128,7 +128,8 @@ fn refusal<'a>(topics: impl IntoIterator<Item = &'a str>, reason: &str) -> Serve
     })
 }
 
-/// Opens the store and its cache, and replays the remote segments. It changes nothing in the log directories.
+/// Opens the remote store and its cache, and replays the metadata of the remote segments. It changes nothing in the log
+/// directories.
 pub(super) async fn open(
     config: &BrokerConfig,
     logs: &LogManager,

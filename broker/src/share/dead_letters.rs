@@ -104,7 +104,8 @@ fn give_up(broker: &Broker, leader: &ShareLeader, (first, last): (i64, i64), why
     }
 }
 
-/// Writes one batch for the first offsets of `range` with `acks=all`, and returns the last of them.
+/// Writes one batch of dead letters with `acks=all`, covering the first offsets of `range`. Returns the last offset that the
+/// batch covers.
 async fn attempt(
     broker: &Broker,
     leader: &ShareLeader,
@@ -148,8 +149,8 @@ async fn committed(uncommitted: &Uncommitted) -> Result<(), ErrorCode> {
     }
 }
 
-/// Builds a batch of dead letters, and sends it over the reserved connection `turn` or appends it on this broker. Returns
-/// the last offset that it covers.
+/// Builds a batch for a share group's dead-letter topic, and sends it over the reserved connection `turn` or appends it on
+/// this broker. Returns the last offset of the source partition that the batch covers.
 async fn write(
     broker: &Broker,
     leader: &ShareLeader,
@@ -207,7 +208,8 @@ async fn write(
     }
 }
 
-/// The group's dead-letter topic, if the operator allows it. A missing one is created.
+/// Returns the name of the share group's dead-letter topic, if the broker's configuration allows that topic. The topic is
+/// created if it is missing.
 async fn destination(broker: &Broker, group_id: &str) -> Result<String, Failure> {
     let name = broker.coordinators.groups.configs().dead_letter_topic(group_id);
     let name = name.ok_or_else(|| Failure::Misconfigured("the group has no dead-letter topic".to_owned()))?;
@@ -257,7 +259,8 @@ struct DeadLetterBatch<'a> {
     max_bytes: usize,
     /// Whether dead letters need keys, because the dead-letter topic is compacted.
     needs_keys: bool,
-    /// The first and the last offset that were skipped for lack of a key.
+    /// The first and the last offset for which no dead letter was written, because the dead-letter topic needs a key and
+    /// there was none.
     keyless: Option<(i64, i64)>,
     lease: Lease,
 }

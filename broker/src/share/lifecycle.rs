@@ -16,7 +16,7 @@ use crate::coordinators::groups::{Groups, Slot};
 use crate::coordinators::share::{CONCURRENT_CALLS, SHARE_STATE_TOPIC, ShareStates};
 use crate::replica::share::PartitionId;
 
-/// The memory for one partition in the lists of commands and outcomes.
+/// The memory for one partition in the lists of commands to the share coordinator and of their results.
 const PARTITION_BYTES: usize = 256;
 
 /// The memory for commands to the share coordinator. Deletions must work while the share budget is full.
@@ -84,7 +84,8 @@ impl Initialization {
     }
 }
 
-/// Deletes an empty group's state of the selected topics, and returns the result of each topic that had any.
+/// Deletes an empty share group's state for the topics that `is_selected` accepts. Returns an error code for each topic that
+/// had state.
 pub(crate) async fn delete(
     broker: &Broker,
     slot: &Slot,

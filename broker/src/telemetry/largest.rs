@@ -64,7 +64,7 @@ pub(crate) struct Observation<'a> {
     /// The topic, or an empty string if there is none or it is not known.
     pub(crate) topic: &'a str,
     pub(crate) request_bytes: u32,
-    /// The size of the request's batch in bytes, or 0 if it has no batch.
+    /// The size in bytes of the record batch in the request, or 0 if it has none.
     pub(crate) batch_bytes: u32,
     /// The wall-clock time of the request.
     pub(crate) time_ms: i64,

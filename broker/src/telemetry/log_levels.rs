@@ -10,7 +10,7 @@ use tracing::level_filters::LevelFilter;
 /// The logger whose level applies to every target without one of its own.
 pub(crate) const ROOT_LOGGER: &str = "root";
 
-/// The loggers that exist besides `root` and those that have a level at startup.
+/// The names of the loggers that always exist. In addition there are `root` and any logger that is given a level at startup.
 const LOGGERS: [&str; 18] = [
     "weir",
     "weir::audit",
@@ -32,7 +32,8 @@ const LOGGERS: [&str; 18] = [
     "weir_tier",
 ];
 
-/// Kafka's levels, in the order of its error message. Nothing is logged above ERROR.
+/// Kafka's log levels, in the order in which its error message for an invalid level lists them. FATAL turns logging off,
+/// because weir logs nothing above ERROR.
 pub(crate) const LEVELS: [(&str, LevelFilter); 6] = [
     ("DEBUG", LevelFilter::DEBUG),
     ("ERROR", LevelFilter::ERROR),
@@ -45,7 +46,7 @@ pub(crate) const LEVELS: [(&str, LevelFilter); 6] = [
 type Reload = Box<dyn Fn(&str) -> Result<(), String> + Send>;
 
 struct Control {
-    /// Every logger, with its own level if it has one.
+    /// Maps the name of each logger to its log level, or to `None` if no level is set for that logger.
     loggers: BTreeMap<String, Option<LevelFilter>>,
     reload: Reload,
 }

@@ -12,7 +12,7 @@ use crate::telemetry::metrics::LIMITS;
 const PER_WINDOW: u32 = 5;
 const WINDOW: Duration = Duration::from_secs(1);
 
-/// One log limiter for each of the server's limits.
+/// Rate-limits the log lines that report a reached resource limit, separately for each of the server's resource limits.
 #[derive(Debug)]
 pub(crate) struct LimitLog([LogLimiter; LIMITS.len()]);
 

@@ -14,7 +14,8 @@ impl Windows {
         self.count.saturating_mul(self.size_ms)
     }
 
-    /// The shortest time that a rate is averaged over, so that a new client may use that much of its quota at once.
+    /// The shortest period over which a client's rate is averaged, in milliseconds. A new client may therefore use this
+    /// period's worth of its quota at once.
     pub(crate) fn min_span_ms(self) -> u64 {
         (self.count - 1).max(1).saturating_mul(self.size_ms)
     }

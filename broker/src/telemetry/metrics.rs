@@ -52,7 +52,7 @@ impl Traffic {
     }
 }
 
-/// Properties that limit something, and whose limit can be reached while the server runs.
+/// The names of the properties that set a limit that can be reached while the server runs.
 pub(crate) const LIMITS: &[&str] = &[
     "connections.max.idle.ms",
     "max.connections",
@@ -186,7 +186,7 @@ impl Metrics {
         self.connections_refused.inc();
     }
 
-    /// Notes that the limit of `property`, one of [`LIMITS`], refused or ended something.
+    /// Counts in the metrics that the resource limit set by `property`, one of [`LIMITS`], was reached.
     pub(crate) fn limit_reached(&self, property: &str) {
         let at = LIMITS.iter().position(|limit| *limit == property);
         debug_assert!(at.is_some(), "{property} is not in the table of limits");
@@ -276,7 +276,8 @@ impl Apis {
         }
     }
 
-    /// Counts the time that a request took; `None` where the connection ended instead.
+    /// Records that a request has ended, and the time that it took. `took` is `None` if the connection ended before the
+    /// request was completed.
     pub(crate) fn ended(&self, key: ApiKey, took: Option<RequestTimes>) {
         let Some(row) = self.row(key) else { return };
         let Some(took) = took else {
@@ -306,7 +307,8 @@ impl Apis {
         }
     }
 
-    /// Responses by API and first error code, those without an error included.
+    /// The number of responses for each API and error code. A response is counted under its first error code, or under
+    /// `NONE` if it has no error.
     pub(crate) fn errors(&self) -> Vec<(ApiKey, &'static str, u64)> {
         let mut all: Vec<_> = self
             .rows

@@ -73,8 +73,8 @@ impl Telemetry {
         }
     }
 
-    /// Notes that the limit of `property`, one of `metrics::LIMITS`, refused or ended something: always counted, and reported
-    /// in the log a few times a second. `what` describes what was refused, with the limit's value.
+    /// Counts that the limit set by `property`, one of `metrics::LIMITS`, was reached, and logs a warning at most a few
+    /// times a second. `what` describes what was refused or ended, and includes the limit's value.
     pub(crate) fn limit_reached(&self, property: &'static str, what: &dyn std::fmt::Display) {
         self.metrics.limit_reached(property);
         if let Some(suppressed) = self.limit_log.allow(property) {

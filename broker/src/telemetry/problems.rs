@@ -8,12 +8,13 @@ use parking_lot::Mutex;
 /// The length limit of a problem's reason, which may quote a peer or a remote store.
 const MAX_REASON_BYTES: usize = 1024;
 
-/// The current problems: one reason for each kind, so their number is fixed by the code.
+/// The server's current health problems. Each kind of problem has at most one reason, so their number is bounded.
 #[derive(Debug, Default)]
 pub(crate) struct Problems(Mutex<BTreeMap<&'static str, String>>);
 
 impl Problems {
-    /// Reports a problem of this kind, or replaces its reason. Returns whether it is new, for the caller to log it once.
+    /// Records a health problem of this kind, or replaces the reason of an existing one. Returns whether the problem is new,
+    /// so that the caller can log it once.
     pub(crate) fn set(&self, kind: &'static str, reason: impl Display) -> bool {
         let mut reason = reason.to_string();
         reason.truncate(reason.floor_char_boundary(MAX_REASON_BYTES));
@@ -26,7 +27,7 @@ impl Problems {
         self.0.lock().remove(kind).is_some()
     }
 
-    /// The reason of each current problem, by kind.
+    /// Returns a map from the kind of each current problem of the broker to the message that explains it.
     pub(crate) fn current(&self) -> BTreeMap<&'static str, String> {
         self.0.lock().clone()
     }

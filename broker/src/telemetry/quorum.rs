@@ -43,7 +43,7 @@ impl ControllerMetrics {
     }
 }
 
-/// Requests to a peer and its responses. Bytes are those of whole frames, before encryption.
+/// Counters of the requests sent to a peer and of its responses. The byte counts cover whole frames, before encryption.
 #[derive(Debug, Default)]
 pub(crate) struct ChannelMetrics {
     pub(crate) requests: Counter,

@@ -1,4 +1,4 @@
-//! The time ranges of the status page.
+//! The time ranges, from ten minutes to a week, for which the status page shows statistics.
 
 /// A time range that the memory history and the table of largest requests are kept for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

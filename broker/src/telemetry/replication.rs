@@ -21,7 +21,7 @@ pub(crate) struct ReplicationMetrics {
     pub(crate) bytes_in: Counter,
     /// Bytes of batches sent to followers. They are not part of `Traffic::bytes_out`.
     pub(crate) bytes_out: Counter,
-    /// Fetches of followers whose wait ended with `max_wait_ms`.
+    /// The number of follower fetches that stopped waiting because `max_wait_ms` had passed.
     pub(crate) expired_follower_fetches: Counter,
     /// Partitions of produce requests whose wait for the high watermark timed out.
     pub(crate) expired_produces: Counter,
@@ -62,17 +62,18 @@ impl ReplicationMetrics {
     }
 }
 
-/// What one replica fetcher reports.
+/// The metrics of one replica fetcher: its largest lag, its failed partitions and its fetch rate.
 #[derive(Debug, Default)]
 pub(crate) struct FetcherStatus {
     max_lag: AtomicU64,
     failed_partitions: AtomicU64,
-    /// Fetches that got a response.
+    /// The rate of replica fetches that got a response from the leader.
     pub(crate) fetches: Rate,
 }
 
 impl FetcherStatus {
-    /// `max_lag` is the largest distance from a log end to its leader's high watermark, in records.
+    /// Updates the replica fetcher's gauges. `max_lag` is the most records by which a follower's log end is behind its
+    /// leader's high watermark.
     pub(crate) fn set(&self, max_lag: u64, failed_partitions: u64) {
         self.max_lag.store(max_lag, Ordering::Relaxed);
         self.failed_partitions.store(failed_partitions, Ordering::Relaxed);

@@ -67,7 +67,8 @@ impl Times {
     }
 }
 
-/// Quantile `q` of a histogram in milliseconds, between the bounds of its bucket; 0 when it is empty.
+/// The quantile `q` of a histogram of durations in milliseconds, interpolated within its bucket. It is 0 for an empty
+/// histogram.
 pub(crate) fn quantile_ms(counts: &[u64], bucket_us: fn(usize) -> u64, q: f64) -> f64 {
     let total: u64 = counts.iter().sum();
     let wanted = q * total as f64;

@@ -1,4 +1,5 @@
-//! The HTTP side of a running server: what it serves, and that hostile clients neither grow it nor keep it busy.
+//! Tests what the server's HTTP listener serves, and that hostile clients can neither grow the server's memory nor keep it
+//! busy.
 
 use std::collections::HashSet;
 use std::io::{Read, Write};

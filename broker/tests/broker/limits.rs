@@ -1,5 +1,5 @@
-//! Every limit of the server is reached: the client gets the error that it understands, the limit's counter counts it,
-//! what was there goes on, and no memory stays behind.
+//! Tests what happens when each limit of the server is reached. The client gets an error that it understands, the limit's
+//! counter increases, existing work continues, and no memory leaks.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
@@ -495,8 +495,8 @@ fn large_request() -> ProduceRequest {
     produce_request("t", 0, large.build().unwrap())
 }
 
-/// Opens connections that have each sent a quarter of [`large_request`], more in total than the memory budget for receiving
-/// holds.
+/// Opens connections that each send a quarter of [`large_request`] and then stall. Together they send more than the memory
+/// budget for receiving requests can hold.
 fn stalled(server: &Running) -> Vec<TcpStream> {
     stalled_in(server, &large_request(), 30)
 }
@@ -570,8 +570,8 @@ fn look_ups_that_wait_for_memory_keep_no_control_request_from_its_own() {
     let (mut client, stalled) = without_room(&server);
     // Open far more connections than the memory budget for small requests can serve at once.
     let mut waiting: Vec<Client> = (0..100).map(|_| server.client()).collect();
-    // Lookups queue for a thread before they queue for memory, so count them by the memory metric `waiting`, to which each
-    // adds the same amount.
+    // Count the waiting offset lookups by the `waiting` memory metric, to which each adds the same amount. They cannot be
+    // counted in the queue for memory, because they first queue for a thread.
     let leased = || server.metric(r#"weir_memory_use_bytes{use="waiting"}"#);
     let not_waiting = || format!("the look-ups do not wait: {:?}", server.budgets());
     waiting[0].send_only(&look_up(1), 7);

@@ -1,5 +1,5 @@
-//! What a property file makes of a server: files for several nodes, directories, limits that the plan sets, and
-//! dynamic configs that take effect at once.
+//! Tests of how a server starts from its properties: files for several nodes, log directories, limits that the memory plan
+//! sets, and dynamic configs that take effect at once.
 
 use std::time::{Duration, Instant};
 

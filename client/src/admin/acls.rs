@@ -108,7 +108,7 @@ coded! {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub struct Acl {
-    /// The kind of resource.
+    /// The type of the resource that the ACL applies to.
     pub resource_type: AclResourceType,
     /// The name of the resource, or a prefix of names. The literal `*` matches all; the cluster's name is `kafka-cluster`.
     pub resource_name: String,

@@ -96,7 +96,7 @@ pub struct ConfigEntry {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ConfigSynonym {
-    /// The setting's name, such as `log.retention.ms` for a topic's `retention.ms`.
+    /// The name of the config synonym, such as `log.retention.ms` for a topic's `retention.ms`.
     pub name: String,
     /// The setting's value, or `None` if it is unset or sensitive.
     pub value: Option<String>,
@@ -184,7 +184,7 @@ impl ConfigChange {
         Self { name: name.into(), operation: Operation::Append, value: Some(items.into()) }
     }
 
-    /// Removes comma-separated items from a list.
+    /// Creates a change that removes the comma-separated `items` from the list-valued config `name`.
     pub fn subtract(name: impl Into<String>, items: impl Into<String>) -> Self {
         Self { name: name.into(), operation: Operation::Subtract, value: Some(items.into()) }
     }

@@ -17,7 +17,7 @@ use crate::cluster::Request;
 pub struct Feature {
     /// The feature's name, such as `group.version`.
     pub name: String,
-    /// The levels that the broker supports.
+    /// The range of this feature's levels that the broker supports.
     pub supported: RangeInclusive<i16>,
     /// The finalized level, or 0 if the feature is disabled.
     pub level: i16,

@@ -94,7 +94,7 @@ impl Admin {
         retry(self.cluster.config(), operation, attempt).await?
     }
 
-    /// One Metadata response, for all topics if `topics` is `None`. Its topics are not cached.
+    /// Requests the metadata of `topics`, or of all topics if it is `None`. The topics in the response are not cached.
     async fn metadata(&self, topics: Option<&[&str]>) -> Result<MetadataResponse> {
         let response = self.cluster.call_any(|_| metadata_request(topics)).await?;
         let known = self.cluster.metadata();

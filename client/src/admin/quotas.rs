@@ -64,7 +64,8 @@ impl fmt::Display for QuotaEntity {
 }
 
 impl Admin {
-    /// The quotas, by key, of the entities that have all parts of `filter`.
+    /// Describes the quotas of the entities that match every component of `filter`. Each entity maps to its quota values by
+    /// key.
     pub async fn describe_quotas(
         &self,
         filter: &QuotaEntity,

@@ -31,7 +31,7 @@ pub struct NewTopic {
 }
 
 impl NewTopic {
-    /// A topic with the broker's defaults.
+    /// Describes a topic to create with the broker's default partition count, replication factor and configs.
     pub fn new(name: impl Into<String>) -> Self {
         Self {
             name: name.into(),

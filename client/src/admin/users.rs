@@ -13,7 +13,7 @@ use weir_protocol::messages::{
 use super::{Admin, check, entry};
 use crate::{Error, Result};
 
-/// A SCRAM mechanism. A user has at most one credential for each.
+/// A SCRAM mechanism. A user has at most one credential per mechanism.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum ScramMechanism {

@@ -1,4 +1,4 @@
-//! Keeps a client in its own cluster when a broker of another one takes over an address.
+//! Prevents a client from switching clusters when a broker of another cluster takes over an address that the client uses.
 
 use std::io;
 

@@ -5,7 +5,7 @@ use weir_protocol::messages::{ErrorCode, MetadataRequest, MetadataRequestTopic, 
 use super::Cluster;
 use crate::Result;
 
-/// One Metadata response.
+/// The brokers and topics of a cluster, as one Metadata response describes them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ClusterInfo {
@@ -33,7 +33,7 @@ pub struct BrokerInfo {
     pub rack: Option<String>,
 }
 
-/// A topic, or why it cannot be described.
+/// A topic's metadata, or the error that the broker returned for the topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TopicInfo {
@@ -53,7 +53,7 @@ pub struct TopicInfo {
 pub struct PartitionInfo {
     /// The partition's index.
     pub partition: i32,
-    /// The partition's error.
+    /// The error code that the Metadata response gave for this partition.
     pub error: ErrorCode,
     /// The broker id of the partition's leader, or -1 if it has none.
     pub leader: i32,

@@ -10,7 +10,7 @@ use crate::error::check;
 use crate::partition::by_topic;
 use crate::{Error, IsolationLevel, ListedOffset, OffsetSpec, Result, TopicPartition};
 
-/// A partition, its leader's epoch and the offset to look up.
+/// One ListOffsets lookup: a partition, its leader epoch, and which offset to look up.
 pub(crate) type Lookup = (TopicPartition, i32, OffsetSpec);
 
 impl Cluster {

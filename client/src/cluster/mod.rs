@@ -134,7 +134,7 @@ impl Cluster {
         self.load_metadata(None, false).await
     }
 
-    /// Drops the cached topics that `keep` rejects.
+    /// Removes topics from the cached cluster metadata, except those for which `keep` returns true.
     pub(crate) fn retain_topics(&self, keep: impl Fn(&Arc<str>) -> bool) {
         Arc::make_mut(&mut self.0.metadata.lock()).topics.retain(|name, _| keep(name));
     }

@@ -166,7 +166,7 @@ pub(crate) fn parse<T: Value>(name: &'static str, text: &str) -> Result<T> {
         "-1" if name == "connections.max.idle.ms" => "0",
         text => text,
     };
-    // librdkafka's linger.ms may have a fraction, which is finer than the timers here.
+    // librdkafka allows a fractional `linger.ms`. Drop the fraction, because this client's timers are not that precise.
     let text = match text.split_once('.') {
         Some((whole, fraction))
             if name == "linger.ms" && fraction.bytes().all(|byte| byte.is_ascii_digit()) =>

@@ -71,7 +71,7 @@ impl<T: Value> Value for Option<T> {
     }
 }
 
-/// A comma-separated list.
+/// Parses a list-valued property from comma-separated items, ignoring empty ones.
 impl<T: Value> Value for Vec<T> {
     fn parse(text: &str) -> Result<Self, String> {
         text.split(',').map(str::trim).filter(|item| !item.is_empty()).map(T::parse).collect()

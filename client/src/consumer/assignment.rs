@@ -191,7 +191,7 @@ impl Assignment {
         self.mark_ready(id);
     }
 
-    /// Drops everything that was fetched and not delivered.
+    /// Drops the partition's records that were fetched but not yet delivered to the application.
     pub(super) fn discard(&mut self, id: &TopicPartition) {
         self.stop_decoding(id);
         let version = self.next_version();
@@ -222,7 +222,7 @@ impl Assignment {
         !ids.is_empty()
     }
 
-    /// Whether a partition that is not paused wants to be fetched.
+    /// Whether any assigned partition is in the fetching phase and not paused.
     pub(super) fn has_active_partition(&self) -> bool {
         (self.partitions.values())
             .any(|partition| partition.phase == Phase::Fetching && partition.paused_since.is_none())
@@ -301,7 +301,8 @@ impl Assignment {
         true
     }
 
-    /// Sets the partition's position and its `phase`. With `None`, the partition has no position until one is looked up.
+    /// Sets the consumer's position in a partition, and the partition's `phase`. If `position` is `None`, the partition has
+    /// no position until one is looked up.
     pub(super) fn relocate(&mut self, id: &TopicPartition, position: Option<Position>, phase: Phase) {
         let Some(partition) = self.partitions.get_mut(id) else { return };
         (partition.position, partition.before_poll, partition.retry_at) = (position, None, None);

@@ -40,7 +40,7 @@ impl Slot {
         *self.0.lock() = Some(Parked { future, is_detached: false });
     }
 
-    /// Polls the stored future without holding the lock. If no future is stored, it is ready at once.
+    /// Polls the stored future without holding the lock on it. Returns `Ready` at once if no future is stored.
     fn poll(&self, context: &mut Context<'_>) -> Poll<()> {
         let Some(mut parked) = self.0.lock().take() else { return Poll::Ready(()) };
         let poll = parked.future.as_mut().poll(context);

@@ -53,7 +53,7 @@ fn iso_duration(text: &str) -> Option<Duration> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum HeldPolicy {
-    /// The poll returns [`Error::BudgetHeld`].
+    /// `poll` returns [`Error::BudgetHeld`] when the records that the application holds leave no memory for more.
     Error,
     /// `poll` returns no records instead of an error. Use this when worker threads hold records and backpressure is
     /// expected.
@@ -76,7 +76,8 @@ options! {
         "buffer.held.policy" held_policy: HeldPolicy = HeldPolicy::Error,
         /// The most records that one `poll` returns. Values above 10,000 mean 10,000. Default: 500.
         "max.poll.records" max_poll_records: u32 = 500,
-        /// The most bytes that one fetch asks for. Fetches are smaller when the pool requires it. Default: 50 MiB.
+        /// The most bytes that one fetch asks for. A fetch asks for less when the consumer's buffer memory is short.
+        /// Default: 50 MiB.
         "fetch.max.bytes" fetch_max_bytes: usize = 50 << 20,
         /// The most bytes that one fetch asks for from one partition. A larger batch is still received. Default: 1 MiB.
         "max.partition.fetch.bytes" max_partition_fetch_bytes: usize = 1 << 20,

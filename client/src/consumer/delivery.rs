@@ -12,13 +12,13 @@ const QUANTUM_BYTES: isize = 128 << 10;
 /// The most rounds of the round robin over partitions in which a partition is skipped after it has delivered a large batch.
 const MAX_DEBT_TURNS: isize = 8;
 
-/// What the caller has to do after it has taken records from the prefetched data.
+/// The follow-up actions that a poll must take after it has taken records from the prefetched data.
 #[derive(Debug, Default)]
 pub(super) struct Effects {
     pub(super) shortage: Option<Shortage>,
     /// Whether delivering records has made a partition need a new fetch or offset lookup.
     pub(super) needs_requests: bool,
-    /// Whether nothing more can be delivered until the poll has returned the records that it has collected.
+    /// Whether the current poll must return the records that it has collected before any more can be delivered.
     pub(super) must_return: bool,
 }
 

@@ -66,11 +66,11 @@ pub enum Selection {
 pub struct PartitionState {
     /// The topic and partition that this state describes.
     pub partition: TopicPartition,
-    /// The offset of the next record.
+    /// The consumer's position, which is the offset of the next record to read from the partition.
     pub position: Option<i64>,
-    /// The leader epoch of the record before the position.
+    /// The leader epoch of the record just before the consumer's position in this partition.
     pub leader_epoch: Option<i32>,
-    /// Whether the position has advanced since the partition was assigned or sought.
+    /// Whether the consumer's position in this partition has advanced since the assignment or the last seek.
     pub has_consumed: bool,
     /// Whether the partition's position is being validated against the leader's log, which may change the position.
     pub is_validating: bool,
@@ -132,7 +132,7 @@ pub struct Totals {
     pub fetches: u64,
 }
 
-/// When a partition that has batches queued is fetched again.
+/// The policy for when the consumer fetches again from a partition that still has prefetched batches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Prefetch {
@@ -192,7 +192,8 @@ impl Reader {
         Control(self.consumer.handle())
     }
 
-    /// Like [`Consumer::poll`], into the empty `records`. It ends with the record that reaches `max_bytes`.
+    /// Like [`Consumer::poll`], but puts the result into `records`, which must be empty. It stops after the record with
+    /// which the total size reaches `max_bytes`.
     pub async fn poll(
         &mut self,
         records: &mut Vec<Record>,
@@ -206,7 +207,7 @@ impl Reader {
         Ok(poller.end.take())
     }
 
-    /// Like [`poll`](Self::poll), but it does not wait, runs no step of a rebalance and needs no runtime.
+    /// Polls like [`poll`](Self::poll), but does not wait, runs no step of a rebalance and needs no Tokio runtime.
     pub fn try_poll(
         &mut self,
         records: &mut Vec<Record>,
@@ -379,7 +380,8 @@ impl Control {
         Totals { records: consumed.records, bytes: consumed.bytes, fetches: state.fetches }
     }
 
-    /// The error of a partition that is not paused and waits for a seek.
+    /// Returns the error that has stopped an assigned partition until the application seeks, if there is one. Paused
+    /// partitions are ignored.
     pub fn stopping_error(&self) -> Option<Error> {
         let state = self.shared.state.lock();
         (state.assignment.partitions.values())
@@ -399,7 +401,7 @@ impl Control {
         retry(&config.client, "loading metadata", || cluster.info(topics, auto_create)).await
     }
 
-    /// Replaces `sasl.username` and `sasl.password` for later logins.
+    /// Replaces the `sasl.username` and `sasl.password` that the consumer uses for its future SASL logins.
     pub fn set_credentials(&self, username: &str, password: &str) -> Result<()> {
         self.shared.cluster.set_credentials(username, password)
     }

@@ -25,7 +25,7 @@ impl Control {
         self.group.as_ref().is_some_and(Group::has_lost_partitions)
     }
 
-    /// The errors that polls have yet to return, and those that keep partitions from being read.
+    /// Returns the errors that later polls will report, and the errors that currently keep partitions from being read.
     pub fn failures(&self) -> Vec<Error> {
         let state = self.shared.state.lock();
         let of_partitions = state.assignment.partitions.iter().filter_map(|(id, partition)| {

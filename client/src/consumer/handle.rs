@@ -58,7 +58,7 @@ impl ConsumerHandle {
         self.for_each(partitions, |assignment, id| assignment.set_paused(id, true))
     }
 
-    /// Continues paused partitions at their positions.
+    /// Resumes consuming the paused `partitions` from their current positions.
     pub fn resume(&self, partitions: &[TopicPartition]) -> Result<()> {
         self.update(|assignment| {
             let mut assigned = partitions.iter().filter(|id| !assignment.paused_when_revoked.contains(*id));
@@ -114,7 +114,8 @@ impl ConsumerHandle {
         }
     }
 
-    /// The positions after all delivered records, for the partitions that have one.
+    /// Returns the consumer's position in each assigned partition that has one. A position is the offset after all records
+    /// delivered so far.
     pub fn positions(&self) -> Offsets {
         self.shared.positions()
     }

@@ -77,7 +77,7 @@ pub enum ConsumerEvent {
     EndOfPartition {
         /// The partition that was read to its end.
         partition: TopicPartition,
-        /// The high watermark, or the last stable offset under `read_committed`.
+        /// The offset at which the partition ends: its high watermark, or its last stable offset under `read_committed`.
         offset: i64,
     },
 }

@@ -82,7 +82,8 @@ pub(super) struct Partition {
     pub(super) lookup: Option<u64>,
     pub(super) retry_at: Option<Instant>,
     pub(super) backoff: Backoff,
-    /// The last error returned to the application, which is not repeated until a request succeeds.
+    /// The partition's last error that was returned to the application. The same error is not returned again until a request
+    /// succeeds.
     pub(super) reported: Option<ErrorCode>,
     /// Why the last request failed, or why the partition is stopped.
     pub(super) failure: Option<Box<Error>>,
@@ -141,7 +142,8 @@ impl Partition {
         }
     }
 
-    /// The broker to fetch from, or -1.
+    /// The id of the broker to fetch this partition from: the preferred read replica if there is one, or else the leader. It
+    /// is -1 if neither is known.
     pub(super) fn source(&self) -> i32 {
         self.preferred_replica.map_or(self.leadership.leader, |(replica, _)| replica)
     }

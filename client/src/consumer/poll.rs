@@ -57,8 +57,8 @@ impl<'a> Polling<'a> {
         Self { shared, has_ended: false }
     }
 
-    /// Marks the application as inside `poll` again, without a new guard. The `Polling` guard of an earlier call ends that
-    /// poll.
+    /// Marks the application as being inside `poll` again. No new guard is kept, because the `Polling` guard of an earlier
+    /// call will end the poll.
     pub(super) fn resume(shared: &'a Shared) {
         Self::begin(shared).has_ended = true;
     }
@@ -94,7 +94,7 @@ impl Drop for Collecting<'_> {
     }
 }
 
-/// What a poll can expect after the records that it has just received.
+/// Tells a poll that has just received records whether more records can follow, or whether it must return.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Next {
     /// More records may already be prefetched.
@@ -153,8 +153,8 @@ impl Poller {
         if records.is_empty() {
             return Ok(records);
         }
-        // From here on, the poll counts as having returned, so that the records that it is collecting are neither committed
-        // nor revoked.
+        // While more records are collected, the application counts as outside `poll`. This keeps the collected records from
+        // being committed, and their partitions from being revoked, before they are returned.
         shared.state.lock().is_collecting = true;
         let mut collecting = Collecting { shared, is_complete: false };
         let mut polling = Polling { shared, has_ended: true };

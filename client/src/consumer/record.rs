@@ -52,7 +52,7 @@ pub struct Record {
     timestamp_type: TimestampType,
 }
 
-/// A range of a buffer, which is smaller than 4 GiB.
+/// A byte range within a buffer. Buffers are smaller than 4 GiB, so its offsets fit in 32 bits.
 #[derive(Clone, Copy)]
 struct Slice {
     start: u32,

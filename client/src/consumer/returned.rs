@@ -28,8 +28,9 @@ impl Returned {
 }
 
 impl Assignment {
-    /// Takes back `records`, which are the last that poll number `poll` delivered from their partitions, and moves the
-    /// positions before them. Records of a partition that was sought or revoked since then are dropped.
+    /// Takes back `records` to deliver them again, and rewinds their partitions' positions. They must be the last records
+    /// that poll number `poll` delivered from those partitions. Records of a partition that has had a seek or was revoked
+    /// since then are dropped.
     pub(super) fn give_back(&mut self, records: Vec<Record>, poll: u64) {
         for record in records.into_iter().rev() {
             let id = record.topic_partition();

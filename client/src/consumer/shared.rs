@@ -50,7 +50,7 @@ pub(super) struct State {
     /// Whether a task is waiting, in [`Shared::polled`], for the application's next poll.
     pub(super) is_poll_awaited: bool,
     pub(super) is_closed: bool,
-    /// `poll_batch` has records that it has not returned yet.
+    /// Whether a running `poll_batch` call has collected records that it has not returned yet.
     pub(super) is_collecting: bool,
     /// Whether a partition is fetched only when almost none of its data is queued, as in Kafka's consumer.
     pub(super) keeps_one_fetch: bool,
@@ -131,7 +131,7 @@ impl Shared {
         self.state.lock().idle_since.map_or(Duration::ZERO, |since| since.elapsed())
     }
 
-    /// The positions after all delivered records.
+    /// The consumer's position in each partition, which is the offset after all records delivered to the application.
     pub(super) fn positions(&self) -> Offsets {
         let state = self.state.lock();
         state.positions(!state.is_collecting)
@@ -227,8 +227,9 @@ impl Reclaim for Shared {
             }
             return;
         }
-        // All prefetched data is evicted only if this consumer has delivered since its last eviction, or cannot deliver now.
-        // Otherwise consumers that each take long to read one batch would evict each other forever.
+        // Evict all of this consumer's prefetched data only if it has delivered records since its last eviction, or cannot
+        // deliver any now. Otherwise consumers that each need a long time to read one batch would evict each other's data
+        // forever.
         let is_all = urgency == Urgency::Prefetched
             && (std::mem::take(&mut state.has_progressed)
                 || state.is_dormant

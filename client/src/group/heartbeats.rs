@@ -50,7 +50,7 @@ impl Heartbeats {
         end.unwrap_or(End::Failed(Error::Closed))
     }
 
-    /// Fails if the membership has ended.
+    /// Fails with the reason if the consumer's group membership has ended.
     pub(super) async fn check(&mut self, shared: &Shared) -> Result<(), End> {
         if self.0.is_some() && shared.generation().is_none() { Err(self.ended().await) } else { Ok(()) }
     }

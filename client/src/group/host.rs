@@ -52,7 +52,8 @@ pub struct Hosting {
 }
 
 impl Hosting {
-    /// Combines `host` with the assignors that it runs.
+    /// Combines a language binding's group membership callbacks, `host`, with the names of the partition assignors that the
+    /// binding runs.
     pub fn new(host: impl Host, assignors: Vec<String>, is_cooperative: bool) -> Self {
         Self { host: Arc::new(host), assignors, is_cooperative, follows_java: false }
     }
@@ -64,7 +65,7 @@ impl fmt::Debug for Hosting {
     }
 }
 
-/// A member as the leader sees it.
+/// A member of a classic group, as the group's leader sees it when it computes the assignment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct GroupMember {
@@ -85,6 +86,6 @@ pub enum Leave {
     Default,
     /// The consumer leaves the group on close, even if it is a static member.
     Leave,
-    /// The member remains until its session expires.
+    /// The consumer does not leave the group on close, so it stays a member until its session expires.
     Remain,
 }

@@ -46,12 +46,12 @@ pub(crate) trait Member: Send + Sync + 'static {
     fn add(&self, partitions: &[TopicPartition]);
     /// Drops the buffers and positions of these partitions.
     fn remove(&self, partitions: &[TopicPartition]);
-    /// From the call until [`Member::resume`], no records are delivered and no positions are resolved. The future completes
-    /// once the application is inside `poll`, `unsubscribe` or `close`, and so has finished with the records it was given.
+    /// Stops delivering records and resolving positions until [`Member::resume`] is called. The future completes once the
+    /// application is inside `poll`, `unsubscribe` or `close`, and so has finished with the records it was given.
     fn suspend(&self) -> BoxFuture<'static, ()>;
     fn resume(&self);
-    /// Completes when no position belongs to a deleted topic whose name a new topic has taken, provided that
-    /// the brokers respond.
+    /// Completes once the consumer has no position left from a topic that was deleted and recreated under the same name.
+    /// This relies on the brokers responding.
     fn confirm_topics(&self) -> BoxFuture<'static, ()>;
     /// The offsets that an auto commit may send now, for all assigned partitions that have a position.
     fn processed(&self) -> Offsets;
@@ -65,7 +65,7 @@ pub(crate) trait Member: Send + Sync + 'static {
     /// Runs the application's rebalance listener. It is called while delivery is suspended: before partitions are removed,
     /// or after they are added.
     fn notify(&self, event: Rebalance, partitions: Vec<TopicPartition>) -> BoxFuture<'static, ()>;
-    /// The next `poll` returns `error`.
+    /// Queues `error`, so that the application's next `poll` returns it.
     fn report(&self, error: Error);
     /// Whether an error is queued for the application's next `poll`.
     fn has_errors(&self) -> bool;

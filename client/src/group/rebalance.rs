@@ -9,7 +9,7 @@ use crate::TopicPartition;
 /// A guard that suspends delivery. While it exists, the application has finished with its records and gets no new ones.
 pub(super) struct Suspended<'a>(&'a Arc<Shared>);
 
-/// Waits for the application's next `poll`.
+/// Suspends the delivery of records, and waits until the application has finished with its records by calling `poll` again.
 pub(super) async fn suspend(shared: &Arc<Shared>) -> Suspended<'_> {
     let suspended = Suspended(shared);
     shared.member.suspend().await;
@@ -42,7 +42,8 @@ impl Suspended<'_> {
         true
     }
 
-    /// Adds the partitions of `assignment` that are new. The listener is told even if there are none.
+    /// Adds the partitions of `assignment` that this member does not own yet. The rebalance listener is called even if there
+    /// are none.
     pub(super) async fn extend(&self, assignment: &Partitions) {
         let shared = self.0;
         if shared.generation().is_some() {
@@ -51,8 +52,8 @@ impl Suspended<'_> {
     }
 }
 
-/// Revokes all partitions except `kept`. If the membership ended while this step waited for a poll, all
-/// partitions are lost instead.
+/// Revokes all of the member's partitions except `kept`. If the group membership ended while this rebalance step waited for
+/// a poll, all partitions are reported as lost instead.
 async fn give_up(shared: Arc<Shared>, kept: Partitions) {
     let (event, kept) = match shared.generation() {
         Some(_) => (Rebalance::Revoked, kept),

@@ -32,7 +32,8 @@ pub(super) struct Shared {
 pub(super) enum End {
     /// The membership ended because the application called `unsubscribe` or `close`.
     Departing,
-    /// The session expired, or the coordinator removed the member. It joins again.
+    /// The membership ended because its session expired or the coordinator removed the member. The consumer joins the group
+    /// again.
     Lost,
     /// The membership ended with an error that a retry does not fix.
     Failed(Error),
@@ -44,7 +45,7 @@ pub(super) struct Intent {
     pub(super) selector: Option<Selector>,
     /// Counts the calls of `subscribe`.
     pub(super) subscriptions: u64,
-    /// Counts the calls of `unsubscribe` and `close`.
+    /// The number of times that the application has called `unsubscribe` or `close`.
     pub(super) departures: u64,
     /// The number of times that the consumer was asked to rejoin its group.
     pub(super) rejoins: u64,
@@ -144,8 +145,8 @@ impl Shared {
     /// the partitions.
     pub(super) fn expired(&self) -> End {
         tracing::warn!(group = ?self.settings.group_id, "no response from the coordinator within the session timeout");
-        // Look the coordinator up again, unless it did respond and only refused the heartbeats of a language binding's
-        // consumer. librdkafka keeps such a coordinator too.
+        // Look the coordinator up again. The exception is a language binding's consumer whose coordinator was reachable but
+        // refused its heartbeats: it keeps that coordinator, as librdkafka does.
         if !self.is_hosted() || self.coordinator.failure().is_some() {
             self.coordinator.forget();
         }

@@ -111,7 +111,8 @@ async fn recover(shared: &Arc<Shared>, end: End) {
     } else {
         rebalance::release(shared).await;
         if shared.settings.protocol == GroupProtocol::Consumer && shared.settings.instance_id.is_some() {
-            // Leave the group first, because the coordinator may still hold the instance id for the former membership.
+            // Leave the group before rejoining, because the coordinator may still hold this static member's
+            // `group.instance.id` for its former membership.
             leave(shared, "the consumer lost its partitions").await;
         }
     }

@@ -16,7 +16,7 @@ pub(super) type PartitionCounts = BTreeMap<Arc<str>, usize>;
 
 pub(super) struct TopicWatch {
     shared: Arc<Shared>,
-    /// The subscription from which the set of subscribed topics was resolved.
+    /// The consumer's subscription from which the topics in `subscribed` were last resolved.
     selector: Option<Selector>,
     pub(super) subscribed: Topics,
     /// The topics of all members, while this one is the leader of a classic group.

@@ -38,7 +38,7 @@ pub(super) struct Signals {
     pub(super) coordinator: Notify,
     /// Wakes all waiters when a metadata request has ended.
     pub(super) refreshed: Notify,
-    /// Wakes all waiters when no batch is left.
+    /// Wakes all waiting tasks when the producer has no unfinished batch left.
     pub(super) emptied: Notify,
 }
 
@@ -260,7 +260,8 @@ impl Accumulator {
         Ok(())
     }
 
-    /// Expires batches, and takes the ready ones for at most one request per broker. Also returns when to call it again.
+    /// Expires the producer's overdue batches, and collects the ready batches into at most one Produce request per broker.
+    /// Also returns the time at which to call this function again.
     pub(super) fn drain(&mut self, now: Instant) -> (Vec<Request>, Option<Instant>) {
         for key in &self.active {
             let queue = &mut self.topics[key.topic].partitions[key.partition].queue;
@@ -488,7 +489,8 @@ impl Accumulator {
     pub(super) fn expire_unused(&mut self, now: Instant) -> bool {
         self.brokers
             .retain(|_, broker| broker.in_flight > 0 || broker.throttled_until.is_some_and(|at| now < at));
-        // Topics expire only if the producer epoch can change, because expiring a topic drops its sequence numbers.
+        // The producer forgets idle topics only if its epoch can change, because forgetting a topic drops its sequence
+        // numbers.
         if self.transaction.as_ref().is_some_and(|transaction| !transaction.can_change_epoch()) {
             return false;
         }

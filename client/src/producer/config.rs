@@ -20,7 +20,7 @@ const MAX_REQUEST_BYTES: usize = i32::MAX as usize - (1 << 20);
 /// Records up to this size are compressed in one pass if the memory allows.
 const ONE_PASS_BYTES: usize = 1 << 20;
 
-/// When a broker acknowledges a record.
+/// The producer's `acks` setting: which replicas must have a record before the broker acknowledges it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Acks {
@@ -59,9 +59,9 @@ options! {
         "linger.ms" linger: Duration = Duration::from_millis(5),
         /// The limit in bytes, before compression, for the batches of one request, and so for one record. Default: 1 MiB.
         "max.request.size" max_request_size: usize = 1 << 20,
-        /// The codec. A batch that it cannot shrink may be sent uncompressed. Default: none.
+        /// The compression codec for batches. A batch that the codec cannot shrink may be sent uncompressed. Default: none.
         "compression.type" compression: Codec = Codec::None,
-        /// From 1 to 9, or -1 for the default, 6.
+        /// The gzip compression level, from 1 to 9. The default, -1, selects level 6.
         "compression.gzip.level" gzip_level: i32 = -1,
         /// The LZ4 compression level, from 1 to 17. As in Java, the default, 9, selects the fast compressor, and all other
         /// levels select LZ4HC.
@@ -70,7 +70,7 @@ options! {
         "compression.zstd.level" zstd_level: i32 = 3,
         /// How a key selects a partition. Default: as in Java.
         "partitioner" partitioner: Partitioner = Partitioner::Murmur2,
-        /// When a broker acknowledges a record. Default: all.
+        /// Which replicas must have a record before the broker acknowledges it. Default: all in-sync replicas.
         "acks" acks: Acks = Acks::All,
         /// Whether retries keep the order and write no duplicates. It needs `acks=all`, `retries` above 0 and at most 5
         /// requests in flight. Default: on, unless one of those conflicts.

@@ -38,7 +38,8 @@ struct Part {
 #[derive(Debug)]
 pub(super) struct Outcome {
     pub(super) partition: TopicPartition,
-    /// The result of the batch's last records, which completes the batch. Reading it takes no lock.
+    /// The delivery result of the batch's last records. The batch is complete once this is set, and reading it takes no
+    /// lock.
     last: OnceLock<Part>,
     pending: Mutex<Pending>,
 }
@@ -225,8 +226,8 @@ pub(super) struct Tally {
     /// The first failure that has not been applied to the transaction yet.
     pub(super) new_failure: Option<Error>,
     listed: Vec<Arc<Failure>>,
-    /// The number of failed records that are only counted and not yet reported to the application, with the first of their
-    /// errors.
+    /// The number of failed records that are not listed individually and not yet reported to the application, with the first
+    /// of their errors.
     counted: Option<(u64, Error)>,
 }
 

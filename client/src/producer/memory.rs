@@ -22,10 +22,10 @@ const MIN_BUFFER_BYTES: usize = 1 << 10;
 pub(super) struct Memory {
     /// The bytes available for batches: `buffer.memory` less the part that is set aside for the compressor.
     limit_bytes: usize,
-    /// The capacity for a full batch. Larger buffers are not recycled.
+    /// The buffer capacity in bytes for a full producer batch. Larger buffers are not recycled.
     full_bytes: usize,
     ledger: Mutex<Ledger>,
-    /// Wakes the first waiting `send` when a buffer is released.
+    /// When a batch's buffer is released, this wakes the first `send` call that is waiting for memory.
     pub(super) released: Notify,
 }
 
@@ -42,8 +42,8 @@ struct Ledger {
     usage: Usage,
     /// The idle buffers by capacity. No list is empty.
     idle: BTreeMap<usize, Vec<Storage>>,
-    /// The lowest total size of the idle buffers since idle memory was last freed. That much memory stayed unused for the
-    /// whole interval.
+    /// The lowest total size that the producer's idle buffers have had since idle memory was last freed. That much memory
+    /// has been unused ever since.
     spare_bytes: usize,
 }
 
@@ -65,7 +65,8 @@ impl Memory {
         })
     }
 
-    /// A buffer for at least `bytes`, or `None` if it does not fit now.
+    /// Takes a batch buffer of at least `bytes` from the producer's memory. Returns `None` if the buffer does not fit in the
+    /// memory limit now.
     pub(super) fn take(self: &Arc<Self>, bytes: usize) -> Option<Buffer> {
         let capacity = bytes.max(bytes.max(MIN_BUFFER_BYTES).next_power_of_two().min(self.full_bytes));
         let cost = capacity + BATCH_OVERHEAD_BYTES;

@@ -109,7 +109,7 @@ pub struct ProducerMetrics {
     pub delivered_records: u64,
     /// The size of the acknowledged batches as sent, after compression.
     pub delivered_bytes: u64,
-    /// Records that `send` accepted and that failed.
+    /// The number of records that `send` accepted but whose delivery failed.
     pub failed_records: u64,
     /// How often a batch was sent again after a retriable error.
     pub retries: u64,
@@ -340,8 +340,8 @@ impl Shared {
         })
     }
 
-    /// The fast path, which almost all records take. [`Self::send`] handles the others and reports their
-    /// errors.
+    /// Appends a record to a batch without waiting, which succeeds for almost all records. If it returns `None`,
+    /// [`Self::send`] handles the record and reports any error.
     fn try_send(&self, record: &ProducerRecord<'_>) -> Option<Delivery> {
         let now_ms = now_ms();
         let timestamp_ms = Some(record.timestamp_ms.unwrap_or(now_ms)).filter(|ms| *ms >= 0)?;

@@ -85,8 +85,8 @@ impl Payload {
         self.sealed = None;
     }
 
-    /// Encodes the first `records` records as a batch to send. If a different number of them is already encoded, that is
-    /// undone first.
+    /// Encodes the first `records` records in the buffer as a batch to send. An earlier encoding of a different number of
+    /// records is undone first.
     pub(super) fn seal(
         &mut self,
         records: u32,

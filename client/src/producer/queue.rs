@@ -41,7 +41,7 @@ pub(super) fn bump_epoch(identity: &mut Option<Identity>) {
 #[derive(Debug, Clone)]
 pub(super) enum Response {
     Written(Ack),
-    /// The broker refused the batch, or its response is missing.
+    /// The broker refused the batch, or no response for the batch was received.
     Failed(Error),
     /// The attempt to send the batch failed before any of it was written to a socket.
     NotSent(Error),
@@ -62,7 +62,8 @@ pub(super) struct Batch {
     sequence: Option<i32>,
     failures: u32,
     is_retry: bool,
-    /// An attempt with this sequence number may have reached the log, or may still reach it.
+    /// Whether an attempt to send the batch with its current sequence number may have reached the partition's log, or may
+    /// still reach it.
     may_be_written: bool,
 }
 
@@ -103,7 +104,7 @@ pub(super) struct Attempt {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Gap {
     None,
-    /// A batch with a sequence number failed and is not in the log.
+    /// A batch that already had a sequence number has failed and is certainly not in the log, so the sequence has a gap.
     Certain,
     /// The failed batch may be in the log, or may still be appended with the batches that were sent after it.
     Uncertain,
@@ -143,7 +144,8 @@ impl Queue {
         }
     }
 
-    /// The index of the batch that may be sent to `leader` next, if it is due.
+    /// The index of the queued batch that may be sent to `leader` next, or `None` if no batch may. The caller checks whether
+    /// that batch is due.
     pub(super) fn candidate(&self, leader: i32, now: Instant) -> Option<usize> {
         self.batches.get(self.in_flight)?;
         if self.in_flight == 0 {

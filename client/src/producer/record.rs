@@ -56,7 +56,7 @@ impl<'a> ProducerRecord<'a> {
         self
     }
 
-    /// Selects the partition, whatever the key is.
+    /// Sends the record to this partition, regardless of its key.
     #[inline]
     pub fn partition(mut self, partition: i32) -> Self {
         self.partition = Some(partition);

@@ -17,7 +17,7 @@ use crate::{Codec, Error};
 /// How often unused memory, topics and connections are released.
 const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Runs until the producer has ended and has no batch left.
+/// Runs the producer's sender task until the producer has ended and has no batch left.
 pub(super) fn run(shared: Arc<Shared>) -> impl Future<Output = ()> {
     let sender = Sender {
         shared,

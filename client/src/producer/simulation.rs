@@ -279,7 +279,7 @@ impl Simulation {
 fn no_fault_duplicates_reorders_or_silently_loses_a_record() {
     let (mut delivered, mut failed, mut most_in_flight) = (0, 0, 0);
     for seed in weir_testkit::seeds(300) {
-        // The backoff's jitter uses the thread-local generator.
+        // Seed the thread-local random generator too, because the jitter of the retry backoff uses it.
         fastrand::seed(seed);
         let mut simulation = Simulation::new(seed);
         let counts = simulation.run();

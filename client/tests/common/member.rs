@@ -27,7 +27,7 @@ pub(crate) type Events = Vec<(Event, usize)>;
 
 pub(crate) struct Member {
     pub(crate) consumer: Consumer,
-    /// The partition and offset of each record so far.
+    /// The partition and offset of each record that this member has consumed so far.
     pub(crate) records: Vec<(TopicPartition, i64)>,
     events: Arc<Mutex<Events>>,
 }
@@ -110,7 +110,7 @@ impl Member {
         self.until("the time has passed", |_| start.elapsed() >= duration).await;
     }
 
-    /// Polls until an error is returned.
+    /// Polls the consumer until a poll fails, and returns that error.
     pub(crate) async fn error(&mut self) -> Error {
         self.hold_until_error().await.1
     }

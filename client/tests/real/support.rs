@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use weir_client::{Admin, ClientConfig, NewTopic, Producer, ProducerConfig, ProducerRecord};
 
-/// How long a test waits for what it expects. It only ends a hang.
+/// How long a test waits for an expected result. The timeout exists only so that a failing test does not hang.
 pub(crate) const WAIT: Duration = Duration::from_secs(60);
 
 /// The broker's address.

@@ -32,7 +32,7 @@ pub(crate) fn config(cluster: &Cluster, properties: &[&str]) -> ConsumerConfig {
     crate::member::with(config, properties)
 }
 
-/// A member that has read all of `t`.
+/// Creates a group member that subscribes to the topic `t`, and waits until it has read all of that topic's records.
 async fn joined(cluster: &Cluster, properties: &[&str]) -> Member {
     let mut member = Member::subscribe(config(cluster, properties), &["t"]).await;
     member.until("it has all records", |member| member.records.len() == 4).await;

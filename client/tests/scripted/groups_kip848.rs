@@ -191,7 +191,8 @@ async fn a_commit_with_a_stale_epoch_is_repeated_with_the_new_one() {
 
 #[tokio::test]
 async fn no_record_of_a_topic_that_is_created_again_is_skipped() {
-    // A paused partition is not fetched, so only the revocation reveals the new topic.
+    // A paused partition is not fetched, so the consumer learns that its topic was created again only when the partition is
+    // revoked.
     for (fetch_version, is_paused, stores) in
         [(13, false, false), (13, true, false), (13, true, true), (12, true, false)]
     {

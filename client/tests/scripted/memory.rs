@@ -54,7 +54,7 @@ fn backlog(brokers: usize, partitions: i32, batches: usize, batch: Vec<u8>) -> C
     cluster
 }
 
-/// A batch whose values compress about `ratio` times.
+/// Builds a batch whose record values compress by a factor of about `ratio`.
 fn values(codec: Codec, records: usize, value_bytes: usize, ratio: usize) -> Vec<u8> {
     let mut rng = fastrand::Rng::with_seed(1);
     let value = |_| {

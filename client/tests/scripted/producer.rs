@@ -311,7 +311,7 @@ async fn advance(duration: Duration) {
     tokio::time::resume();
 }
 
-/// Returns when the producer has handled a Metadata response and retried.
+/// Waits until the producer has handled a Metadata response and requested metadata again.
 async fn metadata_retry(cluster: &Cluster) {
     let before = cluster.count(ApiKey::Metadata);
     wait_until("metadata is requested again", || cluster.count(ApiKey::Metadata) >= before + 3).await;
@@ -518,7 +518,8 @@ async fn an_unused_topic_and_its_connection_expire() {
     offset(producer.send(ProducerRecord::new("other")).await.unwrap()).await;
     let topics = cluster.requests(ApiKey::Metadata)[0].decode::<MetadataRequest>().topics.unwrap();
     assert_eq!(topics.len(), 1);
-    // With sequence 0 in the old epoch, the broker would take this record for a duplicate.
+    // The topic's sequence numbers were forgotten when it expired. If the producer restarted at sequence 0 in the old epoch,
+    // the broker would take this record for a duplicate.
     assert_eq!(offset(send(&producer, 1).await).await, 1);
 }
 

@@ -1,4 +1,4 @@
-//! A set of partitions.
+//! The set of topic partitions that represents a group member's assignment.
 
 use std::sync::Arc;
 

@@ -54,7 +54,7 @@ pub struct ConsumerHeartbeatReply {
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum ConsumerError {
-    /// An error that classic groups have too.
+    /// An error that consumer groups have in common with classic groups.
     #[error(transparent)]
     Group(#[from] GroupError),
     /// A protocol error with Kafka's message text, which clients show to their users.

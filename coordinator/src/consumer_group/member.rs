@@ -15,7 +15,7 @@ use crate::roster::{self, GroupProtocol, Part};
 pub(crate) const PARTITION_CHARGE_BYTES: usize =
     3 * size_of::<TopicPartition>() + charge::tree_entry(size_of::<TopicPartition>());
 
-/// A member's own metadata: ConsumerGroupMemberMetadata.
+/// A consumer group member's client details and subscription, as stored in a ConsumerGroupMemberMetadata record.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Metadata {
     pub(crate) instance_id: Option<Arc<str>>,
@@ -117,7 +117,8 @@ pub(crate) enum MemberState {
     UnreleasedPartitions = 2,
 }
 
-/// What a member owns: ConsumerGroupCurrentMemberAssignment.
+/// A member's epochs and the partitions that it currently owns, as stored in its ConsumerGroupCurrentMemberAssignment
+/// record.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Current {
     pub(crate) epoch: i32,

@@ -42,7 +42,7 @@ use crate::roster::Roster;
 /// The epoch of a new group and of its empty target assignment. A member's epoch is never 0, which means "joining".
 pub(crate) const FIRST_EPOCH: i32 = 1;
 
-/// The additional bytes charged for a group that has members: the first nodes of its maps.
+/// The additional bytes charged for a group that has members. They cover the first B-tree node of each of the group's maps.
 pub(crate) const MAPS_CHARGE_BYTES: usize =
     2 * charge::tree_node(size_of::<(Arc<str>, Arc<str>)>()) + charge::tree_node(size_of::<TopicPartition>());
 
@@ -56,7 +56,7 @@ pub(crate) struct ConsumerGroup {
     regex_bytes: usize,
     /// Maps each static member's `group.instance.id` to its member id.
     static_members: BTreeMap<Arc<str>, Arc<str>>,
-    /// The partitions that a member has been assigned or has yet to revoke.
+    /// The partitions that some member of the group owns, because they are assigned to it or it has yet to revoke them.
     owned: BTreeSet<TopicPartition>,
 }
 
@@ -220,7 +220,8 @@ impl ConsumerGroup {
         self.set_current(id, next)
     }
 
-    /// Whether the member can take a reconciliation step. A classic member must then rejoin.
+    /// Whether the member can move closer to its target assignment now. A member that uses the classic protocol must rejoin
+    /// to do so.
     pub(crate) fn can_advance(&self, member: &Member) -> bool {
         let current = &member.current;
         let is_blocked = |it: &TopicPartition| self.is_owned(it) && !current.assigned.partitions.has(it);

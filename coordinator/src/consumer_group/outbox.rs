@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use crate::charge;
 use crate::command::{CoordinatorRecord, Reply, Token};
 
-/// Most bytes in a batch of several records.
+/// The size limit in bytes for a batch of a group's records, unless the batch has only one record.
 const BATCH_BYTES: usize = 128 * 1024;
 /// The bytes that a record takes in a batch besides its key and value.
 const FRAMING_BYTES: usize = 16;

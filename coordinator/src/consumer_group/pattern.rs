@@ -14,7 +14,7 @@ use crate::charge;
 /// The size limit of the regular expression matcher's cache, in bytes.
 const CACHE_BYTES: usize = 32 * 1024;
 
-/// A compiled subscription that matches whole topic names.
+/// The compiled regular expression of a consumer's subscription. It must match a whole topic name.
 #[derive(Debug)]
 pub struct TopicPattern(Regex);
 

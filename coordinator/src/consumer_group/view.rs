@@ -12,7 +12,7 @@ use crate::error::GroupError;
 pub enum ConsumerGroupState {
     /// The group has no members, but may have committed offsets.
     Empty,
-    /// The target assignment is outdated.
+    /// The group's target assignment is outdated and has yet to be recomputed.
     Assigning,
     /// Some members do not have their target assignment yet.
     Reconciling,
@@ -49,7 +49,8 @@ impl ConsumerGroup {
         }
     }
 
-    /// The assignor that most members ask for; on a tie the earlier of `assignors`.
+    /// Returns the server-side assignor that the most members ask for. A tie goes to the one that comes first in
+    /// `assignors`.
     pub(crate) fn assignor(&self, assignors: &[Assignor]) -> Assignor {
         let votes = |assignor: &Assignor| {
             self.members()
@@ -157,7 +158,7 @@ impl<'a> ConsumerGroupView<'a> {
 #[derive(Debug, Clone, Copy)]
 #[non_exhaustive]
 pub struct ConsumerMemberView<'a> {
-    /// Member id.
+    /// The id of the consumer group member.
     pub member_id: &'a str,
     /// `group.instance.id`.
     pub instance_id: Option<&'a str>,

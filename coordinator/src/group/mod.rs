@@ -23,7 +23,7 @@ use crate::member::{Member, Protocol, assignment_charge_bytes};
 use crate::offsets::GroupOffsets;
 use crate::typed_group::TypedGroup;
 
-/// A group's contribution to the usage that all shards share.
+/// The memory, members and offsets of one group, which count toward the totals of all coordinator shards.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Footprint {
     pub(crate) bytes: usize,
@@ -44,7 +44,7 @@ impl Footprint {
 const GROUP_CHARGE_BYTES: usize = charge::block(size_of::<Group>())
     + charge::hash_entry(size_of::<(Arc<str>, Box<Group>)>())
     + charge::tree_entry(size_of::<(i64, Arc<str>)>());
-/// The additional bytes charged for a group that has members: the first nodes of its maps.
+/// The additional bytes charged for a group that has members. They cover the first B-tree node of each of the group's maps.
 const MEMBERS_CHARGE_BYTES: usize = charge::tree_node(size_of::<(Arc<str>, Box<Member>)>())
     + charge::tree_node(size_of::<(Arc<str>, usize)>())
     + charge::tree_node(size_of::<(Arc<str>, Arc<str>)>());
@@ -75,7 +75,7 @@ pub(crate) struct Group {
     static_members: BTreeMap<Arc<str>, Arc<str>>,
     /// Member ids that were issued but not yet used to join, with their deadlines.
     pending_members: BTreeMap<Arc<str>, i64>,
-    /// How many members support a protocol.
+    /// The number of members that support each group protocol, by protocol name.
     supported: BTreeMap<Arc<str>, usize>,
     awaiting_join: usize,
     pending_sync: usize,

@@ -7,7 +7,7 @@ use std::fmt;
 pub enum GroupState {
     /// The group has no members, but may have committed offsets.
     Empty,
-    /// Members are joining.
+    /// A rebalance has begun, and the coordinator waits for the members to join.
     PreparingRebalance,
     /// All members have joined and wait for the leader's assignment.
     CompletingRebalance,

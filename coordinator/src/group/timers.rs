@@ -1,7 +1,7 @@
-//! The timers of a group: sessions, ids that were given out, the join phase, the wait for SyncGroup.
+//! The timers of a group: member sessions, pending member ids, the join phase, and the wait for SyncGroup.
 //!
-//! The shard keeps one wake-up per group. Postponing a timer, as every heartbeat does, leaves it unchanged; the group then
-//! wakes too early once and finds the real deadline.
+//! The shard keeps one wake-up time per group. Postponing a timer, as every heartbeat does, leaves that time unchanged; the
+//! group then wakes too early once and finds the real deadline.
 
 use std::sync::Arc;
 

@@ -1,7 +1,8 @@
-//! Pending appends: what each changes once it is in the log, and which request waits for it.
+//! Tracks a shard's pending appends: what each changes once it is in the log, and which request waits for it.
 //!
-//! State that records carry changes only here, when the log has them, by the same [`Op`]s that a replay makes of the
-//! records. Results may come in any order; those of written appends are applied in the order of the appends.
+//! State that is stored in records changes only here, after the append has succeeded, through the same [`Op`]s that a replay
+//! derives from those records. Append results may arrive in any order, but successful appends are applied in the order in
+//! which they were made.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -89,7 +90,7 @@ pub(crate) struct DeleteJob {
     pub(crate) results: Vec<(String, Result<(), GroupError>)>,
     /// The groups to delete for which some tombstones have not been submitted to the log yet.
     pub(crate) remaining: VecDeque<Arc<str>>,
-    /// The groups being deleted whose last tombstone is in the append that is in flight.
+    /// The groups whose deletion is complete once the append in flight, which holds their last tombstones, succeeds.
     pub(crate) finishing: Vec<Arc<str>>,
 }
 
@@ -159,7 +160,8 @@ impl AppendQueue {
         id
     }
 
-    /// Attaches a response to send when the append completes. Returns false if there is no such append.
+    /// Attaches a response to the pending append `id`, to be sent when that append completes. Returns false if no such
+    /// append is pending.
     pub(crate) fn attach_response(&mut self, id: AppendId, token: Token, response: Reply) -> bool {
         match self.pending.iter_mut().rev().find(|append| append.id == id) {
             Some(append) => {

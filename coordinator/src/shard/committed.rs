@@ -7,7 +7,7 @@ use crate::error::GroupError;
 use crate::shard::{Phase, Shard};
 use crate::uncommitted::UncommittedIds;
 
-/// What a shard that is still loading knows about the uncommitted records above the high watermark.
+/// Tracks which groups have uncommitted records above the high watermark while a coordinator shard is still loading.
 #[derive(Debug)]
 pub(super) struct UncommittedTail {
     groups: UncommittedIds,

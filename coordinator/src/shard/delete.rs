@@ -152,8 +152,8 @@ impl Shard {
             if !tombstones.push_group(group) {
                 break;
             }
-            // If the group to delete has an append in flight, check the group again after this batch of tombstones is
-            // written: an earlier offset commit may have become visible by then.
+            // If the group has an append in flight, check the group again after this batch of tombstones is written, because
+            // an earlier offset commit may have taken effect by then.
             if group.appends_in_flight > 0 {
                 break;
             }
@@ -339,7 +339,8 @@ impl Shard {
             self.counters.offset_deletions += tombstones.records.len() as u64;
             self.append_tombstones(tombstones, FollowUp::Sweep, effects);
         } else if self.queue.is_empty() {
-            // Commits that were in flight when the topics were deleted have been applied by now.
+            // Forget the deleted topics, because the offset commits that were in flight at their deletion have been applied
+            // by now.
             self.deleted_topics.clear();
         }
     }

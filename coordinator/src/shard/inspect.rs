@@ -38,7 +38,7 @@ pub struct DescribedGroup {
     pub state: GroupState,
     /// The group's protocol type; empty if it has none.
     pub protocol_type: Arc<str>,
-    /// The chosen protocol in a stable group, else empty.
+    /// The name of the protocol that the group has chosen, or empty unless the group is stable.
     pub protocol: Arc<str>,
     /// The group's members.
     pub members: Vec<DescribedMember>,
@@ -47,7 +47,7 @@ pub struct DescribedGroup {
 /// A member in DescribeGroups.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DescribedMember {
-    /// Member id.
+    /// The id that the coordinator assigned to the member.
     pub member_id: Arc<str>,
     /// `group.instance.id`.
     pub group_instance_id: Option<Arc<str>>,
@@ -55,7 +55,7 @@ pub struct DescribedMember {
     pub client_id: Arc<str>,
     /// The address from which the member's client connected.
     pub client_host: Arc<str>,
-    /// Metadata of the chosen protocol in a stable group, else empty.
+    /// The member's metadata for the group's chosen protocol. It is empty unless the group is stable.
     pub metadata: Arc<[u8]>,
     /// The member's assignment, as the leader encoded it.
     pub assignment: Arc<[u8]>,
@@ -230,14 +230,14 @@ impl GroupFilter {
         self.typed.contains(&(group.group_type(), group.state()))
     }
 
-    /// Whether consumer groups in this state are listed.
+    /// Whether this ListGroups filter includes consumer groups in the given state.
     pub fn passes_consumer_group(&self, state: ConsumerGroupState) -> bool {
         self.consumer_states.contains(&state)
     }
 }
 
 impl Shard {
-    /// The group's offsets for OffsetFetch; empty for an unknown group.
+    /// Returns a group's committed offsets for OffsetFetch. The result is empty for an unknown group.
     pub fn offsets(&self, group_id: &str) -> Result<OffsetsView<'_>, GroupError> {
         self.check_offsets_readable(group_id)?;
         Ok(OffsetsView { group: self.groups.get(group_id).map(|group| &**group) })

@@ -451,7 +451,8 @@ impl Turn<'_> {
     ) {
         let new_id = &replaced.new_id;
         group.replacement_in_flight = false;
-        // If a rebalance began during the append, it includes the waiting static member and writes the new member id itself.
+        // Nothing is left to do if a rebalance began while the static member's new id was being appended. That rebalance
+        // includes the waiting member and writes its new id to the log.
         if !group.has_member(new_id)
             || !group.is_in(GroupState::Stable)
             || group.generation != replaced.generation

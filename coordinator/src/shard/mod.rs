@@ -78,7 +78,7 @@ pub(crate) struct Counters {
 /// The outcome of replaying a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Replayed {
-    /// The record was applied to the state.
+    /// The record was applied to the group coordinator shard's state.
     Applied,
     /// The record belongs to a group type that this shard does not support.
     Ignored {
@@ -208,8 +208,8 @@ impl Shard {
                 }
             }
             self.settle(&id);
-            // Reserve memory for a loaded group that has no members or offsets: its members may have just left, and nothing
-            // else would keep it from being deleted.
+            // Reserve memory for the return of members to a loaded group that has no members or offsets. Its members may
+            // have just left, and only this reservation keeps the group from being deleted.
             if let Some(Footprint { members: 0, offsets: 0, bytes, .. }) =
                 self.groups.get(&id).map(|it| it.settled)
             {
@@ -409,8 +409,8 @@ impl Shard {
         (&mut self.groups, turn)
     }
 
-    /// Updates the shared usage and the timers for a group that may have changed, and drops the group if
-    /// nothing is left of it. Call it after every change.
+    /// Updates the timers of a group that may have changed, and the usage counters that all shards share. Drops the group if
+    /// nothing is left of it. Call it after every change to a group.
     fn settle(&mut self, group_id: &Arc<str>) {
         self.account_queue();
         let Some(group) = self.groups.get_mut(group_id) else { return };

@@ -125,8 +125,8 @@ impl Shard {
         effects
     }
 
-    /// Ends a producer's transaction. The broker writes the append, which has no records, as the marker. The response
-    /// is a [`Reply::OffsetDelete`] without topics.
+    /// Ends a producer's transaction by queueing an append without records, which the broker writes as the transaction
+    /// marker. The response is a [`Reply::OffsetDelete`] without topics.
     pub fn end_transaction(&mut self, token: Token, producer_id: i64, commit: bool) -> Effects {
         let mut effects = Effects::default();
         if let Err(error) = self.check_serving() {

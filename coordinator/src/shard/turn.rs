@@ -1,5 +1,5 @@
-//! The context of one step of the group state machine: the time, the configuration and the effects. It is passed along while
-//! a group changes.
+//! The context that is passed along during one step of the group state machine. It holds the current time, the
+//! configuration, and the responses, appends and log events that the step produces.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -149,7 +149,7 @@ impl Turn<'_> {
         records::group_metadata(group, assignment_of)
     }
 
-    /// Appends records of one group.
+    /// Queues a batch of one group's records for appending to `__consumer_offsets`, and returns the id of that append.
     pub(crate) fn append(
         &mut self,
         group: &mut Group,

@@ -44,7 +44,7 @@ pub struct FetchedBatch {
 }
 
 impl FetchedBatch {
-    /// Describes the batch that has the offsets from `first_offset` to `last_offset`.
+    /// Creates the description of a fetched batch that spans `first_offset` to `last_offset`.
     pub fn new(first_offset: i64, last_offset: i64, is_aborted: bool) -> Self {
         FetchedBatch { first_offset, last_offset, is_aborted }
     }
@@ -53,7 +53,7 @@ impl FetchedBatch {
 /// The fields of a [`FetchedBatch`] as a tuple, for [`SharePartition::acquire`].
 pub type LogBatch = (i64, i64, bool);
 
-/// The group configs that a partition's leader applies. The default is Kafka's.
+/// The share group configs that a partition's leader applies when it delivers records. The default values are Kafka's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct DeliverySettings {
@@ -94,7 +94,7 @@ pub struct Acquisition {
     pub max_records: i64,
     /// Whether `max_records` is a strict limit, as with `share.acquire.mode=record_limit` (KIP-1206).
     pub is_strict: bool,
-    /// The maximum number of offset ranges in the result.
+    /// The maximum number of offset ranges that one acquisition of records may return.
     pub max_ranges: usize,
 }
 
@@ -121,8 +121,8 @@ struct Run {
     end: i64,
     state: State,
     deliveries: i16,
-    /// The number of records that were delivered together when this offset range was first delivered; 0 once its records are
-    /// finished.
+    /// The total number of records in the first delivery that included this offset range. It is 0 once the range's records
+    /// are finished.
     delivered_with: i32,
     /// The version number of this offset range's last change, or 0 once the share coordinator has stored that change.
     unwritten: u64,
@@ -166,8 +166,8 @@ impl Run {
         self.unwritten = *version;
     }
 
-    /// Records that keep failing are delivered in ever smaller portions and at last alone, so that one bad record does
-    /// not take its neighbours along.
+    /// The limit on the number of records in the next delivery of this offset range, if any. Records that keep failing are
+    /// delivered in ever smaller portions and finally alone, so that one bad record does not make its neighbours fail too.
     fn portion(&self, settings: &DeliverySettings) -> Option<i64> {
         let from = (settings.delivery_limit - settings.delivery_limit / 2).max(2);
         match self.deliveries {
@@ -230,7 +230,7 @@ impl SharePartition {
         partition
     }
 
-    /// The memory that the partition needs now. It grows and shrinks in steps.
+    /// The bytes of memory that this share partition needs now. The figure changes in steps of eight offset ranges.
     pub fn memory_bytes(&self) -> usize {
         self.bytes_with(0)
     }
@@ -517,8 +517,8 @@ impl SharePartition {
         self.is_written(self.version) && self.runs.iter().all(|run| run.is_done() || run.is_available())
     }
 
-    /// The state update that the share coordinator needs in order to have all changes up to [`SharePartition::version`];
-    /// `None` if it has them. The update's epochs are not filled in.
+    /// Returns the changes up to [`SharePartition::version`] that have not been written to the share coordinator, or `None`
+    /// if there are none. The epoch fields of the result are not filled in.
     pub fn unwritten(&self) -> Option<ShareState> {
         (!self.is_written(self.version)).then(|| {
             let done: i64 = self.runs.iter().filter(|run| run.is_done()).map(Run::len).sum();

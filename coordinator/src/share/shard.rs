@@ -1,8 +1,8 @@
 //! The share coordinator of one partition of `__share_group_state`.
 //!
-//! A command changes the state at once and responds when its own record is committed. If the append fails, the outcome
-//! is unknown to the caller, and the key's next record is a snapshot. A read writes a snapshot too, so a leader never
-//! starts from state that the log lacks.
+//! A command changes the state at once and responds when its own record is committed. If the append fails, the caller does
+//! not learn the outcome, and the share partition's next record is a snapshot. A read writes a snapshot too, so a partition
+//! leader never starts from state that the log lacks.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +19,8 @@ use crate::config::{Growth, Usage};
 use crate::error::{AppendError, ReplayError};
 use crate::records::MAX_STRING_BYTES;
 
-/// The most bytes that the share coordinator's periodic pass of snapshots and tombstones may have in pending appends.
+/// The share coordinator periodically writes snapshots and tombstones. This is the most bytes that those writes may have in
+/// pending appends.
 const PASS_BYTES: usize = 16 * 1024;
 const PASS_STEP_MS: i64 = 50;
 
@@ -46,7 +47,7 @@ pub enum StateCommand {
 pub struct ShareEffects {
     /// Responses to send now. Only `Read` and `Summarize` return a state other than the default.
     pub replies: Vec<(Token, Result<ShareState, ErrorCode>)>,
-    /// Batches to append, in this order.
+    /// The batches that the broker must append to the share coordinator's log, in this order.
     pub appends: Vec<Append>,
     /// Whether a command was refused for lack of memory.
     pub lacked_memory: bool,
@@ -90,8 +91,8 @@ pub(crate) fn snapshot_charge_bytes(key: &[u8], value: Option<&[u8]>) -> Option<
     }
 }
 
-/// The state of the share partitions whose keys belong to one partition. Its lifecycle is that of a
-/// [`crate::Shard`].
+/// A share coordinator shard, which holds the state of the share partitions that map to one partition of
+/// `__share_group_state`. It has the same lifecycle as a [`crate::Shard`].
 #[derive(Debug)]
 pub struct ShareShard {
     usage: Arc<Usage>,

@@ -57,7 +57,7 @@ impl DeliveryState {
 pub struct StateBatch {
     /// The first offset of the state batch.
     pub first_offset: i64,
-    /// The last offset, inclusive.
+    /// The last offset of the state batch, inclusive.
     pub last_offset: i64,
     /// The delivery state of these offsets: 0 available, 1 acquired, 2 acknowledged, 3 waiting for the dead-letter topic, 4
     /// archived.
@@ -90,7 +90,7 @@ convert_batches!(SnapshotStateBatch, UpdateStateBatch, ReadStateBatch, WriteStat
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ShareState {
-    /// The group epoch of the last initialization.
+    /// The share group's epoch at the time when this share partition's state was last initialized.
     pub state_epoch: i32,
     /// The epoch of the last partition leader that read the state.
     pub leader_epoch: i32,

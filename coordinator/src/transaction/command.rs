@@ -63,11 +63,11 @@ pub enum TransactionCommand {
     },
     /// EndTxn.
     End {
-        /// The producer that sent the request.
+        /// The producer that sent the EndTxn request.
         producer: Producer,
         /// True to commit, false to abort.
         commit: bool,
-        /// The client uses transaction version 2.
+        /// Whether the client uses transaction version 2 (KIP-890), in which ending a transaction bumps the producer epoch.
         bumps_epoch: bool,
     },
 }
@@ -88,9 +88,9 @@ pub enum TransactionReply {
 #[must_use = "replies must be sent and appends written"]
 #[non_exhaustive]
 pub struct TransactionEffects {
-    /// Responses to send now.
+    /// The responses that the broker must send now, each with the token of its request.
     pub replies: Vec<(Token, TransactionReply)>,
-    /// Batches to append, in this order.
+    /// The batches that the broker must append to `__transaction_state`, in this order.
     pub appends: Vec<Append>,
     /// The events that the broker should write to its server log.
     pub notices: Vec<TransactionNotice>,
@@ -98,7 +98,7 @@ pub struct TransactionEffects {
     pub has_markers: bool,
 }
 
-/// An event that an operator may want to see.
+/// An event in the transaction coordinator that the broker should write to its server log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum TransactionNotice {
@@ -109,7 +109,8 @@ pub enum TransactionNotice {
         /// The producer's `transaction.timeout.ms`.
         timeout_ms: i32,
     },
-    /// The state log and the partitions disagree, as after a power failure.
+    /// A transaction is being repaired because `__transaction_state` and the data partitions disagree about it, as can
+    /// happen after a power failure.
     Repaired {
         /// The transactional id.
         transactional_id: Arc<str>,

@@ -144,7 +144,8 @@ impl TransactionShard {
         self.oldest(now_ms, takes_recent).map(|(update_ms, id)| (*update_ms, idle_bytes(id)))
     }
 
-    /// Writes tombstones for the first `count` ids of [`Self::evictable`]. Their memory is free once those are committed.
+    /// Writes tombstones for the first `count` transactional ids of [`Self::evictable`]. Their memory is freed once the
+    /// tombstones are committed.
     pub fn evict(&mut self, now_ms: i64, takes_recent: bool, count: usize) -> TransactionEffects {
         let mut effects = TransactionEffects::default();
         if self.check_serving().is_ok() {

@@ -36,7 +36,7 @@ pub enum TransactionState {
 }
 
 impl TransactionState {
-    /// All states, by number.
+    /// All transaction states, indexed by their numbers in `__transaction_state` records.
     pub const ALL: [Self; 8] = [
         Self::Empty,
         Self::Ongoing,

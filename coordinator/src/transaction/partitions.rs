@@ -6,7 +6,7 @@ use crate::charge;
 
 type Topic = (Arc<str>, Vec<i32>);
 
-/// Partitions, ordered by topic and index.
+/// The set of partitions in a transaction, ordered by topic name and partition index.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Partitions {
     topics: Vec<Topic>,

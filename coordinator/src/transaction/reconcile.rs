@@ -54,8 +54,8 @@ impl TransactionMetadata {
             Ongoing => is_listed && behind == 0,
             PrepareCommit => is_listed && behind == i32::from(was_bumped),
             PrepareAbort => is_listed && behind >= i32::from(was_bumped),
-            // Without an epoch bump per transaction, the transaction that is open in the partition could also be the
-            // producer's next one.
+            // Only an epoch bump proves that the partition's open transaction is the committed one. Without a bump, it could
+            // also be the producer's next transaction.
             CompleteCommit => was_bumped && behind == 1,
             _ => false,
         }

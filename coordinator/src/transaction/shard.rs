@@ -22,7 +22,7 @@ use crate::uncommitted::UncommittedIds;
 /// The maximum number of transactional ids that one tick aborts or expires. If it is reached, the next tick follows within
 /// 50 ms.
 const IDS_PER_TICK: usize = 128;
-/// The maximum bytes of ids in one batch of tombstones.
+/// The maximum total bytes of the transactional ids in one batch of tombstones.
 const TOMBSTONE_BATCH_BYTES: usize = 8 << 10;
 
 /// The transaction coordinator's counters since the shard was loaded.
@@ -35,7 +35,7 @@ pub struct TransactionCounters {
     pub aborted: u64,
     /// The number of transactions whose abort was started because they timed out.
     pub timed_out: u64,
-    /// Transactional ids expired.
+    /// The number of transactional ids that have expired.
     pub expired: u64,
     /// Idle transactional ids evicted for lack of memory.
     pub evicted: u64,
@@ -195,8 +195,9 @@ impl TransactionShard {
         TransactionEffects { has_markers: !self.unfinished.is_empty(), ..TransactionEffects::default() }
     }
 
-    /// Handles a request. Its response is in the effects of this call or of a later one, exactly once. After a
-    /// response to `Init` or `End`, the caller should take the id's markers.
+    /// Handles a request to the transaction coordinator. Its response is returned exactly once, in the effects of this call
+    /// or of a later one. After a response to `Init` or `End`, the caller should take the pending transaction markers of the
+    /// transactional id.
     pub fn handle(
         &mut self,
         now_ms: i64,

@@ -121,7 +121,7 @@ impl TypedGroup {
         })
     }
 
-    /// The records that delete a group without members.
+    /// Returns the tombstones that delete a share or streams group that has no members.
     pub(crate) fn tombstones(&self) -> [CoordinatorRecord; 3] {
         let key_types = match self.kind() {
             Kind::Share => [Share::TARGET_EPOCH, share::STATE_PARTITIONS, share::EPOCH],

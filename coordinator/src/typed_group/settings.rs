@@ -29,7 +29,7 @@ impl Default for MembershipSettings {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ShareSettings {
-    /// The session, heartbeat, assignment and size settings.
+    /// A share group's settings for member sessions, heartbeats, assignment and group size.
     pub membership: MembershipSettings,
     /// `group.share.initialize.retry.interval.ms`: when a state change that never reported its result is given up.
     pub initialize_retry_ms: i32,
@@ -54,7 +54,7 @@ pub struct StreamsSettings {
     pub initial_rebalance_delay_ms: i32,
     /// `group.streams.num.standby.replicas`.
     pub standby_replicas: usize,
-    /// `group.streams.rack.aware.assignment.tags`.
+    /// The client tags that are used for rack-aware task assignment (`group.streams.rack.aware.assignment.tags`).
     pub rack_aware_tags: Vec<String>,
     /// `group.streams.task.offset.interval.ms`, which is passed on to the members.
     pub task_offset_interval_ms: i32,

@@ -95,7 +95,8 @@ impl<'a> TypedGroupView<'a> {
         self.0.as_streams().map(|group| group.describe(topics)).unwrap_or_default()
     }
 
-    /// Adds tasks and endpoints to a heartbeat's response. `None` if the member has changed since.
+    /// Adds the member's tasks and the group's endpoints to a StreamsGroupHeartbeat response. Returns `None` if the member
+    /// has changed since `reply` was created.
     pub fn complete(
         &self,
         reply: StreamsHeartbeatReply,

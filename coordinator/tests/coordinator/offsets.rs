@@ -1,4 +1,5 @@
-//! Offsets and the end of groups: what is committed, what is refused, what expires, what a restart brings back.
+//! Tests which offset commits are accepted or refused, when offsets and groups expire, and what a coordinator restart
+//! restores.
 
 use weir_coordinator::{
     AppendError, Command, GroupConfig, GroupError, Heartbeat, JoinGroup, Limits, Notice, OffsetCommit,

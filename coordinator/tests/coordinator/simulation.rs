@@ -64,7 +64,8 @@ struct World {
     faults: bool,
 }
 
-/// A member id without the random part of a static member, which may change within a generation.
+/// Strips the random suffix from a static member's id, because that suffix may change within a generation. Other member ids
+/// are returned unchanged.
 fn identity(member_id: &str) -> &str {
     if member_id.starts_with("static") { &member_id[..member_id.len() - 37] } else { member_id }
 }

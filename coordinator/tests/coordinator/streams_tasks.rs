@@ -82,7 +82,8 @@ impl Application {
         }
     }
 
-    /// Subtopology 0 is stateful, and 1 is not.
+    /// Sets up a topology in which subtopology 0 has `stateful` stateful tasks and subtopology 1 has `stateless` stateless
+    /// tasks.
     fn with_tasks(stateful: i32, stateless: i32, standby_replicas: usize) -> Self {
         let first = StreamsSubtopology { state_changelog_topics: vec![internal("a", 0)], ..reading(0, "a") };
         Self::new(&[("a", stateful), ("b", stateless)], vec![first, reading(1, "b")], standby_replicas)
@@ -366,8 +367,8 @@ fn a_rolling_restart_ends_with_every_task_at_its_state() {
     }
 }
 
-/// A simulated stream thread applies a heartbeat response at any time before the next response, and does not report
-/// unchanged tasks again.
+/// In this test, a stream thread may delay applying a heartbeat response until just before the next one arrives. It reports
+/// its tasks only when they have changed.
 #[test]
 fn slow_threads_never_share_a_task_or_its_state_directory() {
     let mut rng = weir_testkit::rng();

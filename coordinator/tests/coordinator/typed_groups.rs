@@ -1,4 +1,5 @@
-//! Share and streams groups under random joins, leaves and restarts from a compacted log.
+//! Tests share and streams groups with members that join and leave at random, and with coordinator restarts from a compacted
+//! log.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};

@@ -8,7 +8,7 @@ use crate::language::{Text, text};
 
 use super::Class;
 
-/// What one thread has in temporary buffers.
+/// The memory that one JVM thread holds in the JDK's temporary direct buffers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ThreadUse {
     /// The index of the thread in the dump's thread list; `None` if a buffer cache was found but its thread was not.
@@ -36,8 +36,8 @@ impl ThreadUse {
     }
 }
 
-/// The distribution of bytes over a group's threads that hold buffers. Percentiles are those of actual threads: the
-/// smallest value that at least that percentage of them do not exceed.
+/// The distribution of buffer bytes over those threads of a thread group that hold buffers. Percentiles are not
+/// interpolated: each is the smallest value that at least that percentage of the threads do not exceed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Spread {
     /// Number of threads that hold buffers.
@@ -91,9 +91,9 @@ pub struct Group {
     pub buffers: u64,
     /// The distribution of buffer bytes over the group's threads.
     pub spread: Spread,
-    /// The group's bytes that count against the `direct` pool.
+    /// The bytes of this thread group's buffers that the JVM counts in its `direct` buffer pool.
     pub counted_bytes: u64,
-    /// The group's share of all native memory that threads and objects hold, from 0 to 1.
+    /// This thread group's fraction, from 0 to 1, of all native memory that threads and objects hold.
     pub share: f64,
 }
 

@@ -8,11 +8,11 @@ use super::Account;
 /// Whether the dump supports a conclusion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Holds {
-    /// The dump proves the conclusion.
+    /// The heap dump proves the conclusion that is reported.
     Yes,
     /// The reported figure is a lower bound.
     AtLeast,
-    /// The dump does not support the conclusion.
+    /// The heap dump does not contain enough evidence for the conclusion.
     No,
 }
 

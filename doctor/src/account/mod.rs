@@ -1,7 +1,8 @@
-//! The account of a dump: each native allocation once, by class and holder, compared with the JVM's own counters.
+//! Accounts for the native memory in a heap dump: counts each native allocation once, by category and holder, and compares
+//! the totals with the JVM's own counters.
 //!
-//! Nothing is estimated. Where the sums of the dump's objects and the JVM's own counters differ, the difference is a line of
-//! the account. What a corrupt dump cannot prove is listed in [`Account::conclusions`].
+//! Nothing is estimated. Any difference between the totals and the JVM's counters is reported as a line of its own.
+//! [`Account::conclusions`] lists what a corrupt dump cannot prove.
 
 mod attribution;
 mod conclusions;
@@ -109,7 +110,7 @@ impl Sum {
 pub struct Line {
     /// The category of the allocations.
     pub class: Class,
-    /// The JVM pool that counts the allocations, if any.
+    /// The JVM buffer pool whose counters include these native allocations, if any.
     pub books: Books,
     /// The number and total size of the allocations.
     pub sum: Sum,
@@ -118,7 +119,7 @@ pub struct Line {
 /// The total of one JVM buffer pool's buffers in a heap dump, beside the JVM's own counters for that pool.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Reconciled {
-    /// The sum of the pool's buffers that were found in the dump.
+    /// The total of this JVM buffer pool's buffers that were found in the heap dump.
     pub found: Sum,
     /// The JVM's own counters for this buffer pool, if the dump has them.
     pub counted: Option<Pool>,
@@ -136,16 +137,17 @@ impl Reconciled {
         ))
     }
 
-    /// Whether the dump's sums match the JVM's counters in bytes and in buffers.
+    /// Whether the buffers found in the heap dump match the JVM's own counters for their buffer pool, both in number and in
+    /// total bytes.
     pub fn is_exact(&self) -> bool {
         self.difference().is_some_and(|(bytes, _, count)| bytes == 0 && count == 0)
     }
 }
 
-/// Memory that one field of one class holds.
+/// The native memory that one field of a Java class keeps alive.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Owner {
-    /// The holding field, as `class.field`.
+    /// The Java field that holds the native memory, as `class.field`.
     pub name: String,
     /// The category of the allocations that are held.
     pub class: Class,
@@ -153,7 +155,7 @@ pub struct Owner {
     pub sum: Sum,
     /// The size of this owner's largest native allocation, in bytes.
     pub largest_bytes: u64,
-    /// The reference path to the largest allocation.
+    /// The reference path that leads to this owner's largest native allocation.
     pub path: Vec<String>,
     /// Whether the reference path to the largest allocation begins at a GC root.
     pub complete: bool,
@@ -178,7 +180,7 @@ pub struct Account {
     /// The bytes of native memory that threads and objects hold, in a JVM pool or not. Each thread group's share refers to
     /// this total.
     pub whole_bytes: u64,
-    /// Threads by role, those with most bytes first.
+    /// The JVM's threads grouped by role. The groups that hold the most bytes come first.
     pub groups: Vec<Group>,
     /// Threads that have temporary buffers, those with most bytes first.
     pub threads: Vec<ThreadUse>,
@@ -259,7 +261,7 @@ impl Account {
         account
     }
 
-    /// The sum of one category over all pools.
+    /// Sums the native allocations of the category `class` over all JVM pools.
     pub fn sum(&self, class: Class) -> Sum {
         let mut sum = Sum::default();
         for line in self.lines.iter().filter(|line| line.class == class) {

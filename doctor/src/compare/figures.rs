@@ -1,5 +1,5 @@
-//! The memory figures that two captures are compared by. Each comes from its capture's best source: a dump, metrics, Native
-//! Memory Tracking or a histogram.
+//! The memory figures by which two captures of a JVM are compared. Each figure comes from the best source in its capture: a
+//! heap dump, metrics, Native Memory Tracking or a class histogram.
 
 use super::{Comparison, Figure, Gap, Pair, Side, lacking};
 use crate::evidence::{MemoryKind, Metric};
@@ -7,7 +7,7 @@ use crate::findings::{Cited, Text, exact, text};
 
 type Of = fn(&Side<'_>) -> Option<Cited<u64>>;
 
-/// Reads a JVM counter from the last dump.
+/// Reads the JVM counter that `of` selects from the last heap dump of one of the two compared captures.
 fn counted(
     side: &Side<'_>,
     what: &Text,

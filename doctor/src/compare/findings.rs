@@ -1,4 +1,5 @@
-//! Which findings are resolved, new or unchanged, and which only seem resolved because their evidence is missing.
+//! Compares the findings of two captures: which are resolved, new or unchanged, and which only seem resolved because their
+//! evidence is missing.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,8 @@
-//! Two captures side by side: what changed, in exact bytes, and what of it the evidence cannot say.
+//! Compares two captures of a broker. It reports what changed, in exact bytes, and what the evidence does not allow to be
+//! compared.
 //!
-//! Nothing is matched by address: threads by name, groups by role, buffers by who holds them, so that a broker compares
-//! with itself after a restart.
+//! Threads are matched by name, thread groups by role, and buffers by their holder. Nothing is matched by address, so
+//! captures from before and after a restart can be compared.
 
 mod dumps;
 mod figures;
@@ -24,9 +25,9 @@ use crate::heap::Books;
 /// One of the two captures that are compared, with its facts and findings.
 #[derive(Debug)]
 pub struct Side<'e> {
-    /// The facts in the capture's evidence.
+    /// The facts that were derived from this capture's evidence files.
     pub facts: Facts<'e>,
-    /// The findings that follow from the facts.
+    /// The findings that were diagnosed from this capture's evidence.
     pub findings: Vec<Finding>,
 }
 
@@ -83,13 +84,13 @@ impl Pair {
 pub struct Figure {
     /// The figure's key in JSON; keys of figures in bytes end in `_bytes`.
     pub id: &'static str,
-    /// The figure's name in a report.
+    /// The name under which a report shows this compared figure.
     pub label: Text,
-    /// The figure's values in the first and the second capture.
+    /// The values that this compared figure has in the first and in the second capture.
     pub pair: Pair,
-    /// The places in the first capture that show the value.
+    /// The places in the first capture's evidence from which this figure was read.
     pub before_from: Vec<Proof>,
-    /// The places in the second capture that show the value.
+    /// The places in the second capture's files that show this figure's value.
     pub after_from: Vec<Proof>,
 }
 
@@ -102,7 +103,7 @@ pub struct Kind {
     pub books: Books,
     /// The total bytes of this kind of allocation in the earlier and in the later capture.
     pub bytes: Pair,
-    /// Number of buffers before and after.
+    /// The number of buffers of this kind of allocation in the earlier and in the later capture.
     pub buffers: Pair,
 }
 
@@ -111,11 +112,11 @@ pub struct Kind {
 pub struct Group {
     /// The name of the thread group. Groups of two captures are matched by the English name, which JSON uses too.
     pub label: Text,
-    /// Number of threads in the group.
+    /// The number of threads in the thread group, in both captures.
     pub threads: Pair,
     /// Number of threads that hold buffers.
     pub threads_with_bytes: Pair,
-    /// Number of temporary buffers that the group holds.
+    /// The number of temporary buffers that the threads of this group hold, in both captures.
     pub buffers: Pair,
     /// The total bytes that the threads of this group hold, in both captures.
     pub sum_bytes: Pair,
@@ -123,7 +124,8 @@ pub struct Group {
     pub max_bytes: Pair,
 }
 
-/// A thread, identified by name. Threads with the same name are merged.
+/// One thread's direct buffers, compared between two captures. Threads are matched by name, and threads with the same name
+/// are merged.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Thread {
     /// The full thread name, including its numbers.
@@ -132,12 +134,12 @@ pub struct Thread {
     pub cached_bytes: Pair,
     /// Bytes of the buffers that I/O calls in progress use.
     pub in_flight_bytes: Pair,
-    /// Number of cached and in-flight buffers.
+    /// The number of the thread's temporary buffers in each capture, both cached and in use by I/O calls.
     pub buffers: Pair,
 }
 
 impl Thread {
-    /// The sum of cached and in-flight bytes.
+    /// The thread's buffer memory in each capture: the bytes in its buffer cache plus those in use for I/O.
     pub fn bytes(&self) -> Pair {
         Pair {
             before: self.cached_bytes.before.saturating_add(self.in_flight_bytes.before),
@@ -162,7 +164,7 @@ pub struct Holder {
 /// A setting whose value differs between the two captures.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Setting {
-    /// Where the setting is configured.
+    /// The kind of configuration that the setting belongs to, such as JVM flags or system properties.
     pub place: Place,
     /// The name of the flag or property.
     pub name: String,
@@ -194,7 +196,7 @@ impl Place {
     }
 }
 
-/// What became of a finding.
+/// How a finding changed from the first capture to the second.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fate {
     /// Only the second capture has the finding.
@@ -219,14 +221,14 @@ impl Fate {
     }
 }
 
-/// The findings of one rule.
+/// The findings of one diagnosis rule, compared between two captures.
 #[derive(Debug, Clone, PartialEq)]
 pub struct RuleChange {
-    /// The rule's stable identifier.
+    /// The stable identifier of the diagnosis rule whose findings are compared.
     pub id: &'static str,
     /// How the findings of this diagnosis rule changed from the first capture to the second.
     pub fate: Fate,
-    /// Severity and title of the most severe finding in the first capture.
+    /// The severity and title of this diagnosis rule's most severe finding in the first of the two compared captures.
     pub before: Option<(Severity, Text)>,
     /// Severity and title of the most severe finding in the second capture.
     pub after: Option<(Severity, Text)>,
@@ -252,7 +254,8 @@ pub struct Comparison {
     pub groups: Vec<Group>,
     /// The changes for each thread that holds buffer memory in either capture.
     pub threads: Vec<Thread>,
-    /// Changes in native memory for each owner that holds buffers, excluding mapped files and the threads' buffer caches.
+    /// The changes in native memory for each Java field that holds buffers. Mapped files and the threads' buffer caches are
+    /// excluded.
     pub owners: Vec<Holder>,
     /// The changes in mapped files.
     pub mapped_files: Vec<Holder>,

@@ -1,4 +1,5 @@
-//! The comparison as sections, for a terminal and for a page: before, after, and the change with its sign.
+//! Builds the sections of a comparison report, for terminal and HTML output. They show each value before and after, and the
+//! signed difference.
 
 use super::{Comparison, Fate, Group, Holder, Pair};
 use crate::findings::{Layout, exact, human};
@@ -48,7 +49,7 @@ pub(crate) fn headline(comparison: &Comparison) -> Option<Text> {
     })
 }
 
-/// All sections, with at most `rows` rows of each unbounded list.
+/// Builds the report sections of a comparison. A list that can have any length is cut to `rows` rows.
 pub(crate) fn sections(comparison: &Comparison, rows: usize) -> Vec<Section> {
     let kinds = comparison.kinds.iter();
     let kinds = kinds.map(|kind| row(Cell::Text(label(kind.class, kind.books)), kind.bytes, true)).collect();

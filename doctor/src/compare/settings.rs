@@ -30,7 +30,7 @@ pub(super) fn compare(before: &Side<'_>, after: &Side<'_>, comparison: &mut Comp
     );
     let what = text!("server.properties", "server.properties");
     differ(comparison, Place::Server, what, server(before), server(after), |_| true);
-    // Settings that the doctor diagnoses come first.
+    // List the changed settings that affect the doctor's diagnosis before the others.
     comparison.settings.sort_by_key(|setting| (!matters(&setting.name), setting.place, setting.name.clone()));
 }
 

@@ -111,7 +111,7 @@ fn owners_and_mapped_files_compare_by_name() {
     after.allocations.push(buffer(30, held("a.Pool.chunks"), Books::Direct));
     after.allocations.push(buffer(30, held("b.New.buffer"), Books::Direct));
     after.allocations.push(mapped("/d/t-1/0.index", 12));
-    // A partition whose log directory has moved.
+    // Partition `t-2` has moved to another log directory between the two captures.
     before.allocations.push(mapped("/old/t-2/0.index", 5));
     after.allocations.push(mapped("/new/t-2/0.index", 5));
     let comparison = compared((&[], Some(&before)), (&[], Some(&after)));
@@ -122,7 +122,7 @@ fn owners_and_mapped_files_compare_by_name() {
         comparison.mapped_files.iter().map(|file| (file.name.as_str(), file.bytes.change())).collect();
     assert_eq!(files, [("t-0/0.index", -10_485_760), ("t-1/0.index", 12), ("t-2/0.index", 0)]);
     assert_eq!(comparison.kinds[0].class, Class::Mapped);
-    // Two log directories with the same partition: only whole paths tell them apart.
+    // If two log directories hold the same partition, the comparison must name its mapped files by their full paths.
     after.allocations.push(mapped("/other/t-2/0.index", 6));
     let comparison = compared((&[], Some(&before)), (&[], Some(&after)));
     assert!(comparison.mapped_files.iter().any(|file| file.name == "/other/t-2/0.index"));

@@ -51,7 +51,7 @@ impl Caveats {
         }
     }
 
-    /// Each list of caveats, with its JSON key and its label.
+    /// Returns the five lists of caveats about a diagnosis, each with its JSON key and its label in the report.
     pub(super) fn lists(&self) -> [(&'static str, Text, &[Text]); 5] {
         [
             ("assumed", text!("assumed", "假定"), &self.assumed),

@@ -4,7 +4,7 @@ use crate::evidence::{Metric, as_bytes};
 use crate::findings::{Cited, Facts, Model, Proof};
 use crate::language::{Text, text};
 
-/// One memory area's row in the table. A figure that the evidence lacks is `None`.
+/// One memory area's row in the diagnosis's table of memory use and limits. A figure that the evidence lacks is `None`.
 #[derive(Debug)]
 pub(super) struct Area {
     pub(super) id: &'static str,
@@ -79,7 +79,7 @@ pub(super) fn areas(model: &Model<'_>) -> Vec<Area> {
 
 fn change(facts: &Facts<'_>, metric: Metric, label: &str) -> Option<i64> {
     let metrics = || facts.evidence.metrics.iter().map(|found| &found.value);
-    // Samples of different processes are not a series.
+    // Report no change if the metric samples come from different processes, because they do not form one time series.
     let mut targets = metrics()
         .filter_map(|metrics| metrics.points.get(&Metric::BufferPoolUsed))
         .flatten()

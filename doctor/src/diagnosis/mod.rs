@@ -1,4 +1,4 @@
-//! The result of a run: findings, and the summary that is read first during an outage.
+//! The result of a `weir doctor` run: its findings, and a summary for an operator to read first during an outage.
 
 mod caveats;
 mod memory;

@@ -1,4 +1,4 @@
-//! A diagnosis as text, HTML and JSON.
+//! Renders a diagnosis as text, HTML or JSON.
 
 use serde_json::{Map, Value, json};
 
@@ -17,7 +17,7 @@ use crate::report::{self, Layout, holders};
 const MAX_ITEMS: usize = 8;
 
 impl Diagnosis {
-    /// The first screen: what failed, why, the fixes, the caveats and the memory table.
+    /// Renders the summary that begins a terminal report: what failed, why, the fixes, the caveats and the memory table.
     pub fn summary_text(&self, layout: Layout) -> String {
         let severity = self.headline.severity.filter(|_| !self.is_inconclusive);
         let mut out = headline_text(&Headline { severity, cure: None, ..self.headline.clone() }, layout);
@@ -46,7 +46,7 @@ impl Diagnosis {
         self.heaps.iter().map(|heap| holders::json(heap, language)).collect()
     }
 
-    /// The dump to show first, if the headline is about the heap.
+    /// The heap dump that the summary shows first. It is `None` unless the report's first finding is about the heap.
     fn failed_heap(&self) -> Option<&HeapUse> {
         let is_heap = |first: &Finding| matches!(first.id, "heap-exhausted" | "heap-retained");
         most_telling(&self.heaps)

@@ -5,7 +5,8 @@ use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::rc::Rc;
 
-/// Most bytes of a zip directory, or of the headers of one tar entry: the libraries hold these in memory.
+/// The maximum size of a zip file's directory, or of the headers of one tar entry, because the archive libraries hold these
+/// in memory.
 const MAX_INDEX_BYTES: u64 = 2 << 20;
 
 #[derive(Debug, Clone, Copy)]
@@ -24,7 +25,7 @@ impl Format {
     }
 }
 
-/// A limit on the bytes that may be read, which several readers share.
+/// A limit on the total bytes that several readers may read together.
 #[derive(Debug, Clone)]
 pub(super) struct Allowance {
     left: Rc<Cell<u64>>,
@@ -65,7 +66,8 @@ impl<R: Seek> Seek for Limited<R> {
     }
 }
 
-/// Receives the name and content of each regular file. An error stops the archive.
+/// A callback that receives the name and content of each regular file in an archive. If it returns an error, reading the
+/// archive stops.
 pub(super) type Visit<'v> = dyn FnMut(&str, io::Result<&mut dyn Read>) -> io::Result<()> + 'v;
 
 pub(super) fn read_tar(input: &mut dyn Read, expanded: &Allowance, visit: &mut Visit<'_>) -> io::Result<()> {

@@ -56,7 +56,7 @@ pub struct OutOfMemory {
     pub role: ThreadRole,
     /// The names of the threads that failed, as far as the log shows them.
     pub threads: Vec<String>,
-    /// How often this failure occurred, with the lines and times.
+    /// How often this failure occurred, with the line numbers and times of its first and last occurrence.
     pub repeats: Repeats,
     /// The message of the first `OutOfMemoryError`.
     pub message: String,
@@ -76,7 +76,7 @@ impl OutOfMemory {
 /// Requests that the broker refused to receive because of their size.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RefusedReceive {
-    /// The size limit that the receives exceeded.
+    /// The size limit in bytes that the refused requests exceeded.
     pub limit: Option<u64>,
     /// How often the broker refused such a receive, with the lines and times.
     pub repeats: Repeats,
@@ -89,7 +89,7 @@ pub struct RefusedReceive {
 pub struct BrokerLog {
     /// Out-of-memory failures, grouped by kind, requested size, thread role, date, limit and top stack frames.
     pub out_of_memory: Vec<OutOfMemory>,
-    /// The refused requests, by the size that the broker read from their first bytes.
+    /// The requests that the broker refused to receive, keyed by the size that it read from their length prefix.
     pub refused: BTreeMap<i64, RefusedReceive>,
     /// Occurrences of `Processor got uncaught exception`.
     pub processor_errors: Repeats,
@@ -344,7 +344,8 @@ fn bracketed_thread(text: &str) -> Option<String> {
 }
 
 impl BrokerLogParser {
-    /// Whether a line is the rest of a wrapped error message, or a frame after the same prefix.
+    /// Whether a line continues the error that is being parsed: as the rest of its wrapped message, or as a stack frame with
+    /// the same line prefix.
     pub(super) fn continues_with(&self, text: &str) -> bool {
         self.pending
             .as_ref()

@@ -20,13 +20,13 @@ use crate::heap::{Heap, Options, Progress};
 use crate::hprof::{Origin, is_heap_dump};
 use crate::language::{Text, text};
 
-/// Most files that are read for one argument, archive entries included.
+/// The maximum number of files that are read for one command-line argument, including the entries of archives.
 const MAX_FILES: usize = 1000;
 /// The maximum depth of subfolders that are searched for evidence.
 const MAX_FOLDER_DEPTH: usize = 8;
 /// Most levels of archives inside archives.
 const MAX_ARCHIVE_DEPTH: usize = 3;
-/// Most bytes that the archives of one argument may expand to.
+/// The maximum number of bytes to which the archives under one input path may expand.
 const MAX_EXPANDED_BYTES: u64 = 64 << 30;
 
 /// The evidence of one run, with what is needed to judge how complete it is.
@@ -43,7 +43,7 @@ pub struct Bundle {
     /// Device and inode of the files that held evidence.
     inputs: BTreeSet<(u64, u64)>,
     errors: Vec<String>,
-    /// What [`crate::graph::read_dump`] found in each dump.
+    /// The analysis of heap usage that [`crate::graph::read_dump`] produced for each heap dump.
     pub(crate) heaps: Vec<HeapUse>,
 }
 
@@ -302,7 +302,7 @@ fn is_clutter(path: &Path) -> bool {
         .is_match(&path.to_string_lossy())
 }
 
-/// Copies input that needs random access into a temporary file without a name.
+/// Copies `input` into an unnamed temporary file, so that it can be read with random access.
 fn spool(input: &mut dyn Read) -> io::Result<File> {
     let mut file = tempfile::tempfile_in(crate::temporary::directory())
         .map_err(|error| io::Error::other(format!("cannot create a temporary file (set TMPDIR): {error}")))?;

@@ -1,6 +1,7 @@
-//! Recognizes a report that describes a broker before and after a change, and keeps the values from the time of its failure.
+//! Recognizes a user's report that describes a broker before and after a configuration change, and keeps the settings from
+//! the time of the broker's failure.
 //!
-//! Two values of a setting in such a report are no conflict, and a proposal in it may have been applied.
+//! In such a report, two values of one setting do not conflict, and a proposed setting may already have been applied.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +18,7 @@ pub(super) const MAX_STATEMENTS: usize = 256;
 /// change.
 const CAP: &str = "maxCachedBufferSize";
 
-/// A value that a file gives a setting. It is empty if the file says that the setting is not set.
+/// The value that an evidence file states for a setting. The value is empty if the file says that the setting is not set.
 struct Statement {
     file: usize,
     /// The date under which a user's report gives the setting's value, and the line number of that value.
@@ -84,8 +85,8 @@ pub(super) fn keep_state_at_failure(bundle: &mut Bundle) {
         all.iter().any(|old| new.replaces(old) && old.time.0.is_some() && old.time.0 < new.time.0)
     };
     let shown = all.iter().filter(is_new).filter(|new| was_proposed(new) || is_dated(new));
-    // A report that mentions a configuration change counts as describing one even if only one value was parsed, because only
-    // the earlier column of a before-and-after table is read.
+    // A user's report that mentions a configuration change counts as describing a change even if only one value of the
+    // setting was parsed. The reason is that only the "before" column of a before-and-after table is read.
     let named = all.iter().chain(&proposals).filter(|new| details.names_change.contains(&new.file));
     let files: BTreeSet<usize> = shown.chain(named).map(|new| new.file).collect();
     details.describes_change = !files.is_empty();

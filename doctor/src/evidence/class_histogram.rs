@@ -33,7 +33,7 @@ pub struct ClassHistogram {
 }
 
 impl ClassHistogram {
-    /// Objects of a class; 0 when the histogram has none.
+    /// Returns the number of instances of `class`, or 0 if the histogram does not list it.
     pub fn instances(&self, class: &str) -> u64 {
         self.classes.get(class).map_or(0, |row| row.instances)
     }

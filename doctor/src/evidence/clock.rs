@@ -48,10 +48,10 @@ pub(crate) fn uptime_ms(text: &str) -> Option<i64> {
     Some(i64::from(seconds) * 1000 + i64::from(ms))
 }
 
-/// A repeated event: its count, its times and its longest uninterrupted run.
+/// Statistics of an event that repeats in a log: how often and when it occurred, and its longest uninterrupted run.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Repeats {
-    /// Total number of occurrences.
+    /// The total number of times that the event occurred.
     pub count: u64,
     /// Line of the first occurrence.
     pub first_line: u64,
@@ -59,7 +59,7 @@ pub struct Repeats {
     pub last_line: u64,
     /// The time of the event's first occurrence in milliseconds, by the clock of the process that wrote the log.
     pub first_ms: Option<i64>,
-    /// Time of the last occurrence, in milliseconds.
+    /// The time of the event's last occurrence, in milliseconds.
     pub last_ms: Option<i64>,
     /// The latest time of any occurrence, even if the clock ran backwards.
     pub latest_ms: Option<i64>,
@@ -77,7 +77,7 @@ impl Repeats {
     /// several threads may fail in turn.
     pub const RUN_GAP_MS: i64 = 3000;
 
-    /// A single occurrence at `line`, at an unknown time.
+    /// Creates the record of an event that has occurred once, at `line` of the evidence and at an unknown time.
     pub(crate) fn at(line: u64) -> Self {
         let mut repeats = Self::default();
         repeats.add(line, None);

@@ -62,7 +62,7 @@ impl Found<()> {
     }
 }
 
-/// All evidence, each kind in the order in which it was given.
+/// Everything that was parsed from the evidence files. Each kind of evidence is listed in the order in which it was given.
 #[derive(Debug, Clone, Default)]
 #[allow(missing_docs, reason = "the names say it")]
 pub struct Evidence {

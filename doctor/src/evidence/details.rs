@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::language::Text;
 
-/// The most entries that are kept in each list of details.
+/// The maximum number of entries in each list of details that is collected from the evidence files.
 pub(super) const MAX_DETAILS: usize = 32;
 
-/// A value with its file index and line.
+/// A value found in the evidence, with the index of its file and its line number.
 #[derive(Debug, Clone)]
 pub(crate) struct Located<T> {
     pub(crate) file: usize,
@@ -35,7 +35,7 @@ pub(crate) enum Sign {
         of_task: bool,
     },
     Plaintext,
-    /// A broker's logger wrote a line.
+    /// The evidence contains a line that a Kafka broker logged.
     BrokerLog,
     /// A sentence in the evidence says that memory ran out.
     Complaint,
@@ -81,7 +81,7 @@ pub(crate) struct Details {
     pub(crate) describes_change: bool,
     /// The security protocol of each listener, as found in the names of its threads.
     pub(super) listeners: BTreeMap<String, String>,
-    /// The dates of reports as `yyyymmdd`, by file and line.
+    /// The dates that users' written reports mention, as `yyyymmdd`, keyed by file index and line number.
     pub(super) dates: BTreeMap<(usize, u64), u32>,
 }
 

@@ -13,7 +13,8 @@ const MAX_FRAMES: usize = 24;
 /// component that failed.
 const MAX_KAFKA_FRAMES: usize = 8;
 const MAX_FRAME_CHARS: usize = 200;
-/// Longest line prefix that the frames of a failure may repeat.
+/// The lines of an out-of-memory error's stack trace may repeat the text that precedes the error on its first line. At most
+/// this many bytes of that prefix are kept.
 const MAX_PREFIX_BYTES: usize = 160;
 const MAX_MESSAGE_BYTES: usize = 1024;
 
@@ -110,7 +111,7 @@ fn known_reason(text: &str) -> Option<MemoryKind> {
     REASONS.iter().find(|(known, _)| reason.starts_with(known)).map(|(_, kind)| *kind)
 }
 
-/// A failure whose message or stack may continue on the next lines.
+/// An `OutOfMemoryError` that is being parsed from a log. Its message or stack trace may continue on the next lines.
 #[derive(Debug)]
 pub(super) struct PendingFailure {
     pub(super) message: String,
@@ -121,7 +122,8 @@ pub(super) struct PendingFailure {
     prefix: String,
     /// The stack frames of Kafka's code that come after the first [`MAX_FRAMES`] frames.
     deep_frames: Vec<String>,
-    /// Kafka's frames of the exception that this failure caused; the JVM omits them here as "... 12 more".
+    /// Kafka's stack frames from the outer exception that has this failure as its cause. The JVM omits them from this
+    /// failure's own trace as "... 12 more".
     pub(super) enclosing_frames: Vec<String>,
 }
 

@@ -4,14 +4,14 @@ use super::lines::{Line, Problems};
 use super::{Parser, nmt_size};
 use crate::language::text;
 
-/// The heap as the JVM describes it, sizes in bytes.
+/// The JVM's own description of its heap. All sizes are in bytes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct HeapInfo {
     /// The garbage collector (`G1`, `Parallel`, `Serial`, `ZGC` or `Shenandoah`), and the line that names it.
     pub collector: Option<(&'static str, u64)>,
     /// The committed heap size, and its line.
     pub committed: Option<(u64, u64)>,
-    /// The bytes that objects occupy, and their line.
+    /// The used heap size in bytes, and the number of the evidence line that reports it.
     pub used: Option<(u64, u64)>,
     /// The maximum heap size and its line, if the collector reports it.
     pub max: Option<(u64, u64)>,

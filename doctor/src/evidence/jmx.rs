@@ -35,7 +35,7 @@ pub(crate) fn is_jmx(text: &str) -> bool {
     text.starts_with("\"time\",\"") || text.starts_with("#mbean = ") || attribute(text).is_some()
 }
 
-/// Cuts `domain:key=value,...:Attribute` from its value, which follows `=`, a comma or a tab.
+/// Splits a JMX line into the name `domain:key=value,...:Attribute` and its value, which follows `=`, a comma or a tab.
 fn attribute(text: &str) -> Option<(&str, &str)> {
     let (domain, rest) = text.split_once(':')?;
     let legal = |c: char| c.is_ascii_alphanumeric() || "._- ".contains(c);

@@ -46,11 +46,12 @@ impl Document {
         self.depth <= 0 || quoted
     }
 
-    /// The document as lines of text; `None` if it is not valid JSON.
+    /// Flattens the JSON document into lines for the text parsers. Returns `None` if it is not valid JSON.
     pub(super) fn to_text(&self) -> Option<String> {
         let mut out = String::new();
         let text = self.text.trim_end().trim_end_matches(',');
-        // Shortening a document by hand leaves trailing commas, and some exporters write NaN.
+        // Repair JSON that does not parse: shortening a document by hand leaves trailing commas, and some metrics exporters
+        // write NaN.
         let repaired = |_| {
             let text = pattern!(r",(\s*[}\]])").replace_all(text, "$1");
             serde_json::from_str(&pattern!(r":\s*(?:NaN|-?Infinity)\b").replace_all(&text, ":null"))
@@ -114,7 +115,8 @@ fn attributes(bean: &str, attribute: &str, value: &Value, out: &mut String) {
     }
 }
 
-/// Writes a log record in Kafka's default layout. A record without a level only wraps another program's line.
+/// Writes a JSON log record to `out` in Kafka's default log layout. A record without a log level is treated as a mere
+/// wrapper around another program's output line.
 fn record(object: &Map<String, Value>, message: &str, out: &mut String) {
     let message = message.trim_end();
     if let Some(level) = field(object, &["level", "log.level", "severity", "priority"])
@@ -160,7 +162,7 @@ fn record(object: &Map<String, Value>, message: &str, out: &mut String) {
     thrown(object, out);
 }
 
-/// Writes the exceptions of a record, whether they are text or structures.
+/// Appends the exceptions of a JSON log entry to `out` as text. The entry may hold them as strings or as nested JSON.
 fn thrown(object: &Map<String, Value>, out: &mut String) {
     let is_trace = pattern!(r"(?i)stack|exception$|throw|^error$|^cause$|^frames$");
     // Write the exception's own frames first and its cause after them, as in a Java stack trace.

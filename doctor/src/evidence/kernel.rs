@@ -20,11 +20,11 @@ pub struct Kernel {
     pub resident_peak: At<u64>,
     /// Memory in RAM that no file backs: heap, buffers, stacks, what libraries allocate.
     pub anonymous: At<u64>,
-    /// Shared memory in RAM that no file backs.
+    /// The process's resident shared memory that is not backed by a file.
     pub shared: At<u64>,
     /// Pages of mapped files in RAM.
     pub of_files: At<u64>,
-    /// Memory that is swapped out.
+    /// The process's memory that is swapped out.
     pub swapped: At<u64>,
     /// Threads of the process.
     pub threads: At<u64>,
@@ -48,7 +48,7 @@ pub struct Kernel {
     pub(crate) machine_free: At<u64>,
     /// The kill happened because the machine ran out of memory, not a cgroup.
     pub(crate) host_exhausted: bool,
-    /// Path length of the innermost cgroup seen so far.
+    /// The length of the path of the innermost cgroup that the evidence has named so far.
     innermost: usize,
 }
 

@@ -71,7 +71,7 @@ pub struct Line<'a> {
     pub text: &'a str,
 }
 
-/// Reads lines from any bytes. Input is untrusted.
+/// A reader that splits arbitrary bytes into lines of text. Input is untrusted.
 pub struct Lines<'a> {
     input: Box<dyn BufRead + 'a>,
     compressed: bool,
@@ -154,7 +154,7 @@ impl<'a> Lines<'a> {
         self.compressed
     }
 
-    /// The buffered bytes, without consuming them: enough to recognise a file by its first bytes.
+    /// Returns the buffered input without consuming it, so that a file can be recognised by its first bytes.
     pub fn peek(&mut self) -> &[u8] {
         self.input.fill_buf().unwrap_or_default()
     }
@@ -164,7 +164,8 @@ impl<'a> Lines<'a> {
         self.number
     }
 
-    /// The next line. What cannot be read ends the input and is noted; a line that is too long is cut and noted.
+    /// Returns the next line. A read error ends the input, and a line that is too long is truncated; both are recorded in
+    /// `problems`.
     pub fn next(&mut self, problems: &mut Problems) -> Option<Line<'_>> {
         if self.finished {
             return None;

@@ -30,7 +30,7 @@ pub enum Metric {
     MemoryPoolDepletedTimeTotal,
     /// Requests that wait for a request handler.
     RequestQueueSize,
-    /// Responses that wait for a network thread.
+    /// The number of responses that wait for a network thread to send them.
     ResponseQueueSize,
     /// Idle share of the network threads, from 0 to 1.
     NetworkProcessorIdle,
@@ -48,7 +48,7 @@ pub enum Metric {
     HeapMax,
     /// Memory of the process as the kernel counts it.
     ResidentMemory,
-    /// Threads of the JVM.
+    /// The metric for the number of the JVM's threads.
     Threads,
     /// The start time of the process since 1970. The unit is seconds or milliseconds, depending on the exporter.
     ProcessStart,
@@ -57,13 +57,14 @@ pub enum Metric {
 /// One scraped value, which may be NaN.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Point {
-    /// The sample's value.
+    /// The value of the metric in this sample.
     pub value: f64,
     /// The line number in the evidence file.
     pub line: u64,
     /// The sample's time in milliseconds since 1970, if the scrape gives it.
     pub at_ms: Option<i64>,
-    /// The labels that name neither metric nor pool. They distinguish processes within one file, and are usually empty.
+    /// The sample's labels other than those that identify its metric or JVM pool. They distinguish processes within one
+    /// file, and are usually empty.
     pub target: String,
 }
 

@@ -88,7 +88,7 @@ pub(crate) mod parsers {
 
 /// A parser that takes a text line by line. Input is untrusted.
 pub(crate) trait Parser {
-    /// The result of parsing the text.
+    /// The value that the parser produces from a whole text.
     type Output;
 
     /// Parses the next line of the text.
@@ -98,7 +98,8 @@ pub(crate) trait Parser {
     fn finish(self, problems: &mut Problems) -> Self::Output;
 }
 
-/// Runs one parser over a whole text, plain or gzip.
+/// Parses all of `bytes`, which are plain or gzip-compressed text, with the parser `P`. Returns its output and the problems
+/// that it met.
 pub(crate) fn parse_text<P: Parser + Default>(bytes: &[u8]) -> (P::Output, Vec<Problem>) {
     let mut problems = Problems::default();
     let mut parser = P::default();

@@ -11,9 +11,9 @@ const MAX_CATEGORIES: usize = 128;
 /// One category of native memory, in bytes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Category {
-    /// Reserved address space.
+    /// The bytes of address space that the JVM has reserved for this Native Memory Tracking category.
     pub reserved: u64,
-    /// Committed memory.
+    /// The bytes of memory that the JVM has committed for this Native Memory Tracking category.
     pub committed: u64,
     /// Bytes of live `malloc`s.
     pub malloc: Option<u64>,
@@ -34,7 +34,8 @@ pub struct NativeMemory {
     pub total: Option<Category>,
     /// Categories by name, such as `Java Heap`, `Thread` or `Other`, which holds direct buffers.
     pub categories: BTreeMap<String, Category>,
-    /// Rounding of the figures in bytes: 1024 unless `scale=` said otherwise.
+    /// The unit, in bytes, to which Native Memory Tracking rounded its figures. It is 1024 unless `jcmd` was given another
+    /// `scale=`.
     pub unit_bytes: u64,
 }
 

@@ -88,7 +88,7 @@ pub(super) fn without_markup(text: &str) -> Cow<'_, str> {
         })
 }
 
-/// The text of a list item.
+/// Returns the text after a leading bullet or item number, or `None` if `text` is not a list item.
 pub(super) fn list_item(text: &str) -> Option<&str> {
     Some(&text[pattern!(r"^(?:(?:[-*•]|\d{1,2}[.)])\s+|\d{1,2}、)").find(text)?.end()..])
 }

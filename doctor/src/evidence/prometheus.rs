@@ -14,7 +14,7 @@ pub(crate) struct PrometheusParser {
     full: bool,
 }
 
-/// One sample: name, labels and value.
+/// One sample in Prometheus' text format, with its metric name, labels and value.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Sample<'a> {
     pub(crate) name: &'a str,

@@ -23,7 +23,7 @@ pub(crate) struct PropertiesText {
 /// Longest logical line, put together from continued ones.
 const MAX_LOGICAL_BYTES: usize = 1 << 20;
 
-/// The remaining budget for properties: a number of entries, and bytes of names and values together.
+/// How many more properties may be kept from the evidence, and how many more bytes of their names and values.
 #[derive(Debug)]
 pub(crate) struct Capacity {
     entries: usize,
@@ -134,7 +134,7 @@ fn split(text: &str) -> (&str, &str) {
     (text, "")
 }
 
-/// Resolves escapes; the error holds the invalid escape.
+/// Resolves the backslash escapes of Java's `.properties` syntax in `text`. The error is the text of the invalid escape.
 fn unescape(text: &str) -> Result<String, String> {
     if !text.contains('\\') {
         return Ok(text.to_owned());

@@ -5,7 +5,8 @@ use crate::pattern::{groups, pattern};
 /// A line counts as a title only if it has at most this many words.
 const MAX_TITLE_WORDS: usize = 6;
 
-/// `Some(true)` if a sentence or title proposes something, `Some(false)` if it describes the current state.
+/// Classifies a sentence or title of a user's report. Returns `Some(true)` if it proposes a change, `Some(false)` if it
+/// describes the existing state, and `None` if it does neither.
 pub(super) fn intent(text: &str) -> Option<bool> {
     let text = text.trim().to_lowercase();
     let earlier = pattern!(
@@ -63,13 +64,14 @@ enum Numbering {
 pub(super) struct Outline {
     /// The level of the enclosing heading, if that heading introduces proposed changes.
     proposing_level: Option<usize>,
-    /// Whether the sentence that introduces the next excerpt proposes something (true) or describes the current state
+    /// Whether the sentence before the next quoted settings proposes them (true) or describes them as the current state
     /// (false).
     introduction: Option<bool>,
     /// Whether the excerpt was introduced by a title such as "Proposed fix", which stays in effect across the sentences
     /// below it.
     is_titled: bool,
-    /// The number of the title that will end the current proposal section of a plain-text report.
+    /// The section number of the title that will end the section of proposed changes that is being read in a plain-text
+    /// report.
     proposing_until: Option<Numbering>,
     /// Whether the last sentence introduced a proposal, so that a following "and also:" does too.
     follows_proposal: bool,

@@ -1,4 +1,4 @@
-//! One parser for each kind of text, and where in the evidence its result goes.
+//! Selects the parser for each kind of evidence file, and stores its result in the collected evidence.
 
 use super::Parser;
 use super::class_histogram::ClassHistogramParser;
@@ -21,7 +21,7 @@ pub(super) trait Reader {
     /// Parses the next line of the evidence file.
     fn line(&mut self, line: Line<'_>, problems: &mut Problems);
 
-    /// Stores the parser's result in the evidence. `at` identifies the file and the process that it belongs to.
+    /// Adds the parser's result to `evidence`. `at` identifies the file and the process that the result belongs to.
     fn keep(self: Box<Self>, at: Found<()>, evidence: &mut Evidence, problems: &mut Problems);
 }
 

@@ -38,7 +38,7 @@ pub enum FileKind {
     GcLog,
     /// A heap dump.
     HeapDump,
-    /// A folder that was not read completely.
+    /// A folder of evidence files that was not read completely.
     Folder,
 }
 
@@ -165,7 +165,8 @@ pub(super) fn continues(kind: FileKind, text: &str) -> bool {
     shape.is_match(text)
 }
 
-/// Whether a line is the header of an output, so that an earlier output of its kind has ended.
+/// Whether a line is the header of a `jcmd` output, such as a thread dump. Such a line ends any earlier output of the same
+/// kind.
 pub(super) fn restarts(text: &str) -> bool {
     pattern!(
         r"^(?:Full thread dump |num\s+#instances|Native Memory Tracking:|VM Arguments:|\[Global flags\])"

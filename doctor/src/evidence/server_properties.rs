@@ -16,7 +16,7 @@ use crate::secrets::{REDACTED, is_harmless};
 /// A numeric setting and its source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Number {
-    /// The setting's value.
+    /// The numeric value of the broker setting.
     pub value: i64,
     /// The line that sets the value; `None` for a default or an override.
     pub line: Option<u64>,
@@ -40,12 +40,12 @@ pub struct BrokerListener {
 /// The settings of a JVM broker.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ServerProperties {
-    /// The properties as the file gives them.
+    /// The broker properties as they are written in `server.properties`.
     pub settings: PropertySet,
 }
 
 impl ServerProperties {
-    /// Parses a file, and returns the settings and the problems found.
+    /// Parses the content of a `server.properties` file, and returns its settings and the problems found in it.
     pub fn parse(bytes: &[u8]) -> (Self, Vec<super::Problem>) {
         super::parse_text::<ServerPropertiesParser>(bytes)
     }
@@ -91,7 +91,8 @@ impl ServerProperties {
         text.is_some_and(|text| text.eq_ignore_ascii_case("true"))
     }
 
-    /// Whether tiered storage is on. An excerpt that sizes the remote readers but omits the switch counts as on.
+    /// Whether tiered storage is enabled. If `remote.log.storage.system.enable` is missing, as it may be in an excerpt,
+    /// setting `remote.log.reader.threads` counts as enabling it.
     pub(crate) fn is_tiered(&self) -> bool {
         const SWITCH: &str = "remote.log.storage.system.enable";
         self.is_on(SWITCH)

@@ -28,7 +28,7 @@ pub(super) enum Source {
     File,
     /// `KafkaConfig values:` in a log, possibly from an earlier startup.
     Logged,
-    /// The settings come from a sentence in a user's report.
+    /// The broker settings were read from prose that the user wrote.
     Prose,
 }
 
@@ -55,7 +55,7 @@ pub(super) fn is_foreign(name: &str) -> bool {
     foreign_name(name).is_some()
 }
 
-/// Whether a setting is worth picking out of a sentence.
+/// Whether the setting `name` matters enough to the diagnosis to be extracted from a sentence of prose.
 pub(super) fn is_relevant(name: &str) -> bool {
     affects_memory(name) || is_foreign(name) || name.starts_with("jdk.nio.")
 }
@@ -88,11 +88,11 @@ fn plain_value(value: &str) -> Option<String> {
         .then_some(plain)
 }
 
-/// The settings of one file.
+/// The broker properties and JVM system properties that were found in one evidence file.
 #[derive(Debug, Default)]
 pub(super) struct Settings {
-    /// Whether the text is a file that Kafka would read as it is. A value that needs interpreting is then reported as a
-    /// problem.
+    /// Whether the settings come from a file that Kafka would read unchanged. If so, a value that is not valid exactly as
+    /// written is reported as a problem.
     pub(super) is_verbatim: bool,
     pub(super) broker: BTreeMap<Source, ServerProperties>,
     pub(super) system: SystemProperties,

@@ -10,7 +10,7 @@ use crate::pattern::{groups, pattern};
 
 /// The JVM options that a user's report may describe as not set.
 pub(super) const OPTIONS: [&str; 3] = ["maxCachedBufferSize", "MaxDirectMemorySize", "DisableExplicitGC"];
-/// The maximum number of dates that are kept from all evidence files together.
+/// The maximum number of dates found in the evidence that the doctor remembers, summed over all files.
 const MAX_DATES: usize = 1024;
 
 /// Scans the lines of one file for incidental facts, such as dates, client counts and unset JVM options.

@@ -9,7 +9,7 @@ use super::properties_text::{Capacity, Entry, PropertiesText};
 /// The maximum length of a system property's value. Longer ones, such as class paths, are truncated.
 const MAX_VALUE_CHARACTERS: usize = 1024;
 
-/// System properties by name, with value and line.
+/// A JVM's system properties, each with its value and its line number in the evidence file.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SystemProperties {
     /// Each property's value and line, by name.

@@ -10,7 +10,7 @@ const MAX_NAME_CHARACTERS: usize = 256;
 /// What a thread was doing with direct memory when the dump was taken.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NativeUse {
-    /// The stack shows no use of direct memory.
+    /// The thread's stack shows no use of direct memory.
     None,
     /// The thread reads or writes through a temporary direct buffer: the buffer is on its stack, not in its cache.
     InTransfer,

@@ -5,7 +5,7 @@ use super::{Parser, jvm_size};
 use crate::language::text;
 
 const MAX_ARGUMENTS: usize = 4096;
-/// Most bytes that are kept of all arguments together.
+/// The limit on the total bytes of JVM arguments that are kept.
 const MAX_BYTES: usize = 1 << 20;
 
 /// The arguments of a JVM and what it runs.

@@ -15,7 +15,7 @@ const MAX_VALUE_BYTES: usize = 4096;
 pub struct Flag {
     /// The value as it is written; `true` or `false` for switches.
     pub value: String,
-    /// Where the value comes from as `-all` says it, such as `default`, `command line` or `ergonomic`.
+    /// The origin of the flag's value as `jcmd VM.flags -all` prints it, such as `default`, `command line` or `ergonomic`.
     pub origin: Option<String>,
     /// The line number in the evidence file.
     pub line: u64,

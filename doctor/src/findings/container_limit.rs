@@ -139,8 +139,8 @@ fn explain_kill(model: &Model<'_>) -> Explanation {
             );
             Explanation::new(cause, vec![fixes::cap_thread_cache()])
         });
-        // If the kernel did not log the process's resident memory at the OOM kill, only the container is known to have been
-        // full.
+        // Add a caveat if the kernel did not log the process's resident memory at the OOM kill. The evidence then shows that
+        // the container was full, but not that this process filled it.
         let doubt = model.resident_at_kill.is_none().then(|| {
             let cause = text!(
                 "That assumes that these options were in effect and that no other process shares the container.",
@@ -155,13 +155,13 @@ fn explain_kill(model: &Model<'_>) -> Explanation {
         };
     }
     match owner {
-        // A default direct memory limit is no evidence that direct memory was used, so the owner of native memory, which
-        // certainly uses some, is named first.
+        // Name the known owner of native memory as the first cause, because it certainly uses some memory. A default direct
+        // memory limit is no evidence that direct memory was used.
         Some(owner) if !heap_is_too_large(model) && has_native_room(sizes) && has_default_limit(model) => {
             owner.and(Some(within_limits(model)))
         }
-        // The JVM's limits are an unconfirmed cause here: they show only what it may use, and only the heap is certain to
-        // grow to its limit.
+        // Report the JVM's memory limits only as an unconfirmed cause. They show what the JVM may use, not what it used, and
+        // only the heap is certain to grow to its limit.
         _ if !heap_is_too_large(model) && sizes.heap.and(sizes.container).is_some() => {
             within_limits(model).unconfirmed().and(owner.or_else(|| Some(unknown_owner(model))))
         }
@@ -219,7 +219,8 @@ fn within_limits(model: &Model<'_>) -> Explanation {
     Explanation::new(Text::join([&cause, &rule], " ", ""), remedies.collect())
 }
 
-/// The largest heap and direct memory that fit the container; `None` if there are none, or if they fit already.
+/// Recommends the largest heap and direct memory limits that fit the container. Returns `None` if no limits fit, or if the
+/// current ones already do.
 fn smaller_limits(model: &Model<'_>, by_percentage: bool) -> Option<Remedy> {
     let sizes = model.sizes;
     let caution = match model.facts.java_that_counts_no_temporary() {

@@ -19,7 +19,8 @@ use crate::report::holders::percent;
 
 /// Network threads per listener that suffice for most brokers; this is Kafka's default.
 const FEW_THREADS: u64 = 3;
-/// The assumed number of threads that make large transfers: in a large broker, and in a client's process.
+/// The assumed number of threads that do large reads or writes in a large broker. The next constant is the same for a
+/// client's process.
 const MANY_BROKER_THREADS: u64 = 256;
 const MANY_CLIENT_THREADS: u64 = 32;
 
@@ -176,7 +177,7 @@ fn needed(facts: &Facts<'_>, failure: &OutOfMemory, shortage: Shortage) -> u64 {
             facts.setting("num.network.threads").saturating_add(facts.setting("num.io.threads"))
         }
         ThreadRole::RemoteLogReader => facts.setting("remote.log.reader.threads"),
-        // A consumer reads in the application's thread and in its heartbeat thread.
+        // A consumer reads from its sockets in two threads: the application's thread and its heartbeat thread.
         _ => 2,
     };
     let bytes = shortage.requested.saturating_mul(threads).saturating_add(shortage.held);
@@ -219,8 +220,8 @@ fn too_large(model: &Model<'_>, failure: &OutOfMemory, shortage: Shortage) -> Ex
     Explanation::new(cause, remedies)
 }
 
-/// Explains a failure by settings which show that a consumer's response may not fit in direct memory. Before JDK 17 the
-/// error message has no sizes.
+/// Explains a consumer's direct memory failure by its settings, if they allow a Fetch response larger than the direct memory
+/// limit. The settings are needed because before JDK 17 the error message has no sizes.
 fn below_one_fetch(model: &Model<'_>, failure: &OutOfMemory) -> Option<Explanation> {
     let is_reading =
         is_consumer(failure) && failure.requested.is_none() && Owner::of(failure) == Owner::ThreadCache;
@@ -255,8 +256,8 @@ fn has_figure(model: &Model<'_>, failure: &OutOfMemory) -> bool {
 /// size of the failed transfer.
 fn cached(model: &Model<'_>, failure: &OutOfMemory) -> Share {
     let facts = model.facts;
-    // If the failed transfer is larger than the known settings allow, other settings are in force, so the estimate from them
-    // is not used.
+    // Estimate from the broker's known settings only if they allow a buffer as large as the failed allocation. Otherwise the
+    // broker must be running with other settings.
     let plan = facts
         .plan(None)
         .filter(|plan| plan.terms.iter().any(|term| Some(term.each_bytes) >= failure.requested));
@@ -402,7 +403,8 @@ fn thread_cache(
     Explanation::new(Text::join(&sentences, " ", ""), remedies)
 }
 
-/// The thread pools that can hold a noticeable share of the limit, largest first, one per role.
+/// Describes up to three thread pools that can each hold at least 1 % of the direct memory limit, largest first and one per
+/// thread role. If there is no limit, the estimated peak is used instead.
 fn largest_terms(plan: &JvmPlan) -> Vec<Text> {
     let least = if plan.limit_bytes > 0 { plan.limit_bytes } else { plan.peak_bytes() } / 100;
     let mut seen = std::collections::BTreeSet::new();
@@ -467,8 +469,8 @@ mod tests {
         let smaller =
             "find the client that sends requests of 78.70 MiB, then set socket.request.max.bytes=18672515";
         assert!(found.remedies.iter().any(|remedy| remedy.action.en.contains(smaller)), "{found:?}");
-        // The remedy's saving must not be estimated as 77 threads times the request size, which is more memory than was ever
-        // in use.
+        // The saving from lowering `num.network.threads` must not be estimated as 77 threads times the request size, because
+        // that is more memory than was ever in use.
         let fewer = found
             .remedies
             .iter()

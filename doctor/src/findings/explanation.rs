@@ -4,13 +4,13 @@ use super::{Proof, Remedy, Text, human, text};
 
 const UNCONFIRMED: &str = "Unconfirmed";
 
-/// The bytes that a suspected cause can hold of the memory that ran out.
+/// How many bytes of the exhausted memory a suspected cause of an out-of-memory failure can account for.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Share {
     /// The cause's size is unknown. Only a symptom points at it: a stack frame, a thread's name, or its mere presence.
     Unknown,
-    /// The most bytes that the settings allow a cause to hold. This is never reported as the cause of a failure, because no
-    /// evidence shows that it was reached.
+    /// The most bytes that a suspected cause could hold under the settings. Such a suspect is never reported as the cause of
+    /// a failure, because no evidence shows that it held that much.
     Possible(u64),
     /// An estimate of the bytes that a suspected cause of the failure holds. It is based on an assumed count, so the real
     /// figure may be higher.
@@ -47,11 +47,12 @@ impl Explanation {
         Self::new(cause, Vec::new()).and(Some(self))
     }
 
-    /// Compares the bytes that a cause can hold with `size`, the memory that ran out. The cause is stated if it can hold
-    /// half; otherwise the text says how much is unexplained.
+    /// Compares the bytes that a suspected cause can hold with `size`, the size of the exhausted memory. The explanation
+    /// states the cause if it can hold half of `size`, and otherwise says how much is unexplained.
     ///
-    /// `collect` is the advice to gather more evidence. It is the first fix if the cause holds under a tenth, and the only
-    /// fix if the cause is bounded below a quarter. A worst-case estimate keeps its fixes only if it reaches half of `size`.
+    /// `collect` is the advice to gather more evidence. It becomes the first fix if the cause holds less than a tenth of
+    /// `size`, and the only fix if the cause cannot reach a quarter. A cause with only a worst-case estimate keeps its fixes
+    /// only if that estimate reaches half of `size`.
     pub(super) fn weighed(mut self, share: Share, size: Option<u64>, collect: Remedy) -> Self {
         let cause = match (share, size) {
             (Share::Possible(bytes), Some(size)) if bytes < size / 2 => {

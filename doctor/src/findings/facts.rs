@@ -22,18 +22,18 @@ pub struct Dump<'e> {
     pub path: &'e Path,
     /// The parsed content of the heap dump.
     pub heap: &'e Heap,
-    /// The sums of the dump's native allocations.
+    /// The totals of the native memory allocations that were found in the heap dump.
     pub account: &'e Account,
 }
 
 impl Dump<'_> {
-    /// Cites the dump as evidence.
+    /// Returns a citation of this heap dump as evidence for the statement `says`.
     pub(crate) fn proof(&self, says: impl Into<Text>) -> Proof {
         Proof { file: self.path.to_path_buf(), line: 0, says: says.into() }
     }
 }
 
-/// A fact with its sources.
+/// A value derived from the evidence, together with the places in the evidence that show it.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Cited<T> {
     /// The value of the fact.
@@ -47,13 +47,13 @@ pub struct Cited<T> {
 pub enum LimitReason {
     /// `-XX:MaxDirectMemorySize` sets the limit.
     Flag,
-    /// No flag is set, so the limit equals the maximum heap size.
+    /// `-XX:MaxDirectMemorySize` is not set, so the direct memory limit equals the maximum heap size.
     Heap,
     /// The direct memory limit is known only from an OutOfMemoryError's message or from a heap dump.
     Message,
 }
 
-/// Facts about one JVM and its broker.
+/// The facts that the evidence establishes about one JVM and the broker that runs in it.
 #[derive(Debug)]
 pub struct Facts<'e> {
     /// All evidence that was read from text files.
@@ -101,8 +101,8 @@ impl<'e> Facts<'e> {
         self
     }
 
-    /// The last value of the direct pool in the last metrics file that has one. If the file covers several processes, the
-    /// fullest pool counts.
+    /// Returns the last value of the direct buffer pool's used bytes, from the last metrics file that has one. If that file
+    /// covers several processes, the highest of their values is used.
     fn fullest_pool(&self) -> Option<Cited<u64>> {
         self.evidence.metrics.iter().rev().find_map(|found| {
             let points = found.value.points.get(&Metric::BufferPoolUsed)?;
@@ -294,8 +294,8 @@ impl<'e> Facts<'e> {
             || (self.settings().is_some() && !failures.any(super::owner::is_client))
     }
 
-    /// Estimates the broker's worst-case direct memory with this cap on cached buffers. The estimate's limit is 0 if the
-    /// evidence does not show the limit.
+    /// Estimates the broker's worst-case direct memory with the given cap on the size of cached buffers. If the evidence
+    /// does not show the JVM's direct memory limit, the estimate uses a limit of 0.
     pub(super) fn plan(&self, max_cached_buffer_bytes: Option<u64>) -> Option<JvmPlan> {
         let settings = self.settings().filter(|_| self.has_broker())?;
         let limit = self.limit.as_ref().map_or(0, |limit| limit.value.0);
@@ -308,7 +308,8 @@ impl<'e> Facts<'e> {
         }))
     }
 
-    /// The percentage of the machine or container that a flag gives to the heap; `-Xmx` overrides it.
+    /// The maximum heap size as a percentage of the machine's or container's memory, if a flag such as `MaxRAMPercentage`
+    /// sets it. `-Xmx` overrides such a flag.
     pub(super) fn heap_percentage(&self) -> Option<Cited<f64>> {
         let number = |name: &str| {
             let Cited { value, proofs } = self.flag_text(name)?;
@@ -384,8 +385,8 @@ impl<'e> Facts<'e> {
         })
     }
 
-    /// The memory that the process can have at most: the smallest limit of its cgroups, or what the JVM sees, or the
-    /// machine's.
+    /// Returns the most memory that the process can have: the smallest limit of its cgroups, or else the memory available to
+    /// the JVM according to its GC log, or else the machine's memory.
     pub fn memory_at_most(&self) -> Option<Cited<u64>> {
         let group = self.kernel(text!("cgroup memory limit", "控制组（cgroup）的上限"), |kernel| {
             kernel.group_limit

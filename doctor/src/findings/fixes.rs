@@ -9,7 +9,8 @@ use crate::pattern::pattern;
 /// Kafka's default of `remote.log.reader.threads`.
 const DEFAULT_READERS: u64 = 10;
 
-/// What a fix changes: the first setting or command that it names. Fixes with the same subject are one fix.
+/// Returns the subject of a recommended fix, which is the first setting or command that it names. Fixes with the same
+/// subject count as duplicates.
 pub(crate) fn subject(remedy: &Remedy) -> &str {
     let action = &remedy.action.en;
     pattern!(r"-XX:\+?\w+|-Xmx|heap dump|[a-z]+(?:\.\w+)+")
@@ -17,7 +18,8 @@ pub(crate) fn subject(remedy: &Remedy) -> &str {
         .map_or(action, |found| found.as_str())
 }
 
-/// The largest request at which a network thread failed.
+/// The size of the largest request for which a network thread failed to allocate direct memory. Sizes that are really
+/// another protocol's first bytes are ignored.
 pub(super) fn largest_request(facts: &Facts<'_>) -> Option<u64> {
     let failures =
         facts.failures(MemoryKind::Direct).filter(|(_, failure)| failure.role == ThreadRole::Network);
@@ -42,8 +44,8 @@ pub(super) fn take_dump() -> Remedy {
     )
 }
 
-/// The advice on how to inspect the heap. A command often comes too late: the process has exited, or has freed the memory of
-/// the task that failed.
+/// Advises analyzing a heap dump that the JVM writes at the next failure. Inspecting the heap with a command often comes too
+/// late, because the process has exited or has freed the failed task's memory.
 pub(super) fn inspect_heap() -> Remedy {
     Remedy::new(
         text!(

@@ -9,7 +9,8 @@ use crate::evidence::MemoryKind;
 /// The most peer addresses that the finding lists.
 const PEERS: usize = 8;
 
-/// The protocol whose first four bytes read as this size, if any.
+/// Names the other protocol, such as TLS or HTTP, whose first four bytes give `size` when they are read as a Kafka frame
+/// size.
 pub fn decode_size(size: u64) -> Option<Text> {
     let bytes = u32::try_from(size).ok()?.to_be_bytes();
     Some(match &bytes {

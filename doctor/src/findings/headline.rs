@@ -47,11 +47,11 @@ pub(super) fn rank(finding: &Finding) -> usize {
 pub struct Headline {
     /// The severity of the first finding; `None` if there are no findings.
     pub severity: Option<Severity>,
-    /// What failed, or the most severe finding if nothing did.
+    /// The headline's description of the failure, or of the most severe finding if nothing failed.
     pub what: Text,
     /// The cause that the report's headline gives. It is set only if some finding is more severe than a note.
     pub why: Option<Text>,
-    /// The best fix.
+    /// The fix that the report's headline recommends.
     pub cure: Option<Remedy>,
 }
 

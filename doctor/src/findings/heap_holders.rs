@@ -13,7 +13,8 @@ use crate::report::holders::{describe, percent, sources};
 /// A holder is not reported as the cause of a full heap if it has less than a tenth of the live bytes.
 const LEAST_SHARE: u64 = 10;
 const MIB: u64 = 1 << 20;
-/// A holder may be internal to a library if its path ends with this many fields of one package root.
+/// A heap holder may be internal to a library if at least this many fields at the end of its reference path belong to the
+/// same root Java package.
 const LIBRARY_STEPS: usize = 3;
 
 /// The heap dump that is most relevant to the failure, with what holds its heap and the maximum heap size.
@@ -148,8 +149,8 @@ fn package_root(field: &str) -> Option<&str> {
     root.find(package).map(|root| root.as_str())
 }
 
-/// The fix for an unknown holder that is deep in one project's classes, which the user may be unable to change. It is
-/// conditional, because a dump does not show which packages are the user's own.
+/// Returns the advice for an unrecognized holder of heap memory that lies deep inside one library, which the user may be
+/// unable to change. The advice is worded conditionally, because a dump does not show which packages are the user's own.
 fn library_fix(holder: &Holder) -> Option<Text> {
     let is_other = |step: &str| !step.contains(' ') && !is_jdk(step) && !is_kafka(step);
     if KnownHolder::of(holder).id != "unknown" || !is_other(&holder.field) {
@@ -173,7 +174,8 @@ fn library_fix(holder: &Holder) -> Option<Text> {
     })
 }
 
-/// The dump that the JVM wrote on an OutOfMemoryError, as evidence of a heap failure.
+/// Cites the heap dump as evidence that the heap ran out, if the JVM wrote it on an OutOfMemoryError that was not about
+/// Metaspace.
 pub(super) fn failure(model: &Model<'_>) -> Option<Proof> {
     let heap = model.heap.filter(|heap| heap.is_of_failure && !is_of_metaspace(model))?;
     let says =
@@ -195,7 +197,8 @@ pub(super) fn failed_in(model: &Model<'_>) -> Option<String> {
 /// allocation, shows only unrelated holders.
 pub(super) fn explain(model: &Model<'_>) -> Option<Explanation> {
     let found = Measured::of(model)?;
-    // An array that doubles needs three times its size in one generation, so it can fail in a heap that is mostly empty.
+    // An array that doubles needs three times its size within one GC generation, so growing it can fail even in a mostly
+    // empty heap.
     let is_growing =
         found.holders.largest.first().is_some_and(|first| {
             first.known.is_none() && percent(first.bytes, found.holders.live_bytes) >= 70

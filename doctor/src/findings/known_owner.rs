@@ -11,7 +11,7 @@ use crate::pattern::pattern;
 
 /// Before anything has failed, a known owner's objects get a warning only if they retain at least this much.
 const WARNING_BYTES: u64 = 256 << 20;
-/// The smallest allowance for a known user of native memory is 1/32 of the container's size.
+/// A known owner of native memory is assumed to need at least the container's size divided by this number.
 const MIN_ROOM_SHARE: u64 = 32;
 /// The number of buffers that an owner is assumed to hold if the evidence gives no higher one.
 const ASSUMED_BUFFERS: u64 = 16;
@@ -38,7 +38,8 @@ fn is_of_broker(model: &Model<'_>) -> bool {
     failures.clone().any(is_broker) || (looks_so && !failures.any(is_client))
 }
 
-/// Explains a failure by the known owner that has enough objects to account for a noticeable part of `size` bytes.
+/// Attributes a memory failure to a known component, if it has enough objects to account for a noticeable part of `size`
+/// bytes.
 pub(super) fn by_count(model: &Model<'_>, area: Area, size: Option<u64>) -> Option<Explanation> {
     // In native memory, an owner's objects must account for half of `size` instead of a tenth, because native memory has no
     // limit against which to judge a smaller share.
@@ -120,7 +121,8 @@ pub(super) fn by_histogram(model: &Model<'_>, failure: &OutOfMemory) -> Option<E
     Some(Explanation { cause, remedies: vec![Remedy::new(action, false)], evidence })
 }
 
-/// Explains a failure by a known user of memory that the evidence merely mentions.
+/// Explains an out-of-memory failure by a component that is known to use much memory, when the evidence only mentions that
+/// component.
 pub(super) fn by_trace(model: &Model<'_>, area: Area) -> Option<Explanation> {
     KNOWN_OWNERS.iter().filter(|owner| applies(model, owner, area)).find_map(|owner| {
         let (word, found) = owner.traces.iter().find_map(|word| model.details.traces.get_key_value(*word))?;
@@ -129,8 +131,8 @@ pub(super) fn by_trace(model: &Model<'_>, area: Area) -> Option<Explanation> {
         if area != Area::Heap {
             return Some(found);
         }
-        // Keep the fixes only if the size of this component's buffers is known: its mere presence is no reason to change its
-        // settings.
+        // Recommend fixes only if the size of this component's buffers is known. The mere presence of a component is no
+        // reason to change its settings.
         let share = buffers(model, owner, area);
         found.remedies.retain(|_| !matches!(share, Share::Unknown));
         Some(weigh(model, area, found, share))
@@ -197,8 +199,8 @@ fn largest(model: &Model<'_>, area: Area) -> Option<(u64, &'static KnownOwner, u
         };
         Some((count.saturating_mul(each_bytes), owner, count, proof))
     });
-    // A later owner in the table wins only if it is over a tenth larger, because owners overlap: a Connect sink record keeps
-    // its consumer record alive.
+    // Prefer the earlier entry in the table of known memory owners, unless a later one holds over a tenth more. Owners
+    // overlap: for example, a Connect sink record keeps its consumer record alive.
     counted.reduce(|first, next| if next.0 > first.0.saturating_add(first.0 / 10) { next } else { first })
 }
 
@@ -247,8 +249,9 @@ pub(super) fn has_native_room(sizes: Sizes) -> bool {
     sizes.container.is_none_or(|container| native_room(sizes, container) >= container / MIN_ROOM_SHARE)
 }
 
-/// The memory to allow an owner: an eighth of the heap, or half of what the JVM leaves of the container. A bound that is not
-/// below what a running process uses would change nothing.
+/// The memory limit to recommend for a component that uses too much: an eighth of the heap, or for native memory half of the
+/// container memory that the JVM leaves. A native limit is kept below what the process was seen to use, because a higher one
+/// would change nothing.
 fn bound(model: &Model<'_>, area: Area) -> u64 {
     let sizes = model.sizes;
     let bytes = match area {

@@ -71,7 +71,7 @@ pub use crate::language::{Language, Text};
 /// How much a finding matters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {
-    /// Something has failed, or is about to.
+    /// The finding is about a failure that has happened or is about to happen.
     Critical,
     /// The finding is about something that will fail under enough load.
     Warning,
@@ -113,9 +113,9 @@ impl Severity {
 pub struct Proof {
     /// The path of the evidence file, as the user gave it.
     pub file: PathBuf,
-    /// The line, from 1; 0 for the file as a whole.
+    /// The line number in the evidence file, counted from 1, or 0 for the file as a whole.
     pub line: u64,
-    /// A quotation or summary of the evidence at that place.
+    /// A quotation or summary of what the cited file or line says.
     pub says: Text,
 }
 
@@ -152,7 +152,7 @@ impl Remedy {
         self
     }
 
-    /// The remedy as JSON.
+    /// Returns this recommended fix as JSON, with its texts in `language`.
     pub(crate) fn to_json(&self, language: Language) -> Value {
         json!({
             "action": self.action.get(language),
@@ -172,7 +172,7 @@ pub struct Finding {
     pub severity: Severity,
     /// A one-line summary of the finding.
     pub title: Text,
-    /// The explanation of the cause.
+    /// The text that explains what caused the problem in this finding.
     pub cause: Text,
     /// The places in the evidence that support the finding.
     pub evidence: Vec<Proof>,
@@ -181,7 +181,7 @@ pub struct Finding {
 }
 
 impl Finding {
-    /// The most bytes that any one of this finding's fixes frees.
+    /// Returns the largest number of bytes that a single fix of this finding frees.
     pub fn frees_bytes(&self) -> u64 {
         self.remedies.iter().filter_map(|remedy| remedy.frees_bytes).max().unwrap_or(0)
     }
@@ -201,8 +201,8 @@ impl Finding {
     }
 }
 
-/// The cap on cached buffers that is advised: small enough to free nearly all, large enough to keep the buffers of ordinary
-/// requests.
+/// The recommended value of `jdk.nio.maxCachedBufferSize`. It is small enough to free nearly all cached memory, and large
+/// enough to keep the buffers of ordinary requests.
 const CAP_BYTES: u64 = 1 << 20;
 /// The recommended size limit for requests and fetches, which is still generous.
 const TRANSFER_BYTES: u64 = 16 << 20;
@@ -236,8 +236,9 @@ const RULES: [Rule; 20] = [
     limit_in_force::find,
 ];
 
-/// Applies every rule to the texts and to the dumps among them. Findings are sorted by severity, then failures first, then
-/// by the bytes that a fix frees. [`crate::diagnosis::Diagnosis`] also covers client settings and errors of unknown kind.
+/// Applies every diagnosis rule to the text evidence and the heap dumps. Findings are sorted by severity, then with failures
+/// first, then by the bytes that a fix frees. Unlike this function, [`crate::diagnosis::Diagnosis`] also covers client
+/// settings and errors of unknown kind.
 pub fn diagnose(evidence: &Evidence, dumps: &[Dump<'_>]) -> Vec<Finding> {
     apply_rules(&Model::of(&Facts::of(evidence, dumps), &Details::default()))
 }
@@ -332,7 +333,7 @@ pub(crate) mod tests {
         findings
     }
 
-    /// Runs the rules on `texts`, and returns the single finding of the rule `id`, if any.
+    /// Runs all diagnosis rules on the evidence in `texts`, and returns the only finding of the rule `id`, if there is one.
     pub(crate) fn one(id: &str, texts: &[&str]) -> Option<Finding> {
         let mut found: Vec<_> = findings(texts).into_iter().filter(|finding| finding.id == id).collect();
         assert!(found.len() <= 1, "{found:?}");
@@ -379,7 +380,8 @@ pub(crate) mod tests {
                 .en
                 .contains("77,908,729 bytes requested, 42.86 MiB free of 16.00 GiB (44,944,733")
         );
-        // The fix frees all but 1 MiB for each of 80 network threads, 40 handlers, 200 remote log readers and a log cleaner.
+        // The first recommended fix frees all but 1 MiB of cached buffers per thread. There are 80 network threads, 40
+        // request handlers, 200 remote log readers and one log cleaner.
         assert_eq!(exhausted.remedies[0].frees_bytes, Some(17_134_924_451 - 321 * 1_048_576));
         let limit = find("limit-in-force");
         assert!(

@@ -51,7 +51,8 @@ impl Sizes {
         (self.claimed()? / 9).saturating_mul(10).checked_add(MIB)?.checked_next_multiple_of(64 * MIB)
     }
 
-    /// The part of `used` that the JVM's limits cannot account for, if it exceeds the margin.
+    /// The bytes by which `used` exceeds the sum of the JVM's memory limits, or `None` if the excess is within the safety
+    /// margin or the heap size is unknown.
     pub(super) fn unexplained(self, used: u64) -> Option<u64> {
         self.claimed().filter(|claimed| *claimed < usable(used)).map(|claimed| used - claimed)
     }
@@ -71,12 +72,12 @@ impl Shortage {
     }
 }
 
-/// The memory model of the process, with the evidence that it was built from.
+/// The known memory sizes and limits of the diagnosed JVM process, with the evidence that they come from.
 #[derive(Debug)]
 pub(crate) struct Model<'a> {
     pub(crate) facts: &'a Facts<'a>,
     pub(crate) details: &'a Details,
-    /// The heap analysis of the dump that says most about the failure.
+    /// The analysis of the heap dump that is most relevant to the failure, if the evidence has one.
     pub(crate) heap: Option<&'a HeapUse>,
     pub(super) sizes: Sizes,
     pub(crate) container: Option<Cited<u64>>,
@@ -89,7 +90,8 @@ pub(crate) struct Model<'a> {
     pub(crate) resident: Option<Cited<u64>>,
     /// The number of OOM kills.
     pub(super) kills: Option<Cited<u64>>,
-    /// Resident memory as the kernel logged it with a kill. Any other figure may be from after the restart.
+    /// The process's resident memory as the kernel logged it at an OOM kill. Any other measurement may be from after the
+    /// process restarted.
     pub(super) resident_at_kill: Option<u64>,
 }
 
@@ -205,7 +207,8 @@ impl<'a> Model<'a> {
         }
     }
 
-    /// The size of a heap that ran out: its maximum if known, because its measured usage may be from after the restart.
+    /// The size of the Java heap when it ran out of memory. The maximum heap size is preferred to the measured usage, which
+    /// may be from after the restart.
     pub(super) fn full_heap(&self) -> Option<u64> {
         self.sizes.heap.or(self.heap_used.as_ref().map(|used| used.value))
     }
@@ -224,7 +227,7 @@ impl<'a> Model<'a> {
         }
     }
 
-    /// The memory that the process used beyond all that its limits allow.
+    /// The bytes by which the process's peak memory use exceeded the total that the JVM's memory limits allow.
     pub(crate) fn unexplained(&self) -> Option<u64> {
         self.sizes.unexplained(self.peak()?)
     }

@@ -155,7 +155,7 @@ fn remedy_text(remedy: &Remedy) -> Text {
     }
 }
 
-/// Renders a file, line and quotation.
+/// Formats a citation of the evidence as text: the file, the line number, and what that line says.
 fn proof_text(proof: &Proof, language: Language) -> String {
     let file = plain(&proof.file.display().to_string());
     let place = if proof.line > 0 { format!("{file}:{}", proof.line) } else { file };

@@ -73,7 +73,8 @@ fn beyond_tracking(model: &Model<'_>) -> Option<Finding> {
     let total = native.value.total?;
     let by_kernel = model.resident.is_some();
     let resident = model.resident.clone().or_else(|| facts.metric(Metric::ResidentMemory, ""))?;
-    // An exporter's resident memory includes pages of mapped index files, up to the whole size of the `mapped` pool.
+    // The resident memory that a metrics exporter reports includes pages of mapped index files, up to the whole size of the
+    // JVM's `mapped` buffer pool.
     let mapped = if by_kernel { None } else { facts.metric(Metric::BufferPoolUsed, "mapped") };
     let mapped_bytes = mapped.as_ref().map_or(0, |mapped| mapped.value);
     let gap = resident.value.saturating_sub(total.committed).saturating_sub(mapped_bytes);

@@ -1,4 +1,4 @@
-//! The evidence comes from more than one JVM, so figures that are compared may not belong together.
+//! The rule that detects evidence from more than one JVM. Figures from such evidence may not belong together.
 
 use std::collections::BTreeMap;
 

@@ -65,7 +65,7 @@ fn finding(facts: &Facts<'_>, dump: &Dump<'_>) -> Option<Finding> {
     let percent = u128::from(cached.bytes) * 100 / u128::from(whole_bytes.max(1));
     let (bytes, size, count) = (exact(cached.bytes), human(cached.bytes), exact(cached.count));
     let mut evidence: Vec<Proof> = Vec::new();
-    // List only the thread groups that hold at least 1 % as much as the first group.
+    // List only the thread groups that hold at least 1 % as much buffer memory as the first group in the dump's breakdown.
     let least = dump.account.groups.first().map_or(0, |group| group.spread.sum / 100).max(1);
     for group in dump.account.groups.iter().filter(|group| group.spread.sum >= least).take(GROUPS) {
         let says = {
@@ -187,8 +187,8 @@ fn explain(facts: &Facts<'_>, dump: &Dump<'_>, evidence: &mut Vec<Proof>) -> Vec
         facts.settings().map_or(57_671_680, |settings| settings.value.number("fetch.max.bytes").value);
     let fetch = u64::try_from(fetch).unwrap_or(0);
     let readers = buffers(ThreadRole::RemoteLogReader);
-    // A remote read holds its first batch separately, so the buffer of a full fetch is smaller than the fetch size by that
-    // batch.
+    // Kafka's remote log reader keeps the first batch in a separate buffer, so the buffer for a full fetch is smaller than
+    // `fetch.max.bytes` by the size of that batch.
     let full = readers.iter().filter(|(size, _)| (fetch - fetch / 20..=fetch).contains(size)).count();
     if full > 0 && full * 2 >= readers.len() {
         let (all, limit) = (readers.len(), exact(fetch));
@@ -260,7 +260,8 @@ fn remedies(facts: &Facts<'_>, heap: &Heap, account: &Account) -> Vec<Remedy> {
             ThreadRole::Raft | ThreadRole::Other => continue,
         };
         let (name, threads) = (group.label(), group.threads);
-        // The operator cannot choose which threads end, so the saving is estimated from the mean.
+        // The operator cannot choose which threads end when a thread pool is halved, so estimate the saving as half of the
+        // pool's buffer memory.
         let half = group.spread.sum / 2;
         // The remote log reader pool can be resized without a restart only in later Kafka releases. The other thread pools
         // always can.

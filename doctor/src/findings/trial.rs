@@ -22,7 +22,8 @@ fn omit_present_value(fix: &mut Remedy) {
     }
 }
 
-/// Whether the broker already has every setting that the fix lowers at or below the new value.
+/// Whether the recommended fix `action` is already applied: every setting that it names is already at or below the
+/// recommended value on the broker.
 fn is_in_force(model: &Model<'_>, action: &str) -> bool {
     let settings = model.facts.settings().filter(|_| model.facts.has_broker());
     let mut changes = pattern!(r"\b([a-z]+(?:\.[a-z]+)+)=(\d+)").captures_iter(action).peekable();

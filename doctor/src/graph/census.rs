@@ -64,10 +64,10 @@ pub(super) struct Label {
 pub(super) struct Class {
     pub(super) symbol: u64,
     pub(super) super_id: u64,
-    /// The class's own instance fields, as a range of indexes into the table of reference labels.
+    /// The instance fields that the class itself declares, as a range of indexes into `Census::labels`.
     pub(super) fields: Range<u32>,
     pub(super) instances: u64,
-    /// The field bytes of all of the class's instances in the dump.
+    /// The total bytes that the field values of this class's instances take in the heap dump.
     pub(super) dumped_bytes: u64,
     pub(super) is_array: bool,
 }
@@ -78,7 +78,7 @@ pub(super) struct Census {
     pub(super) classes: Vec<Class>,
     pub(super) class_by_id: IdMap,
     pub(super) labels: Vec<Label>,
-    /// The label and the object of each static field that is not null.
+    /// The static fields that are not null, each as its index in `labels` and the id of the object that it refers to.
     pub(super) statics: Vec<(u32, u64)>,
     /// The methods on each thread's stack, top frame first, keyed by the thread's serial number.
     pub(super) stacks: HashMap<u32, Box<[u32]>>,

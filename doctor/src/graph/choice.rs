@@ -1,5 +1,5 @@
-//! Chooses the few holders that explain a heap: the fields in [`crate::known_holders`], then the places where the rest
-//! accumulates.
+//! Chooses the few fields that explain a heap's memory use: first those in [`crate::known_holders`], then the fields in
+//! which the remaining memory accumulates.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
@@ -12,8 +12,8 @@ use crate::known_holders::{KNOWN_HOLDERS, Process, is_kafka};
 const MAX_HOLDERS: usize = 12;
 /// A field is reported as a holder only if it holds at least 1 % of the heap.
 const LEAST_SHARE: u64 = 100;
-/// A field counts as the place where memory accumulates if its largest value is at least this many times the size of that
-/// value's largest part.
+/// Memory counts as accumulating in a field if the field's largest value is at least this many times the size of its own
+/// largest part.
 const ACCUMULATION: u64 = 8;
 /// An application's field is reported separately from a known Kafka holder if one of its values holds 5 % of the heap,
 /// because a callback can lead from Kafka's structures to any object.
@@ -28,7 +28,7 @@ pub(super) enum Key {
 }
 
 pub(super) struct Choice {
-    /// The holders with their bytes, the largest first.
+    /// The chosen heap holders, each with the bytes that it holds, the largest first.
     pub(super) holders: Vec<(Key, u64)>,
     /// The size in bytes of every candidate heap holder, whether or not it was chosen.
     pub(super) sizes: BTreeMap<Key, u64>,
@@ -103,7 +103,7 @@ fn known_keys(classes: &Classes, groups: &Groups, process: Process) -> Vec<Optio
 struct Search<'a> {
     groups: &'a Groups,
     keys: &'a [Option<Key>],
-    /// For each object group, the bytes in and below it that belong to no known holder.
+    /// For each group of heap objects, the bytes of that group and its descendants that belong to no known holder.
     rest: &'a [u64],
     /// For each group of heap objects, the child groups that are worth searching, because enough of their bytes belong to no
     /// known holder.
@@ -115,8 +115,8 @@ impl Search<'_> {
         self.children.get(&group).into_iter().flatten().flat_map(|child| self.at_or_below(*child)).collect()
     }
 
-    /// Picks holders at or below an object group. It picks the group itself if more accumulates there than in any group
-    /// below, or if those explain too little of it.
+    /// Picks the object groups to report as heap holders, from `group` and its descendants. It picks `group` itself if more
+    /// objects accumulate there than in the descendants, or if those account for too few of its bytes.
     fn at_or_below(&self, group: u32) -> Vec<u32> {
         let (below, bytes) = (self.below(group), self.rest[group as usize]);
         let explained = below.iter().map(|group| self.rest[*group as usize]).fold(0, u64::saturating_add);
@@ -129,7 +129,8 @@ impl Search<'_> {
         if stops && !is_mixture && self.keys[group as usize].is_none() { vec![group] } else { below }
     }
 
-    /// Roughly the number of parts that the largest value of a group's field consists of.
+    /// Estimates how many parts the largest value of an object group's field has, by dividing its size by the size of its
+    /// largest part.
     fn spread(&self, group: u32) -> u64 {
         let group = &self.groups.0[group as usize];
         group.largest.0 / group.largest_part.max(1)

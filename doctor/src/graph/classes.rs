@@ -126,7 +126,8 @@ fn is_transparent(name: &str) -> bool {
 }
 
 impl Classes {
-    /// Reads the names from the front of the dump. `None` if the layouts exceed their limit.
+    /// Builds the class table, reading the names that it needs from the symbols at the start of the heap dump. Returns
+    /// `None` if the classes' field layouts exceed their size limit.
     pub(super) fn read(origin: &Origin, header: &Header, mut census: Census) -> io::Result<Option<Self>> {
         census.shrink();
         let of_classes = census.classes.iter().map(|class| class.symbol);
@@ -220,7 +221,7 @@ impl Classes {
         &self.slots[indexes(&layout.slots)]
     }
 
-    /// An upper bound on the 32-bit words that all objects need in the object graph.
+    /// An upper bound on the size of all objects' data in the object graph, counted in 32-bit words.
     pub(super) fn words(&self) -> u64 {
         let of_classes = self.census.classes.iter().zip(&self.layouts).map(|(class, layout)| {
             let each = layout.slots.len() as u64 + u64::from(!matches!(layout.extra, Extra::None));
@@ -265,7 +266,7 @@ impl Classes {
         self.kind(label) != LabelKind::BuiltIn && !is_jdk(&self.declaring(label))
     }
 
-    /// The labels of the methods that the table of known holders lists.
+    /// Returns the reference labels of the methods that are known to allocate a heap holder's memory.
     pub(super) fn known_allocators(&self) -> Vec<u32> {
         let methods =
             (0..self.census.labels.len() as u32).filter(|label| self.kind(*label) == LabelKind::Method);

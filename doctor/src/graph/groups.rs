@@ -1,4 +1,5 @@
-//! Merges the objects that the same path of fields reaches into one group, which makes a tree that is small enough to judge.
+//! Groups the heap objects that are reached through the same path of fields. The resulting tree of groups is small enough to
+//! search for what holds the memory.
 
 use super::census::{LabelKind, SMALL_STATICS, key};
 use super::classes::TRANSPARENT;
@@ -83,7 +84,8 @@ impl Groups {
         groups
     }
 
-    /// Adds a child group for the field `label`. A field that is already on the path is recursion, and makes no new group.
+    /// Adds an object group for the field `label` below `parent`, and returns its index. Returns `parent` instead if the
+    /// reference path already has that field (recursion) or has the maximum depth.
     fn add(&mut self, parent: u32, label: u32) -> u32 {
         if self.labels_up(parent).count() == MAX_DEPTH || self.labels_up(parent).any(|above| above == label) {
             return parent;

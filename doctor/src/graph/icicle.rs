@@ -18,12 +18,13 @@ pub(crate) struct Icicle {
     pub(crate) bytes: u64,
     /// The reference path steps that this box stands for. Steps that only pass their bytes on are merged with the next one.
     pub(crate) steps: Vec<String>,
-    /// The rank of the holder that the box belongs to.
+    /// The rank, by size, of the heap holder that this chart box belongs to, if any.
     pub(crate) holder: Option<u8>,
 }
 
 impl Icicle {
-    /// The label of this chart box: the last step of its reference path, with an ellipsis for any earlier steps.
+    /// Returns the label of this box in the icicle chart of the heap: the last step of its reference path, with an ellipsis
+    /// for any earlier steps.
     pub(crate) fn label(&self) -> String {
         let last = self.steps.last().map_or(String::new(), |step| short_step(step));
         if self.steps.len() > 1 { format!("… {last}") } else { last }

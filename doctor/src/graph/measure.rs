@@ -9,7 +9,7 @@ use super::objects::{Graph, LOCAL_RANK};
 use super::tree::{ROOT, Tree};
 use crate::heap::ids::IdMap;
 
-/// A flag in `Tree::mark` for an object that would stay alive without its holder.
+/// A flag in `Tree::mark` for a heap object that would stay reachable without the holder to which its bytes are attributed.
 const SHARED: u32 = 1 << 31;
 /// The most (holder, class) pairs for which collection entries are counted.
 const MAX_ENTRY_CLASSES: usize = 1 << 16;
@@ -24,7 +24,8 @@ pub(super) fn entries(
     choice: &Choice,
 ) -> Vec<Option<(u32, u64)>> {
     let begins: Vec<_> = (0..groups.0.len() as u32).map(|group| choice.begins_at(groups, group)).collect();
-    // Each tally is a tuple of the bytes, the heap holder, the Java class and the number of entries.
+    // Tally the objects by heap holder and Java class. Each tuple has the bytes, the holder, the class and the number of
+    // objects.
     let mut tallies: Vec<(u64, u8, u32, u64)> = Vec::new();
     let mut places = IdMap::default();
     for object in tree.objects() {
@@ -105,8 +106,9 @@ pub(super) fn retained(graph: &Graph<'_>, tree: &mut Tree<'_>, groups: &Groups, 
     retained
 }
 
-/// The label of the application's field for `value`, which a field of the JDK holds. The shortest path to an executor, to a
-/// worker's queue or to a thread-local value is through a thread, and does not show whose it is.
+/// Finds the application's field that refers to `value`, an object that a JDK field holds, and returns that field's label.
+/// This is needed because the shortest reference path to an executor, a worker's queue or a thread-local value leads through
+/// a thread, and does not show the owner.
 pub(super) fn application_field(
     graph: &Graph<'_>,
     tree: &Tree<'_>,
@@ -130,7 +132,8 @@ pub(super) fn application_field(
     })
 }
 
-/// The label of a field outside the JDK that refers to one of `targets`, directly or through a wrapper of `Executors`.
+/// Finds a field of a non-JDK class that refers to one of the objects `targets`, directly or through a wrapper from
+/// `Executors`, and returns its reference label.
 fn referring_field(graph: &Graph<'_>, tree: &Tree<'_>, mut targets: Vec<u32>) -> Option<u32> {
     let classes = graph.classes;
     for _ in 0..2 {

@@ -48,7 +48,7 @@ pub enum Scope {
     All,
 }
 
-/// What one dump says about its heap.
+/// The result of analyzing what fills the Java heap in one heap dump.
 #[derive(Debug, Clone)]
 pub(crate) struct HeapUse {
     pub(crate) path: PathBuf,
@@ -57,7 +57,7 @@ pub(crate) struct HeapUse {
     pub(crate) size_bytes: u64,
     /// The JVM wrote the dump on an OutOfMemoryError.
     pub(crate) is_of_failure: bool,
-    /// No part of the dump is missing.
+    /// Whether the heap dump is complete, with no part missing.
     pub(crate) is_complete: bool,
     /// The objects that hold the most heap memory, or the reason why the object graph could not be built.
     pub(crate) holders: Result<Holders, Text>,
@@ -85,18 +85,19 @@ pub(crate) struct Holders {
 #[derive(Debug, Clone)]
 pub(crate) struct Holder {
     pub(crate) known: Option<&'static KnownHolder>,
-    /// The holding field, as `package.Class.field`.
+    /// The Java field that holds the heap memory, as `package.Class.field`.
     pub(crate) field: String,
-    /// If the holding field belongs to a JDK class, the application's field that refers to that JDK object or to the value
-    /// held.
+    /// The application's field that refers to the JDK object with `field`, or to the value of `field`. It is set only if
+    /// `field` belongs to a JDK class.
     pub(crate) application_field: Option<String>,
-    /// The path from a GC root to the field. If there are several, the one with the most bytes.
+    /// The reference path from a GC root to the holding field. If there are several paths, this is the one with the most
+    /// bytes.
     pub(crate) path: Vec<String>,
     /// The heap bytes that are reached through the holding field.
     pub(crate) bytes: u64,
     /// The heap bytes that this holding field keeps alive and no other field does.
     pub(crate) retained_bytes: u64,
-    /// The class and the number of the holder's entries.
+    /// The Java class of the entries that this heap holder contains, and the number of those entries.
     pub(crate) entries: Option<(String, u64)>,
     pub(crate) sources: Option<Sources>,
 }

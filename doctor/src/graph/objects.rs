@@ -14,12 +14,12 @@ use crate::hprof::{FieldType, Header, Origin, Reading, Root, Visitor, number};
 
 /// The mean number of objects per bucket in the index that finds objects by their address.
 const OBJECTS_PER_BUCKET: usize = 8;
-/// The most bytes of a string that are read.
+/// The maximum number of bytes that are read of a Java string in the heap dump.
 const MAX_TEXT_BYTES: usize = 200;
 /// The maximum number of stack frames that are searched for a method known to allocate a heap holder's memory.
 const MAX_CALLERS: usize = 4;
 
-/// A GC root as `[rank, object, label]`. Roots claim objects in the order of their rank.
+/// A GC root as `[rank, object, label]`. An object that several roots reach is attributed to the root with the lowest rank.
 pub(super) type RankedRoot = [u32; 3];
 /// The lowest GC root rank of a local variable. Threads, static fields and the JVM's own roots have lower ranks, so they
 /// claim objects first.
@@ -29,7 +29,7 @@ pub(super) const LOCAL_RANK: u32 = 3;
 /// informative.
 const JDK_RANK: u32 = 1 << 30;
 
-/// The lengths of the graph's arrays.
+/// The lengths of the arrays that store a heap dump's object graph.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Lengths {
     pub(super) objects: usize,
@@ -63,7 +63,7 @@ pub(super) struct Graph<'a> {
     class: &'a [u32],
     /// Each object's size, in units of 8 bytes.
     size: &'a [u32],
-    /// For each object, the index in `words` at which its data begins.
+    /// For each heap object, the index in the array `words` at which the object's data begins.
     start: &'a [u32],
     /// The data of all objects. An instance has its references and one optional extra value. A reference array has the
     /// number of its non-null elements, then those elements. A short byte or char array has its offset in the dump.
@@ -137,7 +137,7 @@ impl<'a> Graph<'a> {
         &self.classes.layouts[self.class(object) as usize]
     }
 
-    /// The size of the object itself.
+    /// The object's shallow size in bytes, which excludes the objects that it refers to.
     #[inline]
     pub(super) fn bytes(&self, object: u32) -> u64 {
         u64::from(self.size[object as usize]) * 8
@@ -182,7 +182,8 @@ impl<'a> Graph<'a> {
             .field(object, "value")
             .filter(|_| self.classes.name(self.class(object)) == "java.lang.String")?;
         let is_text = [FieldType::Byte as u32, FieldType::Char as u32].contains(&self.class(array));
-        // The graph stores no dump offset for a long array. Its start index is the end of `words`, so this lookup fails.
+        // The object graph stores no dump offset for an array that is too long. Such an array's start index is the end of
+        // `words`, so this lookup returns `None` for it.
         let [high, low] =
             *self.words.get(self.start[array as usize] as usize..)?.first_chunk().filter(|_| is_text)?;
         let coder =
@@ -297,7 +298,8 @@ struct Linker<'a, 'i> {
 }
 
 impl Linker<'_, '_> {
-    /// Records an object that needs `words` 32-bit words in the graph. Returns false if the object is left out.
+    /// Adds a heap object to the object graph, in which its data takes `words` 32-bit integers. Returns false if the object
+    /// is unknown or its data does not fit.
     #[inline]
     fn begin(&mut self, id: u64, class: u32, bytes: u64, words: usize) -> bool {
         let is_next = id != 0 && self.index.addresses.get(self.last + 1) == Some(&id);
@@ -366,7 +368,7 @@ impl Visitor for Linker<'_, '_> {
             return;
         }
         let stack_words = match layout.extra {
-            // Only a corrupt dump has a negative size.
+            // Treat a negative stack size as 0. Only a corrupt heap dump has one.
             Extra::StackWords(offset) => {
                 i32::try_from(number(&fields[offset as usize..][..4])).map_or(0, i32::unsigned_abs)
             }

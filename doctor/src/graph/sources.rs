@@ -15,7 +15,7 @@ use crate::known_holders::is_kafka;
 use crate::pattern::pattern;
 use crate::secrets::redact;
 
-/// How many of a holder's largest entries are examined for a client id, address, topic or group id.
+/// How many of the largest entries of a collection in a heap dump are examined for a client id, address, topic or group id.
 const SAMPLE: usize = 1_000;
 const MAX_SOURCES: usize = 3;
 /// How many ancestors of an entry are searched for an entry of the same class, such as that of an outer map.
@@ -100,8 +100,8 @@ pub(super) fn of(
                 continue;
             }
         }
-        // Count a group id or transactional id towards its entry's bytes, although the graph search usually reaches that
-        // string first as a map key.
+        // Count the string of a group id or transactional id towards the bytes of the object that it identifies, although
+        // the graph search usually reaches that string first as a map key.
         let id = matches!(NAMED[row].2, SourceKind::GroupId | SourceKind::TransactionalId)
             .then(|| graph.field(object, NAMED[row].1[0]))
             .flatten()
@@ -169,7 +169,8 @@ fn summarize<'a>(
     (!largest.is_empty()).then_some(Sources { kind, examined, largest })
 }
 
-/// What the names of one source have in common: the host of a connection, or the part of an id before a generated suffix.
+/// Returns the part of a name by which entries from the same source are grouped: the remote host of a connection id, or the
+/// part of another id before its generated suffix.
 fn shared_part(kind: SourceKind, name: &str) -> Option<String> {
     let part = match kind {
         // A broker's connection id is `local:port-remote:port-number`. A client's is a node id, which is no address.

@@ -116,7 +116,7 @@ fn field_sizes(graph: &Graph<'_>, groups: &Groups) -> BTreeMap<String, u64> {
     }
     let mut largest: Vec<_> = by_label.into_iter().collect();
     largest.sort_by_key(|(_, bytes)| Reverse(*bytes));
-    // Insert the smallest fields first, so that the larger one wins if two classes have the same name.
+    // Insert the fields in order of increasing size, so that the larger size is kept if two classes have the same name.
     largest.iter().take(MAX_SIZES).rev().map(|(label, bytes)| (graph.classes.step(*label), *bytes)).collect()
 }
 

@@ -28,10 +28,11 @@ pub(super) struct Tree<'a> {
 }
 
 impl<'a> Tree<'a> {
-    /// The number of 32-bit integers of storage that the tree needs for each object.
+    /// How many 32-bit integers of storage this tree needs for each heap object.
     pub(super) const NUMBERS_PER_OBJECT: usize = 3;
 
-    /// Builds the tree by searching from the GC roots. Its storage, `numbers`, must be zeroed.
+    /// Builds a spanning tree of the heap's objects by searching from the GC roots. The tree is stored in `numbers`, which
+    /// must be zeroed.
     pub(super) fn grow(
         graph: &Graph<'_>,
         below: &'a mut [u64],
@@ -109,7 +110,8 @@ impl<'a> Tree<'a> {
         let (class, slots) = (graph.class(object), graph.classes.slots(graph.layout(object)));
         for (slot, &target) in graph.references(object).iter().enumerate() {
             if self.parent[target as usize] == 0 {
-                // A reference to an object of the same class, as in a linked list, also counts as internal to a collection.
+                // Treat a reference to an object of the same class, as in a linked list, as part of a collection's internal
+                // structure.
                 let field = slots.get(slot).filter(|_| graph.class(target) != class);
                 let label = field.map_or(TRANSPARENT, |field| graph.classes.shown(field.label));
                 if label == TRANSPARENT || !only_transparent {

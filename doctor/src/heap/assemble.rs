@@ -120,13 +120,13 @@ impl Found {
         self.first.thread_roots.iter().all(|(id, _, _)| others.contains(id))
     }
 
-    /// The reference path to a buffer whose holder was searched for.
+    /// Returns the reference path that keeps the direct buffer `sought` alive.
     fn way(&self, reached: &Reached<'_>, sought: &Sought) -> Way {
         let starts = starts(&self.natives, sought);
         reached.way(starts.clone()).unwrap_or_else(|| self.graph.climb(&self.first.classes, starts))
     }
 
-    /// Reads from the dump the names that the report needs.
+    /// Reads from the heap dump the names of the classes, fields and methods that the report shows.
     fn naming<'a>(
         &'a self,
         front: &Front<'_>,
@@ -169,7 +169,7 @@ impl Found {
         })
     }
 
-    /// Reads the text of the dump's symbols for everything that the report names.
+    /// Returns the ids of the heap dump's symbols for the classes, fields and methods that the report names.
     fn symbols(
         &self,
         reached: &Reached<'_>,
@@ -218,7 +218,8 @@ impl Found {
         // that allocation.
         let mut largest: HashMap<(Name, Books), (usize, &Sought)> = HashMap::new();
         for (index, buffer) in (0..).zip(&self.natives.buffers) {
-            // The holder searches are in the same order as the buffers, so the two lists are walked together.
+            // The results of the searches for each buffer's holders (`sought`) are in the same order as the buffers, so both
+            // lists are walked together.
             let sought = sought.next_if(|sought| sought.buffer == index);
             let cached = self.natives.cached.get(&buffer.id);
             let (books, bytes) = match buffer.role {
@@ -274,7 +275,8 @@ impl Found {
                 file,
             });
         }
-        // Only each owner's largest allocation gets a path; thousands of equal paths would waste memory.
+        // Build a reference path only for each owner's largest allocation, because thousands of equal paths would waste
+        // memory.
         for (place, sought) in largest.into_values() {
             if let Some(Held::Objects(holder)) = allocations.get_mut(place).map(|largest| &mut largest.held) {
                 holder.path = naming.path(&self.way(reached, sought));

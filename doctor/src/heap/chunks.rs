@@ -11,7 +11,7 @@ use super::ids::IdSet;
 const BITS: u32 = 13;
 const WORDS: usize = 1 << (BITS - 6);
 const PAGE_SHIFT: u32 = 14;
-/// Most chunks that are kept, at 1 KiB each.
+/// The maximum number of chunks into which the index divides a heap dump. Each takes 1 KiB of memory.
 const MAX_CHUNKS: usize = 12 << 10;
 const MIN_CHUNK_BYTES: u64 = 1 << 20;
 
@@ -50,7 +50,8 @@ struct Chunk {
     points_at: Pages,
 }
 
-/// The chunks of a dump, or of a part of it while it is walked.
+/// An index that divides a heap dump into chunks, so that later passes can skip most of them. During the first pass it may
+/// cover only a part of the dump.
 #[derive(Debug)]
 pub(crate) struct Chunks {
     list: Vec<Chunk>,

@@ -11,9 +11,9 @@ use super::pass::PartVisitor;
 
 /// Most superclasses that are followed; a deeper chain is treated as a cycle.
 const MAX_DEPTH: usize = 200;
-/// Most classes that are kept. A large application server has 100,000.
+/// The maximum number of classes that are kept from a heap dump. A large application server has 100,000.
 const MAX_CLASSES: usize = 1 << 20;
-/// Most declared fields that are kept, over all classes.
+/// The maximum number of declared fields that are kept, summed over all classes.
 const MAX_FIELDS: usize = 1 << 20;
 /// The maximum number of static fields that are kept while the names of their classes are still unknown.
 const MAX_STATICS: usize = 1 << 18;
@@ -192,7 +192,7 @@ pub(crate) struct Classes {
     pub(crate) statics: Vec<Static>,
     /// The offset in the dump of the last symbol or stack frame record.
     pub(crate) symbols_end: u64,
-    /// Whether the dump has more classes, fields or symbols than are kept.
+    /// Whether the heap dump has more classes, fields or symbols than the analysis can keep.
     pub(crate) overflow: bool,
     /// Whether the pass that reads the classes stops at the dump's first object.
     stop_at_objects: bool,
@@ -325,7 +325,7 @@ impl Classes {
         Kind::Other
     }
 
-    /// A class and its superclasses.
+    /// Iterates over the class at `index` and its superclasses, yielding their indexes.
     fn chain(&self, index: usize) -> impl Iterator<Item = usize> {
         std::iter::successors(Some(index), |index| self.index(self.list.get(*index)?.super_id))
             .take(MAX_DEPTH)
@@ -388,7 +388,8 @@ impl Classes {
         })
     }
 
-    /// The reference at `offset` of an object with these `bytes`; none if it is null.
+    /// Reads the object id at `offset` in an object's field data, `bytes`. Returns `None` if the reference is null or out of
+    /// range.
     pub(crate) fn reference_at(&self, bytes: &[u8], offset: usize) -> Option<u64> {
         bytes.get(offset..offset + self.id_bytes).map(number).filter(|id| *id != 0)
     }
@@ -521,8 +522,8 @@ impl Visitor for Classes {
         self.by_id.insert(dump.id, self.list.len() as u32);
         self.list.push(Class { id: dump.id, super_id: dump.super_id, name: 0, serial: 0, fields });
         for (name, kind, value) in dump.statics() {
-            // Symbols precede classes in a dump, so a static field is kept if its name is of interest. Those of irrelevant
-            // classes are dropped once all classes are known.
+            // A dump's symbols precede its classes, so a static field can be kept or dropped by its name here. The static
+            // fields of irrelevant classes are dropped later, once all classes are known.
             if self.symbols.contains_key(&name) {
                 self.overflow |= self.statics.len() >= MAX_STATICS;
                 if self.statics.len() < MAX_STATICS {

@@ -287,7 +287,7 @@ impl Objects {
             .unwrap_or_default()
     }
 
-    /// Elements of an array that are not null.
+    /// The object ids in a Java array, without its null elements.
     pub(crate) fn elements(&self, object: &Object) -> impl Iterator<Item = u64> {
         self.bytes(object).chunks_exact(8).map(number)
     }

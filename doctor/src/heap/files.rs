@@ -31,7 +31,7 @@ pub(super) fn wanted_texts(
         .collect()
 }
 
-/// The references of the object that holds a file mapping, each with its field's offset.
+/// Returns the references in the fields of an object that holds a file mapping, each with the offset of its field.
 fn candidates(classes: &Classes, class: usize, fields: &[u8]) -> Vec<(u64, usize)> {
     let Some((_, layout)) = classes.list.get(class).and_then(|class| classes.layout(class.id)) else {
         return Vec::new();

@@ -25,7 +25,8 @@ const NONE: u32 = u32::MAX;
 /// index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// An instance field: the object's class, the declaring class and the symbol of the field's name.
+    /// A reference from an instance field, given by the referring object's class, the class that declares the field, and the
+    /// symbol id of the field's name.
     Field { class: usize, declared_by: usize, name: u64 },
     /// A reference from an array element, given by the array's class and the element's index.
     Element { class: usize, index: u32 },
@@ -50,7 +51,8 @@ pub(crate) struct Way {
 }
 
 impl Way {
-    /// The local variable at which the path begins: thread serial and frame number.
+    /// If the reference path begins at a local variable, returns that variable's thread serial number and stack frame
+    /// number.
     pub(crate) fn frame(&self) -> Option<(u32, i32)> {
         match self.steps.first()?.0 {
             Step::Root(Root::JavaFrame { thread, frame } | Root::JniLocal { thread, frame }) => {
@@ -61,13 +63,15 @@ impl Way {
     }
 }
 
-/// The last step of the path from a root to an object. Objects share the paths of their holders.
+/// The last step of the reference path from a GC root to an object. The earlier steps are shared with the path of the object
+/// that holds it.
 #[derive(Debug, Clone, Copy)]
 struct Path {
-    /// The index of the reference path to the object that holds this one, or `NONE` if the path starts here at a GC root.
+    /// The index of the path entry for the preceding step, which leads to this object's holder. It is `NONE` if the
+    /// reference path starts here at a GC root.
     above: u32,
-    /// The index of the referring object in the list of referrers. It is `NONE` if this entry stands for steps omitted from
-    /// a long reference path.
+    /// The index of this step's referring object in the list of referrers. It is `NONE` if this step is a placeholder for
+    /// the omitted part of a long reference path.
     referrer: u32,
     /// The number of times that this step repeats consecutively in the reference path.
     count: u32,
@@ -83,8 +87,8 @@ pub(crate) struct Reached<'a> {
     graph: &'a Graph,
     classes: &'a Classes,
     paths: Vec<Path>,
-    /// For each object, the index of its reference path in `paths`. It is stored at the position that the object's first
-    /// referrer has in `graph`.
+    /// For each heap object, the index of its reference path in `paths`. An object's entry has the same index here as the
+    /// object's first referrer has in `graph`.
     path_of: Vec<u32>,
 }
 
@@ -111,7 +115,7 @@ impl Reached<'_> {
         }
     }
 
-    /// Extends the path at index `at` by one step, through `referrer`.
+    /// Returns the reference path with the index `at`, extended by one step through `referrer`.
     fn then(&mut self, at: u32, referrer: u32) -> Option<Path> {
         let path = self.get(at)?;
         let length = path.length.saturating_add(1);
@@ -159,13 +163,14 @@ impl Reached<'_> {
 pub(crate) struct Graph {
     /// The referrers, sorted by target and then in file order.
     referrers: Vec<Referrer>,
-    /// The ids of the objects whose referrers have been searched for, in order.
+    /// The sorted ids of the heap objects for which the dump has already been searched for referring objects.
     searched: Vec<u64>,
     /// The ids of the heap objects that have more referrers than the search keeps for one object.
     overfull: Vec<u64>,
 }
 
-/// The references by holder: sorted pairs of a holding object's id and an index into the referrers.
+/// An index of the references that each object holds: sorted pairs of the holding object's id and an index into the list of
+/// referrers.
 struct Below(Vec<(u64, u32)>);
 
 impl Below {
@@ -198,8 +203,8 @@ impl Graph {
         }
     }
 
-    /// Merges the results of a pass: its sorted targets, each target's referrer count, and the first referrers. Returns false if
-    /// that exceeds the limit.
+    /// Adds the references that one pass over the heap dump found to the sorted objects `targets`: each target's number of
+    /// referrers, and its first referrers. Returns false if the limit on stored referrers is exceeded.
     pub(crate) fn add(&mut self, targets: &[u64], counts: &[u32], mut referrers: Vec<Referrer>) -> bool {
         referrers.sort_unstable();
         let mut last = (0, 0);
@@ -211,7 +216,7 @@ impl Graph {
         let fits = referrers.len() <= room;
         referrers.truncate(room);
         self.referrers.append(&mut referrers);
-        // The referrers are now two sorted runs, which the stable sort merges.
+        // The old and the newly appended referrers are each sorted already, so the stable sort only has to merge them.
         self.referrers.sort();
         let kept = |id: &u64| self.of(*id).len() as u32;
         let more = targets.iter().zip(counts).filter(|(id, count)| **count > kept(id)).map(|(id, _)| *id);
@@ -262,8 +267,8 @@ impl Graph {
         Below(below)
     }
 
-    /// Finds the objects that roots reach. Local variables are the weakest holders, so they count last, and only if `frames` is
-    /// set.
+    /// Finds the heap objects that are reachable from GC roots. Local variables are the weakest holders, so they count as
+    /// roots last, and only if `frames` is set.
     pub(crate) fn reached<'a>(&'a self, classes: &'a Classes, frames: bool) -> Reached<'a> {
         let below = self.below(classes);
         let path_of = vec![NONE; self.referrers.len()];
@@ -328,8 +333,8 @@ impl Graph {
         doubtful
     }
 
-    /// The objects that hold `starts`, directly or indirectly, and whose own referrers have not been searched for yet. The
-    /// result is sorted.
+    /// Returns the heap objects whose referrers have not been searched for yet, among `starts` and the objects that hold
+    /// them directly or indirectly. The result is sorted.
     pub(crate) fn open(&self, classes: &Classes, starts: impl Iterator<Item = u64>) -> Vec<u64> {
         let mut seen: HashSet<u64> = starts.collect();
         let mut queue: Vec<u64> = seen.iter().copied().collect();

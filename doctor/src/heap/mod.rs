@@ -89,7 +89,7 @@ pub struct Condition {
     pub overflow: bool,
     /// Whether classes came after objects in the file, which costs an extra pass.
     pub late_classes: bool,
-    /// Number of passes over the dump or parts of it, not counting those for names.
+    /// The number of passes that were made over the heap dump or parts of it, not counting the passes that only read names.
     pub passes: usize,
     /// The bytes of the heap dump that were read, summed over all passes.
     pub bytes_read: u64,
@@ -146,9 +146,9 @@ pub enum Held {
     InFlight(Option<usize>, String),
     /// The buffer is held by objects of the application or of the JDK.
     Objects(Holder),
-    /// Unreachable: the memory is freed when the buffer's cleaner runs.
+    /// The buffer is unreachable. Its native memory is freed when its cleaner runs.
     Garbage,
-    /// No holder was found, but the dump cannot prove that there is none.
+    /// Nothing was found that keeps the allocation alive, but the heap dump cannot prove that it is unreachable.
     Unknown,
 }
 
@@ -183,9 +183,9 @@ pub struct Allocation {
     pub position: u64,
     /// The native address at which the allocation begins.
     pub address: u64,
-    /// Number of slices, duplicates and other views of the buffer.
+    /// The number of slices, duplicates and other views of the direct buffer.
     pub views: u64,
-    /// The JVM pool that counts the allocation, if any.
+    /// The JVM buffer pool whose counters include this native allocation, if any.
     pub books: Books,
     /// What holds the native allocation, if anything: a buffer cache, an I/O call or other objects.
     pub held: Held,
@@ -199,14 +199,14 @@ pub struct Allocation {
 pub struct Unheld {
     /// The number of unreachable direct buffers without a cleaner.
     pub count: u64,
-    /// The sum of the buffers' capacities.
+    /// The total capacity of the unreachable direct buffers without a cleaner, in bytes.
     pub bytes: u64,
 }
 
 /// The threads and native allocations found in a heap dump.
 #[derive(Debug, Clone, Default)]
 pub struct Heap {
-    /// The file's properties, and the parts that could not be read.
+    /// Facts about the heap dump file itself, including which parts of it could not be read.
     pub condition: Condition,
     /// The number of objects in the heap dump.
     pub objects: u64,

@@ -1,4 +1,5 @@
-//! Turns ids into text: names of classes and threads, frames, paths from roots to buffers, and how a buffer is held.
+//! Turns the ids in a heap dump into readable text: class names, thread names, stack frames, reference paths from GC roots
+//! to buffers, and how each buffer is held.
 
 use std::cell::RefCell;
 use std::collections::{HashMap, HashSet};
@@ -111,8 +112,8 @@ impl Naming<'_> {
         way.thread.and_then(|id| self.thread_index.get(&id).copied())
     }
 
-    /// Names a buffer's owner as `class.field`: its nearest holder outside the JDK, or its nearest holder if all are in the
-    /// JDK.
+    /// Names a buffer's owner as `class.field`. The owner is the non-JDK field that is nearest to the buffer on its
+    /// reference path, or the nearest field if all are in the JDK.
     fn owner(&self, way: &Way) -> Name {
         let holder = |step: &Step| match *step {
             Step::Field { class, declared_by, .. } => Some((class, declared_by)),

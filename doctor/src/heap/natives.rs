@@ -9,7 +9,8 @@ use super::classes::{Classes, Kind};
 use super::collect::{Object, Objects};
 use super::segments;
 
-/// Most links that are followed in a list, which a corrupt dump may have made circular.
+/// The maximum number of links that are followed in a linked list, because a corrupt heap dump may have made the list
+/// circular.
 pub(super) const MAX_LINKS: usize = 1 << 22;
 
 /// The largest size that is accepted, 1 TiB. Larger sizes in a hostile dump are clamped, so that no sum overflows: fewer than 2^23
@@ -30,9 +31,10 @@ pub(crate) enum Role {
     Map { size: u64 },
     /// The buffer is a view of another buffer, or of a memory segment.
     View { of: u64 },
-    /// A memory segment for which an arena frees `size` bytes. `reserved` says whether it counts in the direct pool.
+    /// The memory belongs to a Java `MemorySegment` whose arena frees `size` bytes. `reserved` says whether it counts in the
+    /// direct pool.
     Segment { size: u64, reserved: bool },
-    /// The dump does not show what frees the memory.
+    /// The heap dump does not show what frees this buffer's native memory.
     Foreign,
     /// The buffer's native memory has already been freed.
     Freed,
@@ -77,7 +79,7 @@ pub struct Pool {
     pub used_bytes: u64,
     /// The sum of the buffers' capacities. It may be below the bytes in use, because of page alignment and empty buffers.
     pub capacity_bytes: u64,
-    /// The number of buffers in the JVM's buffer pool.
+    /// The number of buffers that the JVM counts in this buffer pool.
     pub count: u64,
 }
 
@@ -116,7 +118,7 @@ pub(crate) struct Natives {
     /// The number of temporary buffer caches whose own count differs from the buffers found in them.
     pub(crate) torn_caches: u64,
     pub(crate) statics: Statics,
-    /// Whether a limit was exceeded that no real JVM's dump reaches.
+    /// Whether the search for native allocations exceeded one of its limits, which no dump of a real JVM reaches.
     pub(crate) overflow: bool,
 }
 
@@ -173,7 +175,7 @@ impl<'a> Reader<'a> {
         self.classes.value_at(self.objects.bytes(object), offset, kind)
     }
 
-    /// Reads a field that holds an id or an address; 0 if it is missing.
+    /// Reads a field of a Java object that holds an object id or a native address. Returns 0 if the field is missing.
     pub(super) fn reference(&self, object: &Object, declared_by: &'static str, name: &'static str) -> u64 {
         self.value(object, declared_by, name).unwrap_or(0).cast_unsigned()
     }
@@ -206,7 +208,8 @@ impl Natives {
     pub(crate) fn read(classes: &Classes, objects: &Objects, complete: bool) -> Self {
         let reader = Reader { classes, objects, slots: RefCell::default() };
         let mut natives = Self::default();
-        // For each kept object, whether it is the cleaner of a buffer in the dump, or the action that such a cleaner runs.
+        // For each object in `objects`, whether it is the `Cleaner` of a direct buffer in the dump, or the action that such
+        // a cleaner runs.
         let mut used = vec![false; objects.len()];
         let mut mark = |id: u64| {
             if let Some(used) = objects.place(id).and_then(|place| used.get_mut(place)) {
@@ -321,8 +324,8 @@ impl Natives {
 
     fn read_threads(&mut self, reader: &Reader<'_>) {
         let mut thread_of_cache: HashMap<u64, u32> = HashMap::new();
-        // Real threads never share thread-local tables or cache arrays. Each is read only once, so a corrupt dump that
-        // shares them stays cheap to read.
+        // Real threads never share thread-local tables or buffer cache arrays. Each table and array is read only once, so
+        // that a corrupt heap dump in which threads share them stays cheap to read.
         let mut tables = HashSet::new();
         let mut arrays = HashSet::new();
         let mut objects: Vec<&Object> = reader.objects.of(Kind::Thread).collect();
@@ -462,7 +465,8 @@ fn cleaning(reader: &Reader<'_>, cleaner: u64) -> Option<Cleaning> {
             0 => capacity,
             size => size,
         };
-        // JDK 17 clears the address when it frees; a redacted dump has no address at all.
+        // A buffer with address 0 counts as freed, because JDK 17 clears the address when it frees the memory. The exception
+        // is a capacity of 0, because a redacted dump has no addresses at all.
         let live = waits && (address != 0 || capacity == 0);
         return Some(Cleaning { size, capacity, address, mapped: false, live });
     }
@@ -477,7 +481,8 @@ pub(super) fn unmapping(reader: &Reader<'_>, unmapper: &Object) -> (u64, u64, u6
     (reader.bytes(unmapper, UNMAPPER, "size"), reader.bytes(unmapper, UNMAPPER, "cap"), address)
 }
 
-/// Walks the JVM's own list of cleaners; `None` if it is incomplete.
+/// Walks the JVM's linked list of buffer cleaners, and returns the number and total bytes of the allocations that they free,
+/// excluding mapped files. Returns `None` if the list is incomplete in the heap dump.
 fn cleaner_list(reader: &Reader<'_>, first: u64) -> Option<(u64, u64)> {
     let (mut count, mut bytes) = (0, 0_u64);
     let mut at = first;

@@ -42,7 +42,7 @@ pub(super) fn starts<'a>(natives: &'a Natives, sought: &Sought) -> impl Iterator
     std::iter::once(id).chain(natives.views.of(id)).chain(session)
 }
 
-/// The value of [`Sought::levels`] that searches up to the roots.
+/// The value of [`Sought::levels`] that makes the search follow referring objects all the way to the GC roots.
 pub(super) const ALL_LEVELS: u8 = u8::MAX;
 
 struct Pass<'a> {

@@ -18,7 +18,7 @@ const MAX_TEXT: usize = 16 << 10;
 const MAX_TEXTS_BYTES: usize = 16 << 20;
 /// The most field bytes of one holder that are kept to find the name of a mapped file.
 const MAX_FIELDS: usize = 2 << 10;
-/// Most bytes of holders' fields that one pass keeps.
+/// The maximum total bytes of field values that one pass over the heap dump keeps for the objects that hold buffers.
 const MAX_HOLDERS_BYTES: usize = 16 << 20;
 /// The class index that stands for an unknown class.
 const NO_CLASS: u32 = u32::MAX;
@@ -47,7 +47,7 @@ pub(crate) struct Referrer {
 /// An object that a pass has read because its id was requested.
 #[derive(Debug, Clone)]
 pub(crate) enum Found {
-    /// An instance: its class index and its field bytes.
+    /// A Java object that is not an array, as the index of its class and the bytes of its fields.
     Object(usize, Vec<u8>),
     /// An array of bytes or chars.
     Array(FieldType, Vec<u8>),
@@ -60,7 +60,7 @@ pub(crate) struct Query {
     pub(crate) texts: IdSet,
     /// The ids of the heap objects whose referrers the pass must find.
     pub(crate) targets: IdSet,
-    /// The ids of the objects whose referrers are kept together with those referrers' field values.
+    /// The ids of the heap objects for which the pass keeps not only the referring objects, but also their field values.
     pub(crate) with_fields: IdSet,
 }
 

@@ -115,7 +115,7 @@ pub(super) fn find(reader: &Reader<'_>, buffers: &mut Vec<Buffer>, views: &mut V
 }
 
 fn freed(reader: &Reader<'_>, cleanup: &Object) -> Option<Freed> {
-    // Each pair has the field's name in JDK 24 and later, then its earlier name.
+    // JDK 24 renamed these fields, so look each up under its name in JDK 24 and later, and then under its earlier name.
     let either =
         |names: [&'static str; 2]| names.into_iter().find_map(|name| reader.value(cleanup, FOREIGN, name));
     if let Some(address) = either(["val$allocationBase", "val$buf"]) {

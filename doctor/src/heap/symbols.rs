@@ -82,11 +82,12 @@ pub(crate) fn printable(text: &str) -> String {
     text.chars().map(|c| if c.is_control() { '\u{fffd}' } else { c }).collect()
 }
 
-/// How far reading continues past the start of the last symbol, frame or trace, so that this record is read whole.
+/// How many bytes are read past the start of a heap dump's last symbol, stack frame or stack trace record, so that this
+/// record is read whole.
 const MAX_RECORD: u64 = 4 << 20;
 
-/// The start of a dump, which has its symbols and stack traces. `end` is the offset at which the last of those records
-/// begins.
+/// The first part of a heap dump, which holds its symbol and stack trace records. `end` is the offset at which the last such
+/// record begins.
 pub(crate) struct Front<'a> {
     pub(crate) origin: &'a Origin,
     pub(crate) header: &'a Header,

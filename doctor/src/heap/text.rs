@@ -30,7 +30,7 @@ impl Texts {
         if id == 0 || self.asked.contains(&id) { TextLookup::Missing } else { TextLookup::Ask(id) }
     }
 
-    /// What kind of object was found under this id.
+    /// Returns the kind of the heap object with this id, or `None` if no such object was found in the dump.
     pub(crate) fn kind(&self, classes: &Classes, id: u64) -> Option<Kind> {
         match self.found.get(&id)? {
             Found::Object(class, _) => {
@@ -40,7 +40,7 @@ impl Texts {
         }
     }
 
-    /// The text of the object with this id.
+    /// Looks up the text that the Java object `id` holds, such as a string's characters or a file's path.
     pub(crate) fn text(&self, classes: &Classes, id: u64) -> TextLookup {
         self.text_within(classes, id, 3)
     }

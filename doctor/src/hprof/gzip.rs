@@ -47,7 +47,7 @@ pub(super) struct Stored {
     file: Arc<Store>,
     bytes: Vec<u8>,
     unread: std::ops::Range<usize>,
-    /// File position of the first unread byte.
+    /// The position in the compressed file of the first byte that has not been consumed.
     at: u64,
 }
 
@@ -74,7 +74,8 @@ impl Stored {
         Ok(self.bytes.get(self.unread.clone()).unwrap_or_default())
     }
 
-    /// Decompresses into a non-empty buffer and returns the bytes written; `None` if the file ends inside the member.
+    /// Decompresses into the non-empty buffer `output`, and returns the number of bytes written and the decompressor's
+    /// status. Returns `None` if the file ends inside the gzip member.
     fn inflate(&mut self, inflater: &mut Inflater, output: &mut [u8]) -> io::Result<Option<(usize, Status)>> {
         let (read, written, status) = inflater.run(self.rest()?, output);
         self.unread.start += read;
@@ -97,7 +98,7 @@ pub(super) struct Decoder {
     inflater: Inflater,
     /// A scratch buffer for decompressed bytes that are skipped.
     scratch: Vec<u8>,
-    /// Position in the decompressed data.
+    /// The current read offset in the decompressed data.
     at: u64,
     state: State,
     points: Option<Points>,
@@ -160,7 +161,7 @@ impl Decoder {
         Ok(decoder)
     }
 
-    /// Moves the decoder to a restart point.
+    /// Moves the gzip decoder to `point`, a saved position from which decompression can resume.
     pub(super) fn seek(&mut self, point: &Point) -> io::Result<()> {
         self.state = match &point.inside {
             Some(saved) => {

@@ -8,7 +8,7 @@ use std::io;
 
 use libz_rs_sys as zlib;
 
-/// A 32 KiB window, with the gzip header and checksum handled by the library.
+/// zlib's `windowBits` value that selects a 32 KiB window and makes zlib handle the gzip header and checksum.
 const GZIP_WINDOW_BITS: c_int = 15 + 16;
 
 /// The outcome of one call to the gzip decompressor.
@@ -34,7 +34,8 @@ impl Inflater {
     pub(super) fn new() -> io::Result<Self> {
         let mut stream = Box::<zlib::z_stream>::default();
         let size = size_of::<zlib::z_stream>() as c_int;
-        // SAFETY: `stream` is a default stream; version and size are the library's own.
+        // SAFETY: `stream` is a default-initialized `z_stream`, and the version and struct size come from the zlib library
+        // itself.
         let code =
             unsafe { zlib::inflateInit2_(&raw mut *stream, GZIP_WINDOW_BITS, zlib::zlibVersion(), size) };
         Self::initialized(stream, code)
@@ -57,7 +58,7 @@ impl Inflater {
 
     /// Resets the decompressor for the next gzip member.
     pub(super) fn reset(&mut self) {
-        // SAFETY: the stream is initialized.
+        // SAFETY: the zlib stream that `inflateReset` receives is initialized.
         unsafe { zlib::inflateReset(&raw mut *self.0) };
     }
 

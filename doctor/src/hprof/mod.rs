@@ -31,18 +31,18 @@ pub fn is_heap_dump(head: &[u8]) -> bool {
 /// The file header, which precedes the first record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Header {
-    /// The last number of the version 1.0.x: 1 or 2.
+    /// The last number of the HPROF format version, which is 1.0.1 or 1.0.2.
     pub version: u8,
     /// Bytes of an object's id: 4 or 8.
     pub id_bytes: usize,
-    /// When the dump was begun, milliseconds since 1970.
+    /// The time at which the JVM began writing the heap dump, in milliseconds since 1970.
     pub time_ms: u64,
     /// The size of the HPROF header, in bytes.
     pub size_bytes: u64,
 }
 
 impl Header {
-    /// Reads the header. Input is untrusted.
+    /// Reads the header of an HPROF heap dump. Input is untrusted.
     pub fn read(origin: &Origin) -> Result<Self, DoctorError> {
         let path = || origin.path().to_path_buf();
         let mut head = [0; 64];

@@ -18,7 +18,7 @@ use super::source::{Inflated, Origin, Store};
 
 /// Bytes that the decompressing thread hands over at once.
 const BLOCK: usize = 256 << 10;
-/// The longest member that is decompressed speculatively; `jcmd` writes members of 1 MiB.
+/// The size limit for a gzip member that is decompressed speculatively. `jcmd` writes members of 1 MiB.
 const MAX_MEMBER: usize = 2 << 20;
 /// How many compressed bytes are searched for the start of the next gzip member.
 const MAX_STORED: u64 = 4 << 20;
@@ -258,7 +258,7 @@ struct Shared {
     stored_bytes: u64,
     ahead: u64,
     state: Mutex<State>,
-    /// Signalled when a member was decompressed, or when no more will be.
+    /// Signalled when a gzip member has been decompressed, or when no further member will be.
     ready: Condvar,
     /// Signalled when the worker threads may decompress more gzip members.
     room: Condvar,
@@ -285,7 +285,7 @@ impl Shared {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Finds the next candidate member start after `at`.
+    /// Finds the next file offset after `at` whose bytes look like the start of a gzip member.
     fn beginning_behind(&self, at: u64, window: &mut Vec<u8>) -> Option<u64> {
         window.resize(64 << 10, 0);
         // Start the search 18 bytes after `at`, because no gzip member is shorter than that.
@@ -318,8 +318,8 @@ impl Shared {
             if out.is_empty() {
                 out.resize(MAX_MEMBER / 2 + 1, 0);
             }
-            // A member that fails here is read again sequentially, which reports the error. A panic is our bug, but must not
-            // block the reader that waits for this member.
+            // A gzip member that fails to decompress here is read again sequentially, which reports the error. A panic would
+            // be a bug, but is caught so that it cannot block the reader that waits for this member.
             let found = catch_unwind(AssertUnwindSafe(|| {
                 member(&mut stored, at, &mut out, MAX_MEMBER).ok().flatten()
             }));
@@ -348,7 +348,7 @@ impl Members {
         Self { shared, threads, expected: 0, number: 0, points: Points::new() }
     }
 
-    /// Returns the next member. `at` is its offset in the decompressed data.
+    /// Returns the next member of the gzip file. `at` is the member's offset in the decompressed data.
     fn next(&mut self, at: u64) -> Next {
         loop {
             let mut state = self.shared.lock();
@@ -374,7 +374,8 @@ impl Members {
             drop(state);
             self.shared.room.notify_all();
             if begins < self.expected {
-                // This candidate for the start of a gzip member lies inside an earlier member, so discard it.
+                // This position looked like the start of a gzip member but lies inside an earlier member, so discard what
+                // was decompressed from it.
                 if let Some((bytes, ..)) = found {
                     self.give_back(bytes);
                 }

@@ -60,7 +60,7 @@ impl Inflated {
 }
 
 impl Origin {
-    /// Opens a file.
+    /// Opens the heap dump file at `path`.
     pub fn open(path: &Path) -> Result<Self, DoctorError> {
         Self::of_file(path, File::open(path).map_err(|error| DoctorError::io(path, error))?)
     }
@@ -157,7 +157,7 @@ impl Origin {
     }
 }
 
-/// Reads a dump's bytes by offset.
+/// Reads the bytes of a plain or gzip-compressed heap dump by their offset.
 #[derive(Debug)]
 pub struct Reader<'a>(Kind<'a>);
 
@@ -174,7 +174,8 @@ impl Reader<'_> {
         matches!(self.0, Kind::Plain(_))
     }
 
-    /// Fills `into` with the bytes from `at` on; fewer only at the end of the data, which corruption may cause early.
+    /// Fills `into` with the heap dump's bytes from the offset `at` on, and returns their number. It reads fewer only at the
+    /// end of the data, which may come early in a corrupt file.
     pub fn fill(&mut self, at: u64, into: &mut [u8]) -> io::Result<usize> {
         match &mut self.0 {
             Kind::Plain(file) => {
@@ -359,7 +360,8 @@ mod tests {
     #[test]
     fn members_are_inflated_side_by_side_whatever_looks_like_one() {
         let mut content = mixed(6 << 20);
-        // Plant false gzip headers in the content. Members that are stored without compression contain them verbatim.
+        // Put false gzip headers into the content. They appear verbatim in the file wherever a gzip member is stored without
+        // compression.
         for at in (1_000..content.len() - 20).step_by(50_000) {
             content[at..at + 10].copy_from_slice(&[0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff]);
         }

@@ -11,7 +11,7 @@ use super::walk::Place;
 pub struct Part {
     /// The position in the dump at which reading of this part begins.
     pub from: Place,
-    /// The part's end offset; `u64::MAX` for the end of the dump.
+    /// The offset in the heap dump at which this part ends, or `u64::MAX` if it runs to the end of the dump.
     pub end: u64,
 }
 

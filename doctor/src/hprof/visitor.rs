@@ -65,14 +65,14 @@ pub(crate) fn number(bytes: &[u8]) -> u64 {
     }
 }
 
-/// A class as dumped. Its tables were checked: they are complete and their types are known.
+/// A class dump record of a heap dump. Its tables of fields have been checked to be complete and to use only known types.
 #[derive(Debug, Clone, Copy)]
 pub struct ClassDump<'a> {
     /// The id of the class.
     pub id: u64,
     /// The id of the superclass, or 0 if there is none.
     pub super_id: u64,
-    /// Sum of the sizes of all instance fields, inherited ones too.
+    /// The total size in bytes of the class's instance fields, including inherited ones.
     pub instance_bytes: u32,
     pub(crate) id_bytes: usize,
     pub(crate) statics: &'a [u8],
@@ -168,7 +168,7 @@ pub enum Root {
     Thread {
         /// Serial of the thread.
         thread: u32,
-        /// Serial of the thread's stack trace.
+        /// The serial number of the thread's stack trace in the heap dump.
         trace: u32,
     },
 }
@@ -176,9 +176,9 @@ pub enum Root {
 /// Whether a visitor wants to receive an array's content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reading {
-    /// The content is skipped and not passed to the visitor.
+    /// The array's content is skipped and not passed to the visitor.
     Skip,
-    /// Pass the content to the visitor in pieces.
+    /// The array's content is passed to the visitor in pieces.
     Show,
 }
 
@@ -218,7 +218,7 @@ pub trait Visitor {
         let _ = (at, class);
     }
 
-    /// An object and the values of its fields.
+    /// Visits a Java object that is not an array. `fields` holds the raw values of its fields.
     fn instance(&mut self, at: u64, id: u64, class: u64, fields: &[u8]) {
         let _ = (at, id, class, fields);
     }
@@ -250,7 +250,8 @@ pub trait Visitor {
         let _ = place;
     }
 
-    /// Whether reading should stop. It is called at every boundary and before every record.
+    /// Whether reading the heap dump should stop. It is called before every record, and at every position from which a later
+    /// pass could start reading.
     fn is_done(&self) -> bool {
         false
     }

@@ -22,7 +22,7 @@ const HEAP_DUMP_END: u8 = 0x2c;
 const RECORD_HEAD: usize = 9;
 /// The maximum size of a symbol record; longer ones are skipped. Java allows names of 65,535 bytes.
 const MAX_SYMBOL: usize = 1 << 17;
-/// Most problems that are kept; further ones are only counted.
+/// The maximum number of problems in a heap dump's records whose descriptions are kept. Further problems are only counted.
 const MAX_PROBLEMS: usize = 20;
 
 /// A position in the dump at which reading can begin: at a record, or at a sub-record inside a heap dump record.
@@ -39,19 +39,19 @@ pub struct Place {
 pub struct Problem {
     /// The byte offset in the heap dump of the record that has the problem.
     pub at: u64,
-    /// What is wrong with the record, and what data is lost.
+    /// A message that says what is wrong with this heap dump record, and what data is lost as a result.
     pub what: Text,
 }
 
 /// The result of parsing one sub-record of a heap dump record.
 enum Step {
-    /// A complete sub-record of this many bytes.
+    /// The sub-record was parsed completely, and is this many bytes long.
     Done(usize),
     /// More bytes are needed to parse the sub-record.
     Short(usize),
     /// An array, whose content is still to be passed to the visitor or skipped.
     Array { head: usize, count: u64, element_bytes: usize, objects: bool, reading: Reading },
-    /// An object that is too long for the read buffer.
+    /// The sub-record is a heap object that is too large for the dump's read buffer.
     Oversized(u64),
     /// The sub-record has an unknown tag or an unknown field type.
     Unknown(Text),
@@ -64,9 +64,9 @@ pub struct Walk<'a> {
     id_bytes: usize,
     /// Bytes of the whole dump, if known.
     size_bytes: Option<u64>,
-    /// What could not be read, in the order of the file.
+    /// The problems found while reading the heap dump, in file order.
     pub problems: Vec<Problem>,
-    /// Number of further problems that were not kept.
+    /// The number of problems in the heap dump that were found but not stored in `problems`.
     pub more_problems: u64,
     /// Whether the file contained at least one heap dump record.
     pub dump_seen: bool,
@@ -207,7 +207,8 @@ impl<'a> Walk<'a> {
             return Ok(length);
         }
         let next = self.window.bytes().first().copied().unwrap_or(0);
-        // If the next tag starts a top-level record, this record is really empty, because no sub-record has such a tag.
+        // The length of 0 is genuine if the next tag starts a top-level record, because no sub-record of a heap dump record
+        // has such a tag.
         if matches!(next, HEAP_DUMP | HEAP_DUMP_SEGMENT | HEAP_DUMP_END) {
             return Ok(0);
         }

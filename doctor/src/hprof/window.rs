@@ -95,7 +95,7 @@ impl<'a> Window<'a> {
         }
         let target = self.at.saturating_add(count);
         if self.reader.seeks() {
-            // Read the last skipped byte, to check that the file is long enough.
+            // After seeking, read the last of the skipped bytes to check that the file is long enough.
             (self.from, self.to) = (0, 0);
             self.at = target - 1;
             self.dry = false;

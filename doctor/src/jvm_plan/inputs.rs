@@ -6,7 +6,7 @@ use weir_metadata::properties::{Scope, lookup};
 use crate::evidence::{ServerProperties, affects_memory, excerpt};
 use crate::language::{Text, text};
 
-/// The values that a plan assumes because the settings lack them.
+/// Lists the values that the JVM memory plan assumes because the broker's settings do not give them.
 pub fn assumptions(settings: &ServerProperties) -> Vec<Text> {
     const SWITCH: &str = "remote.log.storage.system.enable";
     let mut names =

@@ -32,7 +32,7 @@ pub(crate) const KEPT_PERCENT: u64 = 70;
 /// The JVM and broker settings that a plan is computed from.
 #[derive(Debug, Clone, Copy)]
 pub struct JvmInputs<'a> {
-    /// The broker's settings.
+    /// The JVM broker's settings from its `server.properties`.
     pub properties: &'a ServerProperties,
     /// `-Xmx` in bytes.
     pub heap_bytes: u64,
@@ -49,7 +49,7 @@ pub struct JvmInputs<'a> {
 pub struct JvmTerm {
     /// The role of the threads in this thread pool.
     pub role: ThreadRole,
-    /// The listener, for network threads.
+    /// The name of the listener that the threads serve, if they are network threads.
     pub listener: Option<String>,
     /// The number of JVM broker threads of this kind.
     pub threads: u64,
@@ -85,7 +85,7 @@ impl JvmTerm {
 pub struct JvmPlan {
     /// The limit of direct memory, in bytes.
     pub limit_bytes: u64,
-    /// Whether `-XX:MaxDirectMemorySize` sets the limit. Otherwise it equals the maximum heap size.
+    /// Whether `-XX:MaxDirectMemorySize` sets the direct memory limit. Otherwise the limit equals the maximum heap size.
     pub limit_is_flag: bool,
     /// The estimate for each thread pool, largest first.
     pub terms: Vec<JvmTerm>,
@@ -95,7 +95,7 @@ pub struct JvmPlan {
 }
 
 impl JvmPlan {
-    /// Bytes in use if all threads make their largest transfer at once.
+    /// The bytes of direct memory in use if all of the broker's threads make their largest I/O transfer at once.
     pub fn peak_bytes(&self) -> u64 {
         self.terms.iter().fold(0, |sum, term| sum.saturating_add(term.peak_bytes()))
     }
@@ -110,7 +110,8 @@ impl JvmPlan {
         self.peak_bytes().saturating_sub(self.limit_bytes)
     }
 
-    /// Whether the peak fits and the caches stay under 70 % of the limit. Reports, plans and `--verify` all judge by this.
+    /// Whether the peak direct memory fits the limit and the threads' buffer caches stay under 70 % of that limit. Reports,
+    /// plans and `--verify` all use this criterion.
     pub fn has_margin(&self) -> bool {
         self.excess_bytes() == 0
             && u128::from(self.kept_bytes()) * 100 < u128::from(self.limit_bytes) * u128::from(KEPT_PERCENT)
@@ -122,8 +123,8 @@ impl JvmPlan {
         Self { limit_bytes, ..self.clone() }.fitting_request_bytes()
     }
 
-    /// The indexes of the thread pools that push the estimate over the limit: the largest ones, as many as must go for the
-    /// rest to fit.
+    /// The indexes of the thread pools that push the direct memory estimate over the limit. They are the largest pools, as
+    /// many as would have to be left out for the rest to fit.
     pub fn breaking(&self) -> Vec<usize> {
         let mut rest = self.peak_bytes();
         let mut breaking = Vec::new();
@@ -303,7 +304,8 @@ mod tests {
     /// reject batches that the topics allow.
     #[test]
     fn what_is_said_to_fit_does_fit_and_serves() {
-        // The responses with records of tiered storage stay as large as fetch.max.bytes, however small requests are.
+        // Fetch responses with records from tiered storage can be as large as `fetch.max.bytes`, however low the limit on
+        // request size is.
         let text = "listeners=A://:1\nlistener.security.protocol.map=A:PLAINTEXT\nnum.network.threads=80\n\
                     remote.log.storage.system.enable=true\nremote.log.reader.threads=1\n";
         let tiered = |direct| plan(text, 1 << 30, Some(direct), 0, None);

@@ -56,7 +56,7 @@ pub fn text(plan: &JvmPlan, problems: &[Problem], peers: u64, has_file: bool, la
     plan_text_assuming(plan, problems, &[], peers, has_file, layout)
 }
 
-/// The plan for a terminal, with its [`super::assumptions`] beside the verdict.
+/// Renders the JVM memory plan as terminal text, with its [`super::assumptions`] beside the verdict.
 pub fn plan_text_assuming(
     plan: &JvmPlan,
     problems: &[Problem],

@@ -11,7 +11,7 @@ const MAX_CACHED_BUFFER: &str = "jdk.nio.maxCachedBufferSize";
 /// A JVM broker's settings with the user's overrides applied, for a what-if memory estimate.
 #[derive(Debug, Clone, Default)]
 pub struct WhatIf {
-    /// The broker's settings.
+    /// The JVM broker's properties, including the user's overrides.
     pub properties: ServerProperties,
     /// `-Djdk.nio.maxCachedBufferSize` in bytes.
     pub max_cached_buffer_bytes: Option<u64>,

@@ -1,4 +1,5 @@
-//! Numbers as people read them: exact bytes with thousands marked, one named binary unit beside them.
+//! Formats numbers for reports. A size is shown as exact bytes with thousands separators, and beside that in a binary unit
+//! such as MiB.
 
 /// Formats a number with its digits in groups of three.
 pub fn bytes(value: u64) -> String {

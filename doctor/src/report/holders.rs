@@ -10,7 +10,7 @@ use crate::language::{Language, Text, text};
 
 /// The number of heap holders that a report lists. The JSON output has all of them.
 const ROWS: usize = 5;
-/// The number of holders whose paths a report shows.
+/// The number of heap holders for which a report shows the reference path.
 const PATHS: usize = 3;
 
 pub(crate) fn percent(part: u64, whole: u64) -> u128 {

@@ -1,4 +1,5 @@
-//! The account as JSON. The schema is documented in `docs/reference/doctor.md`; fields are added, never renamed.
+//! Renders a heap dump's account of native memory as JSON. The schema is documented in `docs/reference/doctor.md`; fields
+//! are added, never renamed.
 
 use serde::ser::{Serialize, SerializeMap, Serializer};
 use serde_json::{Value, json};
@@ -79,7 +80,7 @@ pub struct Json<'a> {
     pub heap: &'a Heap,
     /// The breakdown of the native memory that the heap dump refers to.
     pub account: &'a Account,
-    /// The language of texts.
+    /// The language in which the JSON report's texts are written.
     pub language: Language,
 }
 

@@ -8,13 +8,13 @@ use crate::language::{Text, text};
 
 use super::format::{bytes, moment, signed, size};
 
-/// The list of thread groups may be this many times as long as other lists. A broker has some dozens of groups, but
-/// arbitrary thread names can make any number.
+/// A report's list of thread groups may be this many times as long as its other lists. A broker has dozens of thread groups,
+/// but a limit is needed because arbitrary thread names can form any number of groups.
 const GROUPS_PER_ROW: usize = 4;
 /// Most thread groups that a chart draws.
 const BARS: usize = 40;
 
-/// The tone in which a sentence is shown.
+/// Whether a report shows a sentence as neutral, as good news or as a warning.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Tone {
     Plain,
@@ -29,7 +29,7 @@ pub(crate) struct Note {
     pub(crate) text: Text,
 }
 
-/// The kind of value in a column.
+/// The kind of value in a column of a report's table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
     Words,
@@ -67,21 +67,21 @@ pub(crate) struct Table {
     pub(crate) more: u64,
 }
 
-/// A holder of buffers, and the reference path to its largest one.
+/// A holder of native buffers, with the reference path to the largest of those buffers.
 #[derive(Debug, Clone)]
 pub(crate) struct Way {
     pub(crate) name: String,
     pub(crate) bytes: u64,
     pub(crate) buffers: u64,
     pub(crate) path: Vec<String>,
-    /// Whether the path begins at a root.
+    /// Whether the reference path begins at a GC root.
     pub(crate) complete: bool,
 }
 
-/// A part of what fills direct memory.
+/// One segment of a stacked bar that shows what fills direct memory.
 #[derive(Debug, Clone)]
 pub(crate) struct Segment {
-    /// The CSS class of the segment's colour.
+    /// The CSS class that colours this segment of the bar.
     pub(crate) kind: &'static str,
     pub(crate) label: Text,
     pub(crate) bytes: u64,
@@ -132,7 +132,7 @@ pub(crate) struct Judged {
     pub(crate) why: Text,
 }
 
-/// A section of the account.
+/// One titled section of a report.
 #[derive(Debug, Clone)]
 pub(crate) struct Section {
     /// The section's anchor in a page.
@@ -665,7 +665,7 @@ fn proofs(account: &Account) -> Option<Section> {
     })
 }
 
-/// The note below a truncated list.
+/// Returns the note below a truncated list in a report, which says that `count` more entries exist.
 pub(crate) fn more(count: u64) -> Text {
     let count = bytes(count);
     text!("and {count} more (--format json lists all)", "另有 {count} 项（--format json 列出全部）")

@@ -1,5 +1,5 @@
-//! Text that fits a terminal: columns of characters, rows that break, tables. Invariant: text from evidence cannot inject
-//! control sequences, see [`plain`].
+//! Lays out report text for a terminal: character widths, line wrapping and tables. Invariant: text from evidence cannot
+//! inject control sequences, see [`plain`].
 
 use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
 
@@ -98,7 +98,8 @@ fn opens(c: char) -> bool {
     "（【《「『“‘([{".contains(c)
 }
 
-/// The parts of a text between which a row may end: words, blanks, and Chinese characters with their punctuation.
+/// Splits `text` into the pieces between which a line may wrap: words, blanks, and Chinese characters with their
+/// punctuation.
 fn pieces(text: &str) -> Vec<String> {
     let mut pieces: Vec<String> = Vec::new();
     // Whether the last piece of text is complete, so that the next character starts a new one.
@@ -143,7 +144,7 @@ pub(crate) fn wrap(text: &str, width: usize) -> Vec<String> {
     rows
 }
 
-/// A line of bold text that may take several rows.
+/// Appends `text` to `out` as a bold title, wrapped to the terminal's width.
 pub(crate) fn title(out: &mut String, layout: Layout, text: &str) {
     for row in wrap(text, layout.width.max(20)) {
         out.push_str(&layout.title(&row));

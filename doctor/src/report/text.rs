@@ -1,4 +1,4 @@
-//! The account as text that fits a terminal.
+//! Renders a heap dump's memory breakdown as text that fits a terminal.
 
 use std::fmt::Write;
 
@@ -11,10 +11,11 @@ use super::format::{bytes, signed, size, unit};
 use super::model::{Block, Cell, Chart, Judged, Kind, Note, Section, Sections, Table, Tone, Way, more};
 use super::terminal::{Layout, fit, plain, table, text_columns, title, wrap};
 
-/// Most rows that are shown of an unbounded list.
+/// The maximum number of rows that are shown of a list that can have any length.
 const ROWS: usize = 10;
 
-/// The account of one dump as text. Text from the dump cannot inject control sequences.
+/// Renders the native memory breakdown of one heap dump as terminal text. Strings from the dump cannot inject control
+/// sequences.
 pub fn text(heap: &Heap, account: &Account, layout: Layout) -> String {
     let model = Sections::of(heap, account, ROWS);
     let mut out = String::new();

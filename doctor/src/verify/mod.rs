@@ -39,7 +39,7 @@ pub struct Options {
 /// The outcome of a check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
-    /// The criterion holds.
+    /// The evidence shows that the check's criterion is met.
     Passes,
     /// The evidence shows that the check's criterion is not met.
     Fails,
@@ -117,12 +117,12 @@ pub enum Verdict {
     Passes,
     /// At least one check fails.
     Fails,
-    /// No check fails, but a required check could not be judged, or no check could.
+    /// No check fails, but the evidence is insufficient to judge one of the required checks, or to judge any check at all.
     TooLittle,
 }
 
 impl Verdict {
-    /// The identifier of this value in JSON.
+    /// Returns the name of this verdict in the JSON output.
     pub fn name(self) -> &'static str {
         match self {
             Self::Passes => "passes",
@@ -141,18 +141,18 @@ impl Verdict {
     }
 }
 
-/// The outcome of all checks.
+/// The results of checking the evidence against all acceptance criteria of a direct memory fix.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Verification {
     /// The results of the checks, in the order in which the documentation lists them.
     pub checks: Vec<Check>,
-    /// Number of samples of the direct pool.
+    /// The number of metric samples of the JVM's direct buffer pool in the evidence.
     pub values: u64,
     /// How the order of the scrapes was determined.
     pub order: Order,
 }
 
-/// Names of all checks, in their order.
+/// The names of all checks that verify a direct memory fix, in the order in which they are reported.
 pub const CHECKS: [&str; 11] = [
     "direct-pool-below-70",
     "direct-pool-below-80",
@@ -173,8 +173,9 @@ impl Verification {
         self.checks.iter().filter(|check| check.outcome == outcome).count()
     }
 
-    /// The overall verdict. The required checks are the pool's levels, the uncounted buffers on JDK 24 and later, and
-    /// those that the user requires.
+    /// Returns the overall verdict, which passes only if no check fails and every required check was judged. Required are
+    /// the checks of the direct pool's levels, the check for uncounted buffers on JDK 24 and later, and those that the user
+    /// requires.
     pub fn verdict(&self) -> Verdict {
         let missing = |check: &Check| check.required && check.outcome == Outcome::NotJudged;
         if self.count(Outcome::Fails) > 0 {
@@ -222,7 +223,8 @@ impl Verification {
     }
 }
 
-/// A moment as a user writes it: `2026-11-30 11:57:23`, also with `T` and milliseconds.
+/// Parses a date and time such as `2026-11-30 11:57:23` into milliseconds. It also accepts `T` as the separator, and
+/// milliseconds after the seconds.
 pub fn moment_ms(text: &str) -> Option<i64> {
     let text = text.trim();
     let fits = text.starts_with(|c: char| c.is_ascii_digit()) && text.len() <= 24;

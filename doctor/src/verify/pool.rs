@@ -4,12 +4,12 @@ use super::series::{At, Course, Order, Scrapes, proof};
 use super::{Check, Outcome};
 use crate::findings::{Facts, Proof, Text, exact, text};
 
-/// The levels of the recommended alerts, in percent of the limit.
+/// The thresholds of the recommended alerts, in percent of the direct memory limit, each with the name of its check.
 const LEVELS: [(u64, &str); 3] =
     [(70, "direct-pool-below-70"), (80, "direct-pool-below-80"), (90, "direct-pool-below-90")];
 /// The fewest samples from which growth can be judged.
 const LEAST_VALUES: usize = 3;
-/// The smallest default tolerance for growth, in bytes.
+/// The lower bound on the default number of bytes by which the direct buffer pool may grow without failing the growth check.
 const LEAST_TOLERANCE: u64 = 1 << 20;
 /// An increase of up to this many buffers is noise.
 const LEAST_BUFFERS: u64 = 16;
@@ -89,7 +89,7 @@ pub(super) fn levels(facts: &Facts<'_>, scrapes: &Scrapes, limit: Option<&Limit>
             );
             return Check::not_judged(id, criterion, lacks).cite([place]);
         };
-        // The comparison is made in 128 bits, so that no size overflows.
+        // Compare the used bytes with the limit as 128-bit integers, so that the multiplications cannot overflow.
         let holds = u128::from(*used) * 100 < u128::from(*limit) * u128::from(percent);
         let reached = u128::from(*used) * 100 / u128::from((*limit).max(1));
         let noun = if values == 1 { "value" } else { "values" };
@@ -127,8 +127,8 @@ fn too_short(scrapes: &Scrapes, longest: usize) -> Option<Text> {
     })
 }
 
-/// The result of checking a time series for growth: the earlier and the later sample that are compared, and the allowance
-/// that they are checked against.
+/// The result of checking a time series for growth. It has the earlier and the later sample that were compared, and the
+/// growth that is tolerated between them.
 struct Grown<'c> {
     course: &'c Course,
     earlier: &'c At,
@@ -159,10 +159,10 @@ struct Figure<'c> {
     id: &'static str,
     criterion: Text,
     courses: &'c [Course],
-    /// The unit of the metric, and the function that cites one of its samples.
+    /// The metric's unit. The next field, `says`, builds the text that cites one sample of the metric.
     unit: Text,
     says: fn(String) -> Text,
-    /// The JSON names of the earlier value, the later value and the allowed value.
+    /// The JSON keys for three numbers of a growth check: the metric's earlier value, its later value and the allowed value.
     numbers: [&'static str; 3],
     /// Remarks that are shown after the check's result.
     remarks: Text,

@@ -4,7 +4,7 @@ use super::{Outcome, Verdict, Verification};
 use crate::findings::{Layout, labelled, labelled_in, proofs, rows};
 use crate::language::{Text, text};
 
-/// Most evidence lines that are listed for one check.
+/// The maximum number of evidence lines that are listed for one check.
 const PLACES: usize = 4;
 
 impl Outcome {

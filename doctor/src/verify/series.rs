@@ -12,7 +12,7 @@ const SAME_START_MS: i64 = 2_000;
 /// How the order of the scrapes was determined.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Order {
-    /// There are too few samples to need an order.
+    /// There are so few metric samples that they need no ordering.
     #[default]
     Single,
     /// All samples come from one file, which gives their order.
@@ -83,7 +83,7 @@ pub(super) struct Scrapes {
     pub(super) count: Vec<Course>,
     /// How the order of the scrapes was determined.
     pub(super) order: Order,
-    /// Number of samples that are not a valid byte count.
+    /// The number of metric samples whose value is not a valid byte count.
     pub(super) unusable: u64,
     /// Number of samples from before the last startup of their process.
     pub(super) before_start: u64,
@@ -163,7 +163,8 @@ impl Scrapes {
                 let index = seen.entry(target).or_default();
                 let start = match starts.len() {
                     1 => starts.first(),
-                    // A start time can be matched to a sample only if every scrape has both.
+                    // Match the process start times to the samples by position only if their numbers are equal, which means
+                    // that every scrape has both.
                     count if values_of.get(target) == Some(&count) => starts.get(*index),
                     _ => None,
                 };

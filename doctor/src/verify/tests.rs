@@ -58,7 +58,7 @@ fn count(values: &[u64]) -> String {
 
 const LIMIT: &str = "-XX:MaxDirectMemorySize=1000000000\n";
 
-/// A dump in which each size is a buffer that a request handler keeps.
+/// Builds a heap dump with one request handler thread for each of `sizes`. Each thread caches one buffer of that size.
 fn dump(sizes: &[u64], books: Books) -> Heap {
     let mut heap = Heap { objects: 1, ..Heap::default() };
     for (index, size) in sizes.iter().enumerate() {

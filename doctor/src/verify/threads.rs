@@ -7,7 +7,7 @@ use crate::account::{Class, Holds};
 use crate::findings::{Dump, Facts, exact, text};
 use crate::heap::Held;
 
-/// First JDK whose temporary buffers are in no pool.
+/// The first JDK version whose temporary direct buffers are not counted in any buffer pool.
 pub(super) const UNCOUNTED_FROM_JDK: u32 = 24;
 /// The most that the direct buffer pool and the temporary buffers outside it may use together, in percent of the direct
 /// memory limit.

@@ -7,7 +7,7 @@ use crate::bundle;
 
 const MIB: u64 = 1 << 20;
 
-/// How a headline names each cause.
+/// Each cause of a failure, with a phrase by which a report's headline names it.
 const CAUSES: [(&str, &str); 9] = [
     ("cache", "uncapped JDK cache"),
     ("transfer", "too large for the limit"),

@@ -16,7 +16,7 @@ pub fn host_address(address: IpAddr) -> String {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum HostPattern {
     Any,
-    /// The addresses whose first `bits` bits are those of `address`.
+    /// An ACL host that matches the IP addresses whose first `bits` bits equal those of `address`.
     Range {
         address: IpAddr,
         bits: u8,

@@ -1,4 +1,5 @@
-//! This broker's registration, its shutdowns and startups, its directories, and blocks of producer ids.
+//! The controller's handling of this broker's registration, shutdowns, startups and log directories, and its allocation of
+//! producer id blocks.
 
 use weir_protocol::messages::{
     AllocateProducerIdsRequest, AllocateProducerIdsResponse, BrokerEndpoint, BrokerFeature,
@@ -20,7 +21,7 @@ pub const PRODUCER_ID_BLOCK_SIZE: i32 = 1000;
 pub struct BrokerRegistration {
     /// The broker's `node.id`.
     pub broker_id: i32,
-    /// An id that is new for every startup of the process.
+    /// The broker's incarnation id, which changes each time its process starts.
     pub incarnation_id: Uuid,
     /// Advertised listeners with their final hosts and ports.
     pub listeners: Vec<Listener>,
@@ -298,7 +299,8 @@ fn may_lead(partition: &Partition, broker_id: i32) -> bool {
         && (isr.contains(&broker_id) || eligible.contains(&broker_id) || is_last_leader)
 }
 
-/// The change that makes `leader` the leader. A replica from outside the ISR becomes the whole ISR, which leaves no other replica eligible.
+/// Builds the PartitionChangeRecord that elects `leader`. A leader from outside the ISR becomes the ISR's only member, and
+/// the eligible leader replicas are cleared.
 pub(super) fn election(topic_id: Uuid, partition: &Partition, leader: i32) -> PartitionChangeRecord {
     let replaces_isr = !partition.isr.contains(&leader);
     let cleared = |replicas: &[i32]| (!replicas.is_empty()).then(Vec::new);

@@ -37,7 +37,8 @@ pub(super) const ELR_VERSION: &str = "eligible.leader.replicas.version";
 /// `metadata.version` 4.0-IV1, the first whose partition records can hold eligible leader replicas.
 const FIRST_LEVEL_WITH_ELR: i16 = 23;
 
-/// The features of this server. A feature is listed only if weir implements it.
+/// The Kafka features that this server supports, with their ranges of levels. A feature is listed only if weir implements
+/// it.
 pub const SUPPORTED_FEATURES: &[SupportedFeature] = &[
     SupportedFeature {
         name: metadata_version::FEATURE_NAME,

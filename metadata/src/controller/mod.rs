@@ -50,7 +50,8 @@ pub struct ControllerResult<R> {
     pub records: Vec<VersionedRecord>,
     /// The response to the controller command. It may be sent only once the command's metadata records are durable.
     pub reply: R,
-    /// Whether the records must be written in one batch. Otherwise the caller may split them anywhere.
+    /// Whether the command's metadata records must be written in one batch. Otherwise the caller may split them into batches
+    /// anywhere.
     pub is_atomic: bool,
     /// The limits that caused items of the request to be refused, each listed once.
     pub limits: Vec<LimitReached>,
@@ -106,7 +107,7 @@ pub trait MetadataMemory: std::fmt::Debug + Sync + std::panic::RefUnwindSafe {
     }
 }
 
-/// The controller's view of one committed image.
+/// The controller's logic for deciding requests against one committed metadata image.
 #[derive(Debug, Clone, Copy)]
 pub struct Controller<'a> {
     image: &'a MetadataImage,

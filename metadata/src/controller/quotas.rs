@@ -10,7 +10,7 @@ use super::topic_name::shown;
 use super::{ApiError, Controller, ControllerResult};
 use crate::image::QuotaEntity;
 
-/// The entity types and the keys of quotas.
+/// Kafka's names for the entity types that client quotas apply to, and for the quota keys.
 pub mod names {
     /// The quota entity type for a principal's name.
     pub const USER: &str = "user";

@@ -75,7 +75,7 @@ impl Controller<'_> {
         })
     }
 
-    /// Removes expired tokens, and returns whether more may be left.
+    /// Removes a limited number of expired delegation tokens, and returns whether more expired tokens may remain.
     pub fn remove_expired_tokens(&self, now_ms: i64) -> Decision<bool> {
         let expired = self.image.security().tokens().values().filter(|token| is_expired(token, now_ms));
         let records: Vec<MetadataRecord> = expired.take(MAX_REMOVALS).map(|token| removal(token)).collect();

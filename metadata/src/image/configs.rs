@@ -82,7 +82,8 @@ impl ConfigsImage {
         names.flatten().map(|(name, configs)| (name.as_str(), configs))
     }
 
-    /// Whether a config of any broker was set since `older`, even to the value that it had.
+    /// Whether any broker config was set since the metadata image `older`, even if it was set to the value that it already
+    /// had.
     pub fn has_broker_records_since(&self, older: &Self) -> bool {
         self.broker_records.0 != older.broker_records.0
     }
@@ -115,7 +116,7 @@ impl ConfigsImage {
         }
     }
 
-    /// Replaces the overrides of a resource, and removes the resource if it has none left.
+    /// Replaces the config overrides of a resource. If `configs` is empty, the resource's entry is removed.
     fn put(&mut self, resource_type: i8, name: &str, configs: ConfigMap) {
         let names = self.resources.entry(resource_type).or_default();
         if configs.is_empty() {
@@ -134,7 +135,8 @@ impl ConfigsImage {
     }
 }
 
-/// The memory of a resource's entry, excluding its overrides.
+/// Estimates the memory in bytes for storing the config resource `name` in the metadata image, excluding its config
+/// overrides.
 fn resource_bytes(name: &str) -> usize {
     let text = size_of::<String>();
     memory::heap(name.len()) + memory::map_entry(text, size_of::<ConfigMap>()) + memory::map_base(text, text)

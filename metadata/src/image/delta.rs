@@ -56,7 +56,7 @@ pub struct MetadataDelta {
     pub features_changed: bool,
     /// Whether a block of producer ids was allocated between the two images.
     pub producer_ids_changed: bool,
-    /// Whether quotas, credentials, access control entries or tokens differ.
+    /// Whether client quotas, SCRAM credentials, ACLs or delegation tokens differ between the two metadata images.
     pub security_changed: bool,
 }
 
@@ -139,7 +139,8 @@ impl MetadataDelta {
     }
 }
 
-/// The entries in which two of an image's maps differ: the key, the old value and the new one. Shared parts are skipped.
+/// Returns the entries that differ between two versions of a metadata image's map, each as its key, old value and new value.
+/// Parts that both versions share in memory are skipped.
 pub fn changed_entries<'a, K: Ord, V: PartialEq>(
     old: &'a imbl::OrdMap<K, V>,
     new: &'a imbl::OrdMap<K, V>,

@@ -25,7 +25,7 @@ impl FeaturesImage {
         self.metadata_version
     }
 
-    /// Levels of the other finalized features, all above 0.
+    /// The levels of the finalized features other than `metadata.version`. All are above 0.
     pub fn levels(&self) -> &imbl::OrdMap<String, i16> {
         &self.levels
     }

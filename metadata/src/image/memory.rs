@@ -1,4 +1,5 @@
-//! Estimates of what metadata costs in memory, for the state budget. They round up, so that the sum is a bound.
+//! Estimates the memory that metadata takes, so that it can be charged to the memory budget. The estimates round up, so
+//! their sum is an upper bound.
 
 /// Bytes of a heap block of `bytes`: the allocator's size classes cost up to a quarter, and nothing is below 16.
 pub(super) fn heap(bytes: usize) -> usize {

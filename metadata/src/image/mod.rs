@@ -54,7 +54,8 @@ pub struct MetadataImage {
     pub(crate) topics: TopicsImage,
     pub(crate) configs: ConfigsImage,
     pub(crate) security: SecurityImage,
-    /// The last ProducerIdsRecord: broker, its epoch, next free producer id.
+    /// The content of the last ProducerIdsRecord: the broker that got a block of producer ids, its broker epoch, and the
+    /// next free producer id.
     pub(crate) producer_ids: Option<ProducerIds>,
 }
 
@@ -63,7 +64,7 @@ pub struct MetadataImage {
 pub struct ProducerIds {
     /// The broker that was allocated the latest block of producer ids.
     pub broker_id: i32,
-    /// The epoch of the broker that was allocated the latest block.
+    /// The epoch of the broker that was allocated the latest block of producer ids.
     pub broker_epoch: i64,
     /// The first producer id of the next block to allocate.
     pub next_producer_id: i64,
@@ -201,7 +202,7 @@ impl MetadataImage {
         Ok(())
     }
 
-    /// Advances the offset past records that hold no metadata, such as control records.
+    /// Advances the metadata image's offset past records that hold no metadata, such as control records.
     pub fn skip_to(&mut self, offset: i64) {
         self.provenance.last_contained_offset = self.provenance.last_contained_offset.max(offset);
     }
@@ -240,7 +241,8 @@ impl MetadataImage {
         Ok(image)
     }
 
-    /// The image as records in snapshot order, at the image's own `metadata.version`.
+    /// Returns the metadata records of a snapshot of this image, in snapshot order and in the format of the image's own
+    /// `metadata.version`.
     pub fn snapshot_records(&self) -> SnapshotRecords<'_> {
         SnapshotRecords::new(self)
     }

@@ -21,7 +21,7 @@ pub struct SecurityImage {
     acls: imbl::OrdMap<Uuid, Arc<AccessControlEntryRecord>>,
     tokens: imbl::OrdMap<String, Arc<DelegationTokenRecord>>,
     acl_index: AclIndex,
-    /// Memory of the quotas and of the ACLs with their index.
+    /// The bytes of memory that the client quotas, the ACLs and the ACL index use.
     rule_bytes: usize,
     credential_bytes: usize,
 }
@@ -89,7 +89,7 @@ impl SecurityImage {
     }
 
     pub(super) fn add_acl(&mut self, record: &AccessControlEntryRecord) {
-        // An access control record whose id already exists replaces the ACL with that id.
+        // If an ACL with this record's id already exists, the record replaces it.
         let _ = self.remove_acl(record.id);
         let acl = Arc::new(record.clone());
         self.rule_bytes += acl_bytes(&acl);

@@ -13,7 +13,7 @@ pub const NO_LEADER: i32 = -1;
 /// The leader id in a PartitionChangeRecord that does not change the leader.
 pub(crate) const NO_LEADER_CHANGE: i32 = -2;
 
-/// The reserved directory ids.
+/// The log directory ids that Kafka reserves for special meanings.
 pub mod directory_id {
     use weir_protocol::wire::Uuid;
 
@@ -46,7 +46,7 @@ pub struct Partition {
     pub removing_replicas: Box<[i32]>,
     /// The replicas that a reassignment is adding.
     pub adding_replicas: Box<[i32]>,
-    /// The directory of each replica.
+    /// The id of the log directory that holds each replica.
     pub directories: Box<[Uuid]>,
     /// Replicas that may lead though they are not in sync (KIP-966).
     pub eligible_leader_replicas: Box<[i32]>,
@@ -112,8 +112,8 @@ impl Partition {
         let mut directories =
             directories_of(record.directories.as_deref().unwrap_or(&self.directories), replicas.len());
         if directories.len() != replicas.len() && record.directories.is_none() {
-            // Kafka's controllers name the directories whenever they change a partition's replicas. For a change without
-            // them, which Kafka's brokers skip, keep each remaining replica's directory.
+            // Kafka's controllers list the log directories whenever they change a partition's replicas, and Kafka's brokers
+            // skip a change that lacks them. For such a change, keep each remaining replica's directory.
             let directory = |replica: &i32| self.directory_of(*replica).unwrap_or(directory_id::UNASSIGNED);
             directories = replicas.iter().map(directory).collect();
         }

@@ -58,12 +58,13 @@ pub(super) fn principal_builders<'a>(layer: &Layer, configs: &'a ConfigMap) -> V
     names.filter(|name| layer.text(name).is_some_and(|class| is_custom_builder(name, class.trim()))).collect()
 }
 
-/// Whether `name` is a SASL or principal property, with or without a listener's prefix. They are read from the file only.
+/// Whether `name` is a SASL or principal property, with or without a listener's prefix. Such properties are read only from
+/// the properties file, not from dynamic configs.
 pub fn is_authentication_property(name: &str) -> bool {
     let is_prefixed = match overridden_property(name) {
         Some(row) => row.name.starts_with("sasl.") || row.name.ends_with(".reauth.ms"),
-        // An unknown property with a listener prefix may belong to a SASL plug-in. It counts if `.sasl.` follows the
-        // listener's name.
+        // An unknown property with a listener prefix may belong to a SASL plug-in, so treat it as an authentication property
+        // if `.sasl.` follows the listener's name.
         None => name.strip_prefix("listener.name.").is_some_and(|rest| rest.contains(".sasl.")),
     };
     is_prefixed || name.starts_with("sasl.") || name.ends_with(PRINCIPAL_BUILDER)

@@ -42,7 +42,7 @@ pub struct Ceilings {
 }
 
 impl Default for Ceilings {
-    /// A capacity that does not limit any dynamic config change.
+    /// Returns the highest possible ceilings, which restrict no dynamic config change.
     fn default() -> Self {
         Self { connections: u64::MAX, batch_bytes: u64::MAX }
     }
@@ -88,7 +88,8 @@ struct Inner {
 }
 
 impl BrokerConfig {
-    /// A configuration without dynamic or derived values. `values` has one entry for each row of the table.
+    /// Creates a broker configuration without dynamic or derived values. `values` has one entry for each row of the property
+    /// table.
     pub(super) fn new(written: PropertySet, values: Vec<Option<Value>>, listeners: Listeners) -> Self {
         Self {
             inner: Arc::new(Inner {
@@ -203,8 +204,9 @@ impl BrokerConfig {
         PropertySet::hide_all(&[self.written(), &own.provided, &all.provided], message)
     }
 
-    /// Returns a copy in which `defaults`, the limits derived from the memory budget, replace the table's
-    /// defaults. Written and dynamic values stay in effect. Unknown names and invalid values are ignored.
+    /// Returns a copy of the configuration in which `defaults`, the limits derived from the memory budget, replace the
+    /// built-in defaults. Explicitly configured and dynamic values stay in effect, and unknown names and invalid values are
+    /// ignored.
     pub fn with_defaults(&self, defaults: &[(&str, i64)]) -> Self {
         let mut derived = self.inner.derived.clone();
         for (name, number) in defaults {
@@ -278,7 +280,8 @@ impl BrokerConfig {
         self.inner.change_check.as_ref().map_or(Ok(()), |ChangeCheck(check)| check.0(self, proposed))
     }
 
-    /// The capacity of the server's memory plan.
+    /// The limits that the server's memory plan puts on dynamic config changes: the number of connections and the size of a
+    /// batch.
     pub fn ceilings(&self) -> Ceilings {
         self.inner.ceilings
     }

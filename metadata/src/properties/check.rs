@@ -6,7 +6,7 @@ use super::listeners::split_host_port;
 use super::note::{Note, NoteLevel, note};
 use crate::MetadataError;
 
-/// Runs the checks that involve more than one property's type and range.
+/// Runs the checks of a broker's configuration that go beyond the type and range of a single property.
 pub(super) fn check(config: &BrokerConfig, errors: &mut Vec<MetadataError>, notes: &mut Vec<Note>) {
     check_unsupported(config, errors);
     zookeeper(config, errors, notes);

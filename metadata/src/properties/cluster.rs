@@ -6,10 +6,11 @@ use super::{BrokerConfig, SecurityProtocol, keys};
 use crate::MetadataError;
 
 const RACK_AWARE_SELECTOR: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
-/// The prefix of the table's description for a property that a standalone server does not read.
+/// The text with which a property's description in the property table begins if a standalone server does not read that
+/// property.
 const MEMBERS_ONLY: &str = "In a cluster:";
 
-/// A controller that the properties name.
+/// The address of a controller, as given in the broker's properties.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ControllerAddress {

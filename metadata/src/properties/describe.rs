@@ -9,7 +9,7 @@ use super::topic_config::topic_value;
 use super::value::Value;
 use super::{ConfigMap, Release};
 
-/// Where a value comes from, with Kafka's numbers.
+/// Where a config's value comes from. The discriminants are the codes of Kafka's DescribeConfigs response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(i8)]
 pub enum ConfigSource {
@@ -74,9 +74,9 @@ pub struct ConfigEntry {
 pub struct Describe<'a> {
     /// The config names to describe, or `None` for all.
     pub names: Option<&'a [String]>,
-    /// Whether synonyms are asked for.
+    /// Whether the description must include each config's synonyms.
     pub synonyms: bool,
-    /// Whether documentation is asked for.
+    /// Whether the DescribeConfigs request asks for each config's documentation.
     pub documentation: bool,
 }
 
@@ -178,7 +178,7 @@ fn topic_entries(
     .collect()
 }
 
-/// The configs of this broker.
+/// Describes the configs of this broker that `wanted` selects, as DescribeConfigs reports them.
 pub fn describe_broker(broker: &BrokerConfig, wanted: &Describe<'_>) -> Vec<ConfigEntry> {
     let rows = properties().iter().filter(|row| {
         row.scope == Scope::Broker

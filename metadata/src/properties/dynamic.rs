@@ -16,7 +16,7 @@ use super::topic_config::canonical_value;
 use super::value::{FromValue, PropertyType, Range, Value};
 use crate::MetadataError;
 
-/// One operation on one config.
+/// The operation that an IncrementalAlterConfigs request applies to one config.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ConfigOp {
     /// Sets the config's value.
@@ -135,7 +135,7 @@ pub(super) fn check_ceilings(broker: &BrokerConfig, name: &str, value: &Value) -
     }
 }
 
-/// Refuses a new budget that the running server cannot apply.
+/// Refuses a dynamic change of the memory budget that the running server cannot apply.
 fn check_budget(broker: &BrokerConfig, name: &str, value: &Value) -> Result<(), MetadataError> {
     let (Some(RunningBudget { bytes: running, ceiling_bytes: ceiling }), Value::Long(wanted)) =
         (broker.running_budget(), value)
@@ -442,7 +442,7 @@ pub fn validate_group_configs(broker: &BrokerConfig, configs: &ConfigMap) -> Res
     Ok(())
 }
 
-/// Names that a client-metrics subscription may match on.
+/// The client attributes by which a client-metrics subscription may select clients.
 const MATCH_NAMES: [&str; 6] = [
     "client_instance_id",
     "client_id",

@@ -24,7 +24,7 @@ pub enum Origin {
 /// A property's value, and where it was set.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Setting {
-    /// The value as it was written.
+    /// The property's value as unparsed text.
     pub value: String,
     /// The place where the setting's value was given.
     pub origin: Origin,
@@ -37,7 +37,7 @@ impl std::fmt::Debug for Setting {
     }
 }
 
-/// Settings by name, and the names that a file gave more than once.
+/// A set of configuration properties, stored by name. It also records the names that a properties file gave more than once.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct PropertySet {
     settings: BTreeMap<String, Setting>,

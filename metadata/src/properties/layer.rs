@@ -67,7 +67,7 @@ pub(super) fn parse(release: Release, name: &str, text: &str) -> Result<Option<V
 /// kept only in the field `provided`.
 #[derive(Clone, Default)]
 pub(super) struct Layer {
-    /// The configs as the metadata log stores them.
+    /// The dynamic configs as the metadata log stores them, with references to config providers unresolved.
     pub(super) stored: ConfigMap,
     /// The resolved values of the stored configs that contain references.
     pub(super) provided: PropertySet,
@@ -79,7 +79,7 @@ pub(super) struct Layer {
 /// The inputs shared by a configuration's two levels of dynamic configs: this broker's and the cluster-wide defaults.
 pub(super) struct Context<'a> {
     pub(super) resolver: Resolver<'a>,
-    /// The value of `dynamic.config.ignore`.
+    /// The dynamic configs that are not applied, as listed in `dynamic.config.ignore`.
     pub(super) ignored: &'a [String],
 }
 
@@ -174,7 +174,8 @@ impl Layer {
         notes.push(note(NoteLevel::Warning, name, self.provided.hide(&reason)));
     }
 
-    /// The value of `name` with its references resolved, whether or not it applies.
+    /// The value of the dynamic config `name` with its config provider references resolved, even if that config is not
+    /// applied.
     pub(super) fn text(&self, name: &str) -> Option<&str> {
         self.provided.get(name).map(|it| &it.value).or_else(|| self.stored.get(name)).map(String::as_str)
     }

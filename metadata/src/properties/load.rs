@@ -29,7 +29,7 @@ impl fmt::Display for StartErrors {
 
 impl std::error::Error for StartErrors {}
 
-/// A configuration and the notes to print with it.
+/// A validated broker configuration, with the notes about it that are printed at startup.
 #[derive(Debug, Clone)]
 pub struct Loaded {
     /// The validated broker configuration.

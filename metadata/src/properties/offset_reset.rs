@@ -1,6 +1,6 @@
 //! The group config `share.auto.offset.reset`.
 
-/// Where a share group begins in a partition that it has no state for.
+/// The offset at which a share group starts consuming a partition for which it has no state yet.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum OffsetReset {

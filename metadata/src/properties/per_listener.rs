@@ -14,7 +14,7 @@ pub struct ListenerSetting {
     pub name: String,
     /// The property's value on this listener, as trimmed text. It may be a secret.
     pub value: String,
-    /// Whether the value is the table's default, because nobody set the property.
+    /// Whether the value is the property's default, because the property is not set for this listener.
     pub is_default: bool,
 }
 

@@ -13,7 +13,7 @@ use super::{ConfigMap, keys};
 pub(super) const PROVIDERS: &str = keys::CONFIG_PROVIDERS.name;
 /// The maximum number of config provider references in all dynamic configs of a broker together.
 const MAX_REFERENCES: usize = 256;
-/// The maximum bytes that all references together may resolve to.
+/// The maximum total size in bytes of the values to which config provider references resolve.
 const MAX_PROVIDED_BYTES: usize = 1 << 20;
 
 /// Creates config providers. All I/O for references is behind this interface.
@@ -75,8 +75,8 @@ pub(super) struct Resolver<'a> {
 }
 
 impl<'a> Resolver<'a> {
-    /// Creates a resolver. As in Kafka, the providers are those of the file, overridden by each of `layers`
-    /// in turn.
+    /// Creates a resolver of config provider references. As in Kafka, the providers are configured by the properties file,
+    /// which each of the dynamic config `layers` overrides in turn.
     pub(super) fn new(
         providers: Option<&'a dyn ConfigProviders>,
         written: &PropertySet,

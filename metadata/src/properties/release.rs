@@ -35,9 +35,9 @@ pub enum Aspect {
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Difference {
-    /// The property that differs in Kafka 3.9.
+    /// The broker or topic property that Kafka 3.9 treats differently from later releases.
     pub property: &'static Property,
-    /// The aspect of the property that differs in Kafka 3.9.
+    /// What differs about the property in Kafka 3.9, such as its default or its valid range.
     pub aspect: Aspect,
     /// Whether weir applies this difference on a node that follows Kafka 3.9's behavior.
     pub is_applied: bool,
@@ -51,7 +51,8 @@ static DIFFERENCES: LazyLock<Vec<Difference>> = LazyLock::new(|| {
     lines.map(|line| difference(line).unwrap_or_else(|| panic!("row of kafka_3_9.txt: {line}"))).collect()
 });
 
-/// Every difference between Kafka 3.9 and the property table in a property that both have.
+/// Returns how Kafka 3.9's definitions of properties differ from those in weir's property table, for the properties that
+/// both have.
 pub fn differences_of_3_9() -> &'static [Difference] {
     &DIFFERENCES
 }

@@ -9,7 +9,7 @@ use super::file::PropertySet;
 /// The shortest value that is redacted. Shorter values would occur in most messages by chance.
 const MIN_HIDDEN_BYTES: usize = 3;
 
-/// A reference in a property's value.
+/// A config provider reference, such as `${file:path:key}`, in a property's value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Reference<'a> {
@@ -87,8 +87,8 @@ impl PropertySet {
     pub(super) fn hide_all(sets: &[&Self], message: &str) -> String {
         let mut pieces = BTreeMap::new();
         for (value, reference) in sets.iter().flat_map(|set| set.provided.values().flatten()) {
-            // Also redact each list element of a secret, and its escaped forms, because a message may contain those instead
-            // of the whole value.
+            // Also redact each comma-separated part of a secret, and the escaped forms of the parts, because a message may
+            // contain those instead of the whole value.
             for piece in value.split(',').chain([value.as_str()]).map(str::trim) {
                 // Redact the `{:?}` form of a secret as well as its `escape_debug` form, because only the latter escapes an
                 // apostrophe.
@@ -104,8 +104,8 @@ impl PropertySet {
                 }
             }
         }
-        // Maps each position in the message at which a secret begins to the end and the provider reference of the longest
-        // such secret. Only the original message is searched, never an inserted reference.
+        // `found` maps the start of each secret in the message to its end and its config provider reference; the longest
+        // secret at a position wins. Only the original message is searched, never a reference that replaces a secret.
         let mut found = BTreeMap::new();
         for ((_, piece), reference) in &pieces {
             for (start, _) in message.match_indices(piece.as_str()) {

@@ -25,8 +25,7 @@ pub struct UnidentifiedServer {
     pub host: String,
     /// The host of the controller listener; `None` for every interface.
     pub listener_host: Option<String>,
-    /// Whether the server's port or address proves that it is another node. Otherwise only a name lookup can
-    /// tell.
+    /// Whether the bootstrap server's port or address proves that it is not this node. Otherwise only a DNS lookup can tell.
     pub is_another: bool,
     /// Whether the properties look like those of a single container: the first node id, a controller listener on every
     /// interface, and no other host name for the node. In that case the bootstrap server's host name need not resolve.

@@ -1,4 +1,5 @@
-//! The nearest known name for a name that is not known, by edit distance, and values converted to its unit.
+//! For an unknown property name, suggests the nearest known name by edit distance, and converts the value to that property's
+//! unit.
 
 use super::table::{Scope, lookup, properties};
 

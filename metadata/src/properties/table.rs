@@ -45,7 +45,7 @@ pub enum Importance {
 pub enum Handling {
     /// The property is supported, with Kafka's meaning.
     Served,
-    /// The property is accepted, and the mechanism named in its description replaces it.
+    /// The property is accepted, but weir serves its purpose by another mechanism, which the property's description names.
     Replaced,
     /// The property is accepted, but its feature is not supported yet.
     Later,
@@ -99,8 +99,8 @@ impl Property {
         Value::parse_as(self.name, self.kind, &self.range, text, self.own)
     }
 
-    /// Parses a value that is already in effect, which Kafka 3.9 may have accepted: 4.0 raised the smallest segment size
-    /// from 14 bytes to 1 MiB (KIP-1030).
+    /// Parses a property value that is already in effect, by Kafka 3.9's rules. It may predate Kafka 4.0, which raised the
+    /// smallest segment size from 14 bytes to 1 MiB (KIP-1030).
     pub(super) fn parse_stored(&self, text: &str) -> Result<Value, crate::MetadataError> {
         super::Release::Kafka3_9.parse(self, text)
     }
@@ -142,7 +142,7 @@ static TABLE: LazyLock<Table> = LazyLock::new(|| {
     Table { rows, by_name }
 });
 
-/// All rows, in the order of the table.
+/// All properties that weir knows, in the order of the property table.
 pub fn properties() -> &'static [Property] {
     &TABLE.rows
 }

@@ -27,8 +27,8 @@ pub(crate) fn validate_topic_change(
     validate(broker, &changed(before, after), after, |part| differing().any(|name| name.contains(part)))
 }
 
-/// Checks the values in `set`, and those conflicts among `all` that involve a changed name. `touches` tells
-/// whether a changed name contains the given text.
+/// Validates the topic config values in `set`, and checks the configs in `all` for conflicts that involve a changed config.
+/// `touches` returns whether the name of a changed config contains the given text.
 fn validate(
     broker: &BrokerConfig,
     set: &ConfigMap,

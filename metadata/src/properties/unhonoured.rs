@@ -71,8 +71,8 @@ pub(super) fn unknown(name: &str, value: &str) -> Note {
     note(NoteLevel::Warning, name, format!("unknown property, ignored{meant}"))
 }
 
-/// How weir's handling of `value` for `row` differs from Kafka's; `None` if it does not, or if `value` is the
-/// default.
+/// Describes how weir's handling of the property `row` with this `value` differs from Kafka's. Returns `None` if there is no
+/// difference, or if `value` is the default.
 fn reason(release: Release, row: &Property, value: &Value) -> Option<String> {
     if Some(value) == release.default_of(row).as_ref() || row.text.starts_with(FOR_CONTROLLERS) {
         return None;
@@ -96,7 +96,7 @@ fn reason(release: Release, row: &Property, value: &Value) -> Option<String> {
     }
 }
 
-/// A warning for each written property that loads metrics reporters.
+/// Returns a warning for each explicitly set property that names a metrics reporter other than Kafka's JMX reporter.
 pub(super) fn reporters(config: &BrokerConfig) -> impl Iterator<Item = Note> {
     REPORTERS.into_iter().filter_map(|name| {
         let value = config.value(name).filter(|_| config.written().get(name).is_some())?;

@@ -91,7 +91,7 @@ pub enum Range {
         /// Whether a property's value is compared with the accepted words without regard to case.
         ignore_case: bool,
     },
-    /// Any value that is not empty.
+    /// The property accepts any value that is not empty.
     NonEmpty,
     /// A list of throttled replicas: `partition:broker` pairs, or `*` for all.
     ThrottledReplicas,

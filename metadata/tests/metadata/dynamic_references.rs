@@ -65,7 +65,7 @@ fn a_reference_that_fails_keeps_the_value_in_effect() {
     assert_eq!((next.topic_defaults().retention_ms, next.unresolved_dynamic().count()), (-1, 1));
     let (next, _) = config.with_dynamic(&configs, &map(&[("log.retention.ms", "7")]));
     assert_eq!(next.unresolved_dynamic().count(), 0);
-    // Another config provider reference uses up the limit on the total bytes of resolved values.
+    // Add a second config provider reference, whose 1 MiB value uses up the limit on the total size of resolved values.
     vault.put("all", &"x".repeat(1 << 20));
     let crowded =
         configs.update("errors.deadletterqueue.topic.name.prefix".to_owned(), "${v:all}".to_owned());

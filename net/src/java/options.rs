@@ -20,7 +20,7 @@ pub(super) const VARIABLES: [&str; 11] = [
 ];
 pub(super) const MAX_FILE_BYTES: usize = 256 * 1024;
 
-/// Every option, with the variable that sets it.
+/// The JVM options found in the environment, each with the name of the environment variable that sets it.
 #[derive(Default)]
 pub(crate) struct JvmOptions {
     options: Vec<(&'static str, String)>,

@@ -116,8 +116,8 @@ impl Pattern {
             (self.cache(), Captures::all(self.engine.get_nfa().group_info().clone()));
         let (mut result, mut copied, mut from) = (String::new(), 0, 0);
         while from <= text.len() {
-            // The engine holds the pattern both as written and anchored at the end. Where both match, this search finds the
-            // pattern as written.
+            // The regex engine holds two forms of the pattern: as written, and anchored at the end of the text. If both
+            // match, this search reports the form as written.
             self.engine.search(&mut cache, &Input::new(text).range(from..), &mut found);
             let Some(whole) = found.get_match() else { break };
             result += &text[copied..whole.start()];

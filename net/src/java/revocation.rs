@@ -29,7 +29,7 @@ pub(crate) enum RevocationError {
 /// The JVM would check certificates for revocation.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Revocation {
-    /// The environment variable that enables the checks.
+    /// The environment variable whose JVM options enable certificate revocation checks.
     variable: &'static str,
     /// The variable or the file that turns on OCSP.
     ocsp: Option<String>,

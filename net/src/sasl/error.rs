@@ -76,13 +76,13 @@ pub(super) enum ConfigError {
 }
 
 impl ConfigError {
-    /// Names the property whose value caused this error.
+    /// Wraps this error with the name of the property whose value caused it.
     pub(super) fn of(self, property: &str) -> Self {
         Self::Property { name: property.to_owned(), error: Box::new(self) }
     }
 }
 
-/// Why a client's side of an exchange fails.
+/// Why the client's side of a SASL exchange has failed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ExchangeError {
     #[error("the system's random source failed")]

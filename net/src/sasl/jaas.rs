@@ -55,7 +55,7 @@ impl Module {
     }
 }
 
-/// The modules of a JAAS file, by section.
+/// The login modules of a JAAS file, by the name of their section.
 pub type Sections = BTreeMap<String, Vec<Module>>;
 
 /// Parses the value of `sasl.jaas.config`: exactly one module. Input is untrusted.

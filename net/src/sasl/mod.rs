@@ -130,7 +130,7 @@ pub struct Refusal {
 }
 
 impl Refusal {
-    /// A refusal of a client that has not named itself.
+    /// Creates the error that refuses a login for `reason`, when the client has not given a user name.
     pub fn new(reason: impl Into<String>) -> Self {
         Self { reason: reason.into(), user: None }
     }

@@ -30,7 +30,7 @@ pub enum Hash {
 }
 
 impl Hash {
-    /// The mechanism with this number in Kafka's requests and records.
+    /// Returns the hash of the SCRAM mechanism that has the number `id` in Kafka's requests and records.
     pub fn from_id(id: i8) -> Option<Self> {
         [Self::Sha256, Self::Sha512].into_iter().find(|hash| *hash as i8 == id)
     }

@@ -11,13 +11,13 @@ pub(crate) const MORE: SendFlags = SendFlags::MORE;
 /// The send flag that makes a send to a closed peer return an error instead of raising SIGPIPE.
 pub(crate) const NO_SIGNAL: SendFlags = SendFlags::NOSIGNAL;
 
-/// Lets the kernel tune the buffer sizes again after they were set (Linux 5.14).
+/// Lets the kernel tune a socket's buffer sizes again after they were set explicitly. It requires Linux 5.14.
 pub(crate) fn unlock_buffers(socket: &impl AsFd) -> io::Result<()> {
     const SO_BUF_LOCK: c_int = 72;
     super::set(socket, libc::SOL_SOCKET, SO_BUF_LOCK, 0)
 }
 
-/// Limits the advertised receive window.
+/// Limits the TCP receive window that the socket advertises to `bytes`.
 pub(crate) fn clamp_window(socket: &impl AsFd, bytes: usize) -> io::Result<()> {
     super::set(socket, libc::IPPROTO_TCP, libc::TCP_WINDOW_CLAMP, bytes)
 }

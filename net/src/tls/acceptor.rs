@@ -26,8 +26,8 @@ use crate::{ConnectionState, Principal, Receiver};
 
 /// The memory for rustls's state and the future of an admitted handshake, excluding the bytes that either end has sent.
 const BASE_BYTES: u64 = 8 * 1024;
-/// The bytes that rustls keeps per byte received, for a certificate and for the transcript with its spare
-/// capacity.
+/// The bytes of memory that rustls keeps for each handshake byte received. It stores the peer's certificate and the
+/// handshake transcript, whose buffer has spare capacity.
 const KEPT_PER_BYTE: u64 = 3;
 /// The bytes that parsing may allocate per byte received, because as few as two bytes can become a list
 /// entry.
@@ -39,8 +39,8 @@ const COMPUTE_BYTES: u64 = 16 * 1024;
 const HEADROOM_BYTES: u64 = 256 * 1024;
 /// A TLS handshake that has run this long and is waiting for its peer may be closed to free memory for a new one.
 const STALLED: Duration = Duration::from_secs(1);
-/// A shorter time than [`STALLED`] after which a waiting TLS handshake may be closed for a new one. It applies if the
-/// handshake has not been admitted yet, or had to wait for admission longer than that usual time.
+/// The shorter time that replaces [`STALLED`] under overload, after which a waiting TLS handshake may be closed for a new
+/// one. It applies to a handshake that is still waiting to be admitted, or that waited longer than `STALLED` for admission.
 const STALLED_IN_OVERLOAD: Duration = Duration::from_millis(100);
 /// The maximum number of handshakes evicted before the memory budget is checked again.
 const EVICTED_AT_ONCE: usize = 16;
@@ -54,7 +54,7 @@ const LINGER: Duration = Duration::from_secs(1);
 /// Limits on the handshakes of all listeners together.
 #[derive(Debug, Clone, Copy)]
 pub struct HandshakeLimits {
-    /// The number of handshakes in progress at which each new one evicts stalled ones.
+    /// Once this many TLS handshakes are in progress, each new handshake closes stalled ones.
     pub count: usize,
     /// The maximum number of handshakes that compute at once.
     pub threads: usize,
@@ -113,7 +113,7 @@ pub struct Acceptor {
 struct Ticket<'a> {
     acceptor: &'a Acceptor,
     id: u64,
-    /// The bytes that the handshake holds before the peer has sent anything.
+    /// The bytes of memory that the TLS handshake needs before the peer has sent anything.
     base_bytes: u64,
     lease: Option<Lease>,
 }

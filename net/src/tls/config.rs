@@ -134,7 +134,7 @@ impl ServerTls {
         &self.certificate
     }
 
-    /// Problems in the settings that the operator should know about but that are not errors.
+    /// Returns the problems in the TLS settings that are not errors, but that the operator should know about.
     pub fn warnings(&self) -> &[TlsConfigError] {
         &self.warnings
     }

@@ -15,7 +15,7 @@ pub(super) const CONTEXT: u8 = 0xa0;
 pub(super) struct Value<'a> {
     pub(super) tag: u8,
     pub(super) content: &'a [u8],
-    /// The whole encoding, including the tag and the length.
+    /// The complete DER encoding of this value, including its tag and its length.
     pub(super) encoded: &'a [u8],
 }
 
@@ -90,7 +90,7 @@ impl<'a> Signed<'a> {
     }
 }
 
-/// A SubjectPublicKeyInfo.
+/// A public key and its algorithm, as an X.509 SubjectPublicKeyInfo holds them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct PublicKey<'a> {
     /// The content of the key's AlgorithmIdentifier.

@@ -5,7 +5,7 @@ use rustls::server::UnbufferedServerConnection;
 use rustls::unbuffered::{ConnectionState, EncodeError, UnbufferedStatus};
 use rustls::{CommonState, Error};
 
-/// A record's header: type, version and length.
+/// The size of a TLS record's header, which holds its type, version and length.
 pub(super) const HEADER_BYTES: usize = 5;
 /// The most plaintext in one record (RFC 8446, 5.1).
 pub(super) const PLAINTEXT_BYTES: usize = 16 * 1024;

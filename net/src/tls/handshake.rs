@@ -1,4 +1,5 @@
-//! The handshake of either end. It reads record by record, so that whatever follows it is still in the socket.
+//! The TLS handshake, for both clients and brokers. It reads one TLS record at a time, so that the bytes after the handshake
+//! stay in the socket.
 
 use std::future::poll_fn;
 use std::io;
@@ -12,7 +13,7 @@ use crate::{Receiver, foreign_protocol};
 /// The handshake's input buffer grows by this much at a time, whatever size a record header declares.
 const READ_BYTES: usize = 2048;
 
-/// What limits a handshake's memory and CPU time.
+/// Limits the memory and CPU time of a TLS handshake.
 pub(super) trait Throttle: Send {
     /// The maximum bytes that the peer may send in a handshake.
     const MAX_RECEIVED_BYTES: usize;

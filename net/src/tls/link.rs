@@ -48,7 +48,7 @@ macro_rules! extension {
 }
 pub(super) use extension;
 
-/// The end of a connection that a certificate identifies.
+/// Whether a certificate identifies the client or the broker of a TLS connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Role {
     Client,

@@ -95,7 +95,7 @@ impl Rules {
     }
 }
 
-/// Splits at the first slash that no backslash escapes.
+/// Splits `text` at its first slash that is not escaped by a backslash.
 fn until_slash(text: &str) -> Option<(&str, &str)> {
     let mut is_escaped = false;
     text.split_once(|c| {

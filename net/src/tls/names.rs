@@ -9,7 +9,7 @@ use rustls::pki_types::ServerName;
 
 use super::der::{CONTEXT, SEQUENCE, Value, Values};
 
-/// The tags of a GeneralName.
+/// The DER tags of the kinds of X.509 GeneralName.
 const EMAIL: u8 = 0x81;
 const DNS: u8 = 0x82;
 const DIRECTORY: u8 = 0xa4;
@@ -68,7 +68,7 @@ fn is_same_part(a: Value<'_>, b: Value<'_>, in_doubt: bool) -> bool {
     }
 }
 
-/// Splits an attribute into its type and its value.
+/// Splits an attribute of an X.500 distinguished name into its type and its value.
 fn attribute(attribute: Value<'_>) -> Option<(&[u8], Value<'_>)> {
     let mut fields = Values(attribute.content);
     Some((fields.next()?.content, fields.next()?))
@@ -100,7 +100,7 @@ fn is_same_attribute(a: Value<'_>, b: Value<'_>, in_doubt: bool) -> bool {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Names<'a> {
     pub(super) subject: Value<'a>,
-    /// The alternative names; `None` without the extension subjectAltName.
+    /// The certificate's subject alternative names, or `None` if it has no subjectAltName extension.
     pub(super) alternatives: Option<Values<'a>>,
     pub(super) common_name: Option<&'a str>,
 }
@@ -135,9 +135,9 @@ impl<'a> Names<'a> {
         }
     }
 
-    /// Checks these names against the value of a nameConstraints extension. With `is_implied`, the subject's
-    /// common name and email addresses stand for the alternative names that are missing. Each pair of a name
-    /// and a constraint is added to `comparisons`, the count of a handshake.
+    /// Checks a certificate's names against the value of a nameConstraints extension. If `is_implied` is set, the subject's
+    /// common name and email addresses stand in for missing alternative names. `comparisons` counts the pairs of a name and
+    /// a constraint over the whole TLS handshake.
     pub(super) fn check_constraints(
         &self,
         constraints: &[u8],
@@ -239,7 +239,8 @@ fn labels(name: &[u8]) -> impl DoubleEndedIterator<Item = &[u8]> {
     name.split(|byte| *byte == b'.')
 }
 
-/// Whether a name with wildcards could stand for a host at or below `base`.
+/// Whether a certificate's DNS name, which may have wildcards, could match a host in the domain `base` or one of its
+/// subdomains.
 fn may_match(name: &[u8], base: &[u8]) -> bool {
     let mut pairs = labels(name).rev().zip(labels(base).rev());
     labels(name).count() >= labels(base).count()
@@ -276,7 +277,8 @@ fn address(bytes: &[u8]) -> Option<IpAddr> {
     version_4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()
 }
 
-/// The address that the JDK reads in a common name. Numbers may have leading zeros, and are decimal in IPv4 even then.
+/// Parses a certificate's common name as an IP address, as the JDK does. Numbers may have leading zeros, which do not make
+/// an IPv4 number octal.
 fn address_literal(text: &str) -> Option<IpAddr> {
     if text.contains(':') {
         let without_zone = text.split('%').next()?;
@@ -291,7 +293,7 @@ fn address_literal(text: &str) -> Option<IpAddr> {
     if text.len() > "255.255.255.255".len() || !text.bytes().all(|it| it.is_ascii_digit() || it == b'.') {
         return None;
     }
-    // The last of up to four numbers fills the remaining bytes: 11.1 is 11.0.0.1.
+    // An IPv4 address may have fewer than four numbers, and the last one then fills the remaining bytes: 11.1 is 11.0.0.1.
     let mut numbers = text.split('.');
     let mut octets = numbers.next_back()?.parse::<u32>().ok()?.to_be_bytes();
     for (index, number) in numbers.enumerate() {

@@ -15,7 +15,8 @@ const MAX_SEARCHED_INTERMEDIATES: usize = 5;
 /// The maximum number of issuer candidates and signature checks that one chain may cost.
 const MAX_STEPS: usize = 40;
 
-/// Validates a chain whose first certificate is not itself trusted. `now` is in seconds since 1970.
+/// Validates a peer's certificate chain whose first certificate is not itself in the trust store. `now` is in seconds since
+/// 1970.
 pub(super) fn validate(trust: &Trust, chain: &[Outline<'_>], role: Role, now: i64) -> Result<(), Refusal> {
     let ordered = ordered_path(trust, chain);
     let is_searched = ordered.is_none();

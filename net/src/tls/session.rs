@@ -34,7 +34,8 @@ const PLAINTEXT_START: usize = PLAINTEXT_BYTES + 1024;
 pub const TLS_WINDOW_BYTES: usize = PLAINTEXT_START + SEND_BYTES;
 /// For a send of up to this many bytes, the TLS session does not first ask the socket how much free space it has.
 const SMALL_SEND_BYTES: usize = 4096;
-/// The maximum number of socket reads in one call, so that records without plaintext cannot occupy a thread.
+/// The maximum number of socket reads in one read of a TLS session, so that TLS records without plaintext cannot keep a
+/// thread busy.
 const MAX_READS: usize = 16;
 
 /// The memory budgets and the buffer pool that TLS sessions share.
@@ -92,8 +93,8 @@ struct State {
     /// socket has taken those records.
     accepted: usize,
     outgoing: Option<Lease>,
-    /// While the session holds a buffer: when it last transferred a record's worth of bytes, and the bytes transferred
-    /// since.
+    /// The time at which the session last completed a TLS record's worth of bytes, and the bytes transferred since then. It
+    /// is set only while the session holds a buffer.
     progress: Option<(Instant, usize)>,
     is_closed: bool,
     failure: Option<String>,
@@ -166,7 +167,8 @@ impl Session {
         Holder::new("tls record", self.connection)
     }
 
-    /// `Ready(true)` if a read can return something without the socket, and `Pending` while it needs memory.
+    /// Returns `Ready(true)` if a read from the TLS session can complete without reading the socket. Returns `Pending` while
+    /// the session waits for memory.
     pub(crate) fn poll_buffered(&self, context: &mut Context<'_>) -> Poll<io::Result<bool>> {
         let state = &mut *self.state.lock();
         if let Some(waiting) = &mut state.starved {
@@ -178,7 +180,8 @@ impl Session {
         Poll::Ready(Ok(!state.decrypted.is_empty() || state.is_closed || state.failure.is_some()))
     }
 
-    /// How many bytes the socket must still deliver before `bytes` can be read, not counting the records' overhead.
+    /// How many more bytes must arrive on the socket before `bytes` bytes of plaintext can be read, not counting the
+    /// overhead of TLS records.
     pub(crate) fn missing(&self, bytes: usize) -> usize {
         // Report no missing bytes while the TLS session is in use or waits for memory, because it is then not waiting for
         // its peer.
@@ -189,7 +192,7 @@ impl Session {
         }
     }
 
-    /// How long the session has held a buffer without progress.
+    /// How long the TLS session has held a buffer without making progress.
     pub(crate) fn stalled_for(&self) -> Option<Duration> {
         self.state.try_lock()?.progress.map(|(since, _)| since.elapsed())
     }

@@ -54,7 +54,7 @@ impl TlsSettings {
         "ssl.certificate.location",
         "ssl.key.location",
     ];
-    /// librdkafka's names for Kafka's properties.
+    /// Maps librdkafka's names of TLS properties to Kafka's names.
     const ALIASES: [(&str, &str); 4] = [
         ("ssl.ca.location", "ssl.truststore.location"),
         ("ssl.ca.pem", "ssl.truststore.certificates"),
@@ -137,7 +137,8 @@ impl TlsSettings {
         }
     }
 
-    /// An error about `property`, which names its file if it has one.
+    /// Builds a configuration error for the TLS property `property`. If the property's value is a file location, the message
+    /// includes that path.
     pub(super) fn error(&self, property: &'static str, reason: impl fmt::Display) -> TlsConfigError {
         let name = self.0.get(property).map_or(property, |setting| &setting.name).to_owned();
         let reason = match self.get(property).filter(|_| property.ends_with(".location")) {

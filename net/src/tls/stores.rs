@@ -23,7 +23,8 @@ const JKS_MAGIC: [u8; 4] = [0xfe, 0xed, 0xfe, 0xed];
 const JKS_SALT: &[u8] = b"Mighty Aphrodite";
 const CONVERT_KEY: &str = "convert it with openssl pkcs8 -topk8 -v2 aes-256-cbc";
 
-/// Why the content of a store or a file of CRLs cannot be used. The message follows the property's name and the path.
+/// Why the content of a key store, a trust store or a file of CRLs cannot be used. The message is shown after the property's
+/// name and the file's path.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum StoreError {
     #[error("it is not PEM, PKCS12 or JKS; convert other stores with keytool -importkeystore")]
@@ -187,7 +188,8 @@ fn format_of(bytes: &[u8]) -> Result<Format, StoreError> {
     }
 }
 
-/// The first private key and its chain, which is empty for a PEM key alone.
+/// Parses a key store, and returns its first private key with that key's certificate chain. The chain is empty for a PEM
+/// file that has only a key.
 pub(super) fn key_store(
     bytes: &[u8],
     password: Option<&str>,

@@ -19,7 +19,8 @@ const MAX_CHAIN_LENGTH: usize = 10;
 /// The maximum size of the list of authorities sent to clients. Java clients refuse a larger one; without a
 /// list they offer any certificate.
 const MAX_HINT_BYTES: usize = 24 * 1024;
-/// The maximum number of warnings, because a bundle of public authorities would fill the log.
+/// The maximum number of warnings about a trust store's certificates. Without a limit, a bundle of public authorities would
+/// fill the log.
 const MAX_WARNINGS: usize = 10;
 
 #[derive(Debug)]
@@ -78,7 +79,7 @@ impl Trust {
         })
     }
 
-    /// A message if `entry` can issue certificates, but has not signed a current CRL.
+    /// Returns a warning if the trusted certificate `entry` can issue certificates but has not signed a current CRL.
     fn lacks_crl(&self, entry: &Link<'_>, now: i64) -> Option<String> {
         path::check_anchor(entry).ok()?;
         signatures::check_key(entry.outline.key).ok()?;

@@ -27,7 +27,7 @@ fn verify_signature(
     }
 }
 
-/// The methods that both of rustls's verifier traits have.
+/// Defines the signature methods that rustls's client and server certificate verifier traits have in common.
 macro_rules! signature_methods {
     () => {
         fn verify_tls12_signature(

@@ -1,4 +1,5 @@
-//! Chains and stores from openssl and keytool: a JVM presents each to another JVM and to weir, in real handshakes.
+//! Tests of certificate chains and key stores that openssl and keytool generate. A JVM presents each one to another JVM and
+//! to weir, in real TLS handshakes.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -104,7 +105,7 @@ fn path(name: &str) -> String {
     if name.is_empty() { String::new() } else { format!("{}/{name}", CORPUS.0) }
 }
 
-/// The trust store, the identity and the CRLs of a case.
+/// Returns the paths of the trust store, the identity and the CRLs of the test case `name`.
 fn files_of(name: &str) -> Vec<String> {
     let case = CORPUS.1.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix('|')).unwrap();
     case.split('|').map(path).collect()
@@ -165,7 +166,7 @@ fn handshake(settings: &TlsSettings, [role, version, identity, host]: [&str; 4])
 struct Comparison {
     both_accept: usize,
     both_refuse: usize,
-    /// The indexes of the documented cases in which weir was indeed stricter than the JDK.
+    /// The indexes of the documented differences for which a test confirmed that weir is stricter than the JDK.
     stricter: BTreeSet<usize>,
     wrong: Vec<String>,
 }

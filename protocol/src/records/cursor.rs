@@ -24,7 +24,7 @@ pub struct RecordView<'a> {
     pub offset: i64,
     /// The record's timestamp in milliseconds since the epoch, or the batch's log append time if it has one.
     pub timestamp: i64,
-    /// Sequence of the record, -1 without producer id.
+    /// The record's producer sequence number, or -1 if its batch has no producer id.
     pub sequence: i32,
     /// The record's key, or `None` if it is null.
     pub key: Option<&'a [u8]>,
@@ -32,7 +32,7 @@ pub struct RecordView<'a> {
     pub value: Option<&'a [u8]>,
     /// The record's headers, in order. The same key may occur more than once.
     pub headers: Headers<'a>,
-    /// Size with its length field, in bytes, uncompressed.
+    /// The record's uncompressed size in bytes, including its length field.
     pub size_bytes: usize,
 }
 
@@ -292,7 +292,7 @@ impl<'a, 's> RecordCursor<'a, 's> {
             };
             let step = missing.min(piece.len());
             if buffer.capacity() - buffer.len() < step {
-                // Double the buffer, but never beyond what the record needs.
+                // Double the record buffer's capacity, but never beyond the size of the record being assembled.
                 let additional =
                     (size - buffer.len()).min(buffer.len().max(FIRST_RECORD_BUFFER_BYTES).max(step));
                 buffer.reserve_exact(additional);

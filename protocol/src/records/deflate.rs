@@ -28,7 +28,7 @@ const LZ4_BLOCK_BYTES: usize = 64 << 10;
 const LZ4_FRAME: [u8; 6] = [0x04, 0x22, 0x4d, 0x18, 0x60, 0x40];
 const OUT_BYTES: usize = 32 << 10;
 
-/// Upper bound in bytes of what a compressor holds while it works.
+/// Returns an upper bound on the memory, in bytes, that a compressor with this codec and level uses.
 #[must_use]
 pub fn compressor_memory_bytes(compression: Compression) -> usize {
     match compression.codec {

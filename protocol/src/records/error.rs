@@ -28,7 +28,7 @@ pub enum BatchError {
     BodyLength {
         /// The actual size of the batch body, in bytes.
         found: u64,
-        /// The body size that the header declares.
+        /// The size in bytes that the batch header declares for the body.
         expected: u64,
     },
     /// The stored CRC-32C does not match the bytes.
@@ -64,7 +64,7 @@ pub enum BatchError {
     /// A record is malformed.
     #[error("record {index}: {fault}")]
     Record {
-        /// Position of the record in the batch, from 0.
+        /// The index of the malformed record in its batch, from 0.
         index: u32,
         /// What is wrong with the record.
         fault: RecordFault,
@@ -94,7 +94,7 @@ pub enum BatchError {
         /// smallest legal delta.
         expected: i32,
     },
-    /// Records break the topic's rules (key, timestamp); the batch as a whole is refused.
+    /// Some records violate the topic's rules for keys or timestamps, so the whole batch is refused.
     #[error("{total} of the batch's records were rejected, first: {first}", first = FirstOf(errors))]
     RecordsRefused {
         /// The first rejected records, at most [`MAX_RECORD_ERRORS`](super::MAX_RECORD_ERRORS).
@@ -188,7 +188,7 @@ pub enum BatchErrorKind {
 }
 
 impl BatchError {
-    /// The class of this error.
+    /// The category of this batch error, such as corruption or an exceeded size limit.
     #[must_use]
     pub fn kind(&self) -> BatchErrorKind {
         match self {
@@ -203,7 +203,8 @@ impl BatchError {
                 BatchErrorKind::TooLarge
             }
             Self::RecordsRefused { errors, .. } => {
-                // One invalid timestamp among the errors decides the kind, as in Kafka's LogValidator.
+                // If any record has an invalid timestamp, the whole batch is reported as having one, as in Kafka's
+                // LogValidator.
                 if errors.iter().any(|e| e.fault.is_timestamp()) {
                     BatchErrorKind::InvalidTimestamp
                 } else {
@@ -250,9 +251,9 @@ pub enum RecordFault {
     /// A field ends after the record that holds it.
     #[error("{field} needs {needed} bytes, the record has only {left} left")]
     PastEnd {
-        /// The field that extends past the record.
+        /// The field whose bytes extend past the end of its record.
         field: Field,
-        /// The bytes that the field needs.
+        /// The number of bytes that the record's field needs.
         needed: u64,
         /// The bytes that remain in the record according to its declared length.
         left: u64,

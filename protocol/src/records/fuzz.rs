@@ -57,7 +57,8 @@ pub fn fuzz_record_batch(data: &[u8]) {
         }
         let Ok(summary) = verdict else { continue };
         assert!(needed.is_ok(), "what is valid must be plannable: {needed:?}");
-        // A valid batch can be read record by record, and survives a change of codec.
+        // Check that a batch that passed validation can be read record by record, and stays valid when it is recompressed
+        // with another codec.
         let mut records = 0;
         let mut newest = i64::MIN;
         if let Ok(mut cursor) = RecordCursor::new(&header, &slices, usize::MAX, &limits, &mut scratch) {

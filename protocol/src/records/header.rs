@@ -20,7 +20,7 @@ pub const NO_TIMESTAMP: i64 = -1;
 pub const NO_PRODUCER_ID: i64 = -1;
 /// The producer epoch of a batch without a producer id.
 pub const NO_PRODUCER_EPOCH: i16 = -1;
-/// The sequence number of a batch that has none.
+/// The value of the base sequence field in a batch without sequence numbers.
 pub const NO_SEQUENCE: i32 = -1;
 /// The partition leader epoch of a batch that no leader has stamped.
 pub const NO_LEADER_EPOCH: i32 = -1;
@@ -75,7 +75,7 @@ pub struct BatchHeader {
     pub producer_id: i64,
     /// The producer epoch, or -1 if none.
     pub producer_epoch: i16,
-    /// Sequence of the first record, -1 if none.
+    /// The producer's sequence number of the batch's first record, or -1 if it has none.
     pub base_sequence: i32,
     /// The number of records in the batch.
     pub record_count: i32,
@@ -191,7 +191,7 @@ impl BatchHeader {
         self.body_size_bytes() + HEADER_SIZE_BYTES
     }
 
-    /// Size of the body: what follows the 61 bytes.
+    /// The size in bytes of the batch body, which follows the 61-byte header.
     #[must_use]
     pub fn body_size_bytes(&self) -> usize {
         usize::try_from(self.batch_length - MIN_BATCH_LENGTH).unwrap_or(0)

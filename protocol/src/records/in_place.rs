@@ -11,12 +11,12 @@ use super::{BatchError, Body, Codec, Compression, InflateLimits, Scratch, compre
 
 /// The input bytes compressed in one step. After each step, the output is copied over input that has been consumed.
 const STEP_BYTES: usize = 64 << 10;
-/// Java's default level, which selects LZ4's fast compressor. The others select LZ4HC.
+/// The Java client's default LZ4 level, which selects the fast compressor. All other levels select LZ4HC.
 const FAST_LZ4_LEVEL: i32 = 9;
 /// The memory in bytes for the LZ4HC compressor's state and its table for optimal parsing.
 const HIGH_LZ4_BYTES: usize = 384 << 10;
 
-/// Compresses bodies of any size in a fixed amount of memory, which it allocates on first use.
+/// A compressor for batch bodies of any size. It uses a fixed amount of memory, which it allocates on first use.
 pub struct InPlaceCompressor {
     compression: Compression,
     compressor: Option<Compressor>,
@@ -117,8 +117,8 @@ impl InPlaceCompressor {
         length: usize,
     ) -> Result<Option<usize>, BatchError> {
         let (out, out_bytes) = (&mut self.out, self.out_bytes);
-        // `lead` is the largest amount of compressed output that must wait in a buffer, because it would overwrite input
-        // that has not been compressed yet.
+        // Compressed output waits in a separate buffer while it would overwrite input that is not compressed yet. `lead` is
+        // the most bytes that wait there at once.
         let (mut total, mut lead) = (0, 0);
         match compressor {
             // When zstd gets the whole input in one call, it sizes its tables for that input and does not copy it.

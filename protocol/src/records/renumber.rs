@@ -9,12 +9,13 @@ use super::{BatchError, Field, RecordFault};
 /// The largest encoded size of a record's first four fields: length, attributes, timestamp delta and offset delta.
 const HEAD_BYTES: usize = 5 + 1 + 10 + 5;
 
-/// The state of renumbering between two pieces of the stream.
+/// The state for rewriting the offset deltas of a batch's records, which is carried from one piece of the record bytes to
+/// the next.
 #[derive(Debug, Default)]
 pub(super) struct Renumber {
     next: i32,
     head: Vec<u8>,
-    /// Bytes of the record after its offset delta that are still to come.
+    /// The number of bytes of the current record, after its offset delta, that have not been processed yet.
     rest: u64,
 }
 
@@ -84,7 +85,7 @@ impl Renumber {
         Ok(())
     }
 
-    /// Whether the bytes received so far end between two records, so that the stream may end here.
+    /// Whether the input received so far ends at a record boundary, so that the batch body may end here.
     pub(super) fn is_between_records(&self) -> bool {
         self.rest == 0 && self.head.is_empty()
     }

@@ -12,8 +12,8 @@ pub(super) const MAX_RUN_RECORD_BYTES: usize = (1 << 13) - 1;
 /// The varint -1, which is the length of a null key or value.
 const NULL: u8 = 1;
 
-/// A run of records with one timestamp and consecutive offsets, described by the bytes that its next record must have after
-/// the length field, packed into the low bytes of a word.
+/// A run of records with the same timestamp and consecutive offsets. It stores the bytes that must follow the next record's
+/// length field, packed into the low bytes of a word.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Run {
     /// The encoded attributes, timestamp delta and offset delta that the next record is expected to have.
@@ -21,7 +21,7 @@ pub(super) struct Run {
     front_bytes: usize,
     /// Adding this amount to `front` increments the offset delta that is encoded in it.
     step: u64,
-    /// The number of records until the offset delta needs one more byte.
+    /// How many more records can follow before the varint of their offset delta grows by one byte.
     most: u32,
     has_key: bool,
 }
@@ -90,7 +90,8 @@ fn encoded(value: i64) -> Option<(u64, usize)> {
     }
 }
 
-/// Splits `bytes` into a field with a length prefix of up to two bytes, and the rest. Also returns `None` for a null field.
+/// Splits a length-prefixed field off the start of `bytes`, and returns the field and the rest. Returns `None` if the field
+/// is null or incomplete, or if its length prefix is longer than two bytes.
 #[inline(always)]
 fn counted(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let raw = usize::from(u16::from_le_bytes(*bytes.first_chunk()?));

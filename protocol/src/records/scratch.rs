@@ -28,7 +28,7 @@ impl Scratch {
     /// blocks.
     pub const USUAL_RETAIN_BYTES: usize = 3 << 20;
 
-    /// Creates an empty scratch without allocating. With `retain_bytes` of 0 nothing is kept between uses.
+    /// Creates empty decompression state without allocating. If `retain_bytes` is 0, no memory is kept between uses.
     #[must_use]
     pub fn new(retain_bytes: usize) -> Self {
         Self { retain_bytes, ..Self::default() }

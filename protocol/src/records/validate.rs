@@ -68,7 +68,7 @@ impl Default for ValidateOptions {
     }
 }
 
-/// What a valid batch contains.
+/// A summary of a record batch that has passed validation, such as its codec, record count and decompressed size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BatchSummary {
     /// The body's codec.
@@ -82,8 +82,8 @@ pub struct BatchSummary {
     /// Offset delta of the first record with the largest timestamp. Time indexes use the batch's last offset instead (as
     /// Kafka 4.x: an index entry must not be lower than any offset with that timestamp in the batch).
     pub offset_delta_of_max_timestamp: i32,
-    /// Whether the header has another `max_timestamp`: it must then be corrected before the append
-    /// ([`BatchHeader::correct_max_timestamp`]), as Kafka does.
+    /// Whether the batch header's `max_timestamp` differs from the largest record timestamp. The header must then be
+    /// corrected before the append ([`BatchHeader::correct_max_timestamp`]), as Kafka does.
     pub max_timestamp_differs: bool,
     /// Whether this is a client's compressed batch whose offset deltas are not 0, 1, 2… The records must then be renumbered
     /// before the append ([`Rewrite::renumbers`](super::Rewrite::renumbers)).
@@ -112,7 +112,7 @@ pub fn validate(
 /// The bytes of records that can be decompressed and validated within a few milliseconds, however small the records are.
 pub const SHORT_INFLATED_BYTES: u64 = 4 << 20;
 
-/// Validation of one batch while its body arrives.
+/// Validates one record batch incrementally, as the bytes of its body arrive.
 #[derive(Debug, Clone)]
 pub struct BatchValidator {
     header: BatchHeader,
@@ -173,7 +173,7 @@ impl BatchValidator {
         }
     }
 
-    /// Whether the bytes so far already show that the batch is not valid (or corrupted in transit).
+    /// Whether the bytes received so far already show that the batch is invalid or was corrupted in transit.
     #[must_use]
     pub fn has_failed(&self) -> bool {
         self.failed.is_some()

@@ -14,7 +14,7 @@ pub(super) enum VarintError {
 
 /// Most bytes of a 32-bit varint.
 pub(super) const MAX_VARINT_BYTES: usize = 5;
-/// Most bytes of a 64-bit varint.
+/// The maximum encoded size of a 64-bit varint, in bytes.
 pub(super) const MAX_VARLONG_BYTES: usize = 10;
 
 #[inline(always)]

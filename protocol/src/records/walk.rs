@@ -31,7 +31,8 @@ pub(super) trait Visitor {
         0
     }
 
-    /// Tells the visitor that the fast path found `count` records well-formed without passing them to it.
+    /// Tells the visitor that the parser's fast path has checked `count` well-formed records without passing them to the
+    /// visitor.
     fn passed(&mut self, _count: u32) {}
 }
 
@@ -84,7 +85,8 @@ fn skip_nullable(
     Ok((start, length))
 }
 
-/// Parses the bytes of one record after its length. All of `record` must be used. Input is untrusted.
+/// Parses one record from the bytes that follow its length field, and fails if any bytes of `record` are left over. Input is
+/// untrusted.
 #[inline(always)]
 pub(super) fn parse_record(record: &[u8]) -> Result<ParsedRecord, RecordFault> {
     let mut at = 1;
@@ -253,7 +255,7 @@ enum Stage {
 /// The state of the record parser, kept from one piece of input to the next.
 #[derive(Debug, Clone)]
 pub(super) struct Walk {
-    /// Largest record that is accepted, without its length field.
+    /// The size in bytes of the largest record that the parser accepts, excluding its length field.
     pub(super) max_record_bytes: usize,
     expected: u32,
     seen: u32,
@@ -262,7 +264,7 @@ pub(super) struct Walk {
     /// The partial value of the varint that is being read, and the number of its bytes read so far.
     raw: u64,
     raw_bytes: u32,
-    /// The declared size of the current record. `left` is the number of its bytes that are not parsed yet.
+    /// The size in bytes that the current record declares. The field `left` counts its bytes that are not parsed yet.
     size: u64,
     left: u64,
     /// Bytes of a key, value or header part to skip.
@@ -341,7 +343,8 @@ impl Walk {
         BatchError::TrailingBytes { count: count as u64 }
     }
 
-    /// Parses the records that are whole in `piece` from `at` on; returns the start of the first one that is not.
+    /// Parses the complete records in `piece`, starting at the position `at`. Returns the position of the first incomplete
+    /// record.
     #[inline]
     fn whole_records<V: Visitor>(
         &mut self,
@@ -389,7 +392,7 @@ impl Walk {
         Ok(at)
     }
 
-    /// Continues the record that spans pieces, until the record or the piece ends.
+    /// Continues parsing a record that is split across input slices, until the record or the slice `piece` ends.
     fn bytewise<V: Visitor>(
         &mut self,
         piece: &[u8],

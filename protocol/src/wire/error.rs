@@ -35,7 +35,7 @@ pub enum DecodeError {
     /// A field is null although this version of the message does not allow null there.
     #[error("null at byte {at} in a field that is not nullable")]
     UnexpectedNull {
-        /// The position of the length field.
+        /// The byte position in the buffer of the length that marks the field as null.
         at: usize,
     },
     /// A string is longer than Kafka's limit.
@@ -51,7 +51,7 @@ pub enum DecodeError {
     /// Tags are not in ascending order, or one occurs twice.
     #[error("tag {tag} at byte {at} follows tag {previous}")]
     TagOrder {
-        /// The position of the tag.
+        /// The byte position of the tag that is out of order or repeated.
         at: usize,
         /// The tag number that is out of order or repeated.
         tag: u32,
@@ -87,7 +87,7 @@ pub enum DecodeError {
     /// This version of the message is not supported.
     #[error("{message} has versions {min} to {max}, not {version}")]
     UnsupportedVersion {
-        /// The message's name.
+        /// The name of the Kafka message that was being decoded.
         message: &'static str,
         /// The unsupported message version that was requested.
         version: i16,
@@ -99,9 +99,9 @@ pub enum DecodeError {
     /// A number that identifies a type, such as a record type, is unknown.
     #[error("unknown {what} {value}")]
     UnknownType {
-        /// What the unknown number should identify.
+        /// The kind of type that the unknown number should identify, for the error message.
         what: &'static str,
-        /// The unknown type number.
+        /// The number that was read and that matches no known type or version.
         value: i64,
     },
     /// The decoded value would need more memory than the reader may spend. Not the peer's fault by itself:
@@ -124,7 +124,8 @@ impl DecodeError {
         }
     }
 
-    /// Whether decoding the same bytes again can succeed: only with a larger budget.
+    /// Whether decoding the same bytes again can succeed. That is so only if the decode budget was exceeded and the retry
+    /// has a larger one.
     #[must_use]
     pub fn is_retriable(&self) -> bool {
         matches!(self, Self::OverBudget { .. })
@@ -139,7 +140,7 @@ pub enum EncodeError {
     /// This version of the message is not supported.
     #[error("{message} has versions {min} to {max}, not {version}")]
     UnsupportedVersion {
-        /// The message's name.
+        /// The name of the Kafka message that was being encoded.
         message: &'static str,
         /// The unsupported message version that was requested.
         version: i16,
@@ -159,7 +160,7 @@ pub enum EncodeError {
     /// A field is null although the message version being encoded does not allow null there.
     #[error("{field} is null, which version {version} does not allow")]
     NullNotAllowed {
-        /// The field, as `Struct.field`.
+        /// The name of the null field, in the form `Struct.field`.
         field: &'static str,
         /// The message version being encoded, in which the field is not nullable.
         version: i16,
@@ -172,7 +173,7 @@ pub enum EncodeError {
         /// The largest length that the field can encode.
         limit: usize,
     },
-    /// A preserved unknown tagged field has the same tag number as a known field.
+    /// An unknown tagged field, which was kept from decoding, has the same tag number as a known field of the message.
     #[error("raw tag {tag} has the number of a known field")]
     TagConflict {
         /// The tag number that both a known and an unknown field use.

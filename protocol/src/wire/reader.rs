@@ -35,7 +35,7 @@ impl<'a> Reader<'a> {
         Self { buf, pos: 0, end: buf.len(), limit: budget_bytes, charged: 0, peak: 0 }
     }
 
-    /// Bytes between the cursor and the end.
+    /// The number of bytes that are left to read.
     #[must_use]
     pub fn remaining(&self) -> usize {
         self.end - self.pos
@@ -139,7 +139,7 @@ impl<'a> Reader<'a> {
 
 macro_rules! read_number {
     ($($name:ident)*) => {
-        /// Fixed-size values, big-endian. All fail only with [`DecodeError::Truncated`].
+        /// Methods that read fixed-size, big-endian numbers. They fail only with [`DecodeError::Truncated`].
         #[allow(missing_docs, clippy::missing_errors_doc, reason = "named after the type they return")]
         impl Reader<'_> {
             $(pub fn $name(&mut self) -> Result<$name, DecodeError> {

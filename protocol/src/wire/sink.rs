@@ -23,7 +23,7 @@ impl Sink for Vec<u8> {
     }
 }
 
-/// A sink that only counts, for `encoded_len` and for the sizes of tagged fields.
+/// A sink that counts encoded bytes without storing them. It is used for `encoded_len` and for the sizes of tagged fields.
 #[derive(Debug, Default, Clone, Copy)]
 pub struct Counter(pub usize);
 

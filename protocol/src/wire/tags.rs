@@ -11,7 +11,7 @@ const MAX_TAGS: usize = 10_000;
 pub struct RawTag {
     /// The tag's number.
     pub tag: u32,
-    /// The field's value, not decoded.
+    /// The undecoded bytes of the tagged field's value.
     pub data: Vec<u8>,
 }
 
@@ -23,7 +23,7 @@ impl UnknownTags {
     /// The empty set of tagged fields.
     pub const NONE: Self = Self(None);
 
-    /// The tags, ascending.
+    /// Returns the unknown tagged fields, in ascending order of their tags.
     #[must_use]
     pub fn as_slice(&self) -> &[RawTag] {
         self.0.as_deref().unwrap_or_default()
@@ -70,7 +70,7 @@ impl<'a> Reader<'a> {
         if count > MAX_TAGS {
             return Err(DecodeError::BadLength { at: self.position(), length: count as i64 });
         }
-        // A tag takes two bytes at least: its number and its size.
+        // Each tagged field takes at least two bytes: one for its tag and one for its size.
         self.check_count(count, 2)?;
         let mut previous = None;
         let mut unknown: Vec<RawTag> = Vec::new();

@@ -1,5 +1,5 @@
-//! The contract of the decoders, checked with the allocator: however a frame lies, the bytes that live while
-//! it is decoded never exceed what the reader charged, and that never exceeds its budget.
+//! Tests the memory bound of the message decoders with a counting allocator. Whatever lengths a frame claims, decoding never
+//! allocates more than the reader has charged, and the reader never charges more than its budget.
 
 use weir_budget::{allocated_bytes, peak_allocated_bytes, reset_peaks};
 use weir_protocol::messages::{MESSAGES, MessageInfo};
@@ -43,7 +43,7 @@ fn live_bytes_never_exceed_the_charge_nor_the_charge_the_budget() {
     let mut largest = 0;
     for (info, schema) in MESSAGES.iter().zip(&schema) {
         for version in [info.min_version, info.max_version] {
-            // Lists that promise two billion elements in twenty bytes.
+            // Decode twenty-byte frames in which a list claims to have two billion elements.
             for promise in [[0x7f, 0xff, 0xff, 0xff], [0xff, 0xff, 0xff, 0x7f]] {
                 for at in 0..16 {
                     let mut frame = [0u8; 20];

@@ -152,7 +152,8 @@ fn well_formed() {
                 assert!(peak <= announced as u64, "{name}: held {peak}, announced {announced}");
                 if !matches!(codec, Codec::None | Codec::Snappy) {
                     let of_prefix = announced_of_prefix(&header, &batch[HEADER_SIZE_BYTES..]);
-                    // The bound for zstd depends on all block headers.
+                    // The memory bound for zstd depends on all block headers, so a prefix of a longer batch gives only the
+                    // worst-case bound.
                     let cut = codec == Codec::Zstd && header.body_size_bytes() > 64;
                     assert_eq!(of_prefix, if cut { at_most } else { announced }, "{name}");
                 }
@@ -178,8 +179,8 @@ fn well_formed() {
                 validate(&header, &body, &options, &mut scratch).unwrap();
                 assert_eq!(allocated_bytes(), before, "{name}");
 
-                // Reading records also needs a buffer for one record that spans two slices, up to twice the record's size
-                // while the buffer grows.
+                // A record reader also needs a buffer for a record that spans two input slices. While it grows, that buffer
+                // takes up to twice the record's size.
                 let (peak, ()) = peak_of(|| {
                     let mut cursor =
                         RecordCursor::new(&header, &body, 2_000_000, &limits, &mut scratch).unwrap();
@@ -209,7 +210,7 @@ fn well_formed() {
         }
     }
 
-    // A frame that names a large window but holds little is charged for what it holds.
+    // A zstd frame that declares a large window but has little content must be charged only for that content.
     for level in [1, 3, 9, 19] {
         let mut encoder = zstd::stream::write::Encoder::new(Vec::new(), level).unwrap();
         std::io::Write::write_all(&mut encoder, &[12, 0, 0, 0, 1, 1, 0]).unwrap();

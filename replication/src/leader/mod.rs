@@ -37,7 +37,7 @@ pub struct PartitionState<'a> {
     pub is_recovering: bool,
 }
 
-/// The leader's log end offset at one point in time, and the lag that it tolerates.
+/// The leader's log end offset at one point in time, and how long a follower may lag behind the leader.
 #[derive(Clone, Copy, Debug)]
 pub struct Moment {
     /// The leader's log end offset.
@@ -118,8 +118,8 @@ impl Follower {
         self.log_end >= at.log_end || at.now_ms.saturating_sub(self.caught_up_ms) <= at.max_lag_ms
     }
 
-    /// The broker epoch under which the follower may join the ISR: that of its active registration, unless its last fetch
-    /// carried a different one.
+    /// Returns the broker epoch under which the follower may join the ISR, which is the epoch of its active registration.
+    /// Returns `None` if it has no active registration, or if its last fetch carried a different epoch.
     fn eligible_epoch(&self, active_epoch: Option<i64>) -> Option<i64> {
         active_epoch.filter(|epoch| self.broker_epoch == UNKNOWN || self.broker_epoch == *epoch)
     }

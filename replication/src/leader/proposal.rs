@@ -93,7 +93,7 @@ impl Leader {
         Some((error, now_ms.saturating_sub(first_ms)))
     }
 
-    /// Applies the controller's response to the latest request, which carried `sent`.
+    /// Applies the controller's response to the latest AlterPartition request, which carried the ISR proposal `sent`.
     pub fn resolve(&mut self, sent: &Proposal, response: Result<Committed<'_>, ErrorCode>, now_ms: i64) {
         if let Err(error) = response {
             self.note_refusal(sent, error, now_ms);

@@ -33,7 +33,7 @@ pub(super) struct Broker {
     bug: Option<Bug>,
     pub(super) log: Vec<Record>,
     pub(super) high_watermark: i64,
-    /// The log end and the high watermark on disk.
+    /// The log end offset and the high watermark that the simulated broker has flushed to disk.
     flushed: (usize, i64),
     incarnation: u32,
     was_clean: bool,
@@ -87,7 +87,7 @@ impl Broker {
         self.flushed = (0, 0);
     }
 
-    /// Stops the broker, keeping only what is on disk.
+    /// Stops the simulated broker, which keeps only the state that it has flushed to disk. A clean stop flushes first.
     pub(super) fn stop(&mut self, is_clean: bool) {
         if is_clean {
             self.flush();

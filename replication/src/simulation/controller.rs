@@ -104,7 +104,7 @@ impl Controller {
         self.elect_if_necessary();
     }
 
-    /// Replicas that leave an ISR below the minimum become eligible leader replicas.
+    /// Sets the ISR. If the new ISR is smaller than the minimum, the replicas that left it become eligible leader replicas.
     fn set_isr(&mut self, isr: Vec<i32>) {
         let image = &mut self.image;
         image.elr.append(&mut image.isr);

@@ -55,7 +55,8 @@ struct Simulation {
     brokers: BTreeMap<i32, Broker>,
     /// The latest AlterPartition request of each broker that the controller has seen.
     latest_alters: BTreeMap<i32, u64>,
-    /// A broker that has crashed and is not back in the ISR. A second crash could destroy the last copy of a record.
+    /// The id of the broker that has crashed and is not back in the ISR, if any. A second crash meanwhile could destroy the
+    /// last copy of a record.
     crashed: Option<i32>,
     /// The latest leader epoch in which any broker has begun to lead the partition.
     latest_epoch: i32,
@@ -63,7 +64,7 @@ struct Simulation {
     acknowledged: Vec<(i64, Record)>,
     /// The records that have been below any replica's high watermark.
     committed: Vec<Record>,
-    /// How much of each broker's log has been compared with the records known to be committed.
+    /// The number of records in each broker's log that have already been compared with `committed`, by broker id.
     compared: BTreeMap<i32, usize>,
 }
 
@@ -133,7 +134,8 @@ impl Simulation {
                 self.network.cut(id, other, until_ms);
                 self.network.cut(other, id, until_ms);
             }),
-            // Cut the controller's messages to the broker, which stays unfenced with stale metadata.
+            // Drop the controller's messages to this broker, so that the broker stays unfenced while its metadata becomes
+            // stale.
             1 => self.network.cut(CONTROLLER, id, until_ms),
             2..=4 => self.network.cut(id, other, until_ms),
             5 if broker.broker_epoch.is_some() => broker.stop(true),

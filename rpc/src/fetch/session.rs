@@ -31,7 +31,7 @@ impl SessionEpoch {
         ErrorCode::NONE
     }
 
-    /// Restarts the session when the broker's state is unknown. The next request is a full one, which also
+    /// Restarts the fetch session, for when its state on the broker is unknown. The next request is a full fetch, which also
     /// closes the old session.
     pub fn restart(&mut self) {
         self.epoch = 0;

@@ -14,7 +14,7 @@ use super::{PartitionTags, Watchdog, tags};
 pub struct ResponseStream {
     /// How long the broker wants the client to pause.
     pub throttle_time_ms: i32,
-    /// An error of the whole request or its session.
+    /// The Fetch response's top-level error code, which concerns the whole request or its fetch session.
     pub error: ErrorCode,
     /// The fetch session's id; 0 if the broker keeps no session.
     pub session_id: i32,
@@ -33,7 +33,7 @@ pub struct ResponseStream {
     topics_left: usize,
     /// The partitions left in the current topic; `None` before the first topic.
     partitions_left: Option<usize>,
-    /// Bytes of the frame after the current partition's records.
+    /// The number of bytes in the Fetch response's frame that follow the current partition's records.
     after_records: usize,
 }
 
@@ -56,7 +56,7 @@ pub struct PartitionHeader {
     pub aborted: Option<Vec<(i64, i64)>>,
     /// The replica that the consumer should fetch from (KIP-392); -1 for none.
     pub preferred_replica: i32,
-    /// The size of the records, which come next in the frame. The last batch may be partial.
+    /// The size in bytes of the partition's records, which come next in the Fetch response. The last batch may be partial.
     pub records_bytes: usize,
 }
 

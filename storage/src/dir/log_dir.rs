@@ -45,7 +45,7 @@ pub struct MetaProperties {
     pub node_id: i32,
     /// `directory.id`; absent in directories of old releases.
     pub directory_id: Option<Uuid>,
-    /// All other properties, preserved when the file is rewritten.
+    /// All other properties in `meta.properties`. They are preserved when the file is rewritten.
     pub other: BTreeMap<String, String>,
 }
 

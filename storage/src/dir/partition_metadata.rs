@@ -11,7 +11,7 @@ use weir_protocol::wire::Uuid;
 use crate::error::{IoContext, StorageError};
 use crate::fs::disk::Disk;
 
-/// The name of the file in a partition's directory.
+/// The name of the file in a partition's directory that stores the topic id.
 pub const PARTITION_METADATA: &str = "partition.metadata";
 
 const LIMIT_BYTES: u64 = 4096;

@@ -30,7 +30,7 @@ pub enum Op {
     OpenWrite,
     /// Read bytes from a file.
     Read,
-    /// Write bytes.
+    /// Write bytes to a file.
     Write,
     /// Allocate blocks after the end of a file.
     Allocate,
@@ -51,7 +51,7 @@ pub enum Op {
 }
 
 impl Op {
-    /// True for everything that changes the disk or makes a change durable.
+    /// Whether this file system operation changes the disk or makes a change durable.
     pub fn is_mutation(self) -> bool {
         !matches!(self, Self::OpenRead | Self::Read | Self::List)
     }
@@ -60,9 +60,9 @@ impl Op {
 /// A file system operation that is about to run.
 #[derive(Debug)]
 pub struct Attempt<'a> {
-    /// The kind of operation.
+    /// The kind of file system operation that is about to run.
     pub op: Op,
-    /// The file or directory accessed.
+    /// The file or directory that the disk operation accesses.
     pub path: &'a Path,
     /// The number of bytes that the operation reads or writes, or the file's new length.
     pub length: u64,
@@ -75,7 +75,7 @@ pub enum Verdict {
     Proceed,
     /// The disk access fails with this `errno`.
     Fail(i32),
-    /// [`Op::Write`] only: write this many bytes and report that many.
+    /// The write stores only this many bytes, and returns that count. It applies only to [`Op::Write`].
     Short(usize),
     /// [`Op::Write`] only: write this many bytes, then fail with this `errno`.
     Torn(usize, i32),
@@ -227,7 +227,8 @@ impl Disk {
         Ok(())
     }
 
-    /// Writes header and body with as few system calls as the slices allow, continuing after short writes.
+    /// Writes `header` and `body` to the file at `position`, in as few system calls as possible. It continues after a short
+    /// write.
     pub(crate) fn write_slices_at(
         &self,
         file: &File,
@@ -359,7 +360,7 @@ impl Disk {
         Ok(fs::metadata(path)?.len())
     }
 
-    /// When a file was last written, ms since 1970.
+    /// Returns a file's modification time in milliseconds since 1970.
     pub(crate) fn modified_ms(&self, path: &Path) -> io::Result<i64> {
         let modified = fs::metadata(path)?.modified()?;
         let since = modified.duration_since(std::time::UNIX_EPOCH).unwrap_or_default();

@@ -25,7 +25,7 @@ pub const EIO: i32 = 5;
 /// Too many open files in the process.
 pub const EMFILE: i32 = 24;
 
-/// Makes `ops` fail with `errno` on the paths that end with `suffix`.
+/// A fault injection rule that makes the disk operations `ops` fail with `errno` on paths that end with `suffix`.
 #[derive(Debug)]
 struct Rule {
     ops: Vec<Op>,
@@ -58,8 +58,8 @@ impl Faults {
         Self::default()
     }
 
-    /// From now on `ops` on files whose path ends with `suffix` fail with `errno`; a write lets `bytes_through` pass
-    /// before it fails.
+    /// Makes the operations `ops` fail with `errno` from now on, for files whose path ends with `suffix`. A write stores
+    /// `bytes_through` bytes before it fails.
     pub fn fail(&self, ops: &[Op], suffix: &str, errno: i32, bytes_through: usize) {
         self.state.lock().rules.push(Rule {
             ops: ops.to_vec(),

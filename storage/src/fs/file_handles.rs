@@ -113,7 +113,7 @@ pub(crate) enum Access {
     Write,
 }
 
-/// The set of open files of a process.
+/// Tracks the log files that this process has open, and limits how many stay open while unused.
 #[derive(Debug)]
 pub struct FileHandles {
     disk: Disk,
@@ -155,7 +155,7 @@ impl FileHandles {
         self.opened.load(Ordering::Relaxed)
     }
 
-    /// An estimate of the memory of the open handles, bytes.
+    /// The estimated memory of the open file handles, in bytes.
     pub fn memory_bytes(&self) -> usize {
         self.open_count() * (std::mem::size_of::<FileHandle>() + 128) + self.hand.lock().capacity() * 8
     }

@@ -17,7 +17,7 @@ use crate::fs::disk::Disk;
 /// A segment smaller than this is not preallocated.
 const SMALLEST_SEGMENT_BYTES: u64 = 1 << 20;
 
-/// The most that one log preallocates at a time.
+/// The maximum bytes of disk space that one log preallocates at a time.
 const MOST_BYTES: u64 = 16 << 20;
 
 /// Preallocation always leaves this much of a file system free.
@@ -67,8 +67,8 @@ impl Preallocation {
         Self { quota: Arc::clone(quota), taken_bytes: 0, end: 0 }
     }
 
-    /// Preallocates if needed. Call it before the bytes from `position` to `end` are written to a segment that may grow to
-    /// `most`.
+    /// Preallocates disk space for a segment if needed. Call it before writing the bytes from `position` to `end`; `most` is
+    /// the size to which the segment may grow.
     pub(crate) fn allocate_ahead(
         &mut self,
         disk: &Disk,

@@ -27,7 +27,7 @@ const BLOCK_BYTES: u64 = 4096;
 const BASE_BYTES: u64 = 4 << 20;
 /// The space that closing a log can need: a block for each index and one for the producer snapshot.
 pub(crate) const CLOSE_BYTES: u64 = 3 * BLOCK_BYTES;
-/// The reserve file takes at most this fraction of its file system.
+/// The reserve file takes at most the size of its file system divided by this number.
 const FILE_SYSTEM_DIVISOR: u64 = 16;
 /// The bytes released from the reserve file when a write first fails for lack of space. Each further release is twice as
 /// large.
@@ -126,7 +126,7 @@ pub(crate) struct Reserve {
     lacked_space_at: Mutex<Option<Instant>>,
 }
 
-/// The state of one log directory's disk reserve that the other log directories read.
+/// The status of one log directory's reserved disk space, shared so that the other log directories can read it.
 #[derive(Debug)]
 struct Status {
     dir: PathBuf,
@@ -138,7 +138,7 @@ struct Status {
 #[derive(Debug, Default)]
 struct State {
     target_bytes: u64,
-    /// The space to leave free outside the reserve file.
+    /// The bytes of disk space that the reserve file must leave free, so that a child process can start.
     headroom_bytes: u64,
     /// Whether the reserve file is known to have its blocks allocated, so it is not sparse.
     is_checked: bool,
@@ -268,8 +268,8 @@ impl Reserve {
         }
     }
 
-    /// Shortens the reserve file by `bytes`, plus whatever is missing from the free space to keep outside it. Returns
-    /// whether the file shrank.
+    /// Frees disk space by shortening the reserve file by `bytes`, or by more if that is needed to restore the required free
+    /// space on the disk. Returns whether the file shrank.
     fn release(&self, state: &mut State, bytes: u64, need: Need) -> bool {
         let (path, length) = (self.path(), self.length());
         if state.target_bytes == 0 {

@@ -1,8 +1,9 @@
-//! Appends: producer check, offsets, roll, one `pwritev`, indexes.
+//! Appends a batch to a log: checks the producer state, assigns offsets, rolls the segment if needed, writes with one
+//! `pwritev` and updates the indexes.
 //!
 //! A failed or short write is truncated, so that no torn batch remains. After a disk failure the log is read-only: reads
-//! continue, appends are refused with the reason, and every `probe_interval_ms` one append tries again, after truncating what
-//! the failed write may have left.
+//! continue, appends are refused with the reason, and every `probe_interval_ms` one append tries again, after truncating
+//! what the failed write may have left.
 
 use std::io::IoSlice;
 use std::sync::Arc;
@@ -31,7 +32,7 @@ pub struct AppendOptions {
     pub leader_epoch: i32,
     /// The source of the batch, which decides which producer checks apply.
     pub origin: AppendOrigin,
-    /// The wall clock, ms.
+    /// The wall-clock time of the append, in milliseconds.
     pub now_ms: i64,
 }
 

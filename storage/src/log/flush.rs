@@ -92,7 +92,8 @@ impl Log {
             }
             Err(error) => {
                 let mut writer = self.writer.lock();
-                // The sync also fails if a topic deletion renamed the directory meanwhile. That is not a disk failure.
+                // The sync also fails if a topic deletion has renamed the partition's directory meanwhile. Check for that
+                // first, because it is not a disk failure.
                 self.ensure_in_service(&writer)?;
                 let error = self.note_failure(&mut writer, "flush", error, now_ms);
                 if let Some(read_only) = &mut writer.read_only {
@@ -167,8 +168,8 @@ impl Log {
         unflushed && !(0..self.config.read().flush_ms).contains(&waited)
     }
 
-    /// The position in the active segment at which the last producer snapshot was taken; 0 if it was taken before that
-    /// segment.
+    /// The byte position in the active segment at which the last producer snapshot was taken, or 0 if the snapshot precedes
+    /// that segment.
     fn last_snapshot_position(&self, writer: &Writer) -> u64 {
         let base = writer.active.base_offset;
         let Some(offset) = writer.snapshots.last().copied().filter(|offset| *offset > base) else { return 0 };
@@ -345,7 +346,8 @@ impl Log {
         self.unsynced.is_flush_requested() || self.writer.lock().touched
     }
 
-    /// Whether a sync has failed and the records have not been rewritten since. No later sync makes those records durable.
+    /// Whether a sync of this log has failed and its unsynced records have not been rewritten since. Without a rewrite, no
+    /// later sync makes those records durable.
     pub(crate) fn has_failed_sync(&self) -> bool {
         self.writer.lock().read_only.as_ref().is_some_and(|read_only| read_only.rewrite_unflushed)
     }

@@ -46,7 +46,7 @@ impl LeaderEpochs {
         &self.entries
     }
 
-    /// The newest epoch.
+    /// The newest leader epoch of the log, with its start offset.
     pub fn latest(&self) -> Option<EpochEntry> {
         self.entries.last().copied()
     }
@@ -126,7 +126,7 @@ impl LeaderEpochs {
         self.entries.clear();
     }
 
-    /// The epoch that contains `offset`.
+    /// The leader epoch whose offset range contains `offset`.
     pub fn epoch_for_offset(&self, offset: i64) -> Option<i32> {
         let after = self.entries.partition_point(|entry| entry.start_offset <= offset);
         after.checked_sub(1).and_then(|index| self.entries.get(index)).map(|entry| entry.epoch)

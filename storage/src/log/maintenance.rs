@@ -25,7 +25,7 @@ const PREALLOCATION_IDLE_MS: i64 = 60_000;
 /// What a retention pass removed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Retained {
-    /// Segments deleted.
+    /// The number of segments that the retention pass deleted.
     pub deleted_segments: usize,
     /// The total size of the deleted segments.
     pub deleted_bytes: u64,
@@ -219,7 +219,8 @@ impl Log {
         }
         self.tier.local_floor.store(first_base, Ordering::Release);
         self.segments.queue_oldest_for_deletion(due);
-        // Checkpoint the log start until the files are gone, so that a startup that finds them does not restore their records.
+        // Keep the log start offset in the checkpoint until the segment files are deleted, so that a startup that still
+        // finds those files does not restore their records.
         self.log_dir.set_log_start(&self.topic_partition, Some(self.log_start_offset().get()));
     }
 

@@ -32,16 +32,17 @@ struct Stamp {
     ctime_nanos: i64,
 }
 
-/// Called with the bytes copied in each step, and may sleep. Returning false ends the pass with an error.
+/// A callback that throttles the copying of a log. It receives the bytes copied in each step and may sleep. If it returns
+/// false, the copy pass ends with an error.
 pub(crate) type Pace<'a> = &'a mut dyn FnMut(u64) -> bool;
 
 /// The state of one of the log's files at one moment.
 #[derive(Debug, Default)]
 struct Version {
-    /// The file's inode, length and change time, by which a later pass detects changes. `None` if the file could change
-    /// without changing them.
+    /// The file's inode, length and change time, by which a later copy pass detects that the file has changed. It is `None`
+    /// if a change to the file might leave all three the same.
     stamp: Option<Stamp>,
-    /// For a `.log` file, its segment and the log's truncation count.
+    /// For a copied `.log` file, the segment that it was copied from and how often the log had been truncated by then.
     segment: Option<(Weak<Segment>, u64)>,
     length: u64,
 }
@@ -75,7 +76,7 @@ impl Mirror {
         &self.dir
     }
 
-    /// Bytes of records that the copy lacks.
+    /// The bytes of the log's records that have not been copied to the target directory yet.
     pub(crate) fn missing_bytes(&self) -> u64 {
         let truncations = *self.log.segments.truncations().read();
         let missing = |segment: &Arc<Segment>| {

@@ -81,7 +81,7 @@ pub struct LogShared {
     pub handles: FileHandles,
     /// The producer state of all logs, and its limit.
     pub producer_ids: Arc<ProducerIdQuota>,
-    /// The segment count of all logs, and its limit.
+    /// The quota that counts and limits the segments of all logs together.
     pub segments: Arc<SegmentQuota>,
     /// The quota of preallocated disk space.
     pub room: Arc<RoomQuota>,
@@ -108,7 +108,7 @@ impl LogShared {
     }
 }
 
-/// How to open a log.
+/// The options with which a partition's log is opened.
 #[derive(Debug, Clone)]
 pub struct LogOptions {
     /// The partition that the log stores.
@@ -210,7 +210,8 @@ pub struct Log {
     recent: Mutex<RecentBatches>,
     /// A lock that is held while a large batch is copied from its temporary spool file into the log.
     spool_copy: Mutex<()>,
-    /// Some segment may have a transaction index, so readers of committed records must look for one.
+    /// Whether any segment of the log may have a transaction index. If so, `read_committed` reads must look for aborted
+    /// transactions.
     may_have_aborted: AtomicBool,
     last_append_ms: AtomicI64,
     segment_account: Arc<SegmentAccount>,
@@ -286,7 +287,7 @@ impl Log {
         RecoveryPoint(self.unsynced.recovery_point())
     }
 
-    /// True while writes fail; see [`StorageError::ReadOnly`].
+    /// Whether the log currently refuses writes with [`StorageError::ReadOnly`].
     pub fn is_read_only(&self) -> bool {
         self.lifecycle.is_read_only()
     }
@@ -299,7 +300,7 @@ impl Log {
         self.writer.lock().read_only.as_ref().map(|read_only| Arc::clone(&read_only.reason))
     }
 
-    /// Bytes of all segments' records.
+    /// The total size of the log's segments in bytes, excluding their indexes.
     pub fn size_bytes(&self) -> u64 {
         self.segments.read().iter().map(|segment| segment.size_bytes()).sum()
     }
@@ -365,7 +366,7 @@ impl Log {
         Ok(())
     }
 
-    /// Writes the leader epoch checkpoint, unless it is current for a log that ends at `log_end`.
+    /// Writes the leader epoch checkpoint file, unless the file is already up to date for the log end offset `log_end`.
     pub(crate) fn checkpoint_epochs(&self, writer: &Writer, log_end: i64) -> Result<(), StorageError> {
         if !self.epochs.lock().is_file_behind(log_end) {
             return Ok(());
@@ -460,7 +461,7 @@ impl Log {
         let segments = self.segments.read();
         let index = segments.partition_point(|segment| segment.base_offset <= offset).saturating_sub(1);
         let next = segments.get(index + 1).map(|segment| segment.base_offset);
-        // There is always an active segment.
+        // The index is valid, because a log always has at least its active segment.
         (Arc::clone(&segments[index]), next)
     }
 

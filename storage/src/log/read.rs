@@ -69,11 +69,11 @@ impl FileRange {
     }
 }
 
-/// The result of a read.
+/// The result of reading records from a partition's log.
 #[derive(Debug, Clone)]
 pub struct LogRead {
-    /// The records; `None` when there are none yet, or when the first batch is larger than `max_bytes` and `min_one_batch` is
-    /// false.
+    /// The file range that holds the records that were read. It is `None` when there are no records yet, or when the first
+    /// batch is larger than `max_bytes` and `min_one_batch` is false.
     pub range: Option<FileRange>,
     /// The bytes after `range` that would fit in `max_bytes` but are left out, because they are only the start of a large
     /// batch. A reader would drop that partial batch and fetch it again.
@@ -348,7 +348,8 @@ impl Log {
 
     pub(crate) fn gap(&self, segment: &Segment, offset: i64, next: i64) -> StorageError {
         if offset < self.local_start_offset() {
-            // The segment was deleted after the log's bounds were read.
+            // The offset is now below the local log start: its segment was deleted after this read had checked the log's
+            // offset range.
             return self.out_of_range(offset);
         }
         count(&self.shared.counters.gaps_found, 1);
@@ -360,7 +361,8 @@ impl Log {
         StorageError::SegmentGap { topic_partition: self.topic_partition.clone(), offset, next, path }
     }
 
-    /// [`Segment::find`], rebuilding a wrong index once.
+    /// Looks up `offset` in a segment with [`Segment::find`]. If the segment's index turns out to be wrong, it is rebuilt
+    /// once.
     pub(crate) fn find_in(&self, segment: &Segment, offset: i64, end: u64) -> Result<Find, StorageError> {
         let mut window = [0; LOOKUP_WINDOW_BYTES];
         let mut find = || {

@@ -25,7 +25,8 @@ use crate::segment::scan::parse_old;
 pub struct Replicated {
     /// Bytes of the batches that were appended.
     pub size_bytes: usize,
-    /// `flush.messages` is reached: [`Log::flush`] must be called before the next fetch acknowledges them.
+    /// Whether the append reached `flush.messages`. If so, [`Log::flush`] must be called before the follower's next fetch
+    /// acknowledges the appended batches.
     pub needs_flush: bool,
 }
 
@@ -216,7 +217,8 @@ impl Log {
         if header.base_offset > self.log_end_offset().get() && !self.integrity.mark_compacted() {
             let (partition, offset) = (&self.topic_partition, header.base_offset);
             tracing::info!(%partition, offset, "the leader's offsets have a gap; treating the log as compacted");
-            // An entry in the cleaner checkpoint tells the next startup that gaps are legitimate.
+            // Give the log an entry in the cleaner checkpoint, which tells the next startup that gaps in its offsets are
+            // legitimate.
             self.restore_cleaner_checkpoint(self.cleaner_checkpoint().unwrap_or(0));
         }
     }

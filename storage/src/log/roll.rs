@@ -164,7 +164,7 @@ impl Log {
         if waited > config.segment_ms.saturating_sub(writer.jitter_ms) {
             return true;
         }
-        // Check whether a full index requires a roll only if the segment is large enough to have filled an index.
+        // Skip the check for a full index if the segment is too small to have filled one.
         if !may_fill_index(size, config) {
             return false;
         }

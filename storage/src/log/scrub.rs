@@ -47,7 +47,7 @@ pub struct ScrubReport {
 struct Cursor {
     /// The log that the scrub is reading. The next one is found by name order, so logs may be created and deleted meanwhile.
     log: Option<TopicPartition>,
-    /// The base offset and size of the segment that was active when the scrub of this log began.
+    /// The end of the range to check in this log: the base offset and size that its active segment had when checking began.
     end: (i64, u64),
     base_offset: i64,
     /// The segment that the scrub is reading, kept only to compare its address: the cleaner may replace it by another with
@@ -59,12 +59,13 @@ struct Cursor {
     last_entry: u64,
     /// The record offset in the offset index entry that the scrub read last.
     entry_offset: Option<i64>,
-    /// The offset in an index entry whose batch the scrub has yet to reach, because the entry points to an earlier batch.
+    /// The record offset of an offset index entry that points to an earlier batch than the one holding that offset. It is
+    /// set until the scrub reaches the batch that holds the offset.
     pending_offset: Option<i64>,
     largest_timestamp: i64,
     is_index_corrupt: bool,
     saw_marker: bool,
-    /// The log's truncation count when the scrub recorded where the log ends.
+    /// How many times the log had been truncated when the scrub recorded the log's end.
     truncations: u64,
     /// Whether the scrub skipped a part of the segment, so that the correct content of the segment's indexes is unknown.
     has_skipped_bytes: bool,
@@ -101,7 +102,7 @@ impl Default for Scrubber {
 }
 
 impl Scrubber {
-    /// A scrub that begins with the first log.
+    /// Creates a scrubber that starts checking for corruption at the first log.
     pub fn new() -> Self {
         Self { window: vec![0; SCAN_WINDOW_BYTES].into_boxed_slice(), cursor: Cursor::default() }
     }
@@ -141,7 +142,7 @@ impl Scrubber {
         Ok(report)
     }
 
-    /// Scrubs a part of one log. Returns true when the log is finished.
+    /// Checks the next part of `log` for corruption. Returns true when nothing of the log is left to check in this pass.
     fn scrub_log(
         &mut self,
         log: &Log,
@@ -354,7 +355,7 @@ impl Scrubber {
     }
 }
 
-/// Compares the next index entry with a batch that was just read.
+/// Checks the segment's next offset index entry against the batch that the scrub has just read.
 fn check_entry(
     place: Place<'_>,
     segment: &Segment,

@@ -29,7 +29,7 @@ use crate::segment::{LOG_SUFFIX, Segment};
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Tiering {
-    /// Tiering is off: the whole log is on the local disk.
+    /// Tiered storage is disabled for this log, so the whole log is on the local disk.
     #[default]
     Off,
     /// Remote segments stay readable and nothing more is copied. Retention moves the log start, as for a local log.
@@ -89,7 +89,7 @@ pub struct SealedSegment {
     pub transaction_index: Option<File>,
     /// The producer snapshot as of the end of this segment.
     pub producer_snapshot: File,
-    /// The leader epochs from the log start to the end of the segment.
+    /// The leader epochs from the log start offset to the end of this segment.
     pub leader_epochs: LeaderEpochs,
 }
 

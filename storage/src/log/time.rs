@@ -21,7 +21,7 @@ use crate::segment::{LOG_SUFFIX, Segment};
 /// The header and the location of one whole batch in a segment file.
 #[derive(Debug, Clone)]
 pub struct BatchRange {
-    /// The batch's header.
+    /// The header of the record batch that `range` covers.
     pub header: BatchHeader,
     /// The file range of the whole batch, including its header.
     pub range: FileRange,

@@ -78,7 +78,8 @@ impl Log {
         }
     }
 
-    /// Performs the `wanted` truncation, or with `None` completes an unfinished one.
+    /// Truncates the log as `wanted` says. If `wanted` is `None`, completes an unfinished earlier truncation, if there is
+    /// one.
     fn truncate(&self, wanted: Option<Truncation>, now_ms: i64) -> Result<(), StorageError> {
         if wanted.is_none() && self.writer.lock().truncation.is_none() {
             return Ok(());
@@ -159,7 +160,7 @@ impl Log {
         Ok(())
     }
 
-    /// Truncates the log to `end_offset`, which is at `position` of its segment.
+    /// Truncates the log to `end_offset`. `position` is the byte position of that offset in its segment file.
     fn cut(
         &self,
         writer: &mut Writer,

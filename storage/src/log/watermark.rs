@@ -45,7 +45,8 @@ impl Log {
         if self.offsets.is_first_unstable_stale()
             && let Some(mut writer) = self.writer.try_lock()
         {
-            // Clear the stale flag last, so that a reader that finds it cleared also finds the new first unstable offset.
+            // Mark the first unstable offset as current only after publishing it, so that a reader that finds it marked
+            // current also sees its new value.
             let high_watermark = self.high_watermark().get();
             self.publish_first_unstable(&mut writer, high_watermark);
             self.offsets.mark_first_unstable_current(high_watermark);

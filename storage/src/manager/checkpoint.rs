@@ -1,4 +1,5 @@
-//! Writes each log directory's offset checkpoints, and removes deleted partitions from them in time.
+//! Writes each log directory's offset checkpoints. Deleted partitions are removed from the checkpoints before their
+//! directories are removed from disk.
 
 use std::hash::Hasher;
 use std::sync::Arc;

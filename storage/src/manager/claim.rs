@@ -25,7 +25,8 @@ pub enum Claim {
     Stray,
     /// The partition's topic was deleted: its directory is renamed to `-delete` and removed.
     Delete,
-    /// Another component opens the log, as for the metadata log.
+    /// Startup leaves the partition's directory alone, because another component opens its log. The metadata log is an
+    /// example.
     Ignore,
 }
 

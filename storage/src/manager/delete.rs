@@ -95,8 +95,8 @@ impl LogManager {
         }
     }
 
-    /// Retries the failed renames of deleted partitions' directories: those whose retry is due, or those at `path`. The
-    /// caller holds the lock that serializes log creation and deletion.
+    /// Retries failed renames of deleted partitions' directories. With a `path` it retries that directory, and otherwise all
+    /// whose retry is due. The caller holds the lock that serializes log creation and deletion.
     pub(super) fn retry_renames(&self, now: Instant, path: Option<&Path>) -> Result<(), StorageError> {
         let is_wanted = |delete: &PendingDelete| {
             delete.named.is_some() && path.map_or(delete.due <= now, |path| delete.path == path)

@@ -14,7 +14,7 @@ const IDLE_MS: i64 = 60_000;
 /// The most time that one maintenance run spends syncing the `partition.metadata` files of new replicas. Syncing them early
 /// spares each replica's first append that wait.
 const TOPIC_ID_SYNC_TIME: Duration = Duration::from_millis(100);
-/// The most failures logged per retention pass, which a full disk repeats every second.
+/// The maximum number of failures that one retention pass logs. On a full disk, a pass runs every second.
 const MAX_LOGGED_FAILURES: usize = 5;
 
 impl LogManager {

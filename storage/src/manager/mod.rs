@@ -48,7 +48,8 @@ pub struct LogManagerConfig {
     pub max_open_files: usize,
     /// The most segments in all logs together, excluding the active ones.
     pub max_segments: usize,
-    /// The most deleted partitions that wait for `file.delete.delay.ms`. Beyond this, the oldest are removed at once.
+    /// The maximum number of deleted partitions whose files may wait for `file.delete.delay.ms` before removal. If there are
+    /// more, the oldest are removed at once.
     pub max_pending_deletes: usize,
     /// The most producer ids in all logs together.
     pub max_producer_ids: usize,
@@ -88,7 +89,7 @@ struct PendingDelete {
     named: Option<(Arc<LogDir>, TopicPartition)>,
 }
 
-/// Hashes of a directory's last checkpoints, so that unchanged ones are not rewritten.
+/// Hashes of the checkpoint files last written to a log directory, so that unchanged files are not rewritten.
 #[derive(Debug, Default)]
 struct LastCheckpoints {
     recovery_points: u64,
@@ -106,7 +107,7 @@ struct Unopened {
     is_tiered: bool,
     /// The checkpointed high watermark, or 0 on a standalone server.
     high_watermark: i64,
-    /// Startup deferred the log instead of trying to open it.
+    /// Whether startup postponed opening this log, instead of trying to open it.
     is_deferred: bool,
 }
 
@@ -230,7 +231,8 @@ impl LogManager {
         self.shared.producer_id_expiration_ms.store(expiration_ms, Ordering::Relaxed);
     }
 
-    /// The state that all logs share, for opening a log outside the manager (the metadata log).
+    /// Returns the state that all logs share. It is needed to open a log that the log manager does not own, namely the
+    /// metadata log.
     pub fn shared(&self) -> &Arc<LogShared> {
         &self.shared
     }
@@ -250,7 +252,7 @@ impl LogManager {
         self.logs.read().values().cloned().collect()
     }
 
-    /// All logs, in no order; `None` where there are more than `most`.
+    /// Returns all open logs in no particular order, or `None` if there are more than `most`.
     pub fn logs_at_most(&self, most: usize) -> Option<Vec<Arc<Log>>> {
         let logs = self.logs.read();
         (logs.len() <= most).then(|| logs.values().cloned().collect())
@@ -277,7 +279,8 @@ impl LogManager {
         self.logs.read().len()
     }
 
-    /// The estimated memory of all logs and the manager's tables in bytes, for the broker's memory accounting.
+    /// The estimated memory in bytes of all logs, the table of logs and the open file handles, for the broker's memory
+    /// accounting.
     pub fn memory_bytes(&self) -> usize {
         let logs = self.logs.read();
         // Count the B-tree's entries generously, because its nodes may be half empty.

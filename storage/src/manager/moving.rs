@@ -27,8 +27,8 @@ use crate::topic_partition::TopicPartition;
 const SWITCH_BYTES: u64 = 16 << 20;
 /// The space that a move leaves free in its target directory.
 const RESERVE_BYTES: u64 = 16 << 20;
-/// The memory that a replica move needs per segment: the names of its five files, in a directory listing and in the map of
-/// copied files.
+/// The memory that a replica move needs per segment. The names of the segment's five files are held in a directory listing
+/// and in the map of copied files.
 const MEMORY_BYTES_PER_SEGMENT: u64 = 2048;
 
 /// The copy of a replica that is moving to another log directory. Unless it replaces the original, it is deleted after this
@@ -68,8 +68,8 @@ impl LogManager {
         name: &TopicPartition,
         topic_id: Option<Uuid>,
     ) -> Result<(), StorageError> {
-        // If all log directories are online, a cluster member has lost the move's target for good, and copies the replica
-        // from its leader.
+        // If all log directories are online on a cluster member, a missing directory to which the replica was moved is lost
+        // for good. The log may then be created again, and is copied from its leader.
         if self.is_replicated() && self.partition_dirs().all(|dir| dir.is_online()) {
             return Ok(());
         }
@@ -184,8 +184,8 @@ impl MovingLog<'_> {
         Ok(switched?)
     }
 
-    /// Gives the copy the partition's directory name, and retires the original. After an error, the original keeps that
-    /// name.
+    /// Renames the moved log's copy to the partition's directory name, and queues the original directory for deletion. After
+    /// an error, the original keeps its name.
     fn exchange(&self) -> Result<(), StorageError> {
         let (manager, PlannedMove { log, target, .. }) = (self.manager, &*self.planned);
         let (name, source, disk) = (log.topic_partition(), log.log_dir(), target.disk());
@@ -195,8 +195,8 @@ impl MovingLog<'_> {
         manager.retry_renames(Instant::now(), Some(&path))?;
         let move_marker_path = move_marker_path(source, name, log.topic_id());
         match disk.replace(&move_marker_path, &target.id().unwrap_or_default().0, true) {
-            // Continue without the marker file if the source disk is full, because moving a replica away is how that disk
-            // gets space.
+            // If the source disk is full, continue without the marker file that records the move, because moving a replica
+            // away is how that disk gets space.
             Err(error) if error.kind() == std::io::ErrorKind::StorageFull => {}
             written => written.context("write", &move_marker_path)?,
         }

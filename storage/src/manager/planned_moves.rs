@@ -20,7 +20,7 @@ use crate::log::Log;
 use crate::segment::LOG_SUFFIX;
 use crate::topic_partition::TopicPartition;
 
-/// A replica that waits for its move, or is being copied.
+/// A planned move of a replica to another log directory. The move is either waiting or copying the replica.
 #[derive(Debug)]
 pub struct PlannedMove {
     pub(super) log: Arc<Log>,
@@ -33,7 +33,7 @@ pub struct PlannedMove {
 }
 
 impl PlannedMove {
-    /// The memory of one move, including its entry in a B-tree whose nodes may be half empty.
+    /// The memory for one planned replica move, including its entry in a B-tree whose nodes may be half empty.
     const MEMORY_BYTES: u64 = size_of::<Self>() as u64 + 96;
 
     /// The moving replica's log in its current directory.

@@ -55,7 +55,8 @@ impl Inner {
 }
 
 impl ProducerIdQuota {
-    /// Bytes charged per entry: 160 for the entry and its share of two B-trees at their lowest fill.
+    /// The bytes charged for each producer entry: 160 for the entry itself, plus its share of two B-trees at their lowest
+    /// fill.
     pub const ENTRY_BYTES: u64 = 288;
 
     /// Creates a quota of `limit` entries; further producers are refused. Expired entries do not count.

@@ -15,7 +15,7 @@ use crate::fs::disk::Disk;
 pub const SNAPSHOT_SUFFIX: &str = ".snapshot";
 
 const VERSION: i16 = 1;
-/// Bytes before the entries: {i16 version, u32 crc, i32 count}.
+/// The size in bytes of a producer snapshot's header: an `i16` version, a `u32` CRC and an `i32` entry count.
 pub const SNAPSHOT_HEADER_BYTES: usize = 10;
 /// The position from which the CRC-32C covers the file.
 pub const SNAPSHOT_CRC_START: usize = 6;

@@ -60,7 +60,7 @@ impl ActiveProducer {
     }
 }
 
-/// The result of a successful check: the batch is either new or a duplicate.
+/// The result for a batch that passes the check against its producer's state: it is either new or a duplicate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Check {
     Accept,

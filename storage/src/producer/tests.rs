@@ -110,7 +110,7 @@ fn open_transactions_hold_back_the_last_stable_offset_until_their_marker() {
         matches!(error, StorageError::TransactionCoordinatorFenced { epoch: 4, last_epoch: 5, .. }),
         "{error}"
     );
-    // A marker without data in this partition ends nothing.
+    // A transaction marker completes no transaction if its producer has no open transaction in this partition.
     end.base_offset = 13;
     assert_eq!(state.apply(&end, Some(&marker), 77), None);
 }

@@ -60,7 +60,8 @@ struct State<const N: usize> {
     unsynced: bool,
     in_file: u32,
     tail: Vec<[u8; N]>,
-    /// The last entry, once known. It is cached because every append reads it while the index gets no new entry.
+    /// The index's last entry, once it is known. It is cached because every append to the log reads it, even one that adds
+    /// no index entry.
     last: Option<[u8; N]>,
 }
 

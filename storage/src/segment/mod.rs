@@ -56,12 +56,12 @@ pub(crate) enum Find {
 #[derive(Debug)]
 pub(crate) enum FindError {
     Io(io::Error),
-    /// The index is missing or is wrong.
+    /// The segment's index is missing or wrong.
     BadIndex(String),
     /// The segment has no valid batch at a position where one should begin.
     Bad {
         position: u64,
-        /// The first offset that is missing.
+        /// The first offset that cannot be read because of the invalid batch.
         offset: i64,
         reason: String,
     },
@@ -355,7 +355,7 @@ impl Segment {
         self.slot.is_retired()
     }
 
-    /// How often the indexes were rebuilt.
+    /// The number of times that this segment's indexes were rebuilt.
     pub(crate) fn rebuild_count(&self) -> u32 {
         *self.rebuilt.lock()
     }
@@ -474,7 +474,8 @@ impl Segment {
         )))
     }
 
-    /// Finishes the indexes: appends the final time index entry and writes the buffered entries of both.
+    /// Finishes the segment's indexes: appends the final time index entry, and writes the buffered entries of the offset
+    /// index and the time index.
     pub(crate) fn seal(&self, place: Place<'_>) -> io::Result<()> {
         if let Some(largest) = self.known_max_timestamp() {
             self.time_index.maybe_append(place, largest)?;

@@ -18,7 +18,7 @@ pub(crate) const PREPAID_SEGMENTS: usize = 2;
 pub(crate) const FULL_SEGMENT_BYTES: u64 = 1 << 30;
 const WARN_INTERVAL_MS: i64 = 10_000;
 
-/// Why a log rolls.
+/// The reason why a log starts a new segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RollReason {
     /// The log rolls because of `segment.bytes`, `segment.ms` or a full index.
@@ -44,8 +44,8 @@ struct Inner {
     charge: Charge,
     segments: usize,
     logs: usize,
-    /// The number of segments charged to the memory budget: all but the two per log that the partition's fixed memory
-    /// covers.
+    /// The number of segments that are charged to the memory budget. Two segments per log are not charged, because each
+    /// partition's fixed memory covers them.
     charged: usize,
     /// The number of segments on disk whose memory is leased in advance while startup loads the logs.
     reserved: usize,
@@ -53,8 +53,8 @@ struct Inner {
     warned_ms: i64,
 }
 
-/// The number of segments to lease memory for: the `charged` ones, plus spares for logs whose active segment reaches the
-/// largest possible size ([`RollReason::Full`]). Each spare admits up to 2 GiB of records.
+/// The number of segments to lease memory for: `charged`, plus spare segments for logs that must roll because their active
+/// segment has the largest possible size ([`RollReason::Full`]). Each spare segment holds up to 2 GiB of records.
 fn with_headroom(charged: usize) -> usize {
     if charged == 0 { 0 } else { charged + (16 + charged / 8).min(1024) }
 }
@@ -118,7 +118,7 @@ impl SegmentQuota {
         self.lock().segments
     }
 
-    /// Segments besides the active ones.
+    /// The number of segments in all logs, not counting each log's active segment.
     pub fn beside_active(&self) -> usize {
         self.lock().sealed()
     }

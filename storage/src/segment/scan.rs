@@ -45,7 +45,7 @@ impl StoredBatch {
     }
 }
 
-/// Why a scan ended early.
+/// Why a scan of a segment's batches ended early.
 #[derive(Debug)]
 pub(crate) enum ScanError {
     /// The file cannot be read.

@@ -22,7 +22,8 @@ pub struct TimestampOffset {
 }
 
 impl TimestampOffset {
-    /// Reads an entry of the segment with this base offset. Input is untrusted: any bytes are an entry.
+    /// Decodes a time index entry of the segment that starts at `base_offset`. Input is untrusted, and any bytes decode
+    /// without an error.
     pub fn decode(bytes: &[u8; TIME_ENTRY_BYTES], base_offset: i64) -> Self {
         let [t0, t1, t2, t3, t4, t5, t6, t7, o0, o1, o2, o3] = *bytes;
         let relative = i32::from_be_bytes([o0, o1, o2, o3]);

@@ -139,7 +139,7 @@ pub(crate) fn read(place: Place<'_>) -> Result<Vec<AbortedTxn>, StorageError> {
     Ok(entries)
 }
 
-/// Adds an entry after the ones that the file holds.
+/// Appends an aborted transaction to the segment's transaction index file.
 pub(crate) fn append(place: Place<'_>, txn: &AbortedTxn) -> Result<(), StorageError> {
     let path = place.path(TXN_INDEX_SUFFIX);
     let disk = place.handles.disk();

@@ -1,4 +1,4 @@
-//! Appends and reads of one log: what comes out is what went in, found by offset and by time.
+//! Tests that batches appended to a log are read back intact, and can be found by offset and by timestamp.
 
 use std::sync::atomic::Ordering;
 

@@ -1,4 +1,5 @@
-//! The log cleaner against a model, under crashes and failures at every step, and beside readers.
+//! Tests that compare the log cleaner's results with a model, including crashes and failures at every step and concurrent
+//! readers.
 
 use std::collections::{BTreeMap, HashMap};
 use std::io::IoSlice;
@@ -22,7 +23,7 @@ const DAY: i64 = 86_400_000;
 
 /// A record's timestamp, key and value.
 type Record = (i64, Vec<u8>, Option<Vec<u8>>);
-/// Committed records by offset.
+/// The committed records of a log, keyed by offset.
 type Records = BTreeMap<i64, Record>;
 
 fn compacted(segment_bytes: u32) -> LogConfig {
@@ -256,7 +257,8 @@ fn a_compacted_log_keeps_no_snapshots_inside_its_segments() {
     assert_eq!(snapshots, ["00000000000000000010.snapshot"]);
 }
 
-/// A log whose next passes merge segments, rewrite batches and remove tombstones and markers.
+/// Fills `log` so that the next cleaner passes merge segments, rewrite batches, and remove tombstones and transaction
+/// markers. Returns the model of the log's content.
 fn prepare(log: &Log, seed: u64) -> Model {
     let (mut model, mut random) = (Model::default(), Rng::with_seed(seed));
     model.write(log, &mut random, 20);

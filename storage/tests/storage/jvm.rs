@@ -213,7 +213,7 @@ impl Broker {
         ]);
     }
 
-    /// End offset of partition 0.
+    /// Returns the log end offset of partition 0 of `topic`, as Kafka's `GetOffsetShell` reports it.
     fn end_offset(&self, kafka: &Kafka, topic: &str) -> i64 {
         let (output, _) = kafka.run(&[
             "org.apache.kafka.tools.GetOffsetShell",

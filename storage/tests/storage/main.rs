@@ -1,4 +1,4 @@
-//! The crate from outside, in one test binary: see each file's first line for what it proves.
+//! Tests of the storage crate's public API, in one test binary. Each file's first line says what it tests.
 
 mod append_read;
 mod beside;

@@ -103,7 +103,8 @@ fn appends_truncations_and_deletions_during_a_move_are_followed() {
                 1 => _ = (log.delete_records(within).unwrap(), log.apply_retention(NOW).unwrap()),
                 _ => {}
             }
-            // All batches have the same size, so that only the content distinguishes a rewritten segment from its copy.
+            // Append batches of equal size, so that a segment that is rewritten during the move differs from its earlier
+            // copy only in content.
             (0..3).for_each(|_| _ = Batch::new(1, 300, NOW + random.i64(0..1000)).append(&log).unwrap());
             expected = state(&log);
         };

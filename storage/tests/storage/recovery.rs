@@ -1,5 +1,5 @@
-//! Starts after a crash: whatever a crash leaves, the log opens with a prefix of what was appended, and everything
-//! beside the log is rebuilt.
+//! Tests of log recovery. After any crash, the log must open with a prefix of what was appended, and the files derived from
+//! it must be rebuilt.
 
 use std::io::IoSlice;
 use std::sync::atomic::Ordering;
@@ -9,7 +9,8 @@ use weir_storage::disk::Op;
 use weir_storage::{AppendInfo, Isolation, LogConfig, StorageError, in_memory};
 use weir_testkit::Rng;
 
-/// Appends a mixture: plain, idempotent and transactional batches with markers, in growing leader epochs.
+/// A test writer that appends a random mix of plain, idempotent and transactional batches and transaction markers, under
+/// increasing leader epochs.
 struct Writer {
     random: Rng,
     sequences: [i32; 3],

@@ -13,7 +13,7 @@ use weir_storage::{
 
 use crate::common::{Batch, Home, NOW, read_all};
 
-/// Batches of two records from `offset` on.
+/// Returns the bytes of `count` consecutive batches of two records each, starting at `offset`.
 fn batches(offset: i64, count: i64, epoch: i32, value_bytes: usize) -> Vec<u8> {
     (0..count).flat_map(|n| Batch::new(2, value_bytes, NOW).stored(offset + 2 * n, epoch)).collect()
 }

@@ -23,7 +23,7 @@ fn homes() -> [Budgeted; 2] {
     [Budgeted::new(0, 30), capped]
 }
 
-/// Lets partition 0 use up the whole segment quota.
+/// Appends to partition 0 until its segments use up the quota on the segments of all logs.
 fn exhaust(manager: &LogManager) {
     let log = log_with(manager, 0, keep_all());
     for _ in 0..30 {

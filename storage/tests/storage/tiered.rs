@@ -69,7 +69,8 @@ fn the_log_start_and_the_epochs_of_the_remote_part_survive_a_shutdown_and_a_cras
         let (manager, log) = open(root.path());
         fill(&log);
         log.set_tiering(KEEP_NOTHING);
-        // In a log without tiering, a log start at a segment's base offset would need no checkpoint.
+        // Move the log start offset to a segment's base offset. Only a tiered log needs a checkpoint to remember such a log
+        // start.
         log.delete_records(10).unwrap();
         log.apply_retention(NOW).unwrap();
         log.segment_to_copy(20, NOW).unwrap().unwrap();

@@ -92,7 +92,7 @@ impl Shared {
             Ok(request) => request,
             Err(error) => return Lookup::Failed(error),
         };
-        // Readers of the same header blocks share one reservation of cache space.
+        // Readers that need batch headers from the same blocks of a remote segment share one reservation of cache space.
         let request =
             ReadRequest { owner: position / BLOCK_BYTES + (request.need.end - 1) / BLOCK_BYTES, ..request };
         let in_chunks = self.state.lock().lanes[RECORDS].cached(

@@ -28,7 +28,7 @@ const ABANDONED_AFTER: Duration = Duration::from_secs(30);
 /// How long this part of the cache keeps a reduced capacity after its disk was full.
 const SHRINK_DURATION: Duration = Duration::from_secs(10);
 
-/// The reduced capacity that a part of the cache keeps for a while after its disk was full.
+/// A temporarily lowered capacity for one part of the tiered storage cache, which applies after the cache's disk was full.
 #[derive(Clone, Copy, Debug)]
 struct ReducedCapacity {
     bytes: u64,
@@ -56,7 +56,7 @@ pub(super) struct Lane {
     retired: Vec<FileRange>,
     /// Cache files to close. The task that runs the downloads closes them outside the cache's lock.
     pub(super) files_to_close: Vec<FileRange>,
-    /// Wakes waiting readers when the table of their claims on cache space is no longer full.
+    /// Notifies waiting readers when the table of claims on cache space has room for another claim.
     vacancy: Arc<Notify>,
     reduced_capacity: Option<ReducedCapacity>,
     sequence: u64,
@@ -87,7 +87,7 @@ struct Claim {
     /// The position of this reader's claim in the queue for cache space.
     order: u64,
     size_bytes: Option<u64>,
-    /// The chunks of the object that must be cached before the reader can be served.
+    /// The chunks of the remote object that must be in the cache before this reader's request can be served.
     need: Range<u64>,
     /// The chunk up to which to read ahead for this reader, if the cache has space.
     want_end: u64,
@@ -118,8 +118,8 @@ pub(super) struct ReadRequest {
     pub(super) is_sequential: bool,
 }
 
-/// A download from the remote store that the cache has started. If `size_bytes` is unknown, it only fetches the object's
-/// size.
+/// A download that the cache has started from the remote store. If `size_bytes` is `None`, the download only asks for the
+/// object's size.
 #[derive(Debug)]
 pub(super) struct Download {
     pub(super) key: Arc<str>,
@@ -290,8 +290,8 @@ impl Lane {
             }
         }
         self.misses += u64::from(!claim.is_waiting);
-        // Reserve a large part of the cache for a reader at once, even under contention. Its next read may have to download
-        // its last chunk again, and that cost should be small in comparison.
+        // Give each reader a large share of the cache, even when many readers compete. A reader may have to download its
+        // last chunk again for its next read, and that cost should be small compared with its share.
         let share = self.shape.capacity_bytes / (2 * (self.claims.len() as u64 + 1)).clamp(4, 16);
         claim.want_end = self.read_ahead_end(&claim, request, request.need.start, share).max(need.end);
         (claim.need, claim.is_waiting, claim.requested_at) = (need, true, now);
@@ -300,8 +300,8 @@ impl Lane {
         Lookup::Pending(wait)
     }
 
-    /// The chunk up to which the cache reads ahead. The distance grows with the bytes that the reader has read so far, up to
-    /// its `share` of the cache.
+    /// Returns the chunk up to which the cache reads ahead for a reader. The read-ahead distance grows with the bytes that
+    /// the reader has read so far, up to the reader's `share` of the cache.
     fn read_ahead_end(&self, claim: &Claim, request: &ReadRequest, from: u64, share: u64) -> u64 {
         let (Some(size_bytes), true) = (request.size_bytes, request.is_sequential) else { return 0 };
         let distance = (request.want_end - request.need.start).max(claim.served_bytes.saturating_mul(4));
@@ -357,7 +357,8 @@ impl Lane {
         claim.changed.notify_waiters();
     }
 
-    /// Makes a reader's claim pin exactly the chunks `units`, and reserves cache space for those that are not cached.
+    /// Pins the chunks in `units`, and no others, in the cache for the reader that owns `claim`. It reserves cache space for
+    /// the chunks that are not cached yet.
     fn hold(&mut self, key: &Arc<str>, claim: &mut Claim, units: Range<u64>, now: Instant) {
         for unit in units.clone() {
             let bytes = self.unit_size(claim.size_bytes, unit);
@@ -388,8 +389,8 @@ impl Lane {
         }
     }
 
-    /// Expires readers' reservations of cache space, evicts files, admits queued readers and reads ahead. No further reader
-    /// is admitted while `backlog` downloads are still waiting to start.
+    /// Expires readers' reservations of cache space, evicts files, admits queued readers and queues read-ahead downloads. No
+    /// further reader is admitted while as many as `backlog` downloads are still waiting to start.
     pub(super) fn schedule(&mut self, backlog: usize, now: Instant) {
         for range in self.retired.extract_if(.., |range| !is_pinned(range)) {
             self.used_bytes -= u64::from(range.length);
@@ -474,8 +475,8 @@ impl Lane {
         let units = if self.evict_for(&id.0, claim.size_bytes, wanted.clone()) {
             Some(wanted)
         } else if is_alone {
-            // Decide whether to admit a reader that does not fit. Only open responses and abandoned downloads hold cache
-            // space now, and admitting the reader exceeds the cache's capacity by at most one batch.
+            // Decide whether to admit a reader whose data does not fit in the cache. At this point only responses being sent
+            // and abandoned downloads hold cache space, and admitting the reader exceeds the capacity by at most one batch.
             let never_fits = !self.fits(self.missing(None, claim.size_bytes, need.clone()));
             let is_overdue = matches!(claim.state, State::Queued { since } if now > since + self.shape.grace);
             let (bytes, count) = self.missing(Some(&id.0), claim.size_bytes, need.clone());
@@ -509,7 +510,8 @@ impl Lane {
             && count <= self.shape.max_entries
     }
 
-    /// Evicts the least recently used cache files until the chunks in `units` fit, and returns whether they do.
+    /// Evicts the least recently used cache files to make room for the chunks `units` of the object `key`. Returns whether
+    /// those chunks now fit in the cache.
     fn evict_for(&mut self, key: &Arc<str>, size_bytes: Option<u64>, units: Range<u64>) -> bool {
         let (bytes, count) = self.missing(Some(key), size_bytes, units.clone());
         if count == 0 && !units.is_empty() {

@@ -43,9 +43,9 @@ pub struct Cache(Arc<Shared>);
 /// An object whose size is known from the metadata. If the store has another size, it counts as corrupt.
 #[derive(Clone, Copy, Debug)]
 pub struct Object<'a> {
-    /// The object's key in the store.
+    /// The object's key in the remote store.
     pub key: &'a str,
-    /// The object's size in bytes.
+    /// The size of the remote object, in bytes.
     pub size_bytes: u64,
 }
 
@@ -94,7 +94,7 @@ pub struct CacheStats {
     pub hits: u64,
     /// The number of reads of records that missed the cache and had to wait. Each read is counted once.
     pub misses: u64,
-    /// Bytes downloaded.
+    /// The bytes that the cache has downloaded from the remote store.
     pub downloaded_bytes: u64,
     /// Downloads that failed after their retries.
     pub failed_downloads: u64,
@@ -139,13 +139,14 @@ impl Cache {
         self.0.peek(object, position, buffer)
     }
 
-    /// Consecutive file ranges from `position`: at least `need_bytes` (the first batch, whole) and at most the larger of
-    /// that and `want_bytes`. They end with the object or with what is cached, so the last batch may be cut. A need beyond
-    /// the object's end gives [`crate::store::ErrorKind::Corrupt`].
+    /// Returns consecutive ranges of cached files that hold the remote object's bytes from `position` on. They cover at
+    /// least `need_bytes`, the whole first batch, and at most the larger of that and `want_bytes`. They stop where the
+    /// object or its cached part ends, so the last batch may be incomplete. If `need_bytes` extends past the object's end,
+    /// the error is [`crate::store::ErrorKind::Corrupt`].
     ///
-    /// `reader` identifies the consumer across its fetches (use the connection's id). Readers are admitted to cache space in
-    /// order, and what was downloaded for one is kept until it has read past it or a grace time has passed. A need larger
-    /// than the cache is admitted alone, and exceeds the cache's size until it was served.
+    /// `reader` identifies the consumer across its fetches (use the connection's id). Readers get cache space in order, and
+    /// data downloaded for a reader is kept until it has read past it or a grace time has passed. A read whose `need_bytes`
+    /// is larger than the cache runs alone, and exceeds the cache's size until it is served.
     pub fn read(
         &self,
         reader: u64,

@@ -1,4 +1,4 @@
-//! The cache on a real directory, behind a store with faults.
+//! Tests the tiered storage cache in a real directory, with a remote store into which faults are injected.
 
 use std::fs;
 use std::time::Duration;

@@ -41,7 +41,7 @@ impl fmt::Display for PartitionId {
     }
 }
 
-/// The states of a remote segment, with Kafka's ids.
+/// The states of a remote segment. Each has the numeric id that Kafka gives it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SegmentState {
     /// The copy has started, so the segment's objects may be incomplete.
@@ -107,7 +107,7 @@ pub struct Described {
     pub annotation: Annotation,
 }
 
-/// One remote segment, in 64 bytes.
+/// The metadata of one remote segment. It takes 64 bytes of memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RemoteSegment {
@@ -124,7 +124,7 @@ pub struct RemoteSegment {
     pub record_offset: i64,
     /// The size of the segment's log object.
     pub size_bytes: u32,
-    /// The segment's state according to the metadata log.
+    /// The remote segment's state according to the remote log metadata.
     pub state: SegmentState,
     /// True if the segment is known to have no transaction index (KIP-1058).
     pub txn_index_empty: bool,
@@ -140,7 +140,7 @@ pub struct RemoteSegment {
 }
 
 impl RemoteSegment {
-    /// Creates a segment in the `CopyStarted` state.
+    /// Creates the metadata of a remote segment in the `CopyStarted` state.
     pub fn new(
         id: Uuid,
         offsets: RangeInclusive<i64>,

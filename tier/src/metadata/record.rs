@@ -20,7 +20,7 @@ pub const DECODE_FACTOR: usize = 8;
 pub struct Record {
     /// The partition to which the segment belongs.
     pub partition: PartitionId,
-    /// The change that the record describes.
+    /// The change to the remote log metadata that this record describes.
     pub change: Change,
     /// Whether a storage plug-in attached custom metadata to the segment. Kafka's LocalTieredStorage never does.
     pub has_custom_metadata: bool,
@@ -43,7 +43,7 @@ pub enum Change {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum RecordError {
-    /// The value is malformed.
+    /// The value of the remote log metadata record is malformed.
     #[error(transparent)]
     Decode(#[from] DecodeError),
     /// The record's type or version is unknown. A newer Kafka probably wrote it.

@@ -26,7 +26,7 @@ const ANNOTATIONS_BASE_BYTES: usize = 640;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Readable {
-    /// The remote segment that a lookup found.
+    /// The remote segment from which the requested records can be read.
     pub segment: RemoteSegment,
     /// The offset after the segment's last one, unless the log's leader epochs diverge earlier.
     pub end: i64,
@@ -39,7 +39,8 @@ pub struct SegmentTable {
     segments: VecDeque<RemoteSegment>,
     /// The leader epochs of the segments that have more than one.
     epochs: BTreeMap<Uuid, Box<[EpochEntry]>>,
-    /// Each segment's annotation, or `None` unless a plug-in stores the segments.
+    /// For each segment, the broker that copied it, the time of the copy and the plug-in's custom metadata. It is `None`
+    /// unless a storage plug-in stores the segments.
     annotations: Option<BTreeMap<Uuid, Annotation>>,
     /// The memory used by the maps of the segments' leader epochs and plug-in metadata.
     map_bytes: usize,
@@ -76,7 +77,7 @@ impl SegmentTable {
         }
     }
 
-    /// An empty table that also keeps each segment's [`Annotation`].
+    /// Creates an empty table of remote segments that also keeps each segment's [`Annotation`].
     pub fn with_annotations(lease: Lease) -> Self {
         Self { annotations: Some(BTreeMap::new()), map_bytes: ANNOTATIONS_BASE_BYTES, ..Self::new(lease) }
     }
@@ -135,7 +136,7 @@ impl SegmentTable {
         self.around(start_offset).find(|segment| segment.id == id)
     }
 
-    /// The complete metadata of one of the table's segments.
+    /// Returns the complete metadata of a remote segment in this table, including its leader epochs.
     pub fn describe(&self, partition: &PartitionId, segment: &RemoteSegment) -> Described {
         Described {
             partition: partition.clone(),
@@ -145,7 +146,7 @@ impl SegmentTable {
         }
     }
 
-    /// All segments, in any state, by start offset.
+    /// Iterates over the partition's remote segments in any state, ordered by start offset.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = &RemoteSegment> + ExactSizeIterator {
         self.segments.iter()
     }
@@ -209,7 +210,7 @@ impl SegmentTable {
         true
     }
 
-    /// Removes a segment whose record could not be written.
+    /// Removes a remote segment from the table because its metadata record could not be written.
     pub fn remove(&mut self, id: Uuid) {
         if let Some(at) = self.position(id) {
             self.remove_at(at);
@@ -303,7 +304,7 @@ impl SegmentTable {
             .filter(move |segment| segment.end_offset >= offset)
     }
 
-    /// The segment that serves `offset`.
+    /// Finds the remote segment from which `offset` is read.
     pub fn find(&self, offset: i64, chain: &[EpochEntry]) -> Option<Readable> {
         self.around(offset).find_map(|segment| self.readable(segment, offset, chain))
     }
@@ -356,8 +357,9 @@ impl SegmentTable {
         found
     }
 
-    /// The log start that retention asks for: segments are deleted oldest first, while their largest timestamp is at
-    /// most `expired_ms` or the log stays at least `limit_bytes` without them. `local_bytes` is what is not copied yet.
+    /// Returns the log start offset after retention. Remote segments expire oldest first, while their largest timestamp is
+    /// at most `expired_ms` or the log still has at least `limit_bytes` without them. `local_bytes` is the size of the
+    /// records not yet copied to remote storage.
     pub fn retained_start(
         &self,
         log_start: i64,

@@ -1,4 +1,4 @@
-//! Searches the indexes of a remote segment without loading them. Their bytes are untrusted.
+//! Searches the indexes of a remote segment without loading them into memory. The indexes' bytes are untrusted.
 
 use std::ops::Range;
 use std::path::Path;
@@ -62,7 +62,7 @@ pub(crate) fn offset_before(
 #[derive(Debug)]
 pub struct AbortedSearch {
     offsets: Range<i64>,
-    /// The sorted ids of the producers with transactional batches in `offsets`.
+    /// The sorted ids of the producers that have transactional batches within the searched offset range.
     producers: Vec<i64>,
     most: usize,
     found: Vec<AbortedTxn>,

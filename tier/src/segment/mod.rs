@@ -49,7 +49,7 @@ pub fn read_ranges(ranges: &[FileRange], mut out: &mut [u8], mut position: u64) 
     if out.is_empty() { Ok(()) } else { Err(io::ErrorKind::UnexpectedEof.into()) }
 }
 
-/// Shortens consecutive file ranges to `bytes` in all.
+/// Truncates a list of file ranges so that their total length is at most `bytes`.
 pub fn truncate_ranges(ranges: &mut Vec<FileRange>, mut bytes: u64) {
     ranges.retain_mut(|range| {
         range.length = u64::from(range.length).min(bytes) as u32;
@@ -102,18 +102,18 @@ pub struct Located {
     pub header: BatchHeader,
 }
 
-/// Whole batches with the right CRC, pinned in the cache.
+/// Complete batches of a remote segment whose CRCs have been verified. They are pinned in the local cache.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Batches {
     /// The file ranges that hold the batches read from the remote segment, in order.
     pub ranges: Vec<FileRange>,
-    /// The position in the segment after the last batch.
+    /// The byte position in the remote segment after the last batch that was read.
     pub next_position: u64,
-    /// The offset after the last batch.
+    /// The offset after the last batch that this read of the remote segment returned.
     pub next_offset: i64,
-    /// The search for aborted transactions. It is already complete unless a `read_committed` read found transactional
-    /// batches.
+    /// The state of the search for aborted transactions among the batches that were read. Only a `read_committed` read that
+    /// found transactional batches has anything left to search.
     pub aborted: AbortedSearch,
 }
 
@@ -262,8 +262,8 @@ impl SegmentReader<'_> {
         self.first_from(first, |header| header.max_timestamp >= timestamp).await
     }
 
-    /// Reads the batch `first` and the following batches that are cached and fit in `max_bytes`. It reads fewer while other
-    /// reads are waiting. `reader` identifies the consumer, as for [`Cache::read`].
+    /// Reads the batch `first` of a remote segment, and the following batches that are cached and fit in `max_bytes`. It
+    /// returns fewer batches while other reads wait for the cache. `reader` identifies the consumer, as for [`Cache::read`].
     pub async fn read(
         &self,
         reader: u64,

@@ -1,4 +1,4 @@
-//! Tests of the checks and searches that need no store.
+//! Tests of the batch checks and index searches on remote segments that need no remote store.
 
 use weir_budget::Budget;
 use weir_protocol::records::{BatchBuilder, Codec};

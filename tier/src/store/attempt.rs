@@ -24,7 +24,7 @@ pub(super) struct Class {
 }
 
 enum Memory {
-    /// Each attempt at a request leases this many bytes from the remote store's memory budget.
+    /// Each attempt at a remote store request leases the given number of bytes from the store's memory budget.
     Reserved(&'static str, u64),
     /// The memory lease of an extra upload that runs beyond the store's own concurrency limit and memory budget.
     Borrowed(Arc<Lease>),
@@ -50,7 +50,7 @@ impl Class {
         Class { slots: Arc::new(Semaphore::new(slots)), memory, progress: Arc::default() }
     }
 
-    /// Creates a request class that runs one request at a time, with its memory covered by `lease`.
+    /// Creates a class of remote store requests that runs one request at a time, using the memory of `lease`.
     pub(super) fn borrowed(lease: Lease) -> Self {
         let memory = Memory::Borrowed(Arc::new(lease));
         Class { slots: Arc::new(Semaphore::new(1)), memory, progress: Arc::default() }
@@ -91,7 +91,8 @@ impl Attempt {
         self.0.is_borrowed
     }
 
-    /// Fails once the caller has stopped waiting. Blocking work checks it between its steps.
+    /// Fails once the caller has stopped waiting for this attempt at a remote store request. Blocking work calls this
+    /// between its steps.
     pub(super) fn check(&self) -> Result<(), Failure> {
         if self.0.has_ended.load(Relaxed) { Err(Failure::unavailable("cancelled")) } else { Ok(()) }
     }

@@ -1,4 +1,5 @@
-//! The trait that each kind of remote store implements, and the local data sources of uploads and target files of downloads.
+//! The trait that each kind of remote store implements. This module also defines the local data that an upload reads and the
+//! local file that a download writes.
 
 use std::fmt;
 use std::fs::File;

@@ -86,7 +86,8 @@ impl StoreConfig {
         }
     }
 
-    /// The configuration of a plug-in store. Its host enforces timeouts, and the plug-in does its own retries.
+    /// Creates the configuration of a remote store that a plug-in implements. It has no timeout and no retries, because the
+    /// JVM that hosts the plug-in enforces timeouts and the plug-in retries by itself.
     pub(super) fn plugin(class_name: &str) -> StoreConfig {
         StoreConfig {
             kind: StoreKind::Plugin,
@@ -141,7 +142,7 @@ impl StoreConfig {
         self.get(name).is_some() && !self.from_environment.contains(name)
     }
 
-    /// The Hadoop properties among the options.
+    /// Returns the remote store options that are Hadoop properties, with their prefix removed.
     #[cfg(feature = "hdfs")]
     pub(super) fn hadoop_properties(&self) -> impl Iterator<Item = (&str, &str)> {
         self.options

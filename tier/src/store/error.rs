@@ -8,7 +8,7 @@ use crate::layout;
 /// The maximum length of a store's error message. Longer ones, such as a proxy's error page, are cut.
 const MAX_DETAIL_BYTES: usize = 400;
 
-/// A URL or an option that cannot be used. The message holds no secret.
+/// An error for a remote store URL or option that cannot be used. Its message contains no secret.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct ConfigError(pub(crate) String);
@@ -44,7 +44,8 @@ pub enum ErrorKind {
 pub struct StoreError {
     kind: ErrorKind,
     key: Arc<str>,
-    /// The store is a plug-in, which has no object with this key, so the message names the segment instead.
+    /// Whether the remote store is a plug-in. A plug-in has no object under `key`, so the error message names the segment
+    /// instead.
     pub(super) is_of_plugin: bool,
     detail: Arc<str>,
 }

@@ -30,7 +30,7 @@ struct Call {
     volume: Arc<Volume>,
     path: PathBuf,
     attempt: Attempt,
-    /// Whether the store's root directory existed when the call began.
+    /// Whether the `file://` store's root directory existed when this store operation began.
     had_root: bool,
 }
 
@@ -39,7 +39,7 @@ impl Directory {
         Directory { volume: Arc::new(Volume::new(root)) }
     }
 
-    /// Opens the directory, and checks its volume in the background.
+    /// Opens the root directory of a `file://` store, and starts a background check of the volume that holds it.
     pub(super) fn open(root: &Path) -> Self {
         let directory = Directory::new(root);
         let volume = Arc::clone(&directory.volume);
@@ -165,7 +165,8 @@ impl Call {
         file.sync_all().map_err(|error| self.failure(error))
     }
 
-    /// Brings the range into the page cache, so that the `sendfile` of a response does not wait for the store.
+    /// Loads `range` of the object's file into the page cache, so that a response's `sendfile` does not wait for the remote
+    /// store.
     fn fetch(&self, range: Range<u64>, size_bytes: u64) -> Result<Fetched, Failure> {
         let file = File::open(&self.path).map_err(|error| self.read_failure(error))?;
         Failure::check_size(file.metadata().map_err(|error| self.failure(error))?.len(), size_bytes)?;
@@ -187,8 +188,8 @@ impl Call {
         self.check_root()
     }
 
-    /// Fails if the root directory is or was missing. The file system may not be mounted, so a missing object proves
-    /// nothing.
+    /// Fails if the store's root directory is or was missing. Its file system may then be unmounted, so an object that is
+    /// not found may still exist.
     fn check_root(&self) -> Result<(), Failure> {
         let root = self.volume.root.display();
         fs::metadata(&self.volume.root).map_err(|error| Failure::unavailable(format!("{root}: {error}")))?;

@@ -143,7 +143,8 @@ impl StoreKind {
                 delete_bytes: 512 * KIB,
                 client_bytes: 1280 * KIB,
             },
-            // A plug-in's child process transfers the records, so this process holds only requests and responses.
+            // A plug-in's child JVM transfers the records itself, so the broker needs memory only for its requests to that
+            // JVM and their responses.
             StoreKind::Plugin => Limits {
                 workers: 2,
                 blocking_threads: 1,

@@ -56,7 +56,7 @@ pub use plugin::PluginConfig;
 const FIRST_BACKOFF: Duration = Duration::from_millis(100);
 const MAX_BACKOFF: Duration = Duration::from_secs(5);
 
-/// An open store. Clones share it; its threads end with the last one.
+/// A handle to an open remote store. Clones share the store, and its threads end when the last clone is dropped.
 #[derive(Clone)]
 pub struct Store(Arc<Shared>);
 
@@ -230,7 +230,8 @@ impl Store {
         self.run(prefix.strip_suffix('/').unwrap_or(prefix), Request::DeletePrefix).await.map(drop)
     }
 
-    /// Makes `range` of an object of `size_bytes` readable without waiting for the store.
+    /// Fetches the byte `range` of a remote object whose size is `size_bytes`, so that the range can then be read without
+    /// waiting for the remote store.
     pub(crate) async fn fetch(
         &self,
         key: &str,
@@ -242,12 +243,12 @@ impl Store {
         Ok(fetched.expect("a fetch returns a file"))
     }
 
-    /// The runtime of the store's threads.
+    /// A handle to the Tokio runtime on which the remote store's own threads run.
     pub(crate) fn threads(&self) -> &Handle {
         &self.0.threads.handle
     }
 
-    /// How many downloads run at once.
+    /// The maximum number of concurrent downloads from this remote store.
     pub(crate) fn download_slots(&self) -> usize {
         self.kind().download_slots()
     }

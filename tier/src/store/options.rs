@@ -17,7 +17,7 @@ pub(super) enum Value {
     Boolean,
     Number(u64, u64),
     Endpoint,
-    /// An endpoint whose scheme is `https` if it has none.
+    /// The URL of a service that issues access tokens. If it has no scheme, `https` is assumed.
     TokenService,
 }
 
@@ -98,7 +98,8 @@ impl StoreOption {
         if lacks_scheme { format!("https://{value}") } else { value.to_string() }
     }
 
-    /// Checks `value`. The error does not quote it, because it may be a secret in the wrong place.
+    /// Checks that `value` is valid for this remote store option. The error does not quote the value, because it may be a
+    /// secret in the wrong place.
     pub(super) fn check(&self, value: &str) -> Result<(), String> {
         match self.value {
             _ if value.is_empty() => Err("must not be empty".to_string()),
@@ -136,7 +137,7 @@ pub fn is_secret_option(name: &str) -> bool {
     StoreOption::find(name).is_none_or(|option| option.value == Secret)
 }
 
-/// What to do about an option that a store of `kind` does not have.
+/// Returns advice for the user about the option `name`, which a remote store of `kind` does not support.
 pub(super) fn advice(name: &str, kind: StoreKind) -> String {
     let name = name.strip_prefix("storage.").unwrap_or(name);
     if name.ends_with("bucket.name") || ["azure.container.name", "key.prefix", "root", "dir"].contains(&name)

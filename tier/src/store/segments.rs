@@ -78,7 +78,8 @@ impl Store {
         Ok(())
     }
 
-    /// Deletes what is left of a partition after its last segment. A plug-in has no such call.
+    /// Deletes a partition's remaining objects from the remote store after its last segment is gone. It does nothing for a
+    /// plug-in, which has no such call.
     pub async fn delete_partition(&self, partition: &PartitionId) -> Result<(), StoreError> {
         match self.plugin() {
             Some(_) => Ok(()),

@@ -11,7 +11,7 @@ use super::error::Failure;
 /// The root directory of a store, and its last known mount point.
 pub(super) struct Volume {
     pub(super) root: PathBuf,
-    /// The deepest mount point that the root was seen on; `None` until it exists.
+    /// The deepest mount point on which the store's root directory was seen, or `None` until that directory exists.
     mount_point: Mutex<Option<PathBuf>>,
 }
 

@@ -19,9 +19,10 @@ use super::target::Target;
 use super::{Lane, Lanes, Report};
 use crate::load::LoadError;
 
-/// Longest wait for data at the broker.
+/// The longest time that the broker may hold a Fetch request while it waits for data, in milliseconds.
 const MAX_WAIT_MS: i32 = 500;
-/// The allowance in a response beyond the fetch size, because the first batch may be larger than that size.
+/// The bytes by which a Fetch response may exceed the requested fetch size, because its first batch can be larger than that
+/// size.
 const BESIDE_BYTES: usize = 8 << 20;
 
 /// The options of `weir bench fetch`.

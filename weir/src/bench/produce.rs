@@ -16,9 +16,10 @@ use super::{Lane, Lanes, Report};
 
 /// The most bytes that a batch of one record takes in addition to its value.
 const FRAMING_BYTES: usize = 1024;
-/// A limit for each producer's unacknowledged records, whatever their size.
+/// The maximum number of unacknowledged records per benchmark producer, whatever their size.
 const MAX_WINDOW_RECORDS: usize = 1 << 18;
-/// With `acks=0`, how long the logs may stop growing before the missing records count as lost.
+/// With `acks=0`, records that have not reached the partitions' logs count as lost once those logs have stopped growing for
+/// this long.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The options of `weir bench produce`.

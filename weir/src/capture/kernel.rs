@@ -1,4 +1,5 @@
-//! Reads the kernel's data about the process, as self-describing texts.
+//! Reads what the kernel reports about the captured process, such as its cgroup memory limits, into self-describing text
+//! files.
 
 use std::fmt::Write as _;
 use std::fs;

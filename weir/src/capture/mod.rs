@@ -84,7 +84,7 @@ pub(crate) struct DumpEstimate {
     pub(crate) pause: Duration,
 }
 
-/// A capture in progress.
+/// A capture of diagnostic files from a running JVM, while it is in progress.
 #[derive(Debug)]
 pub(crate) struct Capture<'t> {
     target: &'t Target,
@@ -230,7 +230,7 @@ impl<'t> Capture<'t> {
 /// The path and the content of a broker's properties file.
 #[derive(Debug)]
 pub(crate) struct Settings {
-    /// The file's path as the broker process names it.
+    /// The path of the broker's properties file, as the broker process names it.
     pub(crate) path: PathBuf,
     /// The content of the broker's properties file, or the reason why it cannot be read.
     pub(crate) text: Result<String, String>,

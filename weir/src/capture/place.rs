@@ -19,7 +19,7 @@ const MARKS: [&str; 4] = [
     "replication-offset-checkpoint",
     "log-start-offset-checkpoint",
 ];
-/// The percentage of a file system that a dump must leave free if the broker's logs are on it.
+/// The percentage of a file system that a heap dump must leave free if the broker's log directories are on that file system.
 const KEEP_FREE_PERCENT: u64 = 5;
 
 /// The folder of a capture.

@@ -74,7 +74,8 @@ fn overlaps(host: &str, other: IpAddr) -> bool {
     own.is_some_and(|own| own == other || covers(own, other) || covers(other, own))
 }
 
-/// Whether this user may see the process's sockets, and they are in this network namespace.
+/// Whether the current user may see the sockets of process `pid`, and that process is in the same network namespace as this
+/// one.
 fn is_visible(pid: Pid) -> bool {
     let own = read_link("/proc/self/ns/net").ok();
     read_link(format!("/proc/{}/ns/net", pid.as_raw_nonzero())).is_ok_and(|theirs| Some(theirs) == own)

@@ -14,7 +14,8 @@ use weir_metadata::properties::{NoteLevel, Release};
 use super::print;
 use crate::properties::PropertyArguments;
 
-/// The exit code when something blocks the takeover, as for a JVM's plan that does not fit.
+/// The exit code when something prevents weir from taking over the Kafka node. A JVM broker's memory estimate that exceeds
+/// its limit gives the same code.
 const BLOCKED: u8 = 3;
 
 const FROM_ZOOKEEPER: &str = "this broker runs in ZooKeeper mode, and weir needs KRaft. Migrate the cluster with Apache Kafka \
@@ -25,7 +26,7 @@ const FROM_ZOOKEEPER: &str = "this broker runs in ZooKeeper mode, and weir needs
       4. Once the metadata is migrated, restart each broker with process.roles=broker and node.id, and without ZooKeeper.
       5. Restart each controller without the migration and ZooKeeper properties. This cannot be undone. Then run this check again.";
 
-/// Prints the report; the exit code is the verdict.
+/// Prints the report on whether weir can take over a Kafka node. The exit code gives the verdict.
 pub(crate) fn run(
     properties: &PropertyArguments,
     tries_plugin: bool,
@@ -87,7 +88,7 @@ fn release_name(release: Release) -> &'static str {
     if release == Release::Kafka3_9 { "3.9" } else { "4" }
 }
 
-/// The kind of node, for JSON and for text.
+/// Returns the node's mode (combined, broker or standalone) in two forms: one for JSON output and one for text output.
 fn mode(node: &takeover::Node) -> (&'static str, &'static str) {
     match (node.is_combined, node.is_member) {
         (true, _) => ("combined", "a broker that runs Kafka's controller"),

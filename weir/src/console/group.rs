@@ -14,7 +14,7 @@ use crate::commands::connection::warn;
 /// records are printed again.
 const WRITE_GRACE: Duration = Duration::from_secs(1);
 
-/// The commit settings from the properties.
+/// Whether and how often the console consumer commits offsets, according to its properties.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct GroupOptions {
     pub(crate) commits: bool,

@@ -59,7 +59,8 @@ impl Printer {
         let state = Mutex::new(State { remaining: limit, ..State::default() });
         let shared = Arc::new(Shared { state, has_work: Condvar::new(), has_progressed: Notify::new() });
         let mut output = Output {
-            // `Stdout` has a buffer of its own, which would hide what has been written.
+            // Write to the file descriptor directly, because the buffer in `Stdout` would hide which bytes have really been
+            // written.
             file: io::stdout().as_fd().try_clone_to_owned()?.into(),
             buffer: Vec::with_capacity(ATOMIC_WRITE_BYTES),
             complete_bytes: 0,
@@ -108,7 +109,7 @@ impl Printer {
         state.failure.is_some() || state.remaining == 0 && state.taken.is_empty()
     }
 
-    /// Why writing failed. A closed pipe is no failure.
+    /// Returns the reason why writing to standard output failed, if it did. A closed pipe does not count as a failure.
     pub(super) fn failure(&self) -> Option<String> {
         let state = self.0.state.lock();
         let error = state.failure.as_ref().filter(|error| error.kind() != ErrorKind::BrokenPipe)?;

@@ -15,7 +15,7 @@ pub(crate) enum Topics {
     Matching(String),
 }
 
-/// Finds the partitions of [`Topics`].
+/// Finds the partitions to consume for a [`Topics`] selection.
 pub(super) enum Source {
     Named(Vec<String>, Option<i32>),
     Matching(Regex, Admin),

@@ -1,4 +1,5 @@
-//! The first load: concurrent huge requests, stalled size prefixes, and three well-behaved clients.
+//! The attack load of `weir demo`: concurrent huge requests and connections that stall after a size prefix, alongside three
+//! well-behaved clients.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -24,7 +25,7 @@ const BEHAVED: &str = "orders";
 /// The demo's well-behaved producer generates new records at this interval.
 const PACE: Duration = Duration::from_millis(10);
 const RECORDS_A_BEAT: usize = 10;
-/// The most intervals' worth of records that the well-behaved producer puts in one request.
+/// The well-behaved producer puts the records of at most this many `PACE` intervals in one request.
 const MAX_DUE: u32 = 500;
 const RECORD_BYTES: usize = 100;
 /// How long a huge request may take, from its first byte to its response.
@@ -43,7 +44,7 @@ pub(crate) struct Plan {
     pub(crate) floods: usize,
     /// The number of batches in a huge request, one for each partition.
     pub(crate) batches: i32,
-    /// The size of one batch.
+    /// The size in bytes of one batch in a huge Produce request.
     pub(crate) batch_bytes: usize,
     /// The number of connections that send a size prefix and then stall.
     pub(crate) stalled_connections: usize,
@@ -110,8 +111,8 @@ pub(crate) struct Attacked {
 pub(crate) struct WellBehavedOutcome {
     /// The counts, errors and latencies of the well-behaved producer's requests.
     pub(crate) producer: Outcome,
-    /// The consumer's records. Their latency runs from when a record was due at the producer until it was
-    /// consumed.
+    /// The measurements of the records that the well-behaved consumer read. A record's latency runs from when it was due at
+    /// the producer until it was consumed.
     pub(crate) consumer: Outcome,
     /// The measurements of the heartbeats that the demo's group member sends.
     pub(crate) heartbeats: Outcome,

@@ -1,4 +1,4 @@
-//! A text chart of memory against the budget.
+//! Draws a text chart of the demo broker's memory use over time, compared with its memory budget.
 
 use super::report::size;
 
@@ -30,7 +30,7 @@ pub(super) fn draw(
         let column = &mut columns[column_of(*at)];
         *column = (*column).max(*bytes);
     }
-    // A column without a sample repeats the previous column.
+    // A chart column without a memory sample repeats the value of the previous column.
     for index in 1..width {
         if columns[index] == 0 {
             columns[index] = columns[index - 1];

@@ -79,7 +79,7 @@ impl Sampler {
         self.began.elapsed().as_secs_f64()
     }
 
-    /// A handle to the latest and the peak sample.
+    /// Returns a handle for reading the latest and the highest sample of the broker's memory use.
     pub(super) fn memory(&self) -> Memory {
         self.memory.clone()
     }
@@ -91,7 +91,7 @@ impl Sampler {
     }
 }
 
-/// What the broker reports about its budgets.
+/// The figures on the broker's memory budgets from its `/memory` report.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Page {
     /// The broker's `memory.budget.bytes`.

@@ -25,7 +25,7 @@ use broker::BrokerProcess;
 use memory::{Memory, Sampler};
 pub(crate) use report::Report;
 
-/// Time with the well-behaved clients alone, before the attack and after it.
+/// How long the demo's well-behaved clients run alone before the attack (`CALM`) and after it (`AFTER`).
 const CALM: Duration = Duration::from_secs(2);
 const AFTER: Duration = Duration::from_secs(3);
 

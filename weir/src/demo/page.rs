@@ -1,4 +1,4 @@
-//! The report as one self-contained page: table and chart, light and dark.
+//! Renders the demo's report as a self-contained HTML page with a table and a chart, in a light and a dark theme.
 
 use std::fmt::Write;
 

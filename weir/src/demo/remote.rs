@@ -1,4 +1,5 @@
-//! The third load: many consumers read old records at once from a `file://` store, with fetches of 55 MiB.
+//! The demo's tiered storage load: many consumers read old records at once from a `file://` remote store, with fetches of 55
+//! MiB.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -48,7 +49,8 @@ pub(super) struct RemoteReads {
 }
 
 impl RemoteReads {
-    /// Writes the topic, and waits until its closed segments have left the log directory `data`.
+    /// Produces records to the demo's tiered topic, and waits until its closed segments have moved from the log directory
+    /// `data` to the remote store.
     pub(super) async fn prepare(address: SocketAddr, plan: Plan, data: &Path) -> Result<Arc<Self>, String> {
         let batches = i64::from(plan.batches).min(MAX_BATCHES);
         let batch = write(address, batches).await.map_err(|error| error.to_string())?;

@@ -30,7 +30,7 @@ pub(crate) struct Report {
     pub(super) behaved: WellBehavedOutcome,
     /// The broker's memory samples, as pairs of seconds since the start and bytes of anonymous memory.
     pub(super) memory: Vec<(f64, u64)>,
-    /// Peak anonymous memory after kill -9, in bytes.
+    /// The peak anonymous memory of the broker that was restarted after `kill -9`, in bytes.
     pub(super) restart_peak: u64,
     /// The first ERROR line of the broker's log.
     pub(super) logged_error: Option<String>,
@@ -68,7 +68,7 @@ impl Report {
         before.or(self.memory.first()).map_or(0, |(_, bytes)| *bytes)
     }
 
-    /// Bytes of huge requests per second.
+    /// The throughput of the demo's huge Produce requests, in bytes per second.
     fn bytes_per_second(&self) -> u64 {
         let bytes = self.attacked.floods.completed * self.plan.request_bytes();
         (bytes as f64 / self.attacked.took.as_secs_f64().max(0.001)) as u64
@@ -119,7 +119,7 @@ impl Report {
         faults
     }
 
-    /// The verdict in one sentence.
+    /// Returns one sentence that says whether the broker passed the demo.
     pub(crate) fn verdict(&self) -> String {
         let faults = self.faults();
         if faults.is_empty() {

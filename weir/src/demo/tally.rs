@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::load::LoadError;
 use crate::load::latency::Latencies;
 
-/// Requests and errors of one kind of client.
+/// Counts the requests, errors and latencies of one kind of client in the demo.
 #[derive(Debug, Default)]
 pub(crate) struct Tally {
     sent: AtomicU64,

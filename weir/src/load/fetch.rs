@@ -17,7 +17,7 @@ use super::client::Client;
 const VERSION: i16 = 12;
 /// Most bytes of records in one response.
 const MAX_BYTES: i32 = 1 << 20;
-/// Longest wait for data at the broker.
+/// How long the broker may wait for records before it responds to a Fetch request.
 const MAX_WAIT_MS: i32 = 500;
 
 fn request(topic: &str, partition: i32, offset: i64, max_bytes: i32) -> FetchRequest {

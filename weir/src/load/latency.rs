@@ -40,7 +40,7 @@ impl Latencies {
         Duration::from_micros(self.0.max())
     }
 
-    /// The latency at quantile `q`, or zero if none was recorded.
+    /// The latency at quantile `q`, or zero if no latency was recorded.
     pub(crate) fn quantile(&self, q: f64) -> Duration {
         Duration::from_micros(self.0.value_at_quantile(q))
     }

@@ -20,7 +20,7 @@ const LOADING: [ErrorCode; 3] = [
     ErrorCode::NOT_COORDINATOR,
 ];
 
-/// A member of a stable group.
+/// A client of the load generator that has joined a group and can send heartbeats to it.
 pub(crate) struct Member {
     client: Client,
     heartbeat: HeartbeatRequest,

@@ -1,8 +1,9 @@
-//! Raw connections, for what a well-behaved client cannot do: `weir demo` sends oversized requests from one shared buffer
-//! and must see every error that the library would retry, and `weir bench fetch` times single requests.
+//! Generates load over raw connections, for tasks that the client library cannot do. `weir demo` sends oversized requests
+//! from one shared buffer and must see every error that the library would retry, and `weir bench fetch` times single
+//! requests.
 //!
-//! Invariant: memory does not grow with the load. A batch is one copy that every request of every connection sends, a
-//! response is read up to a limit, latencies are counted in buckets.
+//! Invariant: memory does not grow with the load. All requests share one copy of the batch, responses are read only up to a
+//! size limit, and latencies are counted in histogram buckets.
 
 pub(crate) mod client;
 pub(crate) mod fetch;

@@ -67,7 +67,8 @@ impl Produce<'_> {
         Ok(count.0)
     }
 
-    /// [`Self::send`] with a timeout from the first byte to the response.
+    /// Sends the Produce request like [`Self::send`], but fails if sending it and receiving the response takes longer than
+    /// `timeout`.
     pub(crate) async fn send_within(&self, client: &mut Client, timeout: Duration) -> Result<(), LoadError> {
         let late = LoadError::TimedOut { api: ApiKey::Produce, seconds: timeout.as_secs() };
         tokio::time::timeout(timeout, self.send(client)).await.unwrap_or(Err(late))

@@ -1,6 +1,6 @@
-//! The fuzz entry of the dump. The first byte selects a file name, and the rest is the file's content.
+//! The fuzz target for the log dump. The first input byte selects a file name, and the rest is the file's content.
 //!
-//! Invariant: whatever the bytes are, the dump ends without an error, and in JSON every line is an object.
+//! Invariant: for any input, the log dump ends without an error, and every line of its JSON output is an object.
 
 use super::{Options, RecordsAs, dump};
 

@@ -22,7 +22,8 @@ fn lines_of(segment: &[u8], kind: &str) -> (Vec<Value>, u64) {
 
 #[test]
 fn every_record_is_shown_once_whatever_its_size_and_window() {
-    // The last value repeats the first, so zstd needs a larger history buffer than the log dump allocates at first.
+    // The last record's value repeats that of the first record, so zstd needs a larger history buffer than the log dump
+    // initially allocates.
     let repeated: String = (0..5000).map(|n| format!("{n:04}")).collect();
     let mut builder = BatchBuilder::new(Codec::None);
     for value in [repeated.as_bytes(), &vec![b'x'; MAX_RECORD_BYTES + 1], repeated.as_bytes()] {

@@ -16,10 +16,10 @@ pub(super) enum Field<'a> {
     Flag(bool),
     /// Text, whose control characters are escaped when it is printed.
     Text(String),
-    /// A key or value. It is printed as text if it is readable and otherwise in hexadecimal, truncated to the
-    /// width.
+    /// A record's key or value. It is printed as text if it is readable and otherwise in hexadecimal, truncated to the
+    /// configured output width.
     Bytes(Option<&'a [u8]>),
-    /// The start of a key or value, and its whole length.
+    /// The first bytes of a record's key or value, and the full length of that key or value.
     Prefix(&'a [u8], usize),
 }
 

@@ -18,14 +18,15 @@ const FIRST_SCRATCH_BYTES: usize = 9 << 20;
 const MAX_SCRATCH_BYTES: usize = 144 << 20;
 /// What is kept of the key, the value and the headers of a record above [`MAX_RECORD_BYTES`].
 const TRUNCATED_BYTES: usize = 1 << 20;
-/// The decompression limits are set high, so that only the size of the scratch buffer limits decompression.
+/// The log dump's decompression limits. They are set high, so that only the size of the scratch buffer restricts
+/// decompression.
 const LIMITS: InflateLimits = InflateLimits {
     max_inflated_bytes: u64::MAX,
     max_zstd_window_log: 27,
     max_snappy_history_bytes: usize::MAX,
 };
 
-/// The position of a batch in its file, and the bytes after it.
+/// The position of a batch in its file, and the number of bytes that follow the batch.
 type Place = (u64, u64);
 
 /// The state for printing records, reused across the batches of one file.

@@ -18,7 +18,7 @@ use super::records::Content;
 use super::{Options, RecordsAs, directory_name, note_zeros, open};
 
 const WINDOW_BYTES: usize = 64 * 1024;
-/// The smallest message of magic 0, after its offset and size.
+/// The minimum size of a message of magic 0, excluding its offset and size fields.
 const MIN_OLD_MESSAGE_BYTES: u64 = 14;
 
 /// Whether the dumped file is a log segment or a metadata snapshot.
@@ -33,7 +33,7 @@ pub(super) enum Kind {
     Snapshot,
 }
 
-/// Shows a segment or snapshot.
+/// Prints the contents of a log segment file or a metadata snapshot file.
 pub(super) fn dump(path: &Path, kind: Kind, options: &Options, printer: &mut Printer<'_>) -> io::Result<()> {
     let directory = directory_name(path);
     let content = match (options.records_as, kind) {
@@ -84,9 +84,9 @@ struct Walk {
 
 /// Why the dump of a segment cannot continue.
 enum Stop {
-    /// Reading the file failed at this position.
+    /// Reading the segment file failed.
     Unreadable(io::Error),
-    /// Writing the output failed.
+    /// Writing the log dump's output failed.
     Output(io::Error),
 }
 
@@ -113,7 +113,7 @@ impl Walk {
         self.length - self.position
     }
 
-    /// Shows one batch. Returns false if nothing after it can be read.
+    /// Prints the file's next batch. Returns false if the rest of the file cannot be read.
     fn next(&mut self, printer: &mut Printer<'_>) -> Result<bool, Stop> {
         let position = self.position;
         let left = self.left();
@@ -188,7 +188,7 @@ impl Walk {
         Ok(true)
     }
 
-    /// Passes the next `bytes` of the file to `each`.
+    /// Reads the next `bytes` bytes of the segment file, and passes them to `each` piece by piece.
     fn read_body(&mut self, bytes: u64, mut each: impl FnMut(&[u8])) -> io::Result<()> {
         let mut left = bytes;
         let mut window = [0; 16 * 1024];
@@ -298,7 +298,7 @@ impl Walk {
     }
 }
 
-/// The header of the batch that begins at `position` of a segment. `None` when none can begin there.
+/// Reads the header of the batch at `position` in a segment file. Returns `None` if no batch can begin there.
 pub(super) fn header_at(file: &File, position: u64) -> io::Result<Option<BatchHeader>> {
     let mut head = [0; HEADER_SIZE_BYTES];
     let mut filled = 0;

@@ -30,8 +30,8 @@ pub(super) fn producers(path: &Path, offset: i64, printer: &mut Printer<'_>) -> 
     end_list(count, length, printer)
 }
 
-/// Shows the producer entries. The outer error is a failure to write the output, and the inner one a failure
-/// to read the file.
+/// Prints the entries of a producer snapshot file. The outer error is a failure to write the output, and the inner one a
+/// failure to read the file.
 fn read_producers(
     source: &mut (impl Read + Seek),
     offset: i64,
@@ -279,7 +279,7 @@ pub(super) fn quorum_state(path: &Path, printer: &mut Printer<'_>) -> io::Result
     })
 }
 
-/// Shows the marker of a clean shutdown.
+/// Prints the broker epoch in a log directory's clean shutdown marker file.
 pub(super) fn clean_shutdown(path: &Path, printer: &mut Printer<'_>) -> io::Result<bool> {
     small(path, "clean shutdown marker", printer, |bytes| match parse_clean_shutdown(bytes) {
         Some(epoch) => Ok(vec![("broker_epoch", Number(epoch))]),

@@ -17,7 +17,8 @@ const BITNAMI_PREFIX: &str = "KAFKA_CFG_";
 const CLUSTER_ID: &str = "CLUSTER_ID";
 const LOG_DIRS: [&str; 2] = [keys::LOG_DIRS.name, keys::LOG_DIR.name];
 
-/// Variables, without the prefix, that configure the JVM, Log4j or Kafka's scripts.
+/// The environment variables that configure the JVM, Log4j or Kafka's scripts, and so are not broker properties. They are
+/// listed without the `KAFKA_` prefix.
 const NOT_PROPERTIES: [&str; 16] = [
     "DEBUG",
     "GC_LOG_OPTS",
@@ -63,7 +64,7 @@ impl Variable {
     }
 }
 
-/// Whether a variable of this name may configure a server.
+/// Whether an environment variable with this name may configure a weir server.
 pub(crate) fn configures_server(name: &OsStr) -> bool {
     name == CLUSTER_ID || name.as_encoded_bytes().starts_with(PREFIX.as_bytes())
 }

@@ -67,7 +67,8 @@ impl PropertyArguments {
         })
     }
 
-    /// Directories in which a setup with these variables may have its data, each with the reason.
+    /// Returns other directories in which a server with these environment variables may have stored its data, each with the
+    /// reason to look there.
     fn other_log_dirs(&self, explicit: &PropertySet, applied: &[Variable]) -> Vec<(String, String)> {
         let mut dirs = environment::log_dirs(std::env::vars_os());
         if applied.iter().any(Variable::sets_log_dirs) {
@@ -117,8 +118,8 @@ impl PropertyArguments {
     }
 }
 
-/// Validates as Kafka 4 does, and as 3.9 if that fails and the node may follow 3.9. The server checks again once it has the
-/// current metadata.
+/// Validates the properties by Kafka 4's rules, and by Kafka 3.9's if that fails and the node may follow 3.9. The server
+/// validates them again once it has the current metadata.
 fn for_their_release(properties: &PropertySet) -> Result<Loaded, StartErrors> {
     BrokerConfig::from_properties(properties).or_else(|errors| {
         let Ok(mut loaded) = BrokerConfig::from_properties(&properties.with_release(Release::Kafka3_9))

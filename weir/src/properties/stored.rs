@@ -135,7 +135,8 @@ fn deletes_more(before: &BrokerConfig, after: &BrokerConfig) -> bool {
         || after.get(keys::LOG_CLEANUP_POLICY).iter().any(|policy| !policies.contains(policy))
 }
 
-/// A standalone server may have chosen a random cluster id. Returns a warning if it must keep that one.
+/// Returns a warning if a standalone server ignores the cluster id in the environment variable `variable`, because its data
+/// already has another id. That id may have been chosen at random.
 pub(super) fn check_cluster_id(config: &BrokerConfig, variable: &Variable) -> Option<Note> {
     let bytes = meta_properties(&config.metadata_log_dir())?;
     let stored = MetaProperties::parse(&bytes, Path::new(META_PROPERTIES)).ok()?.cluster_id;
@@ -143,8 +144,8 @@ pub(super) fn check_cluster_id(config: &BrokerConfig, variable: &Variable) -> Op
     (!config.is_cluster_member() && config.get(keys::CLUSTER_ID) != Some(stored)).then_some(note)
 }
 
-/// A warning for each of the `candidates` that holds topics and is not a log directory. Each candidate is a
-/// path and its description.
+/// Returns a warning for each directory in `candidates` that holds topics but is not a configured log directory. Each
+/// candidate is a path and its description.
 pub(super) fn warn_of_unused_directories(
     config: &BrokerConfig,
     candidates: &[(String, String)],

@@ -1,4 +1,4 @@
-//! Runs the `weir` command and checks what every run must satisfy.
+//! Helpers that run the `weir` command in tests, and check that it reports no panic or unexpected error.
 
 use std::process::{Command, Output, Stdio};
 

@@ -62,7 +62,7 @@ pub struct Metrics {
     pub partitions: Vec<PartitionState>,
     /// The number of delivered records.
     pub records_consumed: u64,
-    /// The uncompressed size of the delivered records.
+    /// The total uncompressed bytes of the records delivered to the application.
     pub bytes_consumed: u64,
     /// The number of Fetch responses.
     pub fetches: u64,

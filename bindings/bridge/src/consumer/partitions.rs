@@ -55,7 +55,7 @@ impl Consumer {
         }
     }
 
-    /// Makes a member of a classic group join again.
+    /// Makes this consumer rejoin its classic group, to trigger a rebalance.
     pub fn enforce_rebalance(&self, reason: &str) -> Result<()> {
         self.call(|| {
             self.check_group()?;

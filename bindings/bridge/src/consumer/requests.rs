@@ -162,8 +162,8 @@ impl Consumer {
         // Wait for the reader's lock, because a poll on another thread has to end first.
         drop(self.reader.lock());
         self.subscribed.lock().take();
-        // Stop waiting for running callbacks. `unsubscribe` or `close` may be called from one, which cannot finish before
-        // that call returns.
+        // Stop waiting for the application's running callbacks. A callback may itself have called `unsubscribe` or `close`,
+        // and then cannot finish before that call returns.
         self.relay.events.abandon_taken();
         self.relay.commits.set_deadline(Some(deadline));
         Departure {
@@ -178,8 +178,8 @@ impl Consumer {
         self.call(begin).unwrap_or_else(|error| Request::ended(Err(error)))
     }
 
-    /// Runs a lookup in the background for up to `timeout`. If `attempt` gives up earlier, at `default.api.timeout.ms`, it
-    /// is repeated.
+    /// Runs the lookup `attempt` in the background for up to `timeout`. If the lookup times out earlier, at
+    /// `default.api.timeout.ms`, it is started again.
     fn look_up<T: Send + 'static, F: Future<Output = weir_client::Result<T>> + Send>(
         &self,
         operation: String,

@@ -1,4 +1,4 @@
-//! The calls that block, and the events that interrupt them.
+//! The consumer calls that block the application's thread, and the events for the application that interrupt them.
 
 use std::pin::pin;
 use std::sync::atomic::Ordering;
@@ -38,8 +38,8 @@ pub enum Step<T> {
 }
 
 impl Consumer {
-    /// Replaces `records` with at least one record, waiting up to `slice`. They count toward `buffer.memory` until they are
-    /// dropped. Calling it declares the records of earlier polls processed.
+    /// Waits up to `slice` for at least one record, and replaces the contents of `records` with the result. The records
+    /// count toward `buffer.memory` until they are dropped. The call marks the records of earlier polls as processed.
     pub fn poll(&self, records: &mut Vec<Record>, limits: Limits, slice: Duration) -> Result<Step<()>> {
         let deadline = deadline(slice);
         loop {
@@ -152,7 +152,8 @@ impl Consumer {
         self.relay.events.changed.notify_waiters();
     }
 
-    /// Passes the application's response to the event `id`. It is ignored if nothing waits for it any more.
+    /// Passes the application's answer for the event `id` to the consumer. The answer is ignored if nothing waits for it any
+    /// more.
     pub fn answer(&self, id: EventId, answer: Answer) -> Result<()> {
         let _logs = self.logs.enter();
         guard(|| {
@@ -211,8 +212,8 @@ impl Consumer {
         }
     }
 
-    /// Runs `work` on this thread until `deadline`. After the deadline it is still polled briefly, without a timer, which
-    /// would take a millisecond.
+    /// Runs `work` on this thread until `deadline`. If the deadline has already passed, `work` is still polled briefly, but
+    /// without a timer, because a timer would add a millisecond.
     fn block_until<T>(&self, deadline: Instant, work: impl Future<Output = T>) -> Option<T> {
         if Instant::now() < deadline {
             return self

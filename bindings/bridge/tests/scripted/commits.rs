@@ -1,4 +1,4 @@
-//! The order, the merging and the limit of commits.
+//! Tests the order in which offset commits are sent, how queued commits are merged, and the limit on their number.
 
 use weir_bridge::*;
 use weir_protocol::messages::{ApiKey, OffsetCommitRequest, OffsetCommitResponse};

@@ -1,4 +1,4 @@
-//! Rebalances, assignors and patterns as events.
+//! Tests of the events through which the application handles rebalances, assignors and subscription patterns.
 
 use std::time::Duration;
 
@@ -8,7 +8,8 @@ use weir_protocol::messages::{ApiKey, JoinGroupRequest, LeaveGroupRequest, Metad
 use crate::broker::{Action, Cluster, Gate, TIMEOUT};
 use crate::support::*;
 
-/// Version 0 of a subscription to `t`, and of an assignment of `t-1`, each with user data.
+/// A consumer's encoded subscription to topic `t`, and its encoded assignment of partition `t-1`. Both are in version 0 and
+/// have user data.
 const SUBSCRIPTION: &[u8] = b"\0\0\0\0\0\x01\0\x01t\0\0\0\x02hi";
 const ASSIGNMENT: &[u8] = b"\0\0\0\0\0\x01\0\x01t\0\0\0\x01\0\0\0\x01\0\0\0\x02ho";
 

@@ -12,8 +12,8 @@ use crate::wire::Writer;
 const STAGE_BYTES: usize = 32 << 10;
 /// A record field of at least this size is copied into the Java array by its own JNI call, without being staged.
 const DIRECT_BYTES: usize = 2 << 10;
-/// The header size of a run, which is a sequence of records that share a partition, a leader epoch and a timestamp type. The
-/// header has the last two.
+/// The size of the header before each run of records that share a partition, a leader epoch and a timestamp type. The header
+/// holds the leader epoch and the timestamp type.
 const RUN_BYTES: usize = 5;
 /// The fixed size of a record: the offset, the timestamp, two lengths and the number of headers.
 const RECORD_BYTES: usize = 28;
@@ -29,8 +29,8 @@ pub(crate) fn copy<'a>(
     records: &[Record],
 ) -> Result<JByteArray<'a>> {
     let runs: Vec<_> = records.chunk_by(|left, right| run_of(left) == run_of(right)).collect();
-    // This response carries no log lines. They go with a later call, so that a failing Java log appender cannot lose these
-    // records.
+    // A response that carries records carries none of the client's log lines. Those go with a later call, so that a failing
+    // Java log appender cannot cause the records to be lost.
     let mut stage = responses::step(&[], Ok(Step::Done(Writer::default())));
     stage.i32(runs.len() as i32);
     let mut size_bytes = 0;
@@ -49,13 +49,13 @@ pub(crate) fn copy<'a>(
     Ok(fill(env, buffer, size_bytes, stage, &runs).unwrap_or_default())
 }
 
-/// The key that groups records into runs. It compares topic names by address: the records of one partition
-/// share that allocation, and otherwise there would only be more runs.
+/// Returns the key by which consecutive records are grouped into runs that share their partition metadata. Topic names are
+/// compared by address, because the records of one partition share that allocation; a false mismatch would only split a run.
 fn run_of(record: &Record) -> impl PartialEq {
     (record.partition(), record.leader_epoch(), record.timestamp_type(), record.topic().as_ptr())
 }
 
-/// The encoded size of the key, the value and the headers.
+/// Returns the encoded size in bytes of a record's key, value and headers.
 pub(crate) fn payload_bytes(record: &Record) -> usize {
     let len = |bytes: Option<&[u8]>| bytes.map_or(0, <[u8]>::len);
     let headers: usize = record.headers().map(|header| 8 + header.key.len() + len(header.value)).sum();

@@ -84,7 +84,7 @@ pub(crate) fn partition_state<'a>(out: &'a mut Writer, state: &PartitionState) -
     out.i32(state.preferred_replica.unwrap_or(-1)).flag(state.is_paused)
 }
 
-/// Writes the pool's metrics in the order of Java's `ConsumerMetrics.POOL`.
+/// Writes the metrics of the consumer's memory pool, in the order of Java's `ConsumerMetrics.POOL`.
 pub(crate) fn pool<'a>(out: &'a mut Writer, pool: &PoolMetrics) -> &'a mut Writer {
     let free_bytes = pool.limit_bytes.saturating_sub(pool.used_bytes);
     for number in

@@ -13,7 +13,7 @@ const FOREVER: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// A topic name and a partition index.
 pub(crate) type Key = (String, i32);
-/// An offset, its leader epoch and its metadata.
+/// A partition's offset, with its optional leader epoch and commit metadata.
 pub(crate) type Position = (i64, Option<i32>, Option<String>);
 
 pub(crate) fn partition((topic, partition): Key) -> TopicPartition {
@@ -72,7 +72,7 @@ pub(crate) fn failure(py: Python<'_>, error: Error) -> PyResult<Py<PyAny>> {
     build(py, "Failure", (kind, code, error.message, error.is_retriable, place))
 }
 
-/// The error as a `KafkaException`.
+/// Converts a bridge error to a Python `KafkaException`.
 pub(crate) fn raise(error: Error) -> PyErr {
     Python::attach(|py| match failure(py, error).and_then(|it| it.call_method0(py, "exception")) {
         Ok(exception) => PyErr::from_value(exception.into_bound(py)),

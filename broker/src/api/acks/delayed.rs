@@ -34,7 +34,8 @@ struct Batch {
     error_position: usize,
 }
 
-/// A produce request of a cluster member, from its header until its response is sent.
+/// The state of a Produce request on a broker in a cluster. It is kept from when the request's header is read until its
+/// response is sent.
 pub(in crate::api) struct DelayedProduce {
     pub(super) response: Response,
     pub(super) took: RequestTimes,

@@ -16,13 +16,15 @@ const IN_FLIGHT: usize = 5;
 /// gets its error.
 const GAP_MEMORY_SECONDS: u32 = 60;
 
-/// The recently refused batches of one connection. Partitions are hashed into 32-bit sets; a collision makes a sequence
-/// error come later or earlier.
+/// Tracks the partitions whose batches were recently refused on one connection. Each partition is hashed to one bit of a
+/// `u32`; if two partitions share a bit, the producer gets OUT_OF_ORDER_SEQUENCE_NUMBER earlier or later than it otherwise
+/// would.
 #[derive(Default)]
 pub(in crate::api) struct Refusals {
     /// For each of the connection's latest Produce requests, newest first, the set of partitions whose batches were refused.
     recent: [u32; IN_FLIGHT],
-    /// The partitions that had a gap in sequence numbers since the wall-clock time `gaps_since_seconds`.
+    /// A bit mask of the partitions that have had a gap in producer sequence numbers since the wall-clock time
+    /// `gaps_since_seconds`.
     gaps: u32,
     gaps_since_seconds: u32,
 }

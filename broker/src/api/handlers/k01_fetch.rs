@@ -48,11 +48,12 @@ const MAX_NAME_BYTES: usize = 249;
 pub(crate) const PREPAID_BYTES: usize = 192;
 /// A fetch whose planned response needs at most this much memory does not queue for memory behind larger ones.
 const SMALL_PLAN_BYTES: u64 = 16 * 1024;
-/// The throttle time of a response to a fetch that was not allowed to wait.
+/// The throttle time in a Fetch response if the broker did not allow the request to wait for records.
 const THROTTLE: Duration = Duration::from_millis(500);
 
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, ConnectionError> {
-    // Fetch is authorized each time its response is planned. That check also covers responses that name no topic.
+    // Mark the request as authorized, because the client's permissions are checked each time that the Fetch response is
+    // planned. That check also covers responses that name no topic.
     request.authorized();
     let broker = Arc::clone(&request.broker);
     let fetch = request.decode(FetchRequest::decode)?;
@@ -143,8 +144,8 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
     }
 }
 
-/// Returns a broker in the consumer's rack, if the consumer is to be redirected to that rack. While the fetch waits, it
-/// keeps that broker's registration in place of the rack's name.
+/// Returns a broker in the consumer's rack, if the consumer should be redirected to a replica in that rack. A waiting fetch
+/// keeps this broker registration so that it need not keep the rack's name.
 fn neighbour(broker: &Broker, rack: &str) -> Option<Arc<RegisterBrokerRecord>> {
     let selects = broker.role.member().is_some_and(|member| member.leaders.selects_by_rack);
     if !selects || rack.is_empty() || broker.node.rack.as_deref() == Some(rack) {
@@ -239,7 +240,7 @@ impl FetchParams {
     }
 }
 
-/// The memory that a fetch request needs in each of its two states.
+/// The memory that a Fetch request needs while it waits, and while its response is built and sent.
 #[derive(Clone, Copy)]
 struct Needs {
     /// The bytes of memory that a fetch needs while its response is built and sent.
@@ -259,11 +260,11 @@ impl Needs {
         let (most, own) = match context {
             Context::Incremental(_) => (count.min(MAX_INCREMENTAL_RESULTS), 0),
             Context::Full(_) => (count, 0),
-            // A fetch without a session is itself charged for the memory of its partition list.
+            // A Fetch request without a fetch session must also lease the memory for its own list of partitions.
             Context::Sessionless(_) => (count, count * (size_of::<Cached>() + POSITION_BYTES) + names),
         };
-        // Count the memory of the response's partition results, plus that of the few entries with which their list was first
-        // allocated.
+        // Count the memory for the response's list of partition results, including the few entries of the list's initial
+        // capacity.
         let results = (most + FEW_RESULTS) * RESULT_BYTES + names.min(most * MAX_NAME_BYTES);
         Needs {
             plan_bytes: (RESPONSE_BYTES + results + own) as u64,
@@ -272,11 +273,12 @@ impl Needs {
     }
 }
 
-/// Takes the lease that allows a fetch to wait. Returns `None` if the limit on waiting requests is reached.
+/// Leases the memory that a fetch holds while it waits for records. Returns `None` if the memory budget for waiting requests
+/// cannot provide it.
 fn may_wait(request: &Request, needs: Needs) -> Option<Lease> {
     let waiting = &request.broker.memory.budgets.waiting;
     let holder = Holder::new("waiting fetch", request.connection.id);
-    // Large fetches must leave a quarter of the budget for waiting requests to fetches of the usual size.
+    // A large fetch may wait only if a quarter of the `waiting` memory budget stays free for fetches of the usual size.
     let is_large = needs.waiting_bytes > 2 * WAITING_BYTES;
     let fits = !is_large || waiting.used() + needs.waiting_bytes <= waiting.limit() / 4 * 3;
     let lease = fits.then(|| waiting.try_lease(needs.waiting_bytes, holder).ok()).flatten();

@@ -33,7 +33,7 @@ const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
 /// From this version of ListOffsets on, a client knows that an offset may be temporarily unavailable.
 const FIRST_WITH_NOT_AVAILABLE: i16 = 5;
-/// "No offset" and "no timestamp" in a response.
+/// The value that means "no offset" or "no timestamp" in a ListOffsets response.
 const NONE: i64 = -1;
 const NO_EPOCH: i32 = -1;
 /// The `replica_id` of a client. A replica, or a tool that acts as one, sees offsets up to the log end.
@@ -136,8 +136,8 @@ fn segment_lists_bytes(request: &Request, asked: &ListOffsetsRequest) -> usize {
     (returned + 4 * longest) * size_of::<i64>()
 }
 
-/// Version 0: the start offsets of segments and the end of the log, newest first. For a timestamp, only those of the segments
-/// that lie wholly before it.
+/// Answers ListOffsets version 0 with the segments' base offsets and the end of the log, newest first. If a timestamp is
+/// given, only segments that lie wholly before it are listed.
 async fn list_segments(
     request: &mut Request,
     waits: &mut bool,

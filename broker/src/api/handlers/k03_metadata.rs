@@ -317,7 +317,7 @@ impl Body {
         self.access.operations(Resource::Topic(name), self.asked.include_topic_authorized_operations)
     }
 
-    /// Writes a topic of `image`, one partition's values at a time.
+    /// Encodes one topic of `image` into the Metadata response, one partition at a time.
     fn topic(&self, w: &mut dyn Sink, image: &MetadataImage, topic: &TopicImage) -> Result<(), EncodeError> {
         let (version, flexible) = (self.version, self.is_flexible());
         w.put_error(ErrorCode::NONE.0);

@@ -140,7 +140,7 @@ struct SplitCommit {
     refused: Vec<OffsetCommitResponseTopic>,
     /// The response entry for each topic whose offsets go to the coordinator, still awaiting the coordinator's result.
     accepted: Vec<OffsetCommitResponseTopic>,
-    /// The offsets to send to the coordinator.
+    /// The offsets of the OffsetCommit request that are passed on to the group coordinator.
     command: Vec<OffsetCommitTopic>,
 }
 

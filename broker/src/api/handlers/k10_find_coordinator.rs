@@ -142,7 +142,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
     Ok(Some(request.respond_with_items(keys.len(), encode).await?))
 }
 
-/// The operation and resource that a client must be authorized for to look up a key.
+/// Returns the ACL operation and resource that a client needs in order to find the coordinator of `key`.
 fn rule(key_type: i8, key: &str) -> (Operation, Resource<'_>) {
     match key_type {
         GROUP => (Operation::Describe, Resource::Group(key)),

@@ -161,7 +161,7 @@ mod tests {
         assert_eq!(host("127.0.0.1"), "/127.0.0.1");
         assert_eq!(host("::1"), "/0:0:0:0:0:0:0:1");
         assert_eq!(host("2001:db8::ff00:42"), "/2001:db8:0:0:0:0:ff00:42");
-        // An IPv4 client on a dual-stack socket.
+        // An IPv4 client on a dual-stack socket is shown with its plain IPv4 address.
         assert_eq!(host("::ffff:10.1.2.3"), "/10.1.2.3");
     }
 }

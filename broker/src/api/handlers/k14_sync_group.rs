@@ -20,7 +20,7 @@ use crate::coordinators::groups::kept;
 
 /// From this version on a member names the group's protocol.
 const FIRST_WITH_PROTOCOL: i16 = 5;
-/// Memory of one assignment of a request excluding its own bytes.
+/// The memory for one member's assignment in a SyncGroup request, excluding the assignment's own bytes.
 const ASSIGNMENT_BYTES: usize = 256;
 
 /// Handles a member's SyncGroup request. The response may have to wait for the group's assignment.

@@ -20,7 +20,7 @@ use crate::api::response::{Part, Response};
 use crate::coordinators::errors::{group_code, group_result};
 use crate::security::authorizer::Access;
 
-/// From this version on, an error has a message.
+/// The first DescribeGroups version whose response has an error message for each group.
 const FIRST_WITH_MESSAGE: i16 = 6;
 
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, ConnectionError> {

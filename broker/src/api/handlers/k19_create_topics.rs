@@ -34,11 +34,12 @@ const TOPICS_AT_ONCE: usize = 64;
 const BYTES_AT_ONCE: usize = 128 * 1024;
 /// The memory for a topic while it is validated, encoded and replayed, excluding its partitions and configs.
 const TOPIC_BYTES: usize = 1024;
-/// The memory for one topic config, excluding its name and value, which are held once in each stage.
+/// The memory for one topic config of a CreateTopics request. It excludes the config's name and value, of which each
+/// processing stage holds a copy.
 const CONFIG_BYTES: usize = 768;
 /// The memory for the manual assignment of one partition.
 const ASSIGNMENT_BYTES: usize = 256;
-/// The memory for the description of one created topic.
+/// The bytes of memory needed to describe one created topic in a CreateTopics response.
 const DESCRIPTION_BYTES: usize = 48 * 1024;
 
 /// The result for one topic of the request.

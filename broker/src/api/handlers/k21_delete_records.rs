@@ -95,7 +95,8 @@ fn is_replicated(broker: &Broker, response: &mut DeleteRecordsResponse, is_timed
     all
 }
 
-/// The log directory in whose disk queue the request runs.
+/// Returns the disk queues in which the DeleteRecords request runs: those of the first requested partition that this broker
+/// leads.
 fn first_disk(broker: &Broker, asked: &DeleteRecordsRequest) -> Option<Arc<DiskQueues>> {
     let mut named = asked
         .topics
@@ -112,7 +113,8 @@ fn delete(
     caller: &Caller,
     asked: &DeleteRecordsRequest,
 ) -> DeleteRecordsResponse {
-    // Move all log start offsets first, so that those of one directory are written together.
+    // Advance the log start offsets of all partitions first, so that the offsets of one log directory are written to disk
+    // together.
     let asked_partitions =
         || asked.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |it| (topic, it)));
     let moved: Vec<Moved> = asked_partitions()

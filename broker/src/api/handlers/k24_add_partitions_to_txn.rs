@@ -19,8 +19,8 @@ const FIRST_FROM_BROKERS: i16 = 4;
 /// The memory for one topic or partition of the request, excluding its name: in the coordinator's command, its log record
 /// and the response.
 const ITEM_BYTES: usize = 192;
-/// How many transactions of one request wait for replication at the same time, and the memory for the futures of
-/// each.
+/// How many transactions of one AddPartitionsToTxn request may wait for replication at once. `ADD_BYTES` is the memory for
+/// each one's futures.
 const CONCURRENT_ADDS: usize = 64;
 const ADD_BYTES: usize = 1536;
 

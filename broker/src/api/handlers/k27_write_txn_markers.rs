@@ -13,7 +13,8 @@ use crate::api::request::Request;
 use crate::api::response::Response;
 use crate::coordinators::transactions::{LocalMarkers, MarkerWrite};
 
-/// Memory of a marker, topic or partition in the response, in vectors that double.
+/// The memory for one marker, topic or partition in the WriteTxnMarkers response, allowing for vectors that grow by
+/// doubling.
 const ITEM_BYTES: usize = 256;
 
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, ConnectionError> {

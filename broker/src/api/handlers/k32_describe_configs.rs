@@ -25,7 +25,7 @@ use crate::api::response::{Part, Response};
 use crate::security::authorizer::{Access, denial_code, denial_message};
 use crate::telemetry::log_levels;
 
-/// The memory for a broker's config values, with synonyms and documentation.
+/// The memory needed to describe all configs of one broker, including their synonyms and documentation.
 const BROKER_BYTES: usize = 512 * 1024;
 /// The memory for one dynamic config with its synonyms, excluding its name and value.
 const DYNAMIC_BYTES: usize = 768;

@@ -17,7 +17,8 @@ use crate::security::authorizer::denial_message;
 
 /// The memory for one resource of a request, during validation and as a result.
 pub(crate) const RESOURCE_BYTES: usize = 1024;
-/// The memory for one config of a resource, excluding its name and value, which are held once in each stage.
+/// The fixed memory for one config in an AlterConfigs request. Its name and value are charged separately, because each stage
+/// of handling the request holds a copy of them.
 pub(crate) const CONFIG_BYTES: usize = 768;
 
 pub(crate) fn work_bytes(resource: &AlterConfigsResource) -> usize {

@@ -78,7 +78,7 @@ enum Piece {
     Dir { place: usize, topics: usize },
     /// One topic of the response. It consists of `count` entries of the sorted list of logs, starting at index `first`.
     Topic { first: usize, count: usize },
-    /// The response fields that follow the topic list of a log directory.
+    /// The fields that end a log directory's entry in the DescribeLogDirs response, after its list of topics.
     End { place: usize },
 }
 

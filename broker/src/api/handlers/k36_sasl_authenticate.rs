@@ -1,4 +1,5 @@
-//! SaslAuthenticate outside of a login, which `api/login.rs` serves.
+//! Handles a SaslAuthenticate request that arrives outside of a SASL login. Those within a login are handled by
+//! `api/login.rs`.
 
 use weir_protocol::messages::{ErrorCode, SaslAuthenticateResponse};
 

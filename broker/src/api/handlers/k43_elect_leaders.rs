@@ -15,7 +15,7 @@ use crate::cluster::errors::controller_code;
 /// The memory for the result of a topic in which no partition needs an election.
 const TOPIC_BYTES: usize = size_of::<ReplicaElectionResult>() + 64;
 
-/// The memory for one partition of a request: as a record and as a result.
+/// The memory for one partition of an ElectLeaders request, which covers its metadata record and its result in the response.
 const PARTITION_BYTES: usize = 1024;
 
 /// Handles ElectLeaders, and responds once the new leaders are in the broker's metadata.

@@ -12,7 +12,8 @@ use crate::api::response::Response;
 use crate::broker::StandaloneRole;
 use crate::cluster::errors::controller_code;
 
-/// The memory for one partition of a request: as a record and as a result with its message.
+/// The memory for one partition of an AlterPartitionReassignments request, which covers its metadata record, its result and
+/// its error message.
 const PARTITION_BYTES: usize = 1024;
 
 /// Responds once the partitions have the requested replicas.

@@ -63,7 +63,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
         }
     };
     match outcome {
-        // An error of the whole request has no partition results.
+        // If the whole OffsetDelete request fails, the response has no results for partitions.
         Err(code) => response = OffsetDeleteResponse { error_code: code, ..Default::default() },
         Ok(results) => {
             for (topic, at) in results.into_iter().zip(refused_at) {

@@ -14,7 +14,7 @@ use crate::api::response::Response;
 use crate::broker::StandaloneRole;
 use crate::cluster::errors::controller_code;
 
-/// The memory for one entity as a result with its message, or for one operation as a record.
+/// The bytes of memory for one quota entity's result with its error message, or for the metadata record of one quota change.
 const ITEM_BYTES: usize = 768;
 /// The memory for one component of an entity, excluding its strings, in each result or record.
 const PART_BYTES: usize = 160;

@@ -38,7 +38,8 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
     let mut messages: usize = 0;
     for topic in &asked.topics {
         if let Err(error) = validate_topic_name(&topic.name) {
-            // The message repeats the topic name, which may be long, and every partition carries it.
+            // Count the size of the error message once per partition, because each partition's result carries it and it
+            // includes the topic name, which may be long.
             messages =
                 messages.saturating_add(error.message.len().saturating_mul(topic.partition_indexes.len()));
         }

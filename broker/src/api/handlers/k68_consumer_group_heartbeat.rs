@@ -1,8 +1,8 @@
-//! ConsumerGroupHeartbeat (KIP-848): a member joins, reports what it owns, learns its assignment, or leaves.
+//! ConsumerGroupHeartbeat (KIP-848): a member joins, reports the partitions it owns, learns its assignment, or leaves.
 //!
-//! A regular expression is matched against the topics that the member may describe here, outside the shard's lock. The
-//! assignment is encoded from the group's own copy; if the response has to wait for memory, it is released meanwhile and
-//! read again.
+//! This handler matches a subscribed regular expression against the topics that the member may describe, outside the shard's
+//! lock. It encodes the assignment from the group's own copy. If the response has to wait for memory, the handler releases
+//! that copy and reads it again afterwards.
 
 use std::sync::Arc;
 

@@ -32,7 +32,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
     let image = request.broker.image();
     let most = request.broker.config.load().get(keys::MAX_REQUEST_PARTITION_SIZE_LIMIT);
     let limit = usize::try_from(asked.response_partition_limit.min(most)).unwrap_or(0).max(1);
-    // Each existing topic has at least one partition, so the partition limit also bounds the topics.
+    // Each existing topic has at least one partition, so the response's partition limit also bounds its number of topics.
     let partitions = limit.min(image.topics().partition_count());
     let topics = if asked.topics.is_empty() { partitions } else { asked.topics.len() };
     let all = image.topics().iter().flat_map(|topic| topic.partitions());

@@ -30,7 +30,7 @@ const WAITING_BYTES: usize = 2560;
 const WATCH_BYTES: usize = 4 * size_of::<usize>();
 /// The maximum number of entries in a ShareFetch response, counting ranges of acquired records and partition errors.
 const MAX_ENTRIES: usize = 128;
-/// The memory for an acquired range, as a value and encoded.
+/// The memory for one range of acquired records in a ShareFetch response. It covers both the struct and its encoding.
 const RANGE_BYTES: usize = 72;
 /// The memory for one partition's result in the response, which has records or an error. It covers both the struct and its
 /// encoding.
@@ -50,7 +50,7 @@ struct Fetch {
     /// Whether a share partition was still loading its state. As in Kafka, the first partition that has records then
     /// completes the request.
     awaits_state: bool,
-    /// The request has added partitions to its session.
+    /// Whether this ShareFetch request has added partitions to its share session.
     has_grown: bool,
     /// Whether a share partition could not be opened for lack of memory.
     lacks_memory: AtomicBool,
@@ -82,8 +82,8 @@ pub(crate) async fn handle(mut request: Request) -> Responded {
         && result_bytes > WAITING_BYTES
         && broker.memory.budgets.waiting.used() > broker.memory.budgets.waiting.limit() / 4
     {
-        // Do not wait for records now: the member's next ShareFetch need not name its partitions again, so it waits with
-        // less memory.
+        // Memory for waiting requests is short, so respond without waiting for records. The member's next ShareFetch need
+        // not name its partitions again, and so can wait with less memory.
         fetch.deadline = Instant::now();
     }
     let waiting = lease_to_wait(&mut request, WAITING_BYTES + result_bytes + count * WATCH_BYTES);

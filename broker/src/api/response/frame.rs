@@ -27,7 +27,7 @@ pub(crate) struct Response {
     pub(super) holding: Option<Holding>,
     /// The first error code in the response, for the metrics.
     pub(crate) first_error: Option<i16>,
-    /// The delay that the handler's own quota demands.
+    /// The throttle time in milliseconds from a quota that the request's handler applied itself.
     pub(crate) throttle_ms: u32,
     /// Whether the request that this response belongs to is exempt from client quotas.
     pub(crate) is_unmetered: bool,
@@ -45,7 +45,7 @@ impl Response {
         })
     }
 
-    /// Encodes a response that is too small to need a lease.
+    /// Encodes a response that is so small that it needs no lease from a memory budget.
     pub(crate) fn small(
         header: ResponseHeader,
         encode: impl Fn(&mut dyn Sink) -> Result<(), EncodeError>,
@@ -116,7 +116,7 @@ impl Response {
         Ok(self.sent == self.bytes.len())
     }
 
-    /// Takes the lease that an unleased response needs in order to wait for a slow client. If no memory is free, the
+    /// Leases memory for a response that has no lease yet and must wait for a slow client. If no memory is free, the
     /// connection closes.
     pub(crate) fn lease_to_wait(
         &self,

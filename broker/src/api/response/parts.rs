@@ -17,7 +17,7 @@ use crate::net::Holding;
 use crate::runtime::lease_or_retry;
 use crate::runtime::scheduling::yield_now;
 
-/// A part of a response that is encoded part by part.
+/// Identifies one part of a response that is encoded incrementally: its head, one list item or its tail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Part {
     /// The response fields that precede the list of items, including the item count.
@@ -33,7 +33,7 @@ fn parts(items: usize) -> impl Iterator<Item = Part> {
     std::iter::once(Part::Head).chain((0..items).map(Part::Item)).chain([Part::Tail])
 }
 
-/// Bytes to encode before yielding to other tasks.
+/// How many bytes of a response are encoded before the task yields to other tasks.
 const TURN_BYTES: usize = 64 * 1024;
 /// The cost of looking up a part's content, expressed in bytes and added to its encoded size.
 const PART_BYTES: usize = 1024;
@@ -150,7 +150,7 @@ impl Parts {
         }
     }
 
-    /// Computes the length of the response and its first error.
+    /// Encodes the response only to count its bytes, and returns its first error code, if any.
     pub(in crate::api) async fn count(&mut self) -> Result<Option<i16>, ConnectionError> {
         let mut counted = CountedResponse::default();
         {

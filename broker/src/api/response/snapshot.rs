@@ -1,4 +1,4 @@
-//! A response that is encoded straight from state that other requests change.
+//! Encodes a response directly from shared broker state that other requests may change.
 
 use weir_budget::Lease;
 use weir_protocol::wire::{EncodeError, Sink};

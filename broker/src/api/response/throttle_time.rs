@@ -2,7 +2,8 @@
 
 use weir_protocol::messages::ApiKey;
 
-/// The first version of an API whose response starts with `throttle_time_ms`. `None` if the field is elsewhere, or absent.
+/// The first version of `api` in which the response starts with `throttle_time_ms`. Returns `None` if that field is
+/// elsewhere in the response, or absent.
 fn leads_from(api: ApiKey) -> Option<i16> {
     use ApiKey::*;
     match api {

@@ -46,7 +46,7 @@ fn is_wildcard(host: &str) -> bool {
 pub(super) struct Discovery {
     /// The controller addresses from the broker's properties. The list is never empty.
     configured: Vec<Endpoint>,
-    /// The voters from the log of a dynamic quorum.
+    /// The addresses of a dynamic quorum's voters, as the metadata log lists them.
     voters: Vec<Endpoint>,
     /// The highest known quorum epoch. It never decreases.
     epoch: i32,

@@ -13,7 +13,8 @@ pub(crate) fn supported_features() -> impl Iterator<Item = &'static SupportedFea
     SUPPORTED_FEATURES.iter().chain([&KRAFT_VERSION])
 }
 
-/// Checks finalized feature levels. The error has the commands that change them, addressed to `controller`.
+/// Checks that weir supports the cluster's finalized feature levels. The error includes the `kafka-features.sh` commands
+/// that would change them on `controller`.
 pub(crate) fn check_features<'a>(
     levels: impl IntoIterator<Item = (&'a str, i16)>,
     controller: &str,

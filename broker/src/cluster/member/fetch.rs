@@ -14,7 +14,7 @@ use weir_storage::{Log, Spool, StorageError};
 use crate::net::peer::PeerError;
 use crate::runtime::now_ms;
 
-/// The first version with the leader's endpoint in the response. Every supported Kafka has it.
+/// The first Fetch version whose response has the leader's endpoint. Every supported Kafka release has this version.
 pub(super) const MIN_VERSION: i16 = 17;
 /// The buffer size for a fetched metadata batch. A larger batch is spooled to a file.
 pub(super) const BUFFER_BYTES: usize = 32 * 1024;

@@ -1,7 +1,8 @@
-//! Membership in a cluster of Kafka's KRaft controllers (`process.roles=broker`).
+//! A broker's membership in a cluster with Kafka's KRaft controllers (`process.roles=broker`).
 //!
-//! The observer and the heartbeats each have a thread and a runtime of their own, so that neither client load nor the
-//! opening of logs delays them. They, the publisher and the server meet only in [`Member`]'s state.
+//! The metadata observer and the broker's heartbeats each have a thread and a runtime of their own, so that neither client
+//! load nor the opening of logs delays them. They communicate with the metadata publisher and the server only through
+//! [`Member`]'s state.
 
 mod discovery;
 mod features;
@@ -55,7 +56,7 @@ pub(crate) enum Phase {
     Stopped,
 }
 
-/// The membership state that the member's threads share.
+/// The state of this broker's cluster membership, shared by the threads that maintain the membership.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Status {
     pub(crate) phase: Phase,
@@ -134,7 +135,7 @@ impl Member {
         self.broker_epoch.load(Ordering::Acquire)
     }
 
-    /// True from the beginning of the controlled shutdown on.
+    /// Whether this broker has begun its controlled shutdown.
     pub(crate) fn is_shutting_down(&self) -> bool {
         self.is_shutting_down.load(Ordering::Acquire)
     }
@@ -231,7 +232,7 @@ impl Member {
         self.fetched_snapshot_offset.load(Ordering::Acquire) > image.last_offset() + 1
     }
 
-    /// Gives [`Member::peers`] the brokers' endpoints on the inter-broker listener.
+    /// Updates [`Member::peers`] with each broker's endpoint on the inter-broker listener, from the metadata `image`.
     pub(crate) fn follow_brokers(&self, image: &MetadataImage) {
         let listener = self.peers.dialer().listener_name();
         self.peers.set_endpoints(image.cluster().brokers().values().filter_map(|broker| {
@@ -240,13 +241,14 @@ impl Member {
         }));
     }
 
-    /// New connections to brokers and controllers use the stores and logins of `config` as they are now. It blocks.
+    /// Reloads the TLS stores and SASL credentials of `config`, for new connections to brokers and controllers. This call
+    /// blocks.
     pub(crate) fn reload_credentials(&self, config: &BrokerConfig) {
         self.peers.dialer().reload(config);
         self.link.dialer().reload(config);
     }
 
-    /// Enters `phase`, unless the member is already in a later phase.
+    /// Moves this broker to the lifecycle phase `phase`, unless it is already in a later phase.
     pub(crate) fn enter(&self, phase: Phase) {
         self.is_shutting_down.fetch_or(phase >= Phase::ControlledShutdown, Ordering::AcqRel);
         self.status.send_modify(|status| status.phase = status.phase.max(phase));
@@ -299,7 +301,8 @@ impl Member {
         tracing::warn!("shutting down without a controlled shutdown: {reason}");
     }
 
-    /// Runs `work` on a thread that must return in [`Phase::Stopped`]. An error or a panic fails the membership.
+    /// Runs `work` on a new thread; `work` must return once the cluster membership reaches [`Phase::Stopped`]. An earlier
+    /// error, or a panic, fails this broker's membership.
     pub(crate) fn spawn(
         self: &Arc<Self>,
         name: &'static str,

@@ -1,4 +1,5 @@
-//! Follows the controllers' metadata log as a KRaft observer (KIP-595, KIP-630), and tells the link who leads the quorum.
+//! Follows the controllers' metadata log as a KRaft observer (KIP-595, KIP-630). It also tells the broker's connection to
+//! the controller which node leads the quorum.
 
 use std::io;
 use std::sync::Arc;
@@ -115,8 +116,9 @@ impl Observer {
         self.log.log()
     }
 
-    /// Runs until the member is stopped, or the log cannot be followed any further. `stored_voters` are asked too until it
-    /// has caught up, because the records that name them may not be applied yet.
+    /// Follows the metadata log until the broker stops or the log cannot be followed any further. Until the broker has
+    /// caught up, it also contacts the controllers in `stored_voters`, because the records that name them may not be applied
+    /// yet.
     pub(crate) fn run(mut self, member: &Member, mut stored_voters: Vec<Endpoint>) -> Result<(), String> {
         let runtime = OwnRuntime::new()?;
         let fetch_timeout = millis(&self.config, keys::CONTROLLER_QUORUM_FETCH_TIMEOUT_MS);

@@ -97,7 +97,7 @@ async fn ask(dialer: &Dialer, controller: &Endpoint, timeout: Duration) -> Resul
         ..ApiVersionsRequest::default()
     };
     let versions = connection.call(&request, timeout).await?;
-    // Kafka 3.9 reports level 1 until the first records of a new cluster are committed.
+    // Kafka 3.9 reports `metadata.version` level 1 until the first records of a new cluster are committed.
     let has_level =
         versions.finalized_features.iter().any(|it| it.name == FEATURE_NAME && it.max_version_level > 1);
     if versions.finalized_features_epoch < 0 || !has_level {

@@ -26,7 +26,7 @@ pub(super) struct ReplicaId {
     decided: Option<EpochId>,
 }
 
-/// The replica id to use while the controllers are in `epoch`.
+/// The replica id that this broker sends to the controllers while the metadata quorum is in the leader epoch `epoch`.
 #[derive(Clone, Copy, Debug)]
 struct EpochId {
     epoch: i32,

@@ -13,7 +13,8 @@ use crate::replica::segment_files;
 
 /// What a metadata log holds.
 pub(crate) struct Inspected {
-    /// The image up to the log's end, which on a running node may be ahead of what the quorum has committed.
+    /// The metadata image as of the end of the log. On a running node, it may include records that the quorum has not
+    /// committed.
     pub(crate) image: MetadataImage,
     /// The reason why this node could not lead the metadata quorum alone, if there is one.
     pub(crate) cannot_lead: Option<MetadataLogError>,

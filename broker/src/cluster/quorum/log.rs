@@ -42,7 +42,7 @@ pub(crate) enum MetadataLogError {
         /// The I/O error from accessing the metadata log's directory.
         error: io::Error,
     },
-    /// The stored data cannot be replayed.
+    /// The data stored in the metadata log cannot be replayed.
     #[error("{0}")]
     Replay(#[from] ReplayError),
     /// A record is inconsistent with the records before it.
@@ -128,7 +128,7 @@ pub(crate) struct OpenOptions {
 }
 
 impl MetadataLog {
-    /// Opens or creates the log in `log_dir` and replays it.
+    /// Opens or creates the metadata log in `log_dir`, and replays it.
     pub(crate) fn open(
         shared: Arc<LogShared>,
         log_dir: Arc<LogDir>,

@@ -49,7 +49,7 @@ pub(crate) enum ControllerError {
     /// The server is shutting down.
     #[error("the controller is shutting down")]
     Stopping,
-    /// Deciding the command panicked; nothing was done.
+    /// The controller panicked while it was deciding the command, and changed nothing.
     #[error("the command failed with an internal error: {0}")]
     Panicked(String),
 }
@@ -61,7 +61,7 @@ type Decide = Box<dyn FnOnce(Controller<'_>) -> Decision + Send>;
 struct Decision {
     records: Vec<VersionedRecord>,
     limits: Vec<LimitReached>,
-    /// The callback that gets the outcome of committing the command's records.
+    /// The callback that is told whether the metadata records of this controller command were committed.
     done: Done,
 }
 
@@ -321,8 +321,9 @@ pub(crate) mod untrusted {
     use super::{snapshot, state};
     use crate::replica::replay::ReplayError;
 
-    /// Reads a snapshot both unchanged and with corrected checksums, without which hardly any corruption would reach the parser.
-    /// Checks that the quorum records that were read can be written again.
+    /// Fuzzes the metadata snapshot parser, and checks that the quorum records that it reads can be written again. The input
+    /// is parsed both unchanged and with corrected checksums, because hardly any corruption would pass the checksums
+    /// otherwise.
     pub(crate) fn snapshot(data: &[u8]) {
         for data in [data, &with_right_checksums(data)] {
             let source = |out: &mut [u8], at: u64| {

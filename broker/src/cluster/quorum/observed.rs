@@ -1,12 +1,13 @@
-//! A cluster member's copy of the controllers' metadata log, with its snapshots and `quorum-state`.
+//! A cluster member's copy of the controllers' metadata log, with its snapshots and `quorum-state` file.
 //!
-//! Invariant: the image holds only records below the leader's high watermark. The copy is not synced, as on a JVM broker:
-//! what a crash loses is fetched again. It keeps the two newest snapshots and the log from the older one on.
+//! Invariant: the metadata image holds only records below the leader's high watermark. As on a JVM broker, the copy is not
+//! synced, and records lost in a crash are fetched again. The copy keeps the two newest snapshots, and the log from the
+//! older one on.
 //!
-//! A snapshot without the current stamp may hold wrong partition epochs: an earlier release misapplied ClearElrRecord, and a JVM
-//! broker passes on what it has loaded. Such a copy is first followed as usual, which proves that the controllers still have all
-//! that it has. Only then is it fetched again from offset 0. The old snapshot stays until the new one is written, so a crash in
-//! between leads to the same steps.
+//! A snapshot without weir's current version stamp may hold wrong partition epochs, because an earlier release misapplied
+//! ClearElrRecord and a JVM broker carries loaded errors into its own snapshots. With such a snapshot the member first
+//! catches up as usual, which proves that the controllers still have all of its metadata. Only then does it fetch the log
+//! again from offset 0. The old snapshot stays until the new one is written, so after a crash these steps are repeated.
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -71,7 +72,8 @@ fn latest_quorum(disk: &Disk, dir: &Path) -> io::Result<Quorum> {
     let newest = snapshot::list(disk, dir)?.pop();
     let from = newest.as_ref().map_or(0, |file| file.end_offset);
     let mut quorum = newest.and_then(|file| snapshot::read_quorum(disk, &file).ok()).unwrap_or_default();
-    // A voter may have been added since the snapshot. A corrupt tail is left to the log's recovery.
+    // Read the metadata log after the snapshot too, because a voter may have been added since. Errors are ignored, because
+    // log recovery handles a corrupt tail.
     let _ = segment_files::for_each_batch(dir, from, |batch| {
         if !batch.header.is_control() {
             return Ok::<(), MetadataLogError>(());
@@ -292,8 +294,11 @@ impl ObservedLog {
         })
     }
 
-    /// Whether the metadata image can be trusted and has reached `high_watermark`. Call it after [`Self::apply`] with that
-    /// offset. If an untrusted image has reached it, the log is fetched again from offset 0.
+    /// Returns whether the metadata image has reached `high_watermark` and can be trusted. Call it after [`Self::apply`]
+    /// with that offset.
+    ///
+    /// An image based on a snapshot from Kafka or an earlier weir release is not trusted. Once it has caught up, the
+    /// metadata log is fetched again from offset 0.
     pub(crate) fn catch_up(
         &mut self,
         high_watermark: i64,
@@ -340,7 +345,7 @@ impl ObservedLog {
         self.disk().replace_with(&snapshot::path_of(&self.dir, end_offset, epoch), ".part", true, download)
     }
 
-    /// Replaces the image and the log with a downloaded snapshot.
+    /// Replaces the metadata image and the local metadata log with a downloaded snapshot.
     pub(crate) fn install(
         &mut self,
         SnapshotId { end_offset, epoch }: SnapshotId,

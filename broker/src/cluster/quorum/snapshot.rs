@@ -179,7 +179,7 @@ pub(super) fn parse<E: From<ReplayError>>(
     Ok((image, quorum))
 }
 
-/// Applies a control record of the log or of a snapshot to the quorum.
+/// Updates `quorum` with a KRaft control record from the metadata log or from a snapshot.
 pub(super) fn take_control(
     quorum: &mut Quorum,
     what: &str,
@@ -221,8 +221,7 @@ pub(super) fn write(
     Ok(SnapshotFile { end_offset, epoch, path })
 }
 
-/// Writes the snapshot in front of the first record, which lists the voters of a new dynamic quorum, as Kafka's storage
-/// tool does.
+/// Writes the metadata snapshot at offset 0, as Kafka's storage tool does. It lists the voters of a new dynamic quorum.
 pub(super) fn write_first(disk: &Disk, dir: &Path, quorum: &Quorum, now_ms: i64) -> io::Result<()> {
     write_file(disk, &path_of(dir, 0, 0), std::iter::empty(), quorum, 0, 0, now_ms)
 }

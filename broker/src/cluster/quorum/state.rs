@@ -57,7 +57,7 @@ pub(super) fn parse(bytes: &[u8], node_id: i32) -> Option<QuorumState> {
     })
 }
 
-/// Writes the state atomically, so that a crash leaves either the old or the new file.
+/// Writes the `quorum-state` file atomically, so that a crash leaves either the old or the new file.
 pub(super) fn write(
     disk: &Disk,
     dir: &Path,

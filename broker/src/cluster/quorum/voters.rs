@@ -36,7 +36,7 @@ pub(crate) struct Voter {
     pub(crate) directory_id: Uuid,
     /// Name of the controllers' listener.
     pub(crate) listener: String,
-    /// The host of the controller listener.
+    /// The host on which this voter's controller listener is reached.
     pub(crate) host: String,
     /// The port of the controller listener.
     pub(crate) port: u16,
@@ -81,7 +81,8 @@ impl Quorum {
     pub(super) fn apply(&mut self, record: &RecordView<'_>) -> Result<(), ControlError> {
         let value = record.value.unwrap_or_default();
         let mut reader = Reader::new(value, DECODE_BYTES);
-        // Each record begins with its version, which is also one of its fields.
+        // A control record's value begins with its version. The version is not skipped, because it is also decoded as one of
+        // the record's fields.
         let version = value.first_chunk().map_or(0, |bytes| i16::from_be_bytes(*bytes));
         match ControlRecordType::parse_key(record.key.unwrap_or_default())? {
             ControlRecordType::KRaftVersion => {

@@ -1,4 +1,4 @@
-//! The settings of share and streams groups: group configs over the broker's properties.
+//! Builds the settings of share and streams groups, in which a group's configs override the broker's properties.
 
 use std::str::FromStr;
 use std::sync::Arc;

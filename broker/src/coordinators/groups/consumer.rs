@@ -14,7 +14,7 @@ use weir_protocol::wire::Uuid;
 
 use super::configs::GroupConfigs;
 
-/// A broker's value of a group config, and the bounds on overrides.
+/// The broker-wide value of a group config, with the minimum and maximum for a group's override of it.
 #[derive(Debug)]
 struct Bounded {
     value: i32,

@@ -27,7 +27,8 @@ use crate::telemetry::Telemetry;
 pub(crate) const OFFSETS_TOPIC: &str = "__consumer_offsets";
 /// The longest string that a waiting request keeps, in bytes.
 const MAX_KEPT_BYTES: usize = 256;
-/// The most that a batch and the framing of its records are assumed to take in addition to keys and values.
+/// The assumed upper bound on the bytes that a batch takes besides its keys and values, for its header and its records'
+/// framing.
 const MAX_BATCH_OVERHEAD_BYTES: usize = 16 * 1024;
 
 /// All group shards of the server.
@@ -195,8 +196,8 @@ impl Groups {
         self.home(group_id)
     }
 
-    /// Runs a command on a shard and returns its response, or a handle to wait for it. A waiting request
-    /// ([`weir_coordinator::WAITING_REQUEST_BYTES`]) is part of a member's charge.
+    /// Runs a command on a group coordinator shard and returns its response, or a handle to wait for it. The memory of a
+    /// waiting request ([`weir_coordinator::WAITING_REQUEST_BYTES`]) is included in what is charged for each member.
     pub(crate) fn submit<'a>(&'a self, slot: &'a Slot, command: Command) -> Submitted<'a, GroupCoordinator> {
         self.submit_with(slot, |shard, now_ms, token| shard.handle(now_ms, token, command))
     }

@@ -10,7 +10,8 @@ use crate::coordinators::runtime::{BatchKind, response};
 use crate::replica::VerificationGuard;
 
 impl Groups {
-    /// Commits offsets in a transaction that has been verified under `guard`.
+    /// Commits a group's offsets as part of a producer's transaction. `guard` is the verification guard under which that
+    /// transaction was verified.
     pub(crate) async fn commit_in_transaction(
         &self,
         slot: &Slot,

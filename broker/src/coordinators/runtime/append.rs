@@ -60,7 +60,8 @@ pub(super) struct Unwritten {
     queue: VecDeque<Queued>,
     /// When the append in progress began. Set while the shard's task exists.
     writing_since_ms: Option<i64>,
-    /// When the requests queued after a stalled append were last failed.
+    /// The last time, in milliseconds, at which this shard failed the requests that were queued behind an append stalled on
+    /// the disk.
     swept_ms: i64,
 }
 
@@ -230,11 +231,12 @@ impl<C: Coordinator> Runtime<C> {
             self.services.telemetry.storage_failed("append", slot.partition.name(), error);
         }
         let state = &mut *slot.lock();
-        // The disk has responded, so reset the stall timer. Appends that result from this one are then accepted.
+        // The disk has responded, so reset the stall timer. Otherwise the appends that completing this append causes could
+        // be refused as stalled.
         state.unwritten.writing_since_ms = Some(self.now_ms());
         match appended {
             _ if state.load == Load::GivenUp => {}
-            // What the shard's log contains is uncertain now, and is known only once the log is read again.
+            // After a failed sync it is uncertain what the shard's log contains, so unload the shard and replay its log.
             Ok(_) if synced.is_err() => self.unload(slot, state, Load::Wanted),
             Ok(appended) => self.appended(slot, state, queued.id, &appended),
             Err(error) => {

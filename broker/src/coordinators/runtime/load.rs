@@ -32,8 +32,8 @@ const POLL_EVERY: Duration = Duration::from_millis(20);
 const STALLED_AFTER: Duration = Duration::from_secs(5);
 /// Bytes leased for a batch before loading begins. A larger batch grows the lease.
 const USUAL_BATCH_BYTES: u64 = 1 << 20;
-/// The number of passes over a log whose history does not fit in memory. Each pass takes a subset of the ids, so that few
-/// deleted ids are held at once.
+/// The number of passes in which a coordinator's log is replayed if its history does not fit in memory. Each pass replays a
+/// subset of the ids in the record keys, such as group ids, so that few deleted ids are held at once.
 const PASSES: u64 = 32;
 /// The memory that replaying a log needs in addition to the largest batch and its decompression: the read buffers for
 /// lookups.
@@ -50,7 +50,7 @@ pub(super) enum Load {
     Paused(Pause),
     /// The shard is loaded and serves requests.
     Done,
-    /// The load failed at this time, and is retried later.
+    /// Loading the shard failed at the given time, and is retried later.
     Failed(Instant),
     /// The shard is unloaded and will not be loaded again.
     GivenUp,
@@ -301,8 +301,8 @@ impl<C: Coordinator> Runtime<C> {
                             if !has_freed && is_last_try {
                                 return Err(LoadError::Full(full));
                             }
-                            // Try once more even if nothing was freed: the coordinator may have asked for memory before it
-                            // ran out, or another thread may have freed some.
+                            // Replay the record once more even if no memory was freed here. The coordinator may have asked
+                            // for memory before it ran out, or another thread may have freed some.
                             is_last_try = !has_freed;
                             continue;
                         }

@@ -47,11 +47,11 @@ use crate::telemetry::Telemetry;
 
 /// The longest sleep of the task that runs the coordinator's timers, in milliseconds.
 const MAX_SLEEP_MS: i64 = 1_000;
-/// If the timer task wakes this much too late, the process is taken to have been paused.
+/// If the coordinator's timer task wakes this many milliseconds late, the coordinator assumes that the process was paused.
 const PAUSE_MS: i64 = 2_000;
 /// After a pause of the process, how long clients get to make contact before timeouts apply again.
 const GRACE: Duration = Duration::from_secs(5);
-/// How long a thread of the runtime waits for a shard's lock before its other tasks move to other workers.
+/// How long a Tokio worker thread waits for a coordinator shard's lock before it hands its other tasks to other workers.
 const LOCK_TIMEOUT: Duration = Duration::from_millis(1);
 /// The capacity that a coordinator shard's table of waiting requests keeps when it shrinks.
 const KEPT_WAITING: usize = 16;
@@ -118,7 +118,7 @@ pub(crate) trait Coordinator: Send + Sync + Sized + 'static {
     fn step(&self, effects: Self::Effects, partition: i32) -> Step<Self::Response>;
 }
 
-/// One partition of the internal topic under one leader epoch, and its shard.
+/// A coordinator shard together with its partition of the coordinator's internal topic, for one leader epoch.
 pub(crate) struct Slot<C: Coordinator> {
     this: Weak<Self>,
     partition: Arc<Partition>,
@@ -197,7 +197,8 @@ pub(crate) struct Services {
     pub(crate) failure: Arc<Failure>,
     /// Whether loading a shard skips corrupt batches (`skip.corrupt.coordinator.batches`).
     pub(crate) skips_corrupt_batches: bool,
-    /// A callback that frees coordinator memory. It is set once both coordinators exist.
+    /// A callback that frees coordinator memory. It is set once both the group coordinator and the transaction coordinator
+    /// exist.
     pub(crate) free_memory: Arc<OnceLock<FreeMemory>>,
 }
 
@@ -210,7 +211,7 @@ pub(crate) struct PartitionCounts {
 }
 
 impl PartitionCounts {
-    /// Returns each count with the value of its `state` label in metrics.
+    /// Returns the numbers of active, loading and failed coordinator partitions, each with its `state` label for metrics.
     pub(crate) fn labelled(self) -> [(&'static str, u64); 3] {
         [("active", self.active), ("loading", self.loading), ("failed", self.failed)]
     }
@@ -242,7 +243,7 @@ type Outcome<C> = Result<<C as Coordinator>::Response, ErrorCode>;
 pub(crate) type Submitted<'a, C> = Result<<C as Coordinator>::Response, Waiting<'a, C>>;
 
 impl<C: Coordinator> Runtime<C> {
-    /// Creates a runtime without shards.
+    /// Creates the runtime that hosts the shards of `coordinator`. It has no shards yet.
     pub(crate) fn new(coordinator: C, services: Services) -> Arc<Self> {
         Arc::new_cyclic(|this| Runtime {
             this: this.clone(),
@@ -405,8 +406,8 @@ impl<C: Coordinator> Runtime<C> {
         let mut grace_end_ms = i64::MIN;
         loop {
             let now_ms = self.now_ms();
-            // While the shards are being polled, every new deadline wakes the ticker, because its shard may have been
-            // polled already.
+            // While this loop visits the shards, make every new deadline wake this timer task again, because the loop may
+            // already have passed that deadline's shard.
             self.next_tick_ms.store(i64::MAX, Ordering::SeqCst);
             let (mut next_ms, mut watch) = (i64::MAX, Watch::default());
             for slot in self.all() {
@@ -467,7 +468,7 @@ pub(crate) struct Waiting<'a, C: Coordinator> {
     slot: &'a Slot<C>,
     /// Identifies the waiting request to its shard. `None` once the request has its response.
     token: Option<Token>,
-    /// The error code, if the request's batch was refused immediately.
+    /// The error code, if the shard's log immediately refused the batch that this request appends.
     refusal: Option<ErrorCode>,
 }
 

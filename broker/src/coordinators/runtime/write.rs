@@ -24,7 +24,7 @@ pub(super) struct Uncommitted {
 }
 
 impl<C: Coordinator> SlotState<C> {
-    /// Whether an append has been uncommitted for this long.
+    /// Whether the shard's oldest uncommitted append has waited for at least `timeout`.
     pub(super) fn has_waited(&self, now_ms: i64, timeout: Duration) -> bool {
         self.uncommitted.front().is_some_and(|it| now_ms - it.appended_ms >= timeout.as_millis() as i64)
     }
@@ -113,7 +113,7 @@ impl<C: Coordinator> Runtime<C> {
         }
     }
 
-    /// Ends the requests that have waited for `timeout`.
+    /// Cancels the requests that have waited for `timeout` on this coordinator shard.
     pub(super) fn cancel_requests(
         &self,
         slot: &Slot<C>,

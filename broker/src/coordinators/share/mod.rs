@@ -85,7 +85,7 @@ impl ShareStates {
         .await?
     }
 
-    /// Deletes the records that snapshots have replaced.
+    /// Deletes the records of `__share_group_state` that later share state snapshots have made obsolete.
     pub(crate) async fn prune(&self) {
         for slot in self.all() {
             let partition = slot.partition();

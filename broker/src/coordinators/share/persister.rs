@@ -33,7 +33,8 @@ impl ShareStates {
         768 + 3 * group_id.len() + self.peers().map_or(0, |_| WAITING_CALL_BYTES)
     }
 
-    /// Runs a command, and repeats it until `deadline` while the coordinator is moving or unavailable.
+    /// Sends a command to the share coordinator, and retries it until `deadline` while that coordinator is moving or
+    /// unavailable.
     pub(crate) async fn call(
         &self,
         key: &ShareKey,
@@ -112,7 +113,8 @@ async fn call_in_turn(
 }
 
 async fn call_remote(turn: &Turn<'_>, key: &ShareKey, command: &StateCommand) -> Result<Outcome, PeerError> {
-    // One macro serves all five share state APIs, because their requests nest a partition in the same way.
+    // This macro sends a request of any of the five share state APIs, which all wrap a partition in the same topic
+    // structure.
     macro_rules! exchange {
         ($request:ident, $topic:ident, $partition:expr) => {{
             let topics =

@@ -31,14 +31,14 @@ pub(super) trait Item: Send + Sync + Sized + 'static {
     type Request: PeerRequest + Send;
     type Outcome: Send + 'static;
 
-    /// The key that identifies an item in a response.
+    /// The key by which this item's result is found in the response to a batched request.
     fn key(&self) -> impl Hash;
     /// Whether an earlier attempt to send this item has failed.
     fn is_retry(&self) -> bool {
         false
     }
-    /// Whether this item would stall too, because it needs everything that the overdue request with the given items may be
-    /// waiting for.
+    /// Whether this item would stall like the overdue request that carries the items `_overdue`. That is the case if it
+    /// needs everything that the request may be waiting for.
     fn would_stall_like(&self, _overdue: &[Self]) -> bool {
         false
     }
@@ -72,8 +72,9 @@ impl<T: Item> Batcher<T> {
         })
     }
 
-    /// Sends one transaction's `item` to a broker once, after all earlier items with its key have their responses. The
-    /// returned channel closes if there is no outcome; dropping it withdraws an item that has not been sent.
+    /// Sends one transaction's part of a request, `item`, to a broker without retrying, once all earlier items with the same
+    /// key have their responses. The returned channel closes if the item gets no outcome; dropping the channel withdraws an
+    /// item that has not been sent.
     pub(super) fn send(
         self: &Arc<Self>,
         node_id: i32,
@@ -112,7 +113,8 @@ impl<T: Item> Batcher<T> {
         }
     }
 
-    /// Sends `items` to a broker in one request, delivers each outcome to its waiter, and returns the items.
+    /// Sends the `items` of several transactions to a broker in one request, and passes each item's outcome to the caller
+    /// that waits for it. Returns `items` again.
     async fn exchange(&self, node_id: i32, items: Arc<[T]>, waiters: Vec<Waiter<T>>) -> Arc<[T]> {
         match self.peers.call(node_id, &T::request(&items), self.timeout).await {
             Ok(response) => {
@@ -210,8 +212,8 @@ mod tests {
         }
     }
 
-    /// The keys of all batches that can be sent, one after the other, while `overdue` is in flight. Partition `-` marks a
-    /// withdrawn item.
+    /// Splits `items` into the batches that can be sent while the `overdue` items are in flight, and returns each batch's
+    /// keys. An item with the partition `-` is one whose caller has stopped waiting.
     fn batches(items: impl IntoIterator<Item = Pair>, bytes: u64, overdue: &[Pair]) -> Vec<Vec<i32>> {
         let (budget, mut queue, mut receivers) = (Budget::root("test", 1 << 30), Queue::new(), Vec::new());
         for item in items {

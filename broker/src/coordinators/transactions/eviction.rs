@@ -66,7 +66,7 @@ impl TransactionCoordinator {
 }
 
 impl Transactions {
-    /// Evicts idle ids if there are too many, unless another thread is doing that.
+    /// Evicts idle transactional ids if they take too much memory, unless another thread is already evicting.
     pub(crate) fn evict_idle(&self) {
         if self.coordinator.excess_bytes(EvictionReason::Routine) > 0
             && let Some(mut logged) = self.coordinator.evicting.try_lock()
@@ -184,8 +184,8 @@ impl Transactions {
         let (mut counts, mut freed, mut newest_ms) = (vec![0; slots.len()], 0, None);
         for (update_ms, index, bytes) in candidates {
             (counts[index], freed, newest_ms) = (counts[index] + 1, freed + bytes, Some(update_ms));
-            // Stop once all candidates of one shard are taken, because its next transactional id may be older than the
-            // remaining candidates.
+            // Stop once all of one shard's eviction candidates are taken, because that shard's next transactional id may be
+            // older than the other shards' remaining candidates.
             if freed >= wanted || counts[index] == CANDIDATES {
                 break;
             }

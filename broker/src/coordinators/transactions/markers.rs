@@ -40,8 +40,8 @@ impl<'a> MarkerWrite<'a> {
     }
 }
 
-/// Whether a partition with this result no longer needs the marker. A later epoch shows that the transaction has ended
-/// there.
+/// Whether a partition that returned `code` no longer needs the transaction marker. INVALID_PRODUCER_EPOCH means that the
+/// partition has a later producer epoch, so the transaction has ended there.
 pub(super) fn is_settled(code: ErrorCode) -> bool {
     matches!(code, ErrorCode::NONE | ErrorCode::INVALID_PRODUCER_EPOCH)
 }
@@ -59,7 +59,7 @@ impl LocalMarkers {
         2 * count * size_of::<MarkerWrite<'_>>() + count.min(CONCURRENT_WRITES) * WRITE_BYTES
     }
 
-    /// Appends the markers in order, and waits for their replication concurrently.
+    /// Appends the transaction markers in `writes` in order, and waits for their replication concurrently.
     pub(crate) async fn write_all(&self, writes: &mut [MarkerWrite<'_>]) {
         let appending = Mutex::new(());
         let (mut running, deadline) = (FuturesUnordered::new(), Instant::now() + WRITE_TIMEOUT);
@@ -116,7 +116,8 @@ impl LocalMarkers {
         partition.committed(appended.last_offset, leader_epoch).await
     }
 
-    /// On a standalone server: makes one attempt, and returns the partitions that still need the marker.
+    /// Makes one attempt to write a transaction's markers on a standalone server. Returns the partitions that still need the
+    /// marker.
     pub(super) async fn send(&self, markers: &Markers, coordinator_epoch: i32) -> Partitions {
         let mut remaining = Vec::new();
         for (topic, indexes) in markers.partitions.by_topic() {

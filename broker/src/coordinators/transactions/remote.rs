@@ -1,4 +1,5 @@
-//! Transactions across brokers: markers to the leaders of their partitions, and a leader's questions to a coordinator.
+//! Sends the transaction requests that cross brokers: WriteTxnMarkers from a coordinator to partition leaders, and
+//! AddPartitionsToTxn from a partition leader to a coordinator.
 
 use std::collections::BTreeMap;
 use std::hash::Hash;
@@ -157,7 +158,8 @@ impl Remote {
         }
     }
 
-    /// Waits for `outcome`, but gives up if `has_moved` finds in newer metadata that the request went to the wrong broker.
+    /// Waits for the `outcome` of a request to another broker. Gives up if `has_moved` finds in newer metadata that the
+    /// request went to the wrong broker.
     async fn unless<T>(
         &self,
         has_moved: impl Fn(&MetadataImage) -> bool,
@@ -218,7 +220,7 @@ struct BrokerMarker {
 
 impl Item for BrokerMarker {
     type Request = WriteTxnMarkersRequest;
-    /// The partitions that still need the marker, and the first of their errors.
+    /// The partitions that still need the transaction marker, and the first error code returned for them.
     type Outcome = (Partitions, ErrorCode);
 
     fn key(&self) -> impl Hash {

@@ -16,7 +16,8 @@ use crate::replica::Topics;
 /// The memory for one producer id in the startup survey's map, or for one open transaction in that producer's list.
 const ENTRY_BYTES: u64 = 128;
 
-/// The producers that were found in the partitions, and that no shard of the transaction coordinator has claimed as its own.
+/// The producers that the startup scan found in the partitions' logs, and that no transaction coordinator shard has claimed
+/// yet.
 #[derive(Default)]
 pub(super) struct Survey {
     producers: BTreeMap<i64, ProducerTraces>,
@@ -78,7 +79,8 @@ impl Transactions {
         survey.lease = (!survey.producers.is_empty()).then_some(lease);
     }
 
-    /// Once all shards are loaded, aborts the open transactions that none has claimed.
+    /// Once all transaction coordinator shards are loaded, aborts the open transactions in the partitions whose producers no
+    /// shard has claimed.
     pub(super) async fn abort_orphans(&self) {
         let survey = &self.coordinator.survey;
         if survey.lock().lease.is_none()

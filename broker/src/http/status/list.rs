@@ -14,7 +14,7 @@ const MAX_ROWS: usize = 100;
 /// fields and the rows in memory.
 pub(super) const ROWS_BYTES: usize = MAX_BYTES / 8 * 5;
 
-/// The [`MAX_ROWS`] rows with the lowest keys.
+/// A list for the status page that keeps only the [`MAX_ROWS`] rows with the lowest sort keys.
 pub(super) struct TopRows<K, V> {
     pub(super) rows: BTreeMap<K, V>,
     /// The number of rows that were offered to the list, including those it dropped.
@@ -45,7 +45,8 @@ impl<K: Ord, V> TopRows<K, V> {
 pub(super) struct Object<'a>(&'a mut Document);
 
 impl<'a> Object<'a> {
-    /// Begins a JSON object with `fields`, which must be an object with at least one field.
+    /// Starts writing a JSON object that contains `fields`, and leaves it open for more. `fields` must be a JSON object with
+    /// at least one field.
     pub(super) fn begin(document: &'a mut Document, fields: &Value) -> Result<Self, fmt::Error> {
         document.write_str(fields.to_string().strip_suffix('}').ok_or(fmt::Error)?)?;
         Ok(Object(document))

@@ -24,7 +24,7 @@ const HEADER_BYTES: usize = 128;
 const LEASED_PER_BYTE: usize = 3;
 const REBALANCE_EVERY: Duration = Duration::from_millis(250);
 
-/// A decoded response and the memory that it holds.
+/// A decoded response from a peer, with the lease that covers its memory.
 #[derive(Debug)]
 pub(crate) struct PeerResponse<T> {
     pub(crate) body: T,

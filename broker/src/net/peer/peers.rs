@@ -13,8 +13,8 @@ use super::{Dialer, Endpoint, PeerConnection, PeerError, PeerRequest, PeerRespon
 /// The number of shared connections to one broker. Further requests wait for one of them. Stalled transactions can occupy
 /// ten.
 const CONNECTIONS_PER_BROKER: usize = 16;
-/// The limit on extra connections to one broker. Each serves one lane, which is a set of requests that stall together; see
-/// [`Peers::turn`].
+/// The maximum number of dedicated connections to one broker, in addition to the shared ones. Each serves one lane, which is
+/// a set of requests that stall together; see [`Peers::turn`].
 const LANES_PER_BROKER: usize = 64;
 
 /// What a connection is used for. Each purpose has its own connections, so that its requests never wait for those of
@@ -196,8 +196,8 @@ impl Connections {
         Self { slots, lanes: Mutex::default(), idle: Mutex::default() }
     }
 
-    /// Returns the semaphore for the extra connection of lane `id`. It has no permit if [`LANES_PER_BROKER`] lanes are
-    /// already in use.
+    /// Returns the semaphore for the one extra connection of lane `id`, a set of requests that stall together. The semaphore
+    /// has no permit if [`LANES_PER_BROKER`] lanes are already in use.
     fn lane(&self, id: u64) -> Arc<Semaphore> {
         let mut lanes = self.lanes.lock();
         lanes.retain(|(_, lane)| lane.strong_count() > 0);

@@ -33,7 +33,7 @@ const LOGIN_PROPERTIES: [&str; 14] = [
     "sasl.oauthbearer.scope",
     "sasl.oauthbearer.token.endpoint.url",
 ];
-/// The memory for a parsed key and rustls's own structures.
+/// The memory for a parsed TLS private key and for rustls's own configuration structures.
 const TLS_CONFIG_BYTES: u64 = 16 * 1024;
 
 pub(super) fn inter_broker_listener(config: &BrokerConfig) -> Result<(String, SecurityProtocol), String> {

@@ -28,7 +28,7 @@ const TYPICAL_RATIO: usize = 8;
 /// Why a batch is not ready to be appended.
 enum Stopped {
     Failed(JobError),
-    /// Processing the batch takes long, and all threads for long work are busy.
+    /// The batch needs lengthy processing, and all threads that are allowed to do such work are busy.
     NeedsTurn,
     NeedsMemory,
 }

@@ -38,7 +38,7 @@ pub(super) const MAX_IN_MEMORY_BYTES: usize = (1 << 20) + (64 << 10);
 /// The memory for the future that receives a batch, leased in addition to the batch's bytes.
 const FUTURE_BYTES: u64 = 3072;
 
-/// The state that all appends share.
+/// The memory budgets, buffers and limits that all appends of produced batches share.
 pub(crate) struct Appender {
     pub(crate) spool_space: SpoolSpace,
     pub(crate) scratches: Arc<ScratchCache>,

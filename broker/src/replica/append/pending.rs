@@ -1,4 +1,5 @@
-//! A batch between admission and response: its path, its topic's rules, and the accounting of the result.
+//! Handles a produced batch from its admission until its response: chooses how it is appended, applies its topic's rules,
+//! and counts the result.
 
 use std::io::IoSlice;
 use std::sync::Arc;
@@ -119,7 +120,8 @@ impl<'a> PendingBatch<'a> {
 
     async fn lease(&self, state: &Arc<ConnectionState>, is_large: bool) -> Result<Lease, JobError> {
         let (_waiting, holder) = (state.waits_for_memory(), Holder::new("produce batch", state.id));
-        // Batches for a slow disk wait in their sockets, and leave the memory to the batches for other disks.
+        // While writes to this partition's disk are queued, leave the batch in its socket, so that the memory stays free for
+        // batches that go to other disks.
         if self.partition.disk.has_waiting_writes()
             && let Ok(_future) = self.appender.streams.try_lease(FUTURE_BYTES, holder)
         {

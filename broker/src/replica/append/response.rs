@@ -70,7 +70,8 @@ impl PartitionResponse {
             ),
             JobError::Batch(error) => Self::invalid(error),
             JobError::Storage(error) => Self::error(storage_code(error), error),
-            // Every client retries after NOT_ENOUGH_REPLICAS, and knows that nothing was appended.
+            // Report a lack of memory or spool space as NOT_ENOUGH_REPLICAS, because every client retries after that error
+            // and knows that nothing was appended.
             JobError::MemoryInUse => limited(ErrorCode::NOT_ENOUGH_REPLICAS, keys::MEMORY_BUDGET_BYTES.name),
             JobError::SpoolFull => limited(ErrorCode::NOT_ENOUGH_REPLICAS, keys::MAX_SPOOL_BYTES.name),
             JobError::BudgetTooSmall(_) => {

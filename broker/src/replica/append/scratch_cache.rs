@@ -36,7 +36,8 @@ impl ScratchCache {
         cache
     }
 
-    /// Runs `work` with a decompression buffer of at least `bytes`. Returns `None` if the cache cannot provide one now.
+    /// Runs `work` with a cached decompression buffer of at least `bytes`. Returns `None` if no such buffer is available
+    /// now.
     pub(super) fn with<T>(
         &self,
         codec: Codec,

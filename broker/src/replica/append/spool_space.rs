@@ -30,7 +30,7 @@ impl Part {
     }
 }
 
-/// An amount that is counted in a gauge until it is dropped.
+/// A guard that adds an amount to a gauge, and subtracts it again when it is dropped.
 struct Counted<'a>(&'a AtomicU64, u64);
 
 impl<'a> Counted<'a> {

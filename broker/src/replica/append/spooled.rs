@@ -84,8 +84,8 @@ impl PendingBatch<'_> {
         Ok(self.append_spooled(&validator, spool, holder).await?)
     }
 
-    /// Moves a received batch from memory to a spool file and appends it from there. Holding no memory allows it to wait for
-    /// a larger amount.
+    /// Moves a received batch from memory to a spool file and appends it from there. The append then holds no memory, so it
+    /// may wait for a larger amount.
     pub(super) async fn move_to_spool(
         &self,
         validator: &BatchValidator,
@@ -114,7 +114,8 @@ impl PendingBatch<'_> {
             _ => Err(io::ErrorKind::UnexpectedEof.into()),
         };
         let body = Body::from_reader(&read, self.header.body_size_bytes());
-        // The permit for blocking work also limits the number of recompressed copies, which cannot wait for spool space.
+        // Take a permit for blocking work on a spooled batch. These permits also bound how many recompressed copies exist at
+        // once, because such a copy cannot wait for spool space.
         let turn = Turn::take(&self.partition.disk.spooled_batches, &self.appender.receive).await?;
         let summary = turn
             .run(holder, 0, |scratch| Ok(validator.try_finish(body, &self.appender.limits, scratch)?))

@@ -18,7 +18,8 @@ pub(crate) struct Uncommitted {
 }
 
 impl Uncommitted {
-    /// A batch that a former leader has refused. Its outcome is always NOT_LEADER_OR_FOLLOWER.
+    /// Creates the pending result of a produced batch that this broker refused because it no longer leads the partition. Its
+    /// outcome is always NOT_LEADER_OR_FOLLOWER.
     pub(crate) fn refused(partition: Arc<Partition>) -> Self {
         Self { partition, last_offset: i64::MAX, leader_epoch: -1, min_insync_replicas: 0 }
     }

@@ -23,7 +23,8 @@ use crate::runtime::now_ms;
 const STATUS_EVERY: Duration = Duration::from_millis(250);
 /// The longest wait of a replica fetch while a new fetch offset is being found for one of its partitions.
 const RESETTING_WAIT: Duration = Duration::from_millis(50);
-/// The longest wait of a fetch while producers wait for its result (`leader/succession`).
+/// The longest wait of a replica fetch while producers wait for it to confirm a partition's new leader (see
+/// `leader/succession`).
 const SUCCESSION_WAIT: Duration = Duration::from_millis(10);
 /// After this many early responses without records, the fetcher pauses instead of spinning.
 const MAX_FRUITLESS_FETCHES: u8 = 8;
@@ -35,7 +36,8 @@ const STUCK_AFTER: Duration = Duration::from_secs(15);
 /// The effect of a leader's Fetch response on one followed partition.
 #[derive(Debug)]
 pub(super) enum Outcome {
-    /// The response was applied. The value is the replica's lag.
+    /// The partition's part of the Fetch response was applied to the replica. The value is the replica's lag behind the
+    /// leader.
     Followed(u64),
     Truncated,
     /// The leader does not have the fetch offset. The value is true if the reason is that the offset is only in remote
@@ -53,7 +55,7 @@ struct Fetcher<'a> {
     /// The last error that a partition has had [`LOGGED_FAILURES`] times in a row.
     partition_error: Option<String>,
     failing_since: Option<Instant>,
-    /// Until this time, producers may be waiting for confirmation that this leader serves a partition.
+    /// Until this time, producers may be waiting for this fetcher to confirm that a partition's new leader is serving it.
     succession_ends: Option<Instant>,
 }
 

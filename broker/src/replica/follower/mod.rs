@@ -73,8 +73,8 @@ pub(crate) trait Membership: Send + Sync {
     fn fetchers_per_leader(&self) -> usize;
     /// How many log directories are hung.
     fn hung_dirs(&self) -> usize;
-    /// The number of followed partitions whose replication memory was already reserved together with their logs. The
-    /// fetchers lease memory for any further one.
+    /// How many followed partitions had their replication memory reserved together with their logs. The replica fetchers
+    /// lease memory only for partitions beyond this number.
     fn prepaid_followers(&self) -> usize;
 }
 
@@ -115,7 +115,8 @@ impl Settings {
         }
     }
 
-    /// The pause after consecutive `failures`. It starts short: most errors mean that a broker has newer metadata.
+    /// The backoff after `failures` consecutive fetch errors. It starts short, because most errors only mean that one broker
+    /// has newer metadata than the other.
     fn pause(&self, failures: u8) -> Duration {
         Duration::from_millis(10 << failures.min(16)).min(self.backoff).max(Duration::from_millis(1))
     }
@@ -198,9 +199,9 @@ struct Table {
     hung_dirs: usize,
     /// The number of followed partitions whose memory is already reserved. See [`Membership::prepaid_followers`].
     prepaid: usize,
-    /// Each partition's assignment, with the number of its fetcher.
+    /// For each followed partition, its assignment to a replica fetcher and the number of that fetcher.
     assigned: HashMap<Key, (Assignment, usize)>,
-    /// The fetchers by leader id and fetcher number. Each has at least one partition.
+    /// The replica fetchers, keyed by leader id and fetcher number. Each fetches at least one partition.
     fetchers: HashMap<(i32, usize), Handle>,
     lease: Lease,
 }

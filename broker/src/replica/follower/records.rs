@@ -69,7 +69,7 @@ impl Intake {
     }
 }
 
-/// Why a partition's response is not applied to its end.
+/// Why a follower stops before it has appended all of a partition's records from a Fetch response.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum StopReason {
     #[error(transparent)]
@@ -82,7 +82,7 @@ pub(super) enum StopReason {
     Batch(String),
 }
 
-/// Why a partition is not fetched for a while.
+/// An error after which a follower pauses fetching a partition.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Failure {
     #[error("the leader responded with {0:?}")]
@@ -166,8 +166,9 @@ impl<'a> RecordReader<'a> {
         let after = frame.remaining() - size;
         let result = self.read_batches(frame, after).await;
         self.window = None;
-        // After large records the connection reads ahead only a little, because those bytes would have to be copied. That
-        // does not apply if unread bytes remain, because skipping them needs the connection's read buffer.
+        // Report the size of the records to the connection. After large records it reads ahead only a little, because
+        // read-ahead bytes must be copied. Report 0 if some records were left unread, because skipping them needs the
+        // connection's read buffer.
         let is_done = frame.remaining() == after;
         frame.receiver().note_batch(if is_done { size } else { 0 });
         result

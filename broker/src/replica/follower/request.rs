@@ -22,7 +22,7 @@ const REPLICA_STATE_TAG: u32 = 1;
 pub(super) struct Position {
     pub(super) leader_epoch: i32,
     pub(super) offset: i64,
-    /// The leader epoch of the last batch, or -1 if there is none.
+    /// The leader epoch of the last batch in the follower's log, or -1 if there is none.
     pub(super) last_epoch: i32,
     pub(super) log_start_offset: i64,
 }

@@ -29,7 +29,7 @@ pub(super) enum Cause {
     /// The follower's log is empty, so the leader cannot check it for divergence. See [`Assignment::is_unverifiable_at`].
     Empty,
     OutOfRange,
-    /// The leader has the offset only in remote storage.
+    /// The leader has the follower's fetch offset only in remote storage.
     Tiered,
 }
 
@@ -90,7 +90,8 @@ impl Resets {
         self.added.notify_one();
     }
 
-    /// Cancels a partition's reset and drops its result. A reset in progress changes nothing under another leader epoch.
+    /// Cancels the offset reset of a follower's partition and drops its result. A reset that is already running changes
+    /// nothing once the leader epoch has changed.
     pub(super) fn cancel(&self, key: Key) {
         let mut queue = self.queue.lock();
         queue.waiting.remove(&key);

@@ -23,18 +23,20 @@ pub(super) enum State {
 #[derive(Debug)]
 pub(super) struct Replica {
     pub(super) assignment: Assignment,
-    /// The position that the leader's session has for this partition.
+    /// The fetch position last sent for this partition, which the leader keeps in its fetch session.
     pub(super) sent: Option<Position>,
-    /// Records below the leader's high watermark that are missing here; `None` before the first response.
+    /// The number of records below the leader's high watermark that this follower lacks, or `None` before the first Fetch
+    /// response.
     pub(super) lag: Option<u64>,
     /// The number of consecutive fetch errors of this partition.
     pub(super) failures: u8,
-    /// Whether the partition's last fetch error was a local failure of this broker or was caused by the fetched records.
+    /// Whether the partition's last fetch failure was a storage error on this broker or a fetched batch that cannot be
+    /// replicated.
     pub(super) is_failed: bool,
-    /// Whether the follower's log was compared with the leader's under this leader epoch, or a reset in progress is doing
-    /// that.
+    /// Whether the follower's log has been checked for divergence from the leader's log in this leader epoch. It is also set
+    /// while a log reset is making that check.
     pub(super) is_checked: bool,
-    /// The number of the last request that returned records for this partition.
+    /// The sequence number of the last Fetch request whose response had records for this partition.
     pub(super) served: u64,
     state: State,
     /// Whether the partition is listed in `Session::changed`, among those whose fetch position may have to be sent again.
@@ -73,9 +75,9 @@ pub(super) struct Session {
     changed: Vec<Key>,
     /// The removed partitions that the leader's session still has.
     forgotten: Vec<Key>,
-    /// The partitions that were left out of a request because they need a reset.
+    /// The partitions that were left out of a Fetch request because their logs must first be reconciled with the leader's.
     unchecked: Vec<Key>,
-    /// How many partitions the leader's session has.
+    /// The number of partitions in the fetch session that the leader keeps for this follower.
     sent: usize,
     /// No partition's retry delay ends before this time.
     next_retry: Option<Instant>,
@@ -114,7 +116,8 @@ impl Session {
         }
     }
 
-    /// Sets a partition's state, and makes the next request check its position.
+    /// Sets a followed partition's state, and marks the partition as changed so that the next Fetch request checks its fetch
+    /// position.
     pub(super) fn set_state(&mut self, key: Key, state: State) {
         let Some(replica) = self.replicas.get_mut(&key) else { return };
         replica.state = state;
@@ -126,8 +129,8 @@ impl Session {
         }
     }
 
-    /// The position that was requested for a partition, or `None` if the response in progress has already included the
-    /// partition.
+    /// Returns the fetch position that was requested for a partition, or `None` if the Fetch response being processed has
+    /// already included that partition.
     pub(super) fn requested(&self, key: Key) -> Option<(&Assignment, Position)> {
         let replica = self.replicas.get(&key).filter(|it| !it.is_changed)?;
         Some((&replica.assignment, replica.sent?))

@@ -135,8 +135,8 @@ impl FollowerFetch<'_> {
         grows
     }
 
-    /// Returns the partition if the follower can continue from its offset, and otherwise the partition's result. If
-    /// `now_ms` is set, records the follower's position.
+    /// Returns the partition if the follower can continue from its fetch offset, and otherwise the partition's entry for the
+    /// Fetch response. If `now_ms` is set, also records the follower's position.
     fn check(
         &self,
         cached: &mut Cached,

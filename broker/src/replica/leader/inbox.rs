@@ -7,7 +7,7 @@ use crate::replica::wakeup::{Waiter, Wakeup};
 /// The kind of change in a partition, ordered from least to most urgent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Urgency {
-    /// Nothing has changed, but the partition must be checked again.
+    /// The partition has not changed, but the follower's next fetch must check it again.
     #[default]
     None,
     /// The high watermark or the log start offset has moved.
@@ -23,7 +23,7 @@ struct Posts {
     /// outgrows its capacity.
     slots: Vec<u32>,
     most_urgent: Urgency,
-    /// The least urgent kind of partition change for which the waiting follower fetch is woken.
+    /// The waiting follower fetch is woken when a partition has a change of at least this urgency.
     awaited: Option<Urgency>,
 }
 

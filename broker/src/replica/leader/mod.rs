@@ -52,8 +52,8 @@ struct State {
     /// Set from the time that this broker loses the partition's leadership until the new leader has served its replica
     /// fetch.
     succession: Option<Succession>,
-    /// The partition's number of replicas. It comes from the metadata, like the ISR fields after it; a leader may know a
-    /// newer ISR.
+    /// The partition's number of replicas. This field and the two ISR fields below come from the cluster metadata, so the
+    /// leader may know a newer ISR.
     replica_count: u16,
     isr_size: u16,
     is_in_isr: bool,
@@ -87,7 +87,7 @@ impl State {
     }
 }
 
-/// The replication state of a partition, which a standalone server's partitions do not need.
+/// The replication state of a partition. Only a cluster member needs it, not a standalone server.
 #[derive(Debug, Default)]
 pub(super) struct Replication(Mutex<State>);
 
@@ -316,8 +316,8 @@ impl Partition {
         Moment { log_end: self.log_end_offset().get(), now_ms, max_lag_ms }
     }
 
-    /// Records the position of a follower that fetches under `epoch`, and subscribes its session. Returns whether an ISR
-    /// change was proposed.
+    /// Records the position of a follower that fetches under the leader epoch `epoch`, and subscribes its fetch session to
+    /// the partition's changes. Returns whether an ISR change was proposed.
     fn follower_fetched(
         &self,
         epoch: i32,
@@ -355,7 +355,7 @@ impl Partition {
         has_proposal == Some(true)
     }
 
-    /// The ISR change to send to the controller.
+    /// Returns the ISR change that this partition's leader proposes to the controller, if there is one.
     pub(crate) fn isr_proposal(&self) -> Option<Proposal> {
         self.look_at_leader(|leader| leader.proposal().cloned()).flatten()
     }

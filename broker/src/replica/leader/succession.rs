@@ -29,7 +29,8 @@ impl Succession {
 }
 
 impl Partition {
-    /// How much longer producers wait at most before they are sent to the new leader. `None` if they need not wait.
+    /// After this broker has lost the partition's leadership, returns how much longer it may delay redirecting producers to
+    /// the new leader. Returns `None` if they need not wait.
     pub(crate) fn redirection_delay(&self) -> Option<Duration> {
         self.state()?.succession?.time_left()
     }

@@ -34,7 +34,7 @@ struct Fixture {
     leaders: Leaders,
     throttles: ReplicationThrottles,
     session_epoch: i32,
-    /// The time that every fetch in the test uses, so that only the first one checks all partitions.
+    /// A fixed time for all fetches in a test. Because time does not advance, only the first fetch checks all partitions.
     now: Instant,
 }
 

@@ -26,7 +26,8 @@ const LEADER_GRACE: Duration = Duration::from_secs(5);
 const PARTITION_COUNT_PROBLEM: &str = "remote_log_metadata";
 
 impl RemoteLogManager {
-    /// Forgets the replicas that were reassigned, and notes those whose topic was deleted.
+    /// Updates the remote logs from the metadata `image`. It forgets those whose replica was reassigned to another broker,
+    /// and marks those whose topic was deleted.
     pub(super) fn follow_cluster(&self, client: &MetadataClient, image: &MetadataImage) {
         client.topic.store(image.topics().by_name(METADATA_TOPIC).cloned());
         let problems = &self.reads.telemetry.problems;
@@ -86,8 +87,8 @@ impl RemoteLogManager {
                 }
             };
             retry_at = None;
-            // New replicas read the metadata topic from its start, so they catch up separately in order not to delay the
-            // others.
+            // New replicas must read the remote log metadata topic from its start. They catch up separately, so that they do
+            // not delay the other replicas.
             let mut groups = BTreeMap::<_, Vec<_>>::new();
             for remote in self.all() {
                 // Skip a log whose objects are all being deleted: the deleting task catches it up itself, and must hold the

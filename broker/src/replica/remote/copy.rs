@@ -207,8 +207,9 @@ impl RemoteLogManager {
     /// Records that a segment's copy to remote storage is finished, after the copy has passed its check.
     async fn finish_copy(&self, remote: &Arc<RemoteLog>, described: &Described) -> Result<(), TaskError> {
         if self.has_plugin() {
-            // Stop tracking the plug-in's copy as unfinished before writing the record that finishes it. That record may be
-            // committed even if its write reports a failure, and a retry would then delete a finished copy.
+            // Stop tracking the plug-in's segment copy as unfinished before writing the metadata record that marks it as
+            // finished. That record may be committed even if its write reports a failure, and a retry would then delete a
+            // finished copy.
             let mut state = remote.state.lock();
             (state.own_copy, state.unchecked_copy) = (None, None);
         }

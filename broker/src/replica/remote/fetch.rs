@@ -1,8 +1,8 @@
-//! Serves fetches below the local start offset.
+//! Serves fetches below the local log start offset from remote storage.
 //!
-//! A fetch never waits for the store. It starts a read for its connection and partition, and gets no records until that
-//! read has verified batches in the cache; the read then wakes the partition's delayed fetches. A read outlives the fetch
-//! that started it, so a store that is slower than `fetch.max.wait.ms` still makes progress.
+//! A fetch never waits for the remote store. It starts a remote read for its connection and partition, and gets no records
+//! until that read has put verified batches in the cache; the read then wakes the partition's delayed fetches. A read
+//! outlives the fetch that started it, so a store that is slower than `fetch.max.wait.ms` still makes progress.
 
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -254,7 +254,8 @@ impl RemoteReads {
         }
     }
 
-    /// The records that are ready for this fetch; none while they are being read.
+    /// Returns the records from remote storage that are ready for this fetch. The result has no records while they are still
+    /// being read.
     pub(crate) fn fetch(
         self: &Arc<Self>,
         remote: &Arc<RemoteLog>,
@@ -377,7 +378,7 @@ impl RemoteReads {
             let attempted = Instant::now();
             let error = match self.read(remote, partition, reader, fetch, cursor).await {
                 Ok(Some(ready)) => break Progress::Ready(Box::new(ready)),
-                // The fetch offset is in a gap in the log, and no record follows the gap yet.
+                // The read found nothing, because the fetch offset is in a gap in the log that no record follows yet.
                 Ok(None) => None,
                 Err(error) => Some(error),
             };

@@ -48,7 +48,7 @@ pub(crate) struct Loaded {
 pub(crate) struct LoadedPartition {
     pub(crate) id: PartitionId,
     pub(crate) table: SegmentTable,
-    /// The metadata partition that holds this partition's records.
+    /// The partition of `__remote_log_metadata` that holds this partition's remote segment metadata.
     pub(super) home: i32,
     pub(crate) has_custom_metadata: bool,
 }

@@ -1,8 +1,8 @@
-//! Produces to and consumes from `__remote_log_metadata` in a cluster, through each partition's leader, also if that is
-//! this broker.
+//! Produces to and consumes from `__remote_log_metadata` in a cluster. Requests go to each partition's leader, even if that
+//! is this broker.
 //!
-//! Every remote log has its own position, so any set of them can catch up at any time, also concurrently. Consumers see
-//! only committed records, and nothing else changes a table.
+//! Each tiered log has its own read position in that topic, so any logs can catch up at any time, even concurrently. Only
+//! committed records are consumed, and nothing else changes a log's table of remote segments.
 
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -199,8 +199,8 @@ impl MetadataClient {
         refusal
     }
 
-    /// Applies every record that was committed before the call to `logs`, which share a metadata partition. A log that
-    /// cannot take one of its records is removed from the list and passed to `refused`.
+    /// Updates `logs` with every remote log metadata record that was committed before this call. The logs must share a
+    /// metadata partition. A log that cannot apply one of its records is removed from the list and passed to `refused`.
     pub(super) async fn catch_up(
         &self,
         logs: &mut Vec<Arc<RemoteLog>>,
@@ -299,7 +299,8 @@ impl MetadataClient {
         Ok(())
     }
 
-    /// Applies the whole batches of a response to a fetch from `from`, and returns the offset after them.
+    /// Applies the complete batches that were fetched from `__remote_log_metadata`, starting at offset `from`. Returns the
+    /// offset after the last of them.
     fn apply_all(
         &self,
         home: MetadataPartition,

@@ -85,7 +85,7 @@ pub(super) fn batch_of(
 enum MetadataTopic {
     /// A standalone server stores all of `__remote_log_metadata` locally, and is its only writer.
     Local(MetadataLog),
-    /// Any broker of the cluster may lead a partition of the topic, and any broker may write to it.
+    /// In a cluster, any broker may lead a partition of `__remote_log_metadata`, and any broker may write to it.
     Replicated(MetadataClient),
 }
 
@@ -142,7 +142,8 @@ pub(crate) struct Opened {
     pub(crate) store: Store,
     pub(crate) cache: Cache,
     pub(crate) loaded: Loaded,
-    /// How many concurrent segment uploads the file descriptor limit allows, in addition to those that have reserved memory.
+    /// How many extra segment uploads may run at once on borrowed memory, in addition to the uploads that have reserved
+    /// memory. The file descriptor limit determines it.
     pub(crate) max_borrowed_copies: usize,
 }
 
@@ -173,7 +174,8 @@ pub(crate) struct RemoteLogManager {
 }
 
 impl RemoteLogManager {
-    /// Creates the manager. Call it within the runtime. `peers` is `None` for a standalone server.
+    /// Creates the remote log manager. It must be called within the Tokio runtime. `peers` is `None` for a standalone
+    /// server.
     pub(crate) fn new(
         config: &BrokerConfig,
         Opened { store, cache, loaded, max_borrowed_copies }: Opened,

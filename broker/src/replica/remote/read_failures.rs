@@ -49,7 +49,7 @@ impl ReadFailures {
         }
     }
 
-    /// Notes that the segment with this key prefix was read.
+    /// Forgets the read failures of the remote segment with this key prefix, because a read of it has succeeded.
     pub(super) fn succeeded(&self, prefix: impl Fn() -> String) {
         self.0.lock().retain(|it| segment_of(&it.latest) != prefix());
     }

@@ -31,7 +31,7 @@ pub(crate) struct RemoteCounters {
     pub(crate) delete_errors: Counter,
 }
 
-/// A number of segments and their total size.
+/// A count of log segments and their total size in bytes.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct SegmentTotals {
     pub(crate) segments: u64,
@@ -95,7 +95,8 @@ impl RemoteLogManager {
         (total, topics)
     }
 
-    /// How many partitions cannot copy or delete, and the first ones with the reason.
+    /// Returns the number of partitions whose segments cannot be copied to or deleted from remote storage, and the names of
+    /// the first few with their reasons.
     pub(crate) fn problems(&self) -> (usize, Vec<(String, String)>) {
         let (mut count, mut named) = (0, Vec::new());
         let limit = STUCK_AFTER.saturating_add(self.task_interval.saturating_mul(2));

@@ -40,8 +40,9 @@ impl RemoteLogManager {
         outcome
     }
 
-    /// Checks before an upload that the remote store is the right one. Only [`Self::verify_copy`] decides whether a copy
-    /// counts, so the upload proceeds if the store was right last time and merely fails one request now.
+    /// Checks before an upload that the remote store is the one that the segment metadata describes. If the previous check
+    /// passed, a failed store request does not stop the upload, because only [`Self::verify_copy`] decides whether a copy is
+    /// accepted.
     pub(super) async fn verify_before_copy(&self, remote: &Arc<RemoteLog>) -> Result<(), TaskError> {
         if !self.is_store_verified.load(Ordering::Relaxed) {
             return self.verify_store(remote).await;
@@ -58,8 +59,8 @@ impl RemoteLogManager {
         remote: &Arc<RemoteLog>,
         segment: &RemoteSegment,
     ) -> Result<(), TaskError> {
-        // Check the store first and the new objects second, because a volume that is mounted again hides what was written while
-        // it was missing.
+        // Verify the remote store before looking for the newly copied objects, because remounting a volume hides whatever
+        // was written while it was unmounted.
         self.verify_store(remote).await?;
         let is_directory = self.store.kind() == StoreKind::File;
         for part in Part::ALL {

@@ -17,7 +17,7 @@ use crate::runtime::delaying_interval;
 
 /// The number of partitions that each task works on at once, excluding copies on borrowed memory.
 pub(super) const CONCURRENCY: usize = 4;
-/// The approximate period over which the idle ratio is averaged.
+/// The approximate period over which the idle ratio of the tiered storage tasks is averaged.
 const IDLE_PERIOD: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -100,7 +100,8 @@ impl RemoteLogManager {
                         }
                     }
                     Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-                    // The task's step was cancelled because the runtime is shutting down, so never return.
+                    // The spawned work was cancelled, which means that the runtime is shutting down. Wait forever instead of
+                    // continuing.
                     Err(_) => std::future::pending().await,
                 },
             }

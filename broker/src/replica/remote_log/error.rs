@@ -7,7 +7,8 @@ use weir_tier::store::StoreError;
 
 use crate::replica::replay::ReplayError;
 
-/// An operator creates this object to accept a store whose segments are lost for good.
+/// The key of the object that an operator creates in the remote store to accept that the store's segments are permanently
+/// lost.
 pub(in crate::replica) const CONFIRMATION_KEY: &str = "weir-store-confirmed";
 
 /// Why a step of copying, deleting or restoring failed. The next round tries it again.
@@ -50,7 +51,7 @@ pub(crate) enum TaskError {
 }
 
 impl TaskError {
-    /// The error message, truncated so that every partition can keep one.
+    /// Returns the error message, truncated to 320 bytes so that storing one for every partition takes little memory.
     pub(in crate::replica) fn summary(&self) -> Box<str> {
         let text = self.to_string();
         text[..text.floor_char_boundary(320)].into()

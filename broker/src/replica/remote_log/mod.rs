@@ -55,7 +55,7 @@ pub(crate) struct RemoteLog {
 
 pub(super) struct State {
     pub(super) table: SegmentTable,
-    /// The segment whose objects are being written; they must not be deleted meanwhile.
+    /// The id of the segment that is being uploaded to remote storage. Its objects must not be deleted during the upload.
     pub(super) uploading: Option<Uuid>,
     /// The id of the last segment upload that this process started, for as long as a retry may reuse that id.
     pub(super) own_copy: Option<Uuid>,
@@ -206,9 +206,12 @@ impl RemoteLog {
         Ok(())
     }
 
-    /// Raises a new leader's log start offset past the remote segments that its predecessors deleted. That cannot be undone,
-    /// so it fails instead if `placement` is an error or if no metadata record was found. If only the oldest metadata
-    /// records are missing, their segments look deleted, and the log start is raised, as in Kafka.
+    /// Raises a new leader's log start offset past the remote segments that earlier leaders deleted. This cannot be undone,
+    /// so it fails instead if no metadata record was found, or if `placement` (the check of the metadata topic's partition
+    /// count) is an error.
+    ///
+    /// If only the oldest metadata records are missing, their segments look deleted and the log start offset is raised, as
+    /// in Kafka.
     pub(super) fn reconcile_leader(
         &self,
         log: &Log,

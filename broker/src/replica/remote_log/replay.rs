@@ -14,7 +14,8 @@ use super::error::TaskError;
 pub(in crate::replica) struct Replay {
     /// All records below this offset of the remote log metadata partition have been applied to the table of remote segments.
     pub(in crate::replica) position: i64,
-    /// The leader epoch in which the table of remote segments was caught up, and the local log was reconciled with it.
+    /// The leader epoch in which the table of remote segments last caught up with `__remote_log_metadata`, and the local log
+    /// was reconciled with that table.
     settled_epoch: Option<i32>,
     /// A version number that changes whenever the table of remote segments stops being up to date.
     pub(in crate::replica) version: u32,
@@ -66,8 +67,8 @@ impl Replay {
         self.second_home.is_none_or(|second| second == home).then_some(self.position)
     }
 
-    /// Restarts the replay in the fallback metadata partition `home`, if no record was found for this log so far. It does so
-    /// at most once.
+    /// If no remote log metadata record was found for this log, restarts the replay from the metadata partition `home`,
+    /// where an earlier weir version may have written them. This happens at most once.
     pub(in crate::replica) fn try_second_home(&mut self, home: i32) {
         if !self.has_records && self.second_home.is_none() {
             self.second_home = Some(home);
@@ -158,7 +159,8 @@ mod tests {
             Self { replay: Replay::default(), table: SegmentTable::new(lease) }
         }
 
-        /// Replays the records from `from` to `next` of `log`, as if one fetch had returned them.
+        /// Replays the entries of `log` with offsets in `from..next`, as if one fetch of the remote log metadata topic had
+        /// returned them.
         fn fetch(&mut self, log: &[Change], from: usize, next: usize) -> Result<(), TaskError> {
             let id = PartitionId::new("t".into(), Uuid([1; 16]), 0);
             let header =

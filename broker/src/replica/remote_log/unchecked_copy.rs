@@ -1,7 +1,7 @@
-//! Decides when a plug-in's copy that cannot be read back is replaced. Pure.
+//! Decides when to upload a segment again after the storage plug-in's copy of it cannot be read back. It does no I/O.
 //!
-//! A plug-in may add every copy to a table, and delete nothing. A failed check is therefore repeated without the copy, and a
-//! segment is handed over only a few times in one leader epoch.
+//! A plug-in may add every upload to a table and never delete one. So a failed check is retried without a new upload, and a
+//! segment is uploaded only a few times in one leader epoch.
 
 use std::time::{Duration, Instant};
 
@@ -14,9 +14,10 @@ const MAX_COPIES: u32 = 5;
 #[derive(Clone, Copy, Debug)]
 pub(in crate::replica) struct UncheckedCopy {
     pub(in crate::replica) id: Uuid,
-    /// The leader epoch and the segment's base offset.
+    /// The leader epoch in which the segment was copied, and the segment's base offset.
     pub(in crate::replica) place: (i32, i64),
-    /// False once the copy has been deleted in order to be replaced.
+    /// Whether this segment copy is still in the remote store. It is false once the copy has been deleted in order to be
+    /// replaced.
     pub(in crate::replica) is_stored: bool,
     copies: u32,
     since: Instant,

@@ -46,17 +46,18 @@ pub(crate) struct ShareLeader {
     partition: ArcSwap<Partition>,
     /// The leader epoch under which the state was read. As in Kafka, all writes carry it.
     pub(crate) epoch: i32,
-    /// A leader epoch in which this broker led the underlying partition.
+    /// The leader epoch since which this broker must have led the underlying partition without a break for the record locks
+    /// to be valid.
     led_epoch: AtomicI32,
     is_moving: AtomicBool,
     /// The start offset, set once the share partition is closed to free memory.
     evicted_at: OnceLock<i64>,
     /// Notified when the share partition has state changes to write to the share coordinator.
     pub(crate) dirty: Notify,
-    /// Signals that an update was written, or that the share partition was closed.
+    /// Notified when a state update has been written to the share coordinator, or when the share partition is closed.
     pub(crate) progress: Notify,
-    /// Takes the place of a connection id in remote reads, because any member may fetch what another one's request has
-    /// downloaded.
+    /// The id under which the share partition reads remote segments. It replaces the connection id, because any group member
+    /// may fetch what another member's request has downloaded.
     pub(super) reader_id: u64,
     began: Instant,
     fixed_bytes: u64,
@@ -150,7 +151,8 @@ impl ShareLeader {
         }
     }
 
-    /// Whether this broker has led the partition ever since the state was read, so that the locks are valid.
+    /// Whether this broker has led the partition continuously since it read the share partition's state. Only then are its
+    /// record locks valid.
     pub(crate) fn is_led(&self) -> bool {
         self.is_moving() || {
             let partition = self.partition.load();
@@ -201,7 +203,8 @@ impl ShareLeader {
     }
 }
 
-/// The open share partitions. An unused one is closed, because an administrator may then reset its state.
+/// The share partitions that are open on this broker. An unused share partition is closed, because an administrator may then
+/// reset its state.
 #[derive(Default)]
 pub(crate) struct ShareLeaders {
     table: Mutex<BTreeMap<ShareKey, Arc<ShareLeader>>>,

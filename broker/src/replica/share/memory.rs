@@ -18,8 +18,8 @@ pub(crate) const PERIOD: Duration = Duration::from_secs(65);
 const ACCOUNT_BYTES: u64 = 384;
 /// The most memory that a share group keeps reserved for share partitions that are closed.
 const KEPT_PARTITION_BYTES: u64 = 64 * 1024;
-/// The divisor that sizes a share group's memory reserve for acknowledgements. The reserve is this fraction of the memory
-/// that the group's share partitions use beyond [`KEPT_PARTITION_BYTES`].
+/// A share group reserves memory for acknowledgements. The reserve is the memory that its share partitions use beyond
+/// [`KEPT_PARTITION_BYTES`], divided by this number.
 const ACKNOWLEDGEMENT_FRACTION: u64 = 8;
 /// A share group counts as large if it holds more than the memory budget for share groups divided by this number.
 const LARGE_FRACTION: u64 = 64;
@@ -94,8 +94,9 @@ impl Usage {
             + self.bytes_for_acknowledgements(partition_bytes)
     }
 
-    /// The memory that a share group keeps for acknowledgements: a fraction of its share partitions' memory, or the recent
-    /// peak use if that is more. It exceeds the share partitions' memory only if that much is in use now.
+    /// The bytes that a share group reserves for acknowledgements: a fraction of `partition_bytes`, its share partitions'
+    /// memory, or the acknowledgements' recent peak if that is more. The result exceeds `partition_bytes` only while
+    /// acknowledgements use that much.
     fn bytes_for_acknowledgements(&self, partition_bytes: u64) -> u64 {
         let taken = self.acknowledgement_bytes;
         let reserve = partition_bytes.saturating_sub(KEPT_PARTITION_BYTES) / ACKNOWLEDGEMENT_FRACTION;
@@ -135,7 +136,7 @@ impl Account {
     }
 }
 
-/// The memory that one share session or one share partition takes from its group's memory account.
+/// The memory that is charged to a share group for one share session or one share partition.
 pub(super) struct Charge {
     pub(super) account: Arc<Account>,
     is_session: bool,
@@ -265,7 +266,7 @@ mod tests {
 
     const PARTITION_BYTES: u64 = 5_000;
 
-    /// Charges a group for one share session, and for as many as fit of `partitions` share partitions.
+    /// Charges a group for one share session and for up to `partitions` share partitions, stopping when memory runs out.
     fn join(accounts: &Accounts, group_id: &str, partitions: usize) -> Vec<Charge> {
         let Some(session) = accounts.charge_session(&group_id.into(), 600) else { return Vec::new() };
         let account = Arc::clone(&session.account);

@@ -1,6 +1,7 @@
-//! What a partition's leader holds for share groups: sessions, and the share partitions with their record locks.
+//! The state that a partition's leader keeps for share groups: share sessions, and share partitions with their record locks.
 //!
-//! Locks are taken in the order session table, session, partition table, share partition, account.
+//! Mutexes are taken in this order: the session table, a session, the partition table, a share partition, a group's memory
+//! account.
 
 mod leader;
 mod memory;

@@ -159,8 +159,8 @@ impl ShareSessions {
         self.table.lock().values().filter(|it| is_selected(it)).cloned().collect()
     }
 
-    /// Opens a session without partitions. It replaces the member's earlier one, whose records stay locked.
-    /// A group may exceed the limit of sessions to regain those that it had recently.
+    /// Opens an empty share session, which replaces the member's earlier session without releasing its record locks. A group
+    /// may exceed the limit on share sessions to reopen as many as it had recently.
     pub(crate) fn open(
         &self,
         group_id: &str,
@@ -245,8 +245,8 @@ impl ShareSessions {
             table.remove(&session.key);
         }
         for (id, _slot) in session.clear() {
-            // The member can hold record locks in a share partition that its session does not have open: after a failed
-            // fetch, or from its former session.
+            // Look the share partition up even if the share session does not have it open. The member may still hold record
+            // locks there, from a failed fetch or an earlier session.
             let Some(leader) = leaders.get(&ShareKey::new(session.group_id(), id)) else { continue };
             // The error is ignored, because a closed share partition has no record locks to release.
             let _ = leader.change(settings, |records, _| records.release(session.owner, settings));

@@ -47,7 +47,7 @@ impl Kind {
     pub(crate) const ALL: [Kind; 5] =
         [Kind::Produce, Kind::Fetch, Kind::Request, Kind::Mutation, Kind::Connection];
 
-    /// The quota's key in the admin API.
+    /// The name of this kind of quota in the admin API, such as `producer_byte_rate`.
     pub(crate) fn key(self) -> &'static str {
         match self {
             Kind::Produce => quota_names::PRODUCER_BYTE_RATE,

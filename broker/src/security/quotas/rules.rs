@@ -1,4 +1,5 @@
-//! The stored quotas as a table, and Kafka's precedence among them. Names are kept as keyed hashes, so meters have one size.
+//! The table of configured quotas, and Kafka's order of precedence among them. Users and client ids are stored as keyed
+//! hashes, so that every quota meter has the same size.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, Hash, RandomState};
@@ -11,8 +12,8 @@ use super::{CLIENT_ID_BYTES, Client, Kind};
 
 /// The value used in place of a name's hash when a quota entity has no such part.
 pub(super) const ABSENT: u64 = 0;
-/// The value used in place of a name's hash for the default entity. In a meter's key, it stands for all names that got no
-/// meter of their own.
+/// The value that stands for the default quota entity where the hash of a name is expected. In the key of a quota meter, it
+/// stands for all names that have no meter of their own.
 pub(super) const DEFAULT: u64 = 1;
 
 /// Hashes the names of quota entities with a random key that clients do not know.
@@ -53,7 +54,8 @@ impl Names {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Rule {
     pub(super) per_second: f64,
-    /// The user and the client whose usage is metered together. A part that the quota's entity lacks is [`ABSENT`].
+    /// The user and the client that identify the quota's meter. Either is [`ABSENT`] if the quota's entity does not include
+    /// it.
     pub(super) meter: (u64, u64),
     /// Whether each client id or address gets its own quota meter, so that clients decide how many meters there are.
     pub(super) is_per_client: bool,

@@ -35,7 +35,7 @@ fn client(quotas: &Quotas, user: &str, id: &str) -> Option<Client> {
     quotas.client(&connection, id)
 }
 
-/// The burst that a quota of one unit per second admits without throttling.
+/// The number of units that a client may use at once without being throttled, under a quota of one unit per second.
 const BURST: usize = 36_000;
 
 #[test]

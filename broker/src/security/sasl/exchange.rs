@@ -1,4 +1,5 @@
-//! Runs one client's messages through a mechanism, with the stored users, the keys and the clock.
+//! Runs the broker's side of one client's SASL exchange. It supplies the mechanism with the stored credentials, the token
+//! keys and the current time.
 
 use weir_budget::{Budget, Holder};
 use weir_metadata::image::MetadataImage;
@@ -13,8 +14,8 @@ use crate::runtime::task::block_in_place;
 use crate::runtime::{lease_with_timeout, now_ms};
 use crate::security::tokens;
 
-/// The size limit of an OAuth token. Parsing one can take many times its size, from memory that authenticated clients use
-/// too.
+/// The size limit of an OAuth token. Parsing a token can take many times its size, and that memory is shared with
+/// authenticated clients.
 const MAX_TOKEN_BYTES: usize = 64 << 10;
 
 /// The state that a SASL mechanism keeps between a client's messages.
@@ -28,7 +29,7 @@ pub(crate) struct Exchange {
 }
 
 impl Verifier {
-    /// The memory that an exchange holds in addition to copies of its messages.
+    /// The memory that a SASL exchange with this mechanism holds, in addition to copies of its messages.
     pub(crate) fn exchange_bytes(&self) -> u64 {
         match self.method {
             Method::Kerberos(_) => gssapi::CONTEXT_BYTES as u64,
@@ -132,7 +133,8 @@ fn credential(image: &MetadataImage, hash: Hash, name: &str) -> Option<Credentia
     })
 }
 
-/// The memory lease is held only during this call, never while waiting for the client.
+/// Validates a client's OAUTHBEARER token. The memory for that is leased only during this call, never while waiting for the
+/// client.
 async fn validate(
     validator: &Validator,
     keys: Option<&Keys>,

@@ -54,7 +54,8 @@ pub(super) enum Method {
     /// The SCRAM mechanism: its hash function, and the secret key from which a salt is derived for a user that does not
     /// exist.
     Scram(Hash, Secret),
-    /// OAUTHBEARER. Without keys, tokens are unsecured.
+    /// The OAUTHBEARER mechanism: its token validator, and the keys that verify token signatures. Without keys, it uses
+    /// unsecured (unsigned) tokens.
     Bearer(Validator, Option<Arc<Keys>>),
     Kerberos(Acceptor),
 }

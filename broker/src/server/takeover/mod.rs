@@ -43,8 +43,8 @@ const MAX_NAMED: usize = 5;
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Finding {
-    /// The subject, for programs: `properties`, `directories`, `metadata`, `features`, `quorum`, `partitions`, `tls`, `sasl`,
-    /// `listeners`, `tiered-storage`, `budget`, `topics`, `requests`, `metrics` or `zookeeper`.
+    /// The finding's machine-readable category: `properties`, `directories`, `metadata`, `features`, `quorum`, `partitions`,
+    /// `tls`, `sasl`, `listeners`, `tiered-storage`, `budget`, `topics`, `requests`, `metrics` or `zookeeper`.
     pub id: &'static str,
     /// The message for the operator: what the takeover check found and what to do.
     pub text: String,
@@ -291,7 +291,8 @@ fn check_alone(config: &BrokerConfig, image: &MetadataImage, report: &mut Report
     }
 }
 
-/// Returns the configuration with the stored dynamic configs.
+/// Applies the dynamic broker configs in `image` to `config` and returns the result. Problems with those configs are added
+/// to `report`.
 fn check_dynamic_configs(config: &BrokerConfig, image: &MetadataImage, report: &mut Report) -> BrokerConfig {
     let configs = image.configs();
     let (dynamic, notes) = config.with_dynamic(&configs.broker_default(), &configs.broker(config.node_id()));

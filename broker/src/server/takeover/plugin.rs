@@ -26,7 +26,7 @@ const READ_BYTES: u64 = 8 << 20;
 
 type Outcome<T> = Result<T, Box<dyn std::error::Error>>;
 
-/// Checks the plug-in's installation without starting it.
+/// Checks the installation of the tiered storage plug-in without starting the plug-in.
 pub(super) fn check(config: &BrokerConfig, report: &mut Report) {
     if let Err(reason) = children::installation(config, Program::Plugin) {
         report.block(ID, reason);

@@ -29,7 +29,7 @@ pub struct Budget {
     /// The recommended memory budget: the smallest power of two, from 64 MiB, that holds twice the node's current state, its
     /// producers, and 2,000 connections.
     pub recommended_bytes: u64,
-    /// The container limit for the recommended budget.
+    /// The container memory limit, in bytes, that the recommended memory budget needs.
     pub container_bytes: u64,
 }
 

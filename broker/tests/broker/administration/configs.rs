@@ -48,8 +48,8 @@ fn a_topics_configs_have_sources_synonyms_and_documentation_from_their_versions_
             assert!(!segment.is_default && find(&result, "cleanup.policy").is_default);
             continue;
         }
-        // A retention that is derived from `log.retention.hours` is reported as the default (source 5) of the millisecond
-        // config.
+        // A `retention.ms` that is derived from `log.retention.hours` is reported with config source 5, which means the
+        // default.
         assert_eq!((segment.config_source, retention.config_source), (1, 5));
         let synonyms: Vec<_> = segment.synonyms.iter().map(|s| (s.name.as_str(), s.source)).collect();
         assert_eq!(synonyms, [("segment.bytes", 1), ("log.segment.bytes", 5)]);

@@ -83,7 +83,8 @@ fn very_many_partitions_in_error_keep_no_other_from_its_turn() {
     let mut client = running.client();
     client.create(&[("t", 1, &[]), ("u", 1, &[])]);
     client.produce("u", 0, Codec::None, &[1]);
-    // Only partition 0 of topic `t` exists. Topic `u`, which follows it in the request, has the records.
+    // The request names many partitions of topic `t`, of which only partition 0 exists. The records are in topic `u`, which
+    // comes last in the request.
     let mut many = FetchRequest { session_epoch: 0, ..fetch(1..1500) };
     let mut last = fetch(0..1).topics.remove(0);
     last.topic = "u".to_string();

@@ -1,4 +1,4 @@
-//! Topics: created, deleted by name and id, and what is wrong with a request for them.
+//! Tests of creating topics, of deleting them by name and by id, and of the errors for invalid topic requests.
 
 use weir_protocol::messages::*;
 use weir_protocol::wire::Uuid;

@@ -1,4 +1,4 @@
-//! Batches to send, good ones and ones that are corrupt in one place.
+//! Builds record batches for tests: valid ones, and ones that are corrupt in one place.
 
 use std::io::IoSlice;
 use std::sync::LazyLock;

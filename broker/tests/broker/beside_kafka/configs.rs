@@ -1,4 +1,5 @@
-//! Configs: described with sources and synonyms, altered as a whole and one by one, listed.
+//! Compares Kafka and weir on the config APIs: describing configs with their sources and synonyms, altering them as a whole
+//! and one by one, and listing them.
 
 use weir_protocol::messages::*;
 
@@ -222,7 +223,7 @@ fn alter(pair: &mut Pair, version: i16) {
     }
 }
 
-/// An operation on a config: its key, what is done, with which value.
+/// One change in an IncrementalAlterConfigs request: the config name, the operation code and the value.
 type Change<'a> = (&'a str, i8, Option<&'a str>);
 
 fn ask_alter(pair: &mut Pair, version: i16, resources: &[(i8, &str, &[Change<'_>])], validate_only: bool) {

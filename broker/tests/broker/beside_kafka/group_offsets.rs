@@ -7,7 +7,7 @@ use super::groups::{Member, member};
 use super::pair::{Both, Pair, Release};
 use super::produce::{Topic, topics};
 
-/// A partition to commit: index, offset, leader epoch, metadata.
+/// One partition's entry in an OffsetCommit request: its index, offset, leader epoch and metadata.
 type Commit<'a> = (i32, i64, i32, Option<&'a str>);
 
 /// The committing member's identity, and the retention time of an OffsetCommit request.

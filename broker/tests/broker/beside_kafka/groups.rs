@@ -1,4 +1,5 @@
-//! Groups: finding their coordinator, membership, what goes wrong in it, static members, and what administrators see.
+//! Compares Kafka and weir on the group APIs: finding the coordinator, membership and its errors, static members, and what
+//! administrators see.
 
 use weir_protocol::messages::*;
 

@@ -5,7 +5,7 @@ use weir_protocol::messages::ApiKey;
 
 use super::value::Difference;
 
-/// The path of a field in the responses of an API.
+/// Identifies a field in the responses of one Kafka API, for some or all test scenarios.
 #[derive(Debug)]
 pub(crate) struct Place {
     api: ApiKey,
@@ -36,7 +36,7 @@ pub(crate) struct Intended {
     path: &'static str,
     /// The prefix of the value that Kafka returns in the differing field.
     kafka: &'static str,
-    /// The prefix of the value that weir returns in the differing field.
+    /// The value that weir returns in the differing field must start with this text.
     weir: &'static str,
     /// Whether the difference occurs in every run. One that depends on timing may not.
     pub(crate) is_certain: bool,
@@ -60,7 +60,8 @@ impl Intended {
     }
 }
 
-/// Values that differ from server to server and from run to run. Only whether there is one is compared.
+/// The response fields whose values differ between servers and between runs. The comparison checks only whether each has a
+/// value.
 pub(crate) static MASKED: &[Place] = &[
     place(ApiKey::CreateTopics, "topics[].topic_id"),
     place(ApiKey::DescribeCluster, "cluster_id"),

@@ -1,7 +1,7 @@
-//! A node of Apache Kafka, broker and controller in one process, in a temporary directory.
+//! Runs an Apache Kafka node, with broker and controller in one process, in a temporary directory.
 //!
-//! It reads nothing from its input, which a shell in front of it holds: when this process ends, however it ends, the
-//! shell sees the end of that input and kills it.
+//! A wrapper shell starts Kafka and holds a pipe from the test process as its standard input. When the test process ends for
+//! any reason, the pipe closes and the shell kills Kafka.
 
 use std::fs::File;
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};

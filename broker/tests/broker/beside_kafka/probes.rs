@@ -619,7 +619,8 @@ fn cluster(side: &mut Side, api: ApiKey, random: &mut fastrand::Rng) -> bool {
     true
 }
 
-/// Subscribes to all topics by an expression, and checks that those which the user may describe are assigned.
+/// Subscribes to all test topics with a regular expression, and checks that the topics that the user may describe are
+/// assigned.
 fn subscribe_by_regex(side: &mut Side, group_id: String) {
     let listed = side.client.call(&new!(MetadataRequest { topics: None }), 12).topics;
     let matching = listed.iter().filter(|topic| TOPICS.contains(&topic.name.as_deref().unwrap()));

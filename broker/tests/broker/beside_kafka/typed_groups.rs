@@ -1,5 +1,5 @@
-//! Refusals of share groups, streams groups and delegation tokens, in every version. `tests/groups/test_beside_kafka.py`
-//! compares their use, in the newest versions.
+//! Compares how weir and Kafka refuse requests for share groups, streams groups and delegation tokens, in every API version.
+//! `tests/groups/test_beside_kafka.py` compares successful requests, in the newest versions.
 
 use weir_protocol::messages::*;
 

@@ -8,7 +8,7 @@ use weir_protocol::records::{BatchHeader, InflateLimits, RecordCursor, Scratch, 
 /// A value in a decoded response, in the form in which Kafka's and weir's responses are compared.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Value {
-    /// A number, a name, or a string with its quotes; `null` for what is absent.
+    /// A single value as text: a number, a name, or a string with its quotes. An absent value is written as `null`.
     Text(String),
     /// A list of values in a response.
     List(Vec<Value>),
@@ -218,7 +218,7 @@ fn compare(path: &str, place: &str, kafka: &Value, weir: &Value, found: &mut Vec
     }
 }
 
-/// Describes the elements of one list that are missing from another.
+/// Describes as text the elements of `values` that are missing from `others`.
 fn only_in(values: &[Value], others: &[Value]) -> String {
     let mut others: Vec<&Value> = others.iter().collect();
     let mut only = Vec::new();

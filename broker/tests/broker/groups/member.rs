@@ -1,4 +1,4 @@
-//! A member of a group as a client library plays it, and the requests that administrators send.
+//! Test helpers that act as a group member, as a client library would, and that send an administrator's group requests.
 
 use weir_protocol::messages::*;
 
@@ -8,7 +8,7 @@ use crate::support::{Client, Running};
 pub(crate) const QUICK: &str = "group.initial.rebalance.delay.ms=0\noffsets.topic.num.partitions=5\noffsets.topic.replication.factor=1\n\
                          group.min.session.timeout.ms=100\nnum.partitions=3";
 
-/// One member with a connection of its own.
+/// A group member for tests, with its own connection to the broker.
 pub(crate) struct Member {
     pub(crate) client: Client,
     pub(crate) group: String,
@@ -184,7 +184,7 @@ pub(crate) fn commit_topic(topic: &str, offsets: &[(i32, i64)]) -> OffsetCommitR
     }
 }
 
-/// Describes one group.
+/// Sends DescribeGroups for one group, and returns that group's description.
 pub(crate) fn describe(client: &mut Client, group: &str) -> DescribeGroupsResponseDescribedGroup {
     let request =
         DescribeGroupsRequest { groups: vec![group.to_string()], ..DescribeGroupsRequest::default() };

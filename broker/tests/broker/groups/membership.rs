@@ -1,4 +1,4 @@
-//! Several members: rebalances, static members, connections that vanish.
+//! Tests of groups with several members: rebalances, static members, and connections that vanish.
 
 use std::collections::BTreeSet;
 use std::io::Read;

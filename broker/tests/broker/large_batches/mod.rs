@@ -31,7 +31,7 @@ fn produce_once(client: &mut Client, topic: &str, batch: &[u8]) -> PartitionProd
         .remove(0)
 }
 
-/// A batch of 300 records.
+/// Builds an uncompressed batch of 300 records, each with a value of `value_bytes` bytes.
 fn batch(value_bytes: usize) -> Vec<u8> {
     let mut builder = BatchBuilder::new(Codec::None);
     for n in 0..300 {

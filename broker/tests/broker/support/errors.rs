@@ -45,7 +45,8 @@ pub(crate) fn expect(text: &'static str) {
     EXPECTED.lock().push(text);
 }
 
-/// Tests run in parallel, so the test that fails here may not be the one that caused the line.
+/// Asserts that no panic or unexpected ERROR line was logged. Tests run in parallel, so the test that fails here may not be
+/// the one that caused it.
 pub(crate) fn assert_none() {
     let mut seen = std::mem::take(&mut *SEEN.lock());
     seen.retain(|line| !EXPECTED.lock().iter().any(|text| line.contains(text)));

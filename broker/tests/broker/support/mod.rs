@@ -135,7 +135,8 @@ impl Running {
         Running::start_plain(&format!("log.initial.task.delay.ms=86400000\n{properties}"))
     }
 
-    /// Starts a server like [`Running::start`], but without the extra settings that a test of all properties would notice.
+    /// Starts a server like [`Running::start`], but does not disable retention, because a test of all properties would
+    /// notice that setting.
     pub(crate) fn start_plain(properties: &str) -> Running {
         let runtime =
             tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
@@ -256,7 +257,7 @@ fn start(runtime: &tokio::runtime::Runtime, dir: &Path, properties: &str) -> (Se
 /// A topic to create: its name, number of partitions and configs.
 pub(crate) type NewTopic<'a> = (&'a str, i32, &'a [(&'a str, &'a str)]);
 
-/// A blocking client on one connection.
+/// A blocking Kafka client for tests, with one connection to a broker.
 pub(crate) struct Client {
     stream: TcpStream,
     correlation_id: i32,

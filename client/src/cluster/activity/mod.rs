@@ -24,7 +24,7 @@ const MAX_NODES: usize = 1000;
 /// topic needs its place.
 const MAX_TOPICS: usize = 10_000;
 
-/// What is measured. Sizes are in bytes and times in nanoseconds.
+/// An event or a quantity that the client measures for its metrics. Sizes are in bytes and times in nanoseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Measure {
@@ -52,7 +52,7 @@ pub enum Measure {
     IoWait,
     /// The time until a Fetch response begins.
     Fetch,
-    /// The size of the records in a Fetch response, as compressed.
+    /// The measurement is the size of a Fetch response's records before decompression.
     FetchBytes,
     /// The number of records in a Fetch response.
     FetchRecords,
@@ -81,7 +81,7 @@ pub enum Subject {
     /// A node, numbered as by Java's client: a broker by its id, a coordinator by `i32::MAX` minus its id, and the bootstrap
     /// servers from -1 down.
     Node(i32),
-    /// The measurements belong to the topic with this name.
+    /// The scope of the metrics for the topic with this name.
     Topic(Arc<str>),
 }
 
@@ -125,7 +125,7 @@ impl Activity {
         self.window.get_or_init(|| Window::new(sample, samples));
     }
 
-    /// The statistics of `measure`, which are empty if it has no value.
+    /// The statistics of `measure` for `subject`. They are empty if no value was recorded.
     pub fn statistics(&self, subject: &Subject, measure: Measure) -> Statistics {
         let found = self.update(|state, window, now| {
             let measures = match subject {
@@ -173,7 +173,7 @@ impl Activity {
         .await
     }
 
-    /// Polls a request's future, and records how long that takes.
+    /// Runs `poll`, which polls a request's future, and records its duration as I/O time in the client's metrics.
     pub(crate) fn working<T>(&self, poll: impl FnOnce() -> T) -> T {
         let began = self.window.get().map(|_| Instant::now());
         let result = poll();

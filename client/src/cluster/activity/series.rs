@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-/// `metrics.num.samples` beyond this number has no effect.
+/// The maximum number of samples in a metric's window. A larger `metrics.num.samples` is lowered to this.
 const MAX_SAMPLES: u32 = 100;
 
 /// The sliding time window over which metrics are computed, from `metrics.sample.window.ms` and `metrics.num.samples`.
@@ -33,8 +33,8 @@ pub struct Statistics {
     pub sum: u64,
     /// The largest value recorded within the metric's sliding time window.
     pub max: u64,
-    /// The duration to divide by when computing a rate. It is at least the length of the sliding window less one sample, so
-    /// that the first recorded value does not show as a spike.
+    /// The duration to divide by when computing a metric's rate. It is at least the metric's sliding time window minus one
+    /// sample period, so that the first recorded value does not show as a spike.
     pub span: Duration,
     /// The time since a value was last recorded in this series.
     pub idle: Option<Duration>,

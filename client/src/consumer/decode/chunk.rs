@@ -14,8 +14,8 @@ pub(in crate::consumer) struct Position {
     pub(in crate::consumer) epoch: i32,
 }
 
-/// Whole batches of one partition whose CRCs have been checked. They are in one buffer, or in none if all were skipped. Only
-/// a large compressed batch takes several buffers, which are freed as they are read.
+/// A run of whole, CRC-checked batches of one partition. It normally has one buffer, or none if all its batches were
+/// skipped. Only a large compressed batch takes several buffers, which are freed as they are read.
 #[derive(Debug, Clone)]
 pub(in crate::consumer) struct Chunk {
     pub(in crate::consumer) spans: VecDeque<Span>,

@@ -18,7 +18,7 @@ const LIMITS: InflateLimits = InflateLimits {
     max_snappy_history_bytes: 4 << 20,
 };
 
-/// A codec's state, which is kept from batch to batch.
+/// A decompressor and its charged memory, which are reused from batch to batch.
 #[derive(Debug)]
 pub(super) struct Workspace {
     decompressor: Decompressor,
@@ -54,7 +54,7 @@ pub(super) enum Output {
     Records(Block, usize),
     /// A decompressed record was discarded, because it precedes the consumer's position.
     Skipped,
-    /// This many bytes were decompressed, but no whole record is ready yet.
+    /// Decompression produced this many bytes, but no record is complete yet.
     Progress(usize),
 }
 
@@ -114,9 +114,9 @@ impl Decompression {
         let codec: Codec = header.compression()?;
         let limit = account.pool.limit();
         let wanted = chunk.with_body(self.unread, |body| body.working_memory_bytes(header, &LIMITS))?;
-        // A compressed frame may declare a far larger history window than it uses. So limit the codec's state, leaving
-        // enough memory for a record of a third of `buffer.memory`. If the batch was received into several buffers, they are
-        // freed as they are read, so that record can also use their memory.
+        // A compressed frame may declare a far larger history window than it uses. So limit the decompressor's memory,
+        // leaving room for a record that is a third of `buffer.memory`. If the batch spans several buffers, they are freed
+        // as they are read, so their memory counts toward that room.
         let input = chunk.charged_bytes();
         let is_replaced = chunk.spans.len() > 1 && input <= limit / 2;
         let reserved = if is_replaced { input.max(limit / 3) } else { input + limit / 3 };

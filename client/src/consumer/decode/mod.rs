@@ -58,7 +58,7 @@ pub(super) enum Outcome {
     TurnEnded,
     /// Decoding lacks memory, and can continue when this many bytes are free.
     Short(Shortage),
-    /// The partition cannot be read at this position.
+    /// Decoding has failed, so the partition cannot be read at the consumer's current position.
     Failed(Error),
 }
 
@@ -119,8 +119,8 @@ impl Decoder {
         self.cursor.as_ref().map(|cursor| (&cursor.partition, cursor.chunk.end))
     }
 
-    /// Stops decoding. Returns the undecoded batches, from the start of the current one, unless part of that batch has been
-    /// freed.
+    /// Stops decoding, and returns the current batch from its start together with the batches after it. Returns `None` if
+    /// part of the current batch has already been freed.
     pub(super) fn interrupt(&mut self) -> Option<Chunk> {
         let Cursor { mut chunk, batch, records, .. } = self.cursor.take()?;
         let Some(batch) = batch else { return Some(chunk) };
@@ -134,7 +134,8 @@ impl Decoder {
         (span.range.len() >= batch.header.size_bytes()).then_some(chunk)
     }
 
-    /// How much of the received batches that the decoder holds has been decompressed, if the codec's state is allocated.
+    /// Returns how many bytes the decoder has decompressed so far from the batches that it holds. Returns `None` if it holds
+    /// no batches or has no codec state allocated.
     pub(super) fn decompressed_bytes(&self) -> Option<usize> {
         self.workspace.as_ref().and(self.cursor.as_ref()).map(|cursor| cursor.decompressed_bytes)
     }
@@ -147,7 +148,7 @@ impl Decoder {
         }
     }
 
-    /// Moves records at or after `position` into `sink`, and advances `position` past them.
+    /// Decodes the fetched records at or after `position` into `sink`, and advances `position` past them.
     pub(super) fn read(
         &mut self,
         position: &mut Position,

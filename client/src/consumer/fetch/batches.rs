@@ -28,11 +28,11 @@ pub(super) struct BatchReader<'a, 'g> {
     grant: &'a mut Grant<'g>,
     watchdog: &'a Watchdog,
     chunk_bytes: usize,
-    /// The buffer that is being filled, and the length of its complete batches.
+    /// The buffer into which batches are being received, and the total length of the complete batches in it.
     open: Option<(Block, usize)>,
     /// The log position after the last batch that was received completely.
     end: Position,
-    /// The offset after the last batch that was queued.
+    /// The offset after the last batch that was queued for delivery to the application.
     queued_offset: i64,
     /// The number of records in the batches that were not skipped, and their size as compressed.
     pub(super) records: u64,
@@ -297,7 +297,8 @@ impl<'a, 'g> BatchReader<'a, 'g> {
         state.assignment.mark_ready(self.id);
         drop(state);
         self.shared.deliverable.notify_waiters();
-        // Wake the pool's waiters, because a decoder that waits for memory can evict the batches that were just queued.
+        // Wake the tasks that wait for the consumer's memory pool, because a decoder that waits for memory can get it by
+        // evicting the batches that were just queued.
         self.shared.account.pool.wake();
         Ok(())
     }

@@ -12,7 +12,7 @@ use crate::TopicPartition;
 /// deleted and created again.
 pub(super) const TOPIC_ID_VERSION: i16 = 13;
 
-/// What one fetch wants from one partition.
+/// The parameters with which a Fetch request asks for one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::consumer) struct Wanted {
     /// The topic's id, or zero if it is unknown.

@@ -29,8 +29,8 @@ pub(in crate::consumer) enum Urgency {
     Paused,
     /// Free the prefetched data of all paused partitions, and decompression state that is not in use.
     Unused,
-    /// Also give back the codec state of a batch that is being decompressed. Only a [`MemoryLimit`](super::MemoryLimit) asks
-    /// for this.
+    /// Also free the decompressor state of a batch that is being decompressed. Only a [`MemoryLimit`](super::MemoryLimit)
+    /// asks a consumer for this.
     Decoding,
     /// Give back all prefetched data, which can be fetched again.
     Prefetched,
@@ -40,8 +40,8 @@ pub(in crate::consumer) enum Urgency {
 pub(in crate::consumer) trait Reclaim: Send + Sync {
     fn reclaim(&self, urgency: Urgency);
 
-    /// Asks the consumer to free memory for another memory pool under the same shared limit. `turn` is how long the consumer
-    /// has had that memory; it frees the memory only if that is long enough.
+    /// Asks the consumer to free memory for another memory pool under the same shared limit. The consumer does so only if
+    /// `turn`, the time for which it has had that memory, is long enough.
     fn surrender(&self, urgency: Urgency, turn: Duration);
 }
 
@@ -302,8 +302,8 @@ impl Account {
         Ok(Charge::new(&self.pool, self.id, Use::Decoding, bytes))
     }
 
-    /// A buffer for decompressed records. A large one is charged as it fills, through [`Block::cover`], so that it can take
-    /// the place of the input that it is made from.
+    /// Allocates a buffer for decompressed records. A large buffer is charged to the memory pool as it fills, through
+    /// [`Block::cover`], so that it can use the memory that its compressed input frees.
     pub(in crate::consumer) fn output_block(&self, len: usize) -> Result<Block, Shortage> {
         if !self.pool.is_reused(len) {
             return Ok(Block::uncharged(&self.pool, self.id, len));
@@ -321,8 +321,8 @@ impl Account {
         is_own && bytes <= ledger.free() + self.balance(&ledger).prefetched
     }
 
-    /// Records how much memory the decoder waits for. Meanwhile this consumer prefetches nothing, and the others leave that
-    /// much free.
+    /// Records how much memory the consumer's batch decoder is waiting for. While it waits, this consumer prefetches
+    /// nothing, and the other consumers of the memory pool leave that much free.
     pub(in crate::consumer) fn set_decoder_shortage(&self, shortage: Option<Shortage>) {
         let mut ledger = self.ledger();
         let Some(balance) = ledger.accounts.get_mut(&self.id) else { return };

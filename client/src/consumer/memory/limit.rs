@@ -62,7 +62,8 @@ pub struct LimitMetrics {
     pub waiters: usize,
 }
 
-/// What memory is borrowed for. Later stages of decoding free the memory of earlier ones, so they have priority.
+/// The stage of decoding for which a consumer borrows memory. Later stages have priority, because they free the memory of
+/// earlier ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Purpose {
     /// Memory for the received batches of a consumer that still has other batches to deliver. A request for it never joins
@@ -99,7 +100,7 @@ struct Book {
     open: usize,
     next_number: u64,
     members: BTreeMap<u64, Member>,
-    /// The pools that wait for memory, keyed by their position in the queue.
+    /// The memory requests of the consumer pools that are waiting, keyed by their position in the wait queue.
     queue: BTreeMap<u64, Want>,
     pruned_at: Instant,
 }
@@ -126,12 +127,12 @@ struct Want {
 struct Victim {
     pool: Weak<Inner>,
     served_at: Instant,
-    /// Whether this memory pool has waited for memory longer than the pool that wants to reclaim from it. If so, it frees
-    /// only memory that it cannot use.
+    /// Whether this memory pool has waited for memory longer than the pool that is reclaiming memory from it. If so, this
+    /// pool gives up only memory that it cannot use itself.
     is_protected: bool,
 }
 
-/// The waiting requests for memory that have priority over a given request.
+/// A summary of the waiting memory requests that must be served before one particular request.
 #[derive(Default)]
 struct Ahead {
     bytes: usize,
@@ -256,14 +257,16 @@ impl Book {
         bytes + ahead.bytes + headroom <= free && (purpose == Purpose::State || may_receive)
     }
 
-    /// The memory that a pool waits for, if it is near enough to the head of the wait queue to take memory from other pools.
+    /// The pending memory request of the consumer pool `id`, if that request is near enough to the head of the wait queue to
+    /// take memory from other pools.
     fn claim(&self, id: u64) -> Option<Want> {
         let want = *self.queue.get(&self.members[&id].ticket?)?;
         let ahead = self.ahead(id, want.purpose);
         (!ahead.has_older || ahead.bytes + want.bytes <= self.limit / 4).then_some(want)
     }
 
-    /// Wakes the first waiting pool for each kind of memory use. When that pool is served, it wakes the next.
+    /// Wakes the first waiting memory pool for each purpose of memory, if its request now fits. Once that pool has its
+    /// memory, it wakes the next one.
     fn wake(&mut self) {
         self.prune();
         for purpose in [Purpose::Output, Purpose::State, Purpose::Batch] {
@@ -351,8 +354,8 @@ impl Loan {
             let mut guard = self.limit.0.lock();
             let Book { members, queue, .. } = &mut *guard;
             let Some(member) = members.get_mut(&self.id) else { return };
-            // A pool that is already waiting for its next batch keeps its position in the queue, even if it delivers records
-            // from the previous batch.
+            // A consumer's memory pool that is already waiting for memory keeps its position in the wait queue, even if the
+            // consumer delivers records from its previous batch.
             if member.ticket.take_if(|ticket| !queue.contains_key(ticket)).is_some() {
                 member.served_at = Instant::now();
                 self.has_ticket.store(false, Ordering::Relaxed);
@@ -412,8 +415,8 @@ impl Drop for Loan {
 }
 
 impl MemoryPool {
-    /// Frees the memory that this memory pool's consumers can spare for another pool. `turn` is how long they have had that
-    /// memory. Returns whether anything was freed.
+    /// Asks this memory pool's consumers to free what they can spare for another pool, and returns whether anything was
+    /// freed. `turn` is how long the consumers have had their memory.
     fn surrender(&self, urgency: Urgency, turn: Duration) -> bool {
         let before = self.metrics();
         let consumers: Vec<_> = self.0.consumers.lock().iter().filter_map(|(_, it)| it.upgrade()).collect();

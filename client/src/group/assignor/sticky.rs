@@ -136,8 +136,8 @@ fn balance(shares: &mut [Share], topics: &[Topic<'_>], may_revoke: bool) {
         let fewest = shares[sink].load;
         unsettled.remove(&(most, source));
         if most < fewest + 2 {
-            // The search for a chain of moves found none, so the members that it visited are balanced: their partition
-            // counts differ by at most one, and they cannot pass a partition to any other member.
+            // No chain of partition moves improves the balance, so the members that the search visited are settled. Their
+            // partition counts differ by at most one, and they cannot pass a partition to any other member.
             unsettled.retain(|(_, member)| steps[*member].is_none());
             continue;
         }

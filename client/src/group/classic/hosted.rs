@@ -1,4 +1,4 @@
-//! The parts of a join that a language binding's assignors compute.
+//! Runs the steps of a classic group join that call assignors which a language binding provides.
 
 use tokio::time::timeout;
 use weir_protocol::messages::{JoinGroupRequestProtocol, JoinGroupResponse, SyncGroupRequestAssignment};

@@ -1,4 +1,4 @@
-//! One round of JoinGroup and SyncGroup, including the leader's part.
+//! Runs one round of JoinGroup and SyncGroup. If this member is the group leader, it also computes the assignments.
 
 use std::time::Duration;
 

@@ -85,7 +85,8 @@ pub(crate) fn decode_assignment(bytes: &[u8]) -> Result<Partitions, DecodeError>
     if bytes.is_empty() {
         return Ok(Partitions::new());
     }
-    // All versions begin with the partitions, and no supported assignor needs the user data after them.
+    // Every version of an encoded assignment begins with the partitions. The user data after them is not read, because no
+    // supported assignor needs it.
     let mut reader = reader(bytes);
     reader.i16()?;
     let topics = reader.array(false, 0, 6, ConsumerProtocolAssignmentTopicPartition::decode)?;

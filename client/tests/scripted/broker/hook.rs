@@ -31,7 +31,7 @@ pub(crate) enum Action {
     Respond(Vec<u8>),
     /// Handles the request and changes the response body. See [`Request::edit`].
     Edit(Box<dyn FnOnce(Vec<u8>) -> Vec<u8> + Send>),
-    /// Sends these bytes in place of a frame, and keeps the connection open.
+    /// Sends these raw bytes in place of a response frame, and keeps the connection open.
     Raw(Vec<u8>),
     /// Handles the request, sends at most this many bytes of the response frame, and closes the connection.
     Cut(usize),

@@ -144,7 +144,7 @@ impl Partition {
         }
     }
 
-    /// Begins a new epoch under `leader`, or under none for -1.
+    /// Starts a new leader epoch with `leader` as the partition's leader. -1 means no leader.
     pub(crate) fn elect(&mut self, leader: i32) {
         self.leader = leader;
         self.epoch += 1;

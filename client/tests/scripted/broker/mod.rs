@@ -62,7 +62,7 @@ struct Shared {
     changed: watch::Sender<()>,
 }
 
-/// Everything that the brokers know. Node ids are indexes into `brokers`.
+/// The state that all scripted brokers of a test cluster share. Node ids are indexes into `brokers`.
 #[derive(Default)]
 pub(crate) struct State {
     pub(crate) brokers: Vec<Broker>,
@@ -171,7 +171,7 @@ impl Handle {
         self.state(|state| change(state.partition(topic, index).expect("no such partition")))
     }
 
-    /// Reads or changes a group, which is created if needed.
+    /// Runs `change` on the scripted cluster's group `id`, which is created if it does not exist.
     pub(crate) fn group<T>(&self, id: &str, change: impl FnOnce(&mut Group) -> T) -> T {
         self.state(|state| change(state.groups.entry(id.to_owned()).or_default()))
     }
@@ -222,7 +222,7 @@ impl Handle {
         self.state(|state| state.versions = metadata::kafka_2_1_versions());
     }
 
-    /// The requests of one API so far, in order of arrival.
+    /// Returns the requests with the API key `key` that the test cluster has received, in order of arrival.
     pub(crate) fn requests(&self, key: ApiKey) -> Vec<Request> {
         self.0.requests.lock().iter().filter(|request| request.key == key).cloned().collect()
     }

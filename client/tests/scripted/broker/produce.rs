@@ -9,7 +9,7 @@ use super::{Partition, Request, State};
 /// How many batches of a producer Kafka recognizes as duplicates.
 const REMEMBERED_BATCHES: usize = 5;
 
-/// A producer's latest batches, oldest first, all of one epoch.
+/// The headers of a producer's latest batches, oldest first. All have the same producer epoch.
 pub(super) type ProducerState = Vec<BatchHeader>;
 
 pub(super) fn produce(state: &mut State, from: &Request) -> Option<ProduceResponse> {

@@ -1,7 +1,8 @@
-//! A slow, absent or hoarding application stops the fetching, whatever the backlog.
+//! Tests that the consumer stops fetching when the application reads slowly, does not poll or keeps its records, however
+//! large the backlog is.
 //!
-//! Other clients check their limit only before a fetch, per partition, or in messages, and count neither the raw responses
-//! nor the records that the application holds.
+//! Other Kafka clients check their memory limit only before a fetch, per partition, or as a number of messages. They count
+//! neither the raw responses nor the records that the application holds.
 
 use super::support::*;
 

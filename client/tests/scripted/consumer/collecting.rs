@@ -1,4 +1,4 @@
-//! `poll_batch`, and the end of a partition.
+//! Tests of `poll_batch`, and of how a consumer reports reaching the end of a partition.
 
 use weir_client::{ConsumerEvent, IsolationLevel};
 

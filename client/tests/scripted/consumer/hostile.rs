@@ -137,7 +137,8 @@ async fn sizes_declared_inside_a_batch_are_never_allocated() {
         // These zstd frames declare a content size of 1 TiB and a window of 2 GiB.
         forged(Codec::Zstd, &zstd_frame(&[b"\xe0".as_slice(), &(1u64 << 40).to_le_bytes()].concat(), b"")),
         forged(Codec::Zstd, &zstd_frame(b"\x00\xa8", b"\x7e")),
-        // These Snappy bodies declare 4 GiB, raw and in Java's framing, and a block of 2 GiB.
+        // The first two Snappy bodies declare a decompressed size of 4 GiB, one raw and one in Java's framing. The third
+        // declares a block of 2 GiB.
         forged(Codec::Snappy, b"\xff\xff\xff\xff\x0f\x00\x7e"),
         forged(
             Codec::Snappy,

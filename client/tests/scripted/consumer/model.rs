@@ -1,4 +1,5 @@
-//! Random calls and faults against a model of the positions. `WEIR_SEED` repeats a run's calls, though not its timing.
+//! Makes random consumer calls with injected faults, and checks the consumer's positions against a model. `WEIR_SEED`
+//! repeats a run's calls, though not its timing.
 
 use std::collections::BTreeSet;
 
@@ -137,7 +138,7 @@ impl Run {
         assert!((value_bytes(&self.held)..=metrics.used_bytes).contains(&metrics.held_bytes), "{metrics:?}");
     }
 
-    /// Once nothing is held or paused, every remaining record must arrive.
+    /// Drops all records that the test holds and resumes all partitions, then checks that every remaining record arrives.
     async fn drain(mut self, cluster: &Cluster) {
         self.held.iter().for_each(verify);
         self.held.clear();

@@ -40,7 +40,8 @@ pub(super) fn fetched_bytes(cluster: &Cluster) -> usize {
     cluster.state(|state| state.fetched_bytes)
 }
 
-/// The shape of a batch. Each value begins with its partition and offset and ends with a checksum, for [`verify`].
+/// The parameters from which a test batch is generated. Each record's value begins with its partition and offset and ends
+/// with a checksum, which [`verify`] checks.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Data {
     pub(super) codec: Codec,
@@ -51,7 +52,7 @@ pub(super) struct Data {
 }
 
 impl Data {
-    /// An uncompressed batch.
+    /// Describes an uncompressed test batch of `records` records, each with a value of `value_bytes`.
     pub(super) fn new(records: usize, value_bytes: usize) -> Self {
         Self { codec: Codec::None, records, value_bytes, is_random: false }
     }
@@ -93,7 +94,7 @@ impl Data {
         }
     }
 
-    /// Appends `batches` batches of this shape to every partition.
+    /// Appends `batches` test batches, built as `self` describes, to every partition.
     pub(super) fn fill(self, cluster: &Cluster, batches: usize) {
         (0..end_offsets(cluster).len()).for_each(|partition| self.append(cluster, partition as i32, batches));
     }
@@ -166,7 +167,7 @@ impl Progress {
         records
     }
 
-    /// Reads and drops records until `is_done`.
+    /// Polls the consumer and drops the records until `is_done` returns true.
     pub(super) async fn read_until(&mut self, consumer: &mut Consumer, is_done: impl Fn(&Self) -> bool) {
         while !is_done(self) {
             self.poll(consumer).await;

@@ -1,6 +1,8 @@
-//! The uniform assignor: members keep what they have, and partitions move only from a member to one with at least two fewer.
+//! The uniform assignor. Members keep their current partitions, and a partition moves only to a member that has at least two
+//! partitions fewer than its owner.
 //!
-//! With equal subscriptions the counts differ by at most one, and no more partitions move than that takes.
+//! If all subscriptions are equal, the members' partition counts differ by at most one, and only as many partitions move as
+//! that requires.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap};
@@ -82,7 +84,7 @@ fn balance(input: &Input<'_>, shares: &mut [Share]) {
     let mut probes = 0;
     let mut has_moved = true;
     while std::mem::take(&mut has_moved) {
-        // A member with no partition to give is not tried again in this round.
+        // A member that has no partition to give to a less loaded member is not tried again in this round of balancing.
         let mut donors = all.clone();
         while let Some((load, donor)) = donors.pop_last() {
             let mut receivers = all.iter().take_while(|(other, _)| other + 2 <= load);

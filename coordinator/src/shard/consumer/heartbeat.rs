@@ -109,8 +109,8 @@ impl<'a> Turn<'a> {
         let context = self.context(&group.id).ok_or(GroupError::NotCoordinator)?;
         let request = &heartbeat.request;
         if let Err(error) = check_writable(group) {
-            // Restart the session although the heartbeat is refused: the member is alive, and keeps its partitions until the
-            // log can be written again.
+            // Restart the member's session timer although its heartbeat is refused. The member is alive, and keeps its
+            // partitions until the log can be written again.
             if let Some(consumer) = &mut group.consumer {
                 consumer.touch(&request.member_id, self.now_ms, context.settings.session_timeout_ms);
             }

@@ -19,7 +19,7 @@ pub(super) fn new_member_id(random: u128) -> Arc<str> {
     Uuid(random.to_be_bytes()).to_string().into()
 }
 
-/// A member's new metadata, before it is applied.
+/// A change to the metadata of a consumer group member that has not been applied to the group yet.
 pub(super) struct Update {
     pub(super) id: Arc<str>,
     pub(super) metadata: Metadata,
@@ -109,7 +109,8 @@ impl<'a> Turn<'a> {
         is_resubscribed
     }
 
-    /// Removes distinct members. If only classic ones remain, the group may become a classic group.
+    /// Removes the members `ids`, which must be distinct, from a consumer group. If only classic members remain, the group
+    /// may become a classic group.
     pub(super) fn remove_consumers(
         &mut self,
         group: &mut Group,

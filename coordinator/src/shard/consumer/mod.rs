@@ -52,7 +52,7 @@ impl Shard {
         Some(ConsumerGroupView { group })
     }
 
-    /// All consumer groups; none unless the shard can be read.
+    /// Iterates over the shard's consumer groups. It yields nothing while the shard cannot serve reads.
     pub fn consumer_groups(&self) -> impl Iterator<Item = ConsumerGroupView<'_>> {
         let groups = self.groups.values().filter(|_| self.check_readable().is_ok());
         groups.filter_map(|group| group.consumer.as_deref()).map(|group| ConsumerGroupView { group })

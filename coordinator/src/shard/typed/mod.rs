@@ -26,7 +26,7 @@ const WAITING_INTERVAL_MS: i32 = 500;
 struct RequestTarget<'a> {
     kind: Kind,
     group_id: &'a str,
-    /// The sender's member id; empty for an administrator.
+    /// The id of the group member that sent the request; empty for an admin request.
     member_id: &'a str,
     creates: bool,
 }
@@ -205,7 +205,7 @@ impl Turn<'_> {
         Ok(result)
     }
 
-    /// Starts a fresh session for every member once the shard is loaded.
+    /// Restarts the session timeout of every member of a share or streams group once its coordinator shard is loaded.
     pub(super) fn typed_group_loaded(&mut self, group: &mut Group) {
         let (Some(typed), Some(environment)) = (&mut group.typed, self.consumers) else { return };
         let deadline_ms = self.after(session_timeout_ms(environment, typed));

@@ -86,7 +86,8 @@ impl Shard {
         })
     }
 
-    /// Ends an initialization of share state. `done` holds the partitions for which it succeeded.
+    /// Tells a share group that the initialization of its partitions' share state has ended. `done` holds the partitions
+    /// that were initialized successfully.
     pub fn share_state_initialized(
         &mut self,
         now_ms: i64,

@@ -329,7 +329,7 @@ impl Heartbeat<'_, '_> {
         Ok(())
     }
 
-    /// Moves the member towards its target, and returns whether its tasks have changed.
+    /// Moves the member's assignment towards its target assignment, and returns whether its assigned tasks have changed.
     fn reconcile(&mut self, reported: Option<&Tasks>) -> Result<bool, ConsumerError> {
         let id = self.request.member_id.as_str();
         let member = self.group.roster.member(id)?;

@@ -7,7 +7,8 @@ use super::ShareGroup;
 use crate::consumer_group::{Assignment, TopicCatalog, TopicPartition};
 
 impl ShareGroup {
-    /// The memory of [`ShareGroup::assign`] and [`ShareGroup::subscribed_partitions`], besides uninitialized partitions.
+    /// The bytes of working memory that [`ShareGroup::assign`] and [`ShareGroup::subscribed_partitions`] need, excluding
+    /// partitions whose share state is not initialized.
     pub(crate) fn assign_bytes(&self) -> usize {
         let subscriptions: usize =
             self.roster.members().map(|(_, it)| 1 + it.metadata.topics.iter().len()).sum();
@@ -43,7 +44,8 @@ impl ShareGroup {
     }
 }
 
-/// Rebalances the partitions `0..partitions` in place. `shares` holds the partitions of each member.
+/// Redistributes the partitions `0..partitions` among a share group's members. `shares` holds each member's partitions, and
+/// is updated in place.
 fn rebalance(partitions: usize, shares: &mut [Vec<usize>]) {
     let members = shares.len();
     let sharing = members.div_ceil(partitions);

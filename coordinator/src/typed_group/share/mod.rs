@@ -55,7 +55,7 @@ impl GroupProtocol for Share {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct StateChange {
-    /// The state epoch, which fences the leaders that have read an earlier state.
+    /// The state epoch of this change. It fences share partition leaders that have read an earlier share state.
     pub state_epoch: i32,
     /// The partitions whose share state must be initialized or deleted.
     pub partitions: Assignment,

@@ -20,7 +20,7 @@ enum Claim {
     /// The member's process has reported state on disk, and no other process has reported a higher offset.
     NewestState,
     OlderState,
-    /// The task is stateless, and the member has come back with state for other tasks.
+    /// The task is stateless, and the member has rejoined the group with local state for other tasks.
     Returned,
     Nothing,
 }
@@ -29,7 +29,8 @@ enum Claim {
 #[derive(Default)]
 struct Placement {
     is_stateful: bool,
-    /// The members that had the task in the previous target assignment, with their roles.
+    /// The members that had this task in the previous target assignment, each with the role in which it had the task, such
+    /// as active or standby.
     before: Vec<(Role, usize)>,
     /// The highest changelog offset that each process has reported.
     offsets: Vec<(usize, i64)>,
@@ -50,7 +51,8 @@ struct Exchange {
     task: usize,
     member: usize,
     donor: usize,
-    /// The previous step in the chain of task moves, in which a member gave up this step's task.
+    /// The index of the previous step in the chain of task moves. In that step, a member gave up the task that this step
+    /// places.
     cause: Option<usize>,
     /// Whether the member that must give up a task in this step of a chain of moves may give up one that it is running.
     frees_running: bool,
@@ -159,7 +161,8 @@ impl<'a> Assignor<'a> {
         offsets.binary_search_by_key(&self.process_of[member], |it| it.0).ok().map(|at| offsets[at].1)
     }
 
-    /// The members that have a reason to get a task, such as having run it or holding its state, each with all its reasons.
+    /// Lists the members with a claim to the streams task `task`, such as having run it or holding its state. A member is
+    /// listed once for each of its claims.
     fn claims(&self, task: usize) -> impl Iterator<Item = (Claim, usize)> {
         let Placement { before, offsets, is_stateful, .. } = &self.tasks[task];
         let all_of =
@@ -242,12 +245,12 @@ impl<'a> Assignor<'a> {
         self.place(task, member);
     }
 
-    /// Places a task when every member with a reason to get it is at its quota. It makes space by the shortest chain of
-    /// moves of other tasks, each to a member with a reason to get that task. A running task is displaced only by another
-    /// running task, so the chain does not increase the number of tasks that move.
+    /// Places a task when every member that has a claim to it is at its task quota. It makes space with the shortest chain
+    /// of moves of other tasks, each to a member that has a claim to the moved task. A running task is displaced only by
+    /// another running task, so the chain does not increase the number of tasks that move.
     ///
-    /// `searched` holds `frees_running` for each member that was tried without success as the one to give up a task. Its
-    /// last entry stands for all members with an extra task.
+    /// `searched` remembers the members that were tried without success as the one to give up a task, each with the
+    /// `frees_running` value of that attempt. Its last entry stands for all members with an extra task.
     fn place_by_exchange(&mut self, task: usize, weakest: Claim, searched: &mut [Option<bool>]) -> bool {
         let mut steps = Vec::new();
         self.add_exchanges(task, None, weakest, searched, &mut steps);
@@ -306,8 +309,8 @@ impl<'a> Assignor<'a> {
         let stateful = Vec::from_iter((0..self.tasks.len()).filter(|task| self.tasks[*task].is_stateful));
         let quota = (self.tasks.len() + replicas * stateful.len()).div_ceil(self.members.len());
         let mut quotas = vec![quota; self.members.len()];
-        // Raise the standby quota of a member that has come back with state, so that it keeps all of that state even if it
-        // had one task too many or now gets more stateless tasks.
+        // Allow more standby tasks on a member that has rejoined with local state. It then keeps all of that state, even if
+        // it had one task above the quota or now gets more stateless tasks.
         for &member in &self.returned {
             quotas[member] += 1 + self.held[member].iter().filter(|it| !self.tasks[**it].is_stateful).count();
         }

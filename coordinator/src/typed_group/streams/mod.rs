@@ -54,7 +54,7 @@ pub(crate) struct StreamsGroup {
     pub(crate) shutdown_by: Option<String>,
     /// An epoch that changes whenever the tasks of a member with an interactive query endpoint change.
     pub(crate) endpoint_epoch: i32,
-    /// The end of the initial rebalance delay.
+    /// The time in milliseconds at which the streams group's initial rebalance delay ends.
     pub(crate) delayed_until_ms: i64,
     /// The stored inputs of the current group epoch, such as the topics' hash and the assignor's settings.
     stored: EpochValue,
@@ -178,9 +178,9 @@ impl StreamsGroup {
         self.stored.last_assignment_configs.replace(configs) != self.stored.last_assignment_configs
     }
 
-    /// The member's next step towards its target, if it can take one. It first revokes what it loses, and only then
-    /// enters the target's epoch and gets what the others have released. A task that only changes its role is never
-    /// closed in between, so the member keeps its state.
+    /// Returns the member's next step towards its target assignment, if it can take one. It first revokes the tasks that it
+    /// loses, and only then enters the target's epoch and gets the tasks that other members have released. A task that only
+    /// changes its role is never closed in between, so the member keeps the task's state.
     pub(crate) fn reconcile(&self, member: &Member<Streams>, reported: Option<&Tasks>) -> Option<Current> {
         let current = &member.current;
         let in_role = |role, task: &Task| (role, Arc::clone(&task.1), task.2);

@@ -24,7 +24,7 @@ pub(crate) enum Status {
 /// The reason why no tasks can be derived from a streams topology.
 #[derive(Debug)]
 pub(crate) enum Problem {
-    /// A problem that creating or changing topics can fix.
+    /// The topology has a problem that creating or changing topics can fix.
     Topics(Status, String),
     Invalid(ConsumerError),
 }

@@ -5,7 +5,7 @@ use weir_protocol::messages::{ConsumerGroupHeartbeatRequest as Request, ErrorCod
 
 use super::world::*;
 
-/// The member's epoch and partitions after a heartbeat.
+/// Sends a heartbeat, and returns the member epoch and the assigned partitions from its response.
 fn step(world: &mut World, request: Request) -> (i32, Partitions) {
     let reply = world.heartbeat(request).unwrap();
     (reply.member_epoch, reply.assignment.unwrap().to_vec())
@@ -135,7 +135,8 @@ fn a_classic_group_is_upgraded_and_downgraded_while_it_consumes() {
     assert_eq!((generation, owned.len(), commit(&mut world, &old, 1, 0)), (1, 4, None));
     assert_eq!(step(&mut world, beat("new", 0, &[])), (2, vec![]));
     assert_eq!(world.call(classic_beat(&old, 1)), REJOIN);
-    // A cooperative member: it rejoins with everything, revokes what it lost, and rejoins again.
+    // The classic member rebalances cooperatively: it rejoins with all of its partitions, revokes those that it lost, and
+    // rejoins again.
     assert_eq!(rejoin(&mut world, join(&old, None, &owned)), (old.clone(), 1, vec![0, 1]));
     assert_eq!(step(&mut world, beat("new", 2, &[])), (2, vec![]));
     assert_eq!(rejoin(&mut world, join(&old, None, &[0, 1])), (old.clone(), 2, vec![0, 1]));

@@ -327,7 +327,7 @@ pub(crate) fn sync(joined: &JoinGroupReply, partitions: i32) -> Command {
     })
 }
 
-/// The partitions of `t` in a classic assignment.
+/// Decodes an assignment of the classic consumer protocol, and returns its partition indexes.
 pub(crate) fn assigned(bytes: &[u8]) -> Vec<i32> {
     let decoded = bytes
         .get(2..)

@@ -30,13 +30,13 @@ const MAX_THREADS: usize = 40_000;
 /// The maximum depth to which JSON nested in JSON strings is parsed, such as a JSON log line inside Docker's JSON log file.
 const MAX_JSON_DEPTH: usize = 2;
 
-/// Reads one text file.
+/// The parser for one text file of evidence. It passes each line to the parser for that line's kind of evidence.
 pub(super) struct Sections<'b> {
     bundle: &'b mut Bundle,
     pub(super) problems: Problems,
     at: Found<()>,
     kinds: Vec<FileKind>,
-    /// The kind of the previous line.
+    /// The kind of evidence that the previous line belonged to.
     active: Option<FileKind>,
     /// One parser for each kind of evidence in the file, so that a section can resume after lines of another kind.
     readers: Vec<(FileKind, Found<()>, Box<dyn Reader>)>,
@@ -211,7 +211,8 @@ impl<'b> Sections<'b> {
         match recognise(text).or(continued) {
             Some(FileKind::BrokerLog) => {
                 self.log_line(line);
-                // A sentence may quote the error and name settings too.
+                // A line of prose may quote an error from the broker's log and also name settings, so parse it for settings
+                // too.
                 if !failure::is_exception(text) {
                     self.inline(line);
                 }
@@ -278,7 +279,8 @@ impl<'b> Sections<'b> {
         }
     }
 
-    /// Ends the previous section if the kind changes.
+    /// Switches to a section of evidence of this `kind`. An open block of settings or broker log entry is ended unless
+    /// `kind` can continue it.
     fn enter(&mut self, kind: Option<FileKind>) {
         if kind != Some(FileKind::ServerProperties) {
             self.end_settings();

@@ -15,8 +15,8 @@ fn entry(name: &str, value: &str, line: Line<'_>) -> Entry {
 }
 
 impl Sections<'_> {
-    /// Parses a line that a person wrote. The sentence that introduces a list or a table keeps applying to its items and
-    /// rows.
+    /// Parses a line of evidence that a person wrote, as opposed to a program's output. The sentence that introduces a list
+    /// or a table remains the context for its items and rows.
     pub(super) fn written(&mut self, line: Line<'_>, is_item: bool) {
         let text = line.text;
         if let Some([marks, title]) = groups(pattern!(r"^(#+|!|//|h[1-6]\. )\s*(.*)"), text) {

@@ -1,5 +1,5 @@
-//! Charts as inline SVG. Widths are percentages of the chart's own width, so that they keep their proportions on any page and
-//! text keeps its size; every part has a title, and the figures stand in a table beside it.
+//! Draws a report's charts as inline SVG. Widths are given as percentages, so that a chart keeps its proportions and its
+//! text size at any page width. Every element of a chart has a title, and a table beside the chart lists its figures.
 
 use crate::account::Spread;
 use crate::graph::{Icicle, short_step};
@@ -57,7 +57,7 @@ fn label(page: &mut Page, x: &str, y: usize, anchor: &'static str, says: &str) {
     page.raw("</text>");
 }
 
-/// A part of a chart with its own title.
+/// Writes one rectangle of an SVG chart, with `says` as its tooltip.
 fn part(
     page: &mut Page,
     class: &str,

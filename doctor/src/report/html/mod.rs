@@ -1,7 +1,7 @@
-//! The report as one page: it loads nothing, runs nothing, and says the same on paper.
+//! Renders the report as one HTML page that loads no resources, runs no scripts, and shows the same content when printed.
 //!
-//! Invariants: no script, no address of anything outside the page, and a policy in its head that forbids both; every text
-//! that is not this program's own goes through [`escape::Page::text`].
+//! Invariants: the page has no script and no external URL, and a content security policy in its head forbids both. All text
+//! that does not come from this program goes through [`escape::Page::text`].
 
 mod charts;
 mod compare;
@@ -27,7 +27,7 @@ pub(crate) use compare::sections_html;
 pub use escape::escape_html;
 pub use verify::verification_html;
 
-/// Most rows that are shown of an unbounded list.
+/// The maximum number of rows that the HTML report shows of a list that can be arbitrarily long.
 const ROWS: usize = 50;
 
 /// The whole report as a page of HTML.
@@ -56,7 +56,7 @@ pub(crate) struct Summary<'a> {
     /// The labelled lines that the summary shows below the failure's cause.
     pub(crate) rows: Vec<(Text, Text)>,
     pub(crate) memory: Option<Section>,
-    /// Used bytes and limit of the direct pool, for the chart of a report without a dump.
+    /// The used bytes and the limit of the JVM's direct buffer pool. A report without a heap dump draws its chart from them.
     pub(crate) direct: Option<(u64, u64)>,
     /// The report section about the holders of a heap that ran out of memory. It replaces the chart of the direct pool.
     pub(crate) failed_heap: Option<Section>,
@@ -223,7 +223,8 @@ fn remedy(page: &mut Page, remedy: &Remedy) {
     page.raw("</li>");
 }
 
-/// The largest direct memory allocation that failed, if it failed under this limit.
+/// The largest direct memory allocation that failed. Failures that report a direct memory limit other than `limit` are
+/// ignored.
 fn asked(facts: &Facts<'_>, limit: Option<u64>) -> Option<Asked> {
     let failures = facts.failures(MemoryKind::Direct).map(|(_, failure)| failure);
     let here = failures.filter(|failure| failure.limit.is_none() || failure.limit == limit);

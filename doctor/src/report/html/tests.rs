@@ -119,7 +119,7 @@ fn nothing_from_outside_becomes_markup_or_hides() {
 const SHOWN: &str =
     "&lt;/title&gt;&lt;script&gt;alert(1)&lt;/script&gt;&quot;&#39;&gt;&lt;img src=x onerror=y&gt;&amp;lt;";
 
-/// Fails if a page has markup that the program did not write. Returns the page's texts.
+/// Fails if an HTML report contains markup that was injected through its input. Returns the text between the page's tags.
 fn harmless(page: &str) -> Vec<String> {
     let (tags, texts) = parse(page);
     let known: BTreeSet<_> = "!DOCTYPE a article b bdi body code dd desc div dl dt figcaption figure footer h1 h2 h3 h4 head \
@@ -388,7 +388,7 @@ fn the_accounts_text_fits_every_terminal_and_commands_none() {
     }
 }
 
-/// An application can give its threads any names.
+/// An application can give its threads any names, so the report must limit how many thread groups it lists.
 #[test]
 fn a_thousand_groups_are_listed_up_to_a_limit_that_is_said() {
     let mut heap = Heap::default();

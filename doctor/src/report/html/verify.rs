@@ -29,7 +29,7 @@ pub fn verification_html(verification: &Verification, evidence: &Evidence, langu
     end(page)
 }
 
-/// The colour of an outcome.
+/// Returns the CSS class that colours the outcome of a check.
 fn class(outcome: Outcome) -> &'static str {
     match outcome {
         Outcome::Passes => "good",

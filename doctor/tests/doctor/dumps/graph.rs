@@ -1,4 +1,5 @@
-//! What holds the heap: generated heaps with a known holder, and the structures of Kafka. `WEIR_SEED` replays a run.
+//! Tests of finding what holds a heap's memory, on generated heaps with a known holder and on Kafka's data structures.
+//! `WEIR_SEED` replays a run.
 
 use std::cell::RefCell;
 use std::collections::{HashMap, HashSet};

@@ -82,8 +82,8 @@ fn a_soft_reference_holds_and_a_weak_one_does_not() {
 
 #[test]
 fn buffers_that_are_read_into_at_once_are_in_flight_in_their_thread() {
-    // The holder of the I/O buffers is in a thread-local variable or, while in use, only on the stack. A buffer may be on
-    // the stack too.
+    // The JDK's `IOVecWrapper`, which holds the buffers of a scattering read, is in a thread-local variable or, while in
+    // use, only on the stack. A buffer may be on the stack too.
     for (in_variable, on_stack) in [(true, true), (true, false), (false, true)] {
         let mut broker = Broker::new(8);
         let buffers = [broker.buffer(7_001), broker.buffer(7_002)];

@@ -18,8 +18,8 @@ use super::writer::{Bits, Broker, Shape, Value};
 
 /// The incident's direct memory limit, which equals its heap size of 16 GiB.
 const LIMIT: u64 = 17_179_869_184;
-/// The JVM's direct pool counters when the incident's request failed. One of the 595 buffers is empty, and the JVM reserves
-/// a byte for it.
+/// The counters of the JVM's direct buffer pool when the allocation failed in the incident that these tests reproduce. One
+/// of the 595 buffers is empty, and the JVM reserves a byte for it.
 const POOL: Bits = Bits { limit: LIMIT, reserved: 17_134_924_451, capacity: 17_134_924_450, count: 595 };
 const REQUEST: u64 = 77_908_729;
 /// The number of the incident's direct buffers that have an owner, and their total bytes.

@@ -1,4 +1,4 @@
-//! Every kind of record and root, whole and cut at every byte.
+//! Tests of reading a heap dump that has every kind of record and GC root, both complete and truncated at every byte.
 
 use std::path::Path;
 
@@ -79,7 +79,8 @@ fn everything(id_bytes: usize) -> Vec<u8> {
     subs.extend(w.class_dumps.clone());
     subs.extend(w.objects.clone());
     subs.extend(w.roots.clone());
-    // Write the sub-records twice, so that each kind occurs at the beginning, in the middle and at the end of a record.
+    // Write each HPROF sub-record twice: alone in a heap dump record, and together with all the others. Each kind then
+    // occurs at the beginning, in the middle and at the end of a record.
     for sub in &subs {
         out.extend(Writer::record(0x1c, sub));
     }

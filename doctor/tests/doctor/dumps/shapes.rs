@@ -198,7 +198,7 @@ fn lengths_that_were_cut_to_32_bits_or_never_written_are_seen_through() {
         assert!(heap.condition.problems[0].what.en.contains("never written"), "{:?}", heap.condition);
         assert!(account.conclusions.iter().any(|conclusion| conclusion.holds == Holds::AtLeast));
     }
-    // A segment that is really empty must be read as empty, not as a record whose length was never written.
+    // An empty heap dump segment has length 0, and must not be mistaken for a segment whose length was never written.
     let mut bytes = w.header(2);
     bytes.extend(&w.front);
     bytes.extend([0x1c, 0, 0, 0, 0, 0, 0, 0, 0]);

@@ -31,7 +31,8 @@ impl Value {
 /// two.
 pub(crate) struct Writer {
     pub(crate) id_bytes: usize,
-    /// How numbers are written: unchanged, as zeros like in a redacted dump, or as their maximum values.
+    /// How this test heap dump writes numeric values: unchanged, as zeros like a redacted dump, or as their types' maximum
+    /// values.
     numbers: Numbers,
     symbols: HashMap<String, u64>,
     classes: HashMap<String, u64>,
@@ -199,7 +200,7 @@ impl Writer {
         self.instance(id, "java/lang/String", &[Value::Ref(chars)])
     }
 
-    /// The stack of a thread: `class.method` from the top.
+    /// Writes a thread's stack trace. `frames` are pairs of class and method, starting with the top frame.
     pub(crate) fn stack(&mut self, thread: u64, serial: u32, frames: &[(&str, &str)]) {
         let mut ids = Vec::new();
         for (class, method) in frames {
@@ -354,7 +355,7 @@ impl Broker {
         Self { w, address: 0x7f00_0000_0000, cleaners: Vec::new(), bits, mapped: (0, 0), serial: 0 }
     }
 
-    /// The complete synthetic broker, with every number at its maximum value.
+    /// Writes the complete heap dump of the synthetic broker, with every number at its maximum value.
     pub(crate) fn with_largest_numbers(id_bytes: usize) -> Writer {
         let mut w = fill(Self::of(Writer { numbers: Numbers::Largest, ..Writer::new(id_bytes) }));
         w.numbers = Numbers::Given;
@@ -384,7 +385,7 @@ impl Broker {
         self.allocate(size, DEALLOCATOR)
     }
 
-    /// A mapped file.
+    /// Writes the buffer of a memory-mapped file of `size` bytes into the test heap dump.
     pub(crate) fn map(&mut self, size: u64) -> u64 {
         self.mapped = (self.mapped.0 + size, self.mapped.1 + 1);
         self.allocate(size, UNMAPPER)

@@ -1,7 +1,8 @@
-//! Seeded metadata records, from few names and ids so that they meet.
+//! Generates random metadata records from a seed. It uses few names and ids, so that records often refer to the same entity.
 //!
-//! Two inputs that no controller writes are left out, because weir differs on purpose: a second TopicRecord for a name or an
-//! id, which it refuses, and configs of a topic that does not exist, which it does not pass on to a later topic of that name.
+//! Two inputs that no controller writes are left out, because weir differs from Kafka on purpose. weir refuses a second
+//! TopicRecord for a name or an id, and it does not pass the configs of a nonexistent topic on to a later topic of that
+//! name.
 
 use weir_metadata::image::{MetadataImage, MetadataReplay, directory_id, resource_type};
 use weir_metadata::{MetadataRecord, VersionedRecord};
@@ -337,7 +338,8 @@ impl Generator {
         })
     }
 
-    /// Picks a random one of `existing`. For a record that need not fit the image, it may pick `other` instead.
+    /// Picks a random element of `existing`. If the record being generated need not be consistent with the metadata image,
+    /// it may pick `other` instead.
     fn one_of<T: Clone>(&mut self, existing: impl Iterator<Item = T>, other: T) -> Option<T> {
         let existing: Vec<T> = existing.collect();
         match !self.fits && self.flip() {

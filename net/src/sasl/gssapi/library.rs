@@ -194,7 +194,7 @@ impl Drop for Handle {
     }
 }
 
-/// A security context of either side.
+/// A GSSAPI security context, for either the client's or the broker's side of a Kerberos login.
 pub(super) struct Context {
     library: &'static Library,
     context: Raw,
@@ -286,7 +286,7 @@ impl Context {
         Ok((response, is_established))
     }
 
-    /// The client's principal, once an acceptor's context is established.
+    /// The client's Kerberos principal. It is known on the server's side once the GSS-API security context is established.
     pub(super) fn peer(&self) -> &str {
         &self.peer
     }

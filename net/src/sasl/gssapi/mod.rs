@@ -80,7 +80,7 @@ enum Phase {
     Layer,
 }
 
-/// A server's side of one exchange.
+/// The server's side of one GSSAPI (Kerberos) authentication.
 #[derive(Debug)]
 pub struct Server {
     context: Context,
@@ -150,7 +150,7 @@ impl Initiator {
     }
 }
 
-/// A client's side of one exchange.
+/// The client's side of one GSSAPI (Kerberos) authentication.
 #[derive(Debug)]
 pub(super) struct Client {
     context: Context,

@@ -6,7 +6,7 @@ use crate::java::{self, Pattern, PatternError, Replacement};
 
 const GRAMMAR: &str = r"^RULE:\[([0-9]):([^\]]*)\](?:\(([^)]*)\))?(?:s/([^/]*)/([^/]*)/(g)?)?/?([LU])?$";
 
-/// Why a list of rules cannot be parsed.
+/// Why the rules in `sasl.kerberos.principal.to.local.rules` cannot be parsed.
 #[derive(Debug, thiserror::Error)]
 enum RulesError {
     #[error(transparent)]

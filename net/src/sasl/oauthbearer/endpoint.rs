@@ -18,8 +18,8 @@ use crate::tls::{ClientTls, TlsSettings};
 
 const MAX_DOCUMENT_BYTES: usize = 256 << 10;
 const HTTP_BUFFER_BYTES: usize = 32 << 10;
-/// What reading and parsing a key set may allocate: the document twice, its parsed form, HTTP, TLS and the system's
-/// certificates.
+/// The most bytes that fetching and parsing a JWKS key set may allocate. It covers two copies of the document, its parsed
+/// form, HTTP, TLS and the system's certificates.
 pub const FETCH_BYTES: usize = 2 * MAX_DOCUMENT_BYTES + super::jwks::PARSE_BYTES + (512 << 10);
 
 /// The URL from which OAuth signing keys or tokens are read.

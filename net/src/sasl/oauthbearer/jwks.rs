@@ -42,7 +42,7 @@ impl KeySet {
         self.0.is_empty()
     }
 
-    /// An upper bound of the key set's memory.
+    /// Returns an upper bound on the memory that this JSON Web Key Set uses, in bytes.
     pub fn memory_bytes(&self) -> usize {
         let key_bytes = |key: &Key| {
             let texts: usize = [&key.id, &key.algorithm].into_iter().flatten().map(String::len).sum();

@@ -118,7 +118,8 @@ impl Validator {
         Ok(Identity { name: name.to_owned(), expires_ms: Some(expires_ms) })
     }
 
-    /// Returns when the token expires. It is not valid before the time in `start_claim` or in `nbf`.
+    /// Checks the token's claims and returns its expiry time in milliseconds. The token is not valid before the time in
+    /// `start_claim` or in `nbf`.
     fn check(
         &self,
         claims: &Map<String, Value>,

@@ -1,4 +1,4 @@
-//! OAUTHBEARER (RFC 7628): its messages here; tokens, keys and their sources in the submodules.
+//! The messages of the SASL mechanism OAUTHBEARER (RFC 7628). The submodules handle tokens, signing keys and their sources.
 
 mod endpoint;
 mod jwks;

@@ -15,8 +15,8 @@ use super::x_to_the;
 
 /// Half of a 64-byte block, as four words.
 type Half = [[u8; 8]; 4];
-/// The number of 64-byte blocks that one folding step processes (a row), which is also the number of multiplications in
-/// flight.
+/// The number of 64-byte blocks in a row, which is the input of one CRC folding step. That many multiplications are in
+/// flight at once.
 const PAIRS: usize = 4;
 const ROW_BYTES: usize = PAIRS * 2 * size_of::<Half>();
 /// The CRC folding constants, which move the first and the second word of 16 bytes forward by one row of blocks. With
@@ -24,7 +24,7 @@ const ROW_BYTES: usize = PAIRS * 2 * size_of::<Half>();
 const FOLD: [i64; 2] =
     [x_to_the(8 * ROW_BYTES as u64 + 64 - 33) as i64, x_to_the(8 * ROW_BYTES as u64 - 33) as i64];
 
-/// Updates a CRC state with `bytes`. Returns `None` if the processor lacks the required instructions.
+/// Adds `bytes` to the running CRC-32C `state`. Returns `None` if the processor lacks AVX2 or VPCLMULQDQ.
 #[expect(unsafe_code, reason = "calls instructions that not every processor has")]
 #[inline]
 pub(super) fn update(state: u32, bytes: &[u8]) -> Option<u32> {

@@ -73,8 +73,9 @@ pub fn crc_of(header: &BatchHeader, body: &[IoSlice<'_>]) -> u32 {
     crc.value()
 }
 
-/// The CRC of a batch whose covered header bytes change from `old` to `new` while its body stays, in O(log body):
-/// CRCs are linear, so only the header's part is exchanged. `old_crc` must be the true CRC under `old`.
+/// Computes a batch's CRC after the header bytes that the CRC covers change from `old` to `new`. Because CRCs are linear,
+/// this does not read the body and takes time logarithmic in its length. `old_crc` must be the batch's correct CRC with the
+/// header `old`.
 pub(super) fn exchange_header(
     old_crc: u32,
     old: &[u8; CRC_COVERED_HEADER_BYTES],
@@ -87,7 +88,7 @@ pub(super) fn exchange_header(
     old_crc ^ multiply(difference, x_to_the(8 * body_length_bytes))
 }
 
-/// The Castagnoli polynomial, bits reversed as everywhere here: bit 31 is x⁰.
+/// The CRC-32C (Castagnoli) polynomial. Like all polynomials in this module, it has its bits reversed: bit 31 is x⁰.
 const POLYNOMIAL: u32 = 0x82f6_3b78;
 
 /// Multiplies the polynomials a and b modulo the CRC-32C polynomial.

@@ -81,7 +81,7 @@ pub(super) struct Snappy {
     framing: Framing,
     /// The bytes that the block has yet to decompress to.
     block_left: u64,
-    /// Compressed bytes of the block that are left.
+    /// The number of compressed bytes of the current snappy block that have not been read yet.
     compressed_left: usize,
     /// The position in the output buffer up to which the current block may write.
     capacity: usize,
@@ -158,7 +158,7 @@ impl Snappy {
         }
     }
 
-    /// Reads up to the next block's decompressed length; false at the end of the body.
+    /// Advances to the next Snappy block and reads its decompressed length. Returns false at the end of the batch body.
     fn next_block(&mut self, input: &mut Input<'_>) -> Result<bool, BatchError> {
         loop {
             match self.framing {

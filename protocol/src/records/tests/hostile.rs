@@ -8,7 +8,7 @@ fn any_flipped_bit_is_noticed() {
         let records = random_records(&mut Rng::with_seed(21), 0);
         let batch = build(codec, &records[..records.len().min(20)]);
         for at in 0..batch.len().min(3000) {
-            // Base offset and leader epoch lie outside of the CRC.
+            // Skip the batch's base offset and leader epoch, because the CRC does not cover them.
             if at < 8 || (12..16).contains(&at) {
                 continue;
             }
@@ -373,7 +373,7 @@ fn bombs_are_cut_off_at_the_limit() {
         let error = validate(&header, &bomb, &options, &mut scratch).unwrap_err();
         assert_eq!(error, BatchError::InflatedTooLarge { limit: 1 << 20 });
         assert_eq!(error.kind(), BatchErrorKind::TooLarge);
-        // A reader refuses the record by its length, before it holds a byte of it.
+        // A record cursor must refuse the oversized record by its declared length, before buffering any of it.
         let mut cursor = RecordCursor::new(&header, &bomb, 1 << 20, &roomy, &mut scratch).unwrap();
         let error = cursor.next_record().unwrap_err();
         assert!(matches!(error, BatchError::RecordTooLarge { index: 0, limit: 1_048_576, .. }), "{error}");

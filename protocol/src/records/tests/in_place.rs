@@ -1,4 +1,4 @@
-//! Compression within a batch's own buffer.
+//! Tests compressing a record batch in place, within its own buffer.
 
 use super::*;
 

@@ -20,9 +20,9 @@ use super::*;
 /// Random test data.
 pub(super) trait Generate {
     fn one_in(&mut self, n: usize) -> bool;
-    /// Bytes that do not compress.
+    /// Returns `length` random bytes, which cannot be compressed.
     fn noise(&mut self, length: usize) -> Vec<u8>;
-    /// Bytes that compress somewhat: runs of random length.
+    /// Generates `length` moderately compressible bytes, made of runs of random length.
     fn bytes(&mut self, length: usize) -> Vec<u8>;
 }
 

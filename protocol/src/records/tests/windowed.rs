@@ -1,4 +1,5 @@
-//! Bodies behind a positional reader give the results of bodies in memory, and a failed read is reported as such.
+//! Tests that a batch body that is read by position gives the same results as one in memory, and that a failed read is
+//! reported as a read error.
 
 use std::io::{self, Read};
 use std::sync::atomic::{AtomicUsize, Ordering};

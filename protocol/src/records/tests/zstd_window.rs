@@ -1,4 +1,5 @@
-//! Zstd needs the memory that the data uses, not the declared window, and too little memory never gives wrong bytes.
+//! Tests that zstd decompression needs only as much memory as the data uses, not the frame's declared window, and that too
+//! little memory never produces wrong bytes.
 
 use std::io::Write;
 

@@ -15,7 +15,7 @@ pub struct CleanerBacklog {
     pub first_dirty_offset: i64,
     /// The base offset of the first segment that must not be cleaned.
     pub end_offset: i64,
-    /// Bytes of the segments before the dirty section.
+    /// The total size in bytes of the segments before the log's dirty (not yet compacted) section.
     pub clean_bytes: u64,
     /// The total size of the cleanable segments that have dirty (not yet compacted) records.
     pub dirty_bytes: u64,

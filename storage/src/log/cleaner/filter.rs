@@ -26,7 +26,8 @@ const MAX_DECOMPRESSOR_BYTES: u64 = 160 << 20;
 /// The bitmap of retained records grows by this many words at a time. Each word covers 64 records.
 const SELECTION_STEP_WORDS: usize = 512;
 
-/// Evaluates `$work` with `$source` reading the batch's uncompressed records. Each kind of source gets its own inlined loop.
+/// Evaluates `$work` with `$source` bound to a reader of the batch's uncompressed records. The macro lets each type of
+/// reader get its own inlined loop.
 macro_rules! with_source {
     ($decompressor:expr, $codec:expr, $body:expr, |$source:ident| $work:expr) => {
         match ($codec, $body) {

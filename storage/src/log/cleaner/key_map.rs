@@ -54,7 +54,7 @@ impl KeyMap {
         std::hint::black_box(hashes.fold(0, |sum, hash| sum ^ self.slots[self.home(hash)] as u64));
     }
 
-    /// The slot that holds `hash`, or the empty one where it belongs.
+    /// Returns the index of the key map's slot that holds `hash`, or of the empty slot in which `hash` would be stored.
     #[inline]
     fn find(&self, hash: u128) -> usize {
         let mut index = self.home(hash);

@@ -66,13 +66,13 @@ pub struct CleanerStats {
     pub mapped_bytes: u64,
     /// The bytes of the segments that the cleaner read and filtered.
     pub read_bytes: u64,
-    /// Bytes that remain of the filtered segments.
+    /// The bytes that the log cleaner kept of the segments that it filtered.
     pub retained_bytes: u64,
     /// The number of distinct keys in the cleaner's key map.
     pub keys: u64,
     /// The fraction of the cleaner's key map that was filled, 0 to 1.
     pub map_utilization: f64,
-    /// The first offset that is still dirty.
+    /// The first offset whose key this cleaner pass did not process. The log's dirty section now begins there.
     pub end_offset: i64,
 }
 
@@ -91,7 +91,7 @@ pub enum CleanerError {
     Storage(#[from] StorageError),
 }
 
-/// The cleaner's state in a log.
+/// The compaction state that the log cleaner keeps for one log.
 #[derive(Debug)]
 pub(crate) struct Cleaning {
     /// A lock that the cleaner holds exclusively while it replaces segment files. It is taken after the removal lock and

@@ -21,7 +21,7 @@ const LOG_BUFFER_BYTES: usize = 128 << 10;
 const INDEX_BUFFER_BYTES: usize = 4 << 10;
 pub(super) const OUTPUT_BYTES: usize = LOG_BUFFER_BYTES + 3 * INDEX_BUFFER_BYTES;
 
-/// A file that is written from its start through a buffer.
+/// An output file of the log cleaner, which is written from its start through a buffer.
 pub(super) struct BufferedFile<'a> {
     disk: &'a Disk,
     file: File,
@@ -133,7 +133,7 @@ impl<'a> Output<'a> {
         })
     }
 
-    /// Adds a batch. `write_body` writes its body and returns its header.
+    /// Appends a batch to the cleaned segment. `write_body` writes the batch's body and returns its header.
     pub(super) fn append(
         &mut self,
         write_body: impl FnOnce(&mut BufferedFile<'a>) -> Result<BatchHeader, CleanerError>,

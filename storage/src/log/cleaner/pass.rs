@@ -128,7 +128,8 @@ struct Pass<'a> {
     delete_horizon_ms: i64,
     truncations: u64,
     pace: &'a mut dyn FnMut(u64) -> bool,
-    /// The statistics of this pass. Their `end_offset` is where key mapping stopped; no record from there on changes.
+    /// The statistics of this cleaner pass. Their `end_offset` is where the pass stopped adding keys to its key map, and the
+    /// pass changes no record from there on.
     stats: CleanerStats,
 }
 
@@ -244,8 +245,8 @@ impl<'a> Pass<'a> {
         fitting.count().max(1)
     }
 
-    /// Compacts all but the last of `segments` into one new segment. Returns `None` if that is a single segment and
-    /// compaction changes nothing in it.
+    /// Compacts all of `segments` except the last into one new segment. Returns `None` if there is only one segment to
+    /// compact and compaction changes nothing in it.
     fn clean_group(
         &mut self,
         segments: &[Arc<Segment>],
@@ -364,7 +365,7 @@ impl<'a> Pass<'a> {
     }
 }
 
-/// Turns an error into an interruption if retention has removed one of the segments meanwhile.
+/// Reports an error of a cleaner pass as a mere interruption if retention has removed one of `segments` during the pass.
 fn interrupt_if_removed<T>(
     result: Result<T, CleanerError>,
     segments: &[Arc<Segment>],

@@ -230,7 +230,8 @@ impl Read for Decompressed<'_> {
     }
 }
 
-/// Checks that records read the same in any split, and that a copy differs only in its timestamp.
+/// Checks that the cleaner parses the same records whether the input arrives whole or in small pieces. Also checks that
+/// copying a record with a timestamp shift changes only its timestamp.
 pub(crate) fn fuzz(data: &[u8]) {
     let hasher = SipHasher13::new();
     let (mut whole, mut pieces) = (data, io::BufReader::with_capacity(3, data));

@@ -138,7 +138,8 @@ impl Log {
         let writer = self.writer.lock();
         let first =
             self.position_in_list(group).filter(|_| !writer.closed).ok_or(CleanerError::Interrupted)?;
-        // The indexes of the merged-away segments are orphans once their `.log` files are gone, and a startup removes them.
+        // Of the replaced segments after the first, rename only the `.log` files. Their indexes are then orphans, which a
+        // startup removes.
         let originals = || {
             let others = group[1..].iter().map(|segment| (segment.base_offset, LOG_SUFFIX));
             SEGMENT_SUFFIXES.into_iter().map(|suffix| (output.base_offset, suffix)).chain(others)

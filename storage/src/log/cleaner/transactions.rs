@@ -1,6 +1,8 @@
-//! Follows transactions while a pass reads the log: which batches were aborted, and which markers still end any data.
+//! Tracks transactions while a cleaner pass reads the log, to tell which batches were aborted and which transaction markers
+//! still have records of their transaction.
 //!
-//! Transaction indexes are read ahead in portions, so memory follows the transactions that overlap and not the log's size.
+//! Transaction indexes are read ahead in portions, so memory use depends on the number of overlapping transactions and not
+//! on the log's size.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -24,7 +24,7 @@ pub(crate) const CLEANED_SUFFIX: &str = ".cleaned";
 pub(crate) const SWAP_SUFFIX: &str = ".swap";
 const TEMPORARY_SUFFIX: &str = ".tmp";
 
-/// The files of a log by kind; the lists hold offsets, in order.
+/// The files found in a log's directory, by kind. Each list holds the offsets from the file names, in ascending order.
 #[derive(Debug, Default)]
 pub(crate) struct Files {
     pub(crate) segments: Vec<i64>,
@@ -51,7 +51,7 @@ pub(crate) struct Listing {
 
 const INDEX_SUFFIXES: [&str; 3] = [INDEX_SUFFIX, TIME_INDEX_SUFFIX, TXN_INDEX_SUFFIX];
 
-/// The offset and the suffix in the name of a segment's file.
+/// Splits the name of a segment's file into its base offset and its suffix.
 pub(crate) fn split_name(name: &str) -> Option<(i64, &str)> {
     Some((offset_of(name)?, name.get(name.find('.')?..)?))
 }

@@ -124,7 +124,8 @@ impl Loader<'_> {
         }
     }
 
-    /// Whether the entries of both indexes increase up to `until`, as they do in every valid index.
+    /// Whether the entries of the segment's offset index and time index increase up to the offset `until`, as they do in
+    /// every valid index.
     fn indexes_grow(&self, segment: &Segment, until: i64) -> bool {
         let place = self.place(segment.base_offset);
         let base = segment.base_offset;
@@ -293,7 +294,8 @@ impl Loader<'_> {
             match segment.find_end(place, start, self.is_contiguous(), &mut small) {
                 Ok(end) => index.largest = end.largest,
                 Err(FindError::Io(error)) => return Err(self.io("read", base, error)),
-                // Corruption below the recovery point does not affect the recovery of the tail.
+                // Only warn about corruption below the recovery point, because the batches after that point can still be
+                // recovered.
                 Err(FindError::BadIndex(reason) | FindError::Bad { reason, .. }) => {
                     tracing::warn!(partition = %self.name(), segment = base, reason, "corruption below the recovery point");
                 }

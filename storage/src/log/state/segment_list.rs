@@ -57,7 +57,8 @@ impl SegmentList {
         list.push(new);
     }
 
-    /// Lets `take` remove or replace segments, and returns the segments that it took. The caller deletes their files.
+    /// Calls `take` to remove or replace segments in the log's list, and returns the removed segments. The caller deletes
+    /// their files.
     pub(in crate::log) fn remove(
         &self,
         take: impl FnOnce(&mut Vec<Arc<Segment>>) -> Vec<Arc<Segment>>,
@@ -79,7 +80,7 @@ impl SegmentList {
         self.pending_deletes.lock().pop_front()
     }
 
-    /// Returns a segment whose files could not be deleted to the front of the queue.
+    /// Puts a segment back at the front of the deletion queue, after its files could not be deleted.
     pub(in crate::log) fn requeue_pending_delete(&self, segment: Arc<Segment>) {
         self.pending_deletes.lock().push_front(segment);
     }

@@ -46,8 +46,8 @@ impl Unsynced {
             recovery_point: AtomicI64::new(recovery_point),
             last_flush_ms: AtomicI64::new(now_ms),
             turns: Turns::default(),
-            // Request an early flush of what a crash left unflushed. Otherwise a server that crashes repeatedly would check
-            // it again each time.
+            // Request an early flush of the records that a crash left unflushed. Otherwise a server that crashes repeatedly
+            // would recover the same records at every startup.
             is_flush_requested: AtomicBool::new(recovery_point < log_end),
             dir: AtomicBool::new(metadata.dir),
             parent: AtomicBool::new(metadata.parent),
@@ -84,7 +84,7 @@ impl Unsynced {
         self.recovery_point.fetch_min(offset, Ordering::AcqRel)
     }
 
-    /// Sets the recovery point of a log that is empty and starts at `offset`.
+    /// Sets the recovery point to `offset`, for a log that is now empty and starts at that offset.
     pub(in crate::log) fn restart_at(&self, offset: i64) {
         self.recovery_point.store(offset, Ordering::Release);
     }
@@ -115,7 +115,7 @@ impl Unsynced {
         sync_entries(&self.dir, sync)
     }
 
-    /// Calls `sync` if the partition's entry in the log directory is not synced.
+    /// Calls `sync` unless the log directory has already been synced since the partition's directory was added to it.
     pub(in crate::log) fn sync_parent(
         &self,
         sync: impl FnOnce() -> Result<(), StorageError>,
@@ -136,8 +136,8 @@ impl Unsynced {
     }
 }
 
-/// Syncs a directory if `are_unsynced` is set. After a failure the flag stays set, because a file whose directory entry is
-/// lost loses its data too.
+/// Syncs a directory if the flag `are_unsynced` is set, and clears the flag. If the sync fails, the flag stays set, because
+/// losing a file's directory entry loses the file's data too.
 fn sync_entries(
     are_unsynced: &AtomicBool,
     sync: impl FnOnce() -> Result<(), StorageError>,
@@ -157,7 +157,7 @@ struct Turns {
 }
 
 impl Turns {
-    /// Waits for the group commit lock. Returns `None` if `is_done` becomes true first.
+    /// Waits for the lock that lets one thread at a time sync the log. Returns `None` if `is_done` becomes true first.
     fn take(&self, is_done: impl Fn() -> bool) -> Option<Turn<'_>> {
         let mut taken = self.taken.lock();
         loop {

@@ -24,7 +24,7 @@ pub(in crate::store) fn open(config: &StoreConfig) -> Result<Box<dyn Backend>, S
     }
 }
 
-/// Disables the library's retries, because the store retries whole requests itself.
+/// Disables the retries of the `object_store` crate, because weir's remote store retries whole requests itself.
 fn no_retries() -> RetryConfig {
     RetryConfig { max_retries: 0, ..RetryConfig::default() }
 }

@@ -34,7 +34,8 @@ use crate::store::error::Failure;
 
 /// The size of a connection's read buffer, and the limit on its queued writes.
 const BUFFER_BYTES: usize = 64 * 1024;
-/// The limits on bodies that the library reads whole: a page of a listing, and any other document.
+/// The size limits for HTTP response bodies that `object_store` reads into memory whole: a page of an object listing, and
+/// any other document.
 const MAX_LISTING_BYTES: usize = 192 * 1024;
 const MAX_DOCUMENT_BYTES: usize = 32 * 1024;
 /// The idle timeout of a connection, below the 20 s after which S3 closes an idle connection.
@@ -126,7 +127,7 @@ impl HttpService for Http {
     }
 }
 
-/// Converts an error, with its whole chain of causes in the message.
+/// Converts an error to an `HttpError` whose message includes the error's whole chain of causes.
 fn http_error(error: &(dyn Error + 'static)) -> HttpError {
     let causes = std::iter::successors(Some(error), |error| (*error).source()).map(ToString::to_string);
     HttpError::new_boxed(HttpErrorKind::Unknown, causes.collect::<Vec<_>>().join(": ").into())
@@ -156,7 +157,7 @@ impl Upload {
             .collect()
     }
 
-    /// Returns the request's result, or an error if the source failed or was not sent completely.
+    /// Returns the PUT request's `result`, or an error if the data to upload could not be read or was not sent completely.
     pub(super) fn check(&self, result: Result<(), Failure>) -> Result<(), Failure> {
         self.failure.lock().take().map_or(result, Err)?;
         match self.sent_bytes.load(Relaxed) {

@@ -123,7 +123,7 @@ impl<S: ObjectStore + PaginatedListStore> Backend for Bucket<S> {
 
 fn failure(error: object_store::Error) -> Failure {
     let detail = error.to_string();
-    // Drop the request's long URL and keep the cause that follows it.
+    // Remove the request's long URL from the error message, and keep the cause that follows it.
     let cause = detail.split_once("Error performing ").and_then(|(_, rest)| rest.split_once(" - "));
     let detail = cause.map_or(detail.as_str(), |(_, cause)| cause);
     // A 404 for a missing bucket is not reported as a missing object, because it says nothing about the object.

@@ -11,8 +11,8 @@ use weir_protocol::java::trim;
 
 use super::entities::left_after_expansion;
 
-/// The limit on all files and expanded entities together. Each file counts as at least [`MIN_FILE_BYTES`], which limits their
-/// number too.
+/// The maximum total size of all Hadoop configuration files and their expanded XML entities. Each file counts as at least
+/// [`MIN_FILE_BYTES`], which also limits the number of files.
 const MAX_BYTES: usize = 2 << 20;
 const MIN_FILE_BYTES: usize = 8 << 10;
 /// The nesting limit for elements and includes together.
@@ -89,7 +89,7 @@ impl<'a> Configuration<'a> {
         Err(format!("the variables in Hadoop's property {name} refer to each other, or are too many"))
     }
 
-    /// As [`Self::get`], trimmed. An empty value counts as none.
+    /// Looks up a Hadoop property as [`Self::get`] does, and trims its value. An empty value counts as unset.
     pub(super) fn get_trimmed(&self, name: &str) -> Result<Option<String>, String> {
         Ok(self.get(name)?.map(|value| trim(&value).to_owned()).filter(|value| !value.is_empty()))
     }
@@ -115,7 +115,8 @@ impl<'a> Configuration<'a> {
     }
 }
 
-/// The first `${name}` whose name has no space and no `$`, with its position.
+/// Finds the first variable reference `${name}` in `value` whose name has no space and no `$`. Returns its position and its
+/// text.
 fn first_reference(value: &str) -> Option<(usize, &str)> {
     value.match_indices("${").find_map(|(at, _)| {
         let length = value[at + 2..].find(['}', ' ', '$']).filter(|length| *length > 0)?;
@@ -222,7 +223,8 @@ impl Loader<'_, '_> {
     }
 }
 
-/// The file that a name or a `file:` URL refers to.
+/// Resolves an include in a Hadoop configuration file to a local path. `reference` is a path relative to `dir`, or a `file:`
+/// URL.
 fn local_path(dir: &Path, reference: &str) -> Result<PathBuf, String> {
     let Ok(url) = url::Url::parse(reference) else { return Ok(dir.join(reference)) };
     url.to_file_path().ok().filter(|_| url.scheme() == "file").ok_or_else(|| {

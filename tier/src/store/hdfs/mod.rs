@@ -176,7 +176,7 @@ fn failure(error: HdfsError) -> Failure {
         HdfsError::DataTransferError(why) if why.starts_with("All DataNodes failed") => {
             Failure::unavailable("no DataNode delivered the block")
         }
-        // Use `Debug`, because `Display` omits the cause.
+        // Format the HDFS error with `Debug`, because `Display` omits its cause.
         error => Failure::unavailable(format!("{error:?}")),
     }
 }

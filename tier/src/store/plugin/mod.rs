@@ -82,8 +82,8 @@ enum Call {
     Copy {
         size_bytes: u64,
     },
-    /// A call that reads from the plug-in into the file `target`. Any change of that file counts as progress, and a byte
-    /// count other than `expected` is a failure.
+    /// A plug-in call that reads remote data into the file `target`. Any change of that file counts as progress, and the
+    /// call fails if its byte count differs from `expected`.
     Read {
         target: Option<File>,
         expected: Option<u64>,
@@ -185,9 +185,10 @@ impl Plugin {
         Ok(position + count)
     }
 
-    /// Creates the file into which the plug-in's process downloads a segment's last byte. With a sparse index it reads much
-    /// of the segment to get there, and shows its progress in this file's modification time. Returns `None` on a full disk,
-    /// where copies must still finish because they free space.
+    /// Creates the file into which the plug-in's process downloads a segment's last byte. If the index is sparse, the
+    /// process reads much of the segment to reach that byte, and shows its progress in this file's modification time.
+    ///
+    /// Returns `None` on a full disk, where copies to remote storage must still finish because they free space.
     fn progress_file(&self) -> Option<NamedTempFile> {
         let mut file = self.download_file(self.cache_dir.as_deref()?).ok()?;
         file.write_all(&[0]).ok().map(|()| file)

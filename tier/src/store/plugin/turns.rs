@@ -11,7 +11,8 @@ use crate::store::StoreKind;
 /// After this long without an out-of-memory failure, the plug-in's reduced limit on concurrent calls is doubled again.
 const RECOVER_AFTER: Duration = Duration::from_secs(3600);
 
-/// Tracks how often the number of concurrent calls is halved. Time is an argument.
+/// Tracks how many times the storage plug-in's limit on concurrent calls has been halved after out-of-memory failures. The
+/// caller passes in the current time.
 #[derive(Default)]
 struct Halvings {
     seen_failures: u64,
@@ -36,7 +37,8 @@ impl Halvings {
     }
 }
 
-/// The concurrency slots for one kind of plug-in call. To halve the concurrency, each call takes twice as many slots.
+/// Limits how many calls of one kind run concurrently in the tiered storage plug-in. Each call takes slots from a semaphore,
+/// and the concurrency is halved by making each call take twice as many.
 pub(super) struct Turns {
     what: &'static str,
     count: u32,
@@ -56,7 +58,8 @@ impl Turns {
         })
     }
 
-    /// Waits until a call may run in the plug-in's process, which has run out of memory `failures` times.
+    /// Waits for a permit to make a call to the storage plug-in. `failures` is how often its process has run out of memory;
+    /// each new failure lowers the limit on concurrent calls.
     pub(super) async fn take(&self, failures: u64) -> Option<SemaphorePermit<'_>> {
         let (is_new, halved) = {
             let mut halvings = self.halvings.lock();

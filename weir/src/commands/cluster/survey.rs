@@ -16,7 +16,7 @@ pub(super) const MAX_VOTER_LAG: Duration = Duration::from_secs(2);
 #[derive(Default)]
 pub(super) struct Survey {
     pub(super) cluster_id: Option<String>,
-    /// The active brokers, and the others that have replicas.
+    /// The cluster's active brokers, and the inactive brokers that still have replicas, by broker id.
     pub(super) brokers: BTreeMap<i32, BrokerState>,
     pub(super) quorum: Option<Quorum>,
     pub(super) partitions: usize,
@@ -75,7 +75,8 @@ impl Survey {
         Ok(survey)
     }
 
-    /// Records a temporary error as a problem, and returns any other error.
+    /// Adds a temporary error in `outcome` to the list of the cluster's problems and returns `None`. Any other outcome is
+    /// passed on.
     fn unless_temporary<T>(&mut self, problem: &str, outcome: Result<T>) -> Result<Option<T>> {
         match outcome {
             Err(error) if is_temporary(&error) => {

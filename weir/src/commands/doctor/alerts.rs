@@ -8,7 +8,7 @@ use weir_doctor::findings::Facts;
 use super::output::Output;
 use super::read::Input;
 
-/// Writes the rules to `file`. `limit` supplies the direct memory limit if the evidence lacks it.
+/// Writes Prometheus alert rules to `file`. `limit` supplies the direct memory limit if the evidence lacks it.
 pub(super) fn write(input: &Input, file: &Path, limit: Option<u64>, output: &Output) -> Result<(), String> {
     let dumps = input.dumps();
     let text = rules(&Facts::of(input.evidence(), &dumps), limit, output.language());

@@ -12,7 +12,8 @@ use weir_doctor::report;
 use super::output::{Format, Output};
 use super::read::{Input, ReadDump};
 
-/// Writes what the evidence means. A dump that cannot be read does not keep the rest from being reported.
+/// Diagnoses the evidence and writes the report. An unreadable heap dump does not prevent the other evidence from being
+/// reported.
 pub(super) fn run(input: &Input, output: &Output) -> Result<ExitCode, String> {
     let diagnosis = Diagnosis::of(&input.bundle, &input.dumps());
     match output.format {

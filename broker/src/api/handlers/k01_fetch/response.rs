@@ -25,7 +25,7 @@ use crate::replica::replay::read_exact_at;
 const DIVERGING_EPOCH_TAG: u32 = 0;
 const CURRENT_LEADER_TAG: u32 = 1;
 const NODE_ENDPOINTS_TAG: u32 = 0;
-/// From this version on, an error about the leader names the current one (KIP-951).
+/// The first Fetch version in which a partition's leadership error also names its current leader (KIP-951).
 const FIRST_WITH_LEADER_HINTS: i16 = 16;
 /// The maximum encoded size of one partition's header, including its share of the topic header but not the topic name.
 const HEADER_BYTES: usize = 96;
@@ -146,8 +146,8 @@ impl FetchPlan {
             takes_copy(&mut left, result.record_bytes());
         }
         let (total, budget) = (COPY_BYTES - left, self.lease.budget());
-        // Copy records into the response only while at most a quarter of the budget is in use, so that slow clients cannot
-        // take the memory that other fetches need.
+        // Copy records into the response only while at most a quarter of its memory budget is in use, so that slow clients
+        // cannot take the memory that other fetches need.
         let is_spare = total > 0 && budget.used() + total <= budget.limit() / 4;
         if is_spare && self.lease.try_grow(total).is_ok() { total } else { 0 }
     }

@@ -22,7 +22,8 @@ static ISOLATED: [u8; 3] = [0; 3];
 pub(super) struct Layout {
     /// The buffer range of the older part of the decompression history. It is empty, or lies after the range `output`.
     pub(super) older: Range<usize>,
-    /// The length of the newer part of the decompression history, which ends where the range `output` starts.
+    /// The length in bytes of the most recently decompressed data that zstd may refer back to. That data ends where the
+    /// range `output` starts.
     pub(super) recent_bytes: usize,
     pub(super) output: Range<usize>,
 }
@@ -32,7 +33,7 @@ pub(in crate::records) struct Context {
     /// The memory for libzstd's `ZSTD_DCtx`, which lives in this vector's spare capacity and never moves. The `ZSTD_DCtx`
     /// allocates nothing itself.
     workspace: Vec<u64>,
-    /// Whether a frame has begun and no call has failed since.
+    /// Whether decompression of a zstd frame has begun, and no libzstd call has failed since.
     usable: bool,
 }
 
@@ -50,7 +51,7 @@ impl Context {
     }
 
     fn checked(&mut self, code: usize) -> Result<usize, &'static str> {
-        // SAFETY: a pure function of its argument.
+        // SAFETY: `ZSTD_isError` only inspects its integer argument.
         self.usable = unsafe { sys::ZSTD_isError(code) } == 0;
         if self.usable { Ok(code) } else { Err(get_error_name(code)) }
     }

@@ -22,7 +22,7 @@ pub(super) struct Frame {
     pub(super) max_input_bytes: usize,
 }
 
-/// Skips skippable frames; false at the end of the body.
+/// Advances to the next zstd frame, passing over any skippable frames. Returns false at the end of the batch body.
 pub(super) fn find_next(input: &mut Input<'_>) -> Result<bool, BatchError> {
     while !input.is_empty() {
         if input.look_ahead(|input| number(input, 4))? & !0xf != u64::from(SKIPPABLE_MAGIC) {
@@ -35,7 +35,7 @@ pub(super) fn find_next(input: &mut Input<'_>) -> Result<bool, BatchError> {
 }
 
 impl Frame {
-    /// Reads to the end of the frame without decompressing it.
+    /// Reads to the end of a zstd frame without decompressing it.
     pub(super) fn scan(input: &mut Input<'_>) -> Result<Self, BatchError> {
         if number(input, 4)? != u64::from(FRAME_MAGIC) {
             return Err(corrupt("magic bytes are missing"));

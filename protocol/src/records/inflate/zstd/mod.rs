@@ -20,7 +20,8 @@ use crate::records::{BatchError, Codec, InflateLimits};
 const MAX_BLOCK_BYTES: usize = 128 << 10;
 /// The bytes of the ring buffer that hold no history: the block being written, and an unused end shorter than a block.
 const RING_OVERHEAD_BYTES: usize = 2 * MAX_BLOCK_BYTES;
-/// Buffer sizes are rounded up to this, so that frames of similar size share one buffer.
+/// The size of a decompression buffer is rounded up to a multiple of this, so that zstd frames of similar size can reuse one
+/// buffer.
 const GRAIN_BYTES: usize = 16 << 10;
 const MIN_WINDOW_LOG: u32 = 10;
 /// The largest zstd window that a produced batch may declare, because Java consumers cannot read a frame with a larger one.
@@ -70,7 +71,8 @@ struct Ring {
     capacity: usize,
     /// The write position in the ring buffer.
     at: usize,
-    /// The position in the ring buffer at which the output ended before it last wrapped around.
+    /// The position in the ring buffer at which the decompressed output ended just before writing last wrapped around to the
+    /// start.
     lap_end: usize,
     produced_bytes: u64,
 }
