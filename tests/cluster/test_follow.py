@@ -247,6 +247,24 @@ def test_a_log_without_leader_epochs_and_one_that_is_out_of_range(test):
         test.prove("one below the leader's log start asks for offsets under a replica fetcher's client id")
 
 
+@pytest.mark.seconds(15)
+def test_a_power_failure_leaves_no_hole_in_a_compacted_replica(test):
+    with Cluster(test, [WEIR, WEIR], properties={"log.cleaner.enable": "false"}) as cluster:
+        follower, topic = cluster[2], cluster.create_topic([[1, 2]], {"cleanup.policy": "compact", "segment.bytes": MIB, **BOTH})
+        for key in (b"a", b"b", b"c"):
+            produce(cluster[1], topic, frames.batch([bytes(400_000)], wire.TIME, key=key))
+        follower.kill()
+        first, _ = follower.segments(topic)
+        first.write_bytes(first.read_bytes()[:first.stat().st_size // 2])
+        (follower.log_dirs[0] / "recovery-point-offset-checkpoint").write_text(f"0\n1\n{topic} 0 0\n")
+        cluster.wait_fenced(2)
+        follower.start()
+        cluster.wait_in_sync()
+        equal(cluster.compare_replicas(topic), 3, "batches")
+        check(follower.said(topic, "between two of its segments", "offset=1"), follower.tail())
+        test.prove("a follower that lost the end of a segment and kept the next one fetches again from the gap")
+
+
 @pytest.mark.full
 @pytest.mark.seconds(15)
 def test_replica_socket_receive_buffer_bytes(test):

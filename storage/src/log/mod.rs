@@ -413,6 +413,19 @@ impl Log {
         self.integrity.damages()
     }
 
+    /// The first offset of a gap that recovery found between two segments of a compacted log, above its recovery point.
+    /// Compaction leaves such gaps, but so does a power failure that loses the end of a segment and keeps the next one. Only
+    /// another replica can tell the two apart.
+    pub fn unverified_gap(&self) -> Option<i64> {
+        Some(self.integrity.unverified_gap())
+            .filter(|gap| (self.local_start_offset()..self.log_end_offset().get()).contains(gap))
+    }
+
+    /// Makes [`Self::unverified_gap`] return `None` from now on.
+    pub fn forget_unverified_gap(&self) {
+        self.integrity.forget_unverified_gap();
+    }
+
     /// Records a corrupt range.
     pub(crate) fn record_corruption(&self, damage: Damage) {
         self.integrity.record(damage, &self.topic_partition, &self.shared.counters);

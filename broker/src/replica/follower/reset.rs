@@ -28,6 +28,8 @@ pub(super) enum Cause {
     NoEpoch,
     /// The follower's log is empty, so the leader cannot check it for divergence. See [`Assignment::is_unverifiable_at`].
     Empty,
+    /// A power failure may have lost the follower's records from this offset on. See [`Log::unverified_gap`].
+    Gap(i64),
     OutOfRange,
     /// The leader has the follower's fetch offset only in remote storage.
     Tiered,
@@ -39,7 +41,13 @@ impl Cause {
     pub(super) fn before_fetching(assignment: &Assignment) -> Option<Self> {
         let partition = &assignment.partition;
         let log_end = partition.log_end_offset().get();
-        if partition.epoch_for_offset(log_end - 1).is_some() {
+        if assignment.is_electable {
+            // A replica that may become the leader must keep all that it has.
+            partition.log().forget_unverified_gap();
+        }
+        if let Some(gap) = partition.log().unverified_gap() {
+            Some(Self::Gap(gap))
+        } else if partition.epoch_for_offset(log_end - 1).is_some() {
             None
         } else if log_end > partition.high_watermark().get() {
             Some(Self::NoEpoch)
@@ -125,7 +133,8 @@ impl Resets {
             let result = Box::pin(reset.run(context)).await;
             // Repeat a failed reset of a log that has no leader epoch, because continuing to fetch could join two different
             // logs.
-            let must_repeat = matches!(reset.cause, Cause::NoEpoch | Cause::Empty) && result.is_err();
+            let must_repeat =
+                matches!(reset.cause, Cause::NoEpoch | Cause::Empty | Cause::Gap(_)) && result.is_err();
             if must_repeat {
                 tokio::time::sleep(context.settings.pause(u8::MAX)).await;
             }
@@ -159,6 +168,7 @@ impl Reset {
         let (offset, why) = match self.cause {
             Cause::Empty => (self.log_end, "it is empty"),
             Cause::NoEpoch => (partition.high_watermark().get(), "its last batch has no leader epoch"),
+            Cause::Gap(gap) => (gap, "a crash may have lost records between two of its segments"),
             Cause::OutOfRange => {
                 let (end, start) = (self.list(context, LATEST).await?, self.list(context, EARLIEST).await?);
                 match follower::out_of_range(self.log_end, start, end) {
@@ -185,7 +195,9 @@ impl Reset {
             let start = self.list(context, EARLIEST).await?;
             if start < offset {
                 tracing::info!(partition = %partition.name(), offset, start, "restarting an empty log at the leader's log start");
-                return Ok(target.blocking(|log| log.truncate_fully_and_start_at(start, now_ms())).await?);
+                target.blocking(|log| log.truncate_fully_and_start_at(start, now_ms())).await?;
+                partition.log().forget_unverified_gap();
+                return Ok(());
             }
         }
         Ok(target.blocking(|log| truncate(log, offset, why)).await?)
@@ -226,8 +238,10 @@ pub(super) fn truncate(log: &Log, offset: i64, why: &str) -> Result<(), StorageE
         tracing::info!(%partition, offset, log_end, "truncating the log: {why}");
     }
     if (log.local_start_offset()..=log_end).contains(&offset) {
-        log.truncate_to(offset, now_ms()).map(drop)
+        log.truncate_to(offset, now_ms())?;
     } else {
-        log.truncate_fully_and_start_at(offset, now_ms())
+        log.truncate_fully_and_start_at(offset, now_ms())?;
     }
+    log.forget_unverified_gap();
+    Ok(())
 }

@@ -69,11 +69,12 @@ impl Log {
             high_watermark: high_watermark.unwrap_or(i64::MAX),
             segment_account: &segment_account,
             compacted: Cell::new(options.compacted || options.config.compact),
+            unverified_gap: Cell::new(None),
         };
         let reserve = log_dir.use_reserve();
         let mut loaded = loader.load()?;
         drop(reserve);
-        let compacted = loader.compacted.get();
+        let (compacted, unverified_gap) = (loader.compacted.get(), loader.unverified_gap.get());
         // Give the log a cleaner checkpoint entry if it was compacted although its settings say otherwise, so that the next
         // startup accepts its offset gaps.
         let cleaning = Cleaning::new(options.compacted || (compacted && !options.config.compact));
@@ -130,7 +131,7 @@ impl Log {
             offsets,
             unsynced: Unsynced::new(loaded.recovery_point, loaded.log_end, &metadata, options.now_ms),
             lifecycle: Lifecycle::default(),
-            integrity: Integrity::new(loaded.damages, compacted),
+            integrity: Integrity::new(loaded.damages, compacted, unverified_gap),
             tier: TierState::new(is_tiered, first_base),
             cleaning,
             epochs: Mutex::new(loaded.epochs),
@@ -164,6 +165,8 @@ pub(crate) struct Loader<'a> {
     pub(crate) shared: &'a LogShared,
     pub(crate) options: &'a LogOptions,
     pub(super) compacted: Cell<bool>,
+    /// The first offset of the first gap that recovery accepted between two segments above the recovery point.
+    unverified_gap: Cell<Option<i64>>,
     is_tiered: bool,
     high_watermark: i64,
     segment_account: &'a Arc<SegmentAccount>,

@@ -51,6 +51,9 @@ impl Loader<'_> {
                 );
                 break;
             }
+            if segment.base_offset > end.0 && self.unverified_gap.get().is_none() {
+                self.unverified_gap.set(Some(end.0));
+            }
             let from = if is_first && recovery_point > segment.base_offset {
                 self.recovery_start(&segment, recovery_point)?
             } else {

@@ -54,17 +54,28 @@ pub(in crate::log) struct Integrity {
     is_compacted: AtomicBool,
     /// The base offset of the last segment that was searched and showed no sign of compaction.
     uncompacted_segment: AtomicI64,
+    /// The offset that `Log::unverified_gap` returns, or -1 if there is none.
+    unverified_gap: AtomicI64,
 }
 
 impl Integrity {
-    pub(in crate::log) fn new(damages: Vec<Damage>, is_compacted: bool) -> Self {
+    pub(in crate::log) fn new(damages: Vec<Damage>, is_compacted: bool, unverified_gap: Option<i64>) -> Self {
         Self {
             has_corruption: AtomicBool::new(!damages.is_empty()),
             damages: Mutex::new(damages),
             logged_gaps: Mutex::default(),
             is_compacted: AtomicBool::new(is_compacted),
             uncompacted_segment: AtomicI64::new(-1),
+            unverified_gap: AtomicI64::new(unverified_gap.unwrap_or(-1)),
         }
+    }
+
+    pub(in crate::log) fn unverified_gap(&self) -> i64 {
+        self.unverified_gap.load(Ordering::Relaxed)
+    }
+
+    pub(in crate::log) fn forget_unverified_gap(&self) {
+        self.unverified_gap.store(-1, Ordering::Relaxed);
     }
 
     pub(in crate::log) fn damages(&self) -> Vec<Damage> {
