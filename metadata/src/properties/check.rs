@@ -279,7 +279,7 @@ mod tests {
         fails("max.connections.per.ip.overrides=nonsense", "address:count");
         fails("http.listener=9404", "expected host:port");
         fails("listeners=PLAINTEXT://127.0.0.1:9404", "the same address");
-        fails("log.dirs=/a,,/b", "none may be empty");
+        fails("log.dirs=/a,,/b", "no directory's name may be empty");
         fails("log.dirs=", "empty value for log.dirs: at least one directory");
     }
 
@@ -332,7 +332,6 @@ mod tests {
         let repeated = PropertySet::parse(b"log.dirs=/a,/b,/a").unwrap();
         let repeated = BrokerConfig::from_properties(&repeated).unwrap();
         assert_eq!(repeated.config.log_dirs(), ["/a", "/b"], "Kafka 4 drops a repeated element");
-        assert!(BrokerConfig::from_properties(&PropertySet::parse(b"log.dirs=/a,,/b").unwrap()).is_err());
         assert!(loaded.notes.iter().any(|note| note.property == "log.dir"), "{:?}", loaded.notes);
     }
 
