@@ -32,9 +32,14 @@ def places(broker: Any, future: bool = False) -> dict[tuple[str, int], Path]:
                 for topic in directory["topics"] for it in topic["partitions"] if it["future"] == future}
 
 
+def other_places(broker: Any, directories: list[Path]) -> dict[tuple[str, int], Path]:
+    """For each replica, the one of two directories that does not hold it."""
+    return {key: directories[1 - directories.index(path)] for key, path in places(broker).items()}
+
+
 def move_all(broker: Any, directories: list[Path]) -> int:
     """Moves each replica to the other of two directories, and waits for that. Returns their number."""
-    targets = {key: directories[1 - directories.index(path)] for key, path in places(broker).items()}
+    targets = other_places(broker, directories)
     for key, path in targets.items():
         equal(alter(broker, path, *key), 0, f"the error of moving {key}")
     wait_until(lambda: targets.items() <= places(broker).items(), lambda: f"the moves of {places(broker, future=True)}:\n{broker.tail(8)}")

@@ -51,8 +51,7 @@ class Actions:
         node = self.cluster[node_id]
         if node.kind != WEIR:
             return False
-        targets = {key: node.log_dirs[1 - node.log_dirs.index(path)] for key, path in log_dirs.places(node).items()}
-        return 0 in [log_dirs.alter(node, path, *key) for key, path in targets.items()]
+        return 0 in [log_dirs.alter(node, path, *key) for key, path in log_dirs.other_places(node, node.log_dirs).items()]
 
     def _create(self, topic: str, assignment: list[list[int]]) -> bool:
         return self.cluster.request("CreateTopics", timeout_ms=TIMEOUT_MS, validate=False, topics=[{
