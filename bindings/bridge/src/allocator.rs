@@ -37,6 +37,31 @@ unsafe impl GlobalAlloc for Allocator {
         unsafe { if is_mapped(layout) { self.alloc(layout) } else { System.alloc_zeroed(layout) } }
     }
 
+    unsafe fn realloc(&self, block: *mut u8, layout: Layout, new_size: usize) -> *mut u8 {
+        // SAFETY: the caller guarantees that the new size is valid with the block's alignment.
+        let new_layout = unsafe { Layout::from_size_align_unchecked(new_size, layout.align()) };
+        match (is_mapped(layout), is_mapped(new_layout)) {
+            // SAFETY: `System` allocated the block with this layout.
+            (false, false) => unsafe { System.realloc(block, layout, new_size) },
+            #[cfg(target_os = "linux")]
+            (true, true) => {
+                // SAFETY: `alloc` mapped exactly this range, and the caller uses only the returned address from now on.
+                let moved =
+                    unsafe { libc::mremap(block.cast(), layout.size(), new_size, libc::MREMAP_MAYMOVE) };
+                if moved == libc::MAP_FAILED { null_mut() } else { moved.cast() }
+            }
+            // SAFETY: the blocks are distinct, each holds the copied bytes, and the old one is freed with its own layout.
+            _ => unsafe {
+                let moved = self.alloc(new_layout);
+                if !moved.is_null() {
+                    moved.copy_from_nonoverlapping(block, layout.size().min(new_size));
+                    self.dealloc(block, layout);
+                }
+                moved
+            },
+        }
+    }
+
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
         if is_mapped(layout) {
             // SAFETY: `alloc` mapped exactly this range, and the caller no longer uses it.
