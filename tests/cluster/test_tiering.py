@@ -19,11 +19,12 @@ REMOTE = "kafka_server_brokertopicmetrics_remote"
 CONFIG = {"remote.storage.enable": "true", "local.retention.bytes": 1, "retention.ms": -1}
 # 34 records fill a segment of broker 1, 41 one of broker 2 and 48 one of broker 3.
 RECORD_BYTES, ROUND = 30_000, 150
-REPLICA_NOT_AVAILABLE, OFFSET_NOT_AVAILABLE = 9, 78
+OFFSET_OUT_OF_RANGE, REPLICA_NOT_AVAILABLE, OFFSET_NOT_AVAILABLE = 1, 9, 78
 
 
-def tiered_cluster(test, kinds, copies=None, **options):
-    """A cluster whose brokers share a store and roll their segments at different offsets. `copies`: of the metadata topic."""
+def tiered_cluster(test, kinds, copies=None, idle=(), **options):
+    """A cluster whose brokers share a store and roll their segments at different offsets. `copies`: of the metadata topic.
+    The brokers in `idle` do not run their periodic tasks of tiered storage."""
     store = stores.Directory(test.scratch / "store")
     properties = {
         **QUICK, "rsm.config.dir": store.dir, "remote.log.metadata.manager.listener.name": "INTERNAL", "remote.fetch.max.wait.ms": 30_000,
@@ -32,6 +33,8 @@ def tiered_cluster(test, kinds, copies=None, **options):
         "rlmm.config.remote.log.metadata.topic.replication.factor": copies or len(kinds), "log.segment.delete.delay.ms": 0,
         "rlmm.config.remote.log.metadata.topic.min.isr": 1}
     overrides = {n + 1: {"log.segment.bytes": MIB + n * MIB // 5} for n in range(len(kinds))}
+    for node_id in idle:
+        overrides[node_id]["remote.log.manager.task.interval.ms"] = 3_600_000
     cluster = Cluster(test, kinds, KAFKA_3, properties=properties, overrides=overrides, budget_mib=64, heap="320m",
                       controller_properties={"remote.log.storage.system.enable": "true"}, **options)
     cluster.store = store
@@ -143,6 +146,30 @@ def test_leadership_moves_a_new_replica_starts_from_the_store_and_deletion_follo
         cluster.delete_topic(history.topic)
         wait_until(lambda: not history.directory(), lambda: f"the objects are deleted: {history.objects()}")
         test.prove(f"{len(history.records)} records read from each of 3 leaders whose segments differ; {cluster.peaks()}")
+
+
+@pytest.mark.seconds(15)
+def test_a_segment_that_a_former_leader_deleted_late_is_out_of_range_and_no_error(test):
+    with tiered_cluster(test, [WEIR] * 2, idle=[2]) as cluster:
+        history = History(cluster, [1, 2])
+        history.write([1])
+        wait_copied(cluster[1])
+        cluster.move_leader(history.topic, 0, 2)
+        wait_until(lambda: history.local_start(2) > 0, "the new leader deletes its first local segment")
+        # The second record finishes the first copy. With another state, it is the record that starts that segment's deletion.
+        home, found = next((index, found) for index in range(3) if (found := read_all(cluster, METADATA, index)))
+        copy_finished, delete_started = b"\x01\x00", b"\x02\x00"
+        equal(found[1][1][-2:], copy_finished, "the end of the second metadata record")
+        writer = cluster[cluster.wait_partition(METADATA, home, bool, "the metadata partition")["leader"]].wire()
+        equal(writer.produce(METADATA, home, batch([found[1][1][:-2] + delete_started]))[0], 0, "the error of Produce")
+        start = history.bases()[1]
+        for path in history.directory().glob(f"{0:020}-*"):
+            path.unlink()
+        client = cluster[2].wire()
+        equal(wait_until(lambda: client.fetch(history.topic, 0, 0)[0], "an error"), OFFSET_OUT_OF_RANGE, "the error of Fetch")
+        equal(client.offset_for(history.topic, 0, EARLIEST), (0, start), "the log start")
+        check("cannot read from remote storage" not in cluster[2].log.read_text(), "the leader logged a failed read")
+        test.prove(f"the log start rose to {start} at the first read of the deleted segment")
 
 
 @pytest.mark.seconds(20)

@@ -52,7 +52,7 @@ impl RemoteLogManager {
             partition.replicas.contains(&self.node_id)
         });
         if is_behind {
-            self.behind.notify_one();
+            self.reads.behind.notify_one();
         }
     }
 
@@ -75,7 +75,7 @@ impl RemoteLogManager {
             let pause = retry_at.map(|at: Instant| at.saturating_duration_since(Instant::now()));
             let is_all_due = tokio::select! {
                 _ = timer.tick() => true,
-                () = self.behind.notified() => false,
+                () = self.reads.behind.notified() => false,
                 () = sleep(pause.unwrap_or_default()), if pause.is_some() => false,
                 Some(done) = running.join_next() => {
                     match done {
@@ -112,12 +112,14 @@ impl RemoteLogManager {
         // Read the leader epochs before the metadata, so that the metadata has everything that the leaders of earlier
         // epochs finished.
         let epochs: Vec<_> = all.iter().map(|it| self.partition_of(it).map(|it| it.leader_epoch())).collect();
-        let mut logs = all.clone();
+        let (mut logs, began) = (all.clone(), Instant::now());
         let outcome = client.catch_up(&mut logs, |remote, error| self.note_failure(remote, &error)).await;
         for (remote, epoch) in all.iter().zip(epochs) {
             match &outcome {
                 Err(error) => self.note_failure(remote, error),
                 Ok(()) if logs.binary_search_by_key(&remote.key(), |it| it.key()).is_err() => {}
+                // A segment was found missing during this pass, which may have ended before the record of its deletion.
+                Ok(()) if remote.state.lock().replay.rechecked.is_some_and(|at| at >= began) => {}
                 Ok(()) => match self.settle(client, remote, epoch).await {
                     Ok(()) => {
                         let mut state = remote.state.lock();

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
+use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 use weir_budget::{Budget, BudgetError, Holder, Lease};
 use weir_metadata::properties::keys;
@@ -140,6 +141,8 @@ pub(crate) struct RemoteReads {
     pub(super) task_log: LogLimiter,
     read_log: LogLimiter,
     pub(super) failures: ReadFailures,
+    /// Notified when a partition's table of remote segments has to catch up with the remote log metadata topic.
+    pub(super) behind: Notify,
     turns: SendTurns,
     slots: Mutex<BTreeMap<SlotKey, Slot>>,
     readers: AtomicU64,
@@ -158,6 +161,7 @@ impl RemoteReads {
             task_log: LogLimiter::new(),
             read_log: LogLimiter::new(),
             failures: ReadFailures::default(),
+            behind: Notify::new(),
             turns: SendTurns::default(),
             slots: Mutex::default(),
             readers: AtomicU64::new(0),
@@ -235,6 +239,14 @@ impl RemoteReads {
                 return Some(storage_code(error));
             }
         };
+        // A former leader may have deleted the segment after this broker last read the remote log metadata.
+        if error.kind() == ErrorKind::NotFound
+            && remote.is_replicated
+            && remote.state.lock().replay.recheck(Instant::now())
+        {
+            self.behind.notify_one();
+            return None;
+        }
         self.counters.fetch_errors.inc();
         self.failures.failed(error, began, Instant::now());
         self.failures.publish(&self.telemetry.problems, Instant::now());

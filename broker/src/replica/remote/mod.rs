@@ -27,7 +27,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::Semaphore;
 use weir_budget::Budget;
 use weir_metadata::image::MetadataImage;
 use weir_metadata::properties::tiering::{METADATA_TOPIC, TopicTiering, metadata_partitions};
@@ -154,8 +154,6 @@ pub(crate) struct RemoteLogManager {
     topics: Arc<Topics>,
     node_id: i32,
     metadata: MetadataTopic,
-    /// Notified when a partition's table of remote segments has to catch up with the remote log metadata topic.
-    behind: Notify,
     /// Whether the last check found that the remote store is the one that the segment metadata describes.
     is_store_verified: AtomicBool,
     /// The remote logs by topic id and partition. The log of a deleted topic stays until its objects are deleted.
@@ -221,7 +219,6 @@ impl RemoteLogManager {
             store,
             node_id,
             metadata,
-            behind: Notify::new(),
             is_store_verified: AtomicBool::new(false),
             topics,
             upload_memory: budgets.uploads.clone(),

@@ -9,6 +9,9 @@ use weir_tier::metadata::{SegmentState, SegmentTable};
 
 use super::error::TaskError;
 
+/// A missing remote segment makes the broker read the remote log metadata again at most this often.
+const RECHECK_EVERY: Duration = Duration::from_secs(10);
+
 /// How far one partition's table of remote segments has replayed the remote log metadata topic.
 #[derive(Debug, Default)]
 pub(in crate::replica) struct Replay {
@@ -20,6 +23,8 @@ pub(in crate::replica) struct Replay {
     /// A version number that changes whenever the table of remote segments stops being up to date.
     pub(in crate::replica) version: u32,
     pub(in crate::replica) failing_since: Option<Instant>,
+    /// When a missing remote segment last made the table count as out of date.
+    pub(in crate::replica) rechecked: Option<Instant>,
     /// Whether the metadata has mentioned any segment of this log, even a deleted one.
     pub(in crate::replica) has_records: bool,
     /// The fallback metadata partition, which is read because the expected one had no record for this log.
@@ -48,6 +53,17 @@ impl Replay {
         if version == self.version {
             self.settled_epoch = Some(leader_epoch);
         }
+    }
+
+    /// Marks the table as out of date because a remote segment is missing, unless that was done recently. Returns whether it
+    /// did. A former leader records a deletion before it deletes the objects, so the next catch-up finds that record.
+    pub(in crate::replica) fn recheck(&mut self, now: Instant) -> bool {
+        let is_due = self.rechecked.is_none_or(|at| now.saturating_duration_since(at) >= RECHECK_EVERY);
+        if is_due {
+            self.rechecked = Some(now);
+            self.unsettle();
+        }
+        is_due
     }
 
     fn unsettle(&mut self) {
@@ -229,6 +245,16 @@ mod tests {
         subject.fetch(&log, 4, 5).unwrap();
         subject.replay.settle(5, version);
         assert!(!subject.replay.is_current(5));
+    }
+
+    #[test]
+    fn a_missing_segment_is_rechecked_at_a_limited_rate() {
+        let (mut replay, now) = (Replay::default(), Instant::now());
+        for (after, is_due) in [(Duration::ZERO, true), (RECHECK_EVERY / 2, false), (RECHECK_EVERY, true)] {
+            replay.settle(5, replay.version);
+            assert_eq!(replay.recheck(now + after), is_due);
+            assert_eq!(replay.is_current(5), !is_due);
+        }
     }
 
     #[test]
