@@ -6,19 +6,34 @@ WORKDIR /src
 COPY . .
 RUN cargo build --release --locked --package weir && strip target/release/weir
 
-FROM debian:bookworm-slim AS base
+# The stages that install packages do not hold weir, so a new version of weir reuses their layers.
+FROM debian:bookworm-slim AS system
 # Root certificates for remote stores and OAuth; MIT Kerberos is loaded only for GSSAPI. The user's id is that of the
-# apache/kafka image, so that its volumes stay writable. A new volume gets the owner of its mount point, so the data
-# directories of Kafka's images exist. Group 0 may write to them, because OpenShift runs an arbitrary user id in that group.
+# apache/kafka image, so that its volumes stay writable. A new volume gets the owner and mode of its mount point, so the data
+# directories of Kafka's images exist. Every user may write to them, because a container may run with any user and group id.
 RUN apt-get update \
     && apt-get install --yes --no-install-recommends ca-certificates libgssapi-krb5-2 \
     && rm -rf /var/lib/apt/lists/* \
     && useradd --uid 1000 --home-dir /var/lib/weir weir \
-    && install -d -o weir -g 0 -m 775 /var/lib/weir /var/lib/kafka /var/lib/kafka/data \
+    && install -d -o weir -g 0 -m 1777 /var/lib/weir /var/lib/kafka /var/lib/kafka/data \
         /bitnami /bitnami/kafka /bitnami/kafka/data /tmp/kraft-combined-logs /tmp/kafka-logs
+WORKDIR /var/lib/weir
+
+FROM system AS java
+# Commands that were written for apache/kafka use its nc and pgrep, the name of its user, and paths relative to /. Its sh also
+# accepts more than Debian's does, such as `echo -e` and variables with a dash in their name.
+RUN apt-get update \
+    && apt-get install --yes --no-install-recommends openjdk-17-jre-headless netcat-openbsd procps \
+    && rm -rf /var/lib/apt/lists/* \
+    && useradd --non-unique --uid 1000 --gid weir --home-dir /var/lib/weir appuser \
+    && groupadd --non-unique --gid 1000 appuser \
+    && install -d -o weir -g 0 -m 775 /etc/kafka /etc/kafka/secrets /mnt/shared/config /opt/kafka \
+    && ln -s /opt /var/lib/weir/opt \
+    && ln -sf bash /bin/sh
+
+FROM system AS base
 COPY --from=build /src/target/release/weir /src/packaging/entrypoint.sh /src/packaging/healthcheck.sh /usr/local/bin/
 USER 1000
-WORKDIR /var/lib/weir
 VOLUME /var/lib/weir
 EXPOSE 9092 9404
 # The start period allows for a long recovery, and ends with the first check that passes.
@@ -28,15 +43,18 @@ ENTRYPOINT ["entrypoint.sh"]
 FROM ${KAFKA_IMAGE} AS kafka
 
 # --target jvm: for combined nodes and storage plug-ins.
-FROM base AS jvm
-USER 0
-RUN apt-get update \
-    && apt-get install --yes --no-install-recommends openjdk-17-jre-headless \
-    && rm -rf /var/lib/apt/lists/*
+FROM java AS jvm
 COPY --from=kafka /opt/kafka/libs /opt/kafka/libs
 COPY --from=kafka /opt/kafka/LICENSE /opt/kafka/NOTICE /opt/kafka/
+COPY --from=kafka /opt/kafka/bin /opt/kafka/bin
+COPY --from=kafka --chown=1000:0 /opt/kafka/config /opt/kafka/config
+COPY --from=build /src/target/release/weir /src/packaging/entrypoint.sh /src/packaging/healthcheck.sh /usr/local/bin/
 ENV KAFKA_HOME=/opt/kafka
 USER 1000
+VOLUME /var/lib/weir
+EXPOSE 9092 9404
+HEALTHCHECK --interval=10s --timeout=10s --retries=6 --start-period=1h CMD ["healthcheck.sh"]
+ENTRYPOINT ["entrypoint.sh"]
 
 # The default target has no JVM.
 FROM base

@@ -1,0 +1,83 @@
+#!/usr/bin/env bash
+# Usage: namespaces.sh DIRECTORY SCRATCH. Holds mount, network, process and cgroup namespaces for podman until its standard input ends.
+# It prints the id of a process in them. At the end it removes its cgroups and DIRECTORY, and the kernel kills all that ran inside.
+set -euo pipefail
+directory=$1 scratch=$2
+
+# Prints the mount point and the controllers of each cgroup hierarchy. crun refuses a mixture of both versions.
+hierarchies() {
+  if [ -e /sys/fs/cgroup/cgroup.controllers ]; then
+    echo /sys/fs/cgroup
+  else
+    cut -d: -f2 /proc/self/cgroup | sed -n 's|^\(name=\)\?\(..*\)|/sys/fs/cgroup/\2 &|p'
+  fi
+}
+
+inside() {
+  local pid point controllers list
+  # Until /proc is mounted again, it shows the ids of the outer namespace.
+  read -r pid _ </proc/self/stat
+  list=$(hierarchies)
+  # A copy of another test's mount would keep its disk busy.
+  while read -r _ point _; do
+    [[ $point != "${TMPDIR:-/tmp}"/weir-* || $point/ == "$scratch"/* ]] || umount --lazy "$point" || true
+  done < <(tac /proc/self/mounts)
+  mount -t proc proc /proc
+  mount -t tmpfs -o mode=755 tmpfs /run
+  mount -t tmpfs tmpfs /dev/shm
+  mkdir -p /run/lock /var/lib/containers
+  mount -t tmpfs tmpfs /var/lib/containers
+  umount --lazy /sys/fs/cgroup
+  mount -t sysfs sysfs /sys
+  if [ "$list" = /sys/fs/cgroup ]; then
+    mount -t cgroup2 cgroup2 /sys/fs/cgroup
+  else
+    mount -t tmpfs -o mode=755 tmpfs /sys/fs/cgroup
+    while read -r point controllers; do
+      mkdir "$point"
+      mount -t cgroup -o "${controllers/#name=/none,name=}" cgroup "$point"
+    done <<<"$list"
+  fi
+  ip link set lo up
+  echo "$pid"
+  # The shell reaps the orphans while it waits.
+  cat >/dev/null
+}
+
+remove_cgroup() {
+  for _ in {1..100}; do
+    find "$1" -depth -type d -delete 2>/dev/null && return
+    [ -d "$1" ] || return 0
+    sleep 0.1
+  done
+}
+
+if [ "${3-}" = inside ]; then
+  inside
+  exit
+fi
+
+cgroups=()
+while read -r point controllers; do
+  parent=$point$(sed -n "s|^[0-9]*:$controllers:||p" /proc/self/cgroup)
+  # These are left if this script itself was killed.
+  for old in "$parent"/weir-podman-*; do
+    [ ! -d "$old" ] || [ -d "/proc/${old##*-}" ] || remove_cgroup "$old"
+  done
+  cgroup=$parent/weir-podman-$$
+  mkdir "$cgroup"
+  cgroups+=("$cgroup")
+  if [ "$controllers" = cpuset ]; then
+    cat "$parent/cpuset.cpus" >"$cgroup/cpuset.cpus"
+    cat "$parent/cpuset.mems" >"$cgroup/cpuset.mems"
+  fi
+done < <(hierarchies)
+
+code=0
+(
+  for cgroup in "${cgroups[@]}"; do echo "$BASHPID" >"$cgroup/cgroup.procs"; done
+  exec unshare --mount --net --cgroup --pid --fork --kill-child bash "$0" "$directory" "$scratch" inside
+) || code=$?
+for cgroup in "${cgroups[@]}"; do remove_cgroup "$cgroup"; done
+rm -rf "$directory"
+exit "$code"
