@@ -1,4 +1,4 @@
-# See docs/guide/deploy.md.
+# See docs/guide/containers.md.
 ARG KAFKA_IMAGE=apache/kafka:4.4.0
 
 FROM rust:1.95-bookworm AS build
@@ -22,7 +22,9 @@ WORKDIR /var/lib/weir
 FROM system AS java
 # Commands that were written for apache/kafka use its nc and pgrep, the name of its user, and paths relative to /. Its sh also
 # accepts more than Debian's does, such as `echo -e` and variables with a dash in their name.
-RUN apt-get update \
+# The JRE's package fails without a directory for its man pages.
+RUN mkdir -p /usr/share/man/man1 \
+    && apt-get update \
     && apt-get install --yes --no-install-recommends openjdk-17-jre-headless netcat-openbsd procps \
     && rm -rf /var/lib/apt/lists/* \
     && useradd --non-unique --uid 1000 --gid weir --home-dir /var/lib/weir appuser \
@@ -42,18 +44,19 @@ ENTRYPOINT ["entrypoint.sh"]
 
 FROM ${KAFKA_IMAGE} AS kafka
 
-# --target jvm: for combined nodes and storage plug-ins.
+# --target jvm: a replacement for apache/kafka, and the image for combined nodes and storage plug-ins.
 FROM java AS jvm
 COPY --from=kafka /opt/kafka/libs /opt/kafka/libs
 COPY --from=kafka /opt/kafka/LICENSE /opt/kafka/NOTICE /opt/kafka/
 COPY --from=kafka /opt/kafka/bin /opt/kafka/bin
 COPY --from=kafka --chown=1000:0 /opt/kafka/config /opt/kafka/config
 COPY --from=build /src/target/release/weir /src/packaging/entrypoint.sh /src/packaging/healthcheck.sh /usr/local/bin/
+COPY --from=build /src/packaging/kafka-image /etc/kafka/docker
 ENV KAFKA_HOME=/opt/kafka
 USER 1000
 VOLUME /var/lib/weir
 EXPOSE 9092 9404
-HEALTHCHECK --interval=10s --timeout=10s --retries=6 --start-period=1h CMD ["healthcheck.sh"]
+HEALTHCHECK --interval=10s --timeout=10s --retries=6 --start-period=1h CMD ["/etc/kafka/docker/healthcheck.sh"]
 ENTRYPOINT ["entrypoint.sh"]
 
 # The default target has no JVM.
