@@ -5,7 +5,7 @@ root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 source "$root/tests/install.sh"
 
 debian podman podman buildah buildah crun crun netavark /usr/lib/podman/netavark aardvark-dns /usr/lib/podman/aardvark-dns \
-  iptables iptables iproute2 ip binutils strip mmdebstrap mmdebstrap
+  iptables iptables iproute2 ip binutils strip mmdebstrap mmdebstrap maven mvn
 mkdir -p "$dir/podman"
 
 # The rest takes a minute, during which other set-up scripts may run.
@@ -21,4 +21,20 @@ if [ ! -e "$dir/podman/base.tar" ]; then
     bookworm "$dir/podman/base.part" http://deb.debian.org/debian >"$dir/podman/base.log" 2>&1 \
     || { tail -30 "$dir/podman/base.log" >&2; die "mmdebstrap failed"; }
   mv "$dir/podman/base.part" "$dir/podman/base.tar"
+fi
+
+home=$dir/testcontainers
+mkdir -p "$home"
+cat >"$home/pom.xml" <<POM
+<project xmlns="http://maven.apache.org/POM/4.0.0"><modelVersion>4.0.0</modelVersion>
+<groupId>weir</groupId><artifactId>containers</artifactId><version>1</version><dependencies>
+<dependency><groupId>org.testcontainers</groupId><artifactId>testcontainers-kafka</artifactId><version>2.0.5</version></dependency>
+</dependencies></project>
+POM
+if ! done_with testcontainers "$home/pom.xml"; then
+  say "fetching Testcontainers"
+  rm -rf "$home/libs"
+  (cd "$home" && again mvn -q -B dependency:copy-dependencies -DincludeScope=runtime -DoutputDirectory=libs) \
+    >"$home/mvn.log" 2>&1 || { tail -30 "$home/mvn.log" >&2; die "mvn failed for Testcontainers"; }
+  mark_done testcontainers "$home/pom.xml"
 fi

@@ -4,7 +4,7 @@
         podman.enter()                                       # from here on, this process and its children are in podman's network
         name = podman.start(image("jvm"), "-p", "9092:9092")
         podman.wait_healthy(name)
-        Wire("127.0.0.1:9092")
+        fill(Published(9092), "orders", 10)
 
 A test needs the markers `root` and `external` (or `jvm`), and tests/deploy/setup.sh."""
 
@@ -21,6 +21,7 @@ from pathlib import Path
 
 from weirtest import brokers, jvm, server_log
 from weirtest.kit import WAIT, Failed, check, wait_until
+from weirtest.wire import Wire
 
 HOME = brokers.INTEROP / "podman"
 # All tests share this store of images. Only builds write to it, one at a time.
@@ -263,3 +264,14 @@ class Podman:
         self.test.spawn(*self.command("podman", "system", "service", "--time=0", f"unix://{socket}"))
         wait_until(socket.exists, "podman's socket")
         return f"unix://{socket}"
+
+
+class Published:
+    """A broker at a published port, for `fill`, `read_all` and the other clients of `weirtest.weir`. It needs `Podman.enter`."""
+
+    def __init__(self, port):
+        self.bootstrap = f"127.0.0.1:{port}"
+
+    def configs(self, node_id="1"):
+        described = Wire(self.bootstrap).call("DescribeConfigs", resources=[{"type": 4, "name": node_id, "keys": None}], synonyms=False)
+        return {config["name"]: config["value"] for config in described["resources"][0]["configs"]}
