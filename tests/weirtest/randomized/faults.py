@@ -17,7 +17,7 @@ from weirtest.randomized.views import View, current_view
 # A broker that is cut off cannot hand over its partitions.
 SHUTDOWN_GRACE_S = 10
 DISK_ERRORS = ("log directory", "os error (5|20|28|30)\\b", "is read-only because", "cluster membership has failed",
-               "unclean shutdown: the next startup")
+               "unclean shutdown: the next startup", "cannot move a replica: the target has only")
 
 
 class Faults:
