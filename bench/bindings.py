@@ -29,7 +29,7 @@ from weirtest import measure
 from weirtest.measure import MIB, brokers
 
 CONSUMERS = ("weir", "stock")
-SPEED_GATE, SPEED_GOAL = 0.8, 1.5
+MEAN_GATE, LOAD_GATE, SPEED_GOAL = 1, 0.9, 1.5
 QUIET_TURNS, MAX_WARMUP_TURNS = 3, 15
 # Beyond the idle process and buffer.memory: one poll's copies, compiled code, and what the allocators keep.
 MEMORY_ALLOWANCE = 16 * MIB
@@ -111,14 +111,23 @@ def name_of(program: Program, load: Load) -> str:
 
 
 def judge_speed(results: dict[str, dict[str, list[float]]]) -> bool:
-    """Prints the table and returns whether the gate holds. A ratio is the median of the ratios of adjacent turns."""
-    rows, holds = [["load", *CONSUMERS, "weir × stock", "result"]], True
-    for name, rates in sorted(results.items()):
-        ratio = statistics.median(ours / theirs for ours, theirs in zip(rates["weir"], rates["stock"], strict=True))
-        holds &= ratio >= SPEED_GATE
-        result = "MISSED" if ratio < SPEED_GATE else "goal met" if ratio >= SPEED_GOAL else "gate holds"
-        rows.append([name, *(f"{statistics.median(rates[consumer]) / 1e6:.2f}" for consumer in CONSUMERS), f"{ratio:.2f}", result])
-    print(f"\nMillion records per client CPU-second. Gate: {SPEED_GATE} × the stock consumer. Goal: {SPEED_GOAL} ×.")
+    """Prints the table and returns whether the gates hold. A ratio is the median of the ratios of adjacent turns."""
+    rows = [["load", *CONSUMERS, "weir × stock", "result"]]
+
+    def add(name: str, cells: list[str], ratio: float, gate: float) -> None:
+        rows.append([name, *cells, f"{ratio:.2f}", "MISSED" if ratio < gate else "goal met" if ratio >= SPEED_GOAL else "gate holds"])
+
+    for program in PROGRAMS:
+        ratios = []
+        for name, rates in sorted(results.items()):
+            if name.startswith(str(program)):
+                ratios.append(statistics.median(ours / theirs for ours, theirs in zip(rates["weir"], rates["stock"], strict=True)))
+                add(name, [f"{statistics.median(rates[consumer]) / 1e6:.2f}" for consumer in CONSUMERS], ratios[-1], LOAD_GATE)
+        if len(ratios) == len(LOADS):
+            add(f"{program}, geometric mean", ["", ""], statistics.geometric_mean(ratios), MEAN_GATE)
+    print(f"\nMillion records per client CPU-second. Gates: {LOAD_GATE} × the stock consumer in each load, and {MEAN_GATE} × in the",
+          f"geometric mean. Goal: {SPEED_GOAL} ×.")
+    holds = all(row[-1] != "MISSED" for row in rows)
     measure.print_table(rows)
     return holds
 
