@@ -9,7 +9,7 @@ import threading
 import traceback
 from concurrent.futures import ThreadPoolExecutor
 
-from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
+from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 
 from weirtest import frames, history
 from weirtest.cluster import JVM, KAFKA_3
@@ -237,6 +237,10 @@ class GroupMember(Worker):
         for message in self.consumer.consume(10_000, 0.1):
             if error := message.error():
                 check(not error.fatal(), error)
+                # librdkafka does not repeat an OffsetFetch that reached a former coordinator, and then never fetches (its issue 5586).
+                if error.code() == KafkaError.NOT_COORDINATOR and "Failed to fetch committed offsets" in error.str():
+                    self.consumer.unsubscribe()
+                    self.consumer.subscribe([self.topic])
             else:
                 self.consumed.append(((message.partition(), message.offset()), message.value()))
                 self.positions[message.partition()] = message.offset() + 1
