@@ -246,6 +246,15 @@ def test_join_eligible_leaders(test):
         test.prove("DescribeTopicPartitions lists the ELR; a broker is elected from it after a clean shutdown, and not without the marker")
 
 
+@pytest.mark.seconds(10)
+def test_a_broker_lists_itself_while_all_brokers_are_fenced(test):
+    """librdkafka never connects again after a Metadata response without brokers."""
+    with Cluster(test, [WEIR], properties={"broker.heartbeat.interval.ms": 2500}, controller_properties={"broker.session.timeout.ms": 1000}) as cluster:
+        response = wait_until(lambda: (it := cluster[1].metadata([]))["controller"] == -1 and it, "the broker is fenced between two heartbeats")
+        equal([it["id"] for it in response["brokers"]], [1], "the brokers")
+        test.prove("a Metadata response names the broker itself while every broker is fenced")
+
+
 @pytest.mark.full
 @pytest.mark.seconds(20)
 def test_join_fencing(test):

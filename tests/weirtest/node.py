@@ -103,8 +103,9 @@ class Node(Weir):
         return None
 
     def unfenced(self):
-        """The ids of the brokers that this one lists."""
-        return {broker["id"] for broker in (self.metadata([]) or {"brokers": []})["brokers"]}
+        """The ids of the brokers that this one lists. While all are fenced, weir lists itself, but names no controller."""
+        response = self.metadata([])
+        return {broker["id"] for broker in response["brokers"]} if response and response["controller"] != -1 else set()
 
     def stop(self, timeout=WAIT):
         """A controlled shutdown, which must succeed."""

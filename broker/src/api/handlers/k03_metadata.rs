@@ -200,11 +200,17 @@ impl Body {
         if version >= 3 {
             put_i32(w, 0);
         }
-        let brokers = || {
+        let unfenced = || {
             let registered = image.cluster().brokers().values();
             registered
-                .filter_map(|it| Some((it, self.broker.address_of(image, it.broker_id, self.listener)?)))
+                .filter_map(|it| Some((&**it, self.broker.address_of(image, it.broker_id, self.listener)?)))
         };
+        // While all brokers are fenced, this one lists itself. Kafka lists none, but librdkafka then forgets every broker and
+        // never connects again.
+        let own =
+            image.cluster().broker(self.broker.node.id).zip(self.broker.network.listeners.get(self.listener));
+        let own = own.filter(|_| unfenced().next().is_none());
+        let brokers = || unfenced().chain(own.map(|(it, own)| (it, (own.host.as_str(), own.port.into()))));
         put_array_len(w, flexible, Some(brokers().count()))?;
         for (registered, (host, port)) in brokers() {
             MetadataResponseBroker {
