@@ -12,6 +12,7 @@ mod cleaner_metrics;
 mod connection_metrics;
 mod document;
 mod health;
+mod in_sync;
 mod memory_page;
 mod metrics_page;
 mod own_metrics;
@@ -181,6 +182,7 @@ async fn respond(site: &Site, request: &Request<Incoming>, peer: SocketAddr) -> 
     let broker = &match request.uri().path() {
         "/livez" => return probe(probes::liveness(site)),
         "/readyz" => return probe(probes::readiness(site)),
+        "/readyz/in-sync" => return probe(probes::in_sync(site)),
         _ => match site.broker().await {
             Ok(broker) => broker,
             Err(Stage::Stopping) => return unavailable(JSON, "{ \"status\": \"stopping\" }\n"),

@@ -1,4 +1,5 @@
-//! `/livez` and `/readyz`. They lease no memory and touch no disk, so that neither load nor a recovery delays them.
+//! `/livez`, `/readyz` and `/readyz/in-sync`. They lease no memory and touch no disk, so that neither load nor a recovery
+//! delays them.
 
 use super::site::{Site, Stage};
 
@@ -33,4 +34,11 @@ pub(super) fn readiness(site: &Site) -> Verdict {
     } else {
         Ok("ready\n")
     }
+}
+
+/// The readiness probe for rolling restarts, which also waits until the broker has caught up.
+pub(super) fn in_sync(site: &Site) -> Verdict {
+    readiness(site).inspect_err(|_| site.catch_up.reset())?;
+    let broker = site.state().broker.ok_or("stopping: the server is shutting down\n")?;
+    site.catch_up.check(&broker).map(|()| "in sync\n")
 }

@@ -14,6 +14,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinHandle;
 
+use super::in_sync::CatchUp;
 use crate::broker::Broker;
 use crate::runtime::failure::Failure;
 
@@ -48,6 +49,7 @@ pub(super) struct Site {
     /// The host name or address that is configured in `http.listener`.
     pub(super) host: String,
     pub(super) is_loopback: bool,
+    pub(super) catch_up: CatchUp,
 }
 
 impl Site {
@@ -92,6 +94,7 @@ impl HttpServer {
             failure: Arc::clone(failure),
             host,
             is_loopback: address.is_some_and(|address| address.ip().to_canonical().is_loopback()),
+            catch_up: CatchUp::default(),
         });
         let task = has_socket.then(|| failure.watch("http.listener", super::serve(Arc::clone(&site))));
         HttpServer { site, address, task }
