@@ -18,6 +18,8 @@ pub(crate) mod group;
 #[cfg(feature = "broker")]
 pub(crate) mod log;
 pub(crate) mod plan;
+#[cfg(feature = "broker")]
+mod plan_container;
 mod plan_jvm;
 #[cfg(feature = "broker")]
 mod plan_ports;

@@ -23,9 +23,16 @@ pub(crate) struct Arguments {
     /// With --try-plugin: do so even while the node runs. A plug-in that starts may empty its cache, so give it other paths with --override
     #[arg(long, requires = "try_plugin")]
     while_running: bool,
+    /// Choose memory.budget.bytes for a container with this memory limit, such as 2GiB, which includes the page cache
+    #[arg(long, value_name = "SIZE", value_parser = size, conflicts_with_all = ["jvm", "takeover"])]
+    container_limit: Option<u64>,
     /// Output format
     #[arg(long, default_value = "text", value_parser = ["text", "json"])]
     format: String,
+}
+
+fn size(text: &str) -> Result<u64, &'static str> {
+    weir_budget::parse_size(text).ok_or("write a whole number of bytes, or of MiB or GiB, such as 1536MiB")
 }
 
 /// Prints the plan.
@@ -63,7 +70,11 @@ fn plan_server(arguments: &Arguments) -> Result<ExitCode, String> {
         let _ = writeln!(std::io::stderr(), "weir: {}", crate::harmless(&warning));
     }
     weir_broker::check_remote_store(&loaded.config).map_err(|error| error.to_string())?;
-    let layout = weir_broker::plan_of(&loaded.config).map_err(|error| error.to_string())?;
+    let config = match arguments.container_limit {
+        Some(bytes) => super::plan_container::fit(&loaded.config, bytes)?,
+        None => loaded.config,
+    };
+    let layout = weir_broker::plan_of(&config).map_err(|error| error.to_string())?;
     if arguments.format == "json" {
         let terms: Vec<_> = layout
             .plan
@@ -126,6 +137,14 @@ fn plan_server(arguments: &Arguments) -> Result<ExitCode, String> {
              followers read from the disk even when they are caught up, and producers wait for write-back.\n",
             mib(layout.page_cache_bytes())
         ))?;
+        if let Some(bytes) = arguments.container_limit {
+            print(&format!(
+                "For a container limit of {} MiB, set memory.budget.bytes={}MiB. That leaves {} MiB for the page cache.\n",
+                bytes >> 20,
+                mib(layout.plan.limit),
+                bytes.saturating_sub(layout.container_bytes()) >> 20
+            ))?;
+        }
     }
     Ok(ExitCode::SUCCESS)
 }
