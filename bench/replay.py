@@ -232,7 +232,8 @@ class Replay:
                 start.abort()
                 load.abort()
         errors = [it.error for it in load.clients if it.error]
-        check(not errors, f"{len(errors)} clients failed:", *errors[:5])
+        check(not errors, f"{len(errors)} clients failed:", *errors[:5],
+              *(line for node in nodes for line in node.log.read_text(errors="replace").splitlines() if " connection " in line and "WARN" in line))
         self.report("client errors", f"0 in {samples[-1][0]:.0f} s, without retries; slowest batch {max(it.longest_wait_s for it in load.producers):.0f} s, "
                                      f"longest wait of a reader {max(it.longest_wait_s for it in load.readers):.0f} s")
 

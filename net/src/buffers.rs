@@ -108,6 +108,8 @@ struct Buffer {
     /// The bytes that this socket buffer has reserved from the memory limit that all sockets share. After the buffer
     /// shrinks, the reservation still covers the bytes queued in it.
     granted: u32,
+    /// The smallest size to which this socket buffer has shrunk, in KiB; 0 if it has never shrunk.
+    shrunk_kib: u16,
     idle_rounds: u8,
 }
 
@@ -157,6 +159,13 @@ impl Buffers {
         }
     }
 
+    /// Whether the kernel may have dropped segments from the peer. It does so when a receive buffer fills that has shrunk below
+    /// the window that the peer was offered.
+    pub(crate) fn may_have_dropped(&self, socket: &TcpStream) -> bool {
+        let shrunk_bytes = u32::from(self.lock()[Direction::Receive as usize].shrunk_kib) * KIB;
+        shrunk_bytes > 0 && sockopt::queued_bytes(socket)[Direction::Receive as usize] >= shrunk_bytes / 2
+    }
+
     /// Resizes a socket buffer toward its fair share of the shared limit, as far as that limit allows.
     fn resize(&self, socket: &TcpStream, direction: Direction, buffer: &mut Buffer) {
         let total = &self.total;
@@ -178,6 +187,10 @@ impl Buffers {
         }
         if size != buffer.size {
             set_size(socket, direction, size);
+            let kib = u16::try_from(size / KIB).unwrap_or(u16::MAX);
+            if size < buffer.size && (buffer.shrunk_kib == 0 || kib < buffer.shrunk_kib) {
+                buffer.shrunk_kib = kib;
+            }
             buffer.size = size;
         }
         if MIN_BYTES + buffer.granted > size {

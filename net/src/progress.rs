@@ -15,6 +15,11 @@ use weir_budget::CHUNK_BYTES;
 use crate::principal::Principal;
 use crate::transport::Transport;
 
+/// A pause in reading that is shorter than this cannot delay a TCP retransmission enough to matter.
+const LONG_PAUSE_MS: u64 = 1000;
+/// The longest time between two TCP retransmissions on Linux.
+const MAX_RETRANSMISSION_MS: u64 = 120_000;
+
 /// A connection's progress, shared between its task and the reaper that disconnects stalled peers.
 #[derive(Debug)]
 pub struct ConnectionState {
@@ -29,6 +34,8 @@ pub struct ConnectionState {
     /// While the connection holds resources such as reserved memory, the time of its last progress in milliseconds, plus
     /// one; otherwise 0.
     holding_since_ms: AtomicU64,
+    /// The time in milliseconds until which the peer may be waiting to retransmit segments that this host has dropped.
+    excused_until_ms: AtomicU64,
     holding: AtomicU32,
     /// Microseconds that the current request has waited for something other than its peer.
     waited_us: AtomicU32,
@@ -53,6 +60,7 @@ impl ConnectionState {
             clock: Instant::now(),
             last_active_ms: AtomicU64::new(0),
             holding_since_ms: AtomicU64::new(0),
+            excused_until_ms: AtomicU64::new(0),
             holding: AtomicU32::new(0),
             waited_us: AtomicU32::new(0),
             socket: OnceLock::new(),
@@ -167,9 +175,10 @@ impl ConnectionState {
     /// Whether the connection holds one of the `contended` resources and its peer made no progress for `timeout_ms`.
     pub fn is_stalled(&self, contended: u32, now_ms: u64, timeout_ms: u64) -> bool {
         let since = self.holding_since_ms.load(Ordering::Acquire);
+        let excused = if self.is_awaiting() { self.excused_until_ms.load(Ordering::Relaxed) } else { 0 };
         since > 0
             && self.held() & contended != 0
-            && now_ms.saturating_sub(since - 1) >= timeout_ms
+            && now_ms.saturating_sub(excused.max(since - 1)) >= timeout_ms
             && self.waits_for_peer()
             // Check the time of the last progress again, because a read in the meantime counts as progress.
             && self.holding_since_ms.load(Ordering::Acquire) == since
@@ -190,6 +199,12 @@ impl ConnectionState {
     /// time after which a stalled peer is disconnected.
     pub fn progressed(&self) {
         let now = self.now_ms();
+        // TCP doubles the time between retransmissions. A peer whose segments were dropped while nobody read them can
+        // therefore stay silent for as long again, through no fault of its own.
+        let pause = now.saturating_sub(self.last_active_ms.load(Ordering::Relaxed));
+        if pause >= LONG_PAUSE_MS && self.transport().is_some_and(|transport| transport.may_have_dropped()) {
+            self.excused_until_ms.fetch_max(now + pause.min(MAX_RETRANSMISSION_MS), Ordering::Relaxed);
+        }
         self.holding_since_ms.store(now + 1, Ordering::Release);
         self.last_active_ms.store(now, Ordering::Relaxed);
     }
@@ -275,6 +290,50 @@ impl Drop for HoldGuard {
         match self.state.holding.fetch_and(!self.added, Ordering::Relaxed) & !self.added {
             0 => self.state.holding_since_ms.store(0, Ordering::Relaxed),
             _ => self.state.progressed(),
+        }
+    }
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use std::io::Write;
+
+    use super::*;
+    use crate::buffers::{Buffers, Direction, SocketBuffers};
+
+    #[tokio::test]
+    async fn a_peer_gets_time_to_retransmit_what_a_shrunk_buffer_may_have_dropped() {
+        for busy_sockets in [0, 20] {
+            let total = SocketBuffers::new(4 << 20, -1, -1);
+            let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let mut peer = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+            let (socket, address) = listener.accept().await.unwrap();
+            let transport = Arc::new(Transport::plaintext(socket).with_buffers(&total));
+            transport.transfer(Direction::Receive, 1 << 20);
+            let mut others = Vec::new();
+            for _ in 0..busy_sockets {
+                let socket = tokio::net::TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+                let buffers = Buffers::new(&total, &socket);
+                buffers.transfer(&socket, Direction::Send, 1 << 20);
+                others.push(buffers);
+            }
+            // The reader takes a megabyte, so that the offered window grows to the buffer's size.
+            peer.set_nonblocking(true).unwrap();
+            let (mut bytes, mut read) = (vec![0; 1 << 16], 0);
+            while read < 1 << 20 {
+                let _ = peer.write(&bytes);
+                transport.socket().readable().await.unwrap();
+                read += transport.try_read(&mut bytes).unwrap_or(0);
+            }
+            transport.rebalance_buffers();
+            while peer.write(&bytes).is_ok() {}
+
+            let state = Arc::new(ConnectionState::new(1, address, 0));
+            state.reads_from(&transport);
+            std::thread::sleep(Duration::from_millis(LONG_PAUSE_MS));
+            let _holding = state.holds(1_u32);
+            let excused_until_ms = state.excused_until_ms.load(Ordering::Relaxed);
+            assert_eq!(excused_until_ms >= 2 * LONG_PAUSE_MS, busy_sockets > 0);
         }
     }
 }

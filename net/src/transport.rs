@@ -84,6 +84,11 @@ impl Transport {
         }
     }
 
+    /// Whether the kernel may have dropped segments from the peer for lack of space in the receive buffer.
+    pub(crate) fn may_have_dropped(&self) -> bool {
+        self.buffers.as_ref().is_some_and(|buffers| buffers.may_have_dropped(&self.stream))
+    }
+
     /// Kernel memory in the socket's queues, in bytes.
     pub fn queued_bytes(&self) -> u64 {
         sockopt::queued_bytes(&self.stream).into_iter().map(u64::from).sum()
@@ -94,7 +99,7 @@ impl Transport {
         socket2::SockRef::from(&self.stream).set_linger(Some(Duration::ZERO))
     }
 
-    fn transfer(&self, direction: Direction, bytes: usize) {
+    pub(crate) fn transfer(&self, direction: Direction, bytes: usize) {
         if let Some(buffers) = self.buffers.as_ref().filter(|_| bytes >= BULK_BYTES) {
             buffers.transfer(&self.stream, direction, bytes);
         }
