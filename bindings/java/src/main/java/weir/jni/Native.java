@@ -24,7 +24,7 @@ public final class Native {
         String platform = System.getProperty("os.name") + "-" + System.getProperty("os.arch");
         try (InputStream in = Native.class.getResourceAsStream(platform + "/" + FILE)) {
             if (in == null) {
-                throw new FileNotFoundException("the jar was not built on " + platform);
+                throw new FileNotFoundException("the jar has no native library for " + platform);
             }
             Path parent = Path.of(System.getProperty("weir.tmpdir", System.getProperty("java.io.tmpdir")));
             Path directory = Files.createTempDirectory(parent, "weir").toAbsolutePath();
