@@ -55,6 +55,7 @@ set_up() {
   step "set-up: Kafka's consumer tests" 900 tests/java/setup_acceptance.sh "${full[@]}"
   step 'set-up: Python frameworks' 900 tests/python/setup.sh
   step 'set-up: packaging' 1800 tests/install/setup.sh
+  [ ${#full[@]} -eq 0 ] || step 'set-up: cross builds' 1800 tests/deploy/setup_release.sh
   step 'set-up: containers' 1800 tests/deploy/setup.sh
   step 'set-up: Prometheus' 900 tests/operate/setup.sh
   step 'set-up: Kubernetes' 900 tests/deploy/setup_kubernetes.sh

@@ -9,16 +9,18 @@ jobs:
   build:
     runs-on: ubuntu-latest
     container: rust:1.95-bookworm
-    timeout-minutes: 120
+    timeout-minutes: 240
     steps:
       - uses: actions/checkout@v4
       - name: Check that the tag names the workspace's version
         run: grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
-      - name: Install cargo-deb
-        run: tests/install/setup.sh
-      - run: PATH=$PWD/target/interop/cargo-deb/bin:$PATH packaging/build.sh
-      - run: sha256sum -- *.deb *.tar.gz > SHA256SUMS
-        working-directory: target/dist
+      - name: Install the tools
+        run: |
+          tests/install/setup.sh
+          apt-get update && apt-get install -y --no-install-recommends binutils-aarch64-linux-gnu default-jdk-headless maven
+          target/interop/wheel-tools/bin/pip install -r packaging/requirements-cross.txt
+          rustup target add aarch64-unknown-linux-gnu
+      - run: PATH=$PWD/target/interop/cargo-deb/bin:$PWD/target/interop/wheel-tools/bin:$PATH packaging/build.sh
       - uses: actions/upload-artifact@v4
         with:
           name: packages

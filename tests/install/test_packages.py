@@ -68,7 +68,8 @@ def test_the_deb_and_the_tarball(test):
     for path in in_tarball:
         in_deb = root / ("" if path.parts[0] == "etc" else "usr") / path
         check(in_deb.is_file() and in_deb.read_bytes() == (unpacked / path).read_bytes(), f"{path} differs between the packages")
-    contains((root / "DEBIAN/control").read_text(), "Package: weir", "libc6")
+    contains((root / "DEBIAN/control").read_text(), "Package: weir\n", "libc6 (>= 2.")
+    contains((root / "usr/share/doc/weir/THIRD-PARTY-NOTICES.txt").read_text(), "jemalloc/COPYING")
     contains((root / "DEBIAN/conffiles").read_text(), "/etc/weir/server.properties")
     scripts = "".join(path.read_text() for path in (root / "DEBIAN").glob("p*"))
     contains(scripts, "systemd-sysusers")
@@ -110,7 +111,7 @@ def test_the_deb_and_the_tarball(test):
 @pytest.mark.external
 @pytest.mark.timeout(3600)
 def test_install_the_release_packages(test):
-    root, _ = build_packages(test)
+    root, _ = build_packages(test, "--native")
     check_demo(test, root / "usr/bin/weir")
     test.prove("the whole demo passes with the packaged release binary")
 
