@@ -23,6 +23,8 @@ pub use runtime::threads::runtime;
 pub use security::tls::check_tls;
 pub use server::takeover;
 pub use server::{
-    Server, ServerError, alter_scram_credentials_offline, check_remote_store, plan_of, raise_descriptor_limit,
+    Server, ServerError, alter_scram_credentials_offline, check_memory_limit, check_remote_store,
+    fit_default_budget, plan_of, raise_descriptor_limit, startup_plan,
 };
 pub use telemetry::log_levels::control_log_levels;
+pub use telemetry::progress::observe_progress;

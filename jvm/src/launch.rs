@@ -230,6 +230,8 @@ impl Launch {
             .arg(class_path.join(OsStr::new(":")))
             .args(["weir.host.Main", self.program.id()])
             .env("MALLOC_ARENA_MAX", "1")
+            // Only weir reports the service's state to systemd.
+            .env_remove("NOTIFY_SOCKET")
             // Ctrl-C must reach only weir, whose controlled shutdown needs the controller.
             .process_group(0);
         end_with_parent(&mut command);

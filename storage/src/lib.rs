@@ -35,7 +35,7 @@ pub use counters::{FlushTimes, StorageCounters};
 pub use dir::log_dir::{LogDir, MetaProperties};
 pub use error::StorageError;
 pub use fs::file_handles::{FileHandle, FileHandles};
-pub use fs::page_cache::load_into_page_cache;
+pub use fs::page_cache::{has_cachestat, load_into_page_cache};
 pub use fs::preallocation::RoomQuota;
 pub use fs::probe::probe_device;
 pub use fs::reserve::ReserveGuard;

@@ -12,6 +12,8 @@ mod commands;
 mod console;
 #[cfg(feature = "broker")]
 mod demo;
+#[cfg(feature = "broker")]
+mod journal;
 mod load;
 #[cfg(feature = "broker")]
 mod log_dump;
@@ -19,6 +21,8 @@ mod log_dump;
 mod logging;
 mod properties;
 mod providers;
+#[cfg(feature = "broker")]
+mod systemd;
 mod terminal;
 mod usage;
 
@@ -117,7 +121,7 @@ fn main() -> ExitCode {
     });
     let outcome = match arguments.command {
         #[cfg(feature = "broker")]
-        Command::Server(arguments) => commands::server::run(&arguments).map(|()| ExitCode::SUCCESS),
+        Command::Server(arguments) => commands::server::run(&arguments),
         Command::Plan(arguments) => commands::plan::run(&arguments),
         #[cfg(feature = "broker")]
         Command::Demo(arguments) => commands::demo::run(&arguments).map(|()| ExitCode::SUCCESS),

@@ -2,6 +2,8 @@
 //!
 //! Shape (all sizes in bytes, all times in seconds):
 //! - `limit`: `memory.budget.bytes`; `uptime`
+//! - `container`: `planned` (the budget, the socket buffers and the child JVMs), `limit` and `limit_of` (the cgroup or the machine;
+//!   both null if the system reports none)
 //! - `process`: `anonymous` (what the limit bounds), `anonymous_peak` (of samples taken four times a second), `file`, `threads`
 //! - `allocator`: `allocated`, `allocated_peak`, `accounted` (under a lease or idle in the pool), `unaccounted_peak` (most
 //!   that no lease covered at any instant: what the fixed terms of the plan must cover)
@@ -29,6 +31,7 @@ use super::document::Document;
 use super::process::process_memory;
 use super::status::are_never_shown;
 use crate::broker::Broker;
+use crate::runtime::machine;
 
 /// The number of oldest memory leases that `/memory` lists for each budget.
 const OLDEST: usize = 5;
@@ -51,7 +54,9 @@ pub(super) fn render(broker: &Broker, document: &mut Document) -> std::fmt::Resu
         .collect();
     let limits: Map<String, Value> =
         broker.limits_reached().map(|(name, count)| (name.to_string(), count.into())).collect();
+    let (container_limit, limit_of) = machine::memory_limit().map(|limit| (limit.bytes, limit.of)).unzip();
     let memory = json!({
+        "container": { "planned": broker.layout().container_bytes(), "limit": container_limit, "limit_of": limit_of },
         "limit": broker.layout().plan.limit,
         "uptime": broker.node.started.elapsed().as_secs_f64(),
         "process": {

@@ -141,11 +141,11 @@ impl TlsListener {
         }
     }
 
-    fn reload(&self, config: &ArcSwap<BrokerConfig>, budgets: &TlsBudgets) {
+    fn reload(&self, config: &ArcSwap<BrokerConfig>, budgets: &TlsBudgets, is_forced: bool) {
         let mut attempt = self.attempt.lock();
         let config = config.load_full();
         let source = source_of(&config, &self.listener);
-        let is_changed = source != attempt.source;
+        let is_changed = is_forced || source != attempt.source;
         if is_changed || self.is_stale.load(Ordering::Relaxed) && attempt.at.elapsed() >= RETRY_AFTER {
             let loaded = load(&source, &self.listener, budgets);
             (attempt.source, attempt.at) = (source, Instant::now());
@@ -223,7 +223,12 @@ impl Tls {
 
     /// Reloads the TLS configuration of each listener whose properties or files have changed. It blocks.
     pub(crate) fn reload(&self, config: &ArcSwap<BrokerConfig>) {
-        self.listeners().for_each(|listener| listener.reload(config, &self.budgets));
+        self.listeners().for_each(|listener| listener.reload(config, &self.budgets, false));
+    }
+
+    /// Reloads the TLS configuration of every listener, even if nothing seems to have changed. It blocks.
+    pub(crate) fn reload_all(&self, config: &ArcSwap<BrokerConfig>) {
+        self.listeners().for_each(|listener| listener.reload(config, &self.budgets, true));
     }
 
     /// Degrades `/health` while a listener's revocation lists have expired or cannot be replaced.

@@ -38,7 +38,10 @@ fn ceiling_bytes() -> u64 {
 
 /// Builds the memory plan for startup from the broker properties. If the memory budget had been raised when the broker last
 /// ran, the raised value applies. `config` contains no dynamic configs.
-pub(super) fn startup_plan(config: &BrokerConfig) -> Result<Layout, PlanError> {
+///
+/// # Errors
+/// As [`plan_of`](super::plan_of).
+pub fn startup_plan(config: &BrokerConfig) -> Result<Layout, PlanError> {
     let is_ignored =
         config.get(keys::DYNAMIC_CONFIG_IGNORE).iter().any(|it| it == keys::MEMORY_BUDGET_BYTES.name);
     let raised = read(config).filter(|bytes| !is_ignored && *bytes <= ceiling_bytes());

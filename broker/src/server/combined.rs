@@ -15,7 +15,7 @@ use super::error::ServerError;
 use super::{children, config, directories};
 use crate::cluster::member::millis;
 use crate::cluster::quorum;
-use crate::telemetry::LogLimiter;
+use crate::telemetry::{LogLimiter, progress};
 
 /// How long the controller of a killed weir may take to exit.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
@@ -100,6 +100,7 @@ pub(super) fn check_voters(config: &BrokerConfig) -> Result<(), String> {
 
 async fn start(launch: Launch) -> Result<Supervisor, ServerError> {
     tracing::info!("starting {}", launch.program);
+    progress::begin_wait(format_args!("starting {}", launch.program), launch.timeout);
     let child = Supervisor::start(launch)
         .map_err(|error| ServerError::System { what: "cannot start a thread", error })?;
     child.session().await.map_err(ServerError::Cluster)?;

@@ -55,6 +55,19 @@ pub enum ServerError {
         /// The current value of the broker property whose limit is exceeded.
         limit: u64,
     },
+    /// The metadata on disk does not fit in the memory budget.
+    #[error(
+        "{partitions} partitions and {bytes} bytes of metadata do not fit in memory.budget.bytes = {budget_bytes}: raise it"
+    )]
+    #[non_exhaustive]
+    MetadataExceedsBudget {
+        /// The number of partitions in the metadata log.
+        partitions: u64,
+        /// The memory that the metadata needs, in bytes.
+        bytes: u64,
+        /// The value of `memory.budget.bytes`.
+        budget_bytes: u64,
+    },
     /// The process may not open enough files.
     #[error("the file descriptor limit is {limit}, but at least {least} are needed: raise it (ulimit -n)")]
     TooFewDescriptors {

@@ -20,6 +20,7 @@ use crate::cluster::member::{self, Member, Observer, Phase, Registration};
 use crate::cluster::quorum::ObservedLog;
 use crate::net::peer::{Dialer, Endpoint, Peers};
 use crate::plan::Memory;
+use crate::telemetry::progress;
 
 /// The name under which `/health` reports a failed membership.
 pub(super) const PART: &str = "cluster membership";
@@ -57,6 +58,11 @@ fn no_thread(error: std::io::Error) -> ServerError {
     ServerError::System { what: "cannot start a thread", error }
 }
 
+/// Reports a step of startup that `initial.broker.registration.timeout.ms` limits.
+fn begin_wait(step: &str, config: &BrokerConfig) {
+    progress::begin_wait(step, member::millis(config, keys::INITIAL_BROKER_REGISTRATION_TIMEOUT_MS));
+}
+
 impl Joining {
     pub(super) async fn catch_up(
         config: &BrokerConfig,
@@ -73,6 +79,7 @@ impl Joining {
         let peers = Peers::new(Dialer::inter_broker(config, memory, sockets).map_err(ServerError::Cluster)?);
         let voters = ObservedLog::stored_voters(dir, link.dialer().listener_name()).into_iter();
         let voters: Vec<_> = voters.map(|(node_id, host, port)| Endpoint { node_id, host, port }).collect();
+        begin_wait("waiting for the controller quorum", config);
         let probed = member::probe(config, link.dialer(), &voters).await.map_err(ServerError::Cluster)?;
         let identity = identify(config, logs, &probed.cluster_id)?;
 
@@ -120,6 +127,7 @@ impl Joining {
             dirs: online().cloned().collect(),
             previous_broker_epoch,
         };
+        begin_wait("registering with the controller", config);
         let member = Arc::clone(&self.membership);
         member.spawn("weir-heartbeat", move |member| registration.run(member)).map_err(no_thread)?;
         // Drop the old metadata image, or it would keep a copy of all metadata that changes meanwhile.
@@ -192,9 +200,10 @@ fn identify(
 async fn wait_until_caught_up(member: &Member, config: &BrokerConfig) -> Result<MetadataImage, ServerError> {
     let limit = member::millis(config, keys::INITIAL_BROKER_REGISTRATION_TIMEOUT_MS);
     let mut last_fetch = None;
+    begin_wait("waiting for the controller quorum's metadata", config);
     loop {
-        let progress = member.wait_for(move |it| it.has_caught_up || it.last_fetch != last_fetch);
-        let Ok(status) = tokio::time::timeout(limit, progress).await else {
+        let fetched = member.wait_for(move |it| it.has_caught_up || it.last_fetch != last_fetch);
+        let Ok(status) = tokio::time::timeout(limit, fetched).await else {
             return Err(ServerError::Cluster(format!(
                 "cannot fetch the metadata log within {}={} ({}). Check that a majority of the controllers is running",
                 keys::INITIAL_BROKER_REGISTRATION_TIMEOUT_MS.name,
@@ -207,12 +216,17 @@ async fn wait_until_caught_up(member: &Member, config: &BrokerConfig) -> Result<
             tracing::info!(offset = status.image.last_offset(), "caught up with the cluster's metadata");
             return Ok(status.image);
         }
+        progress::advance(format_args!(
+            "fetching the metadata log: at offset {}",
+            status.image.last_offset()
+        ));
         last_fetch = status.last_fetch;
     }
 }
 
 /// Asks the controller to unfence this broker, and waits until the published metadata shows it as unfenced.
 pub(super) async fn unfence(broker: &Broker, member: &Member) -> Result<(), ServerError> {
+    progress::begin("waiting for the controller to unfence this broker");
     member.enter(Phase::Running);
     member.wait_for(|_| !member.is_fenced(&broker.image())).await.map(drop).map_err(ServerError::Cluster)
 }

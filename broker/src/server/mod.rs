@@ -11,6 +11,7 @@ mod children;
 mod cleaning;
 mod combined;
 mod config;
+mod container;
 mod coordinator_health;
 mod coordinators;
 mod cordon;
@@ -32,6 +33,7 @@ mod pressure;
 mod publisher;
 mod recovery;
 mod references;
+mod refusal;
 mod release;
 mod source;
 mod standalone;
@@ -43,6 +45,7 @@ mod tls;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use tokio::task::JoinHandle;
@@ -53,8 +56,11 @@ use self::source::RunningSource;
 use crate::broker::Broker;
 use crate::http::HttpServer;
 use crate::runtime::now_ms;
+use crate::telemetry::progress;
 
+pub use self::budget::startup_plan;
 pub use self::config::plan_of;
+pub use self::container::{check_memory_limit, fit_default_budget};
 pub use self::descriptors::raise_descriptor_limit;
 pub use self::error::ServerError;
 pub use self::offline::alter_scram_credentials_offline;
@@ -70,6 +76,7 @@ pub struct Server {
     http: HttpServer,
     source: RunningSource,
     addresses: Vec<SocketAddr>,
+    has_begun_serving: bool,
 }
 
 impl Server {
@@ -82,6 +89,20 @@ impl Server {
     /// The address of `http.listener`, if there is one.
     pub fn http_address(&self) -> Option<SocketAddr> {
         self.http.address()
+    }
+
+    /// Whether the listeners have begun to accept clients. They have not if the startup of a cluster member was interrupted, or
+    /// failed, while it waited to be unfenced.
+    pub fn has_begun_serving(&self) -> bool {
+        self.has_begun_serving
+    }
+
+    /// Loads the key stores, trust stores and revocation lists again, without waiting for the periodic check of their files.
+    /// Stores that do not load are logged, and the previous ones stay in use.
+    pub async fn reload_certificates(&self) {
+        if let Some(tls) = &self.broker.security.tls {
+            tls::reload(&self.broker, tls, true).await;
+        }
     }
 
     /// Reports the current use of the memory budgets for requests and groups. Each parent budget precedes its children.
@@ -106,8 +127,10 @@ impl Server {
         if let Some(member) = member
             && broker.config.load().get(keys::CONTROLLED_SHUTDOWN_ENABLE)
         {
+            progress::begin("moving leadership to other brokers");
             member.hand_over().await;
         }
+        progress::begin("closing the connections");
         self.http.detach();
         for task in &self.tasks {
             task.abort();
@@ -146,7 +169,13 @@ impl Server {
             // The metadata directory is not marked clean, but the logs of the other directories are still closed.
             broker.metadata.log.log_dir().mark_offline(format!("cannot close the metadata log: {error}"));
         }
-        let logs_closed = broker.replicas.logs.close(broker.role.broker_epoch(), now_ms());
+        let logs = &broker.replicas.logs;
+        let syncs = || logs.counters().flushes.load(Ordering::Relaxed);
+        let (count, earlier_syncs) = (logs.log_count(), syncs());
+        let logs_closed = progress::watch(
+            || format!("closing {count} logs: {} syncs completed", syncs() - earlier_syncs),
+            || logs.close(broker.role.broker_epoch(), now_ms()),
+        );
         // Stop the child JVMs last, because the controlled shutdown may need this node's controller, which also holds a
         // directory's lock.
         broker.children().for_each(Supervisor::stop);

@@ -2,7 +2,7 @@
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use weir_metadata::image::{MetadataImage, Partition};
@@ -17,6 +17,7 @@ use crate::plan::Memory;
 use crate::replica::memory::ReplicaMemory;
 use crate::replica::{is_internal, log_config};
 use crate::runtime::now_ms;
+use crate::telemetry::progress;
 
 /// How often a long startup logs its progress.
 const PROGRESS_EVERY: Duration = Duration::from_secs(5);
@@ -116,7 +117,21 @@ pub(super) fn load_logs(
 ) -> Result<(), ServerError> {
     let claims = Claims { config, image, removed_topics, configs: Default::default(), replicas };
     let logged = parking_lot::Mutex::new(Instant::now());
+    let (opened_count, total_count) = (AtomicUsize::new(0), AtomicUsize::new(0));
+    let describe = || {
+        let checked_bytes = logs.counters().recovery_bytes.load(Ordering::Relaxed);
+        let of = match total_count.load(Ordering::Relaxed) {
+            0 => String::new(),
+            total => format!(" of {total}"),
+        };
+        format!(
+            "recovering logs: {}{of} opened, {checked_bytes} bytes checked",
+            opened_count.load(Ordering::Relaxed)
+        )
+    };
     let log_progress = |opened: usize, all: usize| {
+        total_count.store(all, Ordering::Relaxed);
+        opened_count.fetch_max(opened, Ordering::Relaxed);
         let mut logged = logged.lock();
         if logged.elapsed() >= PROGRESS_EVERY {
             *logged = Instant::now();
@@ -128,7 +143,7 @@ pub(super) fn load_logs(
     // shutdown.
     let unreported =
         if replicas.is_some() { logs.counters().logs_recovered.load(Ordering::Relaxed) } else { 0 };
-    let summary = logs.load(&claims, now_ms(), &log_progress)?;
+    let summary = progress::watch(describe, || logs.load(&claims, now_ms(), &log_progress))?;
     logs.maintain_reserves();
     for stray in &summary.strays {
         tracing::warn!(path = %stray.display(), "the directory belongs to no topic; renamed it as stray");

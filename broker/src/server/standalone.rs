@@ -33,10 +33,11 @@ pub(super) fn check_fits(
         }
     }
     if !charge.settle(image) {
-        return Err(ServerError::Metadata(format!(
-            "{partitions} partitions and {bytes} bytes of metadata do not fit in memory.budget.bytes = {}: raise it",
-            layout.plan.limit
-        )));
+        return Err(ServerError::MetadataExceedsBudget {
+            partitions,
+            bytes,
+            budget_bytes: layout.plan.limit,
+        });
     }
     Ok(())
 }

@@ -28,8 +28,8 @@ use super::listeners::{HeldListener, bind_listeners, start_http};
 use super::parts::PartBuilder;
 use super::source::{MetadataSource, PendingSource, Registered};
 use super::{
-    Server, background, budget, combined, coordinators, cordon, hung_directories, membership, own_quorum,
-    recovery, references, release, tiering, tls,
+    Server, background, budget, combined, container, coordinators, cordon, hung_directories, membership,
+    own_quorum, recovery, references, release, tiering, tls,
 };
 use crate::api::table;
 use crate::broker::{Broker, BrokerMemory, Lifecycle, MetadataState, Role};
@@ -41,7 +41,7 @@ use crate::runtime::machine;
 use crate::runtime::scheduling::Watchdog;
 use crate::security::sasl::Sasl;
 use crate::security::tls::Tls;
-use crate::telemetry::Telemetry;
+use crate::telemetry::{Telemetry, progress};
 
 /// The largest listen backlog that is requested from the kernel, unless the operator sets one.
 const MAX_BACKLOG: i64 = 1024;
@@ -156,13 +156,25 @@ impl Planned {
         let began = Instant::now();
         let mut layout = budget::startup_plan(&config)?;
         let static_config = config.clone();
+        let limit = machine::memory_limit();
         tracing::info!(
             budget_bytes = layout.plan.limit,
             pool_bytes = layout.pool_bytes,
+            container_bytes = layout.container_bytes(),
+            limit_bytes = limit.as_ref().map(|it| it.bytes),
+            limit_of = limit.as_ref().map(|it| it.of),
             "memory plan; `weir plan` and /memory list its terms"
         );
         tracing::debug!("terms of the plan:\n{}", layout.plan);
-        warn_of_too_large_a_budget(config.memory_budget_bytes());
+        if let Some(warning) = container::check_memory_limit(&layout) {
+            tracing::warn!(property = keys::MEMORY_BUDGET_BYTES.name, "{warning}");
+        }
+        if !weir_storage::has_cachestat() {
+            tracing::info!(
+                "the cachestat system call needs Linux 6.5 and a seccomp profile that allows it; using a less exact check of \
+                 the page cache"
+            );
+        }
         if !layout.thread_plan.has_spares() {
             tracing::warn!(
                 "memory.budget.bytes leaves no spare threads, so a slow disk can stall all requests"
@@ -191,6 +203,7 @@ impl Planned {
 
     async fn lock_and_bind(self) -> Result<Locked, ServerError> {
         let Self { config, descriptors, budgets, layout, .. } = &self;
+        progress::begin("locking the log directories");
         let sasl = Sasl::new(config, budgets).await.map_err(ServerError::Sasl)?;
         let (paths, metadata_dir) = config::directories(config);
         directories::refuse_doubtful_first_start(&paths, config)?;
@@ -214,6 +227,7 @@ impl Planned {
             sockets.into_iter().map(|it| HeldListener::new(it, config.is_cluster_member())).collect();
         let failure = Arc::default();
         let http = start_http(config, &failure).await?;
+        log_free_space(&logs);
         recovery::check_segments(&logs, config)?;
         let socket_buffers = SocketBuffers::new(
             layout.socket_buffer_bytes,
@@ -242,6 +256,7 @@ impl Locked {
     ) -> Result<Checked, ServerError> {
         let Planned { config, descriptor_limit, budgets, layout, .. } = &self.planned;
         self.controller = unless(interrupted, combined::start_controller(config, &self.logs)).await?;
+        progress::begin("reading the metadata log");
         let opened = MetadataSource::open(config, &self.logs, layout, budgets, &self.socket_buffers);
         let (source, identity) = unless(interrupted, opened).await?;
         let config = release::adopt(config.clone(), source.image())?;
@@ -348,6 +363,7 @@ impl Assembled {
     fn apply_metadata(self) -> Result<Applied, ServerError> {
         let Self { idle, image } = self;
         let broker = &idle.broker;
+        progress::begin("applying the metadata");
         broker.follow(&MetadataImage::empty(), &image);
         // Check the config provider references again: they have just been resolved anew, perhaps long after their first
         // check, and retention has not started yet.
@@ -368,7 +384,8 @@ impl Applied {
         let (failure, sasl) = (&broker.lifecycle.failure, &broker.security.sasl);
         let mut tasks = background::start(&broker);
         tasks.push(failure.watch("the disk monitor", hung_directories::watch(Arc::clone(&broker), probes)));
-        sasl.warn_if_scram_is_unusable(self.has_scram_users);
+        sasl.warn_if_scram_is_unusable(self.has_scram_users, broker.role.is_member());
+        tasks.push(failure.watch("the memory limit monitor", container::watch(Arc::clone(&broker))));
         tasks.extend(sasl.refreshers().map(|task| failure.watch("the OAuth key refresh", task)));
         if let Some(tls) = broker.security.tls.clone() {
             tasks.push(failure.watch("TLS reloading", tls::watch_files(Arc::clone(&broker), tls)));
@@ -378,7 +395,10 @@ impl Applied {
         if let Some(address) = http.address() {
             tracing::info!(%address, "serving /, /metrics, /memory and /health");
         }
-        Ok(Running { server: Server { broker, tasks, http, source, addresses }, held })
+        Ok(Running {
+            server: Server { broker, tasks, http, source, addresses, has_begun_serving: false },
+            held,
+        })
     }
 }
 
@@ -425,22 +445,16 @@ impl Running {
             milliseconds = broker.node.started.elapsed().as_millis() as u64,
             "started",
         );
+        server.has_begun_serving = true;
         Ok(server)
     }
 }
 
-/// Warns if the memory budget exceeds the memory of the machine or container, so that the process could be killed before it
-/// reaches the budget.
-fn warn_of_too_large_a_budget(budget_bytes: u64) {
-    if let Some(limit) = machine::memory_limit().filter(|limit| limit.bytes < budget_bytes) {
-        tracing::warn!(
-            property = keys::MEMORY_BUDGET_BYTES.name,
-            budget_bytes,
-            limit_bytes = limit.bytes,
-            "the memory budget exceeds the memory of {}, so the OOM killer may stop this process; lower \
-             memory.budget.bytes",
-            limit.of
-        );
+fn log_free_space(logs: &LogManager) {
+    for dir in logs.dirs() {
+        if let Ok((capacity_bytes, free_bytes)) = dir.space_bytes() {
+            tracing::info!(dir = %dir.path().display(), free_bytes, capacity_bytes, "disk space");
+        }
     }
 }
 

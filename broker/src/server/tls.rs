@@ -42,14 +42,23 @@ pub(super) fn load(
 /// Reloads the TLS stores when their files change. Runs until it is aborted.
 pub(super) async fn watch_files(broker: Arc<Broker>, tls: Arc<Tls>) {
     loop {
-        let (broker, tls) = (Arc::clone(&broker), Arc::clone(&tls));
-        // If reloading panics, the panic is logged and the previous TLS configuration stays in use.
-        let reload = move || {
-            tls.reload(&broker.config);
-            tls.report_crls(&broker.telemetry);
-            broker.role.reload_credentials(&broker.config.load());
-        };
-        let _ = tokio::task::spawn_blocking(reload).await;
+        reload(&broker, &tls, false).await;
         tokio::time::sleep(RELOAD_EVERY).await;
     }
+}
+
+/// Reloads the TLS stores whose files have changed. With `is_forced`, the listeners' stores are loaded in any case.
+pub(super) async fn reload(broker: &Arc<Broker>, tls: &Arc<Tls>, is_forced: bool) {
+    let (broker, tls) = (Arc::clone(broker), Arc::clone(tls));
+    // If reloading panics, the panic is logged and the previous TLS configuration stays in use.
+    let reload = move || {
+        if is_forced {
+            tls.reload_all(&broker.config);
+        } else {
+            tls.reload(&broker.config);
+        }
+        tls.report_crls(&broker.telemetry);
+        broker.role.reload_credentials(&broker.config.load());
+    };
+    let _ = tokio::task::spawn_blocking(reload).await;
 }

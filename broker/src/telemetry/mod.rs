@@ -9,6 +9,7 @@ mod log_limiter;
 pub(crate) mod meter;
 pub(crate) mod metrics;
 pub(crate) mod problems;
+pub(crate) mod progress;
 pub(crate) mod quorum;
 pub(crate) mod range;
 pub(crate) mod rate;

@@ -104,6 +104,7 @@ keys! {
     HTTP_SHOW_NAMES: String = "http.show.names";
     INITIAL_BROKER_REGISTRATION_TIMEOUT_MS: i32 = "initial.broker.registration.timeout.ms";
     LISTENER_SECURITY_PROTOCOL_MAP: String = "listener.security.protocol.map";
+    LOGGING_LEVEL: Option<String> = "logging.level";
     LOG_CLEANER_BACKOFF_MS: i64 = "log.cleaner.backoff.ms";
     LOG_CLEANER_DEDUPE_BUFFER_SIZE: i64 = "log.cleaner.dedupe.buffer.size";
     LOG_CLEANER_ENABLE: bool = "log.cleaner.enable";

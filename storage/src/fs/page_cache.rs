@@ -56,6 +56,12 @@ fn has_pages(file: &File, position: u64, length: u64) -> Option<bool> {
     (result == 0).then(|| counts[0] >= (position + length).div_ceil(page_bytes) - position / page_bytes)
 }
 
+/// Whether the kernel offers the `cachestat` system call to this process. Without it, less exact checks are used.
+pub fn has_cachestat() -> bool {
+    // Newer kernels permit the call only on a file that the caller may write.
+    File::options().write(true).open("/dev/null").is_ok_and(|file| has_pages(&file, 0, 1).is_some())
+}
+
 fn read_now(file: &File, buffer: &mut [u8], position: u64) -> Result<usize, Errno> {
     rustix::io::preadv2(file, &mut [IoSliceMut::new(buffer)], position, ReadWriteFlags::NOWAIT)
 }

@@ -29,6 +29,8 @@ pub(crate) mod produce;
 pub(crate) mod quota;
 #[cfg(feature = "broker")]
 pub(crate) mod server;
+#[cfg(feature = "broker")]
+mod server_signals;
 pub(crate) mod topic;
 pub(crate) mod user;
 mod user_offline;

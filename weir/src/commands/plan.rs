@@ -70,11 +70,11 @@ fn plan_server(arguments: &Arguments) -> Result<ExitCode, String> {
         let _ = writeln!(std::io::stderr(), "weir: {}", crate::harmless(&warning));
     }
     weir_broker::check_remote_store(&loaded.config).map_err(|error| error.to_string())?;
-    let config = match arguments.container_limit {
-        Some(bytes) => super::plan_container::fit(&loaded.config, bytes)?,
-        None => loaded.config,
+    let layout = match arguments.container_limit {
+        Some(bytes) => weir_broker::plan_of(&super::plan_container::fit(&loaded.config, bytes)?)
+            .map_err(|error| error.to_string())?,
+        None => plan_on_this_machine(&loaded.config)?,
     };
-    let layout = weir_broker::plan_of(&config).map_err(|error| error.to_string())?;
     if arguments.format == "json" {
         let terms: Vec<_> = layout
             .plan
@@ -147,4 +147,22 @@ fn plan_server(arguments: &Arguments) -> Result<ExitCode, String> {
         }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// The plan with which a server would start here, given the memory limit and the log directories. Warnings go to standard error.
+#[cfg(feature = "broker")]
+fn plan_on_this_machine(
+    config: &weir_metadata::properties::BrokerConfig,
+) -> Result<weir_broker::plan::Layout, String> {
+    use std::io::Write;
+
+    let (config, fitted) = weir_broker::fit_default_budget(config);
+    super::warn_of(&fitted);
+    let layout = weir_broker::startup_plan(&config).map_err(|error| error.to_string())?;
+    let raised = (layout.plan.limit > config.memory_budget_bytes())
+        .then(|| "memory.budget.bytes: a dynamic config has raised this node's budget".to_owned());
+    for warning in raised.into_iter().chain(weir_broker::check_memory_limit(&layout)) {
+        let _ = writeln!(std::io::stderr(), "weir: {warning}");
+    }
+    Ok(layout)
 }

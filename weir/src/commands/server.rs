@@ -1,17 +1,22 @@
-//! `weir server`: reads the properties, starts the broker, stops it on SIGTERM, SIGINT or SIGHUP.
+//! `weir server`: reads the properties, starts the broker, reloads on SIGHUP, and stops it on SIGTERM or SIGINT.
+
+use std::collections::BTreeSet;
+use std::io::Write;
+use std::pin::pin;
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::Duration;
 
 use clap::Args;
-use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 use weir_broker::{Server, ServerError};
-use weir_metadata::properties::NoteLevel;
+use weir_metadata::properties::{NoteLevel, PropertySet, keys};
 
-use crate::logging::LogOptions;
-use crate::properties::PropertyArguments;
-
-/// Linux's number of the signal that a write beyond the file size limit raises. By default, it terminates the
-/// process.
-const SIGXFSZ: i32 = 25;
+use super::server_signals::{HangUp, Request, Signals};
+use crate::journal::StandardError;
+use crate::logging::{LogOptions, Logger};
+use crate::properties::{Failure, PropertyArguments};
+use crate::systemd::Notifier;
 
 /// Arguments of `weir server`.
 #[derive(Debug, Args)]
@@ -20,62 +25,89 @@ pub(crate) struct Arguments {
     properties: PropertyArguments,
     #[command(flatten)]
     log: LogOptions,
+    /// Exit code of a startup that a restart cannot fix, such as one with an invalid property
+    #[arg(long, default_value_t = 1, value_name = "CODE", value_parser = clap::value_parser!(u8).range(1..))]
+    config_error_exit_code: u8,
     /// Shut down when the parent process exits
     #[arg(long, hide = true)]
     end_with_parent: bool,
 }
 
 /// Runs the server until it is told to stop.
-pub(crate) fn run(arguments: &Arguments) -> Result<(), String> {
-    arguments.log.start()?;
-    serve(arguments).inspect_err(|reason| {
-        // Programs that parse the JSON log must see the fatal error there too.
-        if arguments.log.is_json() {
-            tracing::error!("{reason}");
-        }
-    })
+pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, String> {
+    let hang_up = HangUp::install().map_err(|error| format!("cannot install signal handlers: {error}"))?;
+    let logger = arguments.log.start()?;
+    let notifier = Notifier::from_environment();
+    let Err(Failure { reason, is_misconfiguration }) = serve(arguments, logger, hang_up, &notifier) else {
+        notifier.ended("stopped");
+        return Ok(ExitCode::SUCCESS);
+    };
+    notifier.ended(&reason);
+    // Programs that parse the JSON log must see the fatal error there too.
+    if arguments.log.is_json() {
+        tracing::error!("{reason}");
+    }
+    let message = format!("weir: {}\n", crate::harmless(&reason));
+    // If the error message cannot be written to standard error, only the exit code reports the failure.
+    let _ = StandardError::new().at(tracing::Level::ERROR).write_all(message.as_bytes());
+    Ok(if is_misconfiguration { arguments.config_error_exit_code.into() } else { ExitCode::FAILURE })
 }
 
-fn serve(arguments: &Arguments) -> Result<(), String> {
+fn serve(arguments: &Arguments, logger: Logger, hang_up: HangUp, notifier: &Notifier) -> Result<(), Failure> {
     if arguments.end_with_parent {
         rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::TERM))
-            .map_err(|error| format!("cannot monitor the parent process: {error}"))?;
+            .map_err(|error| Failure::transient(format!("cannot monitor the parent process: {error}")))?;
     }
-    let (loaded, environment) = arguments.properties.load()?;
+    if notifier.is_enabled() {
+        notifier.progress("reading the configuration", Duration::ZERO);
+        let notifier = notifier.clone();
+        weir_broker::observe_progress(move |step, wait| notifier.progress(step, wait));
+    }
+    let (loaded, environment, written) = arguments.properties.load_for_server()?;
+    logger.configure(loaded.config.get(keys::LOGGING_LEVEL).as_deref()).map_err(Failure::misconfiguration)?;
     tracing::info!(version = env!("CARGO_PKG_VERSION"), pid = std::process::id(), "starting weir");
-    for note in environment.iter().chain(&loaded.notes) {
+    let (config, fitted) = weir_broker::fit_default_budget(&loaded.config);
+    for note in environment.iter().chain(&loaded.notes).chain(&fitted) {
         match note.level {
             NoteLevel::Info => tracing::info!(property = note.property, "{}", note.text),
             NoteLevel::Warning => tracing::warn!(property = note.property, "{}", note.text),
         }
     }
-    let layout = weir_broker::plan_of(&loaded.config).map_err(|error| error.to_string())?;
-    let runtime =
-        weir_broker::runtime(&layout).map_err(|error| format!("cannot start the runtime: {error}"))?;
+    let layout =
+        weir_broker::plan_of(&config).map_err(|error| Failure::misconfiguration(error.to_string()))?;
+    let runtime = weir_broker::runtime(&layout)
+        .map_err(|error| Failure::transient(format!("cannot start the runtime: {error}")))?;
     weir_broker::log_panics();
+    let settings =
+        Arc::new(Settings { properties: arguments.properties.clone(), at_startup: written, logger });
     runtime.block_on(async {
-        let signals =
-            Signals::install().map_err(|error| format!("cannot install signal handlers: {error}"))?;
+        let signals = Signals::install(hang_up)
+            .map_err(|error| Failure::transient(format!("cannot install signal handlers: {error}")))?;
         let (started, is_started) = oneshot::channel();
         // Watch for signals on another thread, because this one is busy reading and checking logs.
         let (interrupt, interrupted) = oneshot::channel();
-        let watch = tokio::spawn(signals.during_start(is_started, interrupt));
-        let written = loaded.config.written();
-        let server =
-            match Server::start_unless(loaded.config.clone(), async { drop(interrupted.await) }).await {
-                Err(ServerError::Interrupted) => {
-                    tracing::info!("stopped before joining the cluster");
-                    return Ok(());
-                }
-                started => started.map_err(|error| written.hide(&error.to_string()))?,
-            };
+        let watch = tokio::spawn(watch_startup(signals, Arc::clone(&settings), is_started, interrupt));
+        let server = match Server::start_unless(config.clone(), async { drop(interrupted.await) }).await {
+            Ok(server) => server,
+            Err(ServerError::Interrupted) => {
+                tracing::info!("stopped before joining the cluster");
+                return Ok(());
+            }
+            Err(error) => {
+                let reason = config.written().hide(&error.to_string());
+                return Err(Failure { reason, is_misconfiguration: error.is_misconfiguration(&config) });
+            }
+        };
         drop(started);
-        let (mut signals, early) =
-            watch.await.map_err(|error| format!("cannot watch for signals: {error}"))?;
+        let (signals, early) =
+            watch.await.map_err(|error| Failure::transient(format!("cannot watch for signals: {error}")))?;
         let signal = async {
             match early {
                 Some(name) => name,
-                None => signals.stop().await,
+                None if server.has_begun_serving() => {
+                    serve_until_signal(&server, signals, &settings, notifier).await
+                }
+                None => std::future::pending().await,
             }
         };
         let failed = tokio::select! {
@@ -85,80 +117,110 @@ fn serve(arguments: &Arguments) -> Result<(), String> {
             }
             part = server.failed() => Some(part),
         };
-        server.stop().await.map_err(|error| error.to_string())?;
-        match failed {
-            None => Ok(()),
-            Some(part) => Err(format!("{part} has failed; restart the server")),
-        }
+        notifier.stopping();
+        server.stop().await.map_err(|error| Failure::transient(error.to_string()))?;
+        failed
+            .map_or(Ok(()), |part| Err(Failure::transient(format!("{part} has failed; restart the server"))))
     })
 }
 
-/// The signals that the server listens to.
-struct Signals {
-    terminate: Signal,
-    interrupt: Signal,
-    /// SIGHUP, which is sent when the terminal closes. It is not handled under `nohup`.
-    hang_up: Option<Signal>,
-    // With any handler for SIGXFSZ, the write fails with an error instead of terminating the process.
-    _file_size: Signal,
-}
-
-impl Signals {
-    fn install() -> std::io::Result<Self> {
-        Ok(Signals {
-            terminate: signal(SignalKind::terminate())?,
-            interrupt: signal(SignalKind::interrupt())?,
-            hang_up: if ignores_hang_up() { None } else { Some(signal(SignalKind::hangup())?) },
-            _file_size: signal(SignalKind::from_raw(SIGXFSZ))?,
-        })
-    }
-
-    /// Waits until startup ends, and returns the shutdown signal that arrived meanwhile, if any. A second
-    /// signal exits at once: recovery after a crash may take long, and interrupting it loses nothing.
-    async fn during_start(
-        mut self,
-        started: oneshot::Receiver<()>,
-        interrupt: oneshot::Sender<()>,
-    ) -> (Self, Option<&'static str>) {
-        let (mut early, mut interrupt) = (None, Some(interrupt));
-        tokio::pin!(started);
-        loop {
-            tokio::select! {
-                // The channel completes when its sender is dropped. Nothing is sent on it.
-                _ = &mut started => return (self, early),
-                name = self.stop() => {
-                    if early.is_some() {
-                        tracing::warn!(signal = name, "exiting before startup has completed");
-                        std::process::exit(1);
-                    }
-                    tracing::info!(signal = name, "shutting down after startup; a second signal exits immediately");
-                    early = Some(name);
-                    drop(interrupt.take());
-                }
-            }
-        }
-    }
-
-    /// Waits for the signal to stop and returns its name.
-    async fn stop(&mut self) -> &'static str {
-        let hang_up = async {
-            match &mut self.hang_up {
-                Some(signal) => signal.recv().await,
-                None => std::future::pending().await,
-            }
+/// Waits until startup ends, and returns the shutdown signal that arrived meanwhile, if any. A second
+/// signal exits at once: recovery after a crash may take long, and interrupting it loses nothing.
+async fn watch_startup(
+    mut signals: Signals,
+    settings: Arc<Settings>,
+    started: oneshot::Receiver<()>,
+    interrupt: oneshot::Sender<()>,
+) -> (Signals, Option<&'static str>) {
+    let (mut early, mut interrupt, mut started) = (None, Some(interrupt), pin!(started));
+    loop {
+        let request = tokio::select! {
+            // The channel completes when its sender is dropped. Nothing is sent on it.
+            _ = &mut started => return (signals, early),
+            request = signals.next() => request,
         };
-        tokio::select! {
-            _ = self.terminate.recv() => "SIGTERM",
-            _ = self.interrupt.recv() => "SIGINT",
-            _ = hang_up => "SIGHUP",
+        match request {
+            // The certificates need no reload, because the broker checks their files when it starts its tasks.
+            Request::Reload => settings.reload().await,
+            Request::Stop(name) if early.is_some() => {
+                tracing::warn!(signal = name, "exiting before startup has completed");
+                std::process::exit(1);
+            }
+            Request::Stop(name) => {
+                tracing::info!(
+                    signal = name,
+                    "shutting down after startup; a second signal exits immediately"
+                );
+                early = Some(name);
+                drop(interrupt.take());
+            }
         }
     }
 }
 
-/// Whether this process was started with SIGHUP ignored, as by `nohup`.
-fn ignores_hang_up() -> bool {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    // In the mask of ignored signals, SIGHUP (signal 1) is the lowest bit.
-    ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).is_some_and(|mask| mask & 1 == 1)
+/// Reports that the server is ready, and reloads on request. Returns the name of the signal that stops the server.
+async fn serve_until_signal(
+    server: &Server,
+    mut signals: Signals,
+    settings: &Arc<Settings>,
+    notifier: &Notifier,
+) -> &'static str {
+    let addresses: Vec<String> = server.addresses().iter().map(ToString::to_string).collect();
+    let status = format!("serving on {}", addresses.join(", "));
+    notifier.ready(&status);
+    // Reloading is a future of its own, so that a file that hangs does not keep the broker from shutting down.
+    let requested = Notify::new();
+    let mut reloading = pin!(async {
+        loop {
+            requested.notified().await;
+            notifier.reloading();
+            settings.reload().await;
+            server.reload_certificates().await;
+            tracing::info!("the reload is complete");
+            notifier.ready(&status);
+        }
+    });
+    loop {
+        tokio::select! {
+            () = &mut reloading => {}
+            request = signals.next() => match request {
+                Request::Stop(name) => return name,
+                Request::Reload => requested.notify_one(),
+            }
+        }
+    }
+}
+
+/// The sources of the properties, which SIGHUP reads again.
+struct Settings {
+    properties: PropertyArguments,
+    /// The properties as they were written at startup, with their references to config providers.
+    at_startup: PropertySet,
+    logger: Logger,
+}
+
+impl Settings {
+    /// Applies the current log levels, and names the changed properties that need a restart.
+    async fn reload(self: &Arc<Self>) {
+        let settings = Arc::clone(self);
+        if let Ok(Err(reason)) = tokio::task::spawn_blocking(move || settings.apply()).await {
+            tracing::warn!("keeping the previous log levels: {}", crate::harmless(&reason));
+        }
+    }
+
+    fn apply(&self) -> Result<(), String> {
+        let current = self.properties.written()?;
+        let value =
+            |set: &PropertySet, name: &str| set.get(name).map(|setting| setting.value.trim().to_owned());
+        let outcome = self.logger.configure(value(&current, keys::LOGGING_LEVEL.name).as_deref());
+        let changed: BTreeSet<&str> = (current.iter().chain(self.at_startup.iter()).map(|(name, _)| name))
+            .filter(|name| {
+                *name != keys::LOGGING_LEVEL.name && value(&current, name) != value(&self.at_startup, name)
+            })
+            .collect();
+        if !changed.is_empty() {
+            tracing::warn!(properties = ?Vec::from_iter(changed), "changed properties apply only after a restart");
+        }
+        outcome
+    }
 }

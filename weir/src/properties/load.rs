@@ -10,17 +10,25 @@ use weir_metadata::properties::{
 };
 
 use super::environment::{self, Variable};
-use super::{PropertyArguments, stored, volumes};
+use super::{Failure, PropertyArguments, stored, volumes};
 
 impl PropertyArguments {
     /// Reads and validates the properties. Also returns what became of each environment variable.
     pub(crate) fn load(&self) -> Result<(Loaded, Vec<Note>), String> {
-        let mut explicit = self.file().map(read).transpose()?.unwrap_or_default();
-        self.set_overrides(&mut explicit)?;
-        let (mut variables, mut notes) = environment::read(std::env::vars_os(), &explicit)?;
+        let (loaded, notes, _) = self.load_for_server().map_err(|failure| failure.reason)?;
+        Ok((loaded, notes))
+    }
+
+    /// As [`Self::load`], and also returns the properties as [`Self::written`] does.
+    pub(crate) fn load_for_server(&self) -> Result<(Loaded, Vec<Note>, PropertySet), Failure> {
+        let (mut explicit, mut variables, mut notes) = self.sources().map_err(Failure::misconfiguration)?;
+        let written = merged(&explicit, &variables);
         notes.extend(super::older_paths::keep(&mut explicit));
         if !variables.is_empty() {
-            notes.extend(stored::stay_on_default(&self.default_log_dir(), &mut variables)?);
+            notes.extend(
+                stored::stay_on_default(&self.default_log_dir(), &mut variables)
+                    .map_err(Failure::misconfiguration)?,
+            );
             let with = |some: &[Variable]| Some(self.validate(&explicit, some).ok()?.config);
             notes.extend(stored::protect_first_release(&mut variables, with));
         }
@@ -46,7 +54,20 @@ impl PropertyArguments {
             property: variable.property.clone(),
             text: format!("set by the environment variable {}", variable.name),
         }));
-        Ok((loaded, notes))
+        Ok((loaded, notes, written))
+    }
+
+    /// Reads the properties as they are written, without defaults, config providers or validation.
+    pub(crate) fn written(&self) -> Result<PropertySet, String> {
+        self.sources().map(|(explicit, variables, _)| merged(&explicit, &variables))
+    }
+
+    /// Reads the file with the overrides, and the environment variables with the notes about them.
+    fn sources(&self) -> Result<(PropertySet, Vec<Variable>, Vec<Note>), String> {
+        let mut explicit = self.file().map(read).transpose()?.unwrap_or_default();
+        self.set_overrides(&mut explicit)?;
+        let (variables, notes) = environment::read(std::env::vars_os(), &explicit)?;
+        Ok((explicit, variables, notes))
     }
 
     /// Whether Kafka would run these properties in ZooKeeper mode, however invalid they are for weir.
@@ -88,11 +109,8 @@ impl PropertyArguments {
         .unwrap_or_default()
     }
 
-    fn validate(&self, explicit: &PropertySet, variables: &[Variable]) -> Result<Loaded, String> {
-        let mut properties = explicit.clone();
-        for variable in variables {
-            properties.insert(&variable.property, &variable.value, Origin::Override);
-        }
+    fn validate(&self, explicit: &PropertySet, variables: &[Variable]) -> Result<Loaded, Failure> {
+        let mut properties = merged(explicit, variables);
         if self.file().is_none() {
             add_embedded(&mut properties);
         }
@@ -109,13 +127,38 @@ impl PropertyArguments {
             let hints: String = sources.chain(quotes).collect();
             errors + &hints
         };
-        crate::providers::resolve(&mut properties).map_err(with_sources)?;
+        let is_misconfiguration = !has_third_party_provider(&properties);
+        crate::providers::resolve(&mut properties)
+            .map_err(|reason| Failure { reason: with_sources(reason), is_misconfiguration })?;
         let mut loaded = for_their_release(&properties)
-            .map_err(|errors| with_sources(properties.hide(&errors.to_string())))?;
+            .map_err(|errors| errors.to_string())
+            .and_then(|loaded| {
+                let level = loaded.config.get(keys::LOGGING_LEVEL);
+                level.as_deref().map(crate::logging::check_property).transpose().map(|_| loaded)
+            })
+            .map_err(|errors| Failure::misconfiguration(with_sources(properties.hide(&errors))))?;
         loaded.config = loaded.config.with_providers(Arc::new(crate::providers::BuiltIn));
         loaded.notes.iter_mut().for_each(|note| note.text = properties.hide(&note.text));
         Ok(loaded)
     }
+}
+
+fn merged(explicit: &PropertySet, variables: &[Variable]) -> PropertySet {
+    let mut properties = explicit.clone();
+    for variable in variables {
+        properties.insert(&variable.property, &variable.value, Origin::Override);
+    }
+    properties
+}
+
+/// Whether a config provider is not one of Kafka's own, which read only local files and variables. Any other may ask a server
+/// that is down for a while.
+fn has_third_party_provider(properties: &PropertySet) -> bool {
+    properties.iter().any(|(name, setting)| {
+        name.starts_with("config.providers.")
+            && name.ends_with(".class")
+            && !setting.value.trim().starts_with("org.apache.kafka.")
+    })
 }
 
 /// Validates the properties by Kafka 4's rules, and by Kafka 3.9's if that fails and the node may follow 3.9. The server

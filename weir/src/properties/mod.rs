@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 
 /// Arguments that name a server's properties.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 pub(crate) struct PropertyArguments {
     /// Kafka's server.properties, unchanged; it takes precedence over KAFKA_* environment variables
     #[arg(value_name = "FILE")]
@@ -24,6 +24,23 @@ pub(crate) struct PropertyArguments {
     /// Set a property, overriding the file; may be repeated
     #[arg(long = "override", value_name = "KEY=VALUE", value_parser = setting)]
     overrides: Vec<String>,
+}
+
+/// Why a server did not start, or did not stop cleanly.
+pub(crate) struct Failure {
+    pub(crate) reason: String,
+    /// Whether a restart would fail in the same way until the operator changes something.
+    pub(crate) is_misconfiguration: bool,
+}
+
+impl Failure {
+    pub(crate) fn misconfiguration(reason: String) -> Self {
+        Self { reason, is_misconfiguration: true }
+    }
+
+    pub(crate) fn transient(reason: String) -> Self {
+        Self { reason, is_misconfiguration: false }
+    }
 }
 
 /// Parses one `--override` argument. Its value is validated later, together with the properties file.

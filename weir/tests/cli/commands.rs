@@ -404,9 +404,9 @@ fn what_is_no_file_of_a_log_directory_is_no_success() {
 }
 
 #[test]
-fn every_signal_that_ends_a_server_ends_it_cleanly_and_nohup_holds() {
+fn every_signal_that_ends_a_server_ends_it_cleanly_and_sighup_reloads() {
     let dir = tempfile::tempdir().unwrap();
-    for (signal, ends) in [("HUP", true), ("INT", true), ("TERM", true), ("HUP", false)] {
+    for (signal, ends) in [("INT", true), ("TERM", true), ("HUP", false)] {
         let data = dir.path().join("data");
         let mut command = Command::new(if ends { "env" } else { "nohup" });
         if ends {
@@ -443,6 +443,7 @@ fn every_signal_that_ends_a_server_ends_it_cleanly_and_nohup_holds() {
         };
         send(signal);
         if !ends {
+            assert!(lines.any(|line| line.contains("the reload is complete")));
             send("TERM");
         }
         let by = lines.find(|line| line.contains(" stopping ")).unwrap();

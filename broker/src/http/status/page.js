@@ -147,6 +147,11 @@ function drawHealth(health) {
 function drawMemory(memory) {
   $("now").textContent = size(memory.process.anonymous);
   $("limit").textContent = `${size(memory.limit)} (${Math.round(100 * memory.process.anonymous / memory.limit)}%)`;
+  const { planned, limit, limit_of } = memory.container;
+  Object.assign($("container"), {
+    textContent: limit === null ? "" : `Limit of ${limit_of}: ${size(limit)}; the plan needs ${size(planned)}`,
+    className: limit !== null && planned > limit ? "bad" : "soft",
+  });
   $("peak").textContent = size(memory.process.anonymous_peak);
   const seconds = previous ? memory.uptime - previous.uptime : 0;
   const rate = (key, format) => seconds > 0 ? `${format(Math.max(0, memory.traffic[key] - previous.traffic[key]) / seconds)}/s` : "–";

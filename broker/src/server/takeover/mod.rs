@@ -7,6 +7,7 @@ mod advertised;
 mod differences;
 mod plugin;
 mod sizing;
+mod stored_state;
 mod survey;
 
 use std::collections::BTreeSet;
@@ -26,6 +27,7 @@ use weir_storage::log_dir::META_PROPERTIES;
 
 pub use self::plugin::{decline_plugin, try_plugin};
 pub use self::sizing::Budget;
+pub(super) use self::stored_state::StoredState;
 use super::{children, config, plan_of, references, release, tiering};
 use crate::cluster::member::check_features;
 use crate::cluster::quorum::{self, Inspected};

@@ -33,6 +33,17 @@ pub struct Budget {
     pub container_bytes: u64,
 }
 
+/// What a memory plan must hold.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Demand {
+    /// The state that cannot be evicted.
+    Pinned,
+    /// The pinned state and the producers, whose retries could otherwise be written twice.
+    WithProducers,
+    /// All state, and headroom for growth and connections.
+    WithHeadroom,
+}
+
 pub(super) struct State<'a> {
     pub(super) image: &'a MetadataImage,
     pub(super) node: &'a Node,
@@ -55,7 +66,8 @@ impl State<'_> {
     }
 
     /// Checks whether the node's state fits in the memory plan `layout`, and returns the reason if it does not.
-    fn check(&self, layout: &Layout, with_headroom: bool) -> Result<(), String> {
+    pub(super) fn check(&self, layout: &Layout, demand: Demand) -> Result<(), String> {
+        let with_headroom = demand == Demand::WithHeadroom;
         let memory = layout.memory().map_err(|error| error.to_string())?;
         let charge = MetadataCharge::new(&memory.partitions, &memory.metadata);
         let mut member_charge = ImageCharge::new(&memory.metadata, &memory.controller, |_| false);
@@ -82,16 +94,18 @@ impl State<'_> {
         let coordinator_bytes =
             if with_headroom { self.node.coordinator_bytes } else { self.pinned_coordinator_bytes() };
         let groups = (&memory.groups, coordinator_bytes);
+        let producers = (&memory.producers, self.node.producer_entries * PRODUCER_ID_BYTES);
         let headroom = [
             segments,
             groups,
             (&memory.partitions, self.node.partitions * PARTITION_BYTES),
             (&memory.metadata, self.image.memory_bytes() as u64),
-            (&memory.producers, self.node.producer_entries * PRODUCER_ID_BYTES),
+            producers,
             (&memory.connections, CONNECTIONS.min(layout.counts.connections) * CONNECTION_BYTES),
         ];
         let state = [segments, groups, (&memory.partitions, replicas * crate::replica::memory::OPEN_BYTES)];
         let wanted = state.into_iter().chain(headroom.into_iter().filter(|_| with_headroom));
+        let wanted = wanted.chain((demand == Demand::WithProducers).then_some(producers));
         let leases = wanted.map(|(budget, bytes)| budget.try_lease(bytes, Holder::new("takeover", 0)));
         leases.collect::<Result<Vec<_>, _>>().map(drop).map_err(|error| error.to_string())
     }
@@ -106,18 +120,21 @@ pub(super) fn layout(config: &BrokerConfig, budget_bytes: u64) -> Option<Layout>
 
 /// Sets the report's budget, and adds a blocker if the configured one is too small.
 pub(super) fn size(config: &BrokerConfig, state: &State<'_>, report: &mut Report) {
-    let fitting = |budget_bytes, with_headroom| {
-        layout(config, budget_bytes).filter(|layout| state.check(layout, with_headroom).is_ok())
+    let fitting = |budget_bytes, demand| {
+        layout(config, budget_bytes).filter(|layout| state.check(layout, demand).is_ok())
     };
     let powers = || (MIN_RECOMMENDED_BYTES.ilog2()..=MAX_BUDGET_BYTES.ilog2()).map(|power| 1_u64 << power);
     // If no memory budget fits the node's state with headroom for growth, search again without headroom: a property that
     // caps a count may rule it out, whatever the budget.
-    let recommended = [true, false].into_iter().find_map(|it| powers().find_map(|bytes| fitting(bytes, it)));
+    let recommended = [Demand::WithHeadroom, Demand::Pinned]
+        .into_iter()
+        .find_map(|it| powers().find_map(|bytes| fitting(bytes, it)));
     report.budget = recommended.map(|recommended| {
         let (mut too_small, mut enough) = (0_u64, recommended.plan.limit / MIB);
         while enough - too_small > 1 {
             let middle = too_small.midpoint(enough);
-            *(if fitting(middle * MIB, false).is_some() { &mut enough } else { &mut too_small }) = middle;
+            *(if fitting(middle * MIB, Demand::Pinned).is_some() { &mut enough } else { &mut too_small }) =
+                middle;
         }
         Budget {
             configured_bytes: config.memory_budget_bytes(),
@@ -128,7 +145,7 @@ pub(super) fn size(config: &BrokerConfig, state: &State<'_>, report: &mut Report
     });
     let configured = plan_of(config).map_err(|error| error.to_string());
     let evicts_ids = configured.as_ref().is_ok_and(|layout| state.evicts_ids(layout));
-    if let Err(reason) = configured.and_then(|layout| state.check(&layout, false)) {
+    if let Err(reason) = configured.and_then(|layout| state.check(&layout, Demand::Pinned)) {
         let text = match &report.budget {
             Some(budget) => format!(
                 "memory.budget.bytes is {} MiB, but this node needs at least {} MiB; set it to {}MiB",

@@ -16,6 +16,7 @@ use crate::cluster::quorum;
 use crate::replica::replay::ReplayError;
 use crate::replica::segment_files;
 use crate::runtime::now_ms;
+use crate::telemetry::progress;
 
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
 const SHARE_STATE_TOPIC: &str = "__share_group_state";
@@ -61,6 +62,7 @@ pub(super) fn partitions(
                 strays.push(name);
                 continue;
             }
+            progress::advance(format_args!("measuring the stored state: {name}"));
             match count_files(&dir, node) {
                 Ok(segments) => charged_segments += segments.saturating_sub(PREPAID_SEGMENTS),
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,

@@ -478,6 +478,12 @@ pub(crate) static INTENDED: &[Intended] = &[
     intended(
         (ApiKey::DescribeConfigs, "describe 4 \"7\""),
         "results[].configs[]!",
+        ("absent", "{name: \"logging.level"),
+        "a property of weir's own",
+    ),
+    intended(
+        (ApiKey::DescribeConfigs, "describe 4 \"7\""),
+        "results[].configs[]!",
         ("absent", "{name: \"remote.log.storage.plugin."),
         "a property of weir's own",
     ),

@@ -1,0 +1,53 @@
+//! The state in a node's own log directories, measured as for a takeover, so that startup chooses a budget that holds it.
+
+use std::path::Path;
+
+use weir_metadata::image::MetadataImage;
+use weir_metadata::properties::BrokerConfig;
+use weir_storage::{DirName, parse_dir_name};
+
+use super::sizing::{Demand, State};
+use super::{Node, Report, read_metadata, survey};
+use crate::cluster::quorum;
+use crate::plan::Layout;
+
+/// The metadata, partitions, segments, producers and coordinator state in a node's log directories.
+pub(in crate::server) struct StoredState {
+    image: MetadataImage,
+    node: Node,
+    charged_segments: u64,
+}
+
+impl StoredState {
+    /// Reads the log directories, which need not exist. Memory grows with the cluster's metadata. The error says what could
+    /// not be read.
+    pub(in crate::server) fn measure(config: &BrokerConfig) -> Result<Self, String> {
+        let mut node =
+            Node { node_id: config.node_id(), is_member: config.is_cluster_member(), ..Node::default() };
+        let mut report = Report::default();
+        let Some(stored) = read_metadata(config, &mut report) else {
+            let metadata_log = Path::new(&config.metadata_log_dir()).join(format!("{}-0", quorum::TOPIC));
+            if metadata_log.exists() || config.log_dirs().iter().any(|dir| has_partitions(Path::new(dir))) {
+                return Err(format!("{} cannot be read", metadata_log.display()));
+            }
+            return Ok(Self { image: MetadataImage::empty(), node, charged_segments: 0 });
+        };
+        let charged_segments = survey::partitions(config, &stored.image, &mut node, &mut report);
+        // A directory that cannot be listed is no obstacle, because the broker cannot load its state either.
+        match report.blockers.into_iter().find(|finding| finding.id == "partitions") {
+            Some(finding) => Err(finding.text),
+            None => Ok(Self { image: stored.image, node, charged_segments }),
+        }
+    }
+
+    /// Whether a broker with the memory plan `layout` can load this state.
+    pub(in crate::server) fn fits(&self, layout: &Layout) -> bool {
+        let state = State { image: &self.image, node: &self.node, charged_segments: self.charged_segments };
+        state.check(layout, Demand::WithProducers).is_ok()
+    }
+}
+
+fn has_partitions(log_dir: &Path) -> bool {
+    let mut entries = log_dir.read_dir().into_iter().flatten().flatten();
+    entries.any(|entry| matches!(parse_dir_name(&entry.file_name().to_string_lossy()), DirName::Partition(_)))
+}
