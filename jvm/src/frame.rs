@@ -76,6 +76,7 @@ pub(crate) fn read_response(socket: &mut impl Read) -> io::Result<(u64, Response
 /// Fuzzes the parsers of what a child writes to its socket.
 #[doc(hidden)]
 pub fn fuzz_child_response(mut data: &[u8]) {
+    crate::providers::fuzz(data);
     while let Ok((_, response)) = read_response(&mut data) {
         assert!(response.payload.len() <= MAX_PAYLOAD_BYTES);
         crate::report::fuzz(&response.payload);

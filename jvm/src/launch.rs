@@ -2,9 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
-use std::fs::OpenOptions;
-use std::io::Write;
-use std::os::unix::fs::OpenOptionsExt;
+use std::fs::File;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -12,8 +10,10 @@ use std::time::Duration;
 use std::{env, fmt, io};
 
 use rustix::fs::{Access, access};
+use rustix::io::{FdFlags, fcntl_setfd};
 use rustix::process::{Signal, set_parent_process_death_signal};
 
+use crate::files::{self, TemporaryDirectory};
 use crate::{Denial, option_files, options};
 
 /// The child's own classes. The jar is built from `java/` by `build-jar.sh` and committed, so that building weir needs
@@ -37,6 +37,7 @@ const OPTIONS: [&str; 9] = [
     "-Dlog4j2.configurationFile=classpath:weir/host/log4j2.properties",
     "-Dlog4j2.disable.jmx=true",
 ];
+const TEMPORARY_DIRECTORY_OPTION: &str = "-Djava.io.tmpdir=";
 /// Suffixes of the files that Kafka's scripts leave out of the class path.
 const AUXILIARY_JARS: [&str; 6] =
     ["-test.jar", "-test-sources.jar", "-src.jar", "-scaladoc.jar", "-javadoc.jar", "jar.asc"];
@@ -105,6 +106,8 @@ pub enum Program {
     StorageTool,
     /// Serves calls to a RemoteStorageManager.
     Plugin,
+    /// Asks config providers for values, and exits. [`crate::query_providers`] runs it.
+    ConfigProviders,
 }
 
 impl Program {
@@ -114,6 +117,7 @@ impl Program {
             Program::Controller => "controller_process",
             Program::StorageTool => "storage_tool",
             Program::Plugin => "storage_plugin",
+            Program::ConfigProviders => "config_providers",
         }
     }
 }
@@ -124,6 +128,7 @@ impl fmt::Display for Program {
             Program::Controller => "Kafka's controller",
             Program::StorageTool => "Kafka's storage tool",
             Program::Plugin => "the storage plug-in",
+            Program::ConfigProviders => "the config providers",
         })
     }
 }
@@ -150,6 +155,8 @@ pub struct Launch {
     pub secrets: Vec<String>,
     /// How long the child may take to send each heartbeat and, unless it is a controller, to start.
     pub timeout: Duration,
+    /// An existing directory for the child's temporary files, in case the system's is read-only or forbids execution.
+    pub spare_directory: Option<PathBuf>,
     installation: Installation,
     /// Whether some JVM options came from a file, where they may have been put to keep them off command lines.
     has_option_files: bool,
@@ -168,6 +175,7 @@ impl Launch {
             properties: BTreeMap::new(),
             secrets: Vec::new(),
             timeout: Duration::from_secs(120),
+            spare_directory: None,
             installation,
             has_option_files: false,
         }
@@ -180,18 +188,16 @@ impl Launch {
     }
 
     /// The arguments that pass the options of Kafka's scripts and [`Launch::options`]. If any came from a file, all go
-    /// into a file in `dir` that only this user can read.
-    fn option_arguments(&self, dir: &Path) -> io::Result<Vec<String>> {
+    /// into a file in memory, which is added to `inherited`.
+    fn option_arguments(&self, inherited: &mut Vec<File>) -> io::Result<Vec<String>> {
         let mut has_files = self.has_option_files;
         let mut all = options::of_scripts(|name| env::var(name).ok(), &mut has_files);
         all.extend(options::with_one_collector(&self.options).map(str::to_owned));
         if !has_files {
             return Ok(all);
         }
-        let path = dir.join("options");
-        let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&path)?;
-        file.write_all(option_files::format_arguments(&all).as_bytes())?;
-        Ok(vec![format!("@{}", path.display())])
+        let text = option_files::format_arguments(&all);
+        Ok(vec![format!("@{}", inherit(inherited, "options", text.as_bytes())?)])
     }
 
     /// Formats a message from the child JVM as one line, with secrets redacted.
@@ -206,24 +212,36 @@ impl Launch {
         message.replace(char::is_control, " ").trim().to_owned()
     }
 
-    /// Builds the child's command and writes the jar to `dir`. The child dies with the thread that spawns it.
-    pub(crate) fn command(&self, dir: &Path) -> io::Result<Command> {
-        let jar = dir.join("host.jar");
-        std::fs::write(&jar, JAR)?;
+    /// Builds the child's command. The child dies with the thread that spawns it.
+    pub(crate) fn command(&self, temporary: Option<&TemporaryDirectory>) -> io::Result<Command> {
+        let mut inherited = Vec::new();
+        let jar = inherit(&mut inherited, "host.jar", JAR)?;
         let mut class_path = Vec::from_iter([Some(jar.into()), variable("CLASSPATH")].into_iter().flatten());
         class_path.extend(class_path_of(&self.installation.libs)?.into_iter().map(OsString::from));
         let mut command = Command::new(&self.installation.java);
+        let mut temporary = temporary.map(TemporaryDirectory::path);
         for name in options::JVM_VARIABLES {
             match env::var(name).map(|text| options::of_jvm_variable(&text, self.inherits_agents)) {
                 Ok(kept) if kept.is_empty() => command.env_remove(name),
-                Ok(kept) => command.env(name, kept),
+                Ok(kept) => {
+                    // The command line would override a directory that the operator has chosen in this variable.
+                    temporary = temporary.filter(|_| !kept.contains(TEMPORARY_DIRECTORY_OPTION));
+                    command.env(name, kept)
+                }
                 Err(_) => continue,
             };
         }
+        let is_short_lived = matches!(self.program, Program::StorageTool | Program::ConfigProviders);
         command
             .args(OPTIONS)
-            .args((self.program == Program::StorageTool).then_some("-XX:TieredStopAtLevel=1"))
-            .args(self.option_arguments(dir)?)
+            .args(
+                temporary
+                    .map(|path| OsString::from_iter([TEMPORARY_DIRECTORY_OPTION.as_ref(), path.as_os_str()])),
+            )
+            .args(is_short_lived.then_some("-XX:TieredStopAtLevel=1"))
+            .args(self.option_arguments(&mut inherited)?)
+            // A heap dump would write the providers' secrets to a file.
+            .args((self.program == Program::ConfigProviders).then_some("-XX:-HeapDumpOnOutOfMemoryError"))
             .arg(format!("-Xmx{}m", self.heap.0 / MIB))
             .arg(format!("-XX:MaxDirectMemorySize={}", direct_bytes(self.heap.0)))
             .arg("-cp")
@@ -234,9 +252,27 @@ impl Launch {
             .env_remove("NOTIFY_SOCKET")
             // Ctrl-C must reach only weir, whose controlled shutdown needs the controller.
             .process_group(0);
-        end_with_parent(&mut command);
+        if self.program == Program::StorageTool {
+            // The tool reads its properties only from a file.
+            command.arg(inherit(&mut inherited, "properties", properties_file(&self.properties).as_bytes())?);
+        }
+        prepare_child(&mut command, inherited);
         Ok(command)
     }
+}
+
+/// Adds a file in memory to those that a child inherits, and returns the child's path to it.
+fn inherit(inherited: &mut Vec<File>, name: &str, content: &[u8]) -> io::Result<String> {
+    let file = files::in_memory(name, content)?;
+    let path = files::inherited_path(&file);
+    inherited.push(file);
+    Ok(path)
+}
+
+/// Formats a Java properties file in which every character is escaped.
+fn properties_file(properties: &BTreeMap<String, String>) -> String {
+    let escape = |text: &str| String::from_iter(text.encode_utf16().map(|unit| format!("\\u{unit:04x}")));
+    String::from_iter(properties.iter().map(|(name, value)| format!("{}={}\n", escape(name), escape(value))))
 }
 
 /// Builds the class path from the files in `libs`, sorted by name as in Kafka's scripts, because a JVM would expand `*` in
@@ -254,12 +290,16 @@ fn class_path_of(libs: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(names.into_iter().map(|(_, name)| libs.join(name)).collect())
 }
 
-/// Has the kernel kill the child when its parent dies. A child also exits when its socket closes, but cannot while it is
-/// stopped or collecting garbage.
-#[expect(unsafe_code, reason = "the signal can be set only between fork and exec")]
-fn end_with_parent(command: &mut Command) {
-    // SAFETY: the closure makes one system call, and neither allocates nor locks.
-    unsafe { command.pre_exec(|| Ok(set_parent_process_death_signal(Some(Signal::KILL))?)) };
+/// Passes the `inherited` files to this child alone, and has the kernel kill the child when its parent dies. A child also
+/// exits when its socket closes, but cannot while it is stopped or collecting garbage.
+#[expect(unsafe_code, reason = "the signal and the flags can be set only between fork and exec")]
+fn prepare_child(command: &mut Command, inherited: Vec<File>) {
+    let prepare = move || -> io::Result<()> {
+        inherited.iter().try_for_each(|file| fcntl_setfd(file, FdFlags::empty()))?;
+        Ok(set_parent_process_death_signal(Some(Signal::KILL))?)
+    };
+    // SAFETY: the closure makes only system calls, and neither allocates nor locks.
+    unsafe { command.pre_exec(prepare) };
 }
 
 #[cfg(test)]

@@ -52,7 +52,7 @@ pub(crate) fn quote(option: &str) -> String {
     format!("'{}'", option.replace('\'', "'\"'\"'"))
 }
 
-/// Parses an argument file of the `java` launcher, which has comments, and escapes between quotes.
+/// Parses an argument file of the `java` launcher, which has comments, and escapes between quotes. Input is untrusted.
 fn parse_arguments(text: &str) -> Vec<String> {
     let (mut arguments, mut argument, mut quote) = (Vec::new(), String::new(), None);
     let (mut chars, is_line_end) = (text.chars().peekable(), |char: char| matches!(char, '\n' | '\r'));
@@ -88,6 +88,19 @@ pub(crate) fn format_arguments(options: &[String]) -> String {
     options.iter().flat_map(|it| ["\"".to_owned(), escape(it), "\"\n".to_owned()]).collect()
 }
 
+/// Fuzzes the parsers of both kinds of option files. Whatever they read must reach a child JVM unchanged.
+#[doc(hidden)]
+pub fn fuzz_option_file(data: &[u8]) {
+    let text = String::from_utf8_lossy(data);
+    let arguments = parse_arguments(&text);
+    assert!(arguments.iter().all(|it| !it.is_empty()) && arguments.concat().len() <= text.len());
+    assert_eq!(parse_arguments(&format_arguments(&arguments)), arguments);
+    for options in [arguments, words(&text).map(unquote).collect()] {
+        let variable = Vec::from_iter(options.iter().map(|it| quote(it))).join(" ");
+        assert_eq!(Vec::from_iter(words(&variable).map(unquote)), options);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -96,6 +109,24 @@ mod tests {
     fn an_argument_file_has_comments_escapes_and_continued_lines() {
         let text = "# -Xmx1g\r\n-Da=\"b #c\\t\\\"\" -Db=c:\\d # -ea\n'-Dc=one\\\n   two' \"-Dd=open\n-da";
         assert_eq!(parse_arguments(text), ["-Da=b #c\t\"", "-Db=c:\\d", "-Dc=onetwo", "-Dd=open", "-da"]);
+    }
+
+    #[test]
+    fn the_options_of_any_file_are_passed_on_unchanged() {
+        let (mut rng, alphabet) = (weir_testkit::rng(), b"anrtf #@'\"\\\n\r\t\x0c\0\xc3\xa9");
+        for _ in 0..5_000 {
+            let length = rng.usize(..24);
+            fuzz_option_file(&Vec::from_iter((0..length).map(|_| alphabet[rng.usize(..alphabet.len())])));
+        }
+    }
+
+    #[test]
+    fn a_file_above_the_limit_is_left_to_the_jvm() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for (length, expected) in [(MAX_FILE_BYTES, Some(vec![])), (MAX_FILE_BYTES + 1, None)] {
+            std::fs::write(&file, " ".repeat(length as usize)).unwrap();
+            assert_eq!(options_in(&format!("@{}", file.path().display())), expected);
+        }
     }
 
     #[test]

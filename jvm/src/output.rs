@@ -39,7 +39,7 @@ pub(crate) fn forward(output: impl Read, launch: &Launch, last: &Mutex<String>) 
 
 /// A JVM prints the environment variables that it takes options from. Those lines may hold secrets, and
 /// `-XX:+HeapDumpOnOutOfMemoryError` in one would be mistaken for the reason why the JVM exited.
-fn is_echo_of_options(line: &[u8]) -> bool {
+pub(crate) fn is_echo_of_options(line: &[u8]) -> bool {
     let echoed = line.strip_prefix(b"NOTE: ").unwrap_or(line).strip_prefix(b"Picked up ");
     echoed.is_some_and(|it| JVM_VARIABLES.iter().any(|name| it.starts_with(name.as_bytes())))
 }

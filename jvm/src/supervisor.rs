@@ -2,7 +2,6 @@
 
 use std::io::{self, ErrorKind};
 use std::os::fd::OwnedFd;
-use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixStream;
 use std::process::{Child, ExitStatus};
 use std::sync::Arc;
@@ -11,12 +10,13 @@ use std::time::{Duration, Instant};
 
 use bytes::BufMut;
 use parking_lot::Mutex;
-use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, kill_process_group, waitid};
-use tempfile::TempDir;
+use rustix::process::{Pid, Signal, kill_process};
 use tokio::sync::watch;
 
+use crate::files::TemporaryDirectory;
 use crate::frame::{DENIAL_ID, HEARTBEAT_ID, METRICS_ID, START_ID, Status, put_bytes, read_response};
-use crate::{Denial, Launch, Metrics, Program, Session, memory_bytes, output};
+use crate::process::{self, EXIT_TIMEOUT, OUT_OF_MEMORY_CODE, wait_until};
+use crate::{Denial, Launch, Metrics, Program, Session, output};
 
 const FIRST_BACKOFF: Duration = Duration::from_millis(250);
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
@@ -25,11 +25,6 @@ const MAX_BACKOFF: Duration = Duration::from_secs(30);
 const STABLE_AFTER: Duration = Duration::from_secs(30);
 /// How long a child gets between SIGTERM and SIGKILL.
 const STOP_TIMEOUT: Duration = Duration::from_secs(15);
-/// How long a child that has closed its socket gets to exit, and its last output to arrive.
-const EXIT_TIMEOUT: Duration = Duration::from_secs(1);
-/// The exit code of a child JVM that ran out of memory, used by `-XX:+ExitOnOutOfMemoryError` and by `Parent.java`. The last
-/// output line is no reliable sign, because another thread may print after the error.
-const OUT_OF_MEMORY_CODE: i32 = 3;
 /// Metrics older than this come from a hung child and are not reported.
 const METRICS_LIFETIME: Duration = Duration::from_secs(15);
 
@@ -181,8 +176,7 @@ impl Shared {
 
     /// Runs one process until it exits, and returns a description of how it ended.
     fn run_once(self: &Arc<Self>) -> io::Result<String> {
-        let private = PermissionsExt::from_mode(0o700);
-        let jar_dir = tempfile::Builder::new().prefix("weir-jvm-").permissions(private).tempdir()?;
+        let temporary = TemporaryDirectory::new(self.launch.spare_directory.as_deref());
         let ((socket, input), (output, writer)) = (UnixStream::pair()?, io::pipe()?);
         socket.set_read_timeout(Some(self.launch.timeout))?;
         socket.set_write_timeout(Some(self.launch.timeout))?;
@@ -190,15 +184,14 @@ impl Shared {
         let (own, last) = (Arc::clone(self), Arc::clone(&last_line));
         let forwarder = (thread::Builder::new().name("weir-jvm-output".to_owned()))
             .spawn(move || output::forward(output, &own.launch, &last))?;
-        let mut child = (self.launch.command(jar_dir.path())?)
+        let mut child = (self.launch.command(temporary.as_ref())?)
             .stdin(OwnedFd::from(input))
             .stdout(writer.try_clone()?)
             .stderr(writer)
             .spawn()?;
         let session = Arc::new(Session::new(socket));
         self.state.send_modify(|state| state.session = Some(Arc::clone(&session)));
-        let kill_reason =
-            self.serve(&session, &child, jar_dir).err().or_else(|| session.kill_reason.get().cloned());
+        let kill_reason = self.serve(&session, &child).err().or_else(|| session.kill_reason.get().cloned());
         let status = self.end(&mut child, kill_reason.is_some())?;
         wait_until(EXIT_TIMEOUT, || forwarder.is_finished());
         Ok(kill_reason.unwrap_or_else(|| self.explain_exit(status, &last_line.lock())))
@@ -210,8 +203,8 @@ impl Shared {
 
     /// Passes the child's responses to the waiting callers until its socket closes. If this returns an error, the child must
     /// be killed.
-    fn serve(&self, session: &Session, child: &Child, jar_dir: TempDir) -> Result<(), String> {
-        let (began, timeout, mut starting) = (Instant::now(), self.launch.timeout, Some(jar_dir));
+    fn serve(&self, session: &Session, child: &Child) -> Result<(), String> {
+        let (began, timeout, mut is_starting) = (Instant::now(), self.launch.timeout, true);
         // Do not time out a controller's startup: it first loads its metadata, for which Kafka has no time limit.
         let has_start_limit = self.launch.program != Program::Controller;
         session.send(START_ID, &self.start_request());
@@ -228,15 +221,14 @@ impl Shared {
             };
             match id {
                 START_ID if response.status == Status::Done => {
-                    // The JVM has the jar open, so delete it now. Then even kill -9 leaves no file behind.
-                    starting = None;
+                    is_starting = false;
                     tracing::info!(pid = child.id(), "{} has started", self.launch.program);
                     self.state.send_modify(|state| state.ready_since = Some(Instant::now()));
                 }
                 START_ID => {
                     return Err(format!("failed to start: {}", self.launch.redact(&response.payload)));
                 }
-                HEARTBEAT_ID if starting.is_some() && has_start_limit && began.elapsed() > timeout => {
+                HEARTBEAT_ID if is_starting && has_start_limit && began.elapsed() > timeout => {
                     return Err(format!("did not start within {} ms", timeout.as_millis()));
                 }
                 HEARTBEAT_ID => self.check_memory(child)?,
@@ -265,39 +257,20 @@ impl Shared {
         body
     }
 
-    /// Fails if the child exceeds its memory limit. The JVM limits its heap and its direct buffers, but not
-    /// threads, classes or native libraries.
     fn check_memory(&self, child: &Child) -> Result<(), String> {
-        let status = std::fs::read_to_string(format!("/proc/{}/status", child.id())).unwrap_or_default();
-        let kib = status.lines().find_map(|line| line.strip_prefix("RssAnon:")?.split_whitespace().next());
-        let bytes = kib.and_then(|kib| kib.parse::<u64>().ok()).unwrap_or(0) * 1024;
+        let bytes = process::anonymous_bytes(child);
         self.state.send_modify(|state| state.memory_bytes = bytes);
-        let (limit, property) = (memory_bytes(self.launch.heap.0), self.launch.heap.1);
-        if bytes <= limit {
-            return Ok(());
-        }
-        self.count_memory_failure();
-        Err(format!(
-            "took {} MiB of memory, above the {} MiB that {property} allows",
-            bytes >> 20,
-            limit >> 20
-        ))
+        process::check_memory(&self.launch, bytes).inspect_err(|_| self.count_memory_failure())
     }
 
-    /// Ends the child and the processes that it started. Signals fail only for a process that is gone.
+    /// Ends the child and the processes that it started.
     fn end(&self, child: &mut Child, is_faulty: bool) -> io::Result<ExitStatus> {
-        let pid = Pid::from_child(child);
-        // Do not reap the child yet, so that its process group id cannot be reused.
-        let peek = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
-        let has_exited = || !matches!(waitid(WaitId::Pid(pid), peek), Ok(None));
         if self.is_stopping() {
-            let _ = kill_process(pid, Signal::TERM);
-            wait_until(STOP_TIMEOUT, has_exited);
-        } else if !is_faulty {
-            wait_until(EXIT_TIMEOUT, has_exited);
+            // The signal fails only for a process that is gone.
+            let _ = kill_process(Pid::from_child(child), Signal::TERM);
+            return process::end(child, STOP_TIMEOUT);
         }
-        let _ = kill_process_group(pid, Signal::KILL);
-        child.wait()
+        process::end(child, if is_faulty { Duration::ZERO } else { EXIT_TIMEOUT })
     }
 
     fn explain_exit(&self, status: ExitStatus, last_line: &str) -> String {
@@ -309,12 +282,5 @@ impl Shared {
         } else {
             format!("ended with {status}; its last output was: {last_line}")
         }
-    }
-}
-
-fn wait_until(timeout: Duration, is_done: impl Fn() -> bool) {
-    let began = Instant::now();
-    while !is_done() && began.elapsed() < timeout {
-        thread::sleep(Duration::from_millis(10));
     }
 }

@@ -75,6 +75,7 @@ entries! {
     weir_tier::fuzz::fuzz_metadata_record,
     weir_tier::fuzz::fuzz_remote_segment,
     weir_jvm::fuzz_child_response,
+    weir_jvm::fuzz_option_file,
 }
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| ENTRY(data));

@@ -1,18 +1,20 @@
 //! Which child JVMs the properties ask for, and how each is launched.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::time::Duration;
 
 use weir_jvm::{Installation, Launch, Program, is_agent_option};
 use weir_metadata::properties::tiering::{StoreLocation, store_location, store_settings};
-use weir_metadata::properties::{BrokerConfig, keys};
+use weir_metadata::properties::{BrokerConfig, PropertySet, keys};
 use weir_tier::store::{PluginConfig, StoreKind};
 
+use crate::cluster::quorum;
 use crate::plan::ChildPlan;
 
 const MIB: u64 = 1 << 20;
 
-/// The storage plug-in's settings have no declared types, so secret settings are recognized by their names.
+/// The settings of plug-ins and config providers have no declared types, so secret settings are recognized by their names.
 const SECRET_WORDS: [&str; 15] = [
     "password",
     "secret",
@@ -34,6 +36,7 @@ const SECRET_WORDS: [&str; 15] = [
 fn heap(config: &BrokerConfig, program: Program) -> (u64, &'static str) {
     let key = match program {
         Program::Plugin => keys::REMOTE_LOG_STORAGE_PLUGIN_HEAP_BYTES,
+        Program::ConfigProviders => keys::KAFKA_PROVIDER_HEAP_BYTES,
         _ => keys::KAFKA_CONTROLLER_HEAP_BYTES,
     };
     let is_derived = program == Program::Plugin && !config.is_set(key.name);
@@ -85,6 +88,7 @@ pub(super) fn plans(config: &BrokerConfig) -> Vec<ChildPlan> {
     let programs = [
         config.is_combined_node().then_some(Program::Controller),
         plugin_class(config).map(|_| Program::Plugin),
+        config.has_java_providers().then_some(Program::ConfigProviders),
     ];
     let plan = |program: Program| {
         let (heap_bytes, property) = heap(config, program);
@@ -110,31 +114,40 @@ pub(super) fn launch(
     properties: BTreeMap<String, String>,
 ) -> Result<Launch, String> {
     let mut launch = Launch::new(installation(config, program)?, program, heap(config, program));
-    let written = config.written();
+    let inherits_agents =
+        program == Program::Controller || (program == Program::Plugin && !config.is_combined_node());
+    configure(&mut launch, config.written(), inherits_agents);
+    // Kafka refuses an unknown directory in a log directory, but ignores one in the directory of the metadata log.
+    launch.spare_directory = Some(Path::new(&config.metadata_log_dir()).join(format!("{}-0", quorum::TOPIC)));
+    launch.properties = properties;
+    Ok(launch)
+}
+
+/// Gives `launch` the JVM options and the secrets of the `written` properties.
+pub(super) fn configure(launch: &mut Launch, written: &PropertySet, inherits_agents: bool) {
     let jaas_file =
         written.get("sasl.jaas.config.file").map(|it| it.value.trim_ascii()).filter(|it| !it.is_empty());
     launch.options.extend(jaas_file.map(|path| format!("-Djava.security.auth.login.config={path}")));
     let options = |name: &str| written.get(name).map_or("", |it| &it.value);
-    let (inherits_agents, own) = match program {
-        Program::Controller => (true, Some("kafka.controller.jvm.options")),
-        Program::Plugin => (!config.is_combined_node(), Some("remote.log.storage.plugin.jvm.options")),
-        _ => (false, None),
+    let own = match launch.program {
+        Program::Controller => Some("kafka.controller.jvm.options"),
+        Program::Plugin => Some("remote.log.storage.plugin.jvm.options"),
+        _ => None,
     };
     // Not every child JVM inherits the Java agents in `kafka.jvm.options`, because an agent may open a port and two children
     // cannot listen on the same one.
     launch.add_options(options("kafka.jvm.options"), inherits_agents);
     launch.add_options(own.map_or("", options), true);
     launch.inherits_agents = inherits_agents;
-    let is_secret = |name: &str| {
-        written.is_provided(name) || SECRET_WORDS.iter().any(|it| name.to_lowercase().contains(it))
-    };
     launch.secrets = written
         .iter()
-        .filter(|(name, _)| is_secret(name))
+        .filter(|(name, _)| written.is_provided(name) || is_secret(name))
         .flat_map(|(_, it)| with_quoted_parts(&it.value))
         .collect();
-    launch.properties = properties;
-    Ok(launch)
+}
+
+pub(super) fn is_secret(name: &str) -> bool {
+    SECRET_WORDS.iter().any(|it| name.to_lowercase().contains(it))
 }
 
 /// Returns a secret and its quoted parts, because an error about a JAAS entry may quote one of its values.
@@ -149,7 +162,7 @@ pub(super) fn plugin(config: &BrokerConfig, class: String, is_trial: bool) -> Re
     let mut launch = launch(config, Program::Plugin, store_settings(config))?;
     launch.timeout = launch.timeout.max(timeout);
     if is_trial {
-        launch.inherits_agents = false;
+        (launch.inherits_agents, launch.spare_directory) = (false, None);
         launch.options.retain(|it| !is_agent_option(it));
     }
     let mut plugin = PluginConfig::new(class, config.node_id(), launch);

@@ -22,6 +22,7 @@ mod error;
 mod fetchers;
 mod hung_directories;
 mod ineffective;
+mod java_providers;
 mod listeners;
 mod membership;
 mod moves;
@@ -63,6 +64,7 @@ pub use self::config::plan_of;
 pub use self::container::{check_memory_limit, fit_default_budget};
 pub use self::descriptors::raise_descriptor_limit;
 pub use self::error::ServerError;
+pub use self::java_providers::query_java_providers;
 pub use self::offline::alter_scram_credentials_offline;
 pub use self::tiering::check_remote_store;
 

@@ -100,9 +100,9 @@ impl Broker {
             || !delta.brokers_changed.is_empty()
             || old.cluster().controllers() != new.cluster().controllers();
         let has_new_release = has_upgrade && self.follow_release(new);
-        // Resolve config provider references again whenever a broker config is written: setting the same reference again is
+        // Resolve config provider references again whenever this broker's config is written: setting the same reference again is
         // how its secret is rotated.
-        let reads_references = new.configs().has_broker_records_since(old.configs())
+        let reads_references = new.configs().has_broker_records_since(old.configs(), self.node.id)
             && self.config.load().has_dynamic_references();
         if delta.is_empty() && !has_new_release && !reads_references {
             // An idle controller writes a no-op record twice a second. Such a record changes no metadata, so responses in

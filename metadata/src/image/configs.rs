@@ -24,14 +24,21 @@ pub mod resource_type {
 pub struct ConfigsImage {
     resources: imbl::OrdMap<i8, imbl::OrdMap<String, ConfigMap>>,
     bytes: usize,
-    broker_records: Count,
+    broker_records: Counts,
 }
 
-/// A count of config records that image comparisons ignore, because it depends on where the replay began.
-#[derive(Clone, Copy, Default, Eq)]
-struct Count(u64);
+/// Counts of broker config records, which image comparisons ignore, because they depend on where the replay began. The first
+/// is for the defaults of all brokers. Brokers share the others, so that the size is fixed.
+#[derive(Clone, Default, Eq)]
+struct Counts(std::sync::Arc<[u64; 32]>);
 
-impl PartialEq for Count {
+impl Counts {
+    fn index(node_id: Option<i32>) -> usize {
+        node_id.map_or(0, |id| 1 + id.unsigned_abs() as usize % 31)
+    }
+}
+
+impl PartialEq for Counts {
     fn eq(&self, _: &Self) -> bool {
         true
     }
@@ -82,10 +89,11 @@ impl ConfigsImage {
         names.flatten().map(|(name, configs)| (name.as_str(), configs))
     }
 
-    /// Whether any broker config was set since the metadata image `older`, even if it was set to the value that it already
-    /// had.
-    pub fn has_broker_records_since(&self, older: &Self) -> bool {
-        self.broker_records.0 != older.broker_records.0
+    /// Whether a config of the broker `node_id` or of all brokers may have been set since the metadata image `older`, even to
+    /// the value that it already had.
+    pub fn has_broker_records_since(&self, older: &Self, node_id: i32) -> bool {
+        let indexes = [None, Some(node_id)].map(Counts::index);
+        indexes.into_iter().any(|index| self.broker_records.0[index] != older.broker_records.0[index])
     }
 
     pub(super) fn by_type(&self) -> &imbl::OrdMap<i8, imbl::OrdMap<String, ConfigMap>> {
@@ -93,7 +101,10 @@ impl ConfigsImage {
     }
 
     pub(super) fn apply(&mut self, record: &ConfigRecord) {
-        self.broker_records.0 += u64::from(record.resource_type == resource_type::BROKER);
+        if record.resource_type == resource_type::BROKER {
+            let index = Counts::index(record.resource_name.parse().ok());
+            std::sync::Arc::make_mut(&mut self.broker_records.0)[index] += 1;
+        }
         let mut configs = self.of(record.resource_type, &record.resource_name);
         if configs.is_empty() {
             self.bytes += resource_bytes(&record.resource_name);

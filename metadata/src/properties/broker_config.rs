@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use super::file::PropertySet;
 use super::keys::{self, Key};
-use super::layer::{Context, Layer};
+use super::layer::{Context, Layer, resolvable};
 use super::listeners::{Listeners, split_host_port};
 use super::note::{Note, NoteLevel, note};
 use super::providers::{ConfigProviders, Resolver};
@@ -115,7 +115,9 @@ impl BrokerConfig {
     pub fn with_dynamic(&self, dynamic_default: &ConfigMap, dynamic: &ConfigMap) -> (Self, Vec<Note>) {
         let mut notes = Vec::new();
         let ignored = self.get(keys::DYNAMIC_CONFIG_IGNORE);
-        let context = Context { resolver: self.resolver([dynamic_default, dynamic]), ignored: &ignored };
+        let texts = resolvable(dynamic_default, true, &ignored).chain(resolvable(dynamic, false, &ignored));
+        let resolver = self.resolver([dynamic_default, dynamic]).expecting(texts);
+        let context = Context { resolver, ignored: &ignored };
         let mut all = Layer::new(dynamic_default, true, &self.inner.dynamic_default, &context, &mut notes);
         let mut own = Layer::new(dynamic, false, &self.inner.dynamic, &context, &mut notes);
         // Find the value of `max.connections.per.ip.overrides` that will be in effect, regardless of any earlier dynamic
@@ -159,6 +161,11 @@ impl BrokerConfig {
     /// Returns a copy that resolves references in dynamic configs with `providers`.
     pub fn with_providers(&self, providers: Arc<dyn ConfigProviders>) -> Self {
         Self { inner: Arc::new(Inner { providers: Some(providers), ..(*self.inner).clone() }) }
+    }
+
+    /// Whether the file or the dynamic configs declare a config provider that runs in a child JVM.
+    pub fn has_java_providers(&self) -> bool {
+        self.resolver([self.dynamic_default(), self.dynamic()]).needs_jvm()
     }
 
     /// Creates a resolver for config provider references. `layers` are the dynamic configs of all brokers and

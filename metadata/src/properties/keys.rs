@@ -198,6 +198,8 @@ keys! {
     KAFKA_CONTROLLER_ENABLE: bool = "kafka.controller.enable";
     KAFKA_CONTROLLER_HEAP_BYTES: i64 = "kafka.controller.heap.bytes";
     KAFKA_LIBS: Option<String> = "kafka.libs";
+    KAFKA_PROVIDER_HEAP_BYTES: i64 = "kafka.provider.heap.bytes";
+    KAFKA_PROVIDER_TIMEOUT_MS: i64 = "kafka.provider.timeout.ms";
     LOG_DIR_HANG_TIMEOUT_MS: i64 = "log.dir.hang.timeout.ms";
     SCRUB_BYTES_PER_SECOND: i64 = "scrub.bytes.per.second";
     SHARE_SNAPSHOT_INTERVAL_MS: i32 = "share.coordinator.cold.partition.snapshot.interval.ms";

@@ -33,6 +33,22 @@ fn row_of(name: &str) -> Option<&'static Property> {
     lookup(Scope::Broker, name).or_else(|| overridden_property(name))
 }
 
+fn is_known(name: &str) -> bool {
+    row_of(name).is_some() || THROTTLE_RATES.contains(&name)
+}
+
+/// The stored values whose references [`Layer::new`] resolves.
+pub(super) fn resolvable<'a>(
+    stored: &'a ConfigMap,
+    is_of_all_brokers: bool,
+    ignored: &'a [String],
+) -> impl Iterator<Item = &'a str> {
+    let applies = move |name: &str| {
+        name != PROVIDERS && is_known(name) && ignored_reason(name, is_of_all_brokers, ignored).is_none()
+    };
+    stored.iter().filter(move |(name, _)| applies(name)).map(|(_, text)| text.as_str())
+}
+
 /// Whether `name` can be set only for a single broker.
 pub(super) fn is_per_broker(name: &str) -> bool {
     match lookup(Scope::Broker, name) {
@@ -95,7 +111,6 @@ impl Layer {
         notes: &mut Vec<Note>,
     ) -> Self {
         let mut layer = Self { stored: stored.clone(), ..Self::default() };
-        let is_known = |name: &str| row_of(name).is_some() || THROTTLE_RATES.contains(&name);
         for (name, text) in stored.iter().filter(|(name, _)| is_known(name)) {
             if let Some(reason) = ignored_reason(name, is_of_all_brokers, context.ignored) {
                 layer.skip(name, reason, notes);

@@ -60,7 +60,7 @@ pub use markdown::to_markdown;
 pub use note::{Note, NoteLevel};
 pub use offset_reset::OffsetReset;
 pub use per_listener::{ListenerSetting, overridden_property};
-pub use providers::{ConfigProvider, ConfigProviders};
+pub use providers::{ConfigProvider, ConfigProviders, OpenProviders, WantedKeys};
 pub use release::{Aspect, Difference, Release, differences_of_3_9};
 pub use secrets::{Reference, references};
 pub use suggest::{meant, nearest};

@@ -1,12 +1,11 @@
 //! The interface to config providers, and the resolution of the references in dynamic configs through it.
 
-use std::cell::{Cell, RefCell};
-use std::collections::btree_map::Entry;
+use std::cell::{Cell, OnceCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::RefUnwindSafe;
 
 use super::file::{Origin, PropertySet};
-use super::secrets::Reference;
+use super::secrets::{Reference, references};
 use super::{ConfigMap, keys};
 
 /// The prefix of all properties that declare config providers.
@@ -16,19 +15,22 @@ const MAX_REFERENCES: usize = 256;
 /// The maximum total size in bytes of the values to which config provider references resolve.
 const MAX_PROVIDED_BYTES: usize = 1 << 20;
 
+/// For each config provider by name, and each of its paths, the keys that references name.
+pub type WantedKeys = BTreeMap<String, BTreeMap<String, BTreeSet<String>>>;
+/// Each config provider by name, or the reason why it cannot be created.
+pub type OpenProviders = BTreeMap<String, Result<Box<dyn ConfigProvider>, String>>;
+
 /// Creates config providers. All I/O for references is behind this interface.
 pub trait ConfigProviders: Send + Sync + RefUnwindSafe {
-    /// Creates the provider that `config.providers.<name>.*` in `settings` declare. With `is_dynamic`, it serves dynamic
+    /// Creates each provider of `wanted`, as `config.providers.<name>.*` in `settings` declare it. A provider is asked only
+    /// for its keys in `wanted`, so this call may read them all, and may block. With `is_dynamic`, the providers serve dynamic
     /// configs, which clients write.
-    ///
-    /// # Errors
-    /// The class is unknown, or a parameter is wrong.
-    fn open(
-        &self,
-        name: &str,
-        settings: &PropertySet,
-        is_dynamic: bool,
-    ) -> Result<Box<dyn ConfigProvider>, String>;
+    fn open(&self, wanted: &WantedKeys, settings: &PropertySet, is_dynamic: bool) -> OpenProviders;
+
+    /// Whether a provider of this class runs in a child JVM.
+    fn needs_jvm(&self, _class: &str) -> bool {
+        false
+    }
 
     /// Checks the class of a provider whose class or parameters are dynamic configs. By default, all are allowed.
     ///
@@ -69,7 +71,8 @@ pub(super) struct Resolver<'a> {
     settings: PropertySet,
     /// The names of the config provider settings that come from dynamic configs instead of the properties file.
     dynamic_names: BTreeSet<String>,
-    opened: RefCell<BTreeMap<String, Box<dyn ConfigProvider>>>,
+    wanted: WantedKeys,
+    opened: OnceCell<OpenProviders>,
     references: Cell<usize>,
     provided_bytes: Cell<usize>,
 }
@@ -93,8 +96,31 @@ impl<'a> Resolver<'a> {
             settings.insert(name, value, Origin::Override);
             dynamic_names.insert(name.clone());
         }
-        let (opened, references, provided_bytes) = Default::default();
-        Self { providers, settings, dynamic_names, opened, references, provided_bytes }
+        let (wanted, opened, references, provided_bytes) = Default::default();
+        Self { providers, settings, dynamic_names, wanted, opened, references, provided_bytes }
+    }
+
+    /// Announces the `values` whose references will be resolved, so that each provider is asked only once for each path.
+    pub(super) fn expecting<'v>(mut self, values: impl Iterator<Item = &'v str>) -> Self {
+        let declared = values.flat_map(references).filter(|it| self.has(it.provider));
+        let mut wanted = WantedKeys::new();
+        for Reference { provider, path, key, .. } in declared.take(MAX_REFERENCES) {
+            let paths = wanted.entry(provider.to_owned()).or_default();
+            paths.entry(path.to_owned()).or_default().insert(key.to_owned());
+        }
+        self.wanted = wanted;
+        self
+    }
+
+    fn names(&self) -> impl Iterator<Item = &str> {
+        let names = self.settings.get(PROVIDERS).map_or("", |names| &names.value);
+        names.split(',').map(str::trim)
+    }
+
+    /// Whether a declared provider runs in a child JVM.
+    pub(super) fn needs_jvm(&self) -> bool {
+        let mut classes = self.names().filter_map(|name| self.settings.get(&class_property(name)));
+        self.providers.is_some_and(|providers| classes.any(|class| providers.needs_jvm(class.value.trim())))
     }
 
     /// Whether the config provider named `provider` is declared. A reference to an undeclared provider is literal text, as
@@ -106,16 +132,26 @@ impl<'a> Resolver<'a> {
 
     /// Checks that each provider configured in `configs` can be created.
     pub(super) fn check(&self, configs: &ConfigMap) -> Result<(), String> {
-        let names = self.settings.get(PROVIDERS).map_or("", |names| &names.value).split(',').map(str::trim);
         let is_set = |provider: &&str| {
             let prefix = format!("{PROVIDERS}.{provider}.");
             configs.range(prefix.clone()..).next().is_some_and(|(name, _)| name.starts_with(&prefix))
         };
-        (names.take(MAX_REFERENCES).filter(|name| self.has(name)).filter(is_set))
-            .try_for_each(|name| self.open(name).map(drop))
+        let names = self.names().take(MAX_REFERENCES).filter(|name| self.has(name)).filter(is_set);
+        let wanted = names.map(|name| (name.to_owned(), BTreeMap::new())).collect();
+        self.open(wanted).into_values().try_for_each(|provider| provider.map(drop))
     }
 
-    fn open(&self, provider: &str) -> Result<Box<dyn ConfigProvider>, String> {
+    fn open(&self, mut wanted: WantedKeys) -> OpenProviders {
+        let refuse = |name: &String| Some((name.clone(), Err(self.check_allowed(name).err()?)));
+        let mut opened: OpenProviders = wanted.keys().filter_map(refuse).collect();
+        wanted.retain(|name, _| !opened.contains_key(name));
+        if let Some(providers) = self.providers {
+            opened.append(&mut providers.open(&wanted, &self.settings, true));
+        }
+        opened
+    }
+
+    fn check_allowed(&self, provider: &str) -> Result<(), String> {
         let providers = self.providers.ok_or("this server has no config providers")?;
         // As in Kafka, a provider that only the file configures may have any class.
         let prefix = format!("{PROVIDERS}.{provider}.");
@@ -124,20 +160,21 @@ impl<'a> Resolver<'a> {
         {
             providers.check_dynamic_class(class.value.trim())?;
         }
-        providers.open(provider, &self.settings, true)
+        Ok(())
     }
 
     pub(super) fn get(&self, reference: &Reference<'_>) -> Result<String, String> {
         self.references.set(self.references.get() + 1);
-        if self.references.get() > MAX_REFERENCES {
+        let keys = self.wanted.get(reference.provider).and_then(|paths| paths.get(reference.path));
+        // Only the references up to the limit are wanted.
+        if self.references.get() > MAX_REFERENCES || !keys.is_some_and(|keys| keys.contains(reference.key)) {
             return Err(format!(
                 "the dynamic configs of a broker may have at most {MAX_REFERENCES} references"
             ));
         }
-        let value = match self.opened.borrow_mut().entry(reference.provider.to_owned()) {
-            Entry::Occupied(entry) => entry.get().get(reference),
-            Entry::Vacant(entry) => entry.insert(self.open(reference.provider)?).get(reference),
-        }?;
+        let opened = self.opened.get_or_init(|| self.open(self.wanted.clone()));
+        let provider = opened.get(reference.provider).ok_or("the config provider was not created")?;
+        let value = provider.as_ref().map_err(String::clone)?.get(reference)?;
         if !self.admits(value.len()) {
             return Err(format!(
                 "the references in the dynamic configs of a broker may resolve to at most {MAX_PROVIDED_BYTES} bytes"

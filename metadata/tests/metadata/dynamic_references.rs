@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use weir_metadata::properties::{
-    BrokerConfig, ConfigMap, ConfigProvider, ConfigProviders, Describe, PropertySet, Reference, Scope,
-    describe_broker, describe_broker_defaults, describe_topic, keys, properties, validate_broker_configs,
+    BrokerConfig, ConfigMap, ConfigProvider, ConfigProviders, Describe, OpenProviders, PropertySet,
+    Reference, Scope, WantedKeys, describe_broker, describe_broker_defaults, describe_topic, keys,
+    properties, validate_broker_configs,
 };
 
 /// A config provider that serves the values that a test stores in it.
@@ -13,8 +14,11 @@ use weir_metadata::properties::{
 struct Vault(Arc<Mutex<BTreeMap<String, String>>>);
 
 impl ConfigProviders for Vault {
-    fn open(&self, _: &str, _: &PropertySet, _: bool) -> Result<Box<dyn ConfigProvider>, String> {
-        Ok(Box::new(self.clone()))
+    fn open(&self, wanted: &WantedKeys, _: &PropertySet, _: bool) -> OpenProviders {
+        wanted
+            .keys()
+            .map(|name| (name.clone(), Ok(Box::new(self.clone()) as Box<dyn ConfigProvider>)))
+            .collect()
     }
 }
 

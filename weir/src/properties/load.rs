@@ -1,5 +1,6 @@
 //! Merges the sources of a server's properties and validates the result.
 
+use std::cell::RefCell;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -11,6 +12,7 @@ use weir_metadata::properties::{
 
 use super::environment::{self, Variable};
 use super::{Failure, PropertyArguments, stored, volumes};
+use crate::providers::{FileResolver, Providers};
 
 impl PropertyArguments {
     /// Reads and validates the properties. Also returns what became of each environment variable.
@@ -24,20 +26,21 @@ impl PropertyArguments {
         let (mut explicit, mut variables, mut notes) = self.sources().map_err(Failure::misconfiguration)?;
         let written = merged(&explicit, &variables);
         notes.extend(super::older_paths::keep(&mut explicit));
+        let resolver = RefCell::default();
         if !variables.is_empty() {
             notes.extend(
                 stored::stay_on_default(&self.default_log_dir(), &mut variables)
                     .map_err(Failure::misconfiguration)?,
             );
-            let with = |some: &[Variable]| Some(self.validate(&explicit, some).ok()?.config);
+            let with = |some: &[Variable]| Some(self.validate(&explicit, some, &resolver).ok()?.config);
             notes.extend(stored::protect_first_release(&mut variables, with));
         }
-        let mut loaded = self.validate(&explicit, &variables)?;
+        let mut loaded = self.validate(&explicit, &variables, &resolver)?;
         if let Some(index) = variables.iter().position(|variable| variable.property == keys::CLUSTER_ID.name)
             && let Some(warning) = stored::check_cluster_id(&loaded.config, &variables[index])
         {
             variables.remove(index);
-            loaded = self.validate(&explicit, &variables)?;
+            loaded = self.validate(&explicit, &variables, &resolver)?;
             notes.push(warning);
         }
         notes.extend(stored::warn_of_unused_directories(
@@ -109,7 +112,12 @@ impl PropertyArguments {
         .unwrap_or_default()
     }
 
-    fn validate(&self, explicit: &PropertySet, variables: &[Variable]) -> Result<Loaded, Failure> {
+    fn validate(
+        &self,
+        explicit: &PropertySet,
+        variables: &[Variable],
+        resolver: &RefCell<FileResolver>,
+    ) -> Result<Loaded, Failure> {
         let mut properties = merged(explicit, variables);
         if self.file().is_none() {
             add_embedded(&mut properties);
@@ -128,7 +136,9 @@ impl PropertyArguments {
             errors + &hints
         };
         let is_misconfiguration = !has_third_party_provider(&properties);
-        crate::providers::resolve(&mut properties)
+        resolver
+            .borrow_mut()
+            .resolve(&mut properties)
             .map_err(|reason| Failure { reason: with_sources(reason), is_misconfiguration })?;
         let mut loaded = for_their_release(&properties)
             .map_err(|errors| errors.to_string())
@@ -137,7 +147,7 @@ impl PropertyArguments {
                 level.as_deref().map(crate::logging::check_property).transpose().map(|_| loaded)
             })
             .map_err(|errors| Failure::misconfiguration(with_sources(properties.hide(&errors))))?;
-        loaded.config = loaded.config.with_providers(Arc::new(crate::providers::BuiltIn));
+        loaded.config = loaded.config.with_providers(Arc::new(Providers::new(properties.clone())));
         loaded.notes.iter_mut().for_each(|note| note.text = properties.hide(&note.text));
         Ok(loaded)
     }

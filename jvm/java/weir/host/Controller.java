@@ -2,10 +2,7 @@ package weir.host;
 
 import java.io.ByteArrayOutputStream;
 import java.io.IOException;
-import java.io.OutputStream;
 import java.io.PrintStream;
-import java.nio.file.Files;
-import java.nio.file.Path;
 import java.util.List;
 import java.util.Map;
 import java.util.Properties;
@@ -41,18 +38,11 @@ final class Controller {
         settings.replaceAll((name, value) -> name.endsWith(property) && value.trim().equals(kafkas.getName()) ? own.getName() : value);
     }
 
-    /** The tool reads only files, so the settings must hold no secret. */
-    static void format(List<String> arguments, Map<String, String> settings) throws IOException {
-        Path file = Files.createTempFile("weir-format-", ".properties");
-        try (OutputStream out = Files.newOutputStream(file)) {
-            properties(settings).store(out, null);
-            arguments.add("--config=" + file);
-            ByteArrayOutputStream output = new ByteArrayOutputStream();
-            if (StorageTool.execute(arguments.toArray(new String[0]), new PrintStream(output)) != 0) {
-                throw new IOException("formatting failed: " + output);
-            }
-        } finally {
-            Files.delete(file);
+    static void format(List<String> arguments, String propertiesFile) throws IOException {
+        arguments.add("--config=" + propertiesFile);
+        ByteArrayOutputStream output = new ByteArrayOutputStream();
+        if (StorageTool.execute(arguments.toArray(new String[0]), new PrintStream(output)) != 0) {
+            throw new IOException("formatting failed: " + output);
         }
     }
 

@@ -1,13 +1,10 @@
 package weir.host;
 
 import java.io.ByteArrayInputStream;
-import java.util.ArrayList;
-import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.Executors;
 import java.util.concurrent.TimeUnit;
-import org.slf4j.LoggerFactory;
 import weir.host.Parent.Request;
 import weir.host.Parent.Status;
 
@@ -15,13 +12,13 @@ import weir.host.Parent.Status;
 public final class Main {
     private Main() {}
 
-    public static void main(String[] program) {
+    public static void main(String[] commandLine) {
         Parent parent = new Parent();
         System.setIn(new ByteArrayInputStream(new byte[0]));
         Executors.newSingleThreadScheduledExecutor()
             .scheduleWithFixedDelay(() -> parent.respond(Parent.HEARTBEAT_ID, Status.DONE), 0, 1, TimeUnit.SECONDS);
         try {
-            run(parent, program[0]);
+            run(parent, commandLine);
         } catch (Throwable error) {
             parent.fail(Parent.START_ID, Status.FAILED, error);
         } finally {
@@ -29,23 +26,20 @@ public final class Main {
         }
     }
 
-    private static void run(Parent parent, String program) throws Exception {
+    private static void run(Parent parent, String[] commandLine) throws Exception {
+        String program = commandLine[0];
         Request start = parent.read();
-        List<String> arguments = new ArrayList<>();
-        for (int count = start.body.getInt(); count > 0; count--) {
-            arguments.add(start.string());
+        if (program.equals("config_providers")) {
+            ConfigProviders.serve(parent, start);
+            return;
         }
-        Map<String, String> properties = new HashMap<>();
-        for (int count = start.body.getInt(); count > 0; count--) {
-            properties.put(start.string(), start.string());
-        }
-        // Log4j reads its configuration from this jar, which is removed after startup.
-        LoggerFactory.getLogger(Main.class);
+        List<String> arguments = start.list();
+        Map<String, String> properties = start.map();
         PluginHost plugin = null;
         if (program.equals("controller_process")) {
             Controller.start(parent, properties);
         } else if (program.equals("storage_tool")) {
-            Controller.format(arguments, properties);
+            Controller.format(arguments, commandLine[1]);
         } else {
             plugin = new PluginHost(parent, arguments, properties);
         }

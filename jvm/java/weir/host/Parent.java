@@ -10,7 +10,11 @@ import java.io.FileOutputStream;
 import java.io.IOException;
 import java.io.OutputStream;
 import java.nio.ByteBuffer;
+import java.util.ArrayList;
 import java.util.Arrays;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
 
 /** The socket to weir, which is standard input. jvm/src/frame.rs describes the frames. */
 final class Parent {
@@ -18,6 +22,7 @@ final class Parent {
     static final long HEARTBEAT_ID = -1;
     static final long METRICS_ID = -2;
     static final long DENIAL_ID = -3;
+    static final int MAX_PAYLOAD_BYTES = 16 * 1024;
 
     private static final int MAX_CAUSES = 8;
     private static final int MAX_MESSAGE_CHARS = 4000;
@@ -44,6 +49,22 @@ final class Parent {
 
         String string() {
             return new String(bytes(), UTF_8);
+        }
+
+        List<String> list() {
+            List<String> list = new ArrayList<>();
+            for (int count = body.getInt(); count > 0; count--) {
+                list.add(string());
+            }
+            return list;
+        }
+
+        Map<String, String> map() {
+            Map<String, String> map = new HashMap<>();
+            for (int count = body.getInt(); count > 0; count--) {
+                map.put(string(), string());
+            }
+            return map;
         }
     }
 

@@ -1,32 +1,25 @@
 //! Kafka's three config providers: environment variables, properties files, and directories with a file for each value.
-//!
-//! A reference that cannot be resolved is an error. Kafka would leave its text in place, as a path or a password.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use regex::Regex;
-use weir_metadata::properties::{ConfigProvider, ConfigProviders, PropertySet, Reference, keys};
+use weir_metadata::properties::{ConfigProvider, PropertySet, Reference};
 
+use super::list;
 use crate::commands::connection::read_text;
 
 const PACKAGE: &str = "org.apache.kafka.common.config.provider.";
 const MAX_FILE_BYTES: u64 = 1 << 20;
-/// The name of Kafka's system property that lists the config provider classes that dynamic configs may declare or configure.
-/// If it is not set, all classes are allowed.
-const ALLOWLIST: &str = "org.apache.kafka.automatic.config.providers";
+const CLASSES: [&str; 3] = ["EnvVarConfigProvider", "FileConfigProvider", "DirectoryConfigProvider"];
 
-/// Kafka's config providers that weir implements itself, without a JVM.
-pub(crate) struct BuiltIn;
-
-enum Provider {
+pub(super) enum Provider {
     /// `EnvVarConfigProvider`, with its `allowlist.pattern` if that is set.
     Environment(Option<Regex>),
     File(AllowedPaths),
     Directory(AllowedPaths),
 }
 
-struct AllowedPaths {
+pub(super) struct AllowedPaths {
     /// The value of `allowed.paths`. If it is empty, all paths are allowed.
     paths: Vec<PathBuf>,
     /// Whether the config provider may read only regular files, so that a client cannot make the server wait on a pipe or a
@@ -34,57 +27,18 @@ struct AllowedPaths {
     needs_regular_file: bool,
 }
 
-/// Replaces the references to the providers of `config.providers` in all values.
-pub(crate) fn resolve(properties: &mut PropertySet) -> Result<(), String> {
-    let names = properties.get(keys::CONFIG_PROVIDERS.name).map(|it| it.value.clone()).unwrap_or_default();
-    let providers: BTreeMap<&str, Box<dyn ConfigProvider>> = list(&names)
-        .map(|name| Ok((name, BuiltIn.open(name, properties, false)?)))
-        .collect::<Result<_, String>>()?;
-    if providers.is_empty() {
-        return Ok(());
-    }
-    for name in properties.unresolved().map(str::to_owned).collect::<Vec<_>>() {
-        let lookup = |reference: &Reference<'_>| match providers.get(reference.provider) {
-            Some(provider) => provider.get(reference),
-            // The error message does not repeat the text of the config provider reference, because it may be part of a
-            // literal password.
-            None => {
-                Err("it has a reference ${provider:...} whose provider is not in config.providers".to_owned())
-            }
-        };
-        properties.resolve(&name, lookup).map_err(|error| format!("cannot resolve {name}: {error}"))?;
-    }
-    Ok(())
-}
-
-fn list(text: &str) -> impl Iterator<Item = &str> {
-    text.split(',').map(str::trim).filter(|item| !item.is_empty())
-}
-
-impl ConfigProviders for BuiltIn {
-    fn open(
-        &self,
-        name: &str,
-        settings: &PropertySet,
-        is_dynamic: bool,
-    ) -> Result<Box<dyn ConfigProvider>, String> {
-        Ok(Box::new(Provider::new(name, settings, is_dynamic)?))
-    }
-
-    fn check_dynamic_class(&self, class: &str) -> Result<(), String> {
-        if let Some(allowed) = weir_net::jvm_property(ALLOWLIST)
-            && !list(&allowed).any(|it| it == class)
-        {
-            return Err(format!(
-                "{class:?} is not allowed in dynamic configs; add it to the system property {ALLOWLIST}"
-            ));
-        }
-        Ok(())
-    }
+/// Whether weir implements the config provider `class` itself.
+pub(super) fn has(class: &str) -> bool {
+    class.strip_prefix(PACKAGE).is_some_and(|it| CLASSES.contains(&it))
 }
 
 impl Provider {
-    fn new(name: &str, properties: &PropertySet, is_dynamic: bool) -> Result<Self, String> {
+    /// Creates the provider that `properties` declare as `name`. Returns `None` if its class is not built in.
+    pub(super) fn new(
+        name: &str,
+        properties: &PropertySet,
+        is_dynamic: bool,
+    ) -> Result<Option<Self>, String> {
         let prefix = format!("config.providers.{name}");
         let get = |suffix: &str| properties.get(&format!("{prefix}.{suffix}")).map(|it| it.value.trim());
         let paths = || {
@@ -98,7 +52,7 @@ impl Provider {
         };
         let class = get("class")
             .ok_or_else(|| format!("config.providers names {name}, but {prefix}.class is not set"))?;
-        match class.strip_prefix(PACKAGE) {
+        let provider = match class.strip_prefix(PACKAGE) {
             Some("EnvVarConfigProvider") => (get("param.allowlist.pattern"))
                 // Compile the pattern alone first, because an unbalanced parenthesis would escape the
                 // anchors.
@@ -112,11 +66,9 @@ impl Provider {
                 }),
             Some("FileConfigProvider") => paths().map(Self::File),
             Some("DirectoryConfigProvider") => paths().map(Self::Directory),
-            _ => Err(format!(
-                "{prefix}.class: weir cannot run the Java class {class:?}; use {PACKAGE}EnvVarConfigProvider, \
-                 FileConfigProvider or DirectoryConfigProvider"
-            )),
-        }
+            _ => return Ok(None),
+        };
+        provider.map(Some)
     }
 }
 
