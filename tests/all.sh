@@ -59,6 +59,7 @@ set_up() {
   step 'set-up: containers' 1800 tests/deploy/setup.sh
   step 'set-up: Prometheus' 900 tests/operate/setup.sh
   step 'set-up: Kubernetes' 900 tests/deploy/setup_kubernetes.sh
+  step 'set-up: config providers' 900 tests/deploy/setup_providers.sh
 }
 
 # What `cargo xtask test` leaves out.

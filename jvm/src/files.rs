@@ -55,7 +55,7 @@ impl TemporaryDirectory {
         let directory =
             tempfile::Builder::new().prefix(PREFIX).permissions(private).tempdir_in(parent).ok()?;
         let lock = lock(directory.path())?;
-        directory.path().exists().then(|| Self { directory, _lock: lock })
+        directory.path().exists().then_some(Self { directory, _lock: lock })
     }
 
     pub(crate) fn path(&self) -> &Path {

@@ -1,0 +1,243 @@
+"""Config providers that run in a child JVM: one of our own, which can misbehave, and Strimzi's against a real API server."""
+
+import json
+import os
+import signal
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+
+from configs.test_providers import CANARY, CHAIN, KEY, check_secrecy, serves
+from configs.ways import BROKER, DIRECTORY_PROVIDER, INVALID_REQUEST, PROVIDER, accept, alter, describe, restart
+from install.program import contains, run
+from weirtest import brokers, jvm
+from weirtest.cluster import WEIR, Cluster
+from weirtest.encrypted import Listeners
+from weirtest.kit import check, equal, wait_until
+from weirtest.kubernetes import ApiServer
+from weirtest.weir import Weir
+
+pytestmark = pytest.mark.jvm
+
+HOME = brokers.INTEROP / "providers"
+RETENTION, REFERENCE = "log.retention.ms", "${vault:limits:retention}"
+MIB = 1 << 20
+
+
+class Vault:
+    """The files behind provider/Vault.java. `declared` has the properties that declare it."""
+
+    def __init__(self, test):
+        check((HOME / "classes").exists(), "the provider is missing: run tests/deploy/setup_providers.sh")
+        os.environ["CLASSPATH"] = str(HOME / "classes")
+        self.root = test.scratch / "vault"
+        self.declared = {"config.providers": "vault", "config.providers.vault.class": "weirtest.Vault",
+                         "config.providers.vault.param.root": self.root}
+        self.properties = self.declared | {"kafka.libs": jvm.libs("4.4.0"), "config.providers.vault.param.password": f"{CANARY}-password"}
+        self.put({"fault": "", "calls": "", "limits/retention": 1000})
+
+    def put(self, files):
+        for name, text in files.items():
+            (self.root / name).parent.mkdir(parents=True, exist_ok=True)
+            (self.root / name).write_text(str(text))
+
+    def take_calls(self):
+        calls = (self.root / "calls").read_text().splitlines()
+        self.put({"calls": ""})
+        return calls
+
+    def wait_for_get(self):
+        wait_until(lambda: "get " in (self.root / "calls").read_text(), "a call of get")
+
+
+def retention(server, node_id=1):
+    return describe(server.wire(), BROKER, node_id)[RETENTION]["value"]
+
+
+@pytest.mark.seconds(8)
+def test_a_file_is_resolved_with_kafkas_calls(test):
+    vault = Vault(test)
+    long_value = "é" * 20_000 + CANARY
+    vault.put({"limits/partitions": 7, "limits/long": long_value, "bare": CANARY, "fault": "litter", "libs": jvm.libs("3.9.2")})
+    os.environ["KAFKA_NUM_IO_THREADS"] = "3"
+    server = Weir(test, overrides=vault.properties | {
+        "config.providers": "vault,dir", "config.providers.dir.class": DIRECTORY_PROVIDER, "kafka.libs": f"${{dir:{vault.root}:libs}}",
+        "config.providers.vault.param.raw": f"${{dir:{vault.root}:fault}}", "config.providers.vault.param.": "nameless",
+        "num.partitions": "${vault:limits:partitions}", RETENTION: REFERENCE, "log.roll.ms": REFERENCE + "0",
+        "ssl.key.password": "${vault:bare}", "ssl.keystore.password": "${vault:limits:long}"})
+    parameters = f"{{password={CANARY}-password, raw=${{dir:{vault.root}:fault}}, root={vault.root}}}"
+    equal(vault.take_calls(), [f"configure {parameters}", "get  [bare]", "get limits [long, partitions, retention]", "close"], "the calls")
+    described = describe(server.wire(), BROKER, 1)
+    equal([described[it]["value"] for it in ("num.partitions", RETENTION, "log.roll.ms")], ["7", "1000", "10000"], "the values")
+    equal(jvm.children(server.pid), [], "the JVMs")
+    jvm.wait_gone([int((vault.root / "pid").read_text())])
+    check(not Path((vault.root / "litter").read_text()).parent.exists(), "the provider's temporary directory is left")
+    check_secrecy(server, described)
+
+    server.stop()
+    vault.put({"fault": ""})
+    file = server.dir / "server.properties"
+    plan = json.loads(run(test, "plan", file, "--format", "json").stdout)
+    equal([(it["name"], it["bytes"]) for it in plan["children"]], [("config_providers", 288 * MIB)], "the children in the plan")
+    for override, words in [
+        ("broker.rack=${vault:limits:absent}", 'cannot resolve broker.rack: weirtest.Vault has no value for the key "absent"'),
+        ("config.providers.vault.class=example.Absent", "example.Absent is neither in kafka.libs nor on the CLASSPATH"),
+        ("config.providers.vault.class=java.lang.String", "java.lang.String does not implement"),
+        ("kafka.jvm.options=-XX:+NoSuchOption", "NoSuchOption"),
+        (f"kafka.libs={vault.root}", "a JVM with Kafka's jars is needed to run weirtest.Vault"),
+    ]:
+        said = " ".join(run(test, "plan", "--takeover", file, "--override", override, code=3).stdout.split())
+        contains(said, words)
+        check_secrecy(server, said)
+    test.prove("one JVM configures, asks once for each path and closes; its output, threads, processes and files leave no trace")
+
+
+@pytest.mark.seconds(15)
+def test_a_provider_that_fails_changes_nothing(test):
+    vault = Vault(test)
+    server = Weir(test, overrides=vault.properties)
+    vault.put({"limits/retention": 2000})
+    configs = vault.declared | {RETENTION: REFERENCE}
+    accept(server.wire(), BROKER, 1, configs)
+    equal(retention(server), "2000", "the retention")
+    vault.put({"limits/retention": CANARY})
+    for fault, words in [("throw", "the vault refuses [hidden]"), ("exit", "exit status: 7, while it ran weirtest.Vault"),
+                         ("fill", "raise kafka.provider.heap.bytes"), ("large", "more than 1048576 bytes"), ("", "not a number")]:
+        vault.put({"fault": fault})
+        error, message = alter(server.wire(), BROKER, 1, {RETENTION: REFERENCE})
+        check(error == INVALID_REQUEST and words in message, fault, error, message)
+        check_secrecy(server, message)
+        equal((retention(server), jvm.children(server.pid)), ("2000", []), "the retention and the JVMs")
+    vault.put({"fault": "throw"})
+    accept(server.wire(), BROKER, 1, {"log.roll.ms": 5000})
+    check(retention(server) == "2000" and server.said("WARN", "keeping the previous value", "the vault refuses"), server.tail())
+    server.stop()
+    test.expect_errors("cannot resolve the dynamic config")
+    contains(server.start_fails(), f"cannot resolve the dynamic config {RETENTION}", "the vault refuses")
+    vault.put({"fault": "", "limits/retention": 3000})
+    server.start()
+    equal(retention(server), "3000", "the retention from the stored reference")
+    check_secrecy(server)
+    test.prove("an exception, an exit, a full heap, a huge value and an invalid one are refused by name, and the old value stays")
+
+
+@pytest.mark.seconds(10)
+def test_a_provider_that_hangs_stalls_no_client_and_dies_with_weir(test):
+    vault, temporary = Vault(test), test.scratch / "tmp"
+    temporary.mkdir()
+    os.environ["TMPDIR"] = str(temporary)
+    server = Weir(test, overrides=vault.properties)
+    configs = vault.declared | {RETENTION: REFERENCE}
+    vault.put({"fault": "hang"})
+    for _ in range(2):
+        vault.take_calls()
+        with ThreadPoolExecutor(1) as thread:
+            altering = thread.submit(alter, server.wire(), BROKER, 1, configs)
+            vault.wait_for_get()
+            (child,) = jvm.children(server.pid)
+            for name in ("cmdline", "environ"):
+                check(CANARY.encode() not in Path(f"/proc/{child}/{name}").read_bytes(), f"a secret is in the child's {name}")
+            check(retention(server) != "1000" and server.health() == 200 and not altering.done(), "the server does not respond meanwhile")
+            # A stopped child cannot notice the end of its socket.
+            os.kill(child, signal.SIGSTOP)
+            server.kill()
+        jvm.wait_gone([child])
+        equal([list(it.iterdir()) for it in temporary.iterdir()], [[]], "what kill -9 leaves")
+        server.start()
+        equal(list(temporary.iterdir()), [], "the directories after the next JVM")
+    options = ("--override", f"{RETENTION}={REFERENCE}", "--override", "kafka.provider.timeout.ms=2000")
+    contains(run(test, "plan", server.dir / "server.properties", *options, code=1).stderr, "within 2000 ms (kafka.provider.timeout.ms)")
+    test.prove("clients are served while a provider hangs; it has a timeout; kill -9 leaves one directory, which the next JVM deletes")
+
+
+def test_a_request_may_name_only_an_allowed_class(test):
+    vault = Vault(test)
+    os.environ["KAFKA_OPTS"] = f"-Dorg.apache.kafka.automatic.config.providers={DIRECTORY_PROVIDER}"
+    server = Weir(test, overrides={"kafka.libs": jvm.libs("4.4.0"), **PROVIDER})
+    error, message = alter(server.wire(), BROKER, 1, vault.declared | {RETENTION: REFERENCE})
+    check(error == INVALID_REQUEST and "automatic.config.providers" in message, error, message)
+    equal((vault.take_calls(), server.said("JVM has finished")), ([], False), "the calls, and whether a JVM ran")
+    equal(json.loads(run(test, "plan", server.dir / "server.properties", "--format", "json").stdout)["children"], [], "the children in the plan")
+    test.prove("Kafka's list of classes is checked before a JVM starts, and built-in providers need none")
+
+
+@pytest.mark.full
+@pytest.mark.seconds(20)
+def test_the_other_commands_use_a_provider_that_never_closes(test):
+    vault = Vault(test)
+    server = Weir(test, overrides=vault.properties | {RETENTION: REFERENCE})
+    vault.put({"fault": "hang in close", "servers": server.bootstrap})
+    client = test.scratch / "client.properties"
+    client.write_text("".join(f"{name}={value}\n" for name, value in (vault.declared | {"client.id": "${vault:servers}"}).items()))
+    vault.take_calls()
+    run(test, "topic", "--list", "-b", server.bootstrap, "--command-config", client, env={"KAFKA_HOME": str(jvm.libs("4.4.0").parent)})
+    equal(vault.take_calls()[1:], ["get  [servers]", "close"], "the calls")
+    server.stop()
+    run(test, "plan", "--takeover", server.dir / "server.properties")
+    test.prove("a client's file and the takeover check get their values although close never returns")
+
+
+@pytest.mark.full
+@pytest.mark.seconds(60)
+def test_combined_nodes_follow_references_from_the_controller(test):
+    vault = Vault(test)
+    with Cluster(test, [WEIR] * 3, controllers=0, properties=vault.declared | {"log.roll.ms": REFERENCE},
+                 controller_properties={"broker.session.timeout.ms": 9000}) as cluster:
+        for value in ("2000", "3000"):
+            vault.put({"limits/retention": value})
+            accept(cluster[1].wire(), BROKER, "", vault.declared | {RETENTION: REFERENCE})
+            wait_until(lambda value=value: all(retention(it, it.id) == value for it in cluster.brokers.values()), f"the retention {value}")
+        vault.put({"limits/retention": 4000})
+        accept(cluster[2].wire(), BROKER, 2, {"log.roll.ms": 5000})
+        wait_until(lambda: retention(cluster[2], 2) == "4000", "broker 2 reads its references again")
+        cluster.wait_serving(cluster.create_topic([[1, 2, 3]]))
+        equal([retention(cluster[it], it) for it in (1, 3)], ["3000"] * 2, "the retention of the brokers whose configs were not set")
+        restart(cluster[3])
+        equal(retention(cluster[3], 3), "4000", "the retention after a restart")
+        check(not any(it.said("process", "controller_process", "ERROR") for it in cluster.brokers.values()), "a controller has logged an error")
+
+        vault.put({"fault": "hang", "calls": ""})
+        with ThreadPoolExecutor(20) as threads:
+            altering = [threads.submit(alter, cluster[1].wire(), BROKER, 1, {"log.roll.ms": 6000}) for _ in range(20)]
+            vault.wait_for_get()
+            cluster.wait_serving(cluster.create_topic([[1, 2, 3]]))
+            equal((len(cluster[1].children()), len(vault.take_calls())), (2, 2), "the JVMs of broker 1, and the calls of its provider")
+            cluster[1].kill()
+        check(all(it.exception() for it in altering), "a request was answered")
+    test.prove("each broker resolves the records that concern it; 20 requests share one JVM at a time, and stall no topic")
+
+
+@pytest.mark.seconds(25)
+def test_strimzis_provider_reads_and_rotates_keys_from_a_secret(test):
+    check((HOME / "strimzi").exists(), "Strimzi's provider is missing: run tests/deploy/setup_providers.sh")
+    listeners = Listeners(test.scratch, SSL="SSL")
+    with ApiServer(test.scratch) as api:
+        namespace = api.namespace("streams")
+        api.service_account(namespace, "kafka", [{"apiGroups": [""], "resources": ["secrets"], "resourceNames": ["node", "ca"], "verbs": ["get"]}])
+        os.environ |= {"CLASSPATH": f"{HOME}/strimzi/*", "KAFKA_HOME": str(jvm.libs("4.4.0").parent), "STRIMZI_ZONE": "zone-a",
+                       "KUBECONFIG": str(api.write_kubeconfig("kafka", api.token(namespace, "kafka"), namespace))}
+
+        def renew(number):
+            identity = listeners.authority.issue(f"broker-{number}", "/CN=broker")
+            api.secret(namespace, "node", {"node.key": identity.key.read_text(), "node.crt": identity.certificate.read_text()})
+            return identity
+        identity = renew(0)
+        api.secret(namespace, "ca", {"ca.crt": listeners.authority.certificate.read_text(), "ca.password": CANARY})
+        keys = {KEY: "${strimzisecrets:streams/node:node.key}", CHAIN: "${strimzisecrets:streams/node:node.crt}"}
+        server = Weir(test, ports=listeners.ports, overrides={it: value for it, value in listeners.properties().items() if it[:4] != "ssl."} | keys | {
+            "config.providers": "strimzienv,strimzisecrets,strimzidir", "config.providers.strimzidir.class": DIRECTORY_PROVIDER,
+            "config.providers.strimzienv.class": "org.apache.kafka.common.config.provider.EnvVarConfigProvider",
+            "config.providers.strimzienv.param.allowlist.pattern": ".*", "broker.rack": "${strimzienv:STRIMZI_ZONE}",
+            "config.providers.strimzisecrets.class": "io.strimzi.kafka.KubernetesSecretConfigProvider",
+            "listener.name.ssl.ssl.keystore.type": "PEM", "listener.name.ssl.ssl.truststore.type": "PEM",
+            "listener.name.ssl.ssl.truststore.certificates": "${strimzisecrets:streams/ca:*.crt}"})
+        check(serves(listeners, identity), "the Secret's certificate is not served")
+        for number in range(1, 3):
+            identity = renew(number)
+            accept(server.wire(), BROKER, 1, keys)
+            check(serves(listeners, identity), f"rotation {number} has no effect")
+        error, message = alter(server.wire(), BROKER, 1, {KEY: "${strimzisecrets:streams/other:node.key}"})
+        check(error == INVALID_REQUEST and "forbidden" in message.lower() and serves(listeners, identity), error, message)
+        check_secrecy(server, message, describe(server.wire(), BROKER, 1))
+    test.prove("a file like Strimzi's starts weir; setting the same references again rotates the key; the API server's refusal reaches the client")
