@@ -52,8 +52,8 @@ impl Options {
         }
     }
 
-    pub(crate) fn config(&self) -> Result<ConsumerConfig> {
-        let mut config = ConsumerConfig::default();
+    /// Applies the properties to `config`, which has the defaults.
+    pub(crate) fn config(&self, mut config: ConsumerConfig) -> Result<ConsumerConfig> {
         for (name, value) in &self.properties {
             config.set(name, value)?;
             // An empty value normally unsets a property, but an empty `group.id` is kept, because Java's clients before 4.0

@@ -8,6 +8,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
+use weir_client::embed::with_limit;
 use weir_client::{ConsumerConfig, MemoryLimit};
 
 use crate::runtime::Threads;
@@ -124,12 +125,11 @@ impl Process {
     /// Registers a new consumer under the process's memory limit. Without its own `buffer.memory`, the consumer may use the
     /// whole limit.
     pub(crate) fn admit(self: &Arc<Self>, options: &Options) -> Result<(ConsumerConfig, Seat)> {
-        let mut config = options.config()?;
-        if let Some(limit) = &self.limit {
-            let own = options.properties.iter().rfind(|(name, _)| name == "buffer.memory");
-            let own_bytes = own.and_then(|(_, size)| parse_size(size)).unwrap_or(usize::MAX);
-            config = config.memory_pool(limit.pools.pool(own_bytes)?);
-        }
+        let defaults = ConsumerConfig::default();
+        let config = match &self.limit {
+            Some(limit) => with_limit(options.config(defaults.buffer_memory(limit.bytes))?, &limit.pools)?,
+            None => options.config(defaults)?,
+        };
         self.consumers.fetch_add(1, Ordering::Relaxed);
         Ok((config, Seat(self.clone())))
     }

@@ -72,8 +72,7 @@ impl Cluster {
         options.send_buffer_bytes = config.send_buffer_bytes;
         let login = Mutex::new(security::load_login(&config)?.map(Arc::new));
         let bootstrap = parse_bootstrap(&config.bootstrap_servers, config.security_protocol)?;
-        let activity = Arc::<Activity>::default();
-        activity.name_nodes(&bootstrap, []);
+        let activity = Arc::new(Activity::new(bootstrap.clone()));
         options.observer = Some(activity.clone());
         Ok(Self(Arc::new(Inner {
             options,
@@ -163,7 +162,7 @@ impl Cluster {
         }
         let mut current = self.0.metadata.lock();
         *current = Arc::new(current.updated(response, version, is_complete));
-        self.0.activity.name_nodes(&self.0.bootstrap, &current.brokers);
+        self.0.activity.name_nodes(&current.brokers);
         let is_known = |address: &Address| {
             current.brokers.values().chain(&self.0.bootstrap).any(|known| known == address)
         };

@@ -16,7 +16,8 @@ use super::decode::Position;
 use super::partition::{Partition, Phase};
 use super::poll::{Limits, Polling};
 use super::{
-    Consumer, ConsumerConfig, ConsumerHandle, MAX_POLL_RECORDS, MemoryPool, RebalanceListener, Record,
+    Consumer, ConsumerConfig, ConsumerHandle, MAX_POLL_RECORDS, MemoryLimit, MemoryPool, RebalanceListener,
+    Record,
 };
 pub use crate::cluster::{Activity, Connections, Measure, Statistics, Subject};
 pub use crate::cluster::{BrokerInfo, ClusterInfo, PartitionInfo, TopicInfo};
@@ -150,6 +151,12 @@ pub fn with_client(
 ) -> ConsumerConfig {
     config.client = change(config.client);
     config
+}
+
+/// Gives the consumer a pool of its `buffer.memory` that borrows from `limit`.
+pub fn with_limit(config: ConsumerConfig, limit: &MemoryLimit) -> Result<ConsumerConfig> {
+    let pool = limit.pool(config.buffer_memory)?;
+    Ok(config.memory_pool(pool))
 }
 
 /// The half of an embedded consumer that polls. Dropping it stops the consumer.

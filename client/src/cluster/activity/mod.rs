@@ -101,6 +101,7 @@ pub struct Connections {
 #[derive(Debug, Default)]
 pub struct Activity {
     window: OnceLock<Window>,
+    bootstrap: Vec<Address>,
     /// The recorded measurements. They are unwind-safe, because a panic can lose at most one value and leaves the rest
     /// valid.
     state: AssertUnwindSafe<Mutex<State>>,
@@ -111,14 +112,39 @@ struct State {
     client: Measures,
     nodes: BTreeMap<i32, Measures>,
     topics: BTreeMap<Arc<str>, Measures>,
-    node_ids: HashMap<Address, i32>,
+    broker_ids: HashMap<Address, i32>,
     /// Each of the client's connections, and whether it has negotiated API versions and logged in.
     connections: Vec<(Weak<Transport>, bool)>,
 }
 
 type Measures = BTreeMap<Measure, Series>;
 
+impl State {
+    fn record(&mut self, measure: Measure, value: u64, window: Window, now: Instant) {
+        self.client.entry(measure).or_default().record(value, window, now);
+    }
+
+    /// Records a measurement in the metrics of the whole client, and in those of `node` if it is known.
+    fn record_of_node(
+        &mut self,
+        node: Option<i32>,
+        measure: Measure,
+        value: u64,
+        window: Window,
+        now: Instant,
+    ) {
+        self.record(measure, value, window, now);
+        if let Some(id) = node.filter(|id| self.nodes.len() < MAX_NODES || self.nodes.contains_key(id)) {
+            self.nodes.entry(id).or_default().entry(measure).or_default().record(value, window, now);
+        }
+    }
+}
+
 impl Activity {
+    pub(crate) fn new(bootstrap: Vec<Address>) -> Self {
+        Self { bootstrap, ..Self::default() }
+    }
+
     /// Starts recording metrics over a sliding window of `samples` intervals, each of duration `sample`. Only the first call
     /// has an effect.
     pub fn enable(&self, sample: Duration, samples: u32) {
@@ -184,7 +210,7 @@ impl Activity {
     }
 
     pub(crate) fn record(&self, measure: Measure, value: u64) {
-        self.update(|state, window, now| state.client.entry(measure).or_default().record(value, window, now));
+        self.update(|state, window, now| state.record(measure, value, window, now));
     }
 
     pub(crate) fn record_time(&self, measure: Measure, time: Duration) {
@@ -221,45 +247,38 @@ impl Activity {
 
     /// Records how the opening of a connection has ended.
     pub(crate) fn record_opened(&self, opened: &Result<Connection>, is_secured: bool) {
-        match opened {
+        self.update(|state, window, now| match opened {
             Ok(connection) => {
                 let transport = Arc::as_ptr(connection.writer.transport());
-                for (known, is_ready) in &mut self.state.lock().connections {
+                for (known, is_ready) in &mut state.connections {
                     *is_ready |= std::ptr::eq(known.as_ptr(), transport);
                 }
                 if is_secured {
-                    self.record(Measure::Authentication, 1);
+                    state.record(Measure::Authentication, 1, window, now);
                 }
             }
             Err(Error::Authentication { .. } | Error::Tls { .. }) => {
-                self.record(Measure::FailedAuthentication, 1)
+                state.record(Measure::FailedAuthentication, 1, window, now)
             }
             Err(_) => {}
-        }
-    }
-
-    /// Replaces the mapping from addresses to the node ids that metrics are reported under. An address that is both a broker
-    /// and a bootstrap server gets the broker's id.
-    pub(crate) fn name_nodes<'a>(
-        &self,
-        bootstrap: &'a [Address],
-        brokers: impl IntoIterator<Item = (&'a i32, &'a Address)>,
-    ) {
-        let bootstrap = (1..).zip(bootstrap).map(|(place, address): (i32, _)| (address.clone(), -place));
-        let brokers = brokers.into_iter().map(|(id, address)| (address.clone(), *id));
-        self.state.lock().node_ids = bootstrap.chain(brokers).collect();
-    }
-
-    /// Records a measurement in the metrics of the whole client and in those of the node at `address`.
-    fn record_of_node(&self, address: &Address, key: ApiKey, measure: Measure, value: u64) {
-        self.update(|state, window, now| {
-            state.client.entry(measure).or_default().record(value, window, now);
-            let Some(&id) = state.node_ids.get(address) else { return };
-            let id = if id >= 0 && is_for_coordinator(key) { i32::MAX - id } else { id };
-            if state.nodes.len() < MAX_NODES || state.nodes.contains_key(&id) {
-                state.nodes.entry(id).or_default().entry(measure).or_default().record(value, window, now);
-            }
         });
+    }
+
+    /// Replaces the mapping from the brokers' addresses to the node ids that metrics are reported under.
+    pub(crate) fn name_nodes<'a>(&self, brokers: impl IntoIterator<Item = (&'a i32, &'a Address)>) {
+        self.update(|state, _, _| {
+            state.broker_ids = brokers.into_iter().map(|(id, address)| (address.clone(), *id)).collect();
+        });
+    }
+
+    /// The node under which a request to `address` is reported. An address that is both a broker and a bootstrap server has
+    /// the broker's id.
+    fn node(&self, state: &State, address: &Address, key: ApiKey) -> Option<i32> {
+        match state.broker_ids.get(address) {
+            Some(&id) if id >= 0 && is_for_coordinator(key) => Some(i32::MAX - id),
+            Some(&id) => Some(id),
+            None => self.bootstrap.iter().position(|known| known == address).map(|place| -1 - place as i32),
+        }
     }
 
     fn update<T>(&self, change: impl FnOnce(&mut State, Window, Instant) -> T) -> Option<T> {
@@ -271,11 +290,11 @@ impl Activity {
 
 impl Observer for Activity {
     fn connected(&self, transport: &Arc<Transport>) {
-        self.update(|state, _, _| {
+        self.update(|state, window, now| {
             state.connections.retain(|(known, _)| known.strong_count() > 0);
             state.connections.push((Arc::downgrade(transport), false));
+            state.record(Measure::Connect, 1, window, now);
         });
-        self.record(Measure::Connect, 1);
     }
 
     fn closed(&self) {
@@ -283,24 +302,30 @@ impl Observer for Activity {
     }
 
     fn sent(&self, address: &Address, key: ApiKey, size_bytes: usize) {
-        self.record_of_node(address, key, Measure::Request, size_bytes as u64);
-        self.record(Measure::Transfer, size_bytes as u64);
-        if matches!(key, ApiKey::Heartbeat | ApiKey::ConsumerGroupHeartbeat) {
-            self.record(Measure::HeartbeatSent, 1);
-        }
+        self.update(|state, window, now| {
+            let node = self.node(state, address, key);
+            state.record_of_node(node, Measure::Request, size_bytes as u64, window, now);
+            state.record(Measure::Transfer, size_bytes as u64, window, now);
+            if matches!(key, ApiKey::Heartbeat | ApiKey::ConsumerGroupHeartbeat) {
+                state.record(Measure::HeartbeatSent, 1, window, now);
+            }
+        });
     }
 
     fn received(&self, address: &Address, key: ApiKey, size_bytes: usize, latency: Duration) {
-        self.record_of_node(address, key, Measure::Response, size_bytes as u64);
-        self.record(Measure::Transfer, size_bytes as u64);
-        match key {
-            ApiKey::Fetch => self.record_of_node(address, key, Measure::Fetch, nanos(latency)),
-            ApiKey::Heartbeat | ApiKey::ConsumerGroupHeartbeat => {
-                self.record_time(Measure::Heartbeat, latency)
+        self.update(|state, window, now| {
+            let node = self.node(state, address, key);
+            state.record_of_node(node, Measure::Response, size_bytes as u64, window, now);
+            state.record(Measure::Transfer, size_bytes as u64, window, now);
+            match key {
+                ApiKey::Fetch => state.record_of_node(node, Measure::Fetch, nanos(latency), window, now),
+                ApiKey::Heartbeat | ApiKey::ConsumerGroupHeartbeat => {
+                    state.record(Measure::Heartbeat, nanos(latency), window, now)
+                }
+                ApiKey::OffsetCommit => state.record(Measure::Commit, nanos(latency), window, now),
+                _ => {}
             }
-            ApiKey::OffsetCommit => self.record_time(Measure::Commit, latency),
-            _ => {}
-        }
+        });
     }
 }
 
@@ -324,10 +349,9 @@ mod tests {
 
     #[test]
     fn nodes_and_topics_beyond_the_limits_count_only_for_the_client() {
-        let activity = Activity::default();
-        activity.enable(Duration::from_secs(3600), 2);
         let addresses = Vec::from_iter((0..=MAX_NODES as i32).map(|port| weir_rpc::address_of("host", port)));
-        activity.name_nodes(&addresses, []);
+        let activity = Activity::new(addresses.clone());
+        activity.enable(Duration::from_secs(3600), 2);
         addresses.iter().for_each(|address| activity.sent(address, ApiKey::Metadata, 1));
         activity.record_fetched((0..=MAX_TOPICS).map(|number| (number.to_string().into(), (2, 1))).collect());
         assert_eq!((activity.nodes().len(), activity.state.lock().topics.len()), (MAX_NODES, MAX_TOPICS));
