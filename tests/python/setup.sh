@@ -8,7 +8,7 @@ source "$root/tests/install.sh"
 requirements=$root/tests/python/requirements.txt
 debian python3-venv /usr/share/python-wheels git git
 if ! done_with python-frameworks "$requirements" || [ ! -x "$dir/python-frameworks/bin/python" ]; then
-  say "installing Quix Streams, FastStream, gevent and OpenTelemetry"
+  say "installing Quix Streams, FastStream, gevent, eventlet and OpenTelemetry"
   python3 -m venv --clear "$dir/python-frameworks"
   again "$dir/python-frameworks/bin/pip" -q --disable-pip-version-check install --no-compile --no-deps -r "$requirements"
   mark_done python-frameworks "$requirements"

@@ -152,6 +152,24 @@ def test_the_position_passes_a_final_marker_one_poll_sooner(t):
     t.prove("after the last record of a fetch, weir's position is already beyond the marker that follows")
 
 
+def test_seek_also_restarts_a_partition_without_an_offset(t):
+    topic, outcomes = t.filled(3), []
+    for kind in (confluent_kafka.Consumer, t.weir.Consumer):
+        consumer = kind(t.config(auto_offset_reset="error"))
+        consumer.assign([TopicPartition(topic, 0, 99)])
+        equal(read(consumer, 1)[0].error().name(), "_AUTO_OFFSET_RESET", "the error")
+        try:
+            consumer.seek(TopicPartition(topic, 0, 1))
+            outcomes.append(read(consumer, 1)[0].offset())
+        except confluent_kafka.KafkaException as raised:
+            outcomes.append(raised.args[0].name())
+        consumer.assign([TopicPartition(topic, 0, 0)])
+        outcomes.append(read(consumer, 1)[0].offset())
+        consumer.close()
+    equal(outcomes, ["_STATE", 0, 1, 0], "the results of seek and assign, of the stock consumer and then of weir's")
+    t.prove("after _AUTO_OFFSET_RESET, assign restarts the partition in both consumers, and seek only in weir's")
+
+
 def mistakes(t, kind, topic):
     consumer = kind(t.config(enable_auto_offset_store=False, auto_offset_reset="error"))
     first, second, missing = (TopicPartition(topic, index) for index in (0, 1, 7))

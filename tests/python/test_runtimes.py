@@ -1,8 +1,9 @@
-"""Programs whose interpreter is changed before they run: by gevent, or by OpenTelemetry's launcher."""
+"""Programs whose interpreter is changed before they run: by gevent or eventlet, or by OpenTelemetry's launcher."""
 
 import subprocess
 import sys
 
+import pytest
 from confluent_kafka import Consumer, TopicPartition
 
 from python.support import MARK
@@ -11,16 +12,16 @@ from weirtest.kit import WAIT, check, equal, wait_until
 
 pytestmark = MARK
 FRAMEWORKS = brokers.INTEROP / "python-frameworks" / "bin"
-PATCHED = """
-from gevent import monkey; monkey.patch_all()
-import gevent, socket, sys, time
+PATCHES = {"gevent": "from gevent import monkey; monkey.patch_all(); import gevent", "eventlet": "import eventlet; eventlet.monkey_patch()"}
+PREAMBLE = """
+import socket, sys, time
 from confluent_kafka import Consumer, KafkaException, TopicPartition
 config = {"bootstrap.servers": sys.argv[1], "group.id": sys.argv[2], "auto.offset.reset": "earliest", "auto.commit.interval.ms": 50}
 """
 
 
 def test_waits_yield_to_other_greenlets(t):
-    program = t.script(PATCHED + """
+    program = t.script(PATCHES["gevent"] + PREAMBLE + """
 consumer = Consumer(config)
 consumer.subscribe([sys.argv[2]])
 print(consumer.poll().value(), len(consumer.consume(2)))
@@ -40,9 +41,10 @@ consumer.close()
     t.prove("other greenlets run while poll, consume and a lookup wait without a timeout, and can kill them")
 
 
-def test_commits_and_tokens_need_no_greenlet_to_yield(t):
+@pytest.mark.parametrize("library", PATCHES)
+def test_commits_and_tokens_need_no_greenlet_to_yield(t, library):
     topic = t.filled(3)
-    program = t.script(PATCHED + """
+    program = t.script("from time import sleep as block; " + PATCHES[library] + PREAMBLE + """
 tokens = []
 def oauth_cb(_):
     tokens.append("token")
@@ -51,7 +53,7 @@ secured = Consumer(config | {"security.protocol": "SASL_PLAINTEXT", "sasl.mechan
 consumer = Consumer(config)
 consumer.subscribe([sys.argv[2]])
 consumer.consume(3)
-block, wanted = monkey.get_original("time", "sleep"), len(tokens) + 2
+wanted = len(tokens) + 2
 while len(tokens) < wanted:
     block(0.01)
 print("renewed")
@@ -63,7 +65,7 @@ block(1000)
     wait_until(lambda: observer.committed([TopicPartition(topic, 0)], WAIT)[0].offset == 3, lambda: f"an automatic commit: {lines}")
     observer.close()
     process.kill()
-    t.prove("under gevent, offsets are committed and tokens are renewed while the program blocks its thread")
+    t.prove(f"under {library}, offsets are committed and tokens are renewed while the program blocks its thread")
 
 
 def test_opentelemetry_traces_a_bounded_consumer(t):
@@ -99,9 +101,24 @@ def create(kind=confluent_kafka.Consumer):
 early = InUse(config)
 weir.install(buffer_memory="4MiB")
 assert early.assignment() == [] and isinstance(Unused(config), weir.Consumer)
+bounded = weir.Consumer(config)
+weir.install(memory="8MiB")
 late = [create(), create()]
+gc.collect()
+import kafka
+other = kafka.KafkaConsumer(bootstrap_servers=sys.argv[1])
+gc.collect()
+other.close()
+import aiokafka, asyncio
+async def use():
+    consumer = aiokafka.AIOKafkaConsumer(bootstrap_servers=sys.argv[1])
+    gc.collect()
+    await consumer.stop()
+asyncio.run(use())
 """)
     done = subprocess.run([sys.executable, program, t.bootstrap], env=t.environment, capture_output=True, text=True, timeout=WAIT, check=True)
     reported = [line.split(" class ")[1].split(",")[0] for line in done.stderr.splitlines() if line.startswith("weir: no memory limit")]
-    equal(reported, ["__main__.InUse", "cimpl.Consumer"], f"the classes in {done.stderr}")
-    t.prove("stock consumers that exist before install, or come from a reference that it cannot replace, are named on standard error")
+    equal(reported, ["__main__.InUse", "cimpl.Consumer", "kafka.consumer.group.KafkaConsumer", "aiokafka.consumer.consumer.AIOKafkaConsumer"],
+          f"the classes in {done.stderr}")
+    check("weir: the memory limit 8MiB does not apply to the consumers that exist already" in done.stderr, done.stderr)
+    t.prove("standard error names stock consumers that exist before install or come from a hidden reference, and those of other libraries")

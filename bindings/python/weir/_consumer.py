@@ -203,7 +203,7 @@ class Consumer:
 
     def cluster_id(self, timeout: float | None = -1) -> str | None:
         """The cluster's id."""
-        return self.__link.wait(self.__link.native.cluster([], _seconds(timeout))).id
+        return self.__link.look_up(partial(self.__link.native.cluster, []), _seconds(timeout)).id
 
     def memberid(self) -> str | None:
         """The id that the group's coordinator has given this consumer."""

@@ -27,7 +27,9 @@ def set_limit(size: int | str) -> None:
     """Applies to the consumers that are created from now on. Raises ValueError for an invalid size."""
     global _shared
     if str(size) != _shared.size:
-        _shared = _Shared(str(size))
+        former, _shared = _shared, _Shared(str(size))
+        if count := former.process.counters()["consumers"]:
+            print(f"weir: the memory limit {size} does not apply to the consumers that exist already ({count})", file=sys.stderr)
 
 
 def status() -> dict[str, Any]:

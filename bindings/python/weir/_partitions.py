@@ -2,8 +2,10 @@
 
 import contextlib
 import itertools
+import time
 from collections.abc import Iterable
 from dataclasses import dataclass
+from functools import partial
 
 from confluent_kafka import OFFSET_BEGINNING, OFFSET_END, OFFSET_INVALID, OFFSET_STORED, KafkaError, KafkaException, TopicPartition
 
@@ -66,8 +68,13 @@ class Partitions:
             self._link.native.resume([key for key in starts if key not in self._paused])
 
     def watermarks(self, key: Key, seconds: float) -> tuple[int, int]:
-        low, high = (self._link.native.list_offsets([(key, end)], seconds) for end in (OFFSET_BEGINNING, OFFSET_END))
-        return dict(self._link.wait(low)).get(key, NO_POSITION)[0], dict(self._link.wait(high)).get(key, NO_POSITION)[0]
+        began = time.monotonic()
+
+        def find(end: int) -> int:
+            left = seconds if seconds < 0 else max(began + seconds - time.monotonic(), 0)
+            return dict(self._link.look_up(partial(self._link.native.list_offsets, [(key, end)]), left)).get(key, NO_POSITION)[0]
+
+        return find(OFFSET_BEGINNING), find(OFFSET_END)
 
     def seek(self, key: Key, position: Position) -> None:
         offset, leader_epoch, _ = position

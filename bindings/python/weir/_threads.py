@@ -1,4 +1,4 @@
-"""Threads and waits that also work under gevent, which turns the threads of the `threading` module into greenlets."""
+"""Threads and waits that also work under gevent and eventlet, which turn the threads of the `threading` module into greenlets."""
 
 import importlib
 import sys
@@ -16,8 +16,15 @@ def _is_patched(module: str) -> bool:
     return monkey is not None and bool(monkey.is_module_patched(module))
 
 
+def _has_eventlet_threads() -> bool:
+    patcher = sys.modules.get("eventlet.patcher")
+    return patcher is not None and bool(patcher.is_monkey_patched("thread"))
+
+
 def _original(name: str) -> Any:
-    """An attribute of `_thread` as it was before gevent patched it."""
+    """An attribute of `_thread` as it was before it was patched."""
+    if _has_eventlet_threads():
+        return getattr(sys.modules["eventlet.patcher"].original("_thread"), name)
     if _is_patched("_thread"):
         return sys.modules["gevent.monkey"].get_original("_thread", name)
     return getattr(importlib.import_module("_thread"), name)
@@ -25,7 +32,7 @@ def _original(name: str) -> Any:
 
 def start(name: str, run: Callable[[], None]) -> None:
     """Starts a daemon thread of the operating system, which runs even if the program never yields."""
-    if _is_patched("_thread"):
+    if _is_patched("_thread") or _has_eventlet_threads():
         _original("start_new_thread")(run, ())
     else:
         threading.Thread(target=run, name=name, daemon=True).start()
