@@ -7,6 +7,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::{Instant, sleep, sleep_until};
+use weir_client::GroupProtocol;
 use weir_client::embed::Control;
 
 use crate::events::Events;
@@ -65,6 +66,12 @@ fn weight(offsets: &Offsets) -> usize {
 
 fn have_same_partitions(entries: &[Entry]) -> bool {
     entries.windows(2).all(|pair| pair[0].offsets.keys().eq(pair[1].offsets.keys()))
+}
+
+/// Whether a commit failed because the coordinator could not be found or reached.
+fn lacks_coordinator(error: &Error) -> bool {
+    matches!(error.kind, Kind::Connection | Kind::Timeout)
+        || error.code == Some(ErrorCode::COORDINATOR_NOT_AVAILABLE)
 }
 
 impl Commits {
@@ -163,6 +170,23 @@ impl Commits {
                 entries.drain(..).for_each(|entry| self.end(entry, Ok(())));
                 break;
             };
+            // With the consumer protocol, Java keeps every commit until it has a coordinator, or the consumer leaves.
+            if self.dialect == Dialect::Java
+                && control.group_protocol() == GroupProtocol::Consumer
+                && lacks_coordinator(&error)
+            {
+                if self.progress.borrow().deadline.is_some() {
+                    let message =
+                        format!("the consumer left its group without reaching the coordinator: {error}");
+                    for entry in entries.extract_if(.., |entry| !entry.is_awaited()) {
+                        self.end(entry, Err(Error::new(Kind::CommitFailed, message.clone())));
+                    }
+                }
+                if !entries.is_empty() {
+                    sleep(RETRY_PAUSE).await;
+                }
+                continue;
+            }
             let (is_specific, may_retry) = match error.code {
                 Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => {
                     (!have_same_partitions(&entries), self.dialect == Dialect::Java)

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::assignment::Assignment;
 use super::embed::Control;
 use super::partition::Stop;
-use crate::group::Group;
+use crate::group::{Group, GroupProtocol};
 use crate::{Error, Offsets, Result};
 
 impl Control {
@@ -18,6 +18,11 @@ impl Control {
     /// The configured `session.timeout.ms`.
     pub fn session_timeout(&self) -> Duration {
         self.shared.config.session_timeout
+    }
+
+    /// The configured `group.protocol`.
+    pub fn group_protocol(&self) -> GroupProtocol {
+        self.shared.config.group_protocol
     }
 
     /// Whether the membership has ended, and the consumer has yet to give up its partitions.

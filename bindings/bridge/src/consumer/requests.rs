@@ -28,8 +28,7 @@ impl Consumer {
     pub fn commit_async(&self, offsets: Offsets, id: Option<u64>) -> Result<()> {
         self.call(|| {
             self.check_group()?;
-            // Java's consumer attempts an asynchronous commit once, whereas librdkafka waits up to one session timeout for
-            // the coordinator.
+            // Java's consumer sends an asynchronous commit once, whereas librdkafka repeats it for up to one session timeout.
             let timeout = match self.relay.dialect {
                 Dialect::Java => Duration::ZERO,
                 Dialect::Librdkafka => self.control.session_timeout(),

@@ -38,6 +38,27 @@ fn only_librdkafka_repeats_an_asynchronous_commit() {
 }
 
 #[test]
+fn with_the_consumer_protocol_a_commit_waits_for_the_coordinator_until_close() {
+    let cluster = cluster();
+    let is_away = without_coordinator(&cluster);
+    let consumer = Consumer::new(options(&cluster, Dialect::Java, &["group.protocol=consumer"])).unwrap();
+    consumer.commit_async(offsets(0, 1), Some(1)).unwrap();
+    until(|| (cluster.count(ApiKey::OffsetCommit) > 2).then_some(()));
+    is_away.store(false, Ordering::Relaxed);
+    assert!(matches!(until(|| consumer.next_commit()), Event::Committed { error: None, .. }));
+
+    is_away.store(true, Ordering::Relaxed);
+    consumer.commit_async(offsets(0, 2), Some(2)).unwrap();
+    let mut kinds = Vec::new();
+    finish_with(&consumer, consumer.close(Leave::Default, TIMEOUT * 10), |event| {
+        let Event::Committed { error, .. } = event else { panic!("unexpected {event:?}") };
+        kinds.push(error.map(|error| error.kind));
+    })
+    .unwrap();
+    assert_eq!(kinds, [Some(Kind::CommitFailed)]);
+}
+
+#[test]
 fn a_commit_is_not_repeated_once_its_caller_has_gone() {
     let cluster = cluster();
     let is_away = without_coordinator(&cluster);
