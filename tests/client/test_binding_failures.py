@@ -3,6 +3,7 @@
 They get the same seeded calls on three brokers, and must agree on results, exception types, error codes, callbacks, committed
 offsets and whether `close` waits. WEIR_SEED chooses the calls, and WEIR_EPISODES names the episodes to run."""
 
+import contextlib
 import os
 import random
 import time
@@ -26,7 +27,7 @@ class Episodes:
 
     def __init__(self, cluster, twins, rng, settings):
         self.cluster, self.twins, self.do, self.rng, self.settings, self.topic = cluster, twins, twins.do, rng, settings, None
-        # In an outage, Java's stock consumer for KIP-848 keeps commitAsync waiting, and may throw DisconnectException from a lookup.
+        # In an outage, Java's commitAsync fails at once with the classic protocol, and waits for the coordinator with KIP-848.
         self.is_classic = "group.protocol" not in settings
 
     def run(self, name):
@@ -66,7 +67,10 @@ class Episodes:
         self.join()
         with self.cluster.outage():
             self.do("idle", 0.5)
-            self.calls(("commit", SHORT), ("committed", SHORT), *[("commit_async",), ("end_offset", SHORT)] * self.is_classic, only=JAVA)
+            self.calls(("commit", SHORT), ("committed", SHORT), ("end_offset", SHORT), only=JAVA)
+            self.do("commit_async" if self.is_classic else "commit_later", only=JAVA)
+            self.do("idle", 0.5, only=JAVA)
+        self.do("callbacks", int(not self.is_classic), only=JAVA)
         self.do("idle", 1.5)
         self.twins.compare_commits()
         self.continues()
@@ -85,7 +89,7 @@ class Episodes:
         self.join(EXPIRING)
         with self.cluster.outage():
             self.do("idle", 0.5)
-            self.calls(*[("commit_async",)] * self.is_classic, only=JAVA)
+            self.do("commit_async" if self.is_classic else "commit_later", only=JAVA)
             self.do("close", SESSION)
 
     def automatic_commit_in_outage(self):
@@ -132,12 +136,19 @@ class Episodes:
     def password_changed(self):
         self.join()
         self.do("commit", LONG)
-        with self.cluster.changed_password():
+        with contextlib.ExitStack() as changed:
+            # Java's stock consumer acts on a failed login by which thread sees it, and by whether it still knows its coordinator.
+            # The outage makes it forget the coordinator, and the pause lets its heartbeat thread log in first.
+            with self.cluster.outage():
+                self.do("idle", 1, only=JAVA)
+                changed.enter_context(self.cluster.changed_password())
+            time.sleep(3)
             self.do("errors", 4)
             self.calls(("commit", LONG), ("committed", LONG), only=JAVA)
-            self.calls(("committed", SHORT), ("list_topics", SHORT), only=PYTHON, errors=False)
-        # Java's stock consumer may join again, which weir's does not need to.
-        self.do("idle", 3, callbacks=False)
+            self.calls(("committed", SHORT), ("list_topics", SHORT), ("end_offset", SHORT), only=PYTHON, errors=False)
+        # Since 4.4, Java's consumer then joins again, which revokes and assigns its partitions under the eager protocol.
+        self.do("callbacks", 2 * (self.twins.version >= "4.4" and not self.settings), only=JAVA, errors=False)
+        self.do("idle", 3, errors=False)
         self.continues()
 
     def password_wrong(self):

@@ -20,6 +20,7 @@ class Twins:
 
     def __init__(self, test, cluster, version):
         self.test, self.cluster, self.differences, self.steps, self.episode, self.group = test, cluster, [], 0, "", ""
+        self.version = version
         jars = ":".join(str(brokers.INTEROP / "java/clients" / f"{name}.jar") for name in (f"kafka-clients-{version}", "slf4j-api-1.7.36"))
         agent, package = f"-javaagent:{java_package.assemble()}", python_package.assemble(test.scratch / "python")
         test.run("javac", *(f"-J{it}" for it in brokers.QUICK), "-nowarn", "-d", test.scratch, "-cp", jars, PROGRAMS / "RemoteConsumer.java")
@@ -71,13 +72,11 @@ class Twins:
         for (_, kind), line in self._exchange(line_for, only).items():
             equal(line, kind, "the consumer")
 
-    def do(self, *command, name="first", only=None, errors=True, callbacks=True):
-        """Without `errors`, the errors of polls are not compared, because they may date from before the last change.
-
-        Without `callbacks`, only the result and the records are compared."""
+    def do(self, *command, name="first", only=None, errors=True):
+        """Without `errors`, the errors of polls are not compared, because they may date from before the last change."""
         text = " ".join(map(str, command))
         lines = self._exchange(lambda _: f"{name} {text}", only)
-        parts = 2 if not callbacks else 3 if not errors else 4
+        parts = 4 if errors else 3
         self._compare(text, {key: " | ".join(line.split(" | ")[:parts]) for key, line in lines.items()})
 
     def compare_commits(self):

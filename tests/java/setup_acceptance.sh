@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Installs Kafka's own consumer tests and compiles their adapters, and the Parallel Consumer and Flink's SQL connector.
-# With --full, also Spring Kafka, Camel, Flink and Quarkus.
+# With --full, also Spring Kafka, Camel, Vert.x, Flink and Quarkus.
 #
 # Idempotent. Everything lands in target/interop/java-acceptance (WEIR_INTEROP_DIR chooses another parent). Run tests/setup.sh first.
 set -euo pipefail
@@ -59,6 +59,7 @@ if [ "${1-}" = --full ]; then
     fetch "spring-$version" -DexcludeGroupIds=org.apache.kafka,org.slf4j "org.springframework.kafka:spring-kafka:$version"
   done
   fetch camel -DexcludeGroupIds=org.apache.kafka,org.slf4j org.apache.camel:camel-{core,health,kafka}:4.14.0
+  fetch vertx -DexcludeGroupIds=org.apache.kafka,org.slf4j io.vertx:vertx-kafka-client:4.5.14
   fetch flink -DexcludeGroupIds=org.apache.kafka org.apache.flink:flink-{clients,connector-base,table-api-java,table-planner-loader,table-runtime}:2.0.0
   mapfile -t inputs < <(find "$root/tests/java/frameworks/quarkus" -type f | sort)
   if ! done_with java-quarkus "${inputs[@]}" || [ ! -d "$home/quarkus" ]; then

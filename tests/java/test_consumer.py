@@ -28,7 +28,7 @@ REFUSAL = "org.apache.kafka.common.config.ConfigException: buffer.memory is set,
 
 @pytest.fixture(scope="session")
 def classes(weir_jar):
-    """The directories of Checks and of InChildLoader, compiled against the oldest supported release."""
+    """The directories of Checks and of InChildLoader, compiled against release 3.7."""
     sources = sorted(SOURCES.glob("*.java"))
     home = JARS.with_name("checks-" + hashlib.sha256(b"".join(it.read_bytes() for it in sources)).hexdigest()[:12])
     with open(home.with_suffix(".lock"), "w") as lock:
@@ -74,13 +74,14 @@ def choices(test, *arguments):
 
 
 def checks_for(version, checks):
-    return checks + ",emptyGroup" * version.startswith("3.")
+    return checks + ",emptyGroup" * version.startswith("3.") + ",privateFields" * (version < "3.7")
 
 
 @pytest.mark.parametrize(("version", "way"), [
-    ("3.7.0", "agent"), ("4.4.0", "class-path"),
+    ("3.4.0", "agent"), ("3.7.0", "agent"), ("4.4.0", "class-path"),
     *(pytest.param(*case, marks=pytest.mark.full) for case in [
-        ("3.8.1", "class-path"), ("3.9.2", "system"), *((version, "agent") for version in ("4.0.0", "4.1.0", "4.2.0", "4.3.1", "4.4.0"))])])
+        ("3.5.2", "system"), ("3.6.2", "platform"), ("3.8.1", "class-path"), ("3.9.2", "system"),
+        *((version, "agent") for version in ("4.0.0", "4.1.0", "4.2.0", "4.3.1", "4.4.0"))])])
 def test_behaves_as_kafkas_consumer(test, weir_jar, classes, version, way):
     checks = checks_for(version, ALL)
     test.driver(*java("-Xcheck:jni", *activated(way, weir_jar, classes, version)), checks, broker(test), timeout=500)
@@ -88,7 +89,7 @@ def test_behaves_as_kafkas_consumer(test, weir_jar, classes, version, way):
 
 
 @pytest.mark.full
-@pytest.mark.parametrize("version", ["3.7.0", "4.4.0"])
+@pytest.mark.parametrize("version", ["3.4.0", "3.7.0", "4.4.0"])
 def test_the_checks_hold_for_kafkas_consumer(test, classes, version):
     test.driver(*java("-cp", class_path(classes, version), "Checks"), checks_for(version, AS_IN_KAFKA), broker(test), timeout=500)
 
@@ -168,8 +169,15 @@ def test_a_plug_in_that_needs_kafkas_consumer(test, weir_jar, classes, way, vers
     falls_back(test, "ssl.engine.factory.class", *java(*activated(way, weir_jar, classes, version)), "choice", *plug_in)
 
 
+def test_the_fallback_keeps_private_fields_and_ignores_a_producers_memory(test, weir_jar, classes):
+    arguments = java(f"-Dweir.tmpdir={test.scratch / 'missing'}", *activated("platform", weir_jar, classes, "3.4.0"))
+    out = test.run(*arguments, "produce,records,privateFields,producersMemory", broker(test), timeout=500)
+    check(out.count("proved: ") == 4 and "Using Kafka's own consumer" in out, out)
+    test.prove("Kafka's own consumer of release 3.4.0 works behind the changed KafkaConsumer, also with a producer's buffer.memory")
+
+
 def test_a_release_that_is_too_old(test, weir_jar, classes):
-    falls_back(test, "kafka-clients 3.6.2 is not supported", *java(*activated("agent", weir_jar, classes, "3.6.2")), "choice")
+    falls_back(test, "kafka-clients 3.3.2 is not supported", *java(*activated("agent", weir_jar, classes, "3.3.2")), "choice")
 
 
 def test_a_release_that_is_too_new(test, weir_jar, classes):

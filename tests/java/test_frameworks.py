@@ -78,11 +78,12 @@ def test_spring_listeners_on_virtual_threads(test, weir_jar):
 
 
 @STOCK_TOO
-def test_what_health_checks_read(test, weir_jar, classes, consumer):
+@pytest.mark.parametrize("version", ["3.9.2", pytest.param("3.4.0", marks=pytest.mark.full)])
+def test_what_health_checks_read(test, weir_jar, classes, consumer, version):
     """Quarkus reads connection-count, and Camel asks the delegate's field `client`. Kafka's consumer notices an outage only in a call."""
     deployment, agent = deploy(test), [f"-javaagent:{weir_jar}"] * (consumer == "weir")
     deployment.server.stop()
-    command = java(*agent, "-cp", class_path(classes, "3.9.2"), "Observed", level="off")
+    command = java(*agent, "-cp", class_path(classes, version), "Observed", level="off")
     seen = lines_of(test.spawn(*command, "health", deployment.file("consumer", {}), deployment.topic, 0))
     equal(wait_until(lambda: seen[:1], "the first state"), ["member DOWN/DOWN, idle DOWN/DOWN"], "the state before there is a broker")
     deployment.server.start()
@@ -90,6 +91,30 @@ def test_what_health_checks_read(test, weir_jar, classes, consumer):
     down = "member DOWN/DOWN" + ", idle DOWN/DOWN" * len(agent)
     follows_the_broker(deployment.server, lambda: seen[-1].startswith("member UP/UP"), lambda: seen[-1].startswith(down))
     test.prove(f"connection-count and hasReadyNodes follow the broker ({consumer})")
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("consumer", ["weir", "stock"])
+def test_spring_health(test, weir_jar, consumer):
+    deployment, launcher = deploy(test), Launcher(test, weir_jar if consumer == "weir" else None)
+    command = compiled(test, launcher.command("3.9.2", jars="spring-3.3.16"), "SpringHealth")
+    seen = lines_of(test.spawn(*command, deployment.server.bootstrap, deployment.topic))
+    follows_the_broker(deployment.server, lambda: seen[-1:] == ["running UP"], lambda: seen[-1:] == ["running DOWN"])
+    equal(set(seen), {"running UP", "running DOWN"}, "the container's states")
+    launcher.check_consumer()
+    test.prove(f"a Spring container with {launcher} runs through an outage, which its metrics show")
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("consumer", ["weir", "stock"])
+def test_vertx_closes_during_a_commit(test, weir_jar, consumer):
+    deployment, launcher, rounds = deploy(test), Launcher(test, weir_jar if consumer == "weir" else None), 100
+    command = compiled(test, launcher.command("3.9.2", jars="vertx"), "VertxClose")
+    orderly, late = test.run(*command, deployment.server.bootstrap, deployment.topic, rounds, timeout=900).splitlines()[-2:]
+    equal(orderly, f"no late commit {{closed={rounds}}}", "the outcomes")
+    check(re.fullmatch(r"late commits \{(closed=\d+, )?dropped=\d+}", late), late)
+    launcher.check_consumer()
+    test.prove(f"with {launcher}, Vert.x's close never completes only if the application commits after it: {late}")
 
 
 @pytest.mark.full
@@ -133,6 +158,25 @@ def test_parallel_consumer(test, weir_jar, consumer):
     equal((accepted(out), committed), (deployment.values, 5), "the values and the committed offset")
     launcher.check_consumer()
     test.prove(f"the Parallel Consumer reads with {launcher}, and sees whether it commits automatically")
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("consumer", ["weir", "stock"])
+def test_parallel_consumer_on_an_old_release_through_an_outage(test, weir_jar, consumer):
+    deployment, agent = deploy(test), [f"-javaagent:{weir_jar}", "-Dweir.buffer.memory=16777216"] * (consumer == "weir")
+    path = f"{JARS}/kafka-clients-3.4.0.jar:{JARS}/slf4j-api-1.7.36.jar:{ACCEPTANCE}/parallel-consumer/libs/*"
+    command = compiled(test, ["java", *brokers.QUICK, *agent, "-cp", path], "ParallelCheck")
+    process = test.spawn(*command, deployment.server.bootstrap, deployment.topic, 6)
+    seen = lines_of(process)
+    wait_until(lambda: ask(deployment.server, lambda client: client.committed("parallel", deployment.topic, 0))[1] == 5, lambda: f"a commit: {seen}")
+
+    def state():
+        return [line for line in seen if not line.startswith("accepted")][-1]
+    follows_the_broker(deployment.server, lambda: state() == "running UP", lambda: state() == "running DOWN")
+    deployment.append(0, batches.build([b"0 5"]))
+    equal((process.wait(WAIT), accepted("\n".join(seen))), (0, [*deployment.values, "0 5"]), "the exit code and the values")
+    check(seen[0].startswith("refused Consumer auto commit must be disabled") and not any(it.startswith("failed") for it in seen), seen)
+    test.prove(f"on kafka-clients 3.4.0, the Parallel Consumer checks for automatic commits and runs through an outage ({consumer})")
 
 
 def relocate_class(file, prefix, packages):
@@ -192,13 +236,13 @@ def test_a_relocated_kafka_in_a_child_loader_falls_back(test, weir_jar, classes,
 
 
 @pytest.mark.full
-@pytest.mark.parametrize("version", ["3.6.2", "3.7.0", "3.8.1", "4.0.0", "4.1.0", "4.3.1", "4.4.0"])
+@pytest.mark.parametrize("version", ["3.3.2", "3.4.0", "3.5.2", "3.6.2", "3.7.0", "3.8.1", "4.0.0", "4.1.0", "4.3.1", "4.4.0"])
 def test_each_release_relocated_with_its_logging(test, weir_jar, classes, version):
     sources = [classes / "checks", JARS / f"kafka-clients-{version}.jar", *JARS.glob("slf4j-*.jar")]
     command = java(f"-javaagent:{weir_jar}", "-cp", relocated_jar(test, sources, "app/", ("org/apache/kafka/", "org/slf4j/")), "Checks")
     command = [str(part).replace("-Dorg.slf4j.", "-Dapp.org.slf4j.") for part in command]
-    if version == "3.6.2":
-        falls_back(test, "kafka-clients before 3.7 is not supported", *command, "choice", refusal="app." + test_consumer.REFUSAL)
+    if version == "3.3.2":
+        falls_back(test, "kafka-clients before 3.4 is not supported", *command, "choice", refusal="app." + test_consumer.REFUSAL)
     else:
         test.driver(*command, AS_IN_KAFKA + ",limits", broker(test), timeout=500)
 
@@ -209,14 +253,24 @@ def test_flink_sql(test, weir_jar):
     deployment = deploy(test)
     path = f"{ACCEPTANCE}/flink/libs/*:{ACCEPTANCE}/flink-connector/libs/*"
     command = compiled(test, ["java", *brokers.QUICK, "-Xmx1g", f"-javaagent:{weir_jar}", "-Dweir.buffer.memory=16777216", "-cp", path], "FlinkSql")
-    out = test.run(*command, deployment.server.bootstrap, deployment.topic, 5, timeout=500)
-    equal((accepted(out), re.findall(r"^limit (.*)", out, re.MULTILINE)), (deployment.values, ["16777216"]), "the values and the limit")
-    test.prove("a Flink SQL query reads with weir's consumer and its limit")
+    services = test.scratch / "classes/META-INF/services"
+    services.mkdir(parents=True)
+    (services / "org.apache.flink.metrics.reporter.MetricReporterFactory").write_text("FlinkSql")
+    seen = lines_of(test.spawn(*command, deployment.server.bootstrap, deployment.topic, 6))
+
+    def is_healthy_and(connection):
+        return [line for line in seen if line.startswith("state ")][-1:] == [f"state pending 0, restarts 0, {connection}"]
+    follows_the_broker(deployment.server, lambda: is_healthy_and("UP"), lambda: is_healthy_and("DOWN"))
+    deployment.append(0, batches.build([b"0 5"]))
+    wait_until(lambda: "limit 16777216" in seen, lambda: f"the limit: {seen}")
+    equal(accepted("\n".join(seen)), [*deployment.values, "0 5"], "the values")
+    test.prove("a Flink SQL query reads with weir's consumer and its limit through an outage, and Flink's metrics have the lag and the connections")
 
 
 @pytest.mark.parametrize(("version", "scenario", "limit", "expected"), [
     ("4.4.0", "share", "weir.buffer.memory", "-Dweir.buffer.memory does not apply to org.apache.kafka.clients.consumer.KafkaShareConsumer"),
-    ("3.6.2", "create", "weir.memory", "-Dweir.memory does not apply to the consumer c, so its memory is not bounded: kafka-clients 3.6.2"),
+    ("3.3.2", "create", "weir.memory", "-Dweir.memory does not apply to the consumer c, so its memory is not bounded: kafka-clients 3.3.2"),
+    ("4.4.0", "late", "unrelated", "-Dweir.memory=8MiB does not apply to the consumers that exist already (1)"),
     pytest.param("4.4.0", "share", "unrelated", None, marks=pytest.mark.full)])
 def test_a_consumer_that_escapes_the_limit_is_reported(test, weir_jar, classes, version, scenario, limit, expected):
     config = deploy(test).file("consumer", {"client.id": "c"})

@@ -49,7 +49,7 @@ def matches(name, patterns):
 @pytest.mark.parametrize(("version", "protocol", "security"), [
     ("4.4.0", "classic", "PLAIN"),
     *(pytest.param(*case, marks=pytest.mark.full) for case in [
-        ("4.4.0", "consumer", "plaintext"), ("3.7.0", "classic", "plaintext"), ("3.9.2", "classic", "plaintext"), ("4.1.0", "classic", "plaintext")])])
+        ("4.4.0", "consumer", "plaintext"), *((version, "classic", "plaintext") for version in ("3.4.0", "3.7.0", "3.9.2", "4.1.0"))])])
 def test_names_and_values(test, weir_jar, classes, version, protocol, security):
     quick = {"group.initial.rebalance.delay.ms": 0, "group.consumer.min.heartbeat.interval.ms": 200, "group.consumer.heartbeat.interval.ms": 200}
     deployment = Deployment(test, security, PROPERTIES | quick, prefix="dotted.t")

@@ -91,6 +91,11 @@ public final class RemoteConsumer implements ConsumerRebalanceListener {
                 consumer.commitAsync(Map.of(partition("0"), new OffsetAndMetadata(2)), (same, e) -> results.add(e == null ? "ok" : describe(e)));
                 pollUntil(() -> !results.isEmpty());
                 return results;
+            case "commit_later":
+                consumer.commitAsync(Map.of(partition("0"), new OffsetAndMetadata(2)), (same, e) -> callbacks.add(e == null ? "ok" : describe(e)));
+                return "ok";
+            case "callbacks":
+                return pollUntil(() -> callbacks.size() >= Integer.parseInt(arguments.get(0)));
             case "committed":
                 OffsetAndMetadata found = consumer.committed(Set.of(partition("0")), seconds(arguments)).get(partition("0"));
                 return found == null ? "none" : found.offset();

@@ -87,6 +87,13 @@ class Remote:
     def do_committed(self, seconds):
         return str(self.consumer.committed([self.at(0)], float(seconds))[0].offset)
 
+    def do_end_offset(self, seconds):
+        """At its timeout, librdkafka calls a partition unknown if it has forgotten the leader."""
+        try:
+            return str(self.consumer.get_watermark_offsets(self.at(0), float(seconds))[1])
+        except KafkaException as raised:
+            return raised.args[0].name().replace("_UNKNOWN_PARTITION", "_TIMED_OUT")
+
     def do_list_topics(self, seconds):
         self.consumer.list_topics(self.topic, float(seconds))
 

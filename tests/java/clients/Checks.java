@@ -480,7 +480,7 @@ public final class Checks {
     /** No input makes the library panic, so this calls it as a bug in the Java side would. */
     static String panic() throws Exception {
         try (KafkaConsumer<String, String> consumer = open()) {
-            Object session = field(field(consumer, "delegate"), "session");
+            Object session = field(field(consumer, Observed.HAS_DELEGATE ? "delegate" : "weirDelegate"), "session");
             java.lang.reflect.Method call = session.getClass().getDeclaredMethod("call", String.class);
             call.setAccessible(true);
             try {
@@ -494,6 +494,28 @@ public final class Checks {
             equal(read(consumer, 10).size(), 10);
         }
         return "a panic is a KafkaException, and the consumer goes on";
+    }
+
+    /** Before 3.7, the Parallel Consumer, Camel and tracing agents such as Kamon read the private fields of KafkaConsumer itself. */
+    static String privateFields() throws Exception {
+        try (ServerSocket silent = silentServer();
+                Consumer<String, String> consumer = open("bootstrap.servers", address(silent), "group.id", "g", "client.id", "c")) {
+            equal(List.of(field(consumer, "groupId"), field(consumer, "clientId")), List.of(java.util.Optional.of("g"), "c"));
+            equal(field(consumer, "client").getClass().getSimpleName(), "ConsumerNetworkClient");
+            open("bootstrap.servers", address(silent), "group.id", null, "enable.auto.commit", null).close();
+            Throwable cause = fails(KafkaException.class, () -> open("bootstrap.servers", address(silent), "group.id", null, "enable.auto.commit", true));
+            equal((cause.getCause() == null ? cause : cause.getCause()).getClass().getSimpleName(), "InvalidConfigurationException");
+        }
+        return "private fields have their values, and automatic commits need a group";
+    }
+
+    /** It must run where weir's consumer cannot be used. */
+    static String producersMemory() throws Exception {
+        try (ServerSocket silent = silentServer()) {
+            open("bootstrap.servers", address(silent), "buffer.memory", 524_288).close();
+            open("bootstrap.servers", address(silent), "buffer.memory", 32 << 20, "value.serializer", "any").close();
+        }
+        return "a producer's buffer.memory does not prevent the fallback";
     }
 
     /** Prints which consumer the properties lead to. */

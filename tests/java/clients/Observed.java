@@ -25,6 +25,9 @@ import org.apache.kafka.common.serialization.StringDeserializer;
 
 /** Shows what frameworks see of a consumer besides its interface: `SCENARIO PROPERTIES_FILE TOPIC RECORDS`. */
 public final class Observed {
+    /** Before 3.7, KafkaConsumer is its own implementation. */
+    static final boolean HAS_DELEGATE = java.util.Arrays.stream(KafkaConsumer.class.getDeclaredFields()).anyMatch(it -> it.getName().equals("delegate"));
+
     private static final Duration SHORT = Duration.ofMillis(50);
     private static final Duration LONG = Duration.ofMinutes(10);
     private static final Properties PROPERTIES = new Properties();
@@ -171,6 +174,15 @@ public final class Observed {
         Class.forName("org.apache.kafka.clients.consumer.KafkaShareConsumer").getConstructor(Properties.class).newInstance(PROPERTIES);
     }
 
+    /** Sets the limit while a consumer exists. */
+    static void late() {
+        try (KafkaConsumer<String, String> early = new KafkaConsumer<>(PROPERTIES)) {
+            System.setProperty("weir.memory", "8MiB");
+            PROPERTIES.remove("client.id");
+            create();
+        }
+    }
+
     static void create() {
         new KafkaConsumer<>(PROPERTIES).close();
     }
@@ -190,7 +202,7 @@ public final class Observed {
     }
 
     private static String health(KafkaConsumer<?, ?> consumer) throws ReflectiveOperationException {
-        boolean isReady = ((ConsumerNetworkClient) field(field(consumer, "delegate"), "client")).hasReadyNodes(System.currentTimeMillis());
+        boolean isReady = ((ConsumerNetworkClient) field(HAS_DELEGATE ? field(consumer, "delegate") : consumer, "client")).hasReadyNodes(System.currentTimeMillis());
         return (metric(consumer, "connection-count") >= 1 ? "UP" : "DOWN") + "/" + (isReady ? "UP" : "DOWN");
     }
 

@@ -18,9 +18,9 @@ final class Commits {
     private final String groupId;
     private final Log log;
     private final Map<Long, Consumer<Exception>> waiting = new HashMap<>();
-    /** The callbacks of commits that found the queue full. */
-    private final Queue<Runnable> refused = new ArrayDeque<>();
-    private boolean isCompletingRefused;
+    /** The callbacks of commits that found the queue full, or that must follow the rebalance listener. */
+    private final Queue<Runnable> postponed = new ArrayDeque<>();
+    private boolean isCompletingPostponed;
     private long nextId;
 
     Commits(Session session, ConsumerInterceptors<?, ?> interceptors, String groupId, Log log) {
@@ -35,30 +35,35 @@ final class Commits {
             event.string();
             handle(event);
         }
-        completeRefused();
+        completePostponed();
         long id = nextId++;
         try {
             session.call(new Output("commit_async").int64(id).offsets(offsets));
             waiting.put(id, failure -> complete(offsets, callback, failure));
         } catch (RetriableCommitFailedException e) {
             // In Kafka, an unreachable coordinator never makes commitAsync throw.
-            refused.add(() -> complete(offsets, callback, e));
+            postponed.add(() -> complete(offsets, callback, e));
         }
     }
 
     /** A callback may commit again. If that is refused too, it waits for the next call. */
-    void completeRefused() {
-        if (isCompletingRefused) {
+    void completePostponed() {
+        if (isCompletingPostponed) {
             return;
         }
-        isCompletingRefused = true;
+        isCompletingPostponed = true;
         try {
-            for (int left = refused.size(); left > 0; left--) {
-                refused.remove().run();
+            for (int left = postponed.size(); left > 0; left--) {
+                postponed.remove().run();
             }
         } finally {
-            isCompletingRefused = false;
+            isCompletingPostponed = false;
         }
+    }
+
+    /** Handles the event "committed" at the next {@link #completePostponed}. */
+    void postpone(Input event) {
+        postponed.add(() -> handle(event));
     }
 
     boolean isIdle() {

@@ -39,7 +39,8 @@ public final class Consumers {
     }
 
     private static void refuseOrWarn(ConsumerConfig config, String reason) {
-        if (Settings.own(config, Settings.BUFFER_MEMORY) != null) {
+        String byDefault = System.getProperty("weir." + Settings.BUFFER_MEMORY);
+        if ((Settings.isForProducer(config) ? byDefault : Settings.own(config, Settings.BUFFER_MEMORY)) != null) {
             String message = "buffer.memory is set, but weir's consumer cannot be used: " + reason;
             throw new KafkaException(Settings.CONSTRUCTION_FAILED, new ConfigException(message));
         }

@@ -15,8 +15,6 @@ import org.apache.kafka.clients.consumer.ConsumerInterceptor;
 import org.apache.kafka.clients.consumer.ConsumerRecords;
 import org.apache.kafka.clients.consumer.internals.ConsumerInterceptors;
 import org.apache.kafka.clients.consumer.internals.ConsumerNetworkClient;
-import org.apache.kafka.clients.consumer.internals.ConsumerUtils;
-import org.apache.kafka.clients.consumer.internals.Deserializers;
 import org.apache.kafka.common.ClusterResourceListener;
 import org.apache.kafka.common.KafkaException;
 import org.apache.kafka.common.config.ConfigException;
@@ -26,13 +24,11 @@ import org.apache.kafka.common.errors.WakeupException;
 import org.apache.kafka.common.metrics.Metrics;
 import org.apache.kafka.common.metrics.MetricsReporter;
 import org.apache.kafka.common.serialization.Deserializer;
-import org.apache.kafka.common.utils.Time;
 import org.apache.kafka.common.utils.Utils;
 import weir.jni.Memory;
 
 /** Owns the native consumer and the application's plug-ins, and runs the loops in which the calling thread waits and handles events. */
 final class Engine<K, V> {
-    private static final String JMX_PREFIX = "kafka.consumer";
     /** How long an interrupted thread goes on closing. As in Kafka, the listener still runs and the member leaves. */
     private static final Duration INTERRUPTED_CLOSE = Duration.ofSeconds(2);
 
@@ -58,6 +54,7 @@ final class Engine<K, V> {
     private boolean isClosing;
 
     /** An UnsupportedException comes before any deserializer, interceptor or reporter is configured. */
+    @SuppressWarnings("unchecked")
     Engine(ConsumerConfig config, Deserializer<K> givenKeys, Deserializer<V> givenValues) throws UnsupportedException {
         try {
             log = new Log(config);
@@ -74,26 +71,24 @@ final class Engine<K, V> {
                 sasl.logIn(session, settings.clientId);
             }
             List<MetricsReporter> reporters = CommonClientConfigs.metricsReporters(settings.clientId, config);
-            registry = own(ConsumerUtils.createMetrics(config, Time.SYSTEM, reporters));
+            registry = own(Plugins.registry(config, reporters));
             traffic = own(new TrafficMetrics(registry, session, settings));
             metrics = new ConsumerMetrics(registry, session, traffic);
             ProcessMemory.addMetrics(registry);
-            List<ConsumerInterceptor<K, V>> interceptorList = ConsumerUtils.configuredConsumerInterceptors(config);
-            interceptors = own(Releases.interceptors(interceptorList, registry));
-            Deserializers<K, V> deserializers = own(Releases.deserializers(config, givenKeys, givenValues, registry));
-            Deserializer<K> keys = Releases.deserializer(deserializers, "keyDeserializer");
-            Deserializer<V> values = Releases.deserializer(deserializers, "valueDeserializer");
-            reader = new RecordReader<>(session, keys, values, metrics);
+            List<ConsumerInterceptor<K, V>> interceptorList = Plugins.interceptors(config);
+            interceptors = own(Plugins.chain(interceptorList, registry));
+            List<Deserializer<?>> deserializers = Plugins.deserializers(config, givenKeys, givenValues, registry, resources::push);
+            reader = new RecordReader<>(session, (Deserializer<K>) deserializers.get(0), (Deserializer<V>) deserializers.get(1), metrics);
             membership = new Membership(session, settings, assignors, metrics, log);
             commits = new Commits(session, interceptors, settings.groupId, log);
             networkClient = Frameworks.networkClient(session);
-            for (List<?> plugins : List.of(reporters, interceptorList, List.of(keys, values))) {
+            for (List<?> plugins : List.of(reporters, interceptorList, deserializers)) {
                 plugins.stream().filter(ClusterResourceListener.class::isInstance)
                     .forEach(plugin -> clusterListeners.add((ClusterResourceListener) plugin));
             }
             config.logUnused();
-            Releases.appInfo("registerAppInfo", JMX_PREFIX, settings.clientId, registry, System.currentTimeMillis());
-            resources.push(() -> Releases.appInfo("unregisterAppInfo", JMX_PREFIX, settings.clientId, registry));
+            Releases.appInfo("registerAppInfo", Plugins.JMX_PREFIX, settings.clientId, registry, System.currentTimeMillis());
+            resources.push(() -> Releases.appInfo("unregisterAppInfo", Plugins.JMX_PREFIX, settings.clientId, registry));
             log.info("Using weir's consumer with buffer.memory=" + session.call("pool").int64()
                 + " and max.poll.bytes=" + settings.maxPollBytes + ProcessMemory.describe());
         } catch (UnsupportedException e) {
@@ -142,11 +137,12 @@ final class Engine<K, V> {
     /** With {@code awaitsJoin}, the timeout begins when the consumer has joined its group. */
     ConsumerRecords<K, V> poll(Duration timeout, boolean awaitsJoin) {
         Deadline deadline = new Deadline(timeout);
-        commits.completeRefused();
+        commits.completePostponed();
         membership.measureFirstJoin();
         membership.retryAssignment();
         while (true) {
             Session.checkInterrupt();
+            membership.rejoinAfterFailedLogin();
             boolean isJoining = awaitsJoin && !membership.hasJoined();
             long waitNs = isJoining ? Long.MAX_VALUE : Math.max(deadline.remainingNs(), membership.assigningNs());
             hadEvent = false;
@@ -196,12 +192,14 @@ final class Engine<K, V> {
         List<RuntimeException> failures = new ArrayList<>();
         try {
             boolean hadJoined = membership.hasJoined();
+            // With the consumer protocol, Kafka's close runs the listener before the callbacks of commits, unless it commits itself.
+            boolean revokesFirst = isClosing && !settings.isClassic && !Boolean.parseBoolean(settings.properties.get("enable.auto.commit"));
             Deadline interrupted = null;
             Input result = null;
             while (result == null) {
                 result = session.await(request, Long.MAX_VALUE, event -> {
                     try {
-                        handle(event);
+                        handle(event, revokesFirst);
                     } catch (RuntimeException e) {
                         failures.add(e);
                     }
@@ -237,8 +235,11 @@ final class Engine<K, V> {
             }
             String operation = membershipOperation.equals("DEFAULT") && !settings.leavesOnClose ? "REMAIN_IN_GROUP" : membershipOperation;
             Duration limit = timeout.compareTo(settings.requestTimeout) < 0 ? timeout : settings.requestTimeout;
-            leave(new Output("close").string(operation).timeout(limit));
-            commits.completeRefused();
+            try {
+                leave(new Output("close").string(operation).timeout(limit));
+            } finally {
+                commits.completePostponed();
+            }
         } catch (RuntimeException | Error e) {
             failure = e;
         }
@@ -282,8 +283,14 @@ final class Engine<K, V> {
     }
 
     private void handle(Input event) {
+        handle(event, false);
+    }
+
+    private void handle(Input event, boolean postponesCommits) {
         String name = event.string();
-        if (name.equals("committed")) {
+        if (name.equals("committed") && postponesCommits) {
+            commits.postpone(event);
+        } else if (name.equals("committed")) {
             commits.handle(event);
         } else if (name.equals("token")) {
             sasl.sendToken(session);

@@ -3,12 +3,14 @@ package weir.consumer;
 import java.io.IOException;
 import java.io.InputStream;
 import java.lang.reflect.Constructor;
+import java.lang.reflect.Field;
 import java.lang.reflect.InvocationHandler;
 import java.lang.reflect.Proxy;
 import java.nio.charset.StandardCharsets;
 import java.util.Objects;
 import java.util.stream.Stream;
 import org.apache.kafka.clients.KafkaClient;
+import org.apache.kafka.clients.consumer.internals.ConsumerCoordinator;
 import org.apache.kafka.clients.consumer.internals.ConsumerNetworkClient;
 import org.apache.kafka.common.utils.Time;
 
@@ -41,6 +43,31 @@ final class Frameworks {
 
     /** Confluent's Parallel Consumer accepts a delegate only if its class has the name of one of Kafka's. */
     static boolean needsKafkasClassName() {
+        return Releases.isAtLeast(3, 7) && hasParallelConsumer();
+    }
+
+    /** The value of the field "coordinator", or null. Before 3.7, the Parallel Consumer reads its autoCommitEnabled, and nothing else. */
+    static Object coordinator(boolean autoCommitEnabled) {
+        if (Releases.isAtLeast(3, 7) || !hasParallelConsumer()) {
+            return null;
+        }
+        return Releases.reflect(() -> {
+            // A constructor would register metrics, and needs all other parts of Kafka's consumer.
+            Class<?> unsafe = Class.forName("sun.misc.Unsafe");
+            Object allocator = accessible(unsafe, "theUnsafe").get(null);
+            Object coordinator = unsafe.getMethod("allocateInstance", Class.class).invoke(allocator, ConsumerCoordinator.class);
+            accessible(ConsumerCoordinator.class, "autoCommitEnabled").set(coordinator, autoCommitEnabled);
+            return coordinator;
+        });
+    }
+
+    private static Field accessible(Class<?> owner, String name) throws NoSuchFieldException {
+        Field field = owner.getDeclaredField(name);
+        field.setAccessible(true);
+        return field;
+    }
+
+    private static boolean hasParallelConsumer() {
         return Stream.of(Thread.currentThread().getContextClassLoader(), KafkaClient.class.getClassLoader()).filter(Objects::nonNull)
             .anyMatch(loader -> loader.getResource(PARALLEL_CONSUMER) != null);
     }

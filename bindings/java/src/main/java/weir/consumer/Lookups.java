@@ -5,10 +5,12 @@ import java.util.Collection;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Set;
 import org.apache.kafka.clients.consumer.OffsetAndTimestamp;
 import org.apache.kafka.common.Cluster;
 import org.apache.kafka.common.PartitionInfo;
 import org.apache.kafka.common.TopicPartition;
+import org.apache.kafka.common.errors.DisconnectException;
 import org.apache.kafka.common.errors.RetriableException;
 import org.apache.kafka.common.errors.TimeoutException;
 import org.apache.kafka.common.protocol.Errors;
@@ -79,7 +81,20 @@ final class Lookups {
         }
         Output request = new Output("list_offsets");
         request.list(times.entrySet(), entry -> request.partition(entry.getKey()).int64(entry.getValue())).timeout(timeout);
-        Input in = engine.request(request);
-        return in.map(in::partition, () -> new OffsetAndTimestamp(in.int64(), Math.max(0, in.int64()), in.epoch()));
+        try {
+            Input in = engine.request(request);
+            return in.map(in::partition, () -> new OffsetAndTimestamp(in.int64(), Math.max(0, in.int64()), in.epoch()));
+        } catch (TimeoutException e) {
+            // With the consumer protocol, Kafka throws the failure of its connection to a leader that it knows.
+            if (!engine.settings.isClassic && !TrafficMetrics.hasReadyConnection(engine.session) && hasFetchedAny(times.keySet())) {
+                throw new DisconnectException(e.getMessage());
+            }
+            throw e;
+        }
+    }
+
+    private boolean hasFetchedAny(Set<TopicPartition> partitions) {
+        Input in = engine.session.call("partitions");
+        return in.list(() -> new PartitionState(in)).stream().anyMatch(state -> state.lag >= 0 && partitions.contains(state.partition));
     }
 }

@@ -39,6 +39,7 @@ final class Membership {
     /** Gives the assignor the latest assignment. */
     private Runnable acceptAssignment = () -> { };
     private boolean hasAssignmentFailed;
+    private boolean hasLoginFailed;
 
     Membership(Session session, Settings settings, Assignors assignors, ConsumerMetrics metrics, Log log) {
         this.session = session;
@@ -70,11 +71,24 @@ final class Membership {
         metrics.rebalanceAbandoned();
         hasJoined = false;
         hasAssignmentFailed = false;
+        hasLoginFailed = false;
         assigning = NOW;
     }
 
     boolean hasJoined() {
         return hasJoined;
+    }
+
+    void loginFailed() {
+        hasLoginFailed = hasJoined && settings.isClassic && Releases.isAtLeast(4, 4);
+    }
+
+    /** Since 4.4, a member of a classic group whose login has failed joins again when a broker accepts it. */
+    void rejoinAfterFailedLogin() {
+        if (hasLoginFailed && TrafficMetrics.hasReadyConnection(session)) {
+            hasLoginFailed = false;
+            session.call(new Output("enforce_rebalance").string("a login has failed"));
+        }
     }
 
     /** The consumer protocol has no event for joining, which begins with the first poll. */
@@ -128,6 +142,7 @@ final class Membership {
                 return;
             case "join":
                 hasJoined = false;
+                hasLoginFailed = false;
                 metrics.rebalanceStarted();
                 assignors.subscribe(event, answer);
                 return;

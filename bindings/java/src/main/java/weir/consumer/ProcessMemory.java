@@ -1,6 +1,5 @@
 package weir.consumer;
 
-import java.util.Map;
 import java.util.function.LongSupplier;
 import javax.management.JMException;
 import org.apache.kafka.clients.consumer.ConsumerConfig;
@@ -11,8 +10,6 @@ import weir.jni.Memory;
 
 /** Decides which memory limits apply to a consumer, and shows that of the process in its metrics and its log. */
 final class ProcessMemory {
-    private static final long MIN_BUFFER_BYTES = 1 << 20;
-
     private ProcessMemory() {
     }
 
@@ -27,16 +24,15 @@ final class ProcessMemory {
         } catch (JMException | SecurityException e) {
             log.warn("Cannot register the MBean of the memory limit", e);
         }
-        Map<String, Object> given = config.originals();
-        Object own = given.get(Settings.BUFFER_MEMORY);
+        Object own = config.originals().get(Settings.BUFFER_MEMORY);
         long ownBytes = own == null ? -1 : Memory.parseSize(own.toString());
-        if (ownBytes >= 0 && ownBytes < MIN_BUFFER_BYTES) {
+        if (ownBytes >= 0 && ownBytes < Settings.MIN_BUFFER_BYTES) {
             log.warn("Ignoring buffer.memory=" + own + " as a producer's property, because a consumer needs at least 1 MiB", null);
             settings.properties.remove(Settings.BUFFER_MEMORY);
             settings.put(Settings.BUFFER_MEMORY, System.getProperty("weir." + Settings.BUFFER_MEMORY));
         }
         // In properties that a producer shares, buffer.memory is no request to prefetch more than Kafka's consumer does.
-        boolean isShared = own != null && (given.containsKey("key.serializer") || given.containsKey("value.serializer"));
+        boolean isShared = ownBytes >= Settings.MIN_BUFFER_BYTES && Settings.isForProducer(config);
         if (isShared || !settings.properties.containsKey(Settings.BUFFER_MEMORY)) {
             settings.put("prefetch.bytes", config.getInt("fetch.max.bytes"));
         }

@@ -124,6 +124,9 @@ final class RecordReader<K, V> {
         if (type == ByteArrayDeserializer.class) {
             return (T) in.copy(at, size);
         }
+        if (!Releases.isAtLeast(3, 6)) {
+            return deserializer.deserialize(topic, headers, in.copy(at, size));
+        }
         // Any other class might keep the buffer.
         ByteBuffer bytes = type == StringDeserializer.class ? in.view(at, size).slice() : ByteBuffer.wrap(in.copy(at, size));
         return deserializer.deserialize(topic, headers, bytes);

@@ -6,17 +6,11 @@ import java.lang.reflect.InvocationTargetException;
 import java.lang.reflect.Method;
 import java.lang.reflect.Modifier;
 import java.util.Arrays;
-import java.util.List;
 import java.util.Properties;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 import org.apache.kafka.clients.consumer.ConsumerConfig;
-import org.apache.kafka.clients.consumer.ConsumerInterceptor;
-import org.apache.kafka.clients.consumer.internals.ConsumerInterceptors;
-import org.apache.kafka.clients.consumer.internals.Deserializers;
 import org.apache.kafka.common.KafkaException;
-import org.apache.kafka.common.metrics.Metrics;
-import org.apache.kafka.common.serialization.Deserializer;
 
 /** The release of kafka-clients, and the internal classes that differ between the supported ones. */
 final class Releases {
@@ -31,7 +25,10 @@ final class Releases {
         {"4.0", "clients.consumer.SubscriptionPattern"},
         {"3.9", "clients.consumer.internals.ClassicKafkaConsumer"},
         {"3.8", "common.errors.RecordDeserializationException$DeserializationExceptionOrigin"},
-        {"3.7", "clients.consumer.internals.ConsumerDelegate"},
+        {"3.7", "clients.consumer.internals.LegacyKafkaConsumer"},
+        {"3.6", "clients.consumer.internals.ConsumerUtils"},
+        {"3.5", "clients.consumer.internals.OffsetFetcher"},
+        {"3.4", "common.security.oauthbearer.OAuthBearerLoginCallbackHandler"},
     };
 
     static final String VERSION = version();
@@ -47,42 +44,18 @@ final class Releases {
     }
 
     static void check() throws UnsupportedException {
-        if (!isAtLeast(3, 7) || isAtLeast(4, 5)) {
+        if (!isAtLeast(3, 4) || isAtLeast(4, 5)) {
             throw new UnsupportedException(unsupported());
         }
     }
 
     static String unsupported() {
-        return "kafka-clients " + VERSION + " is not supported; use 3.7 to 4.4";
+        return "kafka-clients " + VERSION + " is not supported; use 3.4 to 4.4";
     }
 
     /** The name that a class has in Apache Kafka's release, which is the one that weir-client knows. */
     static String originalName(String name) {
         return name.startsWith(ROOT) ? APACHE + name.substring(ROOT.length()) : name;
-    }
-
-    @SuppressWarnings("unchecked")
-    static <K, V> Deserializers<K, V> deserializers(ConsumerConfig config, Deserializer<K> keys, Deserializer<V> values, Metrics metrics) {
-        if (isAtLeast(4, 1)) {
-            return new Deserializers<>(config, keys, values, metrics);
-        }
-        return reflect(() -> Deserializers.class.getConstructor(ConsumerConfig.class, Deserializer.class, Deserializer.class)
-            .newInstance(config, keys, values));
-    }
-
-    /** {@code name} is a field before 4.1, and then a method. */
-    @SuppressWarnings("unchecked")
-    static <T> Deserializer<T> deserializer(Deserializers<?, ?> pair, String name) {
-        return (Deserializer<T>) reflect(
-            () -> isAtLeast(4, 1) ? Deserializers.class.getMethod(name).invoke(pair) : Deserializers.class.getField(name).get(pair));
-    }
-
-    @SuppressWarnings("unchecked")
-    static <K, V> ConsumerInterceptors<K, V> interceptors(List<ConsumerInterceptor<K, V>> list, Metrics metrics) {
-        if (isAtLeast(4, 1)) {
-            return new ConsumerInterceptors<>(list, metrics);
-        }
-        return reflect(() -> ConsumerInterceptors.class.getConstructor(List.class).newInstance(list));
     }
 
     /** Calls a static method of AppInfoParser, which has moved to another package. */
@@ -143,7 +116,7 @@ final class Releases {
             }
             return landmark == LANDMARKS[0] && hasUnknownMethods() ? "after " + landmark[0] : landmark[0] + ".x";
         }
-        return "before 3.7";
+        return "before 3.4";
     }
 
     /** Whether Kafka's consumer has methods that weir's lacks. */

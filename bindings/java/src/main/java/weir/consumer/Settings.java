@@ -11,12 +11,14 @@ import org.apache.kafka.clients.ClientUtils;
 import org.apache.kafka.clients.consumer.ConsumerConfig;
 import org.apache.kafka.common.config.ConfigException;
 import org.apache.kafka.common.config.types.Password;
+import org.apache.kafka.common.errors.InvalidConfigurationException;
 import org.apache.kafka.common.errors.InvalidGroupIdException;
 
 /** Translates a ConsumerConfig, with the defaults of the application's release of Kafka. */
 final class Settings {
     static final String BUFFER_MEMORY = "buffer.memory";
     static final String CONSTRUCTION_FAILED = "Failed to construct kafka consumer";
+    static final int MIN_BUFFER_BYTES = 1 << 20;
 
     private static final String MAX_POLL_BYTES = "max.poll.bytes";
     private static final int DEFAULT_POLL_BYTES = 4 << 20;
@@ -51,7 +53,7 @@ final class Settings {
         clientId = config.getString("client.id");
         groupId = config.getString("group.id");
         securityProtocol = config.getString("security.protocol").toUpperCase(Locale.ROOT);
-        isClassic = config.getString("group.protocol").equalsIgnoreCase("classic");
+        isClassic = !"consumer".equalsIgnoreCase((String) values.get("group.protocol"));
         leavesOnClose = !Boolean.FALSE.equals(values.get("internal.leave.group.on.close"));
         excludesInternalTopics = config.getBoolean("exclude.internal.topics");
         maxPollRecords = config.getInt("max.poll.records");
@@ -66,11 +68,17 @@ final class Settings {
         SHARED.forEach(name -> put(name, values.get(name)));
         if (groupId != null) {
             OF_GROUP.forEach(name -> put(name, values.get(name)));
+        } else {
+            // Since 3.6, ConsumerConfig applies this rule itself.
+            if (config.originals().containsKey("enable.auto.commit") && config.getBoolean("enable.auto.commit")) {
+                throw new InvalidConfigurationException("enable.auto.commit cannot be set to true when default group id (null) is used.");
+            }
+            put("enable.auto.commit", false);
         }
         put("security.protocol", securityProtocol);
         put("auto.offset.reset", offsetReset(config.getString("auto.offset.reset")));
         put("bootstrap.servers", bootstrapServers(config));
-        put("group.protocol", config.getString("group.protocol").toLowerCase(Locale.ROOT));
+        put("group.protocol", isClassic ? "classic" : "consumer");
         put("group.remote.assignor", isClassic ? null : values.get("group.remote.assignor"));
         put("client.rack", "".equals(values.get("client.rack")) ? null : values.get("client.rack"));
         FETCH_SIZES.forEach(name -> put(name, fetchSize(config, name)));
@@ -82,6 +90,18 @@ final class Settings {
     static String own(ConsumerConfig config, String name) {
         Object value = config.originals().get(name);
         return value == null ? System.getProperty("weir." + name) : value.toString();
+    }
+
+    /** Whether the buffer.memory in these properties is meant for a producer that shares them. */
+    static boolean isForProducer(ConsumerConfig config) {
+        Map<String, Object> given = config.originals();
+        Object size = given.get(BUFFER_MEMORY);
+        if (size == null) {
+            return false;
+        }
+        String text = size.toString().trim();
+        return given.containsKey("key.serializer") || given.containsKey("value.serializer")
+            || text.matches("\\d{1,7}") && Integer.parseInt(text) < MIN_BUFFER_BYTES;
     }
 
     void put(String name, Object value) {

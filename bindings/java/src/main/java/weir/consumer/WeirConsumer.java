@@ -8,6 +8,7 @@ import java.util.HashMap;
 import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
+import java.util.Optional;
 import java.util.OptionalLong;
 import java.util.Set;
 import java.util.function.Supplier;
@@ -29,6 +30,7 @@ import org.apache.kafka.common.MetricName;
 import org.apache.kafka.common.PartitionInfo;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.Uuid;
+import org.apache.kafka.common.errors.AuthenticationException;
 import org.apache.kafka.common.errors.InvalidGroupIdException;
 import org.apache.kafka.common.errors.TopicAuthorizationException;
 import org.apache.kafka.common.metrics.KafkaMetric;
@@ -49,6 +51,9 @@ public class WeirConsumer<K, V> implements ConsumerDelegate<K, V> {
     /** Frameworks read these by reflection, under the names that Kafka's consumers have for them. */
     protected final Object client;
     protected final boolean autoCommitEnabled;
+    private final Object coordinator;
+    private final String clientId;
+    private final Optional<String> groupId;
 
     private final Engine<K, V> engine;
     private final Session session;
@@ -62,6 +67,9 @@ public class WeirConsumer<K, V> implements ConsumerDelegate<K, V> {
     protected WeirConsumer(Engine<K, V> engine) {
         client = engine.networkClient;
         autoCommitEnabled = Boolean.parseBoolean(engine.settings.properties.get("enable.auto.commit"));
+        coordinator = Frameworks.coordinator(autoCommitEnabled);
+        clientId = engine.settings.clientId;
+        groupId = Optional.ofNullable(engine.settings.groupId);
         this.engine = engine;
         session = engine.session;
         lookups = new Lookups(engine);
@@ -215,6 +223,9 @@ public class WeirConsumer<K, V> implements ConsumerDelegate<K, V> {
                 return engine.poll(timeout, awaitsJoin && mode != Mode.ASSIGNED);
             } catch (InvalidOffsetException | TopicAuthorizationException e) {
                 throw Failure.forAllPartitions(e, session);
+            } catch (AuthenticationException e) {
+                engine.membership.loginFailed();
+                throw e;
             } finally {
                 autoCommits.restartIfDue();
                 engine.metrics.pollEnded();
@@ -241,7 +252,7 @@ public class WeirConsumer<K, V> implements ConsumerDelegate<K, V> {
     public void commitSync(Map<TopicPartition, OffsetAndMetadata> offsets, Duration timeout) {
         run(() -> {
             checkGroup();
-            engine.commits.completeRefused();
+            engine.commits.completePostponed();
             if (offsets.isEmpty() && engine.commits.isIdle()) {
                 return;
             }
@@ -510,7 +521,7 @@ public class WeirConsumer<K, V> implements ConsumerDelegate<K, V> {
 
     @Override
     public String clientId() {
-        return engine.settings.clientId;
+        return clientId;
     }
 
     @Override

@@ -8,6 +8,7 @@ import java.security.ProtectionDomain;
 /** The entry point of {@code -javaagent}: makes the KafkaConsumer of every class loader and package call the {@link Hook}. */
 public final class Agent implements ClassFileTransformer {
     private static final String HOOK = "weir/hook/Hook";
+    private static final String UTILS = "/clients/consumer/internals/ConsumerUtils";
     private static final String OBJECT = "Ljava/lang/Object;";
 
     private Agent() {
@@ -47,16 +48,20 @@ public final class Agent implements ClassFileTransformer {
             return null;
         }
         int create = consumer.findMethod(kafka + Creators.SUFFIX, "create", "(L" + config + ";");
+        // Releases 3.4 and 3.5 call the first, and 3.6 calls the second. None has a creator.
+        if (create == 0 && (consumer.hasText("metricsReporters") || consumer.hasText(kafka + UTILS))) {
+            return Forwarder.apply(consumer, kafka);
+        }
         if (!seesHook(loader)) {
             if (create == 0) {
-                throw new IOException("its release is older than 3.7");
+                throw new IOException("its release is older than 3.4");
             }
             return null;
         }
         if (create > 0) {
             return consumer.redirect(ClassFile.ALOAD_3, create, HOOK, "create", "(" + OBJECT.repeat(4) + ")" + OBJECT);
         }
-        // Before 3.7 there is no creator, but the constructor ends with this call.
+        // In earlier releases, which are not supported, the constructor ends with this call.
         int logUnused = consumer.findMethod(config, "logUnused", "()V");
         return consumer.redirect(ClassFile.ALOAD_1, logUnused, HOOK, "checkOldRelease", "(" + OBJECT + ")V");
     }

@@ -7,7 +7,7 @@ import java.nio.ByteBuffer;
 import java.nio.charset.StandardCharsets;
 import java.util.function.UnaryOperator;
 
-/** Two changes to a class file (JVMS chapter 4) that move no instruction. It reads only classes that the JVM is about to run. */
+/** Reads and changes the constants of a class file (JVMS chapter 4). It reads only classes that the JVM is about to run. */
 final class ClassFile {
     static final int ALOAD_1 = 0x2b;
     static final int ALOAD_3 = 0x2d;
@@ -105,6 +105,21 @@ final class ClassFile {
         return file.toByteArray();
     }
 
+    /** The file with more constants, which end before the index {@code count}, and with {@code rest} after them. */
+    byte[] withConstants(int count, byte[] added, byte[] rest) {
+        ByteBuffer file = ByteBuffer.allocate(poolEnd + added.length + rest.length);
+        return file.put(bytes.array(), 0, poolEnd).put(added).put(rest).putChar(COUNT_AT, (char) count).array();
+    }
+
+    /** The index that a new constant would have. */
+    int constantCount() {
+        return constants.length;
+    }
+
+    ByteBuffer afterConstants() {
+        return bytes.duplicate().position(poolEnd);
+    }
+
     boolean hasText(String wanted) {
         for (int index = 1; index < constants.length; index++) {
             if (is(index, UTF8) && text(index).equals(wanted)) {
@@ -122,7 +137,7 @@ final class ClassFile {
         return bytes.getChar(constants[index] + 1 + 2 * number);
     }
 
-    private String text(int index) {
+    String text(int index) {
         return new String(bytes.array(), constants[index] + 3, field(index, 0), StandardCharsets.ISO_8859_1);
     }
 }

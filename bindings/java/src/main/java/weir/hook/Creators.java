@@ -45,15 +45,21 @@ final class Creators {
         ClassLoader kafka = inKafka.lookupClass().getClassLoader();
         String name = inKafka.lookupClass().getName().replace('.', '/') + "Creator";
         String stockName = name.replace("ConsumerDelegateCreator", "StockKafkaDelegateMaker");
-        try {
-            Class<?> defined = Class.forName(stockName.replace('/', '.'), false, kafka);
-            if (defined.getClassLoader() == kafka) {
-                return defined;
-            }
-        } catch (ClassNotFoundException expected) {
-            // This is the loader's first stock consumer.
+        Class<?> defined = findDefined(stockName.replace('/', '.'), kafka);
+        if (defined != null) {
+            return defined;
         }
         return inKafka.defineClass(new ClassFile(find(kafka, name, false)).rename(text -> text.replace(name, stockName)));
+    }
+
+    /** The class that {@code loader} itself has defined under this name, or null. */
+    static Class<?> findDefined(String name, ClassLoader loader) {
+        try {
+            Class<?> found = Class.forName(name, false, loader);
+            return found.getClassLoader() == loader ? found : null;
+        } catch (ClassNotFoundException e) {
+            return null;
+        }
     }
 
     private static byte[] find(ClassLoader loader, String name, boolean isOwn) throws IOException {

@@ -22,7 +22,7 @@ final class Escapes {
         StackTraceElement[] stack = new Throwable().getStackTrace();
         int outermost = -1;
         for (int i = 0; i < stack.length; i++) {
-            if (stack[i].getClassName().equals(Creators.class.getName())) {
+            if (stack[i].getClassName().equals(Hook.class.getName())) {
                 // The fallback to Kafka's consumer has reported itself, with its reason.
                 return;
             }

@@ -29,12 +29,16 @@ public final class Hook {
 
     /** Stands for {@code creator.create(config, keys, values)}. */
     public static Object create(Object creator, Object config, Object keys, Object values) throws Throwable {
-        Supplier<Object> stock = () -> Creators.createStock(config, keys, values);
+        return choose(config, keys, values, () -> Creators.createStock(config, keys, values));
+    }
+
+    /** Weir's consumer, or the result of {@code stock} if that cannot be used. */
+    static Object choose(Object config, Object keys, Object values, Supplier<Object> stock) throws Throwable {
         Class<?>[] types = {Object.class, Object.class, Object.class, Supplier.class};
         return call(config, "create", types, config, keys, values, stock);
     }
 
-    /** Stands for {@code config.logUnused()} in a release that has no creator. */
+    /** Stands for {@code config.logUnused()} in a release before 3.4. */
     public static void checkOldRelease(Object config) throws Throwable {
         call(config, "checkOldRelease", new Class<?>[] {Object.class}, config);
     }

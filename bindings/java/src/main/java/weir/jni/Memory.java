@@ -26,10 +26,14 @@ public final class Memory implements MemoryMXBean {
     /** Makes {@code size}, which may be null, the limit of the consumers that are created from now on. Returns false if it is invalid. */
     public synchronized boolean apply(String size) {
         if (size != null && !size.equals(applied)) {
+            long earlier = getConsumers();
             if (!Native.limitMemory(size.getBytes(StandardCharsets.UTF_8))) {
                 return false;
             }
             applied = size;
+            if (earlier > 0) {
+                System.err.println("weir: -Dweir.memory=" + size + " does not apply to the consumers that exist already (" + earlier + ")");
+            }
         }
         return true;
     }
