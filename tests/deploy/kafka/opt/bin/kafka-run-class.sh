@@ -5,7 +5,9 @@ logging=${KAFKA_LOG4J_OPTS:--Dlog4j2.configurationFile=/opt/kafka/config/tools-l
 case ${0##*/} in
   kafka-broker-api-versions.sh) set -- org.apache.kafka.tools.BrokerApiVersionsCommand "$@" ;;
   kafka-cluster.sh) set -- org.apache.kafka.tools.ClusterTool "$@" ;;
-  kafka-server-start.sh) set -- kafka.Kafka "$@" ;;
+  kafka-server-start.sh)
+    logging=${KAFKA_LOG4J_OPTS:--Dlog4j2.configurationFile=/opt/kafka/config/log4j2.yaml}
+    set -- kafka.Kafka "$@" ;;
   kafka-storage.sh) set -- kafka.tools.StorageTool "$@" ;;
   kafka-topics.sh) set -- org.apache.kafka.tools.TopicCommand "$@" ;;
 esac
