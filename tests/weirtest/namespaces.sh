@@ -5,11 +5,12 @@ set -euo pipefail
 directory=$1 scratch=$2
 
 # Prints the mount point and the controllers of each cgroup hierarchy. crun refuses a mixture of both versions.
+# Version 1's CPU controller is left out: in a cgroup of it, all containers together would get the share of one busy thread.
 hierarchies() {
   if [ -e /sys/fs/cgroup/cgroup.controllers ]; then
     echo /sys/fs/cgroup
   else
-    cut -d: -f2 /proc/self/cgroup | sed -n 's|^\(name=\)\?\(..*\)|/sys/fs/cgroup/\2 &|p'
+    cut -d: -f2 /proc/self/cgroup | grep -vw cpu | sed -n 's|^\(name=\)\?\(..*\)|/sys/fs/cgroup/\2 &|p'
   fi
 }
 
