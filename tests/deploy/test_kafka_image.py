@@ -205,9 +205,13 @@ def test_a_cluster_forms_and_survives_the_replacement_of_its_containers(test, ro
         podman("network", "create", "compose")
 
         def start_all():
-            nodes = {it: podman.start(image("jvm"), *READ_ONLY, "--network=compose", f"--hostname=kafka-{it}", f"--network-alias=kafka-{it}",
-                                      f"--publish={29090 + it}:9092", f"--volume=data-{it}:/tmp/kafka-logs",
-                                      variables=member(it, roles[it], voters)) for it in roles}
+            nodes = {}
+            for it, role in roles.items():
+                nodes[it] = podman.start(image("jvm"), *READ_ONLY, "--network=compose", f"--hostname=kafka-{it}", f"--network-alias=kafka-{it}",
+                                         f"--publish={29090 + it}:9092", f"--volume=data-{it}:/tmp/kafka-logs", variables=member(it, role, voters))
+                # Brokers depend on a healthy controller, as with Compose's depends_on.
+                if role == "controller":
+                    podman.wait_healthy(nodes[it])
             for node in nodes.values():
                 podman.wait_healthy(node)
             return nodes
