@@ -11,7 +11,7 @@ from confluent_kafka import Consumer, KafkaError, TopicPartition
 from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic
 
 from deploy.chart import arguments, domain
-from weirtest import history
+from weirtest import brokers, history
 from weirtest.certificates import Authority
 from weirtest.kit import WAIT, check, equal, wait_until
 from weirtest.load import PRODUCER, IdempotentProducer
@@ -23,6 +23,7 @@ pytestmark = [pytest.mark.root, pytest.mark.external]
 NAMESPACE, MIB, PARTITIONS = "kafka", 1 << 20, 6
 BOOTSTRAP = f"weir.{NAMESPACE}.svc.cluster.local"
 PASSWORDS = {"alice.b-c": "hunter2 \"é\\n ${env:HOME} $(id) & ;'", "weir-node": "node\\\"${a:b}é-hunter2\n"}
+QUICK_JVM = {"kafka.jvm.options": " ".join(brokers.QUICK)}
 TEXT = " é😀 \\t\t{{ .Values }} $(POD_NAME)\nlog.dirs=/tmp #"
 
 
@@ -178,8 +179,8 @@ def test_a_pod_explains_why_it_cannot_start(test):
 @pytest.mark.jvm
 @pytest.mark.seconds(200)
 def test_three_pods_are_replaced_one_by_one_under_load(test):
-    # The first option saves CPU time, and the throttle makes a restarted pod lag until the test lifts it.
-    config = {"kafka.jvm.options": "-XX:TieredStopAtLevel=1", "replica.fetch.max.bytes": 4096,
+    # With small fetches, a throttle makes a restarted pod lag until the test lifts it.
+    config = {**QUICK_JVM, "replica.fetch.max.bytes": 4096,
               "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users": "User:alice.b-c"}
     with installed(test, image=image("jvm"), replicas=3, memory="1Gi", config=config) as release:
         pods = release.pods
@@ -228,7 +229,7 @@ def test_three_pods_are_replaced_one_by_one_under_load(test):
 @pytest.mark.jvm
 @pytest.mark.seconds(60)
 def test_nodes_without_sasl_need_a_certificate(test):
-    with installed(test, image=image("jvm"), replicas=3, memory="1Gi", sasl={}, config={"kafka.jvm.options": "-XX:TieredStopAtLevel=1"}) as release:
+    with installed(test, image=image("jvm"), replicas=3, memory="1Gi", sasl={}, config=QUICK_JVM) as release:
         for node_id in range(3):
             release.pods.wait_ready(NAMESPACE, f"weir-{node_id}")
 

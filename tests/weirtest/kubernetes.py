@@ -84,7 +84,9 @@ class ApiServer:
                     f"--token-auth-file={self.dir}/tokens.csv", "--authorization-mode=RBAC", "--endpoint-reconciler-type=none",
                     f"--service-account-key-file={signer.certificate}", f"--service-account-signing-key-file={signer.key}",
                     "--service-account-issuer=https://kubernetes.default.svc", "--service-cluster-ip-range=10.96.0.0/16",
-                    "--enable-priority-and-fairness=false", "--profiling=false")
+                    "--enable-priority-and-fairness=false", "--profiling=false",
+                    # This feature needs a newer etcd, and otherwise fills the log with errors.
+                    "--feature-gates=SizeBasedListCostEstimate=false")
         if wait:
             self.wait_ready()
 

@@ -99,7 +99,7 @@ class Pods:
                 return None
             check(pod.exit_code is None or pod.deleted.is_set(), f"{name} exited with {pod.exit_code}:\n{pod.logs()[-3000:]}")
             return pod.is_published and not pod.deleted.is_set() and pod
-        return wait_until(ready, f"the pod {name} is ready", timeout, 0.1)
+        return wait_until(ready, lambda: f"the pod {name} is ready; its probes said {getattr(self.get(namespace, name), 'probed', [])}", timeout, 0.2)
 
     def wait_exit(self, namespace, name, after=None):
         """Waits until the pod's container has exited, and returns the pod."""
