@@ -118,6 +118,14 @@ class Pods:
             for pod in new:
                 pod.thread = self.spawn(pod.run)
             self.all += new
+            if new:
+                self._weigh(sum(pod.exit_code is None for pod in self.all))
+
+    def _weigh(self, count):
+        """Gives the test's own cgroup the CPU weight that a broker and a JVM for each pod would have outside it. By default, all pods
+        together weigh as much as one thread of another test."""
+        script = 'for it in /sys/fs/cgroup/cpu{,\\,cpuacct}/cpu.shares; do [ ! -e "$it" ] || echo "$0" >"$it"; done'
+        self.test.run(*self.podman.command("bash", "-c", script, 2 * 1024 * count))
 
     def _publish(self, pods):
         ready = {pod for pod in pods if pod.is_ready and not pod.deleted.is_set()}
