@@ -11,7 +11,7 @@ from confluent_kafka import Consumer, KafkaError, TopicPartition
 from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic
 
 from deploy.chart import arguments, domain
-from weirtest import brokers, history
+from weirtest import brokers, history, wire
 from weirtest.certificates import Authority
 from weirtest.kit import WAIT, check, equal, wait_until
 from weirtest.load import PRODUCER, IdempotentProducer
@@ -23,7 +23,9 @@ pytestmark = [pytest.mark.root, pytest.mark.external]
 NAMESPACE, MIB, PARTITIONS = "kafka", 1 << 20, 6
 BOOTSTRAP = f"weir.{NAMESPACE}.svc.cluster.local"
 PASSWORDS = {"alice.b-c": "hunter2 \"é\\n ${env:HOME} $(id) & ;'", "weir-node": "node\\\"${a:b}é-hunter2\n"}
-QUICK_JVM = {"kafka.jvm.options": " ".join(brokers.QUICK)}
+# Three JVMs share the cores with other tests, so their quorum gets longer timeouts than Kafka's 2 s.
+BUSY_MACHINE = {"kafka.jvm.options": " ".join(brokers.QUICK), "controller.quorum.fetch.timeout.ms": 20_000,
+                "controller.quorum.request.timeout.ms": 15_000, "controller.quorum.election.timeout.ms": 8000, "broker.session.timeout.ms": 30_000}
 TEXT = " é😀 \\t\t{{ .Values }} $(POD_NAME)\nlog.dirs=/tmp #"
 
 
@@ -46,6 +48,11 @@ class Release:
         self.values |= changes
         self.api.helm(*arguments(self.test, verb, NAMESPACE, self.values))
 
+        def is_observed():
+            found = self.api.get("StatefulSet", NAMESPACE, "weir", "apps/v1")
+            return found["status"].get("observedGeneration") == found["metadata"]["generation"]
+        wait_until(is_observed, "the controller sees the new revision", pause=0.25)
+
     def renew_certificate(self):
         identity = self.authority.issue(self.test.name("weir"), "/CN=weir", f"DNS:{BOOTSTRAP},DNS:*.{domain(NAMESPACE)},DNS:*.{NAMESPACE}.svc")
         key = subprocess.run(["openssl", "pkey", "-traditional", "-in", identity.key], capture_output=True, check=True).stdout
@@ -66,7 +73,7 @@ class Release:
         def is_served(node_id, port):
             with self.connect(node_id, port) as connection:
                 return connection.getpeercert(True) == expected
-        wait_until(lambda: all(is_served(node_id, port) for node_id in node_ids for port in ports), "the renewed certificate", pause=0.5)
+        wait_until(lambda: all(is_served(node_id, port) for node_id in node_ids for port in ports), "the renewed certificate", pause=2)
 
     def admin(self, **changes):
         return AdminClient({"bootstrap.servers": self.bootstrap, **self.client, **changes})
@@ -149,9 +156,10 @@ def test_a_standalone_server(test):
 @pytest.mark.full
 @pytest.mark.seconds(30)
 def test_a_pod_explains_why_it_cannot_start(test):
-    with installed(test, image=image(), memory="256Mi") as release:
+    with installed(test, image=image(), tls={}, sasl={}) as release:
         pods, api = release.pods, release.api
-        latest = pods.wait_ready(NAMESPACE, "weir-0")
+        latest, client = pods.wait_ready(NAMESPACE, "weir-0"), wire.Wire(release.bootstrap)
+        equal((client.create_topic("t"), client.produce("t", 0, wire.batch([b"a"]))), (0, (0, 0)), "CreateTopics and Produce with the defaults")
 
         def check_refused(expected):
             nonlocal latest
@@ -159,15 +167,14 @@ def test_a_pod_explains_why_it_cannot_start(test):
             latest = pods.wait_exit(NAMESPACE, "weir-0", after=latest)
             check(latest.exit_code == 1 and expected in latest.logs() and "hunter2" not in latest.logs(), latest.exit_code, latest.logs())
 
+        release.helm("upgrade", tls={"secretName": "tls"}, sasl={"secretName": "users"}, updateStrategy="OnDelete")
         api.secret(NAMESPACE, "users", {"alice": "hunter2\r\n"})
         check_refused("the password of alice is empty or has a control character")
         api.secret(NAMESPACE, "users", PASSWORDS)
         api.secret(NAMESPACE, "tls", {"tls.crt": "a"})
         check_refused("has no tls.key")
         release.renew_certificate()
-        release.helm("upgrade", memory="30Mi", updateStrategy="OnDelete")
-        wait_until(lambda: (it := api.get("StatefulSet", NAMESPACE, "weir", "apps/v1"))["status"]["observedGeneration"] == it["metadata"]["generation"],
-                   "the new revision")
+        release.helm("upgrade", memory="30Mi")
         check_refused("a container limit of 30 MiB is too small")
         api.helm("uninstall", "weir", "--namespace", NAMESPACE)
         release.helm("install", memory="1Gi", replicas=3)
@@ -180,9 +187,10 @@ def test_a_pod_explains_why_it_cannot_start(test):
 @pytest.mark.seconds(200)
 def test_three_pods_are_replaced_one_by_one_under_load(test):
     # With small fetches, a throttle makes a restarted pod lag until the test lifts it.
-    config = {**QUICK_JVM, "replica.fetch.max.bytes": 4096,
+    config = {**BUSY_MACHINE, "replica.fetch.max.bytes": 4096,
               "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users": "User:alice.b-c"}
-    with installed(test, image=image("jvm"), replicas=3, memory="1Gi", config=config) as release:
+    with installed(test, image=image("jvm"), replicas=3, memory="1Gi", config=config,
+                   sasl={"secretName": "users", "mechanisms": ["PLAIN", "SCRAM-SHA-512"]}) as release:
         pods = release.pods
         old = [pods.wait_ready(NAMESPACE, f"weir-{node_id}") for node_id in range(3)]
         admin = release.admin(log_level=0)
@@ -208,7 +216,7 @@ def test_three_pods_are_replaced_one_by_one_under_load(test):
         alter("--broker", "2", "--add-config", "follower.replication.throttled.rate=1")
         release.helm("upgrade", memory="1200Mi")
         wait_until(lambda: (pod := pods.get(NAMESPACE, "weir-2")) is not old[2] and pod.probed and pod.probed[-1][1].startswith("replicating"),
-                   "the first new pod serves, but is not in sync", 2 * WAIT)
+                   "the first new pod serves, but is not in sync", 2 * WAIT, 0.5)
         producer.grows(1000)
         equal((len(stops), pods.get(NAMESPACE, "weir-2").readiness), (1, []), "the pods that stopped, and the new pod's readiness")
         alter("--topic", "load", "--delete-config", "follower.replication.throttled.replicas")
@@ -227,11 +235,17 @@ def test_three_pods_are_replaced_one_by_one_under_load(test):
 
 @pytest.mark.full
 @pytest.mark.jvm
-@pytest.mark.seconds(60)
-def test_nodes_without_sasl_need_a_certificate(test):
-    with installed(test, image=image("jvm"), replicas=3, memory="1Gi", sasl={}, config=QUICK_JVM) as release:
-        for node_id in range(3):
-            release.pods.wait_ready(NAMESPACE, f"weir-{node_id}")
+@pytest.mark.seconds(120)
+def test_tls_is_turned_on_and_nodes_then_need_a_certificate(test):
+    with installed(test, image=image("jvm"), replicas=3, memory="1Gi", tls={}, sasl={}, config=BUSY_MACHINE) as release:
+        old = [release.pods.wait_ready(NAMESPACE, f"weir-{node_id}") for node_id in range(3)]
+        equal(wire.Wire(release.bootstrap).create_topic("t"), 0, "CreateTopics without TLS")
+        release.helm("upgrade", tls={"secretName": "tls"}, updateStrategy="OnDelete")
+        release.api.call("DELETE", release.api.path("v1", "Pod", NAMESPACE))
+        for pod in old:
+            release.pods.wait_ready(NAMESPACE, pod.name, after=pod)
+        admin = AdminClient({"bootstrap.servers": release.bootstrap, "security.protocol": "SSL", "ssl.ca.location": release.client["ssl.ca.location"]})
+        equal(list(admin.list_topics(timeout=WAIT).topics), ["t"], "the topics with TLS")
 
         def responds(port, identity):
             with contextlib.suppress(OSError), release.connect(0, port, identity) as connection:
@@ -240,4 +254,4 @@ def test_nodes_without_sasl_need_a_certificate(test):
             return False
         equal([(responds(port, None), responds(port, release.identity)) for port in (9092, 9091, 9093)],
               [(True, True), (False, True), (False, True)], "the responses to ApiVersions without and with a certificate")
-        test.prove("with TLS alone, the inter-broker and controller listeners require a certificate")
+        test.prove("a plaintext cluster restarts with TLS, after which the inter-broker and controller listeners require a certificate")

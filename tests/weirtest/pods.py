@@ -28,7 +28,7 @@ from weirtest.pod_inputs import Inputs, expand, quantity
 
 API_ADDRESS, SUBNET = "10.96.0.1", "10.90.0"
 CLONE_NEWNS, MS_BIND, MS_REC, MS_PRIVATE = 0x20000, 0x1000, 0x4000, 0x40000
-TICK_SECONDS, VOLUME_SECONDS, HOSTS_BYTES = 0.5, 3, 16384
+TICK_SECONDS, VOLUME_SECONDS, HOSTS_BYTES = 1, 5, 16384
 
 
 class Pods:
@@ -99,12 +99,12 @@ class Pods:
                 return None
             check(pod.exit_code is None or pod.deleted.is_set(), f"{name} exited with {pod.exit_code}:\n{pod.logs()[-3000:]}")
             return pod.is_published and not pod.deleted.is_set() and pod
-        return wait_until(ready, lambda: f"the pod {name} is ready; its probes said {getattr(self.get(namespace, name), 'probed', [])}", timeout, 0.2)
+        return wait_until(ready, lambda: f"the pod {name} is ready; its probes said {getattr(self.get(namespace, name), 'probed', [])}", timeout, 0.5)
 
     def wait_exit(self, namespace, name, after=None):
         """Waits until the pod's container has exited, and returns the pod."""
         return wait_until(lambda: self.check() or (pod := self.get(namespace, name)) not in (None, after) and pod.exit_code is not None and pod,
-                          f"the pod {name} exits", 2 * WAIT, 0.1)
+                          f"the pod {name} exits", 2 * WAIT, 0.5)
 
     def _follow(self):
         while not self.closing.wait(TICK_SECONDS):
@@ -238,7 +238,7 @@ class Pod:
         due = {kind: time.monotonic() + probe.get("initialDelaySeconds", 0) for kind, probe in probes.items()} | {"volumes": 0}
         failures = dict.fromkeys(probes, 0)
         self._set_ready("readinessProbe" not in probes)
-        while not self.deleted.wait(0.1) and not self.pods.closing.is_set() and process.poll() is None:
+        while not self.deleted.wait(0.5) and not self.pods.closing.is_set() and process.poll() is None:
             if time.monotonic() > due["volumes"]:
                 inputs.volumes()
                 due["volumes"] = time.monotonic() + VOLUME_SECONDS

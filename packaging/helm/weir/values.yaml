@@ -31,7 +31,7 @@ sasl:
   # A Secret with one key for each user, whose value is the password. It turns on SASL on all Kafka listeners.
   # The pods read it at startup.
   secretName: ""
-  # The mechanisms for clients. PLAIN has the users of the Secret, and `weir user create` adds SCRAM users.
+  # The mechanisms for clients. PLAIN has the users of the Secret, and one of them adds SCRAM users with `weir user create`.
   mechanisms: [PLAIN]
   # The only users that the inter-broker and controller listeners accept. The nodes of a cluster log in as the first.
   # To change their password, upgrade three times: to [old, new], to [new, old], and to [new].

@@ -40,7 +40,8 @@
 {{- end }}
 {{- if .Release.IsUpgrade }}
   {{- range (lookup "apps/v1" "StatefulSet" .Release.Namespace "").items }}
-    {{- if and (eq (dig "metadata" "annotations" "meta.helm.sh/release-name" "" .) $.Release.Name) (dig "spec" "selector" "matchLabels" "weir/quorum" "" .) (ne .metadata.name (include "weir.name" $)) }}
+    {{- $labels := dig "spec" "selector" "matchLabels" dict . }}
+    {{- if and (deepEqual (omit $labels "weir/quorum") (include "weir.selector" $ | fromYaml)) (ne .metadata.name (include "weir.name" $)) }}
       {{- fail (printf "the name cannot change from %s to %s, because the new pods would get empty volumes: set fullnameOverride to %s" .metadata.name (include "weir.name" $) .metadata.name) }}
     {{- end }}
   {{- end }}

@@ -1,7 +1,7 @@
 {{/* The names, labels and identity of a release. */}}
 
 {{- define "weir.name" -}}
-{{- .Values.fullnameOverride | default (ternary .Release.Name (printf "%s-weir" .Release.Name) (contains "weir" .Release.Name)) -}}
+{{- .Values.fullnameOverride | default (ternary .Release.Name (printf "%s-%s" .Release.Name .Chart.Name) (contains .Chart.Name .Release.Name)) -}}
 {{- end }}
 
 {{/* A pod's DNS name is its own name, a dot and this domain. */}}
@@ -19,7 +19,7 @@
 {{- end }}
 
 {{- define "weir.selector" -}}
-app.kubernetes.io/name: weir
+app.kubernetes.io/name: {{ .Chart.Name | quote }}
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
 
