@@ -43,6 +43,7 @@ pub struct StorageCounters {
 pub struct FlushTimes {
     counts: [AtomicU64; FlushTimes::BUCKETS + 1],
     sum_us: AtomicU64,
+    max_us: AtomicU64,
 }
 
 impl FlushTimes {
@@ -61,6 +62,12 @@ impl FlushTimes {
             count(counter, 1);
         }
         count(&self.sum_us, us);
+        self.max_us.fetch_max(us, Ordering::Relaxed);
+    }
+
+    /// The longest sync since startup, in microseconds.
+    pub fn max_us(&self) -> u64 {
+        self.max_us.load(Ordering::Relaxed)
     }
 
     /// Returns the count of each bucket since startup, and the sum of all sync times in microseconds.

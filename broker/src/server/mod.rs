@@ -15,6 +15,7 @@ mod container;
 mod coordinator_health;
 mod coordinators;
 mod cordon;
+mod cruise_control;
 mod descriptors;
 mod directories;
 mod directory_failure;

@@ -408,7 +408,7 @@ impl Running {
         interrupted: &mut (impl Future<Output = ()> + Unpin),
     ) -> Result<Server, ServerError> {
         let Self { mut server, held } = self;
-        let Server { broker, tasks, http, .. } = &mut server;
+        let Server { broker, tasks, http, addresses, .. } = &mut server;
         // Release the listeners before the broker is unfenced and other brokers advertise it to their clients.
         let mut sockets = Vec::new();
         for listener in held {
@@ -436,6 +436,7 @@ impl Running {
             let accepting = accept_all(Arc::clone(broker), socket, index);
             tasks.push(broker.lifecycle.failure.watch("a listener", accepting));
         }
+        tasks.push(super::cruise_control::start(broker, addresses.first()));
         http.set_serving();
         tracing::info!(
             cluster = broker.node.cluster_id,

@@ -18,6 +18,7 @@ pub(crate) fn bucket_us(index: usize) -> u64 {
 pub(crate) struct Times {
     window: AtomicUsize,
     sum_us: AtomicU64,
+    max_us: AtomicU64,
     buckets: [Bucket; TIME_BUCKETS + 1],
 }
 
@@ -36,6 +37,14 @@ impl Times {
         all.fetch_add(1, Ordering::Relaxed);
         recent[self.window.load(Ordering::Relaxed) & 1].fetch_add(1, Ordering::Relaxed);
         self.sum_us.fetch_add(us, Ordering::Relaxed);
+        if us > self.max_us() {
+            self.max_us.fetch_max(us, Ordering::Relaxed);
+        }
+    }
+
+    /// The longest duration since startup, in microseconds.
+    pub(crate) fn max_us(&self) -> u64 {
+        self.max_us.load(Ordering::Relaxed)
     }
 
     /// Starts a new one-minute interval for the quantiles of the recorded durations.

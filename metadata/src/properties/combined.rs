@@ -10,8 +10,15 @@ const LISTENER_LISTS: [&str; 3] = ["listeners", "advertised.listeners", "early.s
 /// Prefixes of properties that the controller does not get. The reporters and the remote store belong to the
 /// broker, and the controller has only the metadata directory. It needs the config providers for references
 /// in dynamic configs.
-const WITHHELD: [&str; 6] =
-    ["metric.reporters", "kafka.", "rsm.config.", "rlmm.config.", "log.dir", "cordoned.log.dirs"];
+const WITHHELD: [&str; 7] = [
+    "metric.reporters",
+    "cruise.control.",
+    "kafka.",
+    "rsm.config.",
+    "rlmm.config.",
+    "log.dir",
+    "cordoned.log.dirs",
+];
 /// The properties that formatting depends on. None holds a secret.
 const FOR_FORMAT: [&str; 9] = [
     "node.id",

@@ -12,9 +12,11 @@ use super::value::Value;
 /// The prefix of the table's description for a property that Kafka's brokers do not read either.
 const FOR_CONTROLLERS: &str = "read by Kafka's controllers only";
 /// The name prefixes of properties that weir reads although its property table does not list them.
-const READ_FAMILIES: [&str; 3] =
-    ["config.providers.", "rsm.config.", "rlmm.config.remote.log.metadata.topic."];
-const REPORTERS: [&str; 2] = ["metric.reporters", "kafka.metrics.reporters"];
+const READ_FAMILIES: [&str; 4] =
+    ["config.providers.", "rsm.config.", "rlmm.config.remote.log.metadata.topic.", CRUISE_CONTROL];
+const CRUISE_CONTROL: &str = "cruise.control.metrics.";
+const METRIC_REPORTERS: &str = "metric.reporters";
+const REPORTERS: [&str; 2] = [METRIC_REPORTERS, "kafka.metrics.reporters"];
 const JMX_REPORTER: &str = "org.apache.kafka.common.metrics.JmxReporter";
 
 /// Families of properties that are not in the table: each prefix, and how weir handles it.
@@ -25,6 +27,7 @@ const FAMILIES: &[(&str, &str)] = &[
         "of these settings only those that begin with remote.log.metadata.topic. have an effect",
     ),
     ("config.providers.", "configures a config provider"),
+    (CRUISE_CONTROL, "configures Cruise Control's reporter, if metric.reporters names it"),
     ("quota.", "has no effect; set quotas with `weir quota`"),
     ("client.quota.callback.", "Java plug-ins are not loaded"),
     ("confluent.", "belongs to Confluent's server and has no effect"),
@@ -32,6 +35,11 @@ const FAMILIES: &[(&str, &str)] = &[
     ("oauth.", "belongs to Strimzi's OAuth plug-in, which is not loaded"),
     ("ldap.", "belongs to a Java plug-in, which is not loaded"),
 ];
+
+/// Whether `class` is Cruise Control's reporter, which weir implements itself. Forks may have it in another package.
+fn is_cruise_control(class: &str) -> bool {
+    class.trim().ends_with(".CruiseControlMetricsReporter")
+}
 
 /// Builds the note that is reported for a property which is not in the table of known properties.
 pub(super) fn unknown(name: &str, value: &str) -> Note {
@@ -78,6 +86,15 @@ fn reason(release: Release, row: &Property, value: &Value) -> Option<String> {
         return None;
     }
     if let Value::List(classes) = value
+        && row.name == METRIC_REPORTERS
+        && classes.iter().any(|class| is_cruise_control(class))
+    {
+        let has_others = classes.iter().any(|class| class != JMX_REPORTER && !is_cruise_control(class));
+        let text =
+            "Java plug-ins are not loaded, so the reporters other than Cruise Control's report nothing";
+        return has_others.then(|| text.to_owned());
+    }
+    if let Value::List(classes) = value
         && REPORTERS.contains(&row.name)
         && classes.iter().any(|class| class != JMX_REPORTER)
     {
@@ -107,6 +124,14 @@ pub(super) fn reporters(config: &BrokerConfig) -> impl Iterator<Item = Note> {
 }
 
 impl BrokerConfig {
+    /// Whether the static or dynamic `metric.reporters` names Cruise Control's reporter.
+    pub fn reports_to_cruise_control(&self) -> bool {
+        let written = || self.written().get(METRIC_REPORTERS).map(|it| it.value.as_str());
+        self.dynamic_value(METRIC_REPORTERS)
+            .or_else(written)
+            .is_some_and(|it| it.split(',').any(is_cruise_control))
+    }
+
     /// How weir's handling of a static or dynamic broker property differs from Kafka's. The result never
     /// contains the value.
     pub fn unhonoured_property(&self, name: &str, text: &str) -> Option<String> {
@@ -128,7 +153,10 @@ impl BrokerConfig {
         // from the file only.
         if name.starts_with("config.providers") {
             None
-        } else if super::authorization::is_of_the_authorizer(name) || name.starts_with("rsm.config.") {
+        } else if super::authorization::is_of_the_authorizer(name)
+            || name.starts_with("rsm.config.")
+            || name.starts_with(CRUISE_CONTROL)
+        {
             Some("has no effect: it is read from the properties file only".to_owned())
         } else {
             self.unhonoured_property(name, text)
@@ -145,6 +173,9 @@ impl BrokerConfig {
             }
             None if scope == Scope::Broker => return self.unhonoured_dynamic(name),
             None => "it is unknown",
+            Some(_) if name == METRIC_REPORTERS && self.reports_to_cruise_control() => {
+                return self.unhonoured_dynamic(name);
+            }
             Some(row) if row.handling == Handling::Served => return None,
             Some(row) if row.text.starts_with(FOR_CONTROLLERS) && self.is_cluster_member() => return None,
             // Do not warn about a topic config that has its default value, because tools that copy topics also set the

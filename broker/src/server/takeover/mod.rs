@@ -155,6 +155,7 @@ pub fn check(config: &BrokerConfig) -> Report {
     let dynamic = check_dynamic_configs(config, &image, &mut report);
     check_security(config, &dynamic, &mut report);
     check_tiering(config, &image, &mut report);
+    super::cruise_control::problems(&dynamic).into_iter().for_each(|text| report.warn("metrics", text));
     advertised::compare(config, &image, &mut report);
     differences::list(&dynamic, &image, &mut report);
     let mut node = Node {
