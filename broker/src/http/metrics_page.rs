@@ -150,6 +150,14 @@ async fn requests(page: &mut Page, broker: &Broker) -> Written {
             page.value(&[("request", request)], of(api).count()).await?;
         }
     }
+    let help =
+        "Mean time from the request header to the last byte of the response, in milliseconds, since startup";
+    page.family("kafka_network_requestmetrics_totaltimems_mean", help, Kind::Gauge).await?;
+    for (request, api) in apis.named(broker.role.is_member()) {
+        let (counts, sum_us) = api.total.since_start();
+        let mean_ms = sum_us as f64 / 1000.0 / counts.iter().sum::<u64>().max(1) as f64;
+        page.value(&[("request", request)], mean_ms).await?;
+    }
     Ok(())
 }
 

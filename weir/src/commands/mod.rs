@@ -22,6 +22,8 @@ pub(crate) mod plan;
 mod plan_container;
 mod plan_jvm;
 #[cfg(feature = "broker")]
+mod plan_metrics;
+#[cfg(feature = "broker")]
 mod plan_ports;
 #[cfg(feature = "broker")]
 mod plan_takeover;

@@ -66,6 +66,7 @@ pub(crate) fn run(
             let warnings = warnings.iter().chain(&loaded.notes).filter(|it| it.level == NoteLevel::Warning);
             report.warnings.extend(warnings.map(|note| Finding::new("properties", note.to_string())));
             super::plan_ports::check(&loaded.config, &holders, &mut report);
+            super::plan_metrics::check(&loaded.config, properties.file(), &holders, &mut report);
         }
     }
     if !report.blockers.is_empty() && properties.is_in_zookeeper_mode() {
