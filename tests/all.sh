@@ -58,6 +58,7 @@ set_up() {
   [ ${#full[@]} -eq 0 ] || step 'set-up: cross builds' 1800 tests/deploy/setup_release.sh
   step 'set-up: containers' 1800 tests/deploy/setup.sh
   step 'set-up: Prometheus' 900 tests/operate/setup.sh
+  [ ${#full[@]} -eq 0 ] || step 'set-up: Datadog' 900 tests/deploy/setup_datadog.sh
   step 'set-up: Kubernetes' 900 tests/deploy/setup_kubernetes.sh
   step 'set-up: config providers' 900 tests/deploy/setup_providers.sh
 }
