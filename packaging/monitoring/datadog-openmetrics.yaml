@@ -11,6 +11,8 @@ instances:
   - openmetrics_endpoint: &endpoint http://localhost:9404/metrics
     namespace: kafka
     tag_by_endpoint: false
+    # Datadog reserves the tag version.
+    rename_labels: &renamed {version: api_version}
     exclude_labels: [request, quantile, delayedOperation, clientid]
     raw_line_filters:
       - '[{,]topic="'
@@ -51,6 +53,7 @@ instances:
     tag_by_endpoint: false
     enable_health_service_check: false
     max_returned_metrics: 10050
+    rename_labels: *renamed
     exclude_labels: [request, quantile, delayedOperation]
     raw_line_filters:
       - '^kafka_server_brokertopicmetrics_\w+ '
@@ -73,6 +76,7 @@ instances:
     namespace: kafka
     tag_by_endpoint: false
     enable_health_service_check: false
+    rename_labels: *renamed
     exclude_labels: [request, quantile]
     raw_line_filters: ['[{,]topic="', '[{,]request="(?!FetchFollower")', '[{,]quantile="(?!0\.99")']
     metrics:
