@@ -6,6 +6,7 @@
     --only NAME      burst, burst-held, held-few, prefix, slow, idle, questions, greedy, hostile, large-batch (may be given several times)
     --short          smaller and shorter variants, for every check
     --check          one process through all attacks, and weir's contract: peak within the budget, no errors, answers as they must be; exit code 1 if not
+    --cgroup DIR     run the broker of --start in this cgroup
     --report FILE    everything as JSON
 
 For each attack: peak anonymous memory (RssAnon, every 20 ms), what the attacker saw, errors and progress of the
@@ -25,7 +26,7 @@ from pathlib import Path
 
 from weirtest import measure
 import progress
-from weirtest import server_log
+from weirtest import cgroups, server_log
 from weirtest.kit import wait_until
 from weirtest.measure import MIB, Peak, mib, program, rss_anon
 
@@ -348,6 +349,7 @@ def main():
     parser.add_argument("--start")
     parser.add_argument("--budget", default="64MiB")
     parser.add_argument("--override", action="append", default=[], metavar="K=V")
+    parser.add_argument("--cgroup", type=Path)
     parser.add_argument("--bootstrap")
     parser.add_argument("--pid", type=int)
     parser.add_argument("--only", action="append", default=[], choices=list(attacks(None, False, 0, 0)))
@@ -366,7 +368,8 @@ def main():
     try:
         def start(number):
             overrides = {"log.segment.delete.delay.ms": "1000", "socket.listen.backlog.size": "2000", **dict(o.split("=", 1) for o in options.override)}
-            made = measure.brokers.Broker(options.start, directory / f"broker-{number}", overrides, budget=size(options.budget), nofile=DESCRIPTORS)
+            made = measure.brokers.Broker(options.start, directory / f"broker-{number}", overrides, budget=size(options.budget), nofile=DESCRIPTORS,
+                                          prefix=cgroups.prefix(options.cgroup) if options.cgroup else ())
             options.bootstrap, options.pid = made.bootstrap, made.pid
             return made
         if options.start:

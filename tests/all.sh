@@ -61,6 +61,7 @@ set_up() {
   [ ${#full[@]} -eq 0 ] || step 'set-up: Datadog' 900 tests/deploy/setup_datadog.sh
   step 'set-up: Kubernetes' 900 tests/deploy/setup_kubernetes.sh
   step 'set-up: config providers' 900 tests/deploy/setup_providers.sh
+  step 'set-up: systemd and a virtual machine' 900 tests/deploy/setup_systemd.sh "${full[@]}"
 }
 
 # What `cargo xtask test` leaves out.

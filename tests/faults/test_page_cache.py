@@ -1,39 +1,18 @@
 """A reader of a backlog does not evict the end of a log from a container's page cache."""
 
 import contextlib
-import os
-import re
 import subprocess
-from pathlib import Path
 
 import pytest
 
 from weirtest import wire
-from weirtest.kit import Skipped, check, equal
+from weirtest.cgroups import memory_group
+from weirtest.kit import check, equal
 from weirtest.tiered import produce_all
 from weirtest.weir import Weir
 
 MIB = 1 << 20
 BATCH = wire.batch([bytes(1_000_000)])
-
-
-@contextlib.contextmanager
-def memory_group(limit_bytes):
-    """A prefix that runs a command in a new cgroup, within this process's own."""
-    own = Path("/proc/self/cgroup").read_text()
-    if first := re.search(r":memory:(.*)", own):
-        parent, limit = f"/sys/fs/cgroup/memory{first[1]}", "memory.limit_in_bytes"
-    else:
-        parent, limit = "/sys/fs/cgroup" + own.split("0::")[1].strip(), "memory.max"
-    group = Path(parent, f"weir-test-{os.getpid()}")
-    with contextlib.ExitStack() as cleanup:
-        try:
-            group.mkdir()
-            cleanup.callback(group.rmdir)
-            (group / limit).write_text(str(limit_bytes))
-        except OSError as error:
-            raise Skipped(f"cannot create a memory cgroup: {error}") from error
-        yield ["sh", "-c", 'echo $$ >"$0" && exec "$@"', str(group / "cgroup.procs")]
 
 
 def cached_mib(path):
@@ -44,8 +23,8 @@ def cached_mib(path):
 @pytest.mark.root
 @pytest.mark.external
 def test_a_backlog_does_not_evict_the_tail(test):
-    with memory_group(192 * MIB) as prefix, contextlib.ExitStack() as cleanup:
-        server = Weir(test, prefix=prefix, overrides={"scrub.bytes.per.second": 0, "log.flush.interval.messages": 16})
+    with memory_group(192 * MIB) as group, contextlib.ExitStack() as cleanup:
+        server = Weir(test, prefix=group.prefix, overrides={"scrub.bytes.per.second": 0, "log.flush.interval.messages": 16})
         cleanup.callback(server.kill)
         client = server.wire()
         for topic, count in (("backlog", 640), ("tail", 32)):

@@ -1,0 +1,139 @@
+"""The memory plan in a cgroup: the default budget follows the limit, and a plan that cannot fit is reported."""
+
+import itertools
+import json
+import subprocess
+import sys
+import urllib.request
+
+import pytest
+
+from weirtest import brokers, wire
+from weirtest.budgeted import await_coordinator, check_committed, create, each_partition, partitions_of
+from weirtest.cgroups import memory_group
+from weirtest.kit import check, equal, wait_until
+from weirtest.weir import Weir
+
+pytestmark = pytest.mark.root
+
+MIB = 1 << 20
+COMBINED = ["controller.quorum.voters=1@a:9093,2@b:9093,3@c:9093", "controller.listener.names=CONTROLLER",
+            "listeners=PLAINTEXT://127.0.0.1:9092,CONTROLLER://127.0.0.1:9093"]
+
+
+def page(server, path):
+    """The response, which must have the status 200."""
+    with urllib.request.urlopen(f"http://{server.http}{path}", timeout=60) as response:
+        return json.load(response) if path in ("/health", "/memory") else response.read()
+
+
+def plan(prefix, *arguments, properties=()):
+    """The budget and the container limit in MiB, and the warnings."""
+    done = subprocess.run([*prefix, brokers.BINARY, "plan", "--format=json", *arguments, *(f"--override={it}" for it in properties)],
+                          capture_output=True, text=True, check=False)
+    equal(done.returncode, 0, f"the exit code after {done.stderr}")
+    planned = json.loads(done.stdout)
+    return planned["limit_bytes"] / MIB, planned["container_bytes"] / MIB, done.stderr
+
+
+def commit(client, group):
+    """Commits 400 KB of offsets, and returns the errors."""
+    topics = each_partition(["t"], 100, offset=7, leader_epoch=-1, metadata="m" * 4000)
+    return {it["error"] for it in partitions_of(client.call("OffsetCommit", group=group, generation=-1, member="", topics=topics))}
+
+
+def test_the_default_budget_is_the_largest_whose_plan_fits(test):
+    with memory_group(128 * MIB) as group:
+        for limit, properties, budget, fits in [
+                (128, [], 64, True), (57, [], 28, True), (511, [], 255, True), (512, [], 256, True), (8192, [], 256, True), (24, [], 32, False),
+                (128, ["socket.buffers.max.bytes=28MiB"], 100, True), (128, ["memory.budget.bytes=256MiB"], 256, False),
+                (700, COMBINED, 94, True), (300, COMBINED, 32, False)]:
+            group.limit(limit * MIB)
+            planned, container, said = plan(group.prefix, properties=properties)
+            equal((planned, container <= limit, "exceeds the memory of the cgroup" not in said), (budget, fits, fits), f"in {limit} MiB with {properties}")
+        check("512 MiB for the JVM" in said and "the limit is 300 MiB" in said, said)
+        if group.is_v1:
+            # Version 1 reports the limits of ancestors that a container cannot see.
+            group.limit(128 * MIB)
+            remount = 'umount --lazy /sys/fs/cgroup && mount -t cgroup -o memory cgroup /mnt && exec "$@"'
+            equal(plan([*group.prefix, "unshare", "--cgroup", "--mount", "sh", "-c", remount, "-"])[0], 64, "the budget in a cgroup namespace")
+    test.prove("the budget, the socket buffers and the controller's JVM fit in an ancestor's limit, or a warning has the figures")
+
+
+def test_the_server_follows_the_plan_and_reports_a_limit_that_is_too_small(test):
+    with memory_group(128 * MIB) as group:
+        server = Weir(test, budget=None, prefix=group.prefix)
+        file = server.dir / "server.properties"
+        memory = page(server, "/memory")
+        equal((memory["limit"], memory["container"]), (64 * MIB, {"planned": 128 * MIB, "limit": 128 * MIB, "limit_of": "the cgroup"}), "/memory")
+        check(server.said("the cgroup has 128 MiB, so the budget is 64 MiB") and server.said("memory plan", f"limit_bytes={128 * MIB}"), server.tail())
+        check(server.said("disk space", "free_bytes=") and not server.said("exceeds the memory"), server.tail())
+        equal(page(server, "/health")["status"], "ok", "the status")
+
+        equal(server.wire().alter("1", {"memory.budget.bytes": 100 * MIB}, kind=4)[0], 0, "raising the budget")
+        server.said_soon("WARN", "the limit is 128 MiB, but the plan needs 164 MiB")
+        server.stop()
+        equal(plan(group.prefix, file)[:2], (100, 164), "the plan of the raised budget")
+        server.start()
+        health = page(server, "/health")
+        check(health["status"] == "degraded" and "100 MiB of budget" in health["problems"]["memory_limit"], health)
+        check(server.said("WARN", "the limit is 128 MiB, but the plan needs 164 MiB"), server.tail())
+        equal((page(server, "/livez"), page(server, "/readyz")), (b"live\n", b"ready\n"), "the probes")
+        group.limit(164 * MIB)
+        wait_until(lambda: page(server, "/health")["status"] == "ok", "the problem ends with a higher limit")
+        equal(server.stop(), 0, "the exit code")
+    test.prove("the server and weir plan agree; a plan beyond the limit degrades /health, but not the probes, until the limit is raised")
+
+
+def test_the_default_budget_holds_the_stored_state(test):
+    server = Weir(test, budget=None, overrides={"offsets.topic.num.partitions": 2})
+    client, groups = server.wire(), [f"group-{number}" for number in range(60)]
+    create(client, "t", 100)
+    equal(client.produce("t", 0, wire.batch([b"a"])), (0, 0), "Produce")
+    await_coordinator(client)
+    for name in groups:
+        equal(commit(client, name), {0}, "the errors of a commit")
+    server.kill()
+    with memory_group(72 * MIB) as group:
+        budget, _, said = plan(group.prefix, server.dir / "server.properties")
+        check(36 < budget < 96 and "the stored state needs that much" in said, budget, said)
+        server.command = [*group.prefix, *server.command]
+        server.start()
+        client = server.wire()
+        await_coordinator(client)
+        for name in groups:
+            check_committed(client, name, ["t"], 100, 7)
+        equal(page(server, "/memory")["limit"], budget * MIB, "the server's budget")
+        equal(list(page(server, "/health")["problems"]), ["memory_limit"], "the problems")
+        equal(server.stop(), 0, "the exit code")
+    test.prove(f"24 MB of offsets get a budget of {budget} MiB where only 36 MiB fit, and all of them are loaded")
+
+
+def test_a_budget_that_groups_have_filled_is_the_same_after_a_restart(test):
+    with memory_group(80 * MIB) as group:
+        server = Weir(test, budget=None, prefix=group.prefix, overrides={"offsets.topic.num.partitions": 2})
+        client = server.wire()
+        create(client, "t", 100)
+        await_coordinator(client)
+        admitted = next(number for number in itertools.count() if commit(client, f"group-{number}") != {0})
+        server.kill()
+        server.start()
+        client = server.wire()
+        await_coordinator(client)
+        check_committed(client, f"group-{admitted - 1}", ["t"], 100, 7)
+        equal(page(server, "/memory")["limit"], 40 * MIB, "the budget")
+        equal(server.stop(), 0, "the exit code")
+    test.prove(f"the {admitted} groups that fill the lowered budget do not raise it beyond the container")
+
+
+@pytest.mark.full
+@pytest.mark.external
+@pytest.mark.timeout(3600)
+@pytest.mark.xdist_group("saturating")
+def test_the_memory_attacks_in_a_cgroup_of_the_planned_size(test):
+    _, limit_mib, _ = plan([], properties=["memory.budget.bytes=64MiB"])
+    with memory_group(int(limit_mib * MIB)) as group:
+        code = subprocess.call([*brokers.DIE_WITH_PARENT, sys.executable, brokers.ROOT / "bench/attack.py", "--start", "weir", "--budget", "64MiB",
+                                "--check", "--short", "--cgroup", group.inner], stdin=subprocess.DEVNULL, stderr=subprocess.STDOUT)
+        equal((group.oom_kills(), code), (0, 0), "the OOM kills, and the exit code of bench/attack.py")
+    test.prove(f"the short form of every attack passes in a cgroup of {limit_mib:.0f} MiB")
