@@ -32,6 +32,7 @@ pub use segment::{offset_index, time_index, transaction_index};
 
 pub use config::LogConfig;
 pub use counters::{FlushTimes, StorageCounters};
+pub use dir::backlog::RecoveryBacklog;
 pub use dir::log_dir::{LogDir, MetaProperties};
 pub use error::StorageError;
 pub use fs::file_handles::{FileHandle, FileHandles};

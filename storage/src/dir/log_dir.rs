@@ -18,6 +18,7 @@ use rustix::fs::{FlockOperation, fcntl_lock};
 
 use weir_protocol::wire::Uuid;
 
+use crate::dir::backlog::RecoveryBacklog;
 use crate::dir::checkpoint::{self, LOG_START_OFFSET_CHECKPOINT, OffsetMap};
 use crate::error::{IoContext, StorageError};
 use crate::fs::disk::Disk;
@@ -241,6 +242,7 @@ pub struct LogDir {
     /// A lock that is held from collecting the offsets for a checkpoint file until that file is written.
     pub(crate) checkpointing: Mutex<()>,
     pub(crate) reserve: Arc<Reserve>,
+    backlog: Arc<RecoveryBacklog>,
 }
 
 /// Log start offsets that the base offset of the first segment does not imply.
@@ -372,7 +374,13 @@ impl LogDir {
             starts_file: Mutex::new(0),
             checkpointing: Mutex::default(),
             reserve: Reserve::new(disk, path),
+            backlog: Arc::default(),
         }
+    }
+
+    /// What startup has yet to recover in this directory. Keeping the result does not keep the directory locked.
+    pub fn recovery_backlog(&self) -> &Arc<RecoveryBacklog> {
+        &self.backlog
     }
 
     /// The `directory.id`, once `meta.properties` has been read or written.

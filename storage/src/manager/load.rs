@@ -53,6 +53,7 @@ impl LogManager {
         progress: &(dyn Fn(usize, usize) + Sync),
     ) -> Result<StartSummary, StorageError> {
         self.begin_writing()?;
+        self.dirs.iter().for_each(|dir| dir.recovery_backlog().begin());
         let futures = self.find_futures(topics)?;
         let mut summary = StartSummary::default();
         let mut jobs: Vec<(Arc<LogDir>, LogOptions)> = Vec::new();
@@ -67,6 +68,7 @@ impl LogManager {
             .filter(|dir| is_replicated && dir.is_online())
             .map(|dir| (dir.path(), dir.read_checkpoint(REPLICATION_OFFSET_CHECKPOINT)))
             .collect();
+        jobs.iter().for_each(|(dir, _)| dir.recovery_backlog().add_log());
         let done = AtomicUsize::new(0);
         let opened = Mutex::new(Vec::with_capacity(jobs.len()));
         let failed = Mutex::new(Vec::new());
@@ -87,6 +89,7 @@ impl LogManager {
                     Err(error) => failed.lock().push((unopened(), error)),
                 }
             }
+            dir.recovery_backlog().finish_log();
             progress(done.fetch_add(1, Ordering::Relaxed) + 1, jobs.len());
         });
         drop((jobs, high_watermarks));

@@ -17,6 +17,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64};
 use parking_lot::{Mutex, RwLock};
 
 use crate::counters::count;
+use crate::dir::backlog::RecoveryBacklog;
 use crate::dir::log_dir::LogDir;
 use crate::error::StorageError;
 use crate::fs::file_handles::Access;
@@ -68,6 +69,7 @@ impl Log {
             is_tiered,
             high_watermark: high_watermark.unwrap_or(i64::MAX),
             segment_account: &segment_account,
+            backlog: log_dir.recovery_backlog(),
             compacted: Cell::new(options.compacted || options.config.compact),
             unverified_gap: Cell::new(None),
         };
@@ -170,6 +172,7 @@ pub(crate) struct Loader<'a> {
     is_tiered: bool,
     high_watermark: i64,
     segment_account: &'a Arc<SegmentAccount>,
+    backlog: &'a RecoveryBacklog,
 }
 
 impl<'a> Loader<'a> {

@@ -37,6 +37,7 @@ impl Loader<'_> {
     ) -> Result<(i64, IndexBuilder), StorageError> {
         let mut end = (segments.get(flushed).map_or(0, |segment| segment.base_offset), IndexBuilder::new());
         let mut index = flushed;
+        let mut pending = self.backlog.add_segments(segments.len().saturating_sub(flushed));
         while let Some(segment) = segments.get(index).cloned() {
             let is_first = index == flushed;
             let broken = !is_first
@@ -75,6 +76,7 @@ impl Loader<'_> {
             }
             end = (checked.next_offset, checked.index);
             index += 1;
+            pending.finish_one();
             // A sealed segment's time index must end with the segment's largest timestamp.
             if index < segments.len() && !checked.was_cut {
                 segment
