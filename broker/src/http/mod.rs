@@ -8,6 +8,7 @@
 //! Invariant: whatever its clients do, the HTTP server takes no more memory than the plan's base term provides for it.
 
 mod admission;
+pub(crate) mod broker_state;
 mod cleaner_metrics;
 mod connection_metrics;
 mod document;

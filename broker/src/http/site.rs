@@ -13,10 +13,13 @@ use parking_lot::Mutex;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinHandle;
+use weir_storage::LogManager;
 
+use super::broker_state::Endpoint;
 use super::in_sync::CatchUp;
 use crate::broker::Broker;
 use crate::runtime::failure::Failure;
+use crate::security::tls::InterBrokerTls;
 
 /// How long a request waits for a broker that is starting.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -80,6 +83,8 @@ pub(crate) struct HttpServer {
     site: Arc<Site>,
     address: Option<SocketAddr>,
     task: Option<JoinHandle<()>>,
+    /// The task that serves `http.state.listener`.
+    state_task: Option<JoinHandle<()>>,
 }
 
 impl HttpServer {
@@ -97,7 +102,19 @@ impl HttpServer {
             catch_up: CatchUp::default(),
         });
         let task = has_socket.then(|| failure.watch("http.listener", super::serve(Arc::clone(&site))));
-        HttpServer { site, address, task }
+        HttpServer { site, address, task, state_task: None }
+    }
+
+    /// Also serves `http.state.listener`, on `socket`.
+    pub(crate) fn serve_state(
+        &mut self,
+        socket: TcpListener,
+        tls: Option<InterBrokerTls>,
+        logs: &LogManager,
+    ) {
+        let backlogs = logs.dirs().iter().map(|dir| Arc::clone(dir.recovery_backlog())).collect();
+        let endpoint = Endpoint { site: Arc::clone(&self.site), tls, backlogs };
+        self.state_task = Some(self.site.failure.watch("http.state.listener", endpoint.serve(socket)));
     }
 
     pub(crate) fn address(&self) -> Option<SocketAddr> {
@@ -129,7 +146,7 @@ impl Drop for HttpServer {
     fn drop(&mut self) {
         self.detach();
         self.site.socket.lock().take();
-        if let Some(task) = &self.task {
+        for task in self.task.iter().chain(&self.state_task) {
             task.abort();
         }
     }

@@ -338,6 +338,48 @@ impl Tls {
     }
 }
 
+/// TLS for a port that has the settings of the inter-broker listener, and that opens before the metadata is read.
+pub(crate) struct InterBrokerTls {
+    listener: String,
+    /// The stores that the properties file names. They are used until the listener's own are available.
+    initial: Arc<Loaded>,
+    acceptor: Acceptor,
+}
+
+impl InterBrokerTls {
+    /// Loads the stores, which blocks. Returns `None` if the inter-broker listener does not use TLS.
+    pub(crate) fn load(config: &BrokerConfig, budgets: Option<&TlsBudgets>) -> Result<Option<Self>, String> {
+        let listeners = config.listeners();
+        let is_wanted = |it: &&Listener| it.name == listeners.inter_broker && it.security_protocol.uses_tls();
+        let Some((listener, budgets)) = listeners.bind.iter().find(is_wanted).zip(budgets) else {
+            return Ok(None);
+        };
+        // The caller limits the number of connections.
+        let limits = HandshakeLimits { count: usize::MAX, threads: 1, timeout: HANDSHAKE_TIMEOUT };
+        Ok(Some(Self {
+            listener: listener.name.clone(),
+            initial: Arc::new(load(&source_of(config, listener), listener, budgets)?),
+            acceptor: Acceptor::new(budgets.memory.clone(), budgets.handshakes.clone(), limits),
+        }))
+    }
+
+    /// Runs the handshake, with the current stores of `listeners` if the broker exists. Returns false if the peer sent
+    /// nothing, as a health check does.
+    pub(crate) async fn handshake(
+        &self,
+        listeners: Option<&Tls>,
+        receiver: &Receiver,
+    ) -> Result<bool, String> {
+        let current = listeners.and_then(|tls| tls.listeners().find(|it| it.listener.name == self.listener));
+        let loaded = current.map_or_else(|| Arc::clone(&self.initial), |it| it.current.load_full());
+        match self.acceptor.accept(&loaded.tls, receiver).await {
+            Ok(_) => Ok(true),
+            Err(TlsError::Silent) => Ok(false),
+            Err(error) => Err(error.to_string()),
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -8,11 +8,14 @@ use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use weir_metadata::properties::{BrokerConfig, Listener, keys};
 use weir_net::host;
+use weir_storage::LogManager;
 
 use super::error::ServerError;
 use crate::http::{self, HttpServer};
 use crate::net::listener::bind;
+use crate::plan::Memory;
 use crate::runtime::failure::Failure;
+use crate::security::tls::InterBrokerTls;
 
 /// Binds the broker's listeners. Returns their sockets, and the address that each is advertised with.
 pub(super) async fn bind_listeners(
@@ -75,6 +78,24 @@ pub(super) async fn start_http(
     let socket =
         bound.map_err(|error| ServerError::HttpListener { address: format!("{host}:{port}"), error })?;
     Ok(HttpServer::start(Some(socket), host, failure))
+}
+
+/// Binds `http.state.listener`, if it is set, and serves the broker's state on it.
+pub(super) async fn start_broker_state(
+    config: &BrokerConfig,
+    http: &mut HttpServer,
+    logs: &LogManager,
+    memory: &Memory,
+) -> Result<(), ServerError> {
+    let Some((host, port)) = config.http_state_listener() else { return Ok(()) };
+    let tls = InterBrokerTls::load(config, memory.tls.as_ref());
+    let tls = tls.map_err(|error| ServerError::Tls(config.hide(&error)))?;
+    let fail = |error| ServerError::System { what: "cannot listen on http.state.listener", error };
+    let socket = http::open(&host, port).await.map_err(fail)?;
+    let address = socket.local_addr().map_err(fail)?;
+    tracing::info!(%address, tls = tls.is_some(), "serving /v1/broker-state");
+    http.serve_state(socket, tls, logs);
+    Ok(())
 }
 
 /// A listener that is bound during startup, before the broker serves requests.

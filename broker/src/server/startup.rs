@@ -24,7 +24,7 @@ use super::config::{self, log_manager_config, written_connections};
 use super::descriptors::{Descriptors, raise_descriptor_limit};
 use super::directories::{self, Identity};
 use super::error::ServerError;
-use super::listeners::{HeldListener, bind_listeners, start_http};
+use super::listeners::{HeldListener, bind_listeners, start_broker_state, start_http};
 use super::parts::PartBuilder;
 use super::source::{MetadataSource, PendingSource, Registered};
 use super::{
@@ -226,7 +226,8 @@ impl Planned {
         let held: Vec<_> =
             sockets.into_iter().map(|it| HeldListener::new(it, config.is_cluster_member())).collect();
         let failure = Arc::default();
-        let http = start_http(config, &failure).await?;
+        let mut http = start_http(config, &failure).await?;
+        start_broker_state(config, &mut http, &logs, budgets).await?;
         log_free_space(&logs);
         recovery::check_segments(&logs, config)?;
         let socket_buffers = SocketBuffers::new(

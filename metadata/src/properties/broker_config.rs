@@ -378,6 +378,11 @@ impl BrokerConfig {
         split_host_port(&self.get(keys::HTTP_LISTENER))
     }
 
+    /// The host and port of `http.state.listener`, unless it is disabled.
+    pub fn http_state_listener(&self) -> Option<(String, u16)> {
+        split_host_port(&self.get(keys::HTTP_STATE_LISTENER))
+    }
+
     /// Exceptions to `max.connections.per.ip` by host or address.
     pub fn max_connections_per_ip_overrides(&self) -> BTreeMap<String, i32> {
         parse_ip_overrides(&self.get(keys::MAX_CONNECTIONS_PER_IP_OVERRIDES)).unwrap_or_default()

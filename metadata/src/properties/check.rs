@@ -146,10 +146,15 @@ fn consistency(config: &BrokerConfig, notes: &mut Vec<Note>, errors: &mut Vec<Me
             reason: "expected address:count,address:count".to_owned(),
         });
     }
-    let http = config.get(keys::HTTP_LISTENER);
+    http_listener(config, keys::HTTP_LISTENER, errors);
+    http_listener(config, keys::HTTP_STATE_LISTENER, errors);
+}
+
+fn http_listener(config: &BrokerConfig, key: keys::Key<String>, errors: &mut Vec<MetadataError>) {
+    let http = config.get(key);
     match split_host_port(&http) {
         None if !http.is_empty() => errors.push(MetadataError::InvalidValue {
-            name: keys::HTTP_LISTENER.name.to_owned(),
+            name: key.name.to_owned(),
             value: http,
             reason: "expected host:port, or an empty value to disable the listener".to_owned(),
         }),
@@ -158,8 +163,8 @@ fn consistency(config: &BrokerConfig, notes: &mut Vec<Note>, errors: &mut Vec<Me
                 config.listeners().bind.iter().find(|listener| listener.port == port && listener.host == host)
             {
                 errors.push(MetadataError::Conflict(format!(
-                    "http.listener and the listener {} have the same address, port {port}",
-                    listener.name
+                    "{} and the listener {} have the same address, port {port}",
+                    key.name, listener.name
                 )));
             }
         }

@@ -102,6 +102,7 @@ keys! {
     GROUP_STREAMS_RACK_AWARE_ASSIGNMENT_TAGS: Vec<String> = "group.streams.rack.aware.assignment.tags";
     HTTP_LISTENER: String = "http.listener";
     HTTP_SHOW_NAMES: String = "http.show.names";
+    HTTP_STATE_LISTENER: String = "http.state.listener";
     INITIAL_BROKER_REGISTRATION_TIMEOUT_MS: i32 = "initial.broker.registration.timeout.ms";
     LISTENER_SECURITY_PROTOCOL_MAP: String = "listener.security.protocol.map";
     LOGGING_LEVEL: Option<String> = "logging.level";

@@ -430,6 +430,12 @@ pub(crate) static INTENDED: &[Intended] = &[
     intended(
         (ApiKey::DescribeConfigs, "describe 4 \"7\""),
         "results[].configs[]!",
+        ("absent", "{name: \"http.state.listener"),
+        "a property of weir's own",
+    ),
+    intended(
+        (ApiKey::DescribeConfigs, "describe 4 \"7\""),
+        "results[].configs[]!",
         ("absent", "{name: \"max."),
         "a property of weir's own",
     ),
