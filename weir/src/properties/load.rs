@@ -43,6 +43,9 @@ impl PropertyArguments {
             loaded = self.validate(&explicit, &variables, &resolver)?;
             notes.push(warning);
         }
+        if let Some(bytes) = self.default_budget {
+            loaded.config = loaded.config.with_defaults(&[(keys::MEMORY_BUDGET_BYTES.name, bytes)]);
+        }
         notes.extend(stored::warn_of_unused_directories(
             &loaded.config,
             &self.other_log_dirs(&explicit, &variables),
@@ -69,7 +72,7 @@ impl PropertyArguments {
     fn sources(&self) -> Result<(PropertySet, Vec<Variable>, Vec<Note>), String> {
         let mut explicit = self.file().map(read).transpose()?.unwrap_or_default();
         self.set_overrides(&mut explicit)?;
-        let (variables, notes) = environment::read(std::env::vars_os(), &explicit)?;
+        let (variables, notes) = environment::read(self.variables(), &explicit)?;
         Ok((explicit, variables, notes))
     }
 
@@ -77,7 +80,7 @@ impl PropertyArguments {
     pub(crate) fn is_in_zookeeper_mode(&self) -> bool {
         let mut written = self.file().and_then(|path| read(path).ok()).unwrap_or_default();
         let variables =
-            self.set_overrides(&mut written).and_then(|()| environment::read(std::env::vars_os(), &written));
+            self.set_overrides(&mut written).and_then(|()| environment::read(self.variables(), &written));
         for variable in variables.unwrap_or_default().0 {
             written.insert(&variable.property, &variable.value, Origin::Override);
         }
@@ -94,7 +97,7 @@ impl PropertyArguments {
     /// Returns other directories in which a server with these environment variables may have stored its data, each with the
     /// reason to look there.
     fn other_log_dirs(&self, explicit: &PropertySet, applied: &[Variable]) -> Vec<(String, String)> {
-        let mut dirs = environment::log_dirs(std::env::vars_os());
+        let mut dirs = environment::log_dirs(self.variables());
         if applied.iter().any(Variable::sets_log_dirs) {
             dirs.push((self.default_log_dir(), "the default log directory".to_owned()));
         } else if !applied.is_empty() && environment::written_as(explicit, keys::LOG_DIRS.name).is_none() {

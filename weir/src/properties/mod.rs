@@ -11,6 +11,7 @@ mod stored;
 #[cfg(feature = "broker")]
 mod volumes;
 
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -24,6 +25,12 @@ pub(crate) struct PropertyArguments {
     /// Set a property, overriding the file; may be repeated
     #[arg(long = "override", value_name = "KEY=VALUE", value_parser = setting)]
     overrides: Vec<String>,
+    /// Take no property from KAFKA_* environment variables; config providers still read them
+    #[arg(long)]
+    ignore_environment: bool,
+    /// Default of memory.budget.bytes, such as 2g; unlike a configured budget, it is lowered to fit the container
+    #[arg(long, value_name = "SIZE", value_parser = budget)]
+    default_budget: Option<i64>,
 }
 
 /// Why a server did not start, or did not stop cleanly.
@@ -51,15 +58,31 @@ fn setting(text: &str) -> Result<String, String> {
     }
 }
 
+fn budget(text: &str) -> Result<i64, String> {
+    let bytes = weir_budget::parse_size(text).and_then(|bytes| i64::try_from(bytes).ok());
+    bytes.filter(|bytes| *bytes >= 16 << 20).ok_or_else(|| "it must be a size of at least 16MiB".to_owned())
+}
+
 impl PropertyArguments {
     /// Arguments that name `file` and have no overrides.
     pub(crate) fn of(file: &Path) -> Self {
-        Self { file: Some(file.to_owned()), overrides: Vec::new() }
+        Self {
+            file: Some(file.to_owned()),
+            overrides: Vec::new(),
+            ignore_environment: false,
+            default_budget: None,
+        }
     }
 
     /// The properties file, if one was given.
     pub(crate) fn file(&self) -> Option<&Path> {
         self.file.as_deref()
+    }
+
+    /// The environment variables that may set properties.
+    #[cfg_attr(not(feature = "broker"), expect(dead_code))]
+    fn variables(&self) -> impl Iterator<Item = (OsString, OsString)> {
+        std::env::vars_os().filter(|_| !self.ignore_environment)
     }
 
     /// The overrides, `KEY=VALUE` each.
