@@ -1,0 +1,170 @@
+"""The image for Strimzi's operator: packaging/strimzi, in pods with Strimzi's real config provider and a real API server."""
+
+import http.client
+import json
+import subprocess
+
+import pytest
+
+from deploy.strimzi_pods import Nodes, base_image, host, with_weir
+from weirtest import brokers, frames, wire
+from weirtest.kit import WAIT, Failed, check, equal, wait_until
+from weirtest.podman import Podman, image
+from weirtest.pods import Pods
+
+MIB = 1 << 20
+
+
+def programs(pod):
+    return set(pod.exec("ps", "-e", "-o", "comm=").stdout.split()) & {"weir", "java"}
+
+
+def broker_state(nodes, node_id):
+    connection = http.client.HTTPSConnection(host(node_id), 8443, timeout=WAIT, context=nodes.operator_tls())
+    connection.request("GET", "/v1/broker-state/")
+    return json.load(connection.getresponse())
+
+
+def append(node_id, earlier):
+    """Adds a record to both partitions of the topic t, and checks that it follows the `earlier` ones. Returns them all."""
+    client, records = wire.Wire(f"{host(node_id)}:9092"), [*earlier, (len(earlier), b"record %d" % len(earlier))]
+    if not earlier:
+        equal(client.create_topic("t", partitions=2), 0, "CreateTopics")
+    for partition in (0, 1):
+        wait_until(lambda it=partition: client.fetch("t", it, 0)[0] == 0, "a leader")
+        equal(client.produce("t", partition, wire.batch([records[-1][1]])), (0, len(earlier)), "Produce")
+        equal(frames.values_of(client.fetch("t", partition, 0)[4]), records, "the records")
+    return records
+
+
+@pytest.mark.root
+@pytest.mark.jvm
+@pytest.mark.seconds(60)
+def test_brokers_run_weir_and_controllers_kafka(test):
+    swapped = with_weir(base_image())
+    with Podman(test) as podman, Pods(test, podman) as pods:
+        nodes = Nodes(test, pods, ["controller", "broker"])
+        starting = [nodes.launch(0, swapped), nodes.launch(1, swapped, "640Mi", KAFKA_JMX_EXPORTER_ENABLED="true")]
+        controller, broker = (ready() for ready in starting)
+        pods.enter()
+        equal((programs(controller), programs(broker)), ({"java"}, {"weir"}), "the programs")
+        probes = [pod.exec(f"/opt/kafka/kafka_{kind}.sh").stdout for pod in (controller, broker) for kind in ("liveness", "readiness")]
+        equal(probes, ["the probe of the base image\n"] * 2 + ["live\n", "ready\n"], "the probes")
+        equal(broker_state(nodes, 1), {"brokerState": 3}, "the state")
+        check("\nweir_ready 1\n" in broker.get(9404, "/metrics")[1], "the metrics are not served")
+        equal(json.loads(broker.get(9404, "/memory")[1])["limit"], 320 * MIB, "the heap of 384 MiB, lowered to fit 640 MiB")
+
+        append(1, [])
+        disks = broker.exec("sh", "-c", "ls -d /var/lib/kafka/*/*/t-?").stdout.split()
+        equal([it.split("/")[4] for it in disks], ["data-0", "data-1"], "the disks of the partitions")
+        client = frames.Client(f"{host(1)}:9094")
+        equal(client.call("Metadata", topics=[], create=False, authorized=False)["brokers"],
+              [{"id": 1, "host": "node.example", "port": 31094, "rack": "zone-b"}], "the node port listener and the rack")
+        asked = {"type": 4, "name": "1", "keys": ["num.partitions"]}
+        described = client.call("DescribeConfigs", resources=[asked], synonyms=False)["resources"][0]["configs"]
+        equal([(it["value"], it["source"]) for it in described], [("1", 5)], "the default, in spite of KAFKA_NUM_PARTITIONS")
+
+        check(" DEBUG " not in broker.logs(), broker.logs()[-2000:])
+        nodes.set_log_level(1, "DEBUG")
+        wait_until(lambda: wire.Wire(f"{host(1)}:9092").close() or " DEBUG " in broker.logs(), "the new log level", pause=0.5)
+        pods.api.call("DELETE", broker.path)
+        equal(pods.wait_exit(broker.namespace, broker.name).exit_code, 0, "the exit code")
+        check(" stopped" in broker.logs(), broker.logs()[-2000:])
+    test.prove("with Secrets, two disks and 5 MiB of /tmp, the broker's pod runs weir and meets the operator's probes; the controller's runs Kafka")
+
+
+@pytest.mark.full
+@pytest.mark.root
+@pytest.mark.jvm
+@pytest.mark.seconds(150)
+def test_a_node_with_both_roles_is_checked_swapped_and_restored(test):
+    base = base_image()
+    swapped = with_weir(base)
+    with Podman(test) as podman, Pods(test, podman) as pods:
+        nodes = Nodes(test, pods, ["broker,controller"])
+        pod = nodes.launch(0, swapped, "2Gi", WEIR_ENABLED="false")()
+        pods.enter()
+        equal(programs(pod), {"java"}, "the programs with WEIR_ENABLED=false")
+        records = append(0, [])
+        checked = pod.exec("/opt/weir/check.sh")
+        equal(checked.returncode, 0, f"the exit code of the check:\n{checked.stdout}{checked.stderr}")
+
+        pod = nodes.launch(0, swapped, "2Gi")()
+        equal(programs(pod), {"weir", "java"}, "the programs of a combined node")
+        equal(broker_state(nodes, 0), {"brokerState": 3}, "the state")
+        equal(pod.get(9404, "/metrics")[0], None, "the metrics, which the pod does not ask for")
+        records = append(0, records)
+
+        pod = nodes.launch(0, base, "2Gi")()
+        equal(programs(pod), {"java"}, "the programs after the rollback")
+        wait_until(lambda: "Kafka Server started" in pod.logs(), "Kafka serves")
+        append(0, records)
+    test.prove("the only node of a cluster passes the check, runs weir with Kafka's controller, and returns to Kafka with all records")
+
+
+OAUTH = "listener.name.a-9093.oauthbearer.sasl.server.callback.handler.class=io.strimzi.kafka.oauth.server.JaasServerOauthValidatorCallbackHandler"
+# Each case has more properties, variables, the exit code, and texts that the output must have. A text with "!" must be absent.
+STARTS = [
+    ("", {"KAFKA_HEAP_OPTS": "-Xms1g -Xmx2G"}, 0, [f"--default-budget {2048 * MIB} ", "http.listener=127.0.0.1:9404", "!kafka.controller"]),
+    ("", {"KAFKA_HEAP_OPTS": "-Xms128M", "KAFKA_JVM_PERFORMANCE_OPTS": "-XX:+AlwaysPreTouch -XX:MaxRAMPercentage=75"}, 0,
+     [f"--default-budget {768 * MIB} "]),
+    ("", {"KAFKA_HEAP_OPTS": "-Xmx2x"}, 1, ["java refuses the heap size", "!server"]),
+    ("process.roles=broker,controller", {"KAFKA_HEAP_OPTS": "-Xmx4g"}, 0, ["kafka.controller.enable=true", f"heap.bytes={1024 * MIB}"]),
+    ("process.roles=broker,controller\nkafka.controller.heap.bytes=1", {"KAFKA_HEAP_OPTS": "-Xmx4g"}, 0, ["!--override kafka.controller.heap"]),
+    ("prometheus.metrics.reporter.listener.enable=true", {}, 0, ["http.listener=:9404"]),
+    ("http.listener=:1\nlogging.level=trace", {"STRIMZI_JMX_ENABLED": "true"}, 0, ["http.listener is ignored", "has no JMX", "!level=warn"]),
+    ("authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", {}, 0, ["logging.level=warn", "--log-format json"]),
+    (f"client.quota.callback.class=a.B\nauthorizer.class.name=c.D\n{OAUTH}", {}, 1,
+     ["spec.kafka.quotas", "authorizer c.D; set spec.kafka.authorization", "spec.kafka.listeners", "restore the image", "!--override"]),
+    ("", {"WEIR_ENABLED": "no"}, 1, ["WEIR_ENABLED is 'no'"]),
+]
+
+
+@pytest.mark.root
+@pytest.mark.jvm
+@pytest.mark.seconds(15)
+def test_the_start_script_translates_or_refuses_each_setting(test):
+    stub, log4j = test.scratch / "weir", test.scratch / "log4j2.properties"
+    stub.write_text('#!/bin/sh\necho "$@" && cat "$2"\n')
+    stub.chmod(0o755)
+    log4j.write_text("rootLogger.level=WARN\nappender.a.layout.type=JsonTemplateLayout\n")
+    start = "cat >/tmp/strimzi.properties && /opt/kafka/bin/kafka-server-start.sh /tmp/strimzi.properties"
+    swapped = with_weir(base_image())
+    with Podman(test) as podman:
+        name = podman.start(swapped, "--network=none", "--memory=1g", "--stop-timeout=0", f"--volume={stub}:/usr/local/bin/weir",
+                            f"--volume={log4j}:/opt/kafka/custom-config/log4j2.properties", arguments=["sleep", "infinity"])
+        for properties, variables, code, texts in STARTS:
+            options = [f"--env={key}={value}" for key, value in variables.items()]
+            done = podman.attempt("exec", "--interactive", *options, name, "sh", "-c", start, stdin=f"process.roles=broker\n{properties}\n")
+            output = done.stdout + done.stderr
+            wrong = [text for text in texts if (text.removeprefix("!") in output) == text.startswith("!")]
+            equal((done.returncode, wrong), (code, []), f"{properties} {variables}:\n{output}")
+    test.prove(f"{len(STARTS)} settings of heap, roles, metrics, logging and plug-ins")
+
+
+@pytest.mark.full
+@pytest.mark.root
+@pytest.mark.external
+def test_the_build_refuses_an_unsuitable_base(test):
+    for base, words in ((image(), "name Strimzi's Kafka image"), (with_weir(base_image()), "it already has weir")):
+        with pytest.raises(Failed, match=words):
+            with_weir(base)
+    test.prove("an image that is not Strimzi's, or that has weir, fails the build with the reason")
+
+
+@pytest.mark.external
+def test_log4j_settings_become_log_levels(test):
+    cases = {
+        "": "info text 0",
+        "rootLogger.level = WARN\r\nmonitorInterval=30\r\n": "warn text 30",
+        "rootLogger = Debug, console\n#rootLogger.level=OFF\n!appender.a.layout.type=JsonLayout": "debug text 0",
+        "rootLogger.level=INFO\n  rootLogger.level : ALL\nappender.a.layout.type JsonTemplateLayout": "trace json 0",
+        "property.mine=error\nrootLogger.level=${mine}": "error text 0",
+        "rootLogger.level=${env:LEVEL}\nmonitorInterval=soon": "info text 0",
+        "logger.a.name=kafka\nlogger.a.level=TRACE\nlogger.b.level=FATAL\nlogger.b.name=kafka.authorizer.logger": "info,weir::audit=off text 0",
+        "logger.a.name=weir_storage\nlogger.a=DEBUG\nlogger.b.name=weir x\nlogger.b.level=INFO\nlogger.c.name=weir": "info,weir_storage=debug text 0",
+    }
+    for text, expected in cases.items():
+        done = subprocess.run(["awk", "-f", brokers.ROOT / "packaging/strimzi/log4j2.awk"], input=text, capture_output=True, text=True, check=True)
+        equal(done.stdout.strip(), expected, repr(text))
+    test.prove("levels, the format and the reload interval, in each of Log4j's spellings")
