@@ -7,6 +7,7 @@ from weirtest.kit import WAIT, wait_until
 from weirtest.podman import custom_image, image, kafka_image
 
 NAMESPACE, CLUSTER, SERVICE = "streams", "events", "events-kafka-brokers"
+PROVIDER_JARS = brokers.INTEROP / "providers/strimzi"
 LOG4J = "rootLogger.level = {level}\nappender.console.layout.type = PatternLayout\nmonitorInterval=1\n"
 
 
