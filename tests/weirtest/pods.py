@@ -212,7 +212,11 @@ class Pod:
                    *(f"--volume={self.pods.directory}/{name}:/etc/{name}:ro" for name in ("hosts", "nsswitch.conf")),
                    *(f"--env={name}={value}" for name, value in variables.items()),
                    *(f"--cap-drop={it}" for it in context.get("capabilities", {}).get("drop", []))]
+        empty = {it["name"]: it.get("emptyDir", {}) for it in self.object["spec"].get("volumes", [])}
         for mount in container.get("volumeMounts", []):
+            if empty[mount["name"]].get("medium") == "Memory" and (size := empty[mount["name"]].get("sizeLimit")):
+                options.append(f"--tmpfs={mount['mountPath']}:rw,exec,mode=1777,notmpcopyup,size={math.ceil(quantity(size))}")
+                continue
             source = self.volumes[mount["name"]] / mount.get("subPath", "")
             options.append(f"--volume={source}:{mount['mountPath']}:{'ro' if mount.get('readOnly') else 'rw'}")
         if "runAsUser" in context:
