@@ -28,15 +28,37 @@ def state(code, **recovery):
     return 200, {"brokerState": code, **({"recoveryState": recovery} if recovery else {})}
 
 
-def test_the_state_follows_recovery_and_shutdown(test):
+def replication_listener(authority):
+    """The properties of an inter-broker listener that requires a certificate of `authority`."""
+    port, tls = brokers.free_port(), {**authority.issue("broker").properties(), "ssl.client.auth": "required"}
+    return {"listeners": f"REPLICATION://127.0.0.1:{port}", "advertised.listeners": f"REPLICATION://localhost:{port}",
+            "listener.security.protocol.map": "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,REPLICATION:SSL",
+            "inter.broker.listener.name": "REPLICATION", **{f"listener.name.replication.{name}": value for name, value in tls.items()}}
+
+
+def client_tls(trusted, issuer):
+    context = ssl.create_default_context(cafile=trusted.certificate)
+    if issuer:
+        context.load_cert_chain(issuer.issue("operator").pem)
+    return context
+
+
+@pytest.mark.parametrize("has_tls", [False, pytest.param(True, marks=pytest.mark.external)])
+def test_the_state_follows_recovery_and_shutdown(test, has_tls):
     hold, held, port = test.scratch / "hold", test.scratch / "held", brokers.free_port()
-    server = Weir(test, overrides={"scrub.bytes.per.second": 0, "http.state.listener": f"127.0.0.1:{port}"},
+    ports, overrides, tls = (brokers.free_port(), brokers.free_port()), {}, None
+    if has_tls:
+        authority = certificates.Authority(test.scratch)
+        overrides, tls = replication_listener(authority), client_tls(authority, authority)
+        overrides["listeners"] += f",PLAINTEXT://127.0.0.1:{ports[0]},CONTROLLER://127.0.0.1:{ports[1]}"
+        overrides["advertised.listeners"] += f",PLAINTEXT://127.0.0.1:{ports[0]}"
+    server = Weir(test, ports=ports, overrides={"scrub.bytes.per.second": 0, "http.state.listener": f"127.0.0.1:{port}", **overrides},
                   prefix=preloaded(test, SLOW_DISK, HOLD=hold, HELD=held))
     client = server.wire()
     equal(client.create_topic("t", partitions=3, config={"segment.bytes": str(1 << 20)}), 0, "CreateTopics")
     for _ in range(3):
         equal(client.produce("t", 0, wire.batch([b"a" * 600_000]))[0], 0, "Produce")
-    equal([ask(port), ask(port, path="/v1/broker-state")], [state(3)] * 2, "the state of a running broker")
+    equal([ask(port, tls), ask(port, tls, path="/v1/broker-state")], [state(3)] * 2, "the state of a running broker")
     server.kill()
     equal(len(server.segments("t")), 3, "the segments")
     (server.data / "recovery-point-offset-checkpoint").write_text("0\n0\n")
@@ -45,9 +67,9 @@ def test_the_state_follows_recovery_and_shutdown(test):
     server.launch()
     wait_until(held.exists, "the recovery reads the partition")
     expected = state(2, remainingLogsToRecover=1, remainingSegmentsToRecover=3)
-    wait_until(lambda: ask(port) == expected, lambda: f"only the held log remains, not {ask(port)}")
+    wait_until(lambda: ask(port, tls) == expected, lambda: f"only the held log remains, not {ask(port, tls)}")
     hold.unlink()
-    wait_until(lambda: ask(port) == state(3), "the broker runs")
+    wait_until(lambda: ask(port, tls) == state(3), "the broker runs")
     server.said_soon("flushed the recovered logs")
 
     equal(server.wire().produce("t", 0, wire.batch([b"b"])), (0, 3), "Produce")
@@ -55,7 +77,7 @@ def test_the_state_follows_recovery_and_shutdown(test):
     hold.touch()
     server.process.terminate()
     wait_until(held.exists, "the shutdown syncs the partition")
-    equal(ask(port), state(7), "the state during shutdown")
+    equal(ask(port, tls), state(7), "the state during shutdown")
     hold.unlink()
     equal(server.process.wait(WAIT), 0, "the exit code")
     test.prove("state 2 with the remaining logs and segments during a stalled recovery, then 3, then 7")
@@ -80,23 +102,13 @@ def test_bad_and_idle_clients_do_not_keep_the_operator_out(test):
 @pytest.mark.external
 def test_a_broker_that_waits_for_its_controllers_requires_a_certificate_of_its_cluster(test):
     authority, other = certificates.Authority(test.scratch), certificates.Authority(test.scratch, "other")
-    port, replication = brokers.free_port(), brokers.free_port()
-    tls = {**authority.issue("broker").properties(), "ssl.client.auth": "required"}
+    port, operator = brokers.free_port(), client_tls(authority, authority)
     server = Weir(test, wait=False, overrides={
         "process.roles": "broker", "controller.quorum.voters": f"101@127.0.0.1:{brokers.free_port()}",
-        "initial.broker.registration.timeout.ms": 600_000, "http.state.listener": f"127.0.0.1:{port}",
-        "listeners": f"REPLICATION://127.0.0.1:{replication}", "advertised.listeners": f"REPLICATION://localhost:{replication}",
-        "listener.security.protocol.map": "CONTROLLER:PLAINTEXT,REPLICATION:SSL", "inter.broker.listener.name": "REPLICATION",
-        **{f"listener.name.replication.{name}": value for name, value in tls.items()}})
-
-    def context(issuer):
-        made = ssl.create_default_context(cafile=authority.certificate)
-        if issuer:
-            made.load_cert_chain(issuer.issue("operator").pem)
-        return made
-    operator = context(authority)
+        "initial.broker.registration.timeout.ms": 600_000, "http.state.listener": f"127.0.0.1:{port}", **replication_listener(authority)})
     wait_until(lambda: ask(port, operator) == state(1), "the state of a starting broker")
-    equal([ask(port, context(None)), ask(port, context(other)), ask(port)], [None] * 3, "no certificate, a foreign one, and plaintext")
+    refused = [ask(port, client_tls(authority, None)), ask(port, client_tls(authority, other)), ask(port)]
+    equal(refused, [None] * 3, "no certificate, a foreign one, and plaintext")
     server.said_soon("TLS handshake failed", "http.state.listener")
     equal(server.stop(), 0, "the exit code")
     test.prove("state 1 over mutual TLS with the inter-broker listener's stores, before any metadata is read")
