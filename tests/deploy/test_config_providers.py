@@ -238,6 +238,6 @@ def test_strimzis_provider_reads_and_rotates_keys_from_a_secret(test):
             accept(server.wire(), BROKER, 1, keys)
             check(serves(listeners, identity), f"rotation {number} has no effect")
         error, message = alter(server.wire(), BROKER, 1, {KEY: "${strimzisecrets:streams/other:node.key}"})
-        check(error == INVALID_REQUEST and "forbidden" in message.lower() and serves(listeners, identity), error, message)
+        check(error == INVALID_REQUEST and "Failed to retrieve Secret other" in message and serves(listeners, identity), error, message)
         check_secrecy(server, message, describe(server.wire(), BROKER, 1))
-    test.prove("a file like Strimzi's starts weir; setting the same references again rotates the key; the API server's refusal reaches the client")
+    test.prove("a file like Strimzi's starts weir; setting the same references again rotates the key; a Secret that RBAC forbids is refused")

@@ -26,8 +26,10 @@ final class ConfigProviders {
         // Closing these streams points their descriptors at /dev/null, so no secret that a provider prints leaves this process.
         System.out.close();
         System.err.close();
-        // No log is read, so spare the startup of Log4j where SLF4J allows that.
-        System.setProperty("slf4j.provider", "org.slf4j.helpers.NOP_FallbackServiceProvider");
+        // weir's own Log4j configuration writes only to these streams, so spare the startup of Log4j where SLF4J allows that.
+        if (System.getProperty("log4j2.configurationFile", "").startsWith("classpath:weir/")) {
+            System.setProperty("slf4j.provider", "org.slf4j.helpers.NOP_FallbackServiceProvider");
+        }
         ConfigProviders host = new ConfigProviders(parent);
         for (int providers = request.body.getInt(); providers > 0; providers--) {
             ConfigProvider provider = host.create(request.string(), request.map());
