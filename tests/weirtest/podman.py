@@ -248,7 +248,8 @@ class Podman:
         """Runs the container's health check until it passes. Without systemd, podman does not run it by itself."""
         def passes():
             done = self.attempt("healthcheck", "run", name)
-            if done.returncode not in (0, 1):
+            # An engine counts a check that times out as one that failed.
+            if done.returncode not in (0, 1) and "exceeded timeout" not in done.stderr:
                 raise Failed(f"{done.stderr}{self.logs(name)[-3000:]}")
             return done.returncode == 0
         wait_until(passes, lambda: f"{name} is healthy:\n{self.logs(name)[-3000:]}", timeout=2 * WAIT, pause=1)
