@@ -44,7 +44,7 @@ def server_config(node_id, roles, voter):
         "metadata.log.dir": f"/var/lib/kafka/data-0/kafka-log{node_id}",
         "listeners": ",".join(f"{listener}://0.0.0.0:{port}" for listener, port in ports.items()), "advertised.listeners": ",".join(advertised),
         "listener.security.protocol.map": "CONTROLPLANE-9090:SSL,REPLICATION-9091:SSL,PLAIN-9092:PLAINTEXT,EXTERNAL-9094:PLAINTEXT",
-        "sasl.enabled.mechanisms": "", "ssl.endpoint.identification.algorithm": "HTTPS",
+        "initial.broker.registration.timeout.ms": 600_000, "sasl.enabled.mechanisms": "", "ssl.endpoint.identification.algorithm": "HTTPS",
         "config.providers": "secrets,env,file,dir", "config.providers.secrets.class": "io.strimzi.kafka.KubernetesSecretConfigProvider",
         "config.providers.env.class": f"{kafkas}.EnvVarConfigProvider", "config.providers.file.class": f"{kafkas}.FileConfigProvider",
         "config.providers.dir.class": f"{kafkas}.DirectoryConfigProvider", "config.providers.dir.param.allowed.paths": "/opt/kafka"}

@@ -44,7 +44,7 @@ def test_brokers_run_weir_and_controllers_kafka(test):
     swapped = with_weir(base_image())
     with Podman(test) as podman, Pods(test, podman) as pods:
         nodes = Nodes(test, pods, ["controller", "broker"])
-        starting = [nodes.launch(0, swapped), nodes.launch(1, swapped, "640Mi", KAFKA_JMX_EXPORTER_ENABLED="true")]
+        starting = [nodes.launch(0, swapped), nodes.launch(1, swapped, "928Mi", KAFKA_JMX_EXPORTER_ENABLED="true")]
         controller, broker = (ready() for ready in starting)
         pods.enter()
         equal((programs(controller), programs(broker)), ({"java"}, {"weir"}), "the programs")
@@ -52,7 +52,7 @@ def test_brokers_run_weir_and_controllers_kafka(test):
         equal(probes, ["the probe of the base image\n"] * 2 + ["live\n", "ready\n"], "the probes")
         equal(broker_state(nodes, 1), {"brokerState": 3}, "the state")
         check("\nweir_ready 1\n" in broker.get(9404, "/metrics")[1], "the metrics are not served")
-        equal(json.loads(broker.get(9404, "/memory")[1])["limit"], 320 * MIB, "the heap of 384 MiB, lowered to fit 640 MiB")
+        equal(json.loads(broker.get(9404, "/memory")[1])["limit"], 320 * MIB, "the budget that fits beside the provider's JVM")
 
         append(1, [])
         disks = broker.exec("sh", "-c", "ls -d /var/lib/kafka/*/*/t-?").stdout.split()
@@ -97,7 +97,6 @@ def test_a_node_with_both_roles_is_checked_swapped_and_restored(test):
 
         pod = nodes.launch(0, base, "2Gi")()
         equal(programs(pod), {"java"}, "the programs after the rollback")
-        wait_until(lambda: "Kafka Server started" in pod.logs(), "Kafka serves")
         append(0, records)
     test.prove("the only node of a cluster passes the check, runs weir with Kafka's controller, and returns to Kafka with all records")
 

@@ -12,7 +12,7 @@ COPY provider /opt/provider
 COPY scripts/*.sh /opt/kafka/
 # Kafka's own jars take precedence over other versions of the same libraries.
 RUN cd /opt/kafka \
-    && for jar in /opt/provider/*.jar; do name=${jar##*/}; ls libs/"${name%%-[0-9]*}"-[0-9]*.jar >/dev/null 2>&1 || ln -s "$jar" libs/; done \
+    && for jar in /opt/provider/*.jar; do name=${jar##*/}; ls libs/"${name%%-[0-9]*}"-[0-9]*.jar >/dev/null 2>&1 || cp "$jar" libs/; done \
     && mv kafka-server-start.sh bin/ \
     && cp probe.sh kafka_liveness.sh \
     && mv probe.sh kafka_readiness.sh
