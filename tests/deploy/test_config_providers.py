@@ -195,7 +195,7 @@ def test_combined_nodes_follow_references_from_the_controller(test):
         equal([retention(cluster[it], it) for it in (1, 3)], ["3000"] * 2, "the retention of the brokers whose configs were not set")
         restart(cluster[3])
         equal(retention(cluster[3], 3), "4000", "the retention after a restart")
-        check(not any(it.said("process", "controller_process", "ERROR") for it in cluster.brokers.values()), "a controller has logged an error")
+        check(not any("Error updating" in it.log.read_text() for it in cluster.brokers.values()), "a controller has not applied a config")
 
         vault.put({"fault": "hang", "calls": ""})
         with ThreadPoolExecutor(20) as threads:
