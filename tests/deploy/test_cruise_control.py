@@ -2,8 +2,10 @@
 
 import collections
 import contextlib
+import itertools
 import json
 import os
+import re
 import socket
 import struct
 import time
@@ -14,10 +16,10 @@ from confluent_kafka import Consumer, TopicPartition
 from confluent_kafka.admin import ConfigResource
 
 from weirtest import brokers, wire
-from weirtest.budgeted import Server, create
+from weirtest.budgeted import Server, create, tmpfs
 from weirtest.cluster import WEIR, Cluster
 from weirtest.encrypted import SECRET, USER, Listeners
-from weirtest.kit import WAIT, check, equal, wait_until
+from weirtest.kit import WAIT, Skipped, check, equal, wait_until
 from weirtest.weir import Weir, admin
 
 CLASS = "com.linkedin.kafka.cruisecontrol.metricsreporter.CruiseControlMetricsReporter"
@@ -80,6 +82,16 @@ def sizes(report):
     return {(topic, index): value for (metric, topic, index), value in report.items() if metric == SIZE and topic != "__consumer_offsets"}
 
 
+def cpu_seconds(server):
+    return sum(map(int, Path(f"/proc/{server.pid}/stat").read_text().rsplit(")")[1].split()[11:13])) / os.sysconf("SC_CLK_TCK")
+
+
+def reported_cpu_seconds(reports):
+    """The CPU time that the reports so far stand for, if the broker may use one processor."""
+    pairs = itertools.pairwise(sorted(reports.seen.items()))
+    return sum(it.get((CPU, None, None), 0) * (time_ms - before) / 1000 for ((_, before), _), ((_, time_ms), it) in pairs)
+
+
 def plan_warnings(test, server, *overrides):
     arguments = [part for it in overrides for part in ("--override", it)]
     out = test.run(brokers.BINARY, "plan", "--takeover", "--format", "json", server.dir / "server.properties", *arguments)
@@ -90,10 +102,6 @@ def test_a_report_has_every_metric_that_the_sampler_needs_with_true_values(test)
     server = Weir(test, overrides={**ON, **CREATES, "max.metric.partitions": 1})
     client, batch = server.wire(), wire.batch([b"x" * 1000] * 5)
     equal([client.create_topic("a.b", 2), client.create_topic("idle", 3)], [0, 0], "CreateTopics")
-
-    def cpu_seconds():
-        with open(f"/proc/{server.pid}/stat") as stat:
-            return sum(map(int, stat.read().rsplit(")")[1].split()[11:13])) / os.sysconf("SC_CLK_TCK")
     with Reports(server) as reports:
         reports.next()
         for offset in range(0, 100, 5):
@@ -112,9 +120,33 @@ def test_a_report_has_every_metric_that_the_sampler_needs_with_true_values(test)
         at = next(n for n, (_, it) in enumerate(history) if (BYTES_IN, "a_b", None) in it)
         counted = history[at][1][BYTES_IN, "a_b", None] * (history[at][0] - history[at - 1][0]) / 1000
         check(abs(counted - sizes(history[at][1])["a_b", 1]) <= 0.1 * counted + 2 * len(batch), f"the first rate stands for {counted} bytes")
-        used = sum(it[CPU, None, None] * (time_ms - before) / 1000 for (before, _), (time_ms, it) in zip(history, history[1:], strict=False) if (CPU, None, None) in it)
-        check(0 < used <= cpu_seconds() + 0.05, f"the reports account for {used} of {cpu_seconds()} CPU seconds")
+        check(0 < reported_cpu_seconds(reports) <= cpu_seconds(server) + 0.05, reported_cpu_seconds(reports), "of", cpu_seconds(server))
     test.prove("55 broker metrics, the rates of topics with traffic, and the size of every partition, under names without dots")
+
+
+@pytest.mark.full
+@pytest.mark.root
+def test_cpu_use_is_a_fraction_of_the_cgroups_quota(test):
+    own = re.search(r"[:,]cpu(?:,\w+)*:/(.*)", Path("/proc/self/cgroup").read_text())
+    if not own:
+        raise Skipped("only cgroup v1 allows a CPU quota below a cgroup that has processes")
+    server = Weir(test, overrides={**ON, f"{CLIENT}kubernetes.mode": "true"})
+    group = Path("/sys/fs/cgroup/cpu", own[1], test.name("weir"))
+    group.mkdir()
+    try:
+        (group / "cpu.cfs_quota_us").write_text(str(int((group / "cpu.cfs_period_us").read_text()) // 2))
+        (group / "cgroup.procs").write_text(str(server.pid))
+        with Reports(server) as reports:
+            reports.next()
+            reported, used = reported_cpu_seconds(reports), cpu_seconds(server)
+            wait_until(lambda: server.metrics() and cpu_seconds(server) > used + 1, "the broker works for a second")
+            reports.next()
+            ratio = (reported_cpu_seconds(reports) - reported) / (cpu_seconds(server) - used)
+    finally:
+        server.kill()
+        group.rmdir()
+    check(1.7 < ratio < 2.3, f"the reports have {ratio} times the use of one processor")
+    test.prove("with a quota of half a processor, the reported use is twice that of one processor")
 
 
 def test_the_topic_is_created_and_an_existing_one_is_updated(test):
@@ -214,11 +246,11 @@ def test_the_takeover_check_warns_only_of_settings_that_do_not_work(test):
     test.prove("the reporter itself causes no warning; each invalid setting causes one, and does not stop the broker")
 
 
-@pytest.mark.seconds(6)
-def test_a_report_that_exceeds_the_producers_buffer_is_complete(test):
-    count, names = (100_000, 1000) if test.full else (3000, 3)
-    budget_mib = 640 if test.full else 64
-    with Server(test, budget_mib, {**ON, **CREATES, f"{CLIENT}metrics.reporting.interval.ms": 10_000 if test.full else 500}) as server:
+@pytest.mark.root
+@pytest.mark.parametrize(("count", "budget_mib", "interval_ms"), [(3000, 64, 500), pytest.param(100_000, 640, 20_000, marks=pytest.mark.full)])
+def test_a_report_that_exceeds_the_producers_buffer_is_complete(test, count, budget_mib, interval_ms):
+    with Server(test, budget_mib, {**ON, **CREATES, f"{CLIENT}metrics.reporting.interval.ms": interval_ms}, data=tmpfs(test, "2g")) as server:
+        names = count // 1000
         client, topics = server.wire(), [f"{number:0200}" for number in range(names)]
         for topic in topics:
             create(client, topic, count // names)
@@ -242,7 +274,7 @@ def test_the_reporter_waits_for_memory_that_the_budget_lacks(test):
 @pytest.mark.seconds(20)
 @pytest.mark.parametrize("controllers", [1, pytest.param(0, marks=pytest.mark.full)], ids=["members", "combined"])
 def test_each_broker_reports_the_load_that_it_leads_and_follows(test, controllers):
-    with Cluster(test, [WEIR, WEIR], controllers=controllers, properties={**ON, **CREATES}) as cluster, Reports(cluster) as reports:
+    with Cluster(test, [WEIR, WEIR], controllers=controllers, properties={**ON, **CREATES}) as cluster, Reports(cluster[1]) as reports:
         topic, batch = cluster.create_topic([[1, 2]], name="t"), wire.batch([b"x" * 1000])
         reports.next(1), reports.next(2)
         equal(cluster[1].wire().produce(topic, 0, batch)[0], 0, "Produce")

@@ -88,7 +88,7 @@ def test_datadogs_check_submits_the_names_of_its_kafka_integration(test):
         use(cluster[1], topic)
         member = submitted(cluster[1])
         mean = total(cluster[1], "kafka_network_requestmetrics_totaltimems_mean", request="Produce")
-    # Only a node with a controller has the controller's metrics.
+    # A member lacks some metrics of the controller, which a standalone server has.
     found = submitted(Weir(test)) | member
     names = re.findall(r"- kafka_\w+: (?:\{name: )?([\w.]+)", DATADOG.read_text())
     equal(sorted(found), sorted(f"kafka.{name}" for name in names), "the metrics")
@@ -98,7 +98,7 @@ def test_datadogs_check_submits_the_names_of_its_kafka_integration(test):
         "topic.messages_in.rate": ("rate", 6, [f"topic:{topic}"]),
         "request.produce.time.avg": ("gauge", mean, []),
         "replication.leader_count": ("gauge", 1, []),
-        "replication.active_controller_count": ("gauge", 1, []),
+        "replication.under_replicated_partitions": ("gauge", 0, []),
     }.items():
         equal(found[f"kafka.{name}"], [{"type": kind, "value": value, "tags": tags}], name)
     equal([found[f"kafka.request.{name}.rate"][0]["value"] for name in ("produce", "fetch_consumer")], [2, 1], "the counts of requests")
