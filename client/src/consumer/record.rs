@@ -146,10 +146,23 @@ impl Record {
         self.size_bytes as usize
     }
 
+    /// The buffer that this record shares with its neighbours, and the part of it that holds the key, the value and the headers.
+    /// The bindings use it to copy neighbouring records together.
+    #[doc(hidden)]
+    #[inline]
+    pub fn place(&self) -> (&[u8], Range<usize>) {
+        (&self.buffer.block, self.start() as usize..self.headers.end as usize)
+    }
+
+    #[inline]
+    fn start(&self) -> u32 {
+        self.key.start.min(self.value.start).min(self.headers.start)
+    }
+
     /// A copy of this record alone, which does not count toward `buffer.memory`.
     #[must_use]
     pub fn detach(&self) -> Self {
-        let start = self.key.start.min(self.value.start).min(self.headers.start);
+        let start = self.start();
         let block = self
             .buffer
             .block

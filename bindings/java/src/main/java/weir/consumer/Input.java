@@ -52,7 +52,11 @@ final class Input {
 
     String string() {
         int size = int32();
-        return size < 0 ? null : new String(array, skip(size), size, StandardCharsets.UTF_8);
+        return text(skip(size), size);
+    }
+
+    String text(int start, int size) {
+        return size < 0 ? null : new String(array, start, size, StandardCharsets.UTF_8);
     }
 
     <T> List<T> list(Supplier<T> read) {
@@ -95,8 +99,8 @@ final class Input {
         return size < 0 ? null : Arrays.copyOfRange(array, start, start + size);
     }
 
-    /** Not a copy: the next poll overwrites it. */
+    /** Not a copy: the next poll overwrites it if the array is reused. */
     ByteBuffer view(int start, int size) {
-        return ByteBuffer.wrap(array, start, size);
+        return ByteBuffer.wrap(array, start, size).slice();
     }
 }

@@ -1,5 +1,6 @@
 package weir.consumer;
 
+import java.lang.reflect.Method;
 import java.nio.ByteBuffer;
 import java.util.ArrayList;
 import java.util.HashMap;
@@ -16,22 +17,56 @@ import org.apache.kafka.common.header.Headers;
 import org.apache.kafka.common.header.internals.RecordHeader;
 import org.apache.kafka.common.header.internals.RecordHeaders;
 import org.apache.kafka.common.record.TimestampType;
-import org.apache.kafka.common.serialization.ByteArrayDeserializer;
+import org.apache.kafka.common.serialization.ByteBufferDeserializer;
 import org.apache.kafka.common.serialization.Deserializer;
-import org.apache.kafka.common.serialization.StringDeserializer;
 
 /** Deserializes the records of a poll. A partition's position never stays past a record that the application did not get. */
 final class RecordReader<K, V> {
     private final Session session;
     private final Deserializer<K> keys;
     private final Deserializer<V> values;
+    private final Access keyAccess;
+    private final Access valueAccess;
     private final ConsumerMetrics metrics;
 
     RecordReader(Session session, Deserializer<K> keys, Deserializer<V> values, ConsumerMetrics metrics) {
         this.session = session;
         this.keys = keys;
         this.values = values;
+        keyAccess = Access.of(keys);
+        valueAccess = Access.of(values);
         this.metrics = metrics;
+    }
+
+    /** How a deserializer gets its bytes. */
+    private enum Access {
+        /** As a copy, because it reads only arrays. */
+        COPY,
+        /** As a view of the poll's array, which it does not keep. */
+        VIEW,
+        /** As a view that it may keep. */
+        KEPT_VIEW;
+
+        static Access of(Deserializer<?> deserializer) {
+            Class<?> type = deserializer.getClass();
+            try {
+                Method method = type.getMethod("deserialize", String.class, Headers.class, ByteBuffer.class);
+                if (method.getDeclaringClass() == Deserializer.class) {
+                    return COPY;
+                }
+            } catch (NoSuchMethodException beforeKafka36) {
+                return COPY;
+            } catch (LinkageError unusedMethodNeedsMissingClass) {
+                return Releases.isAtLeast(3, 6) ? KEPT_VIEW : COPY;
+            }
+            boolean isKafkas = type.getPackageName().equals(Deserializer.class.getPackageName());
+            return !Releases.isAtLeast(3, 6) ? COPY : isKafkas && type != ByteBufferDeserializer.class ? VIEW : KEPT_VIEW;
+        }
+    }
+
+    /** Whether the next poll may overwrite this poll's array. */
+    boolean allowsReuse() {
+        return keyAccess != Access.KEPT_VIEW && valueAccess != Access.KEPT_VIEW;
     }
 
     /** Consecutive records of one partition. */
@@ -89,22 +124,27 @@ final class RecordReader<K, V> {
         String topic = partition.topic();
         Optional<Integer> epoch = in.epoch();
         TimestampType type = in.flag() ? TimestampType.LOG_APPEND_TIME : TimestampType.CREATE_TIME;
-        for (int left = run.count; left > 0; left--) {
+        int pieceAt = 0;
+        for (int left = run.count, leftInPiece = 0; left > 0; left--, leftInPiece--) {
+            if (leftInPiece == 0) {
+                leftInPiece = in.int32();
+                pieceAt = in.skip(in.int32());
+            }
             long offset = in.int64();
             long timestamp = in.int64();
+            int keyAt = pieceAt + in.int32();
             int keySize = in.int32();
-            int keyAt = in.skip(keySize);
+            int valueAt = pieceAt + in.int32();
             int valueSize = in.int32();
-            int valueAt = in.skip(valueSize);
             Headers headers = new RecordHeaders();
             for (int headersLeft = in.int32(); headersLeft > 0; headersLeft--) {
-                headers.add(new RecordHeader(in.string(), in.bytes()));
+                headers.add(new RecordHeader(in.text(pieceAt + in.int32(), in.int32()), in.copy(pieceAt + in.int32(), in.int32())));
             }
             boolean isKey = true;
             try {
-                K key = deserialize(keys, topic, headers, in, keyAt, keySize);
+                K key = deserialize(keys, keyAccess, topic, headers, in, keyAt, keySize);
                 isKey = false;
-                V value = deserialize(values, topic, headers, in, valueAt, valueSize);
+                V value = deserialize(values, valueAccess, topic, headers, in, valueAt, valueSize);
                 records.add(new ConsumerRecord<>(
                     topic, partition.partition(), offset, timestamp, type, keySize, valueSize, key, value, headers, epoch));
             } catch (RuntimeException e) {
@@ -115,21 +155,13 @@ final class RecordReader<K, V> {
         }
     }
 
-    @SuppressWarnings("unchecked")
-    private static <T> T deserialize(Deserializer<T> deserializer, String topic, Headers headers, Input in, int at, int size) {
+    private static <T> T deserialize(Deserializer<T> deserializer, Access access, String topic, Headers headers, Input in, int at,
+            int size) {
         if (size < 0) {
             return null;
         }
-        Class<?> type = deserializer.getClass();
-        if (type == ByteArrayDeserializer.class) {
-            return (T) in.copy(at, size);
-        }
-        if (!Releases.isAtLeast(3, 6)) {
-            return deserializer.deserialize(topic, headers, in.copy(at, size));
-        }
-        // Any other class might keep the buffer.
-        ByteBuffer bytes = type == StringDeserializer.class ? in.view(at, size).slice() : ByteBuffer.wrap(in.copy(at, size));
-        return deserializer.deserialize(topic, headers, bytes);
+        return access == Access.COPY ? deserializer.deserialize(topic, headers, in.copy(at, size))
+            : deserializer.deserialize(topic, headers, in.view(at, size));
     }
 
     @SuppressWarnings("deprecation")
