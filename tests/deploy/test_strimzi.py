@@ -2,6 +2,7 @@
 
 import http.client
 import json
+import socket
 import subprocess
 
 import pytest
@@ -23,6 +24,13 @@ def broker_state(nodes, node_id):
     connection = http.client.HTTPSConnection(host(node_id), 8443, timeout=WAIT, context=nodes.operator_tls())
     connection.request("GET", "/v1/broker-state/")
     return json.load(connection.getresponse())
+
+
+def logs_a_broken_request(pod):
+    """Whether the broker's log has the DEBUG line for a connection that ends inside a request."""
+    with socket.create_connection((pod.address, 9092), WAIT) as connection:
+        connection.sendall(b"\0")
+    return any(" DEBUG " in line and "connection closed" in line for line in pod.logs().splitlines())
 
 
 def append(node_id, earlier):
@@ -66,7 +74,7 @@ def test_brokers_run_weir_and_controllers_kafka(test):
 
         check(" DEBUG " not in broker.logs(), broker.logs()[-2000:])
         nodes.set_log_level(1, "DEBUG")
-        wait_until(lambda: wire.Wire(f"{host(1)}:9092").close() or " DEBUG " in broker.logs(), "the new log level", pause=0.5)
+        wait_until(lambda: logs_a_broken_request(broker), "the new log level", pause=0.5)
         pods.api.call("DELETE", broker.path)
         equal(pods.wait_exit(broker.namespace, broker.name).exit_code, 0, "the exit code")
         check(" stopped" in broker.logs(), broker.logs()[-2000:])
