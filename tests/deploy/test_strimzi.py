@@ -113,7 +113,7 @@ OAUTH = "listener.name.a-9093.oauthbearer.sasl.server.callback.handler.class=io.
 # Each case has more properties, variables, the exit code, and texts that the output must have. A text with "!" must be absent.
 STARTS = [
     ("", {"KAFKA_HEAP_OPTS": "-Xms1g -Xmx2G"}, 0, [f"--default-budget {2048 * MIB} ", "http.listener=127.0.0.1:9404", "!kafka.controller"]),
-    ("", {"KAFKA_HEAP_OPTS": "-Xms128M", "KAFKA_JVM_PERFORMANCE_OPTS": "-XX:+AlwaysPreTouch -XX:MaxRAMPercentage=75"}, 0,
+    ("", {"KAFKA_HEAP_OPTS": "-Xms128M", "KAFKA_JVM_PERFORMANCE_OPTS": "-XX:+UseG1GC -XX:MaxRAM=1g -XX:MaxRAMPercentage=75"}, 0,
      [f"--default-budget {768 * MIB} "]),
     ("", {"KAFKA_HEAP_OPTS": "-Xmx2x"}, 1, ["java refuses the heap size", "!server"]),
     ("process.roles=broker,controller", {"KAFKA_HEAP_OPTS": "-Xmx4g"}, 0, ["kafka.controller.enable=true", f"heap.bytes={1024 * MIB}"]),
@@ -138,7 +138,7 @@ def test_the_start_script_translates_or_refuses_each_setting(test):
     start = "cat >/tmp/strimzi.properties && /opt/kafka/bin/kafka-server-start.sh /tmp/strimzi.properties"
     swapped = with_weir(base_image())
     with Podman(test) as podman:
-        name = podman.start(swapped, "--network=none", "--memory=1g", "--stop-timeout=0", f"--volume={stub}:/usr/local/bin/weir",
+        name = podman.start(swapped, "--network=none", "--stop-timeout=0", f"--volume={stub}:/usr/local/bin/weir",
                             f"--volume={log4j}:/opt/kafka/custom-config/log4j2.properties", arguments=["sleep", "infinity"])
         for properties, variables, code, texts in STARTS:
             options = [f"--env={key}={value}" for key, value in variables.items()]
