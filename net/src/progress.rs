@@ -240,6 +240,8 @@ impl Awaited {
         if count >= self.portion {
             // Record progress before waiting for the next chunk, so that the task that disconnects stalled peers never sees
             // the new wait with the old timestamp.
+            // The wait that ends here was the peer's own, so it is not counted as a pause in reading.
+            self.state.active();
             self.state.progressed_if_holding();
         }
         self.read(count);
