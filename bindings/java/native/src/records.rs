@@ -22,8 +22,8 @@ const PIECE_BYTES: usize = 8;
 const FIELD_BYTES: usize = 8;
 /// The fixed size of a record: the offset, the timestamp, the key and the value as fields, and the number of headers.
 const RECORD_BYTES: usize = 20 + 2 * FIELD_BYTES;
-/// The most bytes between two records of a piece. That allows for a batch's header, but not for a batch that was skipped.
-const MAX_GAP_BYTES: usize = 128;
+/// The most bytes between two records of a piece. That allows for a record's own framing, but not for a batch's header.
+const MAX_GAP_BYTES: usize = 32;
 /// The largest array that every JVM allows.
 const MAX_ARRAY_BYTES: usize = i32::MAX as usize - 8;
 
@@ -102,10 +102,8 @@ fn fill<'a>(
     stage: Writer,
     pieces: &[Piece<'_>],
 ) -> jni::errors::Result<JByteArray<'a>> {
-    let capacity = env.get_array_length(&array)? as usize;
-    if capacity < size_bytes {
-        // Only an array that Java reuses gets room to spare.
-        let spare_bytes = if capacity == 0 { 0 } else { (size_bytes / 4).min(1 << 20) };
+    if (env.get_array_length(&array)? as usize) < size_bytes {
+        let spare_bytes = (size_bytes / 4).min(1 << 20);
         array = env.new_byte_array((size_bytes + spare_bytes).min(MAX_ARRAY_BYTES) as i32)?;
     }
     let mut out = ArrayWriter { env, array: &array, at: 0, stage };

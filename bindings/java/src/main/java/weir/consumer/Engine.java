@@ -147,7 +147,7 @@ final class Engine<K, V> {
             long waitNs = isJoining ? Long.MAX_VALUE : Math.max(deadline.remainingNs(), membership.assigningNs());
             hadEvent = false;
             if (clusterListeners.isEmpty()) {
-                Input records = session.poll(settings.maxPollRecords, settings.maxPollBytes, reader.allowsReuse(), waitNs, this::handle);
+                Input records = session.poll(settings.maxPollRecords, settings.maxPollBytes, waitNs, this::handle);
                 if (records != null) {
                     return interceptors.onConsume(reader.read(records));
                 }

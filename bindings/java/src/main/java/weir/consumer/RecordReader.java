@@ -44,8 +44,8 @@ final class RecordReader<K, V> {
         COPY,
         /** As a view of the poll's array, which it does not keep. */
         VIEW,
-        /** As a view that it may keep. */
-        KEPT_VIEW;
+        /** As a buffer with a copy, because a view that it kept would hold the whole poll in the heap. */
+        BUFFER;
 
         static Access of(Deserializer<?> deserializer) {
             Class<?> type = deserializer.getClass();
@@ -57,16 +57,11 @@ final class RecordReader<K, V> {
             } catch (NoSuchMethodException beforeKafka36) {
                 return COPY;
             } catch (LinkageError unusedMethodNeedsMissingClass) {
-                return Releases.isAtLeast(3, 6) ? KEPT_VIEW : COPY;
+                return Releases.isAtLeast(3, 6) ? BUFFER : COPY;
             }
             boolean isKafkas = type.getPackageName().equals(Deserializer.class.getPackageName());
-            return !Releases.isAtLeast(3, 6) ? COPY : isKafkas && type != ByteBufferDeserializer.class ? VIEW : KEPT_VIEW;
+            return !Releases.isAtLeast(3, 6) ? COPY : isKafkas && type != ByteBufferDeserializer.class ? VIEW : BUFFER;
         }
-    }
-
-    /** Whether the next poll may overwrite this poll's array. */
-    boolean allowsReuse() {
-        return keyAccess != Access.KEPT_VIEW && valueAccess != Access.KEPT_VIEW;
     }
 
     /** Consecutive records of one partition. */
@@ -160,8 +155,10 @@ final class RecordReader<K, V> {
         if (size < 0) {
             return null;
         }
-        return access == Access.COPY ? deserializer.deserialize(topic, headers, in.copy(at, size))
-            : deserializer.deserialize(topic, headers, in.view(at, size));
+        if (access == Access.COPY) {
+            return deserializer.deserialize(topic, headers, in.copy(at, size));
+        }
+        return deserializer.deserialize(topic, headers, access == Access.VIEW ? in.view(at, size) : ByteBuffer.wrap(in.copy(at, size)));
     }
 
     @SuppressWarnings("deprecation")

@@ -58,11 +58,11 @@ final class Session {
     }
 
     /** Records, which {@link #settle} must follow, or null after an event or a part of the timeout. */
-    Input poll(int maxRecords, int maxBytes, boolean reusesArray, long timeoutNs, Consumer<Input> events) {
+    Input poll(int maxRecords, int maxBytes, long timeoutNs, Consumer<Input> events) {
         byte[] kept = pollBuffer.get();
         byte[] buffer = kept == null ? NO_BUFFER : kept;
         byte[] response = block(sliceNs -> Native.poll(handle, buffer, maxRecords, maxBytes, sliceNs), timeoutNs);
-        if (response != buffer && reusesArray) {
+        if (response != buffer) {
             // One huge record does not enlarge the buffer for good, and the share shrinks as consumers are added.
             byte[] larger = response.length > buffer.length ? response : buffer;
             pollBuffer = new WeakReference<>(larger.length / 2 <= Math.min(maxBytes, Memory.PROCESS.pollShareBytes()) ? larger : null);
