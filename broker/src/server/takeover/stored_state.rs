@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use weir_metadata::image::MetadataImage;
-use weir_metadata::properties::BrokerConfig;
+use weir_metadata::properties::{BrokerConfig, tiering};
 use weir_storage::{DirName, parse_dir_name};
 
 use super::sizing::{Demand, State};
@@ -32,6 +32,9 @@ impl StoredState {
             }
             return Ok(Self { image: MetadataImage::empty(), node, charged_segments: 0 });
         };
+        if stored.image.topics().by_name(tiering::METADATA_TOPIC).is_some() {
+            return Err("it includes remote segments".to_owned());
+        }
         let charged_segments = survey::partitions(config, &stored.image, &mut node, &mut report);
         // A directory that cannot be listed is no obstacle, because the broker cannot load its state either.
         match report.blockers.into_iter().find(|finding| finding.id == "partitions") {

@@ -59,6 +59,9 @@ pub(super) fn partitions(
                 _ => continue,
             };
             if !missing.remove(&name) {
+                // Startup charges the segments of a stray directory too, before it sets that directory aside.
+                let segments = count_files(&dir, &mut Node::default()).unwrap_or(0);
+                charged_segments += segments.saturating_sub(PREPAID_SEGMENTS);
                 strays.push(name);
                 continue;
             }
