@@ -18,6 +18,8 @@ pub(super) enum Request {
 /// The handler of SIGHUP. It is installed before anything else, so that a reload cannot kill a server that is starting.
 pub(super) struct HangUp {
     signal: Signal,
+    /// The handler of SIGTERM in a container's first process, where the kernel discards a signal that has no handler.
+    terminate: Option<Signal>,
     /// Whether the server has a terminal and ends when that is closed, which is not so under `nohup`.
     ends_with_terminal: bool,
 }
@@ -29,7 +31,8 @@ impl HangUp {
         // runtime delivers the signal later.
         let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
         let _context = runtime.enter();
-        Ok(Self { signal: signal(SignalKind::hangup())?, ends_with_terminal })
+        let terminate = (std::process::id() == 1).then(|| signal(SignalKind::terminate())).transpose()?;
+        Ok(Self { signal: signal(SignalKind::hangup())?, terminate, ends_with_terminal })
     }
 }
 
@@ -43,9 +46,9 @@ pub(super) struct Signals {
 }
 
 impl Signals {
-    pub(super) fn install(hang_up: HangUp) -> io::Result<Self> {
+    pub(super) fn install(mut hang_up: HangUp) -> io::Result<Self> {
         Ok(Signals {
-            terminate: signal(SignalKind::terminate())?,
+            terminate: hang_up.terminate.take().map_or_else(|| signal(SignalKind::terminate()), Ok)?,
             interrupt: signal(SignalKind::interrupt())?,
             hang_up,
             _file_size: signal(SignalKind::from_raw(SIGXFSZ))?,
