@@ -31,6 +31,7 @@ RUN mkdir -p /usr/share/man/man1 \
     && groupadd --non-unique --gid 1000 appuser \
     && install -d -o weir -g 0 -m 775 /etc/kafka /etc/kafka/secrets /mnt/shared/config /opt/kafka \
     && ln -s /opt /var/lib/weir/opt \
+    && chown --no-dereference weir /var/lib/weir/opt \
     && ln -sf bash /bin/sh
 
 FROM system AS base
