@@ -6,7 +6,8 @@ root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 source "$root/tests/install.sh"
 
 debian qemu-user qemu-aarch64 libc6-arm64-cross /usr/aarch64-linux-gnu/lib/libc.so.6 \
-  binutils-aarch64-linux-gnu aarch64-linux-gnu-strip python3-venv /usr/share/python-wheels
+  binutils-aarch64-linux-gnu aarch64-linux-gnu-strip python3-venv /usr/share/python-wheels \
+  libz3-4 /usr/lib/x86_64-linux-gnu/libz3.so.4 libedit2 /usr/lib/x86_64-linux-gnu/libedit.so.2 libxml2 /usr/lib/x86_64-linux-gnu/libxml2.so.2
 
 if [ ! -x "$dir/cross-rust/rustc" ]; then
   say "unpacking Debian's Rust for x86-64 and aarch64"
