@@ -484,6 +484,12 @@ pub(crate) static INTENDED: &[Intended] = &[
     intended(
         (ApiKey::DescribeConfigs, "describe 4 \"7\""),
         "results[].configs[]!",
+        ("absent", "{name: \"kafka.provider."),
+        "a property of weir's own",
+    ),
+    intended(
+        (ApiKey::DescribeConfigs, "describe 4 \"7\""),
+        "results[].configs[]!",
         ("absent", "{name: \"logging.level"),
         "a property of weir's own",
     ),
