@@ -48,19 +48,20 @@ final class RecordReader<K, V> {
         BUFFER;
 
         static Access of(Deserializer<?> deserializer) {
+            if (!Releases.isAtLeast(3, 6)) {
+                return COPY;
+            }
             Class<?> type = deserializer.getClass();
             try {
                 Method method = type.getMethod("deserialize", String.class, Headers.class, ByteBuffer.class);
                 if (method.getDeclaringClass() == Deserializer.class) {
                     return COPY;
                 }
-            } catch (NoSuchMethodException beforeKafka36) {
-                return COPY;
-            } catch (LinkageError unusedMethodNeedsMissingClass) {
-                return Releases.isAtLeast(3, 6) ? BUFFER : COPY;
+            } catch (NoSuchMethodException | LinkageError cannotBeInspected) {
+                return BUFFER;
             }
             boolean isKafkas = type.getPackageName().equals(Deserializer.class.getPackageName());
-            return !Releases.isAtLeast(3, 6) ? COPY : isKafkas && type != ByteBufferDeserializer.class ? VIEW : BUFFER;
+            return isKafkas && type != ByteBufferDeserializer.class ? VIEW : BUFFER;
         }
     }
 
