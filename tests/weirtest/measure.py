@@ -51,6 +51,25 @@ def working_seconds(pid: int) -> float:
     return cpu_seconds(pid) - compiler_seconds(pid)
 
 
+class CpuTime:
+    """The CPU time that some processes use while it is open: `total`, `working` without the JIT compilers, and their share `compiling`."""
+
+    def __init__(self, *pids):
+        self.pids = pids
+
+    def _read(self):
+        return sum(map(cpu_seconds, self.pids)), sum(map(compiler_seconds, self.pids))
+
+    def __enter__(self):
+        self._before = self._read()
+        return self
+
+    def __exit__(self, error, *_):
+        if not error:
+            self.total, compiled = (after - before for after, before in zip(self._read(), self._before))
+            self.working, self.compiling = self.total - compiled, compiled / self.total if compiled else 0
+
+
 def rss_anon(pid):
     """Anonymous memory in bytes, 0 when the process has gone."""
     try:
