@@ -1,0 +1,317 @@
+#!/usr/bin/env python3
+"""Offers three brokers more than they can take, with Kafka's Java clients at default settings, on weir and on Apache Kafka 3.9.2.
+
+The sustainable rate is what four producers without a rate limit get acknowledged. N times that rate is offered by 4 × N producers.
+Three backlog readers, three remote readers and a small producer on another topic run beside them. The phases are:
+
+  steps      1, 2 and 4 times the rate, in turns. Throughput stays within 10 % of its peak, and the small producer's p99 is at most Kafka's.
+  sustained  4 times the rate, for longer than a leader needs to remove a follower from the ISR.
+  hung, dead A follower gets SIGSTOP or SIGKILL while producers with acks=1 offer half the rate, without readers. It leaves the ISR
+             on time, and no record waits longer than on Kafka.
+
+In the first two phases no ISR may shrink, and in all of them no record may fail. Needs tests/setup.sh and tests/tier/setup.sh."""
+
+import argparse
+import contextlib
+import functools
+import json
+import os
+import signal
+import statistics
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from weirtest import measure
+
+measure.in_venv()
+
+import paired
+from paired import Comparison, Figures, Gate, Results, Verdict
+from weirtest import batches, brokers, kit, stores, tiered
+from weirtest.cluster import JVM, KAFKA_3, KAFKA_4, MIB, WEIR, Cluster
+
+KAFKA = "Kafka"
+PHASES = ("steps", "sustained", "hung", "dead")
+MULTIPLES, PRODUCERS = (1, 2, 4), 4
+THROUGHPUT_GATE, P99_GATE = Gate(0.9), Gate(1)
+LOAD, SMALL, BACKLOG, REMOTE, FAULTS = "load", "small", "backlog", "remote", "faults"
+SMALL_BYTES, SMALL_RATE = 100, 200
+FOLLOWER = 3
+# The controller checks sessions periodically, and its decision then has to reach the leaders.
+ISR_ALLOWANCE_SECONDS = 3
+# Each fault is injected once, so a difference in the longest wait that scheduling alone can cause decides nothing.
+WAIT_NOISE_MS = 250
+# Kafka's defaults, which the tests' clusters would otherwise change.
+DEFAULTS = {"broker.session.timeout.ms": 9000, "broker.heartbeat.interval.ms": 2000, "replica.lag.time.max.ms": 30_000,
+            "replica.fetch.backoff.ms": 1000, "log.index.size.max.bytes": 10 * MIB}
+# Retention limits the disk space, and weir reads the directory of Kafka's LocalTieredStorage natively.
+PROPERTIES = {
+    **tiered.QUICK, "log.retention.check.interval.ms": 500, "log.segment.delete.delay.ms": 0, "remote.log.manager.task.interval.ms": 1000,
+    "remote.log.storage.manager.class.name": "org.apache.kafka.server.log.remote.storage.LocalTieredStorage",
+    "remote.log.storage.manager.class.path": stores.LOCAL_TIERED_STORAGE_JAR, "remote.log.metadata.manager.listener.name": "INTERNAL",
+    "rlmm.config.remote.log.metadata.topic.replication.factor": 3, "remote.fetch.max.wait.ms": 20_000}
+RETAINED = {"min.insync.replicas": 2, "segment.bytes": 32 * MIB, "retention.bytes": 32 * MIB}
+SHORT = {"without_kafka": True, "turns": 1, "seconds": 0.3, "ramp": 0.1, "sustained_seconds": 0.3, "rate": 2, "backlog_mib": 4}
+SHORT_PROPERTIES = {"broker.session.timeout.ms": 4000, "broker.heartbeat.interval.ms": 500}
+
+# What was checked, what was seen, and the verdict.
+Check = tuple[str, str, Verdict]
+
+
+class Clients:
+    """A JVM that runs clients/Overload.java."""
+
+    def __init__(self, stack: contextlib.ExitStack, heap: str) -> None:
+        command = [*brokers.DIE_WITH_PARENT, *brokers.java_command(KAFKA_4, heap=heap), str(Path(__file__).parent / "clients" / "Overload.java")]
+        self.process = stack.enter_context(subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True))
+        stack.callback(self.process.kill)
+
+    def ask(self, *words: object) -> Figures:
+        print(*words, file=self.process.stdin, flush=True)
+        line = next((it for it in self.process.stdout or () if it.startswith("{")), "")
+        kit.check(line, "the clients have failed at", *words)
+        return dict(json.loads(line))
+
+
+class Contender:
+    """A cluster with its topics. The small producer has a JVM of its own, so that the load's garbage collection does not delay it."""
+
+    def __init__(self, name: str, cluster: Cluster, load: Clients, small: Clients, options: argparse.Namespace) -> None:
+        self.name, self.cluster, self.load, self.small, self.options = name, cluster, load, small, options
+        self.rate_mib: float = options.rate or 0
+        self.errors = self.polled_shrinks = 0
+        cluster.create_topic(cluster.spread(9), RETAINED, LOAD)
+        cluster.create_topic(cluster.spread(3), RETAINED, SMALL)
+        cluster.create_topic([[1, 2, FOLLOWER], [2, 1, FOLLOWER]] * 2, RETAINED, FAULTS)
+        self.fill(BACKLOG, {})
+        self.fill(REMOTE, {"remote.storage.enable": "true", "local.retention.bytes": 1, "segment.bytes": max(options.backlog_mib // 4, 1) * MIB})
+        for index in range(3):
+            tiered.await_offloaded(cluster[index + 1], REMOTE, index)
+        self.isrs = {key: set(it["isr"]) for key, it in cluster.wait_in_sync().items()}
+        os.sync()
+
+    def fill(self, topic: str, config: dict[str, object]) -> None:
+        """Each broker gets one partition, with batches of nearly 1 MiB."""
+        self.cluster.create_topic(self.cluster.spread(3, copies=1), {"retention.ms": -1, **config}, topic)
+        batch = batches.build([os.urandom(16_000)] * 64)
+        for index in range(3):
+            with contextlib.closing(self.cluster[index + 1].wire()) as client:
+                tiered.produce_all(client, topic, index, [batch] * self.options.backlog_mib)
+
+    def poll_isrs(self) -> None:
+        for topic in (self.cluster[1].metadata() or {"topics": []})["topics"]:
+            for it in topic["partitions"]:
+                key = topic["name"], it["index"]
+                self.polled_shrinks += bool(self.isrs.get(key, set()) - set(it["isr"]))
+                self.isrs[key] = set(it["isr"])
+
+    def shrinks(self) -> int:
+        """Polling can miss a short shrink, which weir's metric counts. The metric misses those by the controller."""
+        self.poll_isrs()
+        nodes = self.cluster.brokers.values() if self.name == WEIR else ()
+        return max(self.polled_shrinks, sum(int(node.metric("kafka_server_replicamanager_isrshrinks_total")) for node in nodes))
+
+    def evict_backlog(self) -> None:
+        for node in self.cluster.brokers.values():
+            for path in node.data.glob(f"{BACKLOG}-*/*.log"):
+                with open(path, "rb") as file:
+                    os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+
+    @contextlib.contextmanager
+    def watched(self) -> Iterator[None]:
+        """Counts ISR shrinks, and keeps the backlog out of the page cache."""
+        done = threading.Event()
+
+        def watch() -> None:
+            while not done.wait(0.5):
+                self.evict_backlog()
+                self.poll_isrs()
+        with ThreadPoolExecutor(1) as pool:
+            watching = pool.submit(watch)
+            try:
+                yield
+            finally:
+                done.set()
+            watching.result()
+
+    def start_producers(self, topic: str, acks: str, producers: int, rate_mib: float) -> None:
+        size = self.options.record_bytes
+        self.load.ask("produce", self.cluster.bootstrap, topic, acks, producers, size, rate_mib * MIB / size)
+        time.sleep(self.options.ramp)
+
+    def mark(self, clients: Clients) -> Figures:
+        figures = clients.ask("mark")
+        self.errors += int(figures["errors"])
+        return figures
+
+    def offer(self, producers: int, rate_mib: float, seconds: float) -> Figures:
+        """One turn. Rates are in MiB per second, and 0 offers as much as the cluster takes."""
+        with self.watched():
+            self.small.ask("produce", self.cluster.bootstrap, SMALL, "all", 1, SMALL_BYTES, SMALL_RATE)
+            for topic in (BACKLOG, REMOTE):
+                self.load.ask("read", self.cluster.bootstrap, topic, 3)
+            self.start_producers(LOAD, "all", producers, rate_mib)
+            self.mark(self.load)
+            self.mark(self.small)
+            with measure.CpuTime(*(node.pid for node in self.cluster.brokers.values())) as cpu:
+                time.sleep(seconds)
+            small, load = self.mark(self.small), self.mark(self.load)
+            self.small.ask("stop")
+            self.load.ask("stop")
+        figures = {"offered": rate_mib, **{name: load.get(name, 0) for name in ("acknowledged", BACKLOG, REMOTE)},
+                   "p99_ms": small["p99_ms"], paired.COMPILING: cpu.compiling}
+        print(f"  {self.name}, {producers} producers:", ", ".join(f"{name} {value:.2f}" for name, value in figures.items()), flush=True)
+        return figures
+
+    def find_rate(self) -> None:
+        turn = functools.partial(self.offer, PRODUCERS, 0, self.options.seconds)
+        paired.warm_up(turn, self.options.warm_seconds)
+        self.rate_mib = statistics.median(turn()["acknowledged"] for _ in range(3))
+        kit.check(self.rate_mib, f"{self.name} has acknowledged nothing")
+        print(f"{self.name} sustains {self.rate_mib:.1f} MiB/s", flush=True)
+
+    def step(self, multiple: int, seconds: float) -> Figures:
+        return self.offer(multiple * PRODUCERS, multiple * self.rate_mib, seconds)
+
+    def lose_follower(self, phase: str, limit_seconds: float) -> tuple[float, float]:
+        """Returns the seconds until the follower has left all ISRs, and the longest wait of a record in ms."""
+        def has_left() -> bool:
+            views = [self.cluster[leader].metadata([FAULTS]) for leader in (1, 2)]
+            return all(view and all(FOLLOWER not in it["isr"] for it in view["topics"][0]["partitions"]) for view in views)
+
+        follower = self.cluster[FOLLOWER]
+        if follower.paused:
+            follower.resume()
+        self.cluster.wait_in_sync(FAULTS)
+        self.start_producers(FAULTS, "1", PRODUCERS, self.rate_mib / 2)
+        self.mark(self.load)
+        began = time.monotonic()
+        if phase == "hung":
+            follower.pause()
+        else:
+            follower.kill()
+        # Retention cannot pass the high watermark, so the load must not go on for long after the limit.
+        while not has_left() and time.monotonic() < began + limit_seconds:
+            time.sleep(0.1)
+        left_seconds = time.monotonic() - began if has_left() else None
+        time.sleep(self.options.seconds)
+        wait_ms = self.mark(self.load)["max_ms"]
+        self.load.ask("stop")
+        kit.wait_until(has_left, f"the {phase} follower of {self.name} leaves the ISR", pause=0.1)
+        return left_seconds or time.monotonic() - began, wait_ms
+
+
+def compare_steps(results: Results) -> Iterator[Comparison]:
+    """A step cannot acknowledge more than it offers, so its offer caps the peak that it is compared with."""
+    ours = [f"{WEIR}, {multiple} ×" for multiple in MULTIPLES]
+    peak = max(ours, key=lambda name: results.median(name, "acknowledged"))
+    for name in ours:
+        if name != peak:
+            pairs = zip(results.turns[name], results.values(peak, "acknowledged"), strict=True)
+            ratios = [turn["acknowledged"] / min(turn["offered"], most) if most else 1 for turn, most in pairs]
+            yield Comparison(f"throughput of {name} / its peak at {peak.split(', ')[1]}", ratios, THROUGHPUT_GATE)
+        if (peer := name.replace(WEIR, KAFKA)) in results.turns:
+            yield results.compare(f"small producer's p99 of {peer} / weir's", "p99_ms", peer, name, P99_GATE)
+
+
+def print_loads(results: Results) -> None:
+    columns = {"offered": "offered, MiB/s", "acknowledged": "acknowledged", BACKLOG: "backlog readers", REMOTE: "remote readers",
+               "p99_ms": "small producer's p99, ms"}
+    measure.print_table([["load", *columns.values(), "compiling"], *(
+        [name, *(f"{results.median(name, it):.1f}" for it in columns), f"{results.median(name, paired.COMPILING):.0%}"] for name in results.turns)])
+
+
+def check_fault(phase: str, contenders: list[Contender], properties: dict[str, object]) -> Iterator[Check]:
+    session, lag = (int(str(properties[name])) / 1000 for name in ("broker.session.timeout.ms", "replica.lag.time.max.ms"))
+    # A leader looks for lagging followers twice in each replica.lag.time.max.ms.
+    limit = min(session, 1.5 * lag) + ISR_ALLOWANCE_SECONDS
+    left, waits = {}, {}
+    for it in contenders:
+        left[it.name], waits[it.name] = it.lose_follower(phase, limit)
+    yield f"a {phase} follower leaves the ISR within {limit:g} s", seen(left, ".1f"), Verdict.of(left[WEIR] <= limit)
+    verdict = Verdict.HOLDS if waits[WEIR] <= max(waits.get(KAFKA, 0), WAIT_NOISE_MS) else Verdict.UNDECIDED
+    if KAFKA in waits and waits[WEIR] > waits[KAFKA] + WAIT_NOISE_MS:
+        verdict = Verdict.MISSED
+    yield f"longest wait with acks=1 and a {phase} follower, ms", seen(waits, ".0f"), verdict
+
+
+def seen(figures: dict[str, float], form: str) -> str:
+    return ", ".join(f"{name} {value:{form}}" for name, value in figures.items())
+
+
+def run(contenders: list[Contender], options: argparse.Namespace, properties: dict[str, object]) -> list[Verdict]:
+    phases, results = options.only or PHASES, Results({})
+    checks: list[Check] = []
+    for it in contenders:
+        if not it.rate_mib:
+            it.find_rate()
+    # This phase comes first because it also warms Kafka up further.
+    sustained = {f"{it.name}, 4 × for {options.sustained_seconds:g} s": [it.step(4, options.sustained_seconds)]
+                 for it in contenders if "sustained" in phases}
+    if "steps" in phases:
+        turns = {f"{it.name}, {multiple} ×": functools.partial(it.step, multiple, options.seconds) for multiple in MULTIPLES for it in contenders}
+        limits = paired.limits_of(options)
+        results = paired.take(turns, limits._replace(max_seconds=limits.max_seconds * len(contenders)), compare_steps)
+    if loads := results.turns | sustained:
+        print_loads(Results(loads))
+        shrinks: Figures = {it.name: it.shrinks() for it in contenders}
+        checks.append(("no ISR shrinks", seen(shrinks, "d"), Verdict.of(not shrinks[WEIR])))
+    verdicts = paired.report(results.comparisons)
+    for phase in ("hung", "dead"):
+        if phase in phases:
+            checks += check_fault(phase, contenders, properties)
+    errors: Figures = {it.name: it.errors for it in contenders}
+    checks.append(("no record fails", seen(errors, "d"), Verdict.of(not errors[WEIR])))
+    print()
+    measure.print_table([["check", "measured", "result"], *([name, figures, str(verdict)] for name, figures, verdict in checks)])
+    print(f"weir's {contenders[0].cluster.peaks()}")
+    return [*verdicts, *(verdict for *_, verdict in checks)]
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    paired.add_flags(parser, "--turns", max_seconds=140)
+    parser.set_defaults(warm_seconds=90)
+    parser.add_argument("--only", action="append", choices=PHASES, help="this phase; may be repeated")
+    parser.add_argument("--without-kafka", action="store_true")
+    parser.add_argument("--short", action="store_true", help="every phase for a moment, on weir alone and at a low rate; it measures nothing")
+    parser.add_argument("--seconds", type=float, default=3, help="of each turn, after the ramp")
+    parser.add_argument("--ramp", type=float, default=1.5, metavar="SECONDS", help="in which the producers' queues fill before each turn")
+    parser.add_argument("--sustained-seconds", type=float, default=50)
+    parser.add_argument("--rate", type=float, metavar="MIB", help="take this as the sustainable MiB/s, and skip the warm-up")
+    parser.add_argument("--record-bytes", type=int, default=16_000, help="up to 1,000,000; the default fills one batch of a producer")
+    parser.add_argument("--backlog-mib", type=int, default=256, help="of the backlog, and of the remote log, on each broker")
+    parser.add_argument("--budget-mib", type=int, default=64, help="memory.budget.bytes of weir")
+    parser.add_argument("--override", action="append", default=[], metavar="K=V", help="a property of all brokers and controllers")
+    if is_short := parser.parse_args().short:
+        parser.set_defaults(**SHORT)
+    options = parser.parse_args()
+    if not all("=" in it for it in options.override) or not 0 < options.record_bytes <= 1_000_000 or options.backlog_mib < 2:
+        parser.error("--override takes K=V, --record-bytes 1 to 1000000, and --backlog-mib at least 2")
+    kit.check(stores.LOCAL_TIERED_STORAGE_JAR.exists(), f"{stores.LOCAL_TIERED_STORAGE_JAR} is missing: run tests/tier/setup.sh")
+    properties: dict[str, object] = {**DEFAULTS, **(SHORT_PROPERTIES if is_short else {}), **dict(it.split("=", 1) for it in options.override)}
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
+    with contextlib.ExitStack() as stack:
+        test = kit.Test(None, stack.enter_context(tempfile.TemporaryDirectory(prefix="weir-overload-")), {})
+        load, small, contenders = Clients(stack, "2g"), Clients(stack, "256m"), []
+        for name, kind in [(WEIR, WEIR)] if options.without_kafka else [(WEIR, WEIR), (KAFKA, JVM)]:
+            store = stores.Directory(test.scratch / f"store-{name}")
+            cluster = stack.enter_context(Cluster(
+                test, [kind] * 3, KAFKA_3, properties={**PROPERTIES, "rsm.config.dir": store.dir, **properties}, budget_mib=options.budget_mib,
+                controller_properties={"remote.log.storage.system.enable": "true", **properties}, heap="1g", start=False, name=name))
+            for node in cluster.brokers.values():
+                node.java_options = brokers.JVM_PERFORMANCE
+            cluster.start()
+            contenders.append(Contender(name, cluster, load, small, options))
+        verdicts = run(contenders, options, properties)
+    return paired.exit_code(verdicts) if options.check else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
