@@ -1,48 +1,47 @@
-"""Runs rounds of one load on weir and on a warm Apache Kafka, and compares their work per CPU-second."""
+"""Runs turns of one load on weir and on a warm Apache Kafka, and compares their work per CPU-second."""
 
 import argparse
-import statistics
-import tempfile
+import contextlib
+import functools
 from collections.abc import Callable
-from pathlib import Path
 
+import paired
 from weirtest import brokers, measure
 
+KAFKA = "kafka-4.4.0"
 # Runs for about so many seconds, and returns the units of work done.
 Load = Callable[[float], int]
 
 
-def parser(description: str, gate: float) -> argparse.ArgumentParser:
+def parser(description: str) -> argparse.ArgumentParser:
     flags = argparse.ArgumentParser(description=description)
-    flags.add_argument("--check", action="store_true", help=f"fail below {gate} times Kafka")
-    flags.add_argument("--warm-up", type=float, default=60, metavar="SECONDS", help="for Kafka")
-    flags.add_argument("--seconds", type=float, default=5, help="of each round")
-    flags.add_argument("--rounds", type=int, default=3)
+    paired.add_flags(flags, "--rounds")
+    flags.add_argument("--warm-up", type=float, default=30, metavar="SECONDS", help="the shortest warm-up of Kafka")
+    flags.add_argument("--seconds", type=float, default=5, help="of each turn")
     return flags
 
 
-def _rate(pid: int, load: Load, seconds: float) -> float:
-    before = measure.working_seconds(pid)
-    count = load(seconds)
-    return float(count / (measure.working_seconds(pid) - before))
+def _turn(pid: int, load: Load, seconds: float) -> paired.Figures:
+    with measure.CpuTime(pid) as cpu:
+        count = load(seconds)
+    return {"rate": count / cpu.working, paired.COMPILING: cpu.compiling}
 
 
-def compare(options: argparse.Namespace, unit: str, gate: float, goal: float, prepare: Callable[[brokers.Broker], Load],
+def compare(options: argparse.Namespace, unit: str, gate: paired.Gate, prepare: Callable[[brokers.Broker], Load],
             settings: dict[str, str] | None = None) -> int:
     """Prints the figures, and returns the exit code."""
     measure.in_venv()
-    rates = {}
-    for kind in ("weir", "kafka-4.4.0"):
-        with tempfile.TemporaryDirectory(prefix=f"weir-{unit}-") as directory:
-            broker = brokers.Broker(kind, Path(directory), settings)
-            try:
-                load = prepare(broker)
-                load(1 if kind == "weir" else options.warm_up)
-                rounds = [_rate(broker.pid, load, options.seconds) for _ in range(options.rounds)]
-            finally:
-                broker.kill()
-        rates[kind] = statistics.median(rounds)
-        print(f"{kind}: {rates[kind]:.0f} {unit} per CPU-second ({min(rounds):.0f} to {max(rounds):.0f})", flush=True)
-    ratio = rates["weir"] / rates["kafka-4.4.0"]
-    print(f"weir / Kafka: {ratio:.2f} (gate {gate}: {'met' if ratio >= gate else 'MISSED'}; goal {goal}: {'met' if ratio >= goal else 'missed'})")
-    return int(options.check and ratio < gate)
+    with contextlib.ExitStack() as stack:
+        turns = {}
+        for kind in ("weir", KAFKA):
+            broker = stack.enter_context(brokers.shared(kind, settings))
+            load = prepare(broker)
+            if kind == KAFKA:
+                load(options.warm_up)
+            turns[kind] = functools.partial(_turn, broker.pid, load, options.seconds)
+        results = paired.take(turns, paired.limits_of(options), warm_share=paired.WARM_SHARE,
+                              compare=lambda it: [it.compare(f"{unit} per CPU-second, weir / Kafka", "rate", "weir", KAFKA, gate)])
+    for kind in turns:
+        print(f"{kind}: {results.median(kind, 'rate'):.0f} {unit} per CPU-second")
+    verdicts = paired.report(results.comparisons)
+    return paired.exit_code(verdicts) if options.check else 0

@@ -1,10 +1,10 @@
 #!/usr/bin/env python3
 """weir's Java and Python consumers beside the stock ones in one run: records per CPU-second, and peak memory.
 
-    bindings.py                 speed and memory, about five minutes
+    bindings.py                 speed and memory, about eight minutes
     bindings.py --only TEXT     the loads whose name contains TEXT, such as "Java", "zstd" or "memory"
     bindings.py --short         the memory of weir's consumers only, in one scenario
-    bindings.py --check         exit code 1 if a gate is missed
+    bindings.py --check         exit code 1 if a gate is missed, or else 3 if one is undecided
 
 Needs `tests/setup.sh && tests/java/setup.sh && cargo build --release --workspace`. WEIR_BIN names another `weir`; the native
 libraries are taken from its directory, or from --libraries.
@@ -14,9 +14,9 @@ as the only difference. client.py describes the programs' commands, the loads an
 
 import argparse
 import contextlib
+import functools
 import json
 import signal
-import statistics
 import sys
 import tempfile
 from collections.abc import Iterator
@@ -24,13 +24,14 @@ from pathlib import Path
 from typing import NamedTuple
 
 import client
+import paired
 from client import BUFFER_MEMORY, Backlog, Load, Process, Scenario
+from paired import Comparison, Gate, Results, Verdict
 from weirtest import measure
 from weirtest.measure import MIB, brokers
 
 CONSUMERS = ("weir", "stock")
-MEAN_GATE, LOAD_GATE, SPEED_GOAL = 1, 0.9, 1.5
-QUIET_TURNS, MAX_WARMUP_TURNS = 3, 15
+MEAN_GATE, LOAD_GATE = Gate(1, goal=1.5), Gate(0.9)
 # Beyond the idle process and buffer.memory: one poll's copies, compiled code, and what the allocators keep.
 MEMORY_ALLOWANCE = 16 * MIB
 # A heap that is resident from the start and grows only for live objects. The optimizing compiler's scratch memory would hide the rest.
@@ -80,56 +81,24 @@ class Launcher:
                 raise RuntimeError(f"{process.name} ran the wrong consumer")
 
 
-def warm_up(speed: client.Speed, peer: str, load: Load, topic: str) -> None:
-    """One turn with little compilation does not show that a JVM is warm: the next consumer can make it discard its code."""
-    quiet_turns = 0
-    for _ in range(MAX_WARMUP_TURNS):
-        quiet_turns = quiet_turns + 1 if speed.turn(peer, load, topic)[1] < client.WARM_SHARE else 0
-        if quiet_turns == QUIET_TURNS:
-            return
+def measure_speed(speed: client.Speed, program: Program, topics: dict[Load, str], limits: paired.Limits) -> Results:
+    """A round has all loads, so that it gives one value of their geometric mean."""
+    names = [name_of(program, load) for load in topics]
 
+    def compare(results: Results) -> list[Comparison]:
+        each = [results.compare(f"{name}, weir / stock", "rate", f"{name}: weir", f"{name}: stock", LOAD_GATE) for name in names]
+        return [*each, paired.geometric_mean(f"{program}, geometric mean", each, MEAN_GATE)] if len(each) == len(LOADS) else each
 
-def measure_speed(speed: client.Speed, load: Load, programs: list[Program], turns: int) -> dict[str, dict[str, list[float]]]:
-    """The two consumers of a program take turns, so that a change in the machine's speed affects both."""
-    results = {}
-    with speed.topic() as topic:
-        speed.produce("librdkafka", load, topic)
-        for program in programs:
-            for consumer in CONSUMERS if program.language == "Java" else ():
-                warm_up(speed, f"{program}, {consumer}", load, topic)
-            rates: dict[str, list[float]] = {consumer: [] for consumer in CONSUMERS}
-            for number in range(turns):
-                for consumer in CONSUMERS[::-1] if number % 2 else CONSUMERS:
-                    rates[consumer].append(speed.turn(f"{program}, {consumer}", load, topic)[0])
-            results[name_of(program, load)] = rates
-            print(f"  {name_of(program, load)}:", ", ".join(f"{it} {statistics.median(rates[it]) / 1e6:.2f} M" for it in rates), flush=True)
+    turns = {f"{name_of(program, load)}: {consumer}": functools.partial(speed.turn, f"{program}, {consumer}", load, topic)
+             for load, topic in topics.items() for consumer in CONSUMERS}
+    results = paired.take(turns, limits, compare, warm_share=client.WARM_SHARE if program.language == "Java" else None)
+    print(f"\n{program}, million records per client CPU-second")
+    measure.print_table([["load", *CONSUMERS], *([name, *(f"{results.median(f'{name}: {it}', 'rate') / 1e6:.2f}" for it in CONSUMERS)] for name in names)])
     return results
 
 
 def name_of(program: Program, load: Load) -> str:
     return f"{program}{str(load).removeprefix(load.action)}"
-
-
-def judge_speed(results: dict[str, dict[str, list[float]]]) -> bool:
-    """Prints the table and returns whether the gates hold. A ratio is the median of the ratios of adjacent turns."""
-    rows = [["load", *CONSUMERS, "weir × stock", "result"]]
-
-    def add(name: str, cells: list[str], ratio: float, gate: float) -> None:
-        rows.append([name, *cells, f"{ratio:.2f}", "MISSED" if ratio < gate else "goal met" if ratio >= SPEED_GOAL else "gate holds"])
-
-    for program in PROGRAMS:
-        ratios = []
-        for name, rates in sorted(results.items()):
-            if name.startswith(str(program)):
-                ratios.append(statistics.median(ours / theirs for ours, theirs in zip(rates["weir"], rates["stock"], strict=True)))
-                add(name, [f"{statistics.median(rates[consumer]) / 1e6:.2f}" for consumer in CONSUMERS], ratios[-1], LOAD_GATE)
-        if len(ratios) == len(LOADS):
-            add(f"{program}, geometric mean", ["", ""], statistics.geometric_mean(ratios), MEAN_GATE)
-    print(f"\nMillion records per client CPU-second. Gates: {LOAD_GATE} × the stock consumer in each load, and {MEAN_GATE} × in the",
-          f"geometric mean. Goal: {SPEED_GOAL} ×.")
-    holds = all(row[-1] != "MISSED" for row in rows)
-    measure.print_table(rows)
-    return holds
 
 
 def idle_memory(process: Process) -> int:
@@ -180,10 +149,9 @@ def main() -> int:
     from weirtest import server_log
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--libraries", type=Path, default=client.WEIR.parent, metavar="DIRECTORY", help="has libweir_java.so and libweir_python.so")
-    parser.add_argument("--turns", type=int, default=3, choices=range(1, 100), metavar="N", help="turns of each consumer at each load (default 3)")
+    paired.add_flags(parser, "--turns")
     parser.add_argument("--only", default="", metavar="TEXT")
     parser.add_argument("--short", action="store_true")
-    parser.add_argument("--check", action="store_true")
     parser.add_argument("--report", type=Path, metavar="FILE", help="write every measurement as JSON")
     options = parser.parse_args()
     loads = {load: programs for load in LOADS
@@ -195,7 +163,7 @@ def main() -> int:
         parser.error(f"--only {options.only} matches no load")
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     timed = {program for programs in loads.values() for program in programs}
-    holds, rates, memory = True, {}, {}
+    verdicts, rates, memory = [], {}, {}
     with contextlib.ExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="weir-bindings-bench-")))
         broker = brokers.Broker("weir", directory / "broker", {"log.segment.delete.delay.ms": "500"}, budget="256MiB")
@@ -207,18 +175,24 @@ def main() -> int:
                 producer.read_line()
                 peers = [running.enter_context(launcher.start(program, consumer, limits_memory=False)) for program in timed for consumer in CONSUMERS]
                 speed = client.Speed(broker, {peer.name: peer for peer in (producer, *peers)}, directory)
-                for load, programs in loads.items():
-                    rates.update(measure_speed(speed, load, programs, options.turns))
-            holds &= judge_speed(rates)
+                topics = {load: running.enter_context(speed.topic()) for load in loads}
+                for load, topic in topics.items():
+                    speed.produce("librdkafka", load, topic)
+                for program in sorted(timed):
+                    own = {load: topics[load] for load in loads if program in loads[load]}
+                    results = measure_speed(speed, program, own, paired.limits_of(options))
+                    verdicts += paired.report(results.comparisons)
+                    for name in (name_of(program, load) for load in own):
+                        rates[name] = {consumer: results.values(f"{name}: {consumer}", "rate") for consumer in CONSUMERS}
         if scenarios:
             consumers = ("weir",) if options.short else CONSUMERS
             memory = measure_memory(launcher, scenarios, consumers)
-            holds &= judge_memory(memory, consumers)
+            verdicts.append(Verdict.of(judge_memory(memory, consumers)))
         if problems := server_log.check(broker):
             raise RuntimeError(problems)
     if options.report:
         options.report.write_text(json.dumps({"records_per_cpu_second": rates, "peak_rss_anon_bytes": memory}, indent=1) + "\n")
-    return 1 if options.check and not holds else 0
+    return paired.exit_code(verdicts) if options.check else 0
 
 
 if __name__ == "__main__":

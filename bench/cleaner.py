@@ -1,78 +1,73 @@
 #!/usr/bin/env python3
 """Measures MiB compacted per broker CPU-second, for weir and for a warm Apache Kafka, on the same records.
 
-Each round fills a topic that is not compacted, switches it to compact and waits for the cleaner's checkpoint. Every key is
-written four times in random order. The first rounds warm up, and the time of the JVM's compilers is not counted.
+Each turn fills a topic that is not compacted, switches it to compact and waits for the cleaner's checkpoint. Every key is
+written four times in random order. The time of the JVM's compilers is not counted.
 """
 
 import argparse
+import contextlib
+import functools
 import random
-import statistics
 import sys
-import tempfile
 import time
 
 from weirtest import measure
 
-GATE, GOAL = 2.0, 3.0
+measure.in_venv()
+
+import paired
+from weirtest import brokers, keyed
+from weirtest.kit import equal, wait_until
+from weirtest.wire import Wire
+
+GATE, KAFKA = paired.Gate(2, goal=3), "kafka-4.4.0"
+PROPERTIES = {"log.cleaner.backoff.ms": 100, "log.segment.delete.delay.ms": 0, **brokers.NO_RETENTION}
 RECORDS_PER_BATCH, VALUE_BYTES, HOUR_MS = 150, 100, 3_600_000
 # With the default ratio, a pass that starts before the last segment is synced would leave that one dirty.
 TOPIC = {"segment.bytes": 64 << 20, "segment.ms": HOUR_MS, "min.cleanable.dirty.ratio": 0}
 
 
-def rates(kind: str, loads: dict[str, list[bytes]], warm_up: int, rounds: int) -> dict[str, float]:
-    """The median rate for each load."""
-    from weirtest import brokers, keyed
-    from weirtest.kit import equal, wait_until
-    from weirtest.wire import Wire
-
-    with tempfile.TemporaryDirectory(prefix="weir-cleaner-") as directory:
-        broker = brokers.Broker(kind, directory, {"log.cleaner.backoff.ms": 100, "log.segment.delete.delay.ms": 0, **brokers.NO_RETENTION})
-        client = Wire(broker.bootstrap)
-
-        def cpu_seconds() -> float:
-            return float(measure.working_seconds(broker.pid))
-
-        def one_round(topic: str, load: list[bytes]) -> float:
-            equal(client.create_topic(topic, 1, TOPIC), 0, "CreateTopics")
-            wait_until(lambda: client.offset_for(topic, 0, -1)[0] == 0, "a leader")
-            for batch in load:
-                equal(client.produce(topic, 0, batch)[0], 0, "Produce")
-            _, end = client.produce(topic, 0, keyed.batch([0], b"", int(time.time() * 1000)))
-            before = cpu_seconds()
+def turn(broker: brokers.Broker, load: list[bytes]) -> paired.Figures:
+    topic = f"keyed-{time.time_ns()}"
+    with contextlib.closing(Wire(broker.bootstrap)) as client:
+        equal(client.create_topic(topic, 1, TOPIC), 0, "CreateTopics")
+        wait_until(lambda: client.offset_for(topic, 0, -1)[0] == 0, "a leader")
+        for batch in load:
+            equal(client.produce(topic, 0, batch)[0], 0, "Produce")
+        _, end = client.produce(topic, 0, keyed.batch([0], b"", int(time.time() * 1000)))
+        with measure.CpuTime(broker.pid) as cpu:
             equal(client.alter(topic, {"cleanup.policy": "compact"})[0], 0, "IncrementalAlterConfigs")
             wait_until(lambda: keyed.cleaned_offset(broker.data, topic) >= end, "the cleaner", 300, 0.01)
-            seconds = cpu_seconds() - before
-            measure.drop_topic(broker.bootstrap, topic)
-            return sum(map(len, load)) / (1 << 20) / seconds
+    measure.drop_topic(broker.bootstrap, topic)
+    return {"rate": sum(map(len, load)) / measure.MIB / cpu.working, paired.COMPILING: cpu.compiling}
 
-        try:
-            return {name: statistics.median([one_round(f"{name}-{n}", load) for n in range(warm_up + rounds)][warm_up:])
-                    for name, load in loads.items()}
-        finally:
-            broker.stop()
+
+def compare(both: list[brokers.Broker], codec: str, load: list[bytes], options: argparse.Namespace) -> paired.Results:
+    turns = {broker.kind: functools.partial(turn, broker, load) for broker in both}
+    for _ in range(options.warm_up):
+        turns[KAFKA]()
+    return paired.take(turns, paired.limits_of(options), warm_share=paired.WARM_SHARE,
+                       compare=lambda it: [it.compare(f"{codec}, weir / Kafka", "rate", "weir", KAFKA, GATE)])
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--check", action="store_true", help=f"fail below {GATE} times Kafka's rate")
-    parser.add_argument("--records", type=int, default=2_000_000, help="records per round")
-    parser.add_argument("--warm-up", type=int, default=2, help="rounds that are not counted")
-    parser.add_argument("--rounds", type=int, default=3, help="rounds that are counted")
+    paired.add_flags(parser, "--rounds")
+    parser.add_argument("--records", type=int, default=2_000_000, help="records per turn")
+    parser.add_argument("--warm-up", type=int, default=0, help="turns of Kafka before the warm-up that ends by itself")
     options = parser.parse_args()
-    measure.in_venv()
-    from weirtest import keyed
-
     source, then_ms = random.Random(1), int(time.time() * 1000) - 2 * HOUR_MS
     keys = list(range(options.records // 4)) * 4
     source.shuffle(keys)
     loads = {codec: [keyed.batch(keys[at:at + RECORDS_PER_BATCH], source.randbytes(VALUE_BYTES), then_ms, codec)
                      for at in range(0, len(keys), RECORDS_PER_BATCH)] for codec in ("none", "lz4", "zstd")}
-    weir, kafka = (rates(kind, loads, options.warm_up, options.rounds) for kind in ("weir", "kafka-4.4.0"))
-    ratios = {codec: weir[codec] / kafka[codec] for codec in loads}
-    measure.print_table([["codec", "weir, stored MiB/CPU-s", "Kafka 4.4.0", f"ratio (gate {GATE}, goal {GOAL})"],
-                         *([codec, f"{weir[codec]:.1f}", f"{kafka[codec]:.1f}", f"{ratios[codec]:.2f}"] for codec in loads)])
-    return int(options.check and min(ratios.values()) < GATE)
+    with brokers.shared("weir", PROPERTIES) as weir, brokers.shared(KAFKA, PROPERTIES) as kafka:
+        results = {codec: compare([weir, kafka], codec, load, options) for codec, load in loads.items()}
+    measure.print_table([["codec", "weir, stored MiB/CPU-s", "Kafka 4.4.0"],
+                         *([codec, *(f"{it.median(kind, 'rate'):.1f}" for kind in it.turns)] for codec, it in results.items())])
+    verdicts = paired.report([each for it in results.values() for each in it.comparisons])
+    return paired.exit_code(verdicts) if options.check else 0
 
 
 if __name__ == "__main__":

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """weir-client beside librdkafka, the Java client and franz-go in one run: records per client CPU-second, and peak memory.
 
-    client.py                 speed and memory, about five minutes
+    client.py                 speed and memory, about ten minutes
     client.py --only TEXT     the loads whose name contains TEXT, such as "consume", "zstd" or "memory"
     client.py --short         the memory of `weir consume` only
     client.py --check         exit code 1 if weir is slower than librdkafka in a load, or uses more than buffer.memory + 8 MiB
@@ -20,13 +20,13 @@ empty line, while this script reads its CPU clock."""
 
 import argparse
 import contextlib
+import functools
 import itertools
 import json
 import os
 import random
 import select
 import signal
-import statistics
 import subprocess
 import sys
 import tempfile
@@ -35,6 +35,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
+import paired
+from paired import Comparison, Figures, Gate, Results, Verdict
 from weirtest import measure
 from weirtest.measure import INTEROP, MIB, brokers
 
@@ -47,9 +49,10 @@ PARTITIONS = 8
 # Records in one turn, by their size.
 RECORDS = {100: 1_000_000, 1024: 160_000}
 CORPUS_BYTES = 8 * MIB
-SPEED_GATE, SPEED_GOAL = 1, 2
+# The gate is against librdkafka, and the goal against the fastest peer.
+SPEED_GATE, SPEED_GOAL = Gate(1), Gate(goal=2)
 # A JVM is warm once its compilers take less than this share of a turn. What they still take is subtracted.
-WARM_SHARE, MAX_WARMUP_TURNS = 0.1, 6
+WARM_SHARE = 0.1
 
 BUFFER_MEMORY, MEMORY_ALLOWANCE = 16 * MIB, 8 * MIB
 PEER_MEMORY_CAP = 3 << 30
@@ -140,18 +143,17 @@ class Process:
     def read_line(self) -> str:
         return b"".join(iter(lambda: self.read(1), b"\n")).decode()
 
-    def turn(self, command: str, records: int, checksum: int) -> tuple[float, float]:
-        """Runs one command. Returns its records per CPU-second without JIT compilation, and the share of compilation."""
+    def turn(self, command: str, records: int, checksum: int) -> Figures:
+        """Runs one command. Its rate is records per CPU-second without JIT compilation."""
         self.send(command)
         if (line := self.read_line()) != "ready 0 0":
             raise RuntimeError(f"{self.name}: {command}: {line}")
-        cpu_s, compiler_s = -measure.cpu_seconds(self.pid), -measure.compiler_seconds(self.pid)
+        with measure.CpuTime(self.pid) as cpu:
+            self.send("")
+            if (line := self.read_line()) != f"done {records} {checksum}":
+                raise RuntimeError(f"{self.name}: {command}: expected {records} records with checksum {checksum}, got {line!r}")
         self.send("")
-        if (line := self.read_line()) != f"done {records} {checksum}":
-            raise RuntimeError(f"{self.name}: {command}: expected {records} records with checksum {checksum}, got {line!r}")
-        cpu_s, compiler_s = cpu_s + measure.cpu_seconds(self.pid), compiler_s + measure.compiler_seconds(self.pid)
-        self.send("")
-        return records / (cpu_s - compiler_s), compiler_s / cpu_s
+        return {"rate": records / cpu.working, paired.COMPILING: cpu.compiling}
 
 
 def json_values(size: int) -> list[bytes]:
@@ -187,7 +189,7 @@ class Speed:
         yield topic
         measure.drop_topic(self.broker.bootstrap, topic)
 
-    def produce(self, client: str, load: Load, topic: str) -> tuple[float, float]:
+    def produce(self, client: str, load: Load, topic: str) -> Figures:
         count = RECORDS[load.size]
         result = self.peers[client].turn(f"produce {topic} {load.codec} {load.size} {count} {self.directory}/values-{load.size}", count, 0)
         stored_bytes = sum(file.stat().st_size for file in self.broker.data.glob(f"{topic}-*/*.log"))
@@ -195,7 +197,7 @@ class Speed:
             raise RuntimeError(f"{client}: {load}: the broker stored {stored_bytes} bytes for {count} records")
         return result
 
-    def turn(self, client: str, load: Load, filled_topic: str) -> tuple[float, float]:
+    def turn(self, client: str, load: Load, filled_topic: str) -> Figures:
         if load.action == "produce":
             with self.topic() as topic:
                 return self.produce(client, load, topic)
@@ -203,34 +205,25 @@ class Speed:
         count, checksum = RECORDS[load.size] + PARTITIONS + 1, self.checksums[load.size] + (PARTITIONS + 1) * (5 + ord("r"))
         return self.peers[client].turn(f"consume {filled_topic} {PARTITIONS} {count}", count, checksum)
 
-    def measure(self, load: Load, turns: int) -> dict[str, list[float]]:
-        rates: dict[str, list[float]] = {client: [] for client in self.peers}
+    def measure(self, load: Load, limits: paired.Limits) -> Results:
+        def compare(results: Results) -> list[Comparison]:
+            fastest = max(CLIENTS[1:], key=lambda client: results.median(client, "rate"))
+            return [results.compare(f"{load}, weir / librdkafka", "rate", "weir", "librdkafka", SPEED_GATE),
+                    results.compare(f"{load}, weir / the fastest, {fastest}", "rate", "weir", fastest, SPEED_GOAL)]
+
         with self.topic() as topic:
             if load.action == "consume":
                 self.produce("librdkafka", load, topic)
-            for _ in range(MAX_WARMUP_TURNS if "Java" in rates else 0):
-                if self.turn("Java", load, topic)[1] < WARM_SHARE:
-                    break
-            for number in range(turns):
-                for client in reversed(rates) if number % 2 else rates:
-                    rates[client].append(self.turn(client, load, topic)[0])
-        print(f"  {load}:", ", ".join(f"{client} {statistics.median(each) / 1e6:.2f} M" for client, each in rates.items()), flush=True)
-        return rates
+            turns = {client: functools.partial(self.turn, client, load, topic) for client in self.peers}
+            results = paired.take(turns, limits, compare, warm_share=WARM_SHARE)
+        print(f"  {load}:", ", ".join(f"{client} {results.median(client, 'rate') / 1e6:.2f} M" for client in turns), flush=True)
+        return results
 
 
-def judge_speed(results: dict[str, dict[str, list[float]]], names: list[str]) -> bool:
-    """Prints the table and returns whether the gate holds. A ratio is the median of the ratios of adjacent turns."""
-    rows, holds = [["load", *names, "weir × librdkafka", "weir × fastest", "result"]], True
-    for load, rates in results.items():
-        ratios = {client: statistics.median(ours / theirs for ours, theirs in zip(rates["weir"], each, strict=True))
-                  for client, each in rates.items() if client != "weir"}
-        gate, goal = ratios["librdkafka"], min(ratios.values())
-        holds &= gate >= SPEED_GATE
-        result = "MISSED" if gate < SPEED_GATE else "goal met" if goal >= SPEED_GOAL else "gate holds"
-        rows.append([load, *(f"{statistics.median(each) / 1e6:.2f}" for each in rates.values()), f"{gate:.2f}", f"{goal:.2f}", result])
-    print(f"\nMillion records per client CPU-second. Gate: {SPEED_GATE} × librdkafka. Goal: {SPEED_GOAL} × the fastest peer.")
-    measure.print_table(rows)
-    return holds
+def judge_speed(loads: dict[str, Results], names: list[str]) -> list[Verdict]:
+    print("\nMillion records per client CPU-second")
+    measure.print_table([["load", *names], *([load, *(f"{it.median(client, 'rate') / 1e6:.2f}" for client in CLIENTS)] for load, it in loads.items())])
+    return paired.report([each for it in loads.values() for each in it.comparisons])
 
 
 def fill(bootstrap: str, topic: str, backlog: Backlog) -> float:
@@ -293,10 +286,10 @@ def main() -> int:
     from weirtest import server_log
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--broker", default="weir", choices=["weir", *(f"kafka-{version}" for version in brokers.KAFKA_VERSIONS)])
-    parser.add_argument("--turns", type=int, default=3, choices=range(1, 100), metavar="N", help="turns of each client at each load (default 3)")
+    paired.add_flags(parser, "--turns", max_seconds=60)
+    parser.set_defaults(warm_seconds=60)
     parser.add_argument("--only", default="", metavar="TEXT")
     parser.add_argument("--short", action="store_true")
-    parser.add_argument("--check", action="store_true")
     parser.add_argument("--report", type=Path, metavar="FILE", help="write every measurement as JSON")
     options = parser.parse_args()
     loads = [load for load in LOADS if options.only in str(load) and not options.short]
@@ -305,7 +298,7 @@ def main() -> int:
         parser.error(f"--only {options.only} matches no load")
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     memory_peers = [] if options.short else ["librdkafka", "Java"]
-    holds, speed, memory = True, {}, {}
+    verdicts, speed, memory = [], {}, {}
     with contextlib.ExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="weir-client-bench-")))
         commands = {client: build(client, directory) for client in (CLIENTS if loads else memory_peers)}
@@ -316,16 +309,17 @@ def main() -> int:
                 peers = {client: running.enter_context(contextlib.closing(Process(client, [*commands[client], broker.bootstrap]))) for client in CLIENTS}
                 names = [peer.read_line() for peer in peers.values()]
                 runner = Speed(broker, peers, directory)
-                speed = {str(load): runner.measure(load, options.turns) for load in loads}
-            holds &= judge_speed(speed, names)
+                speed = {str(load): runner.measure(load, paired.limits_of(options)) for load in loads}
+            verdicts += judge_speed(speed, names)
         if scenarios:
             memory = measure_memory(broker.bootstrap, scenarios, {client: commands[client] for client in memory_peers})
-            holds &= judge_memory(memory, memory_peers)
+            verdicts.append(Verdict.of(judge_memory(memory, memory_peers)))
         if problems := server_log.check(broker):
             raise RuntimeError(problems)
     if options.report:
-        options.report.write_text(json.dumps({"records_per_cpu_second": speed, "peak_rss_anon_bytes": memory}, indent=1) + "\n")
-    return 1 if options.check and not holds else 0
+        rates = {load: {client: it.values(client, "rate") for client in CLIENTS} for load, it in speed.items()}
+        options.report.write_text(json.dumps({"records_per_cpu_second": rates, "peak_rss_anon_bytes": memory}, indent=1) + "\n")
+    return paired.exit_code(verdicts) if options.check else 0
 
 
 if __name__ == "__main__":

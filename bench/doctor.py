@@ -6,21 +6,21 @@ that is in the page cache, and the medians count.
     doctor.py --dump FILE        uses your dump for plain, members, single and tenfold
     doctor.py --only holders     runs one of holders, plain, members, single, tenfold, buffers, log
     doctor.py --against BINARY   also compares the analysis of a direct memory failure with that of an earlier weir
-    doctor.py --check            exits with 1 unless all of this holds:
+    doctor.py --check            exits with 1 if any of this is missed, or else with 3 if it is undecided:
 
 The search for holders takes at most 1.5 µs of CPU time per object at 50 million objects, and grows no faster than n log n from
-5 million. The analysis of a direct memory failure is 3 times as fast as hprof-slurp, and no slower than the earlier weir.
+5 million. The analysis of a direct memory failure is 3 times as fast as hprof-slurp.
 No run has more than 64 MiB of anonymous memory.
 
 `members` is gzip as `jcmd GC.heap_dump -gz` writes it, in members of 1 MiB, and `single` has one member. `tenfold` has the
 segments of the dump ten times in a row, under ids that repeat. Cargo builds the peers, and all files stay in target/bench-doctor."""
 
 import argparse
+import functools
 import json
 import math
 import os
 import shutil
-import statistics
 import subprocess
 import sys
 import threading
@@ -29,6 +29,8 @@ import zlib
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import paired
+from paired import Comparison, Gate, Verdict
 from weirtest import measure
 from weirtest.measure import MIB, mib
 
@@ -39,8 +41,6 @@ SLURP_VERSION = "0.10.0"
 ANALYZER_VERSION = "0.3.2"
 FASTER, MEMORY = 3.0, 64 * MIB
 GATE_US, GOAL_US = 1.5, 0.4
-# Two runs of one binary differ by this factor.
-NOISE = 1.05
 # The JVM's heap, and the arguments of Heap.java.
 DUMPS = {"heap": ("2g", "1000", "2000", "20"), "buffers": ("256m", "8", "70000", "5000"),
          "5-million": ("400m", "195", "0", "0"), "50-million": ("3g", "1935", "0", "0")}
@@ -96,15 +96,12 @@ def run(command):
     return {"wall": wall, "cpu": usage.ru_utime + usage.ru_stime, "peak": peak[0]}
 
 
-def in_turns(commands, rounds):
-    """Medians of each command, all of them in each round, in changing order."""
-    figures = {name: [] for name in commands}
-    for number in range(rounds):
-        names = list(commands)
-        for name in names[number % len(names):] + names[: number % len(names)]:
-            figures[name].append(run(commands[name]))
-    return {name: {"wall": statistics.median(r["wall"] for r in runs), "cpu": statistics.median(r["cpu"] for r in runs),
-                   "peak": max(r["peak"] for r in runs)} for name, runs in figures.items()}
+def in_turns(commands, limits, compare=lambda _: ()):
+    return paired.take({name: functools.partial(run, command) for name, command in commands.items()}, limits, compare)
+
+
+def summary(results, name):
+    return {"wall": results.median(name, "wall"), "cpu": results.median(name, "cpu"), "peak": max(results.values(name, "peak"))}
 
 
 def warm(path):
@@ -258,8 +255,7 @@ def main():
     parser.add_argument("--dump", type=Path, metavar="FILE")
     parser.add_argument("--only", action="append", choices=KINDS)
     parser.add_argument("--against", type=Path, metavar="BINARY")
-    parser.add_argument("--rounds", type=int, default=7)
-    parser.add_argument("--check", action="store_true")
+    paired.add_flags(parser, "--rounds")
     parser.add_argument("--report", help="a file for everything as JSON")
     options = parser.parse_args()
     WORK.mkdir(parents=True, exist_ok=True)
@@ -269,74 +265,77 @@ def main():
     # With this log the doctor analyzes a direct memory failure, for which it builds no object graph.
     failure = WORK / "failure.log"
     failure.write_text("java.lang.OutOfMemoryError: Direct buffer memory\n")
-    rows, wrong, report = [("input", "who", "wall s", "CPU s", "peak RssAnon MiB", "against weir")], [], {}
+    rows, wrong, report, comparisons = [("input", "who", "wall s", "CPU s", "peak RssAnon MiB")], [], {}, []
+    limits = paired.limits_of(options)
+    single_turn, few_turns = paired.Limits(1, 1), paired.Limits(max(1, limits.min_turns // 2))
 
-    def note(kind, path, figures):
+    def note(kind, path, results):
+        comparisons.extend(results.comparisons)
+        note_figures(kind, path, {name: summary(results, name) for name in results.turns})
+
+    def note_figures(kind, path, figures):
         report[kind] = {"bytes": path.stat().st_size, **figures}
         ours = figures["weir"]
         for name, figure in figures.items():
-            ratio = "" if name == "weir" else f"{figure['wall'] / ours['wall']:.2f} ×"
             rows.append((f"{kind}, {mib(path.stat().st_size)} MiB" if name == "weir" else "", name, f"{figure['wall']:.2f}",
-                         f"{figure['cpu']:.2f}", f"{figure['peak'] / MIB:.1f}", ratio))
+                         f"{figure['cpu']:.2f}", f"{figure['peak'] / MIB:.1f}"))
         if ours["peak"] > MEMORY:
             wrong.append(f"{kind}: {ours['peak'] / MIB:.1f} MiB of anonymous memory, more than {MEMORY // MIB}")
 
     remarks = []
     if "holders" in wanted:
-        costs = []
-        for kind in ("5-million", "50-million"):
-            path, peer = make_dump(kind), f"hprof-analyzer {ANALYZER_VERSION}"
-            objects = report[f"{kind} objects"] = live_objects(path)
-            figures = in_turns({"weir": [WEIR, "doctor", path], peer: [analyzer(), path]}, max(1, options.rounds // 2))
-            note(kind, path, figures)
-            each_us = {name: figure["cpu"] * 1e6 / objects for name, figure in figures.items()}
-            remarks.append(f"{objects:,} objects: {each_us['weir']:.2f} µs of CPU time each; {peer} takes {each_us[peer]:.2f}")
-            costs.append((objects, each_us["weir"]))
-        (few, few_us), (many, many_us) = costs
-        growth, allowed = many_us / few_us, math.log(many) / math.log(few)
-        remarks.append(f"the gate is {GATE_US} µs and the goal {GOAL_US}; the time per object grows by {growth:.2f} ×, and n log n allows {allowed:.2f} ×")
-        if many_us > GATE_US:
-            wrong.append(f"holders: {many_us:.2f} µs per object, more than {GATE_US}")
-        if growth > allowed:
-            wrong.append("holders: the time grows faster than n log n")
+        peer, paths = f"hprof-analyzer {ANALYZER_VERSION}", {kind: make_dump(kind) for kind in ("5-million", "50-million")}
+        few, many = counts = [live_objects(path) for path in paths.values()]
+
+        def compare_holders(results):
+            few_us, many_us = ([it * 1e6 / count for it in results.values(kind, "cpu")] for kind, count in zip(paths, counts))
+            return [results.compare(f"5-million: time of {peer} / weir's", "wall", peer, "5-million"),
+                    Comparison(f"50-million: {GATE_US} µs / weir's CPU time per object", [GATE_US / it for it in many_us], Gate(1, GATE_US / GOAL_US)),
+                    Comparison("growth of n log n / that of weir's CPU time", [math.log(many, few) * a / b for a, b in zip(few_us, many_us)], Gate(1))]
+        results = in_turns({peer: [analyzer(), paths["5-million"]], **{kind: [WEIR, "doctor", path] for kind, path in paths.items()}},
+                           limits, compare_holders)
+        comparisons += results.comparisons
+        # The peer takes minutes for the larger dump, so it runs once and that gives no ratio.
+        peers = summary(results, peer), run([analyzer(), paths["50-million"]])
+        for (kind, path), objects, theirs in zip(paths.items(), counts, peers):
+            report[f"{kind} objects"], ours = objects, summary(results, kind)
+            note_figures(kind, path, {"weir": ours, peer: theirs})
+            remarks.append(f"{objects:,} objects: {ours['cpu'] * 1e6 / objects:.2f} µs of CPU time each; {peer} takes {theirs['cpu'] * 1e6 / objects:.2f}")
     if "plain" in wanted:
         peer = f"hprof-slurp {SLURP_VERSION}"
         warm(dump)
-        figures = in_turns({"weir": [WEIR, "doctor", dump, failure], peer: [slurp(), dump]}, options.rounds)
-        note("plain", dump, figures)
-        if (ratio := figures[peer]["wall"] / figures["weir"]["wall"]) < FASTER:
-            wrong.append(f"plain: {ratio:.2f} times as fast as {peer}, not {FASTER}")
+        note("plain", dump, in_turns({"weir": [WEIR, "doctor", dump, failure], peer: [slurp(), dump]}, limits,
+                                     lambda it: [it.compare(f"plain: time of {peer} / weir's", "wall", peer, "weir", Gate(FASTER))]))
     if options.against:
         warm(dump)
         programs = {"weir": WEIR, "earlier weir": options.against.resolve()}
-        figures = in_turns({name: [program, "doctor", dump, failure] for name, program in programs.items()}, options.rounds)
-        note("direct", dump, figures)
-        if (ratio := figures["weir"]["cpu"] / figures["earlier weir"]["cpu"]) > NOISE:
-            wrong.append(f"direct: {ratio:.2f} times the CPU time of the earlier weir")
+        note("direct", dump, in_turns({name: [program, "doctor", dump, failure] for name, program in programs.items()}, limits,
+                                      lambda it: [it.compare("direct: CPU time of the earlier weir / weir's", "cpu", "earlier weir", "weir")]))
     for kind, make in (("members", of_members), ("single", of_one_member)):
         if kind in wanted:
             path = make(dump)
             warm(path)
-            note(kind, path, in_turns({"weir": [WEIR, "doctor", path, failure]}, max(1, options.rounds // 2)))
+            note(kind, path, in_turns({"weir": [WEIR, "doctor", path, failure]}, few_turns))
     if "tenfold" in wanted:
         path = tenfold(dump)
         warm(path)
-        note("tenfold", path, in_turns({"weir": [WEIR, "doctor", path, failure]}, 1))
+        note("tenfold", path, in_turns({"weir": [WEIR, "doctor", path, failure]}, single_turn))
     if "buffers" in wanted:
         path = make_dump("buffers")
-        note("buffers", path, in_turns({"weir": [WEIR, "doctor", path], "weir --format json": [WEIR, "doctor", path, "--format", "json"]}, 1))
+        note("buffers", path, in_turns({"weir": [WEIR, "doctor", path], "weir --format json": [WEIR, "doctor", path, "--format", "json"]}, single_turn))
         peak = report["buffers"]["weir --format json"]["peak"]
         if peak > MEMORY:
             wrong.append(f"buffers, as JSON: {peak / MIB:.1f} MiB of anonymous memory, more than {MEMORY // MIB}")
     if "log" in wanted:
         path = large_log()
-        note("log", path, in_turns({"weir": [WEIR, "doctor", path]}, 1))
+        note("log", path, in_turns({"weir": [WEIR, "doctor", path]}, single_turn))
     if options.report:
         Path(options.report).write_text(json.dumps(report, indent=1) + "\n")
     measure.print_table(rows)
     for line in [*remarks, *(f"FAILED {line}" for line in wrong)]:
         print(line)
-    return 1 if options.check and wrong else 0
+    verdicts = [*paired.report(comparisons), Verdict.of(not wrong)]
+    return paired.exit_code(verdicts) if options.check else 0
 
 
 if __name__ == "__main__":

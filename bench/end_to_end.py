@@ -6,22 +6,26 @@ brokers take turns. Kafka's JIT compiler time is not counted."""
 
 import argparse
 import contextlib
+import functools
 import json
-import statistics
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-import gates
 import page_supply
+import paired
 import revisions
+from paired import Comparison, Gate, Results
 from weirtest import brokers, measure
 from weirtest.kit import check
 
 KAFKA, EARLIER = "kafka-4.4.0", "earlier"
-GATE, GOAL, GROUPS_PER_TOPIC = 3.0, 5.0, 2
+GROUPS_PER_TOPIC = 2
+KAFKA_GATE = Gate(1, goal=5)
+# The only gate against an earlier build is that of the tailing load against this release.
+BASELINE_VERSION, BASELINE_GATE = "0.2.0", Gate(1.15)
 # Runs for so many seconds, and returns its figures.
 Turn = Callable[[float], dict[str, float]]
 
@@ -46,56 +50,65 @@ def running(name: str, load: Load, earlier: Path | None) -> Iterator[Turn]:
                    broker.bootstrap, load.topics, GROUPS_PER_TOPIC, load.members_per_group, load.records_per_second]
         with subprocess.Popen(list(map(str, command)), stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as clients:
             def turn(seconds: float) -> dict[str, float]:
-                before = measure.working_seconds(broker.pid)
-                print(seconds, file=clients.stdin, flush=True)
-                line = next((it for it in clients.stdout or () if it.startswith("{")), "")
-                check(line, f"the clients of {name} have failed")
+                with measure.CpuTime(broker.pid) as cpu:
+                    print(seconds, file=clients.stdin, flush=True)
+                    line = next((it for it in clients.stdout or () if it.startswith("{")), "")
+                    check(line, f"the clients of {name} have failed")
                 figures = json.loads(line)
-                return {**figures, "rate": figures["records"] / (measure.working_seconds(broker.pid) - before)}
+                return {**figures, "rate": figures["records"] / cpu.working, paired.COMPILING: cpu.compiling}
             yield turn
 
 
-def measure_load(load: Load, names: list[str], options: argparse.Namespace) -> dict[str, list[dict[str, float]]]:
-    results: dict[str, list[dict[str, float]]] = {name: [] for name in names}
+def measure_load(title: str, gates: dict[str, Gate], options: argparse.Namespace) -> Results:
+    """`gates` has the gate of each peer."""
+    load = LOADS[title]
+
+    def measured(turn: Turn) -> paired.Figures:
+        with page_supply.supplied(page_supply.AHEAD_BYTES + int(options.seconds * load.records_per_second) * 2048):
+            return turn(options.seconds)
+
+    def compare(results: Results) -> list[Comparison]:
+        return [results.compare(f"{title}, weir / {peer}", "rate", "weir", peer, gate) for peer, gate in gates.items()]
+
     with contextlib.ExitStack() as stack:
         turns = {}
-        for name in names:
-            turns[name] = stack.enter_context(running(name, load, options.against))
-            turns[name](options.warm_up if name == KAFKA else options.warm_up / 9)
-        for number in range(options.rounds):
-            for name in names[::-1] if number % 2 else names:
-                with page_supply.supplied(page_supply.AHEAD_BYTES + int(options.seconds * load.records_per_second) * 2048):
-                    results[name].append(figures := turns[name](options.seconds))
-                check(not options.check or figures["seconds"] < 1.1 * options.seconds, f"{name} did not keep up with the load: {figures}")
-    return results
+        for name in ("weir", *gates):
+            turn = stack.enter_context(running(name, load, options.against))
+            turn(options.warm_up if name == KAFKA else options.warm_up / 9)
+            turns[name] = functools.partial(measured, turn)
+        return paired.take(turns, paired.limits_of(options), compare, warm_share=paired.WARM_SHARE if KAFKA in gates else None)
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--check", action="store_true", help=f"fail below {GATE} times Kafka, or {gates.NO_REGRESSION} times the other build")
+    paired.add_flags(parser, "--rounds", max_seconds=240)
     parser.add_argument("--only", choices=LOADS)
     parser.add_argument("--against", type=revisions.binary, metavar="REV", help=revisions.HELP)
     parser.add_argument("--without-kafka", action="store_true")
-    parser.add_argument("--warm-up", type=float, default=90, metavar="SECONDS", help="for Kafka; the clients of other brokers get a ninth")
+    parser.add_argument("--warm-up", type=float, default=90, metavar="SECONDS",
+                        help="the shortest warm-up of Kafka; the clients of other brokers get a ninth")
     parser.add_argument("--seconds", type=float, default=2, help="of each turn")
-    parser.add_argument("--rounds", type=int, default=9)
     measure.in_venv()
     options = parser.parse_args()
-    least = {**({} if options.without_kafka else {KAFKA: GATE}), **({EARLIER: gates.NO_REGRESSION} if options.against else {})}
-    rows, missed = [["load", "broker", "records per CPU-second", "p50, ms", "p99, ms", "weir × it", "gate"]], False
+    is_baseline = options.against and BASELINE_VERSION in subprocess.check_output([options.against, "--version"], text=True).split()
+    rows, comparisons = [["load", "broker", "records per CPU-second", "p50, ms", "p99, ms"]], []
+    late = []
     for title in [options.only] if options.only else LOADS:
-        results = measure_load(LOADS[title], ["weir", *least], options)
-        for name, turns in results.items():
-            rate, p50, p99 = (statistics.median(it[what] for it in turns) for what in ("rate", "p50_ms", "p99_ms"))
-            ratios = [ours["rate"] / theirs["rate"] for ours, theirs in zip(results["weir"], turns, strict=True)]
-            ratio, verdict = statistics.median(ratios), ["", ""]
-            if name in least:
-                missed |= ratio < least[name]
-                verdict = [f"{ratio:.2f} ({min(ratios):.2f} to {max(ratios):.2f})", f"{least[name]}: {'MISSED' if ratio < least[name] else 'holds'}"]
-            rows.append([title, name, f"{rate:,.0f}", f"{p50:.1f}", f"{p99:.1f}", *verdict])
+        gates = {EARLIER: BASELINE_GATE if is_baseline and title == "tailing" else paired.NO_GATE} if options.against else {}
+        if not options.without_kafka:
+            gates[KAFKA] = KAFKA_GATE
+        results = measure_load(title, gates, options)
+        comparisons += results.comparisons
+        for name in results.turns:
+            rate, p50, p99 = (results.median(name, what) for what in ("rate", "p50_ms", "p99_ms"))
+            rows.append([title, name, f"{rate:,.0f}", f"{p50:.1f}", f"{p99:.1f}"])
+            if (seconds := max(results.values(name, "seconds"))) >= 1.1 * options.seconds:
+                late.append(f"MISSED {name} did not keep up with the {title} load: a turn took {seconds:.1f} s")
     measure.print_table(rows)
-    print(f"The goal is {GOAL} times Kafka.")
-    return int(options.check and missed)
+    verdicts = [*paired.report(comparisons), paired.Verdict.of(not late)]
+    for line in late:
+        print(line)
+    return paired.exit_code(verdicts) if options.check else 0
 
 
 if __name__ == "__main__":

@@ -2,11 +2,11 @@
 """Measures replication factor 3 with acks=all on three weir brokers and on three warm Apache Kafka brokers in the same run:
 records per CPU-second over all brokers, and the producers' p99. Then measures weir's memory per replica and per peer.
 
-Kafka's JIT compiler time is not counted. The gate takes the geometric mean of the loads' medians; p99 is judged on the paced load."""
+Kafka's JIT compiler time is not counted. The gate takes the geometric mean of the loads in each turn, and the p99 is that of the paced load."""
 
 import argparse
 import contextlib
-import statistics
+import functools
 import subprocess
 import sys
 import tempfile
@@ -18,10 +18,12 @@ from weirtest import measure
 measure.in_venv()
 
 import page_supply
+import paired
+from paired import Comparison, Figures, Gate, Results, Verdict
 from weirtest import kit, wire
 from weirtest.cluster import JVM, KAFKA_4, WEIR, Cluster
 
-GATE, GOAL, P99_GOAL = 2.4, 4.0, 0.5
+GATE, P99_GOAL = Gate(2.4, goal=4), Gate(goal=2)
 PARTITIONS = 9
 PACED = "paced, 8 producers, 40 k/s of 1 KiB"
 # Arguments of rdload.
@@ -32,21 +34,10 @@ LOADS: dict[str, Load] = {
     "full speed, 4 producers, 100 B": {"producers": 4, "size": 100},
 }
 SMALL_REQUESTS: Load = {"producers": 4, "size": 100, "rate": 40_000, "set": "linger.ms=0"}
-# Kafka is warm if its compilers take no more than this part of its CPU time in the measured pieces.
-WARM_PART = 0.05
-# The warm-up ends after this many consecutive rounds in which every load meets that.
-WARM_ROUNDS = 2
 # Kafka's defaults, where the tests' clusters differ, and a quick removal of deleted topics.
 PROPERTIES = {"log.index.size.max.bytes": None, "broker.heartbeat.interval.ms": None, "replica.fetch.backoff.ms": None,
               "log.segment.delete.delay.ms": 200, "log.initial.task.delay.ms": 0}
 CONTROLLER_PROPERTIES = {"broker.session.timeout.ms": 60_000}
-Figures = dict[str, float]
-
-
-def cpu_seconds(cluster: Cluster) -> tuple[float, float]:
-    """Of all brokers: in all, and for compiling."""
-    pids = [node.pid for node in cluster.brokers.values()]
-    return sum(map(measure.cpu_seconds, pids)), sum(map(measure.compiler_seconds, pids))
 
 
 @contextlib.contextmanager
@@ -65,30 +56,19 @@ def new_topic(cluster: Cluster) -> Iterator[str]:
 
 
 def produce(cluster: Cluster, topic: str, load: Load, seconds: float) -> Figures:
-    before = cpu_seconds(cluster)
-    result = measure.program("rdload", "produce", "--bootstrap", cluster.bootstrap, "--topic", topic, "--acks", "all", "--seconds", seconds,
-                             "--set", "enable.idempotence=true", "--set", "queue.buffering.max.kbytes=32768",
-                             *(it for key, value in load.items() for it in (f"--{key}", value)))
-    used, compiling = (after - earlier for after, earlier in zip(cpu_seconds(cluster), before, strict=True))
+    with measure.CpuTime(*(node.pid for node in cluster.brokers.values())) as cpu:
+        result = measure.program("rdload", "produce", "--bootstrap", cluster.bootstrap, "--topic", topic, "--acks", "all", "--seconds", seconds,
+                                 "--set", "enable.idempotence=true", "--set", "queue.buffering.max.kbytes=32768",
+                                 *(it for key, value in load.items() for it in (f"--{key}", value)))
     kit.check(result["complete"] and not result["failed"], result)
-    return {"per_cpu_second": result["records"] / (used - compiling), "per_second": result["records_per_second"],
-            "p99_ms": result["p99_ms"], "cpu": used, "compiling": compiling}
+    return {"per_cpu_second": result["records"] / cpu.working, "per_second": result["records_per_second"], "p99_ms": result["p99_ms"],
+            "cpu": cpu.total, paired.COMPILING: cpu.compiling}
 
 
-def compiler_part(pieces: list[Figures]) -> float:
-    return sum(it["compiling"] for it in pieces) / sum(it["cpu"] for it in pieces)
-
-
-def warm_up(cluster: Cluster, limit_seconds: float) -> None:
-    """First many small requests, because the JIT compiler counts calls; then the measured loads."""
-    began = time.monotonic()
-    for loads, seconds, wanted in (([SMALL_REQUESTS], 10, 1), (list(LOADS.values()), 2, WARM_ROUNDS)):
-        quiet = 0
-        while quiet < wanted and time.monotonic() - began < limit_seconds:
-            with new_topic(cluster) as topic:
-                part = max(compiler_part([produce(cluster, topic, load, seconds)]) for load in loads)
-            quiet = quiet + 1 if part <= WARM_PART else 0
-            print(f"warm-up, {time.monotonic() - began:.0f} s: compilers take {part:.0%}", flush=True)
+def small_requests(cluster: Cluster, seconds: float) -> None:
+    """These warm a JVM up fastest, because its compiler counts calls."""
+    with new_topic(cluster) as topic:
+        paired.warm_up(functools.partial(produce, cluster, topic, SMALL_REQUESTS, min(seconds, 5)), seconds)
 
 
 def piece(cluster: Cluster, load: Load, options: argparse.Namespace) -> Figures:
@@ -100,35 +80,38 @@ def piece(cluster: Cluster, load: Load, options: argparse.Namespace) -> Figures:
             return produce(cluster, topic, load, options.seconds)
 
 
-def speed(test: kit.Test, options: argparse.Namespace) -> bool:
-    """Prints the medians of each load, over turns of the two clusters. Returns whether the gate holds."""
+def turn(cluster: Cluster, options: argparse.Namespace) -> Figures:
+    """One piece of each load."""
+    pieces = {name: piece(cluster, load, options) for name, load in LOADS.items()}
+    compiling = sum(it[paired.COMPILING] * it["cpu"] for it in pieces.values()) / sum(it["cpu"] for it in pieces.values())
+    print(f"  {cluster[1].kind}: compilers take {compiling:.0%}", flush=True)
+    return {paired.COMPILING: compiling, **{f"{name}: {key}": value for name, figures in pieces.items() for key, value in figures.items()}}
+
+
+def compare(results: Results) -> list[Comparison]:
+    loads = [results.compare(f"{name}, weir / Kafka", f"{name}: per_cpu_second", WEIR, JVM) for name in LOADS]
+    return [*loads, paired.geometric_mean("their geometric mean", loads, GATE),
+            results.compare("paced p99, Kafka / weir", f"{PACED}: p99_ms", JVM, WEIR, P99_GOAL)]
+
+
+def speed(test: kit.Test, options: argparse.Namespace) -> list[Verdict]:
+    """Prints the medians of each load, over turns of the two clusters."""
     with contextlib.ExitStack() as stack:
-        clusters = {}
+        turns = {}
         for kind in (JVM, WEIR):
-            clusters[kind] = cluster = stack.enter_context(Cluster(test, [kind] * 3, properties=PROPERTIES, heap="1g", start=False,
-                                                                   controller_properties=CONTROLLER_PROPERTIES, name=kind))
+            cluster = stack.enter_context(Cluster(test, [kind] * 3, properties=PROPERTIES, heap="1g", start=False,
+                                                  controller_properties=CONTROLLER_PROPERTIES, name=kind))
             for node in cluster.brokers.values():
                 node.java_options = measure.brokers.JVM_PERFORMANCE
             cluster.start()
-            warm_up(cluster, options.warm_up)
-        pieces: dict[tuple[str, str], list[Figures]] = {(name, kind): [] for name in LOADS for kind in (WEIR, JVM)}
-        for _ in range(options.rounds):
-            for (name, kind), figures in pieces.items():
-                figures.append(piece(clusters[kind], LOADS[name], options))
-
-    def median(name: str, kind: str, key: str) -> float:
-        return statistics.median(it[key] for it in pieces[name, kind])
-
-    ratios = {name: median(name, WEIR, "per_cpu_second") / median(name, JVM, "per_cpu_second") for name in LOADS}
-    measure.print_table([["load", "broker", "records per CPU-second", "records per second", "p99, ms", "compiling", "weir × Kafka"]] + [
-        [name, "weir" if kind == WEIR else f"Kafka {KAFKA_4}", *(f"{median(name, kind, key):.0f}" for key in ("per_cpu_second", "per_second", "p99_ms")),
-         f"{compiler_part(figures):.0%}", f"{ratios[name]:.2f}" if kind == WEIR else ""] for (name, kind), figures in pieces.items()])
-    mean, p99 = statistics.geometric_mean(ratios.values()), median(PACED, WEIR, "p99_ms") / median(PACED, JVM, "p99_ms")
-    part = compiler_part([it for name in LOADS for it in pieces[name, JVM]])
-    verdict = "MISSED" if mean < GATE else "met" if part <= WARM_PART else "NOT WARM"
-    print(f"weir / Kafka: {mean:.2f} per CPU-second, {p99:.2f} of the paced p99, with {part:.1%} compiling (gate {GATE}: {verdict}; "
-          f"goal {GOAL} with {P99_GOAL} of the p99: {'met' if mean >= GOAL and p99 <= P99_GOAL else 'missed'})", flush=True)
-    return verdict == "met"
+            small_requests(cluster, options.warm_up)
+            turns[kind] = functools.partial(turn, cluster, options)
+        results = paired.take(turns, paired.limits_of(options), compare, warm_share=paired.WARM_SHARE)
+    measure.print_table([["load", "broker", "records per CPU-second", "records per second", "p99, ms", "compiling"]] + [
+        [name, "weir" if kind == WEIR else f"Kafka {KAFKA_4}",
+         *(f"{results.median(kind, f'{name}: {key}'):.0f}" for key in ("per_cpu_second", "per_second", "p99_ms")),
+         f"{results.median(kind, f'{name}: {paired.COMPILING}'):.0%}"] for name in LOADS for kind in (WEIR, JVM)])
+    return paired.report(results.comparisons)
 
 
 def memory(test: kit.Test, options: argparse.Namespace) -> list[list[str]]:
@@ -161,26 +144,26 @@ def memory(test: kit.Test, options: argparse.Namespace) -> list[list[str]]:
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--check", action="store_true", help=f"fail below {GATE} times Kafka, or if Kafka is not warm")
+    paired.add_flags(parser, "--rounds", max_seconds=300)
+    parser.set_defaults(warm_seconds=600)
     parser.add_argument("--only", choices=("speed", "memory"))
-    parser.add_argument("--warm-up", type=float, default=600, metavar="SECONDS", help="after which Kafka begins no further warm-up round")
+    parser.add_argument("--warm-up", type=float, default=300, metavar="SECONDS", help="the longest warm-up of Kafka with small requests")
     parser.add_argument("--seconds", type=float, default=1, help="of each piece; a paced one takes twice as long")
-    parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--pace", type=float, default=1, help="scales the rate of the paced load")
     parser.add_argument("--touch-mib", type=int, default=3072, help="memory to touch before each piece")
     parser.add_argument("--replicas", type=int, default=1000, help="of each kind, for the memory")
     parser.add_argument("--peers", type=int, default=6, help="for the memory")
     options = parser.parse_args()
-    if min(options.rounds, options.replicas, options.peers, options.touch_mib) < 1 or (options.check and options.only == "memory"):
+    if min(options.replicas, options.peers, options.touch_mib) < 1 or (options.check and options.only == "memory"):
         parser.error("counts must be at least 1, and --check needs the speed")
-    missed = False
+    verdicts = []
     with tempfile.TemporaryDirectory(prefix="weir-replication-") as directory:
         test = kit.Test(None, directory, {})
         if options.only != "memory":
-            missed = not speed(test, options)
+            verdicts = speed(test, options)
         if options.only != "speed":
             measure.print_table(memory(test, options))
-    return int(options.check and missed)
+    return paired.exit_code(verdicts) if options.check else 0
 
 
 if __name__ == "__main__":

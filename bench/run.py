@@ -3,12 +3,12 @@
 loads, peak anonymous memory, and fetches beside a bare sendfile loop. With them a bare produce server (bare.c), which
 receives, checks, appends and answers and does nothing else: what a broker could reach here.
 
-    run.py [--rounds 1] [--pieces 9] [--only TEXT]    everything; about half an hour a round
+    run.py [--rounds 1] [--pieces N] [--only TEXT]    everything; about 25 minutes a round
     run.py --quick                                    three pieces, fewer loads
-    run.py --check                                    exit code 1 where a gate of gates.py is missed
-    run.py --gates                                    --check in a few minutes: only the peer that each gate needs, five pieces
+    run.py --check                                    exit code 1 if a gate is missed, or else 3 if one is undecided
+    run.py --gates                                    --check without the bare server, which no gate needs
     run.py --contenders weir,kafka-4.4.0              who takes part, in turns of seconds, each on a fresh directory
-    run.py --against REV                              also a build of that commit (or a binary); no load may be 5 % slower
+    run.py --against REV                              also a build of that commit (or a binary), without a gate
     run.py --report FILE                              everything as JSON
 
 The load is librdkafka's (rdload.c) with its default linger. Absolute figures move from run to run; the ratios of
@@ -16,6 +16,7 @@ neighbouring pieces are what counts. Kafka is measured once its compilers have c
 then they take up to half of its CPU time, which would double every ratio."""
 
 import argparse
+import functools
 import json
 import os
 import shutil
@@ -25,25 +26,22 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Iterator
 from pathlib import Path
 
-import gates
 from weirtest import measure
 import page_supply
+import paired
 import revisions
+from paired import COMPILING, NO_GATE, Gate
 from weirtest import server_log
-from weirtest.measure import INTEROP, MIB, Peak, compiler_seconds, cpu_seconds, mib, program, rss_anon
+from weirtest.measure import INTEROP, MIB, CpuTime, Peak, mib, program, rss_anon
 
 PARTITIONS = 8
 # Seconds of a load in which one contender has its turn.
 PIECE = 1
 PACED_PIECE = 3  # writes little, and making its connections must not count for much
-# Reads need no preparation, and many short turns cancel more of the machine's drift.
-FETCH_PIECE, READ_TURNS = 0.3, 3
-# A server is warm after so many pieces in a row in which compilers took no more than this part of its CPU time.
-WARM_PIECES, WARM_PART = 3, 0.05
-MOST_WARMING_PIECES = 80
+# Reads need no preparation, and short turns cancel more of the machine's drift.
+FETCH_PIECE = 0.3
 WRITTEN = 1 << 30  # most bytes that a piece of a load writes
 TOUCHED = 3 * WRITTEN  # bytes of memory: the load queues up to twice what it writes
 # name: arguments of rdload
@@ -59,6 +57,12 @@ BARE, EARLIER = "bare", "earlier"
 UNCACHED = "fetch, 1 KiB, uncached (raw reader)"
 CONSUME = "consume, 1 KiB, cached (librdkafka)"
 FETCH = "fetch, 1 KiB, cached (raw reader)"
+# The figures that are compared, with their gates against Kafka. Comparisons with other peers have none.
+PRODUCE_GATES = {"records_per_cpu_second": Gate(1.5, goal=3)}
+READ_GATES = {CONSUME: {"records_per_cpu_second": Gate(1, goal=3), "records_per_second": Gate(1)},
+              FETCH: {"cpu": Gate(1, goal=3), "wall": NO_GATE},
+              UNCACHED: {"cpu": Gate(1, goal=3), "wall": Gate(1, goal=1.5)}}
+MEASURES = {"records_per_cpu_second": "per CPU-second", "cpu": "per CPU-second", "records_per_second": "per second", "wall": "per second"}
 
 
 class Contender:
@@ -80,9 +84,6 @@ class Contender:
         for name, value in values.items():
             figures.setdefault(name, []).append(value)
 
-    def medians(self, load: str) -> dict[str, float]:
-        return {name: statistics.median(values) for name, values in self.figures[load].items()}
-
     def end(self):
         self.broker.stop()
         problems = self.kind == "weir" and server_log.check(self.broker)
@@ -102,40 +103,20 @@ class Contender:
                 raise RuntimeError(f"{self.kind} does not remove the files of {topic}")
             time.sleep(0.05)
 
-    def warm(self, load, piece):
-        """Runs pieces of a load until nothing is compiled for it any more; returns how many that took.
-        `piece` runs one, and returns the compilers' part of its CPU time."""
-        quiet = 0
-        for count in range(1, MOST_WARMING_PIECES + 1):
-            quiet = quiet + 1 if piece() <= WARM_PART else 0
-            if quiet == WARM_PIECES or not compiler_seconds(self.broker.pid):
-                return count
-        raise RuntimeError(f"{self.kind} still compiles after {MOST_WARMING_PIECES} pieces of {load}")
-
-    def compiling(self, piece: Callable[["Contender", str], object], topic: str) -> float:
-        """Runs `consume` or `fetch`, and returns the compilers' part of its CPU time."""
-        pid = self.broker.pid
-        compiled, before = compiler_seconds(pid), cpu_seconds(pid)
-        piece(self, topic)
-        return (compiler_seconds(pid) - compiled) / (cpu_seconds(pid) - before)
-
     def produce(self, load):
         """One piece of a load, into a topic of its own, so that each finds the page cache as the last one did."""
         topic, seconds = f"load-{time.time_ns()}", PACED_PIECE if "rate" in load else PIECE
         self.make_topic(topic)
         subprocess.run(["sync"], check=True)
         arguments = [x for k, v in load.items() for x in (f"--{k}", v)]
-        with page_supply.supplied(WRITTEN if "rate" in load else TOUCHED), Peak(self.broker.pid) as peak:
-            compiled, before = compiler_seconds(self.broker.pid), cpu_seconds(self.broker.pid)
+        with page_supply.supplied(WRITTEN if "rate" in load else TOUCHED), Peak(self.broker.pid) as peak, CpuTime(self.broker.pid) as cpu:
             result = program("rdload", "produce", "--bootstrap", self.broker.bootstrap, "--topic", topic, "--seconds", seconds, *arguments)
-            cpu = cpu_seconds(self.broker.pid) - before
-            compiling = (compiler_seconds(self.broker.pid) - compiled) / cpu
         if "codec" in load and sum(f.stat().st_size for f in self.broker.data.glob(f"{topic}-*/*.log")) > result["bytes"] * 0.8:
             raise RuntimeError(f"{self.kind}: librdkafka did not compress with {load['codec']}")
         self.drop_topic(topic)
         if result["failed"] or not result["complete"]:
             raise RuntimeError(f"{self.kind}: {result}")
-        return {"records_per_cpu_second": result["records"] / cpu, "peak": peak.peak, "compiling": compiling,
+        return {"records_per_cpu_second": result["records"] / cpu.total, "peak": peak.peak, COMPILING: cpu.compiling,
                 **{k: result[k] for k in ("records_per_second", "p50_ms", "p99_ms", "p999_ms")}}
 
     def fill(self, topic):
@@ -156,21 +137,18 @@ class Contender:
         """One piece: the raw reader reads the topic from the disk, once at most."""
         self.set_cached(topic, False)
         with page_supply.supplied(2 * WRITTEN):
-            wall, cpu = read(self.broker.pid, "kafka", self.broker.bootstrap, PIECE, "--topic", topic, "--partitions", PARTITIONS, "--passes", 1)
-        return {"wall": wall, "cpu": cpu}
+            return read(self.broker.pid, "kafka", self.broker.bootstrap, PIECE, "--topic", topic, "--partitions", PARTITIONS, "--passes", 1)
 
     def consume(self, topic):
         """One piece: librdkafka reads the cached topic."""
         self.set_cached(topic, True)
         broker = self.broker
-        before = cpu_seconds(broker.pid)
-        with Peak(broker.pid) as peak:
+        with Peak(broker.pid) as peak, CpuTime(broker.pid) as cpu:
             result = program("rdload", "consume", "--bootstrap", broker.bootstrap, "--topic", topic, "--partitions", PARTITIONS)
-        cpu = cpu_seconds(broker.pid) - before
-        return {"records_per_second": result["records_per_second"], "records_per_cpu_second": result["records"] / max(cpu, 0.01),
-                "peak": peak.peak}
+        return {"records_per_second": result["records_per_second"], "records_per_cpu_second": result["records"] / max(cpu.total, 0.01),
+                "peak": peak.peak, COMPILING: cpu.compiling}
 
-    def fetch(self, topic, seconds: float = PIECE):
+    def fetch(self, topic, seconds: float = FETCH_PIECE):
         """One piece: a reader that costs next to nothing, first from the broker, then from a bare sendfile loop over the same files."""
         self.set_cached(topic, True)
         broker = self.broker
@@ -185,8 +163,8 @@ class Contender:
         finally:
             loop.kill()
             loop.wait()
-        return {"wall": own[0], "cpu": own[1], "bare_wall": bare[0], "bare_cpu": bare[1], "wall_ratio": own[0] / bare[0],
-                "cpu_ratio": own[1] / bare[1], "growth": peak.peak - at_rest}
+        return {**own, "bare_wall": bare["wall"], "bare_cpu": bare["cpu"], "wall_ratio": own["wall"] / bare["wall"],
+                "cpu_ratio": own["cpu"] / bare["cpu"], "growth": peak.peak - at_rest}
 
 
 class Bare(Contender):
@@ -225,65 +203,57 @@ class Bare(Contender):
 
 def read(pid, how, address, seconds, *arguments):
     """MiB/s and MiB per CPU-second of the process that serves a raw reader."""
-    before = cpu_seconds(pid)
-    result = program("fetch", how, "--address", address, "--seconds", seconds, *arguments)
-    cpu = cpu_seconds(pid) - before
-    return result["bytes"] / MIB / result["seconds"], result["bytes"] / MIB / max(cpu, 0.01)
+    with CpuTime(pid) as cpu:
+        result = program("fetch", how, "--address", address, "--seconds", seconds, *arguments)
+    return {"wall": result["bytes"] / MIB / result["seconds"], "cpu": result["bytes"] / MIB / max(cpu.total, 0.01), COMPILING: cpu.compiling}
 
 
-def turns(contenders: list[Contender], count: int) -> Iterator[Contender]:
-    """Each contender `count` times, in alternating order."""
-    for number in range(count):
-        yield from contenders if number % 2 == 0 else reversed(contenders)
+def measure_load(contenders, name, piece, argument, gates, limits):
+    """Runs `piece` in turns, so that what else the machine does meets all contenders. Returns the comparisons."""
+    def compare(results):
+        peers = [kind for kind in results.turns if kind != "weir" and "weir" in results.turns]
+        return [results.compare(f"{name}, {MEASURES[figure]}, weir / {peer}", figure, "weir", peer, gate if peer.startswith("kafka") else NO_GATE)
+                for figure, gate in gates.items() for peer in peers]
+
+    results = paired.take({c.kind: functools.partial(piece, c, argument) for c in contenders}, limits, compare, warm_share=paired.WARM_SHARE)
+    for c in contenders:
+        for figures in results.turns[c.kind]:
+            c.note(name, figures)
+        print(f"  {name}: {c.kind}:", ", ".join(f"{results.median(c.kind, figure):,.0f} {MEASURES[figure]}" for figure in gates), flush=True)
+    return results.comparisons
 
 
-def produce(contenders, name, load, pieces):
-    """A load in pieces, in which the contenders take turns, so that what else the machine does meets all of them."""
-    warming = [c.warm(load, lambda: c.produce(load)["compiling"]) for c in contenders]
-    for c in turns(contenders, pieces):
-        c.note(name, c.produce(load))
-    for c, count in zip(contenders, warming):
-        r = c.medians(name)
-        print(f"  {name}: {c.kind}: {r['records_per_cpu_second']:,.0f} records per broker-CPU-second, {r['records_per_second']:,.0f}/s, "
-              f"p99 {r['p99_ms']:.1f} ms, {mib(r['peak'])} MiB; warm after piece {count}, {r['compiling']:.0%} compiling", flush=True)
-
-
-def consume(contenders, pieces):
-    """Each kind of read, in turns like the loads."""
-    topic = f"read-{time.time_ns()}"
+def consume(contenders, limits):
+    topic, comparisons = f"read-{time.time_ns()}", []
     for c in contenders:
         c.fill(topic)
-    for name, piece in ((CONSUME, Contender.consume), (FETCH, Contender.fetch)):
-        for c in contenders:
-            c.warm(name, lambda: c.compiling(piece, topic))
-        for c in turns(contenders, READ_TURNS * pieces):
-            c.note(name, c.fetch(topic, FETCH_PIECE) if name == FETCH else c.consume(topic))
-    for c in turns(contenders, pieces):
-        c.note(UNCACHED, c.fetch_uncached(topic))
+    for name, piece in ((CONSUME, Contender.consume), (FETCH, Contender.fetch), (UNCACHED, Contender.fetch_uncached)):
+        comparisons += measure_load(contenders, name, piece, topic, READ_GATES[name], limits)
     for c in contenders:
         c.drop_topic(topic)
-        r = c.medians(UNCACHED)
-        print(f"  {UNCACHED}: {c.kind}: {r['wall']:,.0f} MiB/s, {r['cpu']:,.0f} MiB per broker-CPU-second")
-        r = c.medians(FETCH)
-        print(f"  {FETCH}: {c.kind}: {r['wall']:,.0f} MiB/s, {r['cpu']:,.0f} MiB per broker-CPU-second; "
-              f"bare sendfile {r['bare_wall']:,.0f} and {r['bare_cpu']:,.0f}", flush=True)
+    return comparisons
 
 
 def one_round(kinds, directory, loads, options):
-    contenders = []
+    """Returns each contender's figures, and the comparisons."""
+    contenders, comparisons, uncompressed, limits = [], [], [], paired.limits_of(options)
     try:
         for kind in kinds:
             contenders.append((Bare if kind == BARE else Contender)(kind, directory / kind, options.budget, options.against))
+        brokers = [c for c in contenders if c.kind != BARE]
         for name, load in loads.items():
-            # The bare server does not decompress, so Kafka is the only peer of a compressed load.
-            absent = (BARE,) if "codec" in load else ("kafka",) if options.gates else ()
-            produce([c for c in contenders if not c.kind.startswith(absent)], name, load, options.pieces)
+            # The bare server does not decompress.
+            measured = measure_load(brokers if "codec" in load else contenders, name, Contender.produce, load, PRODUCE_GATES, limits)
+            comparisons += measured
+            uncompressed += [it for it in measured if it.gate != NO_GATE and "codec" not in load]
+        if len(uncompressed) > 1:
+            comparisons.append(paired.geometric_mean(f"geometric mean of {len(uncompressed)} uncompressed loads, weir / Kafka", uncompressed))
         if not options.only or any(o in "consume fetch" for o in options.only):
-            consume([c for c in contenders if c.kind != BARE], options.pieces)
+            comparisons += consume(brokers, limits)
     finally:
         for c in contenders:
             c.end()
-    return {c.kind: c.figures for c in contenders}
+    return {c.kind: c.figures for c in contenders}, comparisons
 
 
 def floor(directory, size):
@@ -298,39 +268,35 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--contenders", default="kafka-4.4.0,weir,bare")
     parser.add_argument("--rounds", type=int, default=1)
-    parser.add_argument("--pieces", type=int, help="turns of each contender at each load (default 9)")
+    paired.add_flags(parser, "--pieces")
     parser.add_argument("--budget", default="64MiB", help="memory.budget.bytes of weir")
     parser.add_argument("--only", action="append", default=[])
     parser.add_argument("--quick", action="store_true")
-    parser.add_argument("--check", action="store_true")
     parser.add_argument("--gates", action="store_true")
     parser.add_argument("--against", type=revisions.binary, metavar="REV", help=revisions.HELP)
     parser.add_argument("--report")
     options = parser.parse_args()
     options.check |= options.gates
-    options.pieces = options.pieces or (3 if options.quick else 5 if options.gates else 9)
+    options.turns = options.turns or (3 if options.quick else None)
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     loads = {n: v for n, v in LOADS.items() if (not options.quick or n.startswith(QUICK)) and (not options.only or any(o in n for o in options.only))}
     for only in options.only:
         if not any(only in name for name in [*loads, "consume fetch"]):
             parser.error(f"--only {only} matches no load")
-    earlier = EARLIER if options.against else None
-    contenders = options.contenders.split(",")
-    if earlier:
-        # Next to weir, because its gate is the narrowest.
-        contenders.insert(contenders.index("weir") if "weir" in contenders else 0, earlier)
-    peer = next((c for c in contenders if c.startswith("kafka")), None)
-    ours = "weir" if "weir" in contenders else None
-    bare = BARE if BARE in contenders else None
-    if options.check and not (ours and peer and bare):
-        parser.error(f"--check needs weir, bare and a Kafka among the contenders, which are {options.contenders}")
-    rounds, floors = [], []
+    contenders = [c for c in options.contenders.split(",") if c != BARE or not options.gates]
+    if options.against:
+        contenders.append(EARLIER)
+    if options.check and not ("weir" in contenders and any(c.startswith("kafka") for c in contenders)):
+        parser.error(f"--check needs weir and a Kafka among the contenders, which are {options.contenders}")
+    rounds, floors, comparisons = [], [], []
     directory = Path(tempfile.mkdtemp(prefix="weir-bench-"))
     try:
         for number in range(options.rounds):
             print(f"round {number + 1}", flush=True)
             floors.append(floor(directory, WRITTEN))
-            rounds.append(one_round(contenders, directory / str(number), loads, options))
+            figures, compared = one_round(contenders, directory / str(number), loads, options)
+            rounds.append(figures)
+            comparisons += [it._replace(name=f"round {number + 1}: {it.name}") for it in compared] if options.rounds > 1 else compared
     finally:
         shutil.rmtree(directory, ignore_errors=True)
 
@@ -340,19 +306,11 @@ def main():
     def median(kind, load, what):
         return statistics.median(values(kind, load, what))
 
-    def quotients(load, what, one, other):
-        """Of the pieces that ran one after the other."""
-        return [a / b for a, b in zip(values(one, load, what), values(other, load, what))] if one and other else []
-
-    def ratio(*of):
-        each = quotients(*of)
-        return f"{statistics.median(each):.2f} ({min(each):.2f}-{max(each):.2f})" if each else "-"
     print("\nProduce and consume, medians")
     heading = ["load"]
     for c in contenders:
         heading += [f"{c}: records/s", "per broker-CPU-s", "p50 / p99 / p99.9, ms", "peak RssAnon, MiB"]
     rows = [heading]
-    ratios = [["load", "weir × Kafka", "weir × bare", "bare × Kafka", "weir × earlier", "weir × Kafka, lower p99"]]
     for n in [n for n in [*loads, CONSUME] if any(values(c, n, "records_per_second") for c in contenders)]:
         row = [n]
         for c in contenders:
@@ -362,18 +320,15 @@ def main():
             latency = " / ".join(f"{median(c, n, k):.1f}" if values(c, n, k) else "-" for k in ("p50_ms", "p99_ms", "p999_ms"))
             row += [f"{median(c, n, 'records_per_second'):,.0f}", f"{median(c, n, 'records_per_cpu_second'):,.0f}", latency, mib(max(values(c, n, "peak")))]
         rows.append(row)
-        ratios.append([n, *(ratio(n, "records_per_cpu_second", *pair) for pair in ((ours, peer), (ours, bare), (bare, peer), (ours, earlier))),
-                       ratio(n, "p99_ms", peer, ours) if n.startswith("paced") else "-"])
     measure.print_table(rows)
-    print("\nRatios of records per broker-CPU-second in neighbouring pieces: their median, the least and the most")
-    measure.print_table(ratios)
     if any(values(c, FETCH, "wall") for c in contenders):
         print("\nPlaintext fetch of cached data, in turns with a bare sendfile loop over the same files")
         rows = [["who", "MiB/s", "sendfile loop, MiB/s", "ratio", "MiB per CPU-s", "sendfile loop, per CPU-s", "ratio", "growth of RssAnon, MiB"]]
         for c in (c for c in contenders if values(c, FETCH, "wall")):
-            m = {k: median(c, FETCH, k) for k in ("wall", "bare_wall", "wall_ratio", "cpu", "bare_cpu", "cpu_ratio")}
-            rows.append([c, f"{m['wall']:,.0f}", f"{m['bare_wall']:,.0f}", f"{m['wall_ratio']:.2f}", f"{m['cpu']:,.0f}", f"{m['bare_cpu']:,.0f}",
-                         f"{m['cpu_ratio']:.2f}", f"{max(values(c, FETCH, 'growth')) / MIB:.1f}"])
+            m = {k: median(c, FETCH, k) for k in ("wall", "bare_wall", "cpu", "bare_cpu")}
+            m |= {k: paired.Ratio.of(values(c, FETCH, k)) for k in ("wall_ratio", "cpu_ratio")}
+            rows.append([c, f"{m['wall']:,.0f}", f"{m['bare_wall']:,.0f}", str(m["wall_ratio"]), f"{m['cpu']:,.0f}", f"{m['bare_cpu']:,.0f}",
+                         str(m["cpu_ratio"]), f"{max(values(c, FETCH, 'growth')) / MIB:.1f}"])
         measure.print_table(rows)
     print("\nThe machine's floor, one thread")
     rows = [["work", "MiB/s", "MiB per CPU-second"]]
@@ -384,18 +339,8 @@ def main():
         print(f"{c}: serves after {median(c, 'start', 'seconds'):.2f} s with {mib(median(c, 'start', 'rss'))} MiB")
     if options.report:
         Path(options.report).write_text(json.dumps({"rounds": rounds, "floors": floors}, indent=1) + "\n")
-    measured = [(gates.of(load), quotients(n, "records_per_cpu_second", ours, peer if "codec" in load else bare)) for n, load in loads.items()]
-    measured += [(gates.FETCH, values(ours, FETCH, "wall_ratio") if ours else []), (gates.FETCH_CPU, quotients(FETCH, "cpu", ours, peer)),
-                 (gates.UNCACHED_CPU, quotients(UNCACHED, "cpu", ours, peer)), (gates.UNCACHED_RATE, quotients(UNCACHED, "wall", ours, peer)),
-                 (gates.CONSUME_CPU, quotients(CONSUME, "records_per_cpu_second", ours, peer)),
-                 (gates.CONSUME_RATE, quotients(CONSUME, "records_per_second", ours, peer))]
-    if earlier:
-        measured += [(gates.against_earlier(n), quotients(n, "cpu" if n in (FETCH, UNCACHED) else "records_per_cpu_second", ours, earlier))
-                     for n in [*loads, CONSUME, FETCH, UNCACHED]]
-    rows, missed = gates.judge(measured)
-    print("\nGates")
-    measure.print_table(rows)
-    return 1 if options.check and missed else 0
+    verdicts = paired.report(comparisons)
+    return paired.exit_code(verdicts) if options.check else 0
 
 
 if __name__ == "__main__":

@@ -9,11 +9,12 @@ import time
 import uuid
 
 import beside_kafka
+from paired import Gate
 from weirtest import brokers, frames, sharing
 from weirtest.kit import check, equal, wait_until
 from weirtest.messages import Connection
 
-GATE, GOAL = 1.5, 4.0
+GATE = Gate(1.5, goal=4)
 TOPIC, PARTITIONS, MEMBERS, BATCH_RECORDS, RECORD_BYTES = "queue", 8, 16, 100, 100
 
 
@@ -56,7 +57,7 @@ def one_round(broker: brokers.Broker, client: Connection, records: int, seconds:
 
 
 def main() -> int:
-    parser = beside_kafka.parser(__doc__, GATE)
+    parser = beside_kafka.parser(__doc__)
     parser.add_argument("--records", type=int, default=1_000_000, help="in the topic")
     options = parser.parse_args()
 
@@ -64,7 +65,7 @@ def main() -> int:
         client = Connection(broker.bootstrap)
         records = fill(client, options.records)
         return lambda seconds: one_round(broker, client, records, seconds)
-    return beside_kafka.compare(options, "records", GATE, GOAL, prepare, {"log.dirs.format.release": "4.4"})
+    return beside_kafka.compare(options, "records", GATE, prepare, {"log.dirs.format.release": "4.4"})
 
 
 if __name__ == "__main__":

@@ -7,7 +7,7 @@ it while it is frozen. Meanwhile each probe sends a request every 20 ms from a p
 
 import argparse
 import contextlib
-import dataclasses
+import functools
 import multiprocessing
 import sys
 import tempfile
@@ -17,6 +17,8 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import paired
+from paired import Comparison, Figures, Gate, Results, Verdict
 from weirtest import brokers, measure, wire
 from weirtest.kit import equal, wait_until
 from weirtest.slow_disk import Volume
@@ -27,13 +29,9 @@ BATCH_BYTES, BATCHES = 100_000, 12_000
 KAFKA = "kafka-4.4.0"
 NO_DISK = ("Metadata", "heartbeat", "other directory", "/livez")
 TAIL = "produce and tail"
-
-
-@dataclasses.dataclass
-class Result:
-    p99_ms: dict[str, float]
-    rebalances: int
-    mib_per_second: float
+READERS = {"16 readers": 16, "200 readers": 200}
+# The file system is frozen once, for twice the session timeout.
+TURN_SECONDS, FROZEN_SECONDS = 4, 12
 
 
 def request_of(probe: str, broker: brokers.Broker) -> Callable[[], object]:
@@ -51,9 +49,9 @@ def request_of(probe: str, broker: brokers.Broker) -> Callable[[], object]:
     return requests[probe]
 
 
-def p99_ms(probe: str, seconds: float) -> float:
-    """A request that takes long also counts for those that were due meanwhile."""
-    request, latencies, end = request_of(probe, brokers.STARTED[-1]), [], time.monotonic() + seconds
+def p99_ms(probe: str, number: int, seconds: float) -> float:
+    """A request that takes long also counts for those that were due meanwhile. `number` is the broker's index in `brokers.STARTED`."""
+    request, latencies, end = request_of(probe, brokers.STARTED[number]), [], time.monotonic() + seconds
     while (began := time.monotonic()) < end:
         request()
         took_ms = (time.monotonic() - began) * 1000
@@ -108,26 +106,27 @@ def write_while_frozen(broker: brokers.Broker, volume: Volume, seconds: float) -
     return 0
 
 
-def measure_load(broker: brokers.Broker, volume: Volume, readers: int, seconds: float) -> Result:
-    """Without readers, the file system is frozen."""
+def measure_load(broker: brokers.Broker, volume: Volume, readers: int, seconds: float) -> Figures:
+    """Returns the p99 of each probe, the rebalances and the MiB/s. Without readers, the file system is frozen."""
     probes = [it for it in (*NO_DISK, TAIL) if (it != "/livez" or broker.http) and (it != TAIL or readers)]
     volume.evict("backlog-0/0*")
     with multiprocessing.get_context("fork").Pool(len(probes)) as pool, group_member(broker) as assignments:
-        latencies = pool.starmap_async(p99_ms, [(probe, seconds) for probe in probes], chunksize=1)
+        latencies = pool.starmap_async(p99_ms, [(probe, brokers.STARTED.index(broker), seconds) for probe in probes], chunksize=1)
         rate = read_backlog(broker, readers, seconds) if readers else write_while_frozen(broker, volume, seconds)
         measured = dict(zip(probes, latencies.get()))
-    return Result(measured, len(assignments) - 1, rate)
+    return {**measured, "rebalances": len(assignments) - 1, "rate": rate}
 
 
-def measure_broker(kind: str, seconds: float) -> dict[str, Result]:
+@contextlib.contextmanager
+def running(kind: str) -> Iterator[Callable[[int, float], Figures]]:
+    """Yields `measure_load` for a new broker on a volume of its own."""
     with tempfile.TemporaryDirectory(prefix="weir-slow-disk-") as name, Volume(Path(name, "volume"), 2048, read_ms=8) as volume:
         broker = brokers.Broker(kind, name, {
             "log.dirs": f"{volume.path}/logs,{name}/other", "metadata.log.dir": f"{name}/metadata", "offsets.topic.num.partitions": 1,
             "num.network.threads": 40, "num.io.threads": 40, "log.segment.bytes": 64 * MIB, **brokers.NO_RETENTION})
         try:
             prepare(broker, volume)
-            loads = {"16 readers": 16, "200 readers": 200, "frozen": 0}
-            return {load: measure_load(broker, volume, readers, seconds) for load, readers in loads.items()}
+            yield functools.partial(measure_load, broker, volume)
         finally:
             broker.kill()
 
@@ -150,33 +149,36 @@ def prepare(broker: brokers.Broker, volume: Volume) -> None:
         request()
 
 
-def misses(load: str, weir: Result, kafka: Result) -> Iterator[str]:
-    yield from (f"{load}: the p99 of {probe} is not below {GATE_MS} ms" for probe in NO_DISK if weir.p99_ms[probe] >= GATE_MS)
-    if weir.rebalances:
-        yield f"{load}: the group rebalanced"
-    if weir.mib_per_second < kafka.mib_per_second:
-        yield f"{load}: the backlog is read more slowly than from Kafka"
-    if weir.p99_ms.get(TAIL, 0) > kafka.p99_ms.get(TAIL, 0):
-        yield f"{load}: the p99 of {TAIL} is above Kafka's"
+def compare(load: str, results: Results) -> list[Comparison]:
+    return [results.compare(f"{load}: backlog MiB/s, weir / Kafka", "rate", "weir", KAFKA, Gate(1)),
+            results.compare(f"{load}: p99 of {TAIL}, Kafka / weir", TAIL, KAFKA, "weir", Gate(1)),
+            *(Comparison(f"{load}: {GATE_MS} ms / weir's p99 of {probe}", [GATE_MS / it for it in results.values("weir", probe)], Gate(1))
+              for probe in NO_DISK)]
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--check", action="store_true", help="exit with 1 if a gate is missed")
-    parser.add_argument("--seconds", type=float, default=12, help="duration of each load")
+    paired.add_flags(parser, "--turns")
+    parser.add_argument("--seconds", type=float, help=f"of each turn (default {TURN_SECONDS}), and of the freeze (default {FROZEN_SECONDS})")
     options = parser.parse_args()
     measure.in_venv()
-    results = {kind: measure_broker(kind, options.seconds) for kind in ("weir", KAFKA)}
+    with running("weir") as ours, running(KAFKA) as peer:
+        both = {"weir": ours, KAFKA: peer}
+        loads = {load: paired.take({kind: functools.partial(run, readers, options.seconds or TURN_SECONDS) for kind, run in both.items()},
+                                   paired.limits_of(options), functools.partial(compare, load)) for load, readers in READERS.items()}
+        loads["frozen"] = Results({kind: [run(0, options.seconds or FROZEN_SECONDS)] for kind, run in both.items()})
     rows = [["load", "broker", *(f"{probe}, p99 ms" for probe in (*NO_DISK, TAIL)), "rebalances", "MiB/s"]]
-    for load in results["weir"]:
-        for kind, of_kind in results.items():
-            it = of_kind[load]
-            latencies = [f"{it.p99_ms[probe]:.1f}" if probe in it.p99_ms else "-" for probe in (*NO_DISK, TAIL)]
-            rows.append([load, kind, *latencies, str(it.rebalances), f"{it.mib_per_second:.0f}"])
+    for load, it in loads.items():
+        for kind, turns in it.turns.items():
+            latencies = [f"{it.median(kind, probe):.1f}" if probe in turns[0] else "-" for probe in (*NO_DISK, TAIL)]
+            rows.append([load, kind, *latencies, str(sum(it.values(kind, "rebalances"))), f"{it.median(kind, 'rate'):.0f}"])
     measure.print_table(rows)
-    missed = [miss for load, weir in results["weir"].items() for miss in misses(load, weir, results[KAFKA][load])]
-    print("\n".join(missed) or "all gates hold")
-    return int(options.check and bool(missed))
+    missed = [f"{load}: the group rebalanced" for load, it in loads.items() if any(it.values("weir", "rebalances"))]
+    missed += [f"frozen: the p99 of {probe} is not below {GATE_MS} ms" for probe in NO_DISK if loads["frozen"].median("weir", probe) >= GATE_MS]
+    verdicts = [*paired.report([each for it in loads.values() for each in it.comparisons]), Verdict.of(not missed)]
+    for line in missed:
+        print("MISSED", line)
+    return paired.exit_code(verdicts) if options.check else 0
 
 
 if __name__ == "__main__":

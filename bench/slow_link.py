@@ -7,7 +7,9 @@ Brokers advertise that address. Needs root.
 
 import argparse
 import collections
+import contextlib
 import fcntl
+import functools
 import multiprocessing
 import os
 import select
@@ -20,13 +22,19 @@ from pathlib import Path
 
 from weirtest import measure
 
+measure.in_venv()
+
+import paired
+from weirtest.cluster import JVM, WEIR, Cluster
+from weirtest.kit import Test, wait_until
+
 MIB = 1 << 20
 NEAR, FAR, ONE_WAY_SECONDS = "127.0.0.1", "127.0.0.2", 0.010
 TUNSETIFF, IFF_TUN_NO_PI = 0x400454CA, 0x1001
 BUFFERS = ("socket.send.buffer.bytes", "socket.receive.buffer.bytes", "replica.socket.receive.buffer.bytes")
 SETTINGS: dict[str, dict[str, int]] = {"unset": {}, "102400": dict.fromkeys(BUFFERS, 102400), "-1": dict.fromkeys(BUFFERS, -1)}
 LOADS = ("produce", "fetch", "replication")
-GATE = 1.0
+GATE = paired.Gate(1)
 
 
 def reflect(device: int) -> None:
@@ -52,56 +60,57 @@ def add_link() -> None:
     multiprocessing.get_context("fork").Process(target=reflect, args=(device,), daemon=True).start()
 
 
-def rates(kind: str, properties: dict[str, int], seconds: float) -> dict[str, float]:
+def advertise(cluster: Cluster) -> None:
+    for node in cluster.brokers.values():
+        node.properties["advertised.listeners"] = node.properties["advertised.listeners"].replace(NEAR, FAR)
+        node.write_properties()
+
+
+def rates(cluster: Cluster, seconds: float) -> paired.Figures:
     """MiB per second on one connection, with eight partitions."""
-    from weirtest.cluster import Cluster
-    from weirtest.kit import Test, wait_until
+    topic, address = cluster.create_topic([[1]] * 8), cluster[1].bootstrap.replace(NEAR, FAR)
+    produced = measure.program("rdload", "produce", "--bootstrap", address, "--topic", topic, "--seconds", seconds, "--acks", 1,
+                               "--set", "queue.buffering.max.kbytes=16384")
+    fetched = measure.program("fetch", "kafka", "--address", address, "--topic", topic, "--partitions", 8, "--seconds", seconds)
 
-    def advertise(cluster: Cluster) -> None:
-        for node in cluster.brokers.values():
-            node.properties["advertised.listeners"] = node.properties["advertised.listeners"].replace(NEAR, FAR)
-            node.write_properties()
+    def stored_bytes(node_id: int) -> int:
+        return sum(it.stat().st_size for it in cluster[node_id].data.glob(f"{topic}-*/*.log"))
+    for index in range(8):
+        cluster.reassign(topic, index, [1, 2], wait=False)
+    total, first = stored_bytes(1), wait_until(lambda: stored_bytes(2), "replication begins", pause=0.01)
+    began = time.monotonic()
+    wait_until(lambda: stored_bytes(2) == total, "replication ends", pause=0.01)
+    replicated = {"bytes": total - first, "seconds": time.monotonic() - began}
+    cluster.wait_in_sync(topic)
+    cluster.delete_topic(topic)
+    return {load: it["bytes"] / MIB / it["seconds"] for load, it in zip(LOADS, (produced, fetched, replicated))}
 
-    with tempfile.TemporaryDirectory(prefix="weir-slow-link-") as directory, Cluster(
-            Test(None, directory, {}), [kind, kind], properties=properties, prepare=advertise,
-            controller_properties={"broker.session.timeout.ms": 60_000}) as cluster:
-        topic, address = cluster.create_topic([[1]] * 8), cluster[1].bootstrap.replace(NEAR, FAR)
-        cluster.wait_serving(topic)
-        produced = measure.program("rdload", "produce", "--bootstrap", address, "--topic", topic, "--seconds", seconds, "--acks", 1,
-                                   "--set", "queue.buffering.max.kbytes=16384")
-        fetched = measure.program("fetch", "kafka", "--address", address, "--topic", topic, "--partitions", 8, "--seconds", seconds)
 
-        def stored_bytes(node_id: int) -> int:
-            return sum(it.stat().st_size for it in cluster[node_id].data.glob(f"{topic}-*/*.log"))
-        for index in range(8):
-            cluster.reassign(topic, index, [1, 2], wait=False)
-        total, first = stored_bytes(1), wait_until(lambda: stored_bytes(2), "replication begins", pause=0.01)
-        began = time.monotonic()
-        wait_until(lambda: stored_bytes(2) == total, "replication ends", pause=0.01)
-        replicated = {"bytes": total - first, "seconds": time.monotonic() - began}
-        return {load: it["bytes"] / MIB / it["seconds"] for load, it in zip(LOADS, (produced, fetched, replicated))}
+def compare(setting: str, options: argparse.Namespace) -> paired.Results:
+    with contextlib.ExitStack() as stack:
+        test = Test(None, stack.enter_context(tempfile.TemporaryDirectory(prefix="weir-slow-link-")), {})
+        turns = {kind: functools.partial(rates, stack.enter_context(Cluster(
+            test, [kind, kind], properties={**SETTINGS[setting], "log.segment.delete.delay.ms": 0, "log.initial.task.delay.ms": 0},
+            prepare=advertise, controller_properties={"broker.session.timeout.ms": 60_000}, name=kind)), options.seconds) for kind in (WEIR, JVM)}
+        return paired.take(turns, paired.limits_of(options),
+                           lambda it: [it.compare(f"{setting}, {load}, weir / Kafka", load, WEIR, JVM, GATE) for load in LOADS])
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--check", action="store_true", help="exit with 1 if weir is slower than Kafka")
-    parser.add_argument("--seconds", type=float, default=4, help="duration of produce and of fetch")
+    paired.add_flags(parser, "--turns")
+    parser.add_argument("--seconds", type=float, default=1.5, help="duration of produce and of fetch in each turn")
+    parser.add_argument("--only", action="append", choices=SETTINGS, help="this value of the socket buffer properties")
     parser.add_argument("--namespace-of", type=int, help=argparse.SUPPRESS)
     options = parser.parse_args()
-    measure.in_venv()
     if options.namespace_of != os.getpid():
         os.execvp("unshare", ["unshare", "--net", sys.executable, *sys.argv, f"--namespace-of={os.getpid()}"])
-    from weirtest.cluster import JVM, WEIR
-
     add_link()
-    rows, ratios = [["socket buffer properties", "load", "weir, MiB/s", "Kafka 4.4.0", f"ratio (gate {GATE})"]], []
-    for name, properties in SETTINGS.items():
-        weir, kafka = (rates(kind, properties, options.seconds) for kind in (WEIR, JVM))
-        for load in LOADS:
-            ratios.append(weir[load] / kafka[load])
-            rows.append([name, load, f"{weir[load]:.1f}", f"{kafka[load]:.1f}", f"{ratios[-1]:.2f}"])
-    measure.print_table(rows)
-    return int(options.check and min(ratios) < GATE)
+    results = {setting: compare(setting, options) for setting in options.only or SETTINGS}
+    measure.print_table([["socket buffer properties", "load", "weir, MiB/s", "Kafka 4.4.0"], *(
+        [setting, load, *(f"{it.median(kind, load):.1f}" for kind in it.turns)] for setting, it in results.items() for load in LOADS)])
+    verdicts = paired.report([each for it in results.values() for each in it.comparisons])
+    return paired.exit_code(verdicts) if options.check else 0
 
 
 if __name__ == "__main__":

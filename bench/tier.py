@@ -7,12 +7,12 @@ plug-in  The same through the tests' plug-in on HDFS, including weir's child. On
 MinIO    One reader with a cold cache: MiB/s beside a plain download of the same objects, directly and through a proxy that
          adds 30 ms to every request.
 
-Each figure is the median of three rounds. With --check, a missed gate gives exit code 1."""
+weir and its peer take turns, and each figure is a median."""
 
 import argparse
 import contextlib
+import functools
 import http.client
-import statistics
 import sys
 import tempfile
 import time
@@ -24,6 +24,8 @@ from weirtest import measure
 measure.in_venv()
 
 import page_supply
+import paired
+from paired import Figures, Gate, Limits, Results
 from weirtest import batches, jvm, plugins, records, stores
 from weirtest.brokers import Broker
 from weirtest.kit import wait_until
@@ -32,14 +34,13 @@ from weirtest.tiered import QUICK, produce_all, tiered_topic
 from weirtest.wire import Wire
 
 MIB = 1 << 20
-SEGMENTS, READERS, ROUNDS = 4, 24, 3
+SEGMENTS, READERS = 4, 24
+FILE_GATE, PLUGIN_GATE, COLD_GATE = Gate(2, goal=5), Gate(1, goal=2), Gate(0.55, goal=0.8)
 TOPIC = "history"
 # With the tests' intervals of 100 ms, the idle background tasks would count against the reads.
 INTERVALS = {"remote.log.manager.task.interval.ms": 1000, "log.retention.check.interval.ms": 1000}
 # With the default send buffer, Kafka needs three times the CPU.
 FOR_KAFKA = {"remote.log.metadata.manager.listener.name": "PLAINTEXT", "remote.fetch.max.wait.ms": 30_000, "socket.send.buffer.bytes": MIB}
-# A name, weir's figure, the peer's, the gate and the goal.
-Result = tuple[str, float, float, float, float]
 
 
 def fill(broker: Any, segment_mib: int) -> int:
@@ -49,7 +50,21 @@ def fill(broker: Any, segment_mib: int) -> int:
     return end
 
 
-def mib_per_cpu_second(kind: str, directory: Path, segment_mib: int) -> float:
+def read_turn(broker: Any, partitions: int, end: int, count: int) -> Figures:
+    """The rate is MiB per CPU-second of the broker and its children."""
+    with page_supply.supplied(1024 * MIB), measure.CpuTime(broker.pid, *jvm.children(broker.pid)) as cpu, measure.CpuTime(broker.pid) as own:
+        read = records.read_at_once(broker, TOPIC, partitions, end, READERS, count, verify=False)
+    print(f"  {broker.kind}: {cpu.working:.1f} CPU-seconds, {own.working:.1f} in the broker's process", flush=True)
+    return {"rate": read["bytes"] / MIB / cpu.working, paired.COMPILING: cpu.compiling}
+
+
+def compare(name: str, turns: dict[str, paired.Turn], gate: Gate, limits: Limits, warm_share: float | None = paired.WARM_SHARE) -> Results:
+    """`turns` has weir's first."""
+    ours, peer = turns
+    return paired.take(turns, limits, lambda it: [it.compare(name, "rate", ours, peer, gate)], warm_share=warm_share)
+
+
+def on_directory(kind: str, directory: Path) -> Any:
     if kind == "weir":
         settings = stores.Directory(directory / "store").properties()
     else:
@@ -59,25 +74,22 @@ def mib_per_cpu_second(kind: str, directory: Path, segment_mib: int) -> float:
             "rsm.config.dir": directory / "store",
             **FOR_KAFKA,
         }
-    broker = Broker(kind, directory, {**QUICK, **INTERVALS, **settings}, heap="3g", budget="64MiB")
-    try:
-        end, figures = fill(broker, segment_mib), []
-        # Two rounds warm the JVM up, and its compiler's time is left out.
-        for _ in range(2 + ROUNDS):
-            before = measure.working_seconds(broker.pid)
-            read = records.read_at_once(broker, TOPIC, 1, end, READERS, min(55, segment_mib), verify=False)
-            figures.append(read["bytes"] / MIB / (measure.working_seconds(broker.pid) - before))
-        return float(statistics.median(figures[-ROUNDS:]))
-    finally:
-        broker.kill()
-        broker.remove()
+    return Broker(kind, directory, {**QUICK, **INTERVALS, **settings}, heap="3g", budget="64MiB")
 
 
-def through_plugin(directory: Path) -> list[Result]:
-    """Both brokers run side by side and take turns. Each partition has one segment of 55 MiB."""
-    def cpu_seconds(broker: Any) -> float:
-        return float(sum(measure.working_seconds(pid) for pid in (broker.pid, *jvm.children(broker.pid))))
+def from_directory(directory: Path, segment_mib: int, limits: Limits) -> Results:
+    with contextlib.ExitStack() as running:
+        turns: dict[str, paired.Turn] = {}
+        for kind in ("weir", "kafka-3.9.2"):
+            broker = on_directory(kind, directory / kind)
+            running.callback(broker.remove)
+            running.callback(broker.kill)
+            turns[kind] = functools.partial(read_turn, broker, 1, fill(broker, segment_mib), min(55, segment_mib))
+        return compare("file://, MiB per CPU-second beside Kafka 3.9.2", turns, FILE_GATE, limits)
 
+
+def through_plugin(directory: Path, limits: Limits) -> list[Results]:
+    """Each partition has one segment of 55 MiB."""
     def write(client: Wire) -> None:
         tiered_topic(client, TOPIC, READERS, end * MIB, {"max.message.bytes": 2 * MIB})
         wait_until(lambda: all(client.offset_for(TOPIC, index, -1)[0] == 0 for index in range(READERS)), "the leaders")
@@ -95,19 +107,10 @@ def through_plugin(directory: Path) -> list[Result]:
             running.callback(broker.kill)
             write(Wire(broker.bootstrap))
         wait_until(lambda: all(len(list(it.data.glob(f"{TOPIC}-*/*.log"))) == READERS for it in both), "both have offloaded the topic", 600)
-        results: list[Result] = []
+        results = []
         for name, partitions in (("each reader its own partition", READERS), (f"{READERS // SEGMENTS} readers of a partition", SEGMENTS)):
-            figures: list[list[float]] = [[], []]
-            for _ in range(2 + ROUNDS):
-                for broker, own in zip(both, figures, strict=True):
-                    with page_supply.supplied(1024 * MIB):
-                        before, own_before = cpu_seconds(broker), measure.cpu_seconds(broker.pid)
-                        read = records.read_at_once(broker, TOPIC, partitions, end, READERS, end, verify=False)
-                        spent = cpu_seconds(broker) - before
-                    own.append(read["bytes"] / MIB / spent)
-                    print(f"{broker.kind}, {name}: {spent:.1f} CPU-seconds, {measure.cpu_seconds(broker.pid) - own_before:.1f} in the broker's process", flush=True)
-            ours, kafka = (statistics.median(own[-ROUNDS:]) for own in figures)
-            results.append((f"plug-in, {name}, MiB per CPU-second", ours, kafka, 1, 2))
+            turns: dict[str, paired.Turn] = {it.kind: functools.partial(read_turn, it, partitions, end, end) for it in both}
+            results.append(compare(f"plug-in, {name}, MiB per CPU-second", turns, PLUGIN_GATE, limits))
         return results
 
 
@@ -127,22 +130,27 @@ def plain_download(store: Any, port: int) -> float:
     return total / MIB / (time.monotonic() - began)
 
 
-def cold_reader(directory: Path, segment_mib: int, delay_ms: int) -> Result:
+def cold_reader(directory: Path, segment_mib: int, delay_ms: int, limits: Limits) -> Results:
     store = stores.Minio(directory / "store")
     port = Proxy(store.port, delay_ms / 1000).port if delay_ms else store.port
     broker = Broker("weir", directory, {**QUICK, **store.properties(port)}, budget="64MiB")
+    touched_bytes = SEGMENTS * segment_mib * MIB + page_supply.AHEAD_BYTES
+
+    def ours() -> Figures:
+        # A restart empties the cache.
+        broker.stop()
+        broker.start()
+        with page_supply.supplied(touched_bytes):
+            read = records.read_at_once(broker, TOPIC, 1, end, 1, end, verify=False)
+        return {"rate": read["bytes"] / MIB / read["seconds"]}
+
+    def plain() -> Figures:
+        with page_supply.supplied(touched_bytes):
+            return {"rate": plain_download(store, port)}
+
     try:
-        end, ours, plain = fill(broker, segment_mib), [], []
-        for _ in range(ROUNDS):
-            # A restart empties the cache.
-            broker.stop()
-            broker.start()
-            with page_supply.supplied(2 * SEGMENTS * segment_mib * MIB):
-                plain.append(plain_download(store, port))
-                read = records.read_at_once(broker, TOPIC, 1, end, 1, end, verify=False)
-            ours.append(read["bytes"] / MIB / read["seconds"])
-        name = f"MinIO + {delay_ms} ms, MiB/s beside a plain download"
-        return name, statistics.median(ours), statistics.median(plain), 0.55, 0.8
+        end = fill(broker, segment_mib)
+        return compare(f"MinIO + {delay_ms} ms, MiB/s beside a plain download", {"weir": ours, "plain": plain}, COLD_GATE, limits, None)
     finally:
         broker.kill()
         store.stop()
@@ -151,25 +159,21 @@ def cold_reader(directory: Path, segment_mib: int, delay_ms: int) -> Result:
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--check", action="store_true")
+    paired.add_flags(parser, "--turns")
     parser.add_argument("--segment-mib", type=int, default=128, help=f"of each of the {SEGMENTS} segments")
     parser.add_argument("--only", choices=("file", "plugin", "minio"))
     options = parser.parse_args()
-    results: list[Result] = []
+    results, limits = [], paired.limits_of(options)
     with tempfile.TemporaryDirectory(prefix="weir-tier-bench-") as scratch:
         if options.only in (None, "file"):
-            ours, kafka = (mib_per_cpu_second(kind, Path(scratch, kind), options.segment_mib) for kind in ("weir", "kafka-3.9.2"))
-            results.append(("file://, MiB per CPU-second beside Kafka 3.9.2", ours, kafka, 2, 5))
+            results.append(from_directory(Path(scratch), options.segment_mib, limits))
         if options.only in (None, "plugin"):
-            results += through_plugin(Path(scratch))
+            results += through_plugin(Path(scratch), limits)
         if options.only in (None, "minio"):
-            results += [cold_reader(Path(scratch, f"minio-{delay_ms}"), options.segment_mib, delay_ms) for delay_ms in (0, 30)]
-    rows = [["", "weir", "peer", "ratio", "gate", "goal"]]
-    for name, ours, peer, *limits in results:
-        verdicts = [f"{limit}: {'met' if ours >= limit * peer else 'missed'}" for limit in limits]
-        rows.append([name, f"{ours:.0f}", f"{peer:.0f}", f"{ours / peer:.2f}", *verdicts])
-    measure.print_table(rows)
-    return int(options.check and any(ours < gate * peer for _, ours, peer, gate, _ in results))
+            results += [cold_reader(Path(scratch, f"minio-{delay_ms}"), options.segment_mib, delay_ms, limits) for delay_ms in (0, 30)]
+    measure.print_table([["", "weir", "peer"], *([it.comparisons[0].name, *(f"{it.median(name, 'rate'):.0f}" for name in it.turns)] for it in results)])
+    verdicts = paired.report([it.comparisons[0] for it in results])
+    return paired.exit_code(verdicts) if options.check else 0
 
 
 if __name__ == "__main__":

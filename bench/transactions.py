@@ -8,9 +8,10 @@ import threading
 import time
 
 import beside_kafka
+from paired import Gate
 from weirtest import brokers, measure
 
-GATE, GOAL = 1.0, 3.0
+GATE = Gate(1, goal=3)
 PARTITIONS = 8
 
 
@@ -45,14 +46,14 @@ def one_round(bootstrap: str, producers: int, seconds: float) -> int:
 
 
 def main() -> int:
-    parser = beside_kafka.parser(__doc__, GATE)
+    parser = beside_kafka.parser(__doc__)
     parser.add_argument("--producers", type=int, default=16)
     options = parser.parse_args()
 
     def prepare(broker: brokers.Broker) -> beside_kafka.Load:
         measure.make_topic(broker.bootstrap, "transactions", PARTITIONS)
         return lambda seconds: one_round(broker.bootstrap, options.producers, seconds)
-    return beside_kafka.compare(options, "transactions", GATE, GOAL, prepare)
+    return beside_kafka.compare(options, "transactions", GATE, prepare)
 
 
 if __name__ == "__main__":
