@@ -59,5 +59,24 @@ def test_every_group_of_the_end_to_end_load_gets_every_record():
     run("end_to_end.py", "--only", "tailing", "--without-kafka", "--warm-up", "4", "--seconds", "0.5", "--rounds", "1")
 
 
+@pytest.mark.jvm
+@pytest.mark.seconds(30)
+def test_every_phase_of_the_overload_benchmark_runs():
+    run("overload.py", "--short")
+
+
+def test_all_py_resumes_only_with_the_same_binary(tmp_path):
+    binary, calls = tmp_path / "weir", tmp_path / "calls"
+
+    def exit_code_after(script):
+        binary.write_text(f"#!/bin/sh\necho >> {calls}\necho output\n{script}\n")
+        binary.chmod(0o755)
+        code = subprocess.call([sys.executable, brokers.ROOT / "bench" / "all.py", "--binary", binary, "--out", tmp_path, "demo"])
+        return code, len(calls.read_text())
+    # A verdict is kept, and a step that failed without one runs again.
+    assert [exit_code_after(it) for it in ("exit 0", "exit 0", "exit 3", "exit 3", "exit 9", "exit 9")] == [(0, 1), (0, 1), (3, 2), (3, 2), (1, 3), (1, 4)]
+    assert (tmp_path / "demo.log").read_text().endswith("demo\noutput\n")
+
+
 def test_the_chart_shows_the_documented_ratios():
     run("ratio_chart.py", "--check")

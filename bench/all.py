@@ -1,0 +1,132 @@
+#!/usr/bin/env python3
+"""Measures the figures of the manual with one build of weir: runs each benchmark in turn, and keeps its output in a file.
+
+    all.py --list                       the steps, with their expected minutes, commands and figures
+    all.py --binary FILE                every step that has no result for that binary yet, so a second call resumes the first
+    all.py --binary FILE tls tier       these steps only
+
+Its exit code is 1 if a step fails or misses a gate, or else 3 if a gate is undecided."""
+
+import argparse
+import hashlib
+import json
+import os
+import shlex
+import signal
+import subprocess
+import sys
+import time
+from pathlib import Path
+from typing import NamedTuple
+
+import paired
+from paired import Verdict
+from weirtest import brokers, measure
+
+FAILED = "FAILED"
+LIBRARIES = ("libweir_java.so", "libweir_python.so")
+KAFKA_ATTACKS = " ".join(f"--only {name}" for name in ("large-batch", "burst", "prefix", "slow", "idle", "hostile"))
+
+
+class Step(NamedTuple):
+    minutes: int
+    command: str
+    figures: str
+    # Files that must be in the directory of the binary.
+    needs: tuple[str, ...] = ()
+    is_default: bool = True
+
+
+# The figures of the README come first. The limits keep a gate that is close to its ratio from taking all the time.
+STEPS = {
+    "end-to-end": Step(7, "bench/end_to_end.py --check --against {baseline} --warm-up 60 --max-seconds 120", "Java clients: CPU time and p99"),
+    "run": Step(9, "bench/run.py --gates --quick --max-seconds 60", "seven of the produce loads, and fetch: CPU time, rates, p99 and memory"),
+    "replication": Step(9, "bench/replication.py --check --only speed --warm-up 180 --max-seconds 150", "three replicas: CPU time and p99"),
+    "tier": Step(6, "bench/tier.py --check --max-seconds 45", "remote reads"),
+    "attack": Step(5, "bench/attack.py --start weir --budget 64MiB --check", "memory when idle and under attack"),
+    "start": Step(2, "bench/start.py --kafka-partitions 1000 --budget 1GiB --check", "startup with 10,000 partitions, and Kafka's with 1,000"),
+    "start-100k": Step(3, "bench/start.py --only weir --partitions 100000 --budget 1GiB --check", "startup with 100,000 partitions"),
+    "overload": Step(11, "bench/overload.py --check", "overload, and the loss of a follower"),
+    "replay": Step(7, "bench/replay.py", "the incident, and its chart"),
+    "tls": Step(4, "bench/tls.py --check", "produce and fetch over TLS"),
+    "cleaner": Step(3, "bench/cleaner.py --check --records 1000000 --max-seconds 60", "compaction"),
+    "transactions": Step(2, "bench/transactions.py --check --seconds 3", "transactions"),
+    "share": Step(2, "bench/share.py --check --seconds 2", "share groups"),
+    "slow-disk": Step(4, "bench/slow_disk.py --check --max-seconds 60", "slow and frozen disks; needs root"),
+    "slow-link": Step(5, "bench/slow_link.py --check --seconds 1 --max-seconds 60", "slow links; needs root"),
+    "client": Step(7, "bench/client.py --check --max-seconds 30", "weir-client: CPU time and memory", ("examples/bench_peer",)),
+    "bindings": Step(6, "bench/bindings.py --check --max-seconds 60", "Java and Python consumers: CPU time and memory", LIBRARIES),
+    "many-consumers": Step(4, "bench/many_consumers.py --check", "memory of many consumers in one process", LIBRARIES),
+    "doctor": Step(6, "bench/doctor.py --check", "the doctor; its first run also builds two peers and the dumps"),
+    "demo": Step(1, "{binary} demo", "the peak of weir demo"),
+    "start-300k": Step(8, "bench/start.py --only weir --partitions 300000 --budget 2GiB", "startup with 300,000 partitions"),
+    "sizing": Step(5, "tests/pytest.sh tests/cluster --full -n 0 -rP -k 'sizing or many_replicas'", "memory per replica and peer", is_default=False),
+    "attack-kafka": Step(14, f"bench/attack.py --start kafka-4.4.0 {KAFKA_ATTACKS}", "Kafka's memory under attack", is_default=False),
+}
+
+
+def run(command: list[str], log: Path, binary: Path, timeout_seconds: float) -> str:
+    """Returns the name of a verdict, or FAILED if the command did not reach one."""
+    environment = {**os.environ, "WEIR_BIN": str(binary), "PYTHONUNBUFFERED": "1"}
+    with log.open("w") as output:
+        print("$", shlex.join(command), file=output, flush=True)
+        with subprocess.Popen([*brokers.DIE_WITH_PARENT, *command], cwd=brokers.ROOT, env=environment, stdin=subprocess.DEVNULL, stdout=output,
+                              stderr=output) as process:
+            try:
+                code = process.wait(timeout_seconds)
+            except subprocess.TimeoutExpired:
+                # Unlike SIGTERM, this lets every script remove its files.
+                process.send_signal(signal.SIGINT)
+                print(f"interrupted after {timeout_seconds:.0f} s", file=output, flush=True)
+                return FAILED
+    # Python also exits with 1 after an exception.
+    has_crashed = code != 0 and "Traceback (most recent call last)" in log.read_text(errors="replace")
+    return Verdict(code).name if code in [it.value for it in Verdict] and not has_crashed else FAILED
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("steps", nargs="*", metavar="STEP")
+    parser.add_argument("--list", action="store_true")
+    parser.add_argument("--binary", type=Path, default=brokers.BINARY, metavar="FILE", help="default: WEIR_BIN, or target/release/weir")
+    parser.add_argument("--baseline", default="ed2e3980", metavar="REV", help="weir 0.2.0, as a binary or as a commit to build (default %(default)s)")
+    parser.add_argument("--out", type=Path, default=brokers.ROOT / "target" / "figures", metavar="DIRECTORY", help="default: target/figures")
+    parser.add_argument("--skip", action="append", default=[], choices=STEPS, metavar="STEP")
+    parser.add_argument("--again", action="store_true", help="also run the steps that have a result")
+    options = parser.parse_intermixed_args()
+    if unknown := [name for name in options.steps if name not in STEPS]:
+        parser.error(f"unknown step {unknown[0]}: choose from {', '.join(STEPS)}")
+    steps = {name: STEPS[name] for name in options.steps or [name for name, it in STEPS.items() if it.is_default] if name not in options.skip}
+    if options.list:
+        measure.print_table([["step", "minutes", "figures", "command"], *(
+            [name, f"{it.minutes}{'' if name in steps else ', not selected'}", it.figures, it.command] for name, it in STEPS.items())])
+        print(f"The selected steps take about {sum(it.minutes for it in steps.values())} minutes on two cores.")
+        return 0
+    binary = options.binary.absolute()
+    if missing := {str(path) for path in (binary, *(binary.parent / name for it in steps.values() for name in it.needs)) if not path.is_file()}:
+        parser.error(f"missing: {', '.join(sorted(missing))}; build them as bench/README.md says, or --skip the steps that need them")
+    baseline = Path(options.baseline).absolute() if Path(options.baseline).is_file() else options.baseline
+    digest = hashlib.sha256(binary.read_bytes()).hexdigest()
+    options.out.mkdir(parents=True, exist_ok=True)
+    rows, verdicts = [["step", "result", "minutes", "output"]], []
+    for name, step in steps.items():
+        log, record = options.out / f"{name}.log", options.out / f"{name}.json"
+        outcome = json.loads(record.read_text()) if record.exists() else {}
+        if options.again or outcome.get("sha256") != digest or outcome["result"] == FAILED:
+            print(f"{time.strftime('%H:%M')} {name}: about {step.minutes} min", flush=True)
+            record.unlink(missing_ok=True)
+            began = time.monotonic()
+            command = [word.format(binary=binary, baseline=baseline) for word in shlex.split(step.command)]
+            # The half hour is for a first run that builds a peer.
+            result = run(command, log, binary, 60 * (2 * step.minutes + 30))
+            outcome = {"sha256": digest, "result": result, "minutes": (time.monotonic() - began) / 60}
+            record.write_text(json.dumps(outcome) + "\n")
+            print(f"{time.strftime('%H:%M')} {name}: {result}", flush=True)
+        rows.append([name, outcome["result"], f"{outcome['minutes']:.1f}", str(log)])
+        verdicts.append(Verdict.MISSED if outcome["result"] == FAILED else Verdict[outcome["result"]])
+    measure.print_table(rows)
+    return paired.exit_code(verdicts)
+
+
+if __name__ == "__main__":
+    sys.exit(main())
