@@ -240,7 +240,9 @@ impl Log {
             return Ok(());
         };
         self.may_have_aborted.store(true, Ordering::Release);
-        transaction_index::append(self.place(writer.active.base_offset), &aborted).map_err(|error| {
+        let appended = transaction_index::append(self.place(writer.active.base_offset), &aborted);
+        self.unsynced.mark_aborted(aborted.last_offset);
+        appended.map_err(|error| {
             writer.torn = true;
             // If truncating the failed write fails too, the next append tries again.
             let _ = self.trim_active_segment(writer);

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use crate::counters::count;
@@ -145,13 +146,18 @@ impl Log {
             verified.map_err(io::Error::other)?;
         }
         if !is_active {
-            // The active segment's indexes are rebuilt from the recovery point on; a sealed segment's indexes are final, so
-            // they must be synced.
+            // Recovery can do without the last entries of these two indexes in the active segment; a sealed segment's
+            // indexes are final, so they must be synced.
             segment.offset_index.0.sync(place)?;
             segment.time_index.0.sync(place)?;
+        }
+        // Recovery does not look for aborted transactions below the recovery point, so one that a power failure took from
+        // the index would count as committed.
+        if !is_active || (self.unsynced.has_aborts() && self.may_have_aborted.load(Ordering::Acquire)) {
             let path = place.path(TXN_INDEX_SUFFIX);
-            if let Ok(file) = disk.open_read(&path) {
-                disk.sync_data(&file, &path)?;
+            match disk.open_read(&path) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                file => disk.sync_data(&file?, &path)?,
             }
         }
         Ok(())

@@ -152,15 +152,16 @@ pub(crate) fn append(place: Place<'_>, txn: &AbortedTxn) -> Result<(), StorageEr
     })
 }
 
-/// Replaces the content of the transaction index file with `entries`. If there are no entries, the file is removed.
+/// Replaces the content of the transaction index file with `entries`, durably, because they may be below the recovery point.
+/// If there are no entries, the file is removed.
 pub(crate) fn replace(place: Place<'_>, entries: &[AbortedTxn]) -> Result<(), StorageError> {
     let path = place.path(TXN_INDEX_SUFFIX);
     let disk: &Disk = place.handles.disk();
     if entries.is_empty() {
-        return disk.remove_file(&path).context("remove", &path);
+        return disk.remove_file(&path).and_then(|()| disk.sync_dir(place.dir)).context("remove", &path);
     }
     let bytes: Vec<u8> = entries.iter().flat_map(|entry| entry.encode()).collect();
-    disk.replace(&path, &bytes, false).context("write", &path)
+    disk.replace(&path, &bytes, true).context("write", &path)
 }
 
 #[cfg(test)]

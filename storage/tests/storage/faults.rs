@@ -238,6 +238,38 @@ fn after_a_power_cut_everything_below_the_recovery_point_is_there() {
     }
 }
 
+#[test]
+fn after_power_cuts_every_abort_marker_in_the_log_is_in_its_transaction_index() {
+    let mut random = weir_testkit::rng();
+    for _ in 0..10 {
+        let mut home = Home::small_segments(4000);
+        for _ in 0..3 {
+            let log = home.open(false);
+            for _ in 0..20 {
+                let producer_id = log.log_end_offset().get() / 2;
+                if log.log_end_offset().get() % 2 == 0 {
+                    Batch::transactional(1, producer_id, 0, 0).append(&log).unwrap();
+                }
+                Batch::marker(producer_id, 0, false, 0).append(&log).unwrap();
+                if random.u64(..5) == 0 {
+                    home.recovery_point = log.flush(NOW).unwrap().get();
+                }
+            }
+            drop(log);
+            for (path, synced, now) in home.faults.unsynced() {
+                let is_index = path.extension().is_some_and(|it| it == "txnindex");
+                let length = if is_index { synced } else { synced + random.u64(..=now - synced) };
+                std::fs::OpenOptions::new().write(true).open(&path).unwrap().set_len(length).unwrap();
+            }
+            let log = home.open(false);
+            let end = log.log_end_offset().get();
+            let aborted = log.aborted_transactions(0, end).unwrap();
+            let markers: Vec<i64> = aborted.iter().map(|it| it.last_offset).collect();
+            assert_eq!(markers, (1..end).step_by(2).collect::<Vec<_>>());
+        }
+    }
+}
+
 /// Writes a log with at least three sealed segments and an active one, closes it cleanly, and returns its segments.
 fn sealed(home: &Home) -> Vec<(i64, u64)> {
     let log = home.open(false);

@@ -356,12 +356,15 @@ impl<'a> Loader<'a> {
         // Keep the transaction index entries from before the recovered part of the log, if they can be read. Otherwise the
         // replay of batches must begin at the start of their segment.
         let mut kept: Vec<(i64, Vec<AbortedTxn>)> = Vec::new();
+        // The other entries of each index, which the replay should find again; `None` for a corrupt index.
+        let mut stored: Vec<Option<Vec<AbortedTxn>>> = Vec::new();
         let mut latest_snapshot = i64::MAX;
         let mut from = checked_from;
         for segment in checked {
             match transaction_index::read(self.place(segment.base_offset)) {
                 Ok(mut entries) => {
-                    entries.retain(|entry| entry.last_offset < from);
+                    let count = entries.partition_point(|entry| entry.last_offset < from);
+                    stored.push(Some(entries.split_off(count)));
                     kept.push((segment.base_offset, entries));
                 }
                 Err(StorageError::CorruptFile { reason, .. }) => {
@@ -373,6 +376,7 @@ impl<'a> Loader<'a> {
                     );
                     count(&self.shared.counters.files_rebuilt, 1);
                     from = from.min(segment.base_offset);
+                    stored.push(None);
                     kept.push((segment.base_offset, Vec::new()));
                 }
                 Err(error) => return Err(error),
@@ -382,10 +386,6 @@ impl<'a> Loader<'a> {
             latest_snapshot = from;
         }
         let before: Vec<usize> = kept.iter().map(|(_, entries)| entries.len()).collect();
-        let had_file: Vec<bool> = checked
-            .iter()
-            .map(|segment| self.place(segment.base_offset).path(transaction_index::TXN_INDEX_SUFFIX).exists())
-            .collect();
         loader.load(producers, snapshots, log_end, latest_snapshot, &mut |base, txn| {
             if txn.last_offset >= from
                 && let Some((_, entries)) = kept.iter_mut().find(|(other, _)| *other == base)
@@ -393,9 +393,8 @@ impl<'a> Loader<'a> {
                 entries.push(txn);
             }
         })?;
-        for (index, (base, entries)) in kept.iter().enumerate() {
-            let changed = before.get(index) != Some(&entries.len()) || had_file.get(index) == Some(&true);
-            if changed {
+        for (((base, entries), before), stored) in kept.iter().zip(before).zip(stored) {
+            if stored.as_deref() != entries.get(before..) {
                 transaction_index::replace(self.place(*base), entries)?;
             }
         }

@@ -16,6 +16,8 @@ use crate::error::StorageError;
 pub(in crate::log) struct Unsynced {
     recovery_point: AtomicI64,
     last_flush_ms: AtomicI64,
+    /// No entry of a transaction index that may need a sync has its abort marker above this offset.
+    last_abort: AtomicI64,
     turns: Turns,
     /// A segment was rolled or recovered, so periodic maintenance must flush the log.
     is_flush_requested: AtomicBool,
@@ -45,6 +47,7 @@ impl Unsynced {
         Self {
             recovery_point: AtomicI64::new(recovery_point),
             last_flush_ms: AtomicI64::new(now_ms),
+            last_abort: AtomicI64::new(log_end - 1),
             turns: Turns::default(),
             // Request an early flush of the records that a crash left unflushed. Otherwise a server that crashes repeatedly
             // would recover the same records at every startup.
@@ -101,6 +104,17 @@ impl Unsynced {
     pub(in crate::log) fn mark_rolled(&self) {
         self.mark_dir_changed();
         self.is_flush_requested.store(true, Ordering::Release);
+    }
+
+    /// Notes that the abort marker at `offset` was added to a transaction index, whose file may be new.
+    pub(in crate::log) fn mark_aborted(&self, offset: i64) {
+        self.last_abort.store(offset, Ordering::Release);
+        self.mark_dir_changed();
+    }
+
+    /// Whether an abort marker may be at the recovery point or above it.
+    pub(in crate::log) fn has_aborts(&self) -> bool {
+        self.last_abort.load(Ordering::Acquire) >= self.recovery_point()
     }
 
     pub(in crate::log) fn mark_dir_changed(&self) {
