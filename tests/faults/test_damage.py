@@ -3,10 +3,12 @@
 import random
 import shutil
 import struct
+import time
+from pathlib import Path
 
 import pytest
 
-from weirtest import wire
+from weirtest import batches, wire
 from weirtest.kit import Failed, check, equal, wait_until
 from weirtest.weir import SEGMENT_BYTES, Weir, fill, read_all, topic_of
 
@@ -145,6 +147,22 @@ def test_zeros_in_place_of_a_batch_header(test):
     equal(one.fetch(topic, 0, base)[0], wire.CORRUPT, "a fetch of the zeros, without a scrub")
     check(server.said("ERROR", f"{topic}-0", "is corrupt"), "nothing is said")
     test.prove("a fetch that finds zeros while locating a batch gets CORRUPT_MESSAGE, even with the scrub off")
+
+
+def test_the_scrub_keeps_its_rate_with_large_batches(test):
+    rate, batch_bytes = 4 << 20, 12 << 20
+    server = Weir(test, overrides={"scrub.bytes.per.second": rate, "message.max.bytes": 2 * batch_bytes})
+    topic = topic_of(test, server, **{"segment.bytes": 1 << 30})
+    equal(server.wire().produce(topic, 0, batches.build([bytes(batch_bytes)])), (0, 0), "Produce")
+
+    def read_bytes():
+        return int(Path(f"/proc/{server.pid}/io").read_text().split()[1])
+
+    began, before = time.monotonic(), read_bytes()
+    wait_until(lambda: read_bytes() - before >= 2 * batch_bytes, "the scrub has read the batch twice")
+    seconds = time.monotonic() - began
+    check(seconds >= batch_bytes / rate / 2, f"the scrub read two batches in {seconds:.1f} s")
+    test.prove("the scrub pauses after a batch that is larger than one step")
 
 
 def test_invalid_transaction_index(test):

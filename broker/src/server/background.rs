@@ -223,6 +223,8 @@ struct Schedule {
     urgent_retention: Instant,
     strays: Instant,
     scrub: Scrubber,
+    /// The bytes that the scrubber has read beyond its rate, because it checks a batch as a whole.
+    scrubbed_ahead: u64,
 }
 
 impl Schedule {
@@ -240,6 +242,7 @@ impl Schedule {
             urgent_retention: if is_delay_set { retention } else { now },
             strays: now,
             scrub: Scrubber::new(),
+            scrubbed_ahead: 0,
         }
     }
 }
@@ -364,9 +367,11 @@ fn run_maintenance_round(broker: &Broker, schedule: &mut Schedule) {
     }
     let rate = config.get(keys::SCRUB_BYTES_PER_SECOND).max(0) as u64;
     let portion = rate.saturating_mul(LOGS_EVERY.as_millis() as u64) / 1000;
-    if portion > 0
-        && let Err(error) = schedule.scrub.step(logs, portion)
-    {
-        tracing::warn!("the scrubber skipped a log: {error}");
+    if let allowed @ 1.. = portion.saturating_sub(schedule.scrubbed_ahead) {
+        match schedule.scrub.step(logs, allowed) {
+            Ok(report) => schedule.scrubbed_ahead += report.bytes,
+            Err(error) => tracing::warn!("the scrubber skipped a log: {error}"),
+        }
     }
+    schedule.scrubbed_ahead = schedule.scrubbed_ahead.saturating_sub(portion);
 }
