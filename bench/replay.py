@@ -16,6 +16,7 @@ import json
 import os
 import re
 import shutil
+import statistics
 import subprocess
 import sys
 import tempfile
@@ -31,7 +32,7 @@ from weirtest import measure
 
 measure.in_venv()
 
-from incident import chart, deployment, stock
+from incident import chart, copies, deployment, stock
 from incident.chart import size_text
 from incident.clients import TIMEOUT_S, Client, Load, is_remote_only, write_history
 from incident.data import History, Values, verify_consumed
@@ -50,6 +51,8 @@ FAILURE = re.compile(r"OutOfMemoryError: (Cannot reserve (\d+) bytes of direct b
 THREAD_GROUPS = ("remote-log readers", f"network {CLIENT_LISTENER}", "request handlers", "replica fetchers")
 FIX = "jdk.nio.maxCachedBufferSize"
 COUNTERS = ("bytesin", "replicationbytesin", "replicationbytesout", "remotefetchbytes")
+# The most that the median batch may take of the slowest one's time.
+MEDIAN_GATE = 0.6
 
 
 def weir(*arguments: object) -> str:
@@ -78,7 +81,8 @@ def stored_records(cluster: Cluster, failed: Load) -> Values:
 
 
 class Replay:
-    def __init__(self, form: Form, scratch: Path) -> None:
+    def __init__(self, form: Form, scratch: Path, copies_too: bool = False) -> None:
+        self.copies_too, self.misses = copies_too, list[str]()
         self.form, self.scratch, self.test, self.history = form, scratch, Test(None, scratch, {}), History(form)
         self.rows = [["step", "what", "result"]]
         self.began, self.step = time.monotonic(), ""
@@ -110,6 +114,8 @@ class Replay:
             self.diagnose(cluster, requested_bytes)
             self.begin("3 weir takes over")
             self.take_over(cluster)
+            if self.copies_too:
+                self.copy(cluster)
             samples = self.serve(cluster, stored_records(cluster, failed), hdfs)
             self.begin("4 Java clients")
             self.report("default timeouts", stock.run(cluster, self.form, self.history))
@@ -206,6 +212,21 @@ class Replay:
         for topic in (HISTORY, LARGE):
             cluster.wait_serving(topic)
 
+    def copy(self, cluster: Cluster) -> None:
+        """Times plain copies of the batches' bytes to three files each, while weir serves only the readers."""
+        load = Load(cluster, self.form, self.history, 1)
+        with ThreadPoolExecutor(len(load.readers)) as pool:
+            try:
+                runs = [pool.submit(reader.run) for reader in load.readers]
+                wait_until(lambda: any(it.has_records or it.error for it in load.readers), "a reader gets records", TIMEOUT_S)
+                seconds = copies.measure(self.scratch, len(load.producers), BATCH_BYTES)
+                load.enough.set()
+                wait(runs)
+            finally:
+                load.abort()
+        equal([it.error for it in load.readers if it.error], [], "the errors of the readers")
+        self.report("plain copies", f"{seconds:.0f} s beside the same readers, who got {size_text(load.read_bytes())}")
+
     def serve(self, cluster: Cluster, earlier: Values, hdfs: stores.Hdfs) -> Samples:
         """Starts all clients together. The readers continue until the last batch is acknowledged."""
         nodes, load = list(cluster.brokers.values()), Load(cluster, self.form, self.history, 1)
@@ -234,7 +255,10 @@ class Replay:
         errors = [it.error for it in load.clients if it.error]
         check(not errors, f"{len(errors)} clients failed:", *errors[:5],
               *(line for node in nodes for line in node.log.read_text(errors="replace").splitlines() if " connection " in line and "WARN" in line))
-        self.report("client errors", f"0 in {samples[-1][0]:.0f} s, without retries; slowest batch {max(it.longest_wait_s for it in load.producers):.0f} s, "
+        waits = [it.longest_wait_s for it in load.producers]
+        if statistics.median(waits) > MEDIAN_GATE * max(waits):
+            self.misses.append(f"the median batch takes {statistics.median(waits) / max(waits):.2f} of the time of the slowest")
+        self.report("client errors", f"0 in {samples[-1][0]:.0f} s, without retries; median batch {statistics.median(waits):.0f} s, slowest {max(waits):.0f} s, "
                                      f"longest wait of a reader {max(it.longest_wait_s for it in load.readers):.0f} s")
 
         overlap_s = min(max(it.ended for it in load.producers), *(it.ended for it in load.readers)) - max(it.began for it in load.clients)
@@ -263,6 +287,8 @@ class Replay:
         equal(leaderships(cluster), leaders, "(leader, epoch) of the partitions")
         equal(cluster.compare_replicas(LARGE), len(large), "identical batches on all replicas")
         shrinks = sum(node.metric("kafka_server_replicamanager_isrshrinks_total") for node in nodes)
+        if shrinks:
+            self.misses.append(f"the ISR shrank {shrinks:.0f} times")
         self.report("cluster", f"no broker fenced, no leader change, {shrinks:.0f} ISR shrinks, replicas identical")
 
         peaks = [max(node.peak_bytes(), *(sizes[n] for _, sizes in samples)) for n, node in enumerate(nodes)]
@@ -280,9 +306,11 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--short", action="store_true", help="all steps with 8 batches, 25 readers, and a smaller heap and history; writes no chart")
     parser.add_argument("--keep", action="store_true", help="keep the doctor's report, and the logs and data of the last step")
+    parser.add_argument("--check", action="store_true", help=f"also fail if an ISR shrinks, or the median batch takes over {MEDIAN_GATE} of the slowest one's time")
+    parser.add_argument("--copies", action="store_true", help="first time plain copies of the same bytes beside the same readers")
     options = parser.parse_args()
     scratch = Path(tempfile.mkdtemp(prefix="weir-replay-"))
-    replay = Replay(deployment.SHORT if options.short else deployment.FULL, scratch)
+    replay = Replay(deployment.SHORT if options.short else deployment.FULL, scratch, options.copies)
     try:
         samples = replay.run()
     except Failed as failure:
@@ -297,6 +325,9 @@ def main() -> int:
     if not options.short:
         CHART.write_text(chart.draw(*samples), encoding="utf-8")
         print(f"wrote {CHART}")
+    if options.check and replay.misses:
+        print(f"MISSED: {'; '.join(replay.misses)}", file=sys.stderr)
+        return 1
     return 0
 
 
