@@ -7,7 +7,7 @@ import time
 
 import pytest
 
-from weirtest import frames, wire
+from weirtest import batches, frames, wire
 from weirtest.cluster import JVM, MIB, WEIR, Cluster
 from weirtest.kit import check, equal, wait_until
 from weirtest.messages import kafka
@@ -213,9 +213,76 @@ def too_few_replicas(test, cluster):
 
 
 @pytest.mark.seconds(15)
+class SlowFollower:
+    """Fetches in the place of the paused broker 2, and takes one batch with each fetch."""
+
+    def __init__(self, leader, topic):
+        self.client, self.topic, self.offset, self.session = frames.Client(leader.bootstrap), topic, 0, 0
+        self.fetched_at, self.longest_pause = time.monotonic(), 0
+
+    def fetch(self, step=1):
+        self.offset += step
+        partition = {"index": 0, "leader_epoch": -1, "offset": self.offset, "log_start": 0, "max_bytes": 1}
+        began = time.monotonic()
+        response = self.client.call("Fetch", replica=2, max_wait_ms=0, min_bytes=1, max_bytes=1, isolation=0, session=self.session, epoch=0,
+                                    forgotten=[], rack="", topics=[{"name": self.topic, "partitions": [partition]}])
+        equal(response["topics"][0]["partitions"][0]["error"], 0, "the error of the follower's fetch")
+        self.session, self.longest_pause = response["session"], max(self.longest_pause, time.monotonic() - self.fetched_at)
+        self.fetched_at = began
+
+
+def producers_wait_only_for_a_follower_that_fetches(test, cluster):
+    leader, topic, other = cluster[1], cluster.create_topic([[1, 2]]), cluster.create_topic([[1, 2]])
+    cluster[2].pause()
+    producer, follower, large = Pipelined(leader.bootstrap), SlowFollower(leader, topic), batches.build([bytes(600_000)])
+
+    def produce(batch=None):
+        return producer.send_produce(topic, batch, acks=1)
+
+    def overload():
+        """Produces faster than the follower fetches, until a batch waits."""
+        delayed, deadline = leader.metric("weir_delayed_batches_total"), time.monotonic() + 60
+        for _ in range(200):
+            produce().results()
+        follower.fetch(0)
+        time.sleep(1.1)
+        while True:
+            check(time.monotonic() < deadline, "no batch waits for the follower")
+            follower.longest_pause = 0
+            follower.fetch()
+            produce(large)
+            while producer.is_silent():
+                if leader.metric("weir_delayed_batches_total") > delayed:
+                    return
+            equal(producer.results()[0][0], 0, "the error of an admitted batch")
+
+    overload()
+    for _ in range(3):
+        follower.fetch()
+        check(producer.is_silent() or follower.longest_pause + time.monotonic() - follower.fetched_at > 1, "a batch passed a fetching follower")
+    equal([leader.wire().produce(other, 0, large, acks=1)[0] for _ in range(3)], [0] * 3, "Produce to another partition")
+    follower.fetch(int(of_partition(leader, "kafka_log_log_logendoffset", topic)) - follower.offset)
+    equal(producer.results()[0][0], 0, "the batch that waited until the follower had caught up")
+
+    for failure in ("cannot append", "hangs", "disconnects"):
+        overload()
+        if failure == "disconnects":
+            follower.client.close()
+        deadline = time.monotonic() + 60
+        while producer.is_silent():
+            check(time.monotonic() < deadline, f"a batch waits for a follower that {failure}")
+            if failure == "cannot append":
+                follower.fetch(0)
+        equal(producer.results()[0][0], 0, f"the batch that waited for a follower that {failure}")
+    cluster.delete_topic(topic)
+    cluster[2].resume()
+    test.prove("acks=1 waits for a late follower, but not on other partitions, nor for one that cannot append, hangs or has disconnected")
+
+
 def test_waiting_for_a_follower(test):
     with Cluster(test, [WEIR, WEIR], **PATIENT) as cluster:
         responses_wait_in_order(test, cluster)
+        producers_wait_only_for_a_follower_that_fetches(test, cluster)
         delete_records_waits(test, cluster)
         for side in ("leader", "follower"):
             throttles_hold_a_reassignment_back(test, cluster, side)

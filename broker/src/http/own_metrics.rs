@@ -70,6 +70,10 @@ async fn spool(page: &mut Page, broker: &Broker) -> Written {
     ] {
         page.gauge(name, help, value.load(Ordering::Relaxed)).await?;
     }
+    let queued: u64 = broker.replicas.disks.all().iter().map(|disk| disk.large_batches.queued()).sum();
+    page.gauge("weir_large_batch_waiters", "Large batches waiting for their turn", queued).await?;
+    let delayed = broker.telemetry.metrics.replication.delayed_batches.get();
+    page.counter("weir_delayed_batches", "Produced batches that waited for a late follower", delayed).await?;
     page.counter("weir_spool_batches", "Batches spooled", usage.batches.load(Ordering::Relaxed)).await
 }
 

@@ -12,8 +12,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::sync::Semaphore;
-use weir_storage::{LogDir, StorageError};
+use weir_storage::{Isolation, LogDir, StorageError};
 
+use super::large_batches::LargeBatches;
 use super::page_cache::PageCache;
 use super::read_ahead::ReadAhead;
 use crate::plan::CallLimit;
@@ -42,11 +43,13 @@ impl Disks {
                 bulk_writes: queue([limit(inline.per_dir)].into_iter().chain(workers.clone()).collect()),
                 writes: queue(workers),
                 reads: on_threads(blocking.per_dir * 3 / 4),
+                follower_reads: on_threads(blocking.per_dir / 2),
                 syncs: on_threads(blocking.per_dir * 3 / 4),
                 spool_writes: on_threads(1),
                 spooled_batches: on_threads(2),
                 timestamp_lookups: on_threads(2),
                 replication: on_threads(2),
+                large_batches: LargeBatches::default(),
                 page_cache: PageCache::default(),
                 read_ahead: ReadAhead::default(),
             })
@@ -77,6 +80,8 @@ pub(crate) struct DiskQueues {
     bulk_writes: Queue,
     /// The queue for lookups and sends whose data is not in the page cache.
     pub(crate) reads: Queue,
+    /// The same for followers, which must not wait behind consumers that read a backlog.
+    pub(super) follower_reads: Queue,
     pub(crate) syncs: Queue,
     /// The queue for copies from sockets to spool files, which the kernel may throttle.
     pub(super) spool_writes: Queue,
@@ -85,6 +90,7 @@ pub(crate) struct DiskQueues {
     pub(super) timestamp_lookups: Queue,
     /// The disk queue for a follower's log truncations, its syncs, and its copying of spool files.
     pub(super) replication: Queue,
+    pub(crate) large_batches: LargeBatches,
     pub(crate) page_cache: PageCache,
     pub(crate) read_ahead: ReadAhead,
 }
@@ -100,13 +106,21 @@ impl DiskQueues {
         &self.writes.dir
     }
 
+    /// The queue for uncached reads up to `bound`. Only followers read up to the log end.
+    pub(super) fn reads_up_to(&self, bound: Isolation) -> &Queue {
+        if bound == Isolation::LogEnd { &self.follower_reads } else { &self.reads }
+    }
+
     /// The number of callers that are waiting in a disk queue.
     pub(crate) fn waiting(&self) -> u64 {
         let Self {
             writes, reads, syncs, spool_writes, spooled_batches, timestamp_lookups, replication, ..
         } = self;
         let all = [writes, reads, syncs, spool_writes, spooled_batches, timestamp_lookups, replication];
-        all.into_iter().chain([&self.bulk_writes]).map(|queue| queue.waiting.load(Ordering::Relaxed)).sum()
+        all.into_iter()
+            .chain([&self.bulk_writes, &self.follower_reads])
+            .map(|queue| queue.waiting.load(Ordering::Relaxed))
+            .sum()
     }
 
     /// Runs, on this worker, a write into the page cache or anything else that takes a log's writer lock.

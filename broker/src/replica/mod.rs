@@ -7,6 +7,7 @@ pub(crate) mod errors;
 pub(crate) mod fetch_sessions;
 pub(crate) mod follower;
 pub(crate) mod jobs;
+mod large_batches;
 pub(crate) mod leader;
 mod leadership;
 pub(crate) mod lookup;

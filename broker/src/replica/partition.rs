@@ -320,7 +320,9 @@ impl Partition {
         };
         Ok(PartitionRead {
             records: read.range.filter(|range| range.length > 0).map(|range| {
-                RecordSource::Local(LocalRecords::new(range, &self.disk, || self.log.is_recent(offset)))
+                RecordSource::Local(LocalRecords::new(range, &self.disk, isolation, || {
+                    self.log.is_recent(offset)
+                }))
             }),
             withheld_bytes: read.withheld_bytes,
             aborted: read.aborted,

@@ -391,7 +391,8 @@ impl FetchPlan {
                 Some(_) if !is_first && sources.lacks_descriptors() => self.is_urgent = true,
                 Some((partition, lookup, epoch)) => {
                     let lookup = Lookup { min_one_batch: is_first, ..lookup };
-                    let local = partition.disk.reads.run(|| lookup.run(&partition)).await;
+                    let local =
+                        partition.disk.reads_up_to(lookup.isolation).run(|| lookup.run(&partition)).await;
                     // Check the leader epoch again after the disk lookup, because the log may have been truncated under
                     // another leader meanwhile.
                     match partition.role(epoch) {

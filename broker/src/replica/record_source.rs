@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use weir_budget::Lease;
-use weir_storage::FileRange;
+use weir_storage::{FileRange, Isolation};
 use weir_tier::segment::SendTurns;
 
-use super::disk::DiskQueues;
+use super::disk::{DiskQueues, Queue};
 
 /// For a file range above this size, checking whether it is in the page cache costs little compared with sending it.
 const UNCHECKED_BYTES: u32 = 64 << 10;
@@ -59,6 +59,14 @@ impl RecordSource {
         }
     }
 
+    /// The disk queue through which these records are read if they are not in the page cache.
+    pub(crate) fn queue(&self) -> &Queue {
+        match self {
+            RecordSource::Local(records) => records.disk.reads_up_to(records.isolation),
+            RecordSource::Remote(_, disk) => &disk.reads,
+        }
+    }
+
     /// Whether `length` bytes at `position` of the file of `range` can be read without waiting for the disk.
     pub(crate) fn is_cached(&self, range: &FileRange, position: u64, length: u64) -> bool {
         matches!(self, RecordSource::Local(LocalRecords { is_tail: true, .. }))
@@ -72,12 +80,18 @@ pub(crate) struct LocalRecords {
     disk: Arc<DiskQueues>,
     /// Whether these are a few bytes that were just appended, which are assumed to be in the page cache.
     is_tail: bool,
+    isolation: Isolation,
 }
 
 impl LocalRecords {
-    pub(super) fn new(range: FileRange, disk: &Arc<DiskQueues>, is_recent: impl FnOnce() -> bool) -> Self {
+    pub(super) fn new(
+        range: FileRange,
+        disk: &Arc<DiskQueues>,
+        isolation: Isolation,
+        is_recent: impl FnOnce() -> bool,
+    ) -> Self {
         let is_tail = range.length <= UNCHECKED_BYTES && !disk.dir().is_hung() && is_recent();
-        Self { range, disk: Arc::clone(disk), is_tail }
+        Self { range, disk: Arc::clone(disk), is_tail, isolation }
     }
 }
 

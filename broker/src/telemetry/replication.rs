@@ -25,6 +25,8 @@ pub(crate) struct ReplicationMetrics {
     pub(crate) expired_follower_fetches: Counter,
     /// Partitions of produce requests whose wait for the high watermark timed out.
     pub(crate) expired_produces: Counter,
+    /// Produced batches that waited because an in-sync follower was falling behind.
+    pub(crate) delayed_batches: Counter,
     /// Produce requests that wait for the high watermark.
     pub(crate) waiting_produces: Waiting,
     /// DeleteRecords requests that wait for the low watermark.

@@ -8,6 +8,7 @@
 //!   all committed records, which lets the controller elect them (eligible leader replicas, KIP-966).
 //! - A proposal names the broker epoch under which the follower caught up, so a restarted broker cannot take its place.
 
+mod admission;
 mod proposal;
 #[cfg(test)]
 mod tests;
@@ -70,6 +71,10 @@ pub struct Follower {
     /// The follower is outside the ISR, but eligible and keeping up. The high watermark waits for it, because otherwise the
     /// follower might never reach the high watermark.
     is_joining: bool,
+    /// The response to the follower's last fetch had records.
+    was_served: bool,
+    /// The follower has asked again for records that it was sent.
+    is_stuck: bool,
     broker_epoch: i64,
     log_start: i64,
     log_end: i64,
@@ -85,6 +90,8 @@ impl Follower {
             id,
             is_in_isr: false,
             is_joining: false,
+            was_served: false,
+            is_stuck: false,
             broker_epoch: UNKNOWN,
             log_start: UNKNOWN,
             log_end: UNKNOWN,
@@ -112,6 +119,11 @@ impl Follower {
     /// The follower's log end offset, or -1 before its first fetch in this leader epoch.
     pub fn log_end_offset(&self) -> i64 {
         self.log_end
+    }
+
+    /// The time of the follower's last fetch, or `i64::MIN` before its first one in this leader epoch.
+    pub fn last_fetch_ms(&self) -> i64 {
+        self.last_fetch_ms
     }
 
     fn keeps_up(&self, at: Moment) -> bool {
@@ -143,6 +155,8 @@ pub struct Leader {
     min_insync_replicas: i32,
     epoch_start_offset: i64,
     high_watermark: i64,
+    /// The bytes that were admitted since a follower became late.
+    late_bytes: u32,
     followers: Vec<Follower>,
     pending: Option<Box<Pending>>,
     #[cfg(test)]
@@ -167,6 +181,7 @@ impl Leader {
             min_insync_replicas,
             epoch_start_offset: log_end,
             high_watermark,
+            late_bytes: 0,
             followers: Vec::new(),
             pending: None,
             #[cfg(test)]
@@ -255,6 +270,8 @@ impl Leader {
             // the log end as of its previous fetch.
             follower.caught_up_ms = follower.caught_up_ms.max(follower.last_fetch_ms);
         }
+        let was_served = std::mem::take(&mut follower.was_served);
+        follower.is_stuck = fetch_offset == follower.log_end && (follower.is_stuck || was_served);
         (follower.last_fetch_ms, follower.leader_end_at_last_fetch) = (at.now_ms, at.log_end);
         (follower.log_start, follower.log_end) = (log_start_offset, fetch_offset);
         follower.broker_epoch = broker_epoch;

@@ -48,7 +48,7 @@ async fn send_window(
             send()
         } else {
             let _peer_is_not_stalled = receiver.state.waits_for_memory();
-            let _permit = records.disk().reads.admit().await.map_err(io::Error::other)?;
+            let _permit = records.queue().admit().await.map_err(io::Error::other)?;
             block_in_place(|| {
                 is_cached = records.disk().read_ahead.load(&range.file, position, end - position);
                 // Records that were already sent are not evicted from the page cache if they are remote, because readers

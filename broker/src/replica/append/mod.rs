@@ -48,6 +48,8 @@ pub(crate) struct Appender {
     telemetry: Arc<Telemetry>,
     logs: Arc<LogShared>,
     limits: InflateLimits,
+    /// `replica.lag.time.max.ms`.
+    max_lag_ms: i64,
     /// Limits concurrent long decompression and recompression of batches in memory.
     in_memory_jobs: Semaphore,
 }
@@ -72,6 +74,7 @@ impl Appender {
             telemetry,
             logs,
             limits: InflateLimits { max_inflated_bytes, ..UNLIMITED },
+            max_lag_ms: config.get(keys::REPLICA_LAG_TIME_MAX_MS),
             in_memory_jobs: Semaphore::new(2),
         }
     }

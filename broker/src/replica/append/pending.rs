@@ -3,6 +3,7 @@
 
 use std::io::IoSlice;
 use std::sync::Arc;
+use std::time::Instant;
 
 use weir_budget::{Holder, Lease};
 use weir_metadata::properties::{CompressionType, TimestampType};
@@ -95,6 +96,15 @@ impl<'a> PendingBatch<'a> {
 
     async fn read_and_append(&self, frame: &mut Frame<'_>) -> Result<Result<Appended, JobError>, FrameError> {
         let size = self.header.size_bytes();
+        if !self.partition.admit(size, self.appender.max_lag_ms) {
+            let state = &frame.receiver().state;
+            let holder = Holder::new("delayed batch", state.id);
+            let _waiting = state.waits_for_memory();
+            // Without memory for the wait, the batch is admitted: replication must not make other requests fail.
+            if let Ok(_lease) = self.appender.streams.try_lease(FUTURE_BYTES, holder) {
+                Box::pin(self.wait_for_followers(state)).await;
+            }
+        }
         if frame.arrived(size).is_some()
             && let receiver = frame.receiver()
             && let Some(result) =
@@ -116,6 +126,14 @@ impl<'a> PendingBatch<'a> {
             Err(error) => frame.skip(size).await.map(|()| Err(error))?,
         };
         Ok(result)
+    }
+
+    /// Leaves the batch in its socket while a follower of its partition is late.
+    async fn wait_for_followers(&self, state: &ConnectionState) {
+        let (began, telemetry) = (Instant::now(), &self.appender.telemetry);
+        telemetry.metrics.replication.delayed_batches.inc();
+        self.partition.wait_for_followers(self.header.size_bytes(), self.appender.max_lag_ms).await;
+        state.waited(began);
     }
 
     async fn lease(&self, state: &Arc<ConnectionState>, is_large: bool) -> Result<Lease, JobError> {

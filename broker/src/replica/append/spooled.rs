@@ -3,6 +3,7 @@
 //! Only bytes that have already arrived are copied, so a slow sender holds no buffer, thread or lock.
 
 use std::io::{self, IoSlice};
+use std::sync::Arc;
 
 use weir_budget::{CHUNK_BYTES, ChunkChain, Holder, Lease};
 use weir_net::{Frame, FrameError};
@@ -52,16 +53,23 @@ impl PendingBatch<'_> {
         let mut validator = self.validator().map_err(JobError::from)?;
         let holder = Holder::new("spooled batch", frame.receiver().state.id);
         frame.peek("records", 1).await?;
-        let mut claim = self.appender.spool_space.claim().await;
+        let disk = &self.partition.disk;
+        let waiting = frame.receiver().state.waits_for_memory();
+        let mut place = disk.unless_hung(disk.large_batches.enter(*left)).await.map_err(JobError::from)?;
+        let mut claim = place.wait_for(self.appender.spool_space.claim()).await;
+        drop(waiting);
         let _owes_progress = frame.receiver().state.holds(Holding::Spool);
-        let writes = &self.partition.disk.spool_writes;
+        let writes = &disk.spool_writes;
         let mut spool = writes.run(|| self.partition.spool()).await.map_err(JobError::from)?;
         let mut left_at_progress = *left;
         while *left > 0 {
-            frame.receiver().await_arrival(WINDOW_BYTES.min(*left)).await;
-            frame.peek("records", 1).await?;
+            let arrival = async {
+                frame.receiver().await_arrival(WINDOW_BYTES.min(*left)).await;
+                frame.peek("records", 1).await.map(drop)
+            };
+            place.wait_for(arrival).await?;
             let (before, stop) = (*left, left.saturating_sub(TURN_BYTES));
-            claim.reserve((before - stop) as u64, before as u64).await;
+            place.wait_for(claim.reserve((before - stop) as u64, before as u64)).await;
             let _turn = writes.admit().await.map_err(JobError::from)?;
             let _lease = lease_or_retry(&self.appender.receive, WINDOW_BYTES as u64, holder)
                 .await
@@ -81,7 +89,11 @@ impl PendingBatch<'_> {
                 frame.receiver().state.progressed();
             }
         }
-        Ok(self.append_spooled(&validator, spool, holder).await?)
+        disk.unless_hung(place.received()).await.map_err(JobError::from)?;
+        let appended = self.append_spooled(&validator, spool, holder).await?;
+        let (partition, offset) = (Arc::downgrade(&self.partition), appended.info.last_offset);
+        place.appended(move || partition.upgrade().is_some_and(|it| it.is_replicating(offset)));
+        Ok(appended)
     }
 
     /// Moves a received batch from memory to a spool file and appends it from there. The append then holds no memory, so it

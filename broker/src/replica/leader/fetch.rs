@@ -100,7 +100,11 @@ impl FollowerFetch<'_> {
             let (result, has_more) = match found {
                 Ok(partition) => {
                     let has_more = cached.wanted.fetch_offset < partition.log_end_offset().get();
-                    (self.read(&mut plan, &cached.wanted, &partition, params, has_more), has_more)
+                    let result = self.read(&mut plan, &cached.wanted, &partition, params, has_more);
+                    if result.records.is_some() {
+                        partition.note_served(self.replica_id);
+                    }
+                    (result, has_more)
                 }
                 Err(result) => (*result, false),
             };

@@ -1,7 +1,11 @@
 //! The partitions of a follower's fetch session that have changed, so that a fetch need not look at the others.
 
-use parking_lot::Mutex;
+use std::sync::Arc;
 
+use parking_lot::Mutex;
+use weir_net::ConnectionState;
+
+use super::admission::Contact;
 use crate::replica::wakeup::{Waiter, Wakeup};
 
 /// The kind of change in a partition, ordered from least to most urgent.
@@ -33,6 +37,7 @@ struct Posts {
 pub(crate) struct Inbox {
     posts: Mutex<Posts>,
     wakeup: Wakeup<Self>,
+    pub(super) contact: Mutex<Contact>,
 }
 
 impl Waiter for Inbox {
@@ -49,7 +54,12 @@ impl Inbox {
             most_urgent: Urgency::None,
             awaited: None,
         };
-        Inbox { posts: Mutex::new(posts), wakeup: Wakeup::new() }
+        Inbox { posts: Mutex::new(posts), wakeup: Wakeup::new(), contact: Mutex::default() }
+    }
+
+    /// Notes that a response with `record_bytes` of records is about to be sent to the follower on `connection`.
+    pub(crate) fn note_response(&self, connection: &Arc<ConnectionState>, record_bytes: u64) {
+        *self.contact.lock() = Contact::new(connection, record_bytes);
     }
 
     /// Marks a slot as changed. Returns whether the caller must wake the fetch, which is never the case for

@@ -3,6 +3,7 @@
 //! Locks are taken in the order: the partition's leadership, [`Replication`], the log. The high watermark is published under
 //! the second, so a deposed leader cannot move it.
 
+mod admission;
 pub(crate) mod fetch;
 mod inbox;
 mod succession;

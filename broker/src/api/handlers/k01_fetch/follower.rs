@@ -98,6 +98,7 @@ pub(super) async fn serve(
         if is_due || now >= params.deadline {
             broker.telemetry.metrics.replication.expired_follower_fetches.inc_by(u64::from(!is_due));
             follower.count(&plan);
+            inbox.note_response(&request.connection, plan.record_bytes);
             let sending = Sending { throttle_ms: 0, holding: Holding::Replication };
             return Ok(plan.into_response(request, &context, &params, sending)?.unmetered());
         }

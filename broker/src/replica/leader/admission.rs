@@ -1,0 +1,82 @@
+//! Makes producers wait while an in-sync follower is fetching but falls behind.
+//!
+//! The `replication` crate decides which followers are late. This module knows which of them are fetching.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use weir_net::ConnectionState;
+use weir_replication::leader::Follower;
+
+use super::{State, Subscription, clock_ms};
+use crate::replica::{Partition, Watch};
+
+/// How long a follower may stay silent after a small response and still count as fetching.
+const SILENCE_MS: u64 = 1000;
+/// A follower may stay silent for a further millisecond for this many bytes of a response, which it has to write.
+const BYTES_PER_MS: u64 = 32 << 10;
+/// A partition is no longer in a follower's fetch session if the session has fetched for this long without it. That is
+/// twice the longest time between two fetches that look at all partitions.
+const FORGOTTEN_MS: i64 = 2000;
+/// How often a waiting producer checks whether the follower has stopped fetching.
+const CHECK_EVERY: Duration = Duration::from_millis(100);
+
+/// The last response to a follower's fetch session.
+#[derive(Debug, Default)]
+pub(super) struct Contact {
+    connection: Weak<ConnectionState>,
+    sent_ms: i64,
+    silence_ms: u64,
+}
+
+impl Contact {
+    pub(super) fn new(connection: &Arc<ConnectionState>, record_bytes: u64) -> Self {
+        let silence_ms = SILENCE_MS + record_bytes / BYTES_PER_MS;
+        Self { connection: Arc::downgrade(connection), sent_ms: clock_ms(), silence_ms }
+    }
+
+    fn is_fetching(&self, follower: &Follower) -> bool {
+        let is_active = |it: Arc<ConnectionState>| it.idle() <= Duration::from_millis(self.silence_ms);
+        self.sent_ms.saturating_sub(follower.last_fetch_ms()) <= FORGOTTEN_MS
+            && self.connection.upgrade().is_some_and(is_active)
+    }
+}
+
+fn is_fetching(subscriptions: &[Subscription], follower: &Follower) -> bool {
+    let subscription = subscriptions.iter().find(|it| it.replica_id == follower.id());
+    let inbox = subscription.and_then(|it| it.inbox.upgrade());
+    inbox.is_some_and(|inbox| inbox.contact.lock().is_fetching(follower))
+}
+
+impl Partition {
+    /// Whether a produced batch of `bytes` may be received now. If so, it counts as admitted.
+    pub(in crate::replica) fn admit(&self, bytes: usize, max_lag_ms: i64) -> bool {
+        let Some(mut state) = self.state() else { return true };
+        let State { leader: Some(leader), subscriptions, .. } = &mut *state else { return true };
+        leader.admit(bytes, self.moment(clock_ms(), max_lag_ms), |it| is_fetching(subscriptions, it))
+    }
+
+    /// Waits for [`Partition::admit`]. The wait ends when the late followers have caught up, have stopped fetching or have
+    /// left the ISR.
+    pub(in crate::replica) async fn wait_for_followers(self: &Arc<Self>, bytes: usize, max_lag_ms: i64) {
+        let mut watch = Watch::default();
+        watch.add(Arc::clone(self));
+        while !self.admit(bytes, max_lag_ms) {
+            let _ = tokio::time::timeout(CHECK_EVERY, watch.changed()).await;
+        }
+    }
+
+    /// Whether an in-sync follower that is fetching still lacks `offset`.
+    pub(in crate::replica) fn is_replicating(&self, offset: i64) -> bool {
+        let Some(state) = self.state() else { return false };
+        let mut behind = state.leader.iter().flat_map(|leader| leader.followers_before(offset + 1));
+        behind.any(|it| is_fetching(&state.subscriptions, it))
+    }
+
+    /// Notes that records are being sent to a follower.
+    pub(super) fn note_served(&self, replica_id: i32) {
+        if let Some(leader) = self.state().as_mut().and_then(|state| state.leader.as_mut()) {
+            leader.note_served(replica_id);
+        }
+    }
+}
