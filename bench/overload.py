@@ -67,8 +67,10 @@ Check = tuple[str, str, Verdict]
 class Clients:
     """A JVM that runs clients/Overload.java."""
 
-    def __init__(self, stack: contextlib.ExitStack, heap: str) -> None:
-        command = [*brokers.DIE_WITH_PARENT, *brokers.java_command(KAFKA_4, heap=heap), str(Path(__file__).parent / "clients" / "Overload.java")]
+    def __init__(self, stack: contextlib.ExitStack, heap: str, is_short: bool) -> None:
+        # Without the optimizing compiler the clients would limit the load, and not the brokers.
+        java = brokers.java_command(KAFKA_4, heap=heap, extra=[] if is_short else ["-XX:TieredStopAtLevel=4"])
+        command = [*brokers.DIE_WITH_PARENT, *java, str(Path(__file__).parent / "clients" / "Overload.java")]
         self.process = stack.enter_context(subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True))
         stack.callback(self.process.kill)
 
@@ -159,20 +161,23 @@ class Contender:
             self.start_producers(LOAD, "all", producers, rate_mib)
             self.mark(self.load)
             self.mark(self.small)
-            with measure.CpuTime(*(node.pid for node in self.cluster.brokers.values())) as cpu:
+            with measure.CpuTime(*(node.pid for node in self.cluster.brokers.values())) as cpu, measure.CpuTime(self.load.process.pid) as clients:
                 time.sleep(seconds)
             small, load = self.mark(self.small), self.mark(self.load)
             self.small.ask("stop")
             self.load.ask("stop")
         figures = {"offered": rate_mib, **{name: load.get(name, 0) for name in ("acknowledged", BACKLOG, REMOTE)},
-                   "p99_ms": small["p99_ms"], paired.COMPILING: cpu.compiling}
+                   "p99_ms": small["p99_ms"], paired.COMPILING: cpu.compiling, "clients compiling": clients.compiling}
         print(f"  {self.name}, {producers} producers:", ", ".join(f"{name} {value:.2f}" for name, value in figures.items()), flush=True)
         return figures
 
+    def warming_turn(self) -> Figures:
+        """Clients that are not warm would understate the sustainable rate too."""
+        figures = self.offer(PRODUCERS, 0, self.options.seconds)
+        return {paired.COMPILING: max(figures[paired.COMPILING], figures["clients compiling"])}
+
     def find_rate(self) -> None:
-        turn = functools.partial(self.offer, PRODUCERS, 0, self.options.seconds)
-        paired.warm_up(turn, self.options.warm_seconds)
-        self.rate_mib = statistics.median(turn()["acknowledged"] for _ in range(3))
+        self.rate_mib = statistics.median(self.offer(PRODUCERS, 0, self.options.seconds)["acknowledged"] for _ in range(3))
         kit.check(self.rate_mib, f"{self.name} has acknowledged nothing")
         print(f"{self.name} sustains {self.rate_mib:.1f} MiB/s", flush=True)
 
@@ -248,12 +253,16 @@ def seen(figures: dict[str, float], form: str) -> str:
 def run(contenders: list[Contender], options: argparse.Namespace, properties: dict[str, object]) -> list[Verdict]:
     phases, results = options.only or PHASES, Results({})
     checks: list[Check] = []
-    for it in contenders:
-        if not it.rate_mib:
+    uncalibrated = [] if options.rate else contenders
+    for it in uncalibrated:
+        paired.warm_up(it.warming_turn, options.warm_seconds)
+        it.find_rate()
+    sustained = {}
+    if "sustained" in phases:
+        sustained = {f"{it.name}, 4 × for {options.sustained_seconds:g} s": [it.step(4, options.sustained_seconds)] for it in contenders}
+        # That load has warmed the JVMs further.
+        for it in uncalibrated if "steps" in phases else ():
             it.find_rate()
-    # This phase comes first because it also warms Kafka up further.
-    sustained = {f"{it.name}, 4 × for {options.sustained_seconds:g} s": [it.step(4, options.sustained_seconds)]
-                 for it in contenders if "sustained" in phases}
     if "steps" in phases:
         turns = {f"{it.name}, {multiple} ×": functools.partial(it.step, multiple, options.seconds) for multiple in MULTIPLES for it in contenders}
         limits = paired.limits_of(options)
@@ -276,7 +285,7 @@ def run(contenders: list[Contender], options: argparse.Namespace, properties: di
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    paired.add_flags(parser, "--turns", max_seconds=140)
+    paired.add_flags(parser, "--turns", max_seconds=120)
     parser.set_defaults(warm_seconds=90)
     parser.add_argument("--only", action="append", choices=PHASES, help="this phase; may be repeated")
     parser.add_argument("--without-kafka", action="store_true")
@@ -299,7 +308,7 @@ def main() -> int:
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     with contextlib.ExitStack() as stack:
         test = kit.Test(None, stack.enter_context(tempfile.TemporaryDirectory(prefix="weir-overload-")), {})
-        load, small, contenders = Clients(stack, "2g"), Clients(stack, "256m"), []
+        load, small, contenders = Clients(stack, "2g", is_short), Clients(stack, "256m", is_short), []
         for name, kind in [(WEIR, WEIR)] if options.without_kafka else [(WEIR, WEIR), (KAFKA, JVM)]:
             store = stores.Directory(test.scratch / f"store-{name}")
             cluster = stack.enter_context(Cluster(
