@@ -47,7 +47,7 @@ STEPS = {
     "start": Step(2, "bench/start.py --kafka-partitions 1000 --budget 1GiB --check", "startup with 10,000 partitions, and Kafka's with 1,000"),
     "start-100k": Step(3, "bench/start.py --only weir --partitions 100000 --budget 1GiB --check", "startup with 100,000 partitions"),
     "overload": Step(11, "bench/overload.py --check", "overload, and the loss of a follower"),
-    "replay": Step(7, "bench/replay.py", "the incident, and its chart"),
+    "replay": Step(7, "bench/replay.py --check", "the incident, and its chart"),
     "tls": Step(4, "bench/tls.py --check", "produce and fetch over TLS"),
     "cleaner": Step(3, "bench/cleaner.py --check --records 1000000 --max-seconds 60", "compaction"),
     "transactions": Step(2, "bench/transactions.py --check --seconds 3", "transactions"),
@@ -59,7 +59,7 @@ STEPS = {
     "many-consumers": Step(4, "bench/many_consumers.py --check", "memory of many consumers in one process", LIBRARIES),
     "doctor": Step(6, "bench/doctor.py --check", "the doctor; its first run also builds two peers and the dumps"),
     "demo": Step(1, "{binary} demo", "the peak of weir demo"),
-    "start-300k": Step(8, "bench/start.py --only weir --partitions 300000 --budget 2GiB", "startup with 300,000 partitions"),
+    "start-300k": Step(8, "bench/start.py --only weir --partitions 300000 --budget 2GiB", "startup with 300,000 partitions", is_default=False),
     "sizing": Step(5, "tests/pytest.sh tests/cluster --full -n 0 -rP -k 'sizing or many_replicas'", "memory per replica and peer", is_default=False),
     "attack-kafka": Step(14, f"bench/attack.py --start kafka-4.4.0 {KAFKA_ATTACKS}", "Kafka's memory under attack", is_default=False),
 }
