@@ -22,8 +22,3 @@ pub fn fuzz_metadata_fetch(data: &[u8]) {
 pub fn fuzz_oversized_request(data: &[u8]) {
     std::hint::black_box(crate::api::sizes::first_batch(data));
 }
-
-/// Fuzzes the reader of requests to `http.state.listener`.
-pub fn fuzz_broker_state_request(data: &[u8]) {
-    crate::http::broker_state::fuzz(data);
-}

@@ -89,7 +89,8 @@ def test_bad_and_idle_clients_do_not_keep_the_operator_out(test):
     equal([ask(port, path=it)[0] for it in ("/", "/metrics", "/v1/broker-states")], [404] * 3, "other paths")
     equal(ask(port, method="DELETE")[0], 404, "another method")
     equal(ask(port, headers={"Authorization": "a" * 4000}), state(3), "a long header")
-    equal(ask(port, headers={"Authorization": "a" * 20_000}), None, "headers above the limit")
+    # The unread rest of the request may reset the connection before the response is read.
+    check(ask(port, headers={"Authorization": "a" * 20_000}) in (None, (431, b"")), "headers above the limit are accepted")
     idle = [socket.create_connection(("127.0.0.1", port), WAIT) for _ in range(20)]
     equal(ask(port), state(3), "the state beside idle connections")
     equal(idle[0].recv(1), b"", "the oldest idle connection")

@@ -18,7 +18,6 @@ entries! {
     weir_broker::fuzz::fuzz_quorum_state,
     weir_broker::fuzz::fuzz_metadata_fetch,
     weir_broker::fuzz::fuzz_oversized_request,
-    weir_broker::fuzz::fuzz_broker_state_request,
     weir_client::fuzz::fuzz_batch,
     weir_client::fuzz::fuzz_fetch_response,
     weir_client::fuzz::fuzz_group_protocol,

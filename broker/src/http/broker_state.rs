@@ -2,20 +2,25 @@
 //! unready broker is recovering and must not be restarted.
 //!
 //! The port has the TLS settings of the inter-broker listener, and its TLS memory is leased like that of a Kafka connection.
-//! A request is never buffered: only the beginning of its first line is kept.
 
+use std::io;
 use std::net::SocketAddr;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::task::{Context, Poll, ready};
 
+use hyper::body::Incoming;
+use hyper::{Method, Request, Response, StatusCode};
 use serde_json::json;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use weir_budget::{Budget, ChunkPool};
-use weir_net::{ConnectionState, Receiver, Transport, WINDOW_BYTES};
+use weir_net::{ConnectionState, ReceiveError, Receiver, Transport, WINDOW_BYTES};
 use weir_storage::RecoveryBacklog;
 
-use super::admission::{Slot, Slots};
+use super::admission::Slot;
 use super::site::{Site, Stage, State};
-use super::{CONNECTION_DEADLINE, HEADER_BYTES, MAX_CONNECTIONS, REST};
+use super::{Content, JSON, TEXT, accept_all, plain, response, serve_request};
 use crate::security::tls::InterBrokerTls;
 use crate::telemetry::LogLimiter;
 
@@ -26,10 +31,9 @@ const RUNNING: u8 = 3;
 const PENDING_CONTROLLED_SHUTDOWN: u8 = 6;
 const SHUTTING_DOWN: u8 = 7;
 
-/// The beginnings of a request for the state. The operator sends the path with the final slash.
-const REQUEST_LINES: [&[u8]; 2] = [b"GET /v1/broker-state ", b"GET /v1/broker-state/ "];
-/// The empty line that ends a request's headers.
-const END_OF_HEADERS: u32 = u32::from_be_bytes(*b"\r\n\r\n");
+const LISTENER: &str = "http.state.listener";
+/// The operator sends the path with the final slash.
+const PATHS: [&str; 2] = ["/v1/broker-state", "/v1/broker-state/"];
 
 /// What the connections of `http.state.listener` share.
 pub(super) struct Endpoint {
@@ -43,70 +47,46 @@ impl Endpoint {
     /// Serves connections until the task is aborted.
     pub(super) async fn serve(self, socket: TcpListener) {
         let (endpoint, log) = (Arc::new(self), Arc::new(LogLimiter::new()));
-        let mut slots = Slots::new(MAX_CONNECTIONS);
-        for id in 0..=u64::MAX {
-            let Ok((stream, peer)) = socket.accept().await else {
-                tokio::time::sleep(REST).await;
-                continue;
-            };
-            let (endpoint, log, slot) = (Arc::clone(&endpoint), Arc::clone(&log), slots.take().await);
-            tokio::spawn(async move {
-                let exchange = endpoint.exchange(id, stream, peer, &slot);
-                let ended = tokio::select! {
-                    biased;
-                    ended = tokio::time::timeout(CONNECTION_DEADLINE, exchange) => ended,
-                    () = slot.evicted() => return,
-                };
-                if let Ok(Err(error)) = ended
-                    && let Some(suppressed) = log.allow()
-                {
-                    let listener = "http.state.listener";
-                    tracing::warn!(%peer, listener, suppressed, "TLS handshake failed: {error}");
-                }
-            });
-        }
+        let serve_connection = |stream: TcpStream, peer: SocketAddr, slot: Arc<Slot>| {
+            Arc::clone(&endpoint).serve_connection(stream, peer, slot, Arc::clone(&log))
+        };
+        accept_all(LISTENER, || socket.accept(), serve_connection).await;
     }
 
-    /// Responds to one request. Only a failed handshake is an error.
-    async fn exchange(
-        &self,
-        id: u64,
+    async fn serve_connection(
+        self: Arc<Self>,
         stream: TcpStream,
         peer: SocketAddr,
-        slot: &Slot,
-    ) -> Result<(), String> {
-        let state = Arc::new(ConnectionState::new(id, peer, 0));
+        slot: Arc<Slot>,
+        log: Arc<LogLimiter>,
+    ) {
+        let state = Arc::new(ConnectionState::new(0, peer, 0));
         // With an empty budget for windows, the receiver reads through its own small buffer.
         let (windows, pool) = (Budget::root("broker state", 0), ChunkPool::of(WINDOW_BYTES));
-        let mut receiver = Receiver::new(Transport::plaintext(stream), state, windows, pool);
+        let receiver = Receiver::new(Transport::plaintext(stream), state, windows, pool);
         if let Some(tls) = &self.tls {
             let listeners = self.site.state().broker.and_then(|broker| broker.security.tls.clone());
-            if !tls.handshake(listeners.as_deref(), &receiver).await? {
-                return Ok(());
+            match tls.handshake(listeners.as_deref(), &receiver).await {
+                Ok(true) => {}
+                Ok(false) => return,
+                Err(error) => {
+                    if let Some(suppressed) = log.allow() {
+                        tracing::warn!(%peer, listener = LISTENER, suppressed, "TLS handshake failed: {error}");
+                    }
+                    return;
+                }
             }
         }
-        let mut request = Request::default();
-        while !request.is_complete {
-            if request.size_bytes > HEADER_BYTES || receiver.ensure(1).await.is_err() {
-                return Ok(());
-            }
-            let count = receiver.available().len();
-            request.feed(receiver.available());
-            receiver.consume(count);
-        }
-        slot.note_request();
-        let (status, content_type, body) = if request.asks_for_state() {
-            ("200 OK", super::JSON, self.document())
+        let respond = move |request: Request<Incoming>| std::future::ready(self.respond(&request));
+        serve_request(Stream { receiver, writable: None }, peer, slot, respond).await;
+    }
+
+    fn respond(&self, request: &Request<Incoming>) -> Response<Content> {
+        if request.method() == Method::GET && PATHS.contains(&request.uri().path()) {
+            response(StatusCode::OK, JSON, Content::Whole(self.document().into()))
         } else {
-            ("404 Not Found", super::TEXT, "here is only GET /v1/broker-state\n".to_owned())
-        };
-        let response = format!(
-            "HTTP/1.1 {status}\r\ncontent-type: {content_type}\r\ncontent-length: {}\r\nconnection: close\r\n\r\n{body}",
-            body.len()
-        );
-        // A peer that has gone needs no response.
-        let _ = receiver.transport.send_bytes(&receiver.state, response.as_bytes(), false).await;
-        Ok(())
+            plain(StatusCode::NOT_FOUND, TEXT, "here is only GET /v1/broker-state\n")
+        }
     }
 
     fn document(&self) -> String {
@@ -129,38 +109,56 @@ impl Endpoint {
     }
 }
 
-/// What is kept of an HTTP request while it arrives.
-#[derive(Default)]
-struct Request {
-    beginning: [u8; 32],
-    last_four_bytes: u32,
-    size_bytes: usize,
-    is_complete: bool,
+/// Lets hyper use a [`Transport`], which has the broker's TLS.
+struct Stream {
+    receiver: Receiver,
+    /// The wait for a socket that took no bytes.
+    writable: Option<Pin<Box<dyn Future<Output = io::Result<()>> + Send>>>,
 }
 
-impl Request {
-    /// Takes the next bytes of the request. Input is untrusted.
-    fn feed(&mut self, bytes: &[u8]) {
-        for &byte in bytes {
-            if let Some(place) = self.beginning.get_mut(self.size_bytes) {
-                *place = byte;
+impl AsyncRead for Stream {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        out: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let receiver = &mut self.get_mut().receiver;
+        // The socket keeps the waker, so each poll may use a new future.
+        let received = ready!(pin!(receiver.ensure(1)).poll(context));
+        if let Err(ReceiveError::Io(error)) = received {
+            return Poll::Ready(Err(error));
+        }
+        let count = receiver.available().len().min(out.remaining());
+        out.put_slice(&receiver.available()[..count]);
+        receiver.consume(count);
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl AsyncWrite for Stream {
+    fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        let Self { receiver, writable } = self.get_mut();
+        loop {
+            if let Some(wait) = writable {
+                let ended = ready!(wait.as_mut().poll(context));
+                *writable = None;
+                ended?;
             }
-            self.size_bytes += 1;
-            self.last_four_bytes = (self.last_four_bytes << 8) | u32::from(byte);
-            self.is_complete |= self.last_four_bytes == END_OF_HEADERS;
+            let count = receiver.transport.try_send(bytes)?;
+            if count > 0 || bytes.is_empty() {
+                return Poll::Ready(Ok(count));
+            }
+            let transport = Arc::clone(&receiver.transport);
+            *writable = Some(Box::pin(async move { transport.writable().await }));
         }
     }
 
-    fn asks_for_state(&self) -> bool {
-        REQUEST_LINES.iter().any(|line| self.beginning.starts_with(line))
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
     }
-}
 
-/// Checks that a request means the same however its bytes are divided.
-pub(crate) fn fuzz(bytes: &[u8]) {
-    let mut request = Request::default();
-    let piece_bytes = bytes.last().map_or(1, |last| usize::from(*last) + 1);
-    bytes.chunks(piece_bytes).for_each(|piece| request.feed(piece));
-    assert_eq!(request.is_complete, bytes.windows(4).any(|it| it == b"\r\n\r\n"));
-    assert_eq!(request.asks_for_state(), REQUEST_LINES.iter().any(|line| bytes.starts_with(line)));
+    /// The transport closes the connection when it is dropped.
+    fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
 }

@@ -8,7 +8,7 @@
 //! Invariant: whatever its clients do, the HTTP server takes no more memory than the plan's base term provides for it.
 
 mod admission;
-pub(crate) mod broker_state;
+mod broker_state;
 mod cleaner_metrics;
 mod connection_metrics;
 mod document;
@@ -43,6 +43,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use weir_budget::Holder;
@@ -84,23 +85,40 @@ pub(crate) async fn open(host: &str, port: u16) -> std::io::Result<TcpListener> 
     bind(host, port, BACKLOG).await
 }
 
-/// Serves HTTP connections until the task is aborted.
+/// Serves `http.listener` until the task is aborted.
 async fn serve(site: Arc<Site>) {
+    let serve_connection = |stream: TcpStream, peer: SocketAddr, slot: Arc<Slot>| {
+        let site = Arc::clone(&site);
+        serve_request(stream, peer, slot, move |request| {
+            let site = Arc::clone(&site);
+            async move { respond(&site, &request, peer).await }
+        })
+    };
+    accept_all("http.listener", || site.accept(), serve_connection).await;
+}
+
+/// Accepts the connections of the property `listener`, and serves each in a task that ends at its deadline, or when its slot
+/// is needed.
+async fn accept_all<A, S>(
+    listener: &'static str,
+    accept: impl Fn() -> A,
+    serve_connection: impl Fn(TcpStream, SocketAddr, Arc<Slot>) -> S,
+) where
+    A: Future<Output = std::io::Result<(TcpStream, SocketAddr)>>,
+    S: Future<Output = ()> + Send + 'static,
+{
     let mut slots = Slots::new(MAX_CONNECTIONS);
     let log = LogLimiter::new();
     loop {
-        match site.accept().await {
+        match accept().await {
             Ok((stream, peer)) => {
                 let slot = slots.take().await;
-                tokio::spawn(serve_connection(Arc::clone(&site), stream, peer, slot));
+                let connection = Box::pin(serve_connection(stream, peer, Arc::clone(&slot)));
+                tokio::spawn(limit(connection, peer, slot));
             }
             Err(error) => {
                 if let Some(suppressed) = log.allow() {
-                    tracing::error!(
-                        listener = "http.listener",
-                        suppressed,
-                        "cannot accept a connection: {error}"
-                    );
+                    tracing::error!(listener, suppressed, "cannot accept a connection: {error}");
                 }
                 tokio::time::sleep(REST).await;
             }
@@ -108,11 +126,31 @@ async fn serve(site: Arc<Site>) {
     }
 }
 
-async fn serve_connection(site: Arc<Site>, stream: TcpStream, peer: SocketAddr, slot: Arc<Slot>) {
-    let service = service_fn(|request| {
+async fn limit(connection: Pin<Box<dyn Future<Output = ()> + Send>>, peer: SocketAddr, slot: Arc<Slot>) {
+    tokio::select! {
+        // Poll the connection first, so that a request that has arrived is seen before the connection is treated as
+        // silent.
+        biased;
+        ended = tokio::time::timeout(CONNECTION_DEADLINE, connection) => {
+            if ended.is_err() {
+                tracing::debug!(%peer, "HTTP connection timed out after {CONNECTION_DEADLINE:?}");
+            }
+        }
+        () = slot.evicted() => tracing::debug!(%peer, "closed an idle HTTP connection to admit a new one"),
+    }
+}
+
+/// Reads the one request of a connection, and sends the response that `respond` gives.
+async fn serve_request<R: Future<Output = Response<Content>> + Send + 'static>(
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    peer: SocketAddr,
+    slot: Arc<Slot>,
+    respond: impl Fn(Request<Incoming>) -> R + Send + 'static,
+) {
+    let service = service_fn(move |request| {
         slot.note_request();
-        let site = Arc::clone(&site);
-        async move { Ok::<_, Infallible>(respond(&site, &request, peer).await) }
+        let response = respond(request);
+        async move { Ok::<_, Infallible>(response.await) }
     });
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
@@ -120,17 +158,8 @@ async fn serve_connection(site: Arc<Site>, stream: TcpStream, peer: SocketAddr, 
         .keep_alive(false)
         .max_buf_size(HEADER_BYTES)
         .serve_connection(TokioIo::new(stream), service);
-    let ended = tokio::select! {
-        // Poll the connection first, so that a request that has arrived is seen before the connection is treated as
-        // silent.
-        biased;
-        ended = tokio::time::timeout(CONNECTION_DEADLINE, connection) => ended,
-        () = slot.evicted() => return tracing::debug!(%peer, "closed an idle HTTP connection to admit a new one"),
-    };
-    match ended {
-        Ok(Ok(())) => {}
-        Ok(Err(error)) => tracing::debug!(%peer, "HTTP connection closed: {error}"),
-        Err(_) => tracing::debug!(%peer, "HTTP connection timed out after {CONNECTION_DEADLINE:?}"),
+    if let Err(error) = connection.await {
+        tracing::debug!(%peer, "HTTP connection closed: {error}");
     }
 }
 

@@ -1,8 +1,6 @@
 //! Runs each of the broker's fuzz targets on its committed corpus and on seeded mutations of that corpus.
 
-use weir_broker::fuzz::{
-    fuzz_broker_state_request, fuzz_metadata_fetch, fuzz_oversized_request, fuzz_quorum_state, fuzz_snapshot,
-};
+use weir_broker::fuzz::{fuzz_metadata_fetch, fuzz_oversized_request, fuzz_quorum_state, fuzz_snapshot};
 use weir_testkit::{corpus, fuzz};
 
 const MUTATIONS_PER_FILE: u64 = 1_000;
@@ -31,9 +29,4 @@ fn mutated_metadata_fetch_responses_cause_no_panic() {
 #[test]
 fn mutated_oversized_requests_cause_no_panic() {
     run("oversized_request", fuzz_oversized_request);
-}
-
-#[test]
-fn mutated_broker_state_requests_mean_the_same_in_any_pieces() {
-    run("broker_state_request", fuzz_broker_state_request);
 }
