@@ -1,4 +1,4 @@
-//! The memory limits of the machine and of this process's cgroups, read from
+//! The memory and CPU limits of the machine and of this process's cgroups, read from
 //! `/proc` and `/sys`, and which file systems should be mounted, from `/etc/fstab`.
 
 use std::fs::{File, read_to_string};
@@ -14,9 +14,10 @@ pub(crate) struct MemoryLimit {
     pub(crate) of: &'static str,
 }
 
-/// A mount of a cgroup hierarchy that may have the memory controller.
+/// A mount of a cgroup hierarchy.
 struct Hierarchy {
-    is_v2: bool,
+    /// The controllers of a version 1 hierarchy, among other words that commas separate. It is empty for version 2.
+    controllers: String,
     /// The cgroup that is mounted, named as in `/proc/self/cgroup`.
     group: PathBuf,
     mount_point: PathBuf,
@@ -35,29 +36,41 @@ pub(crate) fn lacks_free_memory() -> bool {
     limits_below(Path::new("/"), &HIERARCHIES).iter().any(|(limit, used)| *used > limit.bytes / 4 * 3)
 }
 
+/// The smallest CPU quota of this process's cgroup and its ancestors, in processors.
+pub(crate) fn cpu_quota() -> Option<f64> {
+    quota_below(Path::new("/"), &HIERARCHIES)
+}
+
 fn smallest(limits: Vec<(MemoryLimit, u64)>) -> Option<MemoryLimit> {
     limits.into_iter().map(|(limit, _)| limit).min_by_key(|limit| limit.bytes)
 }
 
 /// The hierarchies in the mount table, and those at the usual mount points if the table has nothing there.
 fn hierarchies(root: &Path) -> Vec<Hierarchy> {
-    let mut found =
-        Vec::from([(true, "sys/fs/cgroup"), (false, "sys/fs/cgroup/memory")].map(|(is_v2, point)| {
-            Hierarchy { is_v2, group: PathBuf::from("/"), mount_point: root.join(point) }
-        }));
+    let mut found = Vec::from(["", "memory", "cpu"].map(|controller| Hierarchy {
+        controllers: controller.to_owned(),
+        group: PathBuf::from("/"),
+        mount_point: root.join("sys/fs/cgroup").join(controller),
+    }));
     let Ok(table) = File::open(root.join("proc/self/mountinfo")) else { return found };
     for line in BufReader::new(table).split(b'\n').map_while(Result::ok) {
         let line = String::from_utf8_lossy(&line);
         let Some((mount, file_system)) = line.split_once(" - ") else { continue };
-        let is_v2 = file_system.starts_with("cgroup2 ");
-        let is_v1 =
-            file_system.starts_with("cgroup ") && file_system.split([' ', ',']).any(|it| it == "memory");
+        let controllers = match file_system.split_once(' ') {
+            Some(("cgroup2", _)) => "",
+            Some(("cgroup", source_and_options)) => source_and_options.rsplit(' ').next().unwrap_or_default(),
+            _ => continue,
+        };
         let mut fields = mount.split(' ').skip(3);
-        if let Some((group, point)) = fields.next().zip(fields.next()).filter(|_| is_v1 || is_v2) {
+        if let Some((group, point)) = fields.next().zip(fields.next()) {
             let mount_point = root.join(unescaped(point.trim_start_matches('/')));
             // A mount hides the earlier ones at its mount point.
             found.retain(|it| it.mount_point != mount_point);
-            found.push(Hierarchy { is_v2, group: unescaped(group), mount_point });
+            found.push(Hierarchy {
+                controllers: controllers.to_owned(),
+                group: unescaped(group),
+                mount_point,
+            });
         }
     }
     found
@@ -72,50 +85,94 @@ fn limits_below(root: &Path, hierarchies: &[Hierarchy]) -> Vec<(MemoryLimit, u64
     };
     let used = |total: u64| field("MemFree:").map_or(0, |free| total.saturating_sub(free));
     let machine = field("MemTotal:").map(|bytes| (MemoryLimit { bytes, of: "the machine" }, used(bytes)));
-    let groups = read_to_string(root.join("proc/self/cgroup")).unwrap_or_default();
-    let mut limits = Vec::from_iter(machine);
-    for line in groups.lines() {
+    let groups = own_groups(root, hierarchies, "memory");
+    machine
+        .into_iter()
+        .chain(groups.iter().flat_map(|(hierarchy, own)| hierarchy.memory_limits(own)))
+        .collect()
+}
+
+fn quota_below(root: &Path, hierarchies: &[Hierarchy]) -> Option<f64> {
+    let groups = own_groups(root, hierarchies, "cpu");
+    let quotas = groups
+        .iter()
+        .flat_map(|(hierarchy, own)| own.ancestors().filter_map(move |it| hierarchy.cpu_quota(it)));
+    quotas.reduce(f64::min)
+}
+
+/// Each mount that may have `controller` and shows this process's cgroup, with the path of that cgroup below the mount point.
+fn own_groups<'a>(
+    root: &Path,
+    hierarchies: &'a [Hierarchy],
+    controller: &str,
+) -> Vec<(&'a Hierarchy, PathBuf)> {
+    let may_have =
+        |controllers: &str| controllers.is_empty() || controllers.split(',').any(|it| it == controller);
+    let mut found = Vec::new();
+    for line in read_to_string(root.join("proc/self/cgroup")).unwrap_or_default().lines() {
         let mut parts = line.splitn(3, ':').skip(1);
         let (controllers, path) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
-        let is_v2 = controllers.is_empty();
-        if is_v2 || controllers.split(',').any(|name| name == "memory") {
-            limits.extend(
-                hierarchies.iter().filter(|it| it.is_v2 == is_v2).flat_map(|it| it.limits(Path::new(path))),
-            );
+        for hierarchy in hierarchies.iter().filter(|it| it.is_v2() == controllers.is_empty()) {
+            if may_have(controllers) && may_have(&hierarchy.controllers) {
+                found.extend(hierarchy.below_mount(Path::new(path)).map(|own| (hierarchy, own.to_owned())));
+            }
         }
     }
-    limits
+    found
 }
 
 impl Hierarchy {
-    /// The limits of the cgroup `own` and of its ancestors, as far as this mount shows them.
-    fn limits(&self, own: &Path) -> Vec<(MemoryLimit, u64)> {
-        let below_mount = match own.strip_prefix(&self.group) {
-            Ok(path) if !path.starts_with("..") => path,
+    fn is_v2(&self) -> bool {
+        self.controllers.is_empty()
+    }
+
+    /// The path below the mount point of the cgroup that `/proc/self/cgroup` names `group`, if this mount shows it.
+    fn below_mount<'a>(&self, group: &'a Path) -> Option<&'a Path> {
+        match group.strip_prefix(&self.group) {
+            Ok(path) if !path.starts_with("..") => Some(path),
             // An ancestor of the cgroup namespace is mounted, and the path from there is not known.
-            Err(_) if self.group.ends_with("..") => Path::new(""),
-            _ => return Vec::new(),
-        };
-        let [limit, usage] = match self.is_v2 {
+            Err(_) if self.group.ends_with("..") => Some(Path::new("")),
+            _ => None,
+        }
+    }
+
+    fn read(&self, group: &Path, file: &str) -> Option<String> {
+        read_to_string(self.mount_point.join(group).join(file)).ok()
+    }
+
+    /// The memory limits of the cgroup `own` and of its ancestors, as far as this mount shows them.
+    fn memory_limits(&self, own: &Path) -> Vec<(MemoryLimit, u64)> {
+        let [limit, usage] = match self.is_v2() {
             true => ["memory.max", "memory.current"],
             false => ["memory.limit_in_bytes", "memory.usage_in_bytes"],
         };
-        let read = |group: &Path, file: &str| read_to_string(self.mount_point.join(group).join(file)).ok();
-        let number = |group: &Path, file: &str| read(group, file)?.trim().parse::<u64>().ok();
+        let number = |group: &Path, file: &str| self.read(group, file)?.trim().parse::<u64>().ok();
         let of = |group: &Path, bytes: u64| {
             (MemoryLimit { bytes, of: "the cgroup" }, number(group, usage).unwrap_or(0))
         };
         let mut limits: Vec<_> =
-            below_mount.ancestors().filter_map(|group| Some(of(group, number(group, limit)?))).collect();
+            own.ancestors().filter_map(|group| Some(of(group, number(group, limit)?))).collect();
         // Only version 1 reports the smallest limit of all ancestors, including those that a container cannot see.
-        if !self.is_v2
-            && let Some(statistics) = read(below_mount, "memory.stat")
+        if !self.is_v2()
+            && let Some(statistics) = self.read(own, "memory.stat")
         {
             let inherited =
                 statistics.lines().find_map(|line| line.strip_prefix("hierarchical_memory_limit "));
-            limits.extend(inherited.and_then(|text| text.parse().ok()).map(|bytes| of(below_mount, bytes)));
+            limits.extend(inherited.and_then(|text| text.parse().ok()).map(|bytes| of(own, bytes)));
         }
         limits
+    }
+
+    /// The CPU quota of one cgroup, in processors.
+    fn cpu_quota(&self, group: &Path) -> Option<f64> {
+        let text = match self.is_v2() {
+            true => self.read(group, "cpu.max")?,
+            false => {
+                [self.read(group, "cpu.cfs_quota_us")?, self.read(group, "cpu.cfs_period_us")?].join(" ")
+            }
+        };
+        let mut numbers = text.split_ascii_whitespace().map(|it| it.parse::<u64>().ok().filter(|n| *n > 0));
+        Some(numbers.next()?? as f64 / numbers.next()?? as f64)
     }
 }
 
@@ -208,6 +265,29 @@ mod tests {
             write(root, "proc/self/cgroup", own);
             assert_eq!(limit_below(root).map(|limit| limit.bytes), expected, "{own} under {mounts}");
         }
+    }
+
+    #[test]
+    fn the_smallest_cpu_quota_of_either_version_is_found_at_any_mount_point() {
+        let quota = |files: &[(&str, &str)]| {
+            let root = tempfile::tempdir().unwrap();
+            for (name, text) in files {
+                write(root.path(), name, text);
+            }
+            quota_below(root.path(), &hierarchies(root.path()))
+        };
+        let (own, unlimited) =
+            (("proc/self/cgroup", "0::/a/b\n"), ("sys/fs/cgroup/a/b/cpu.max", "max 100000\n"));
+        assert_eq!(quota(&[own, unlimited]), None);
+        assert_eq!(quota(&[own, unlimited, ("sys/fs/cgroup/a/cpu.max", "150000 100000\n")]), Some(1.5));
+        let own = ("proc/self/cgroup", "4:cpuset:/\n3:cpu,cpuacct:/docker/x\n");
+        let period = ("sys/fs/cgroup/cpu/cpu.cfs_period_us", "100000\n");
+        assert_eq!(quota(&[own, period, ("sys/fs/cgroup/cpu/cpu.cfs_quota_us", "-1\n")]), None);
+        assert_eq!(quota(&[own, period, ("sys/fs/cgroup/cpu/cpu.cfs_quota_us", "25000\n")]), Some(0.25));
+        let mounts = ("proc/self/mountinfo", "1 2 0:3 /docker /cg rw - cgroup cgroup rw,cpu,cpuacct\n");
+        let files =
+            [own, mounts, ("cg/x/cpu.cfs_period_us", "100000\n"), ("cg/x/cpu.cfs_quota_us", "50000\n")];
+        assert_eq!(quota(&files), Some(0.5));
     }
 
     fn write(root: &Path, name: &str, text: &str) {
