@@ -15,8 +15,8 @@ use weir_protocol::messages::ErrorCode;
 use weir_storage::Log;
 
 pub(crate) use self::parts::{
-    AdvertisedListener, BrokerMemory, Coordinators, Lifecycle, MetadataState, Network, Node, Replicas,
-    Security,
+    AdvertisedListener, BrokerMemory, ConfigChanges, Coordinators, Lifecycle, MetadataState, Network, Node,
+    Replicas, Security,
 };
 pub(crate) use self::role::{MemberRole, Role, StandaloneRole};
 use crate::cluster::topic_creation::TopicCreator;

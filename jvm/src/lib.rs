@@ -5,6 +5,7 @@
 //! has, and carries its properties and all calls. It never outlives this process, and a supervised child is restarted when it
 //! ends.
 
+mod faults;
 mod files;
 mod frame;
 mod launch;
@@ -17,11 +18,12 @@ mod report;
 mod session;
 mod supervisor;
 
+pub use faults::names_unusable_class;
 pub use frame::{MAX_PAYLOAD_BYTES, Response, Status, fuzz_child_response, put_bytes};
 pub use launch::{Installation, Launch, Program, memory_bytes};
 pub use option_files::fuzz_option_file;
 pub use options::is_agent_option;
-pub use providers::{ProvidedValues, ProviderQuery, query_providers};
+pub use providers::{ProvidedValues, ProviderQuery, cancel_provider_queries, query_providers};
 pub use report::{Denial, Metrics};
 pub use session::Session;
 pub use supervisor::{Health, Supervisor};

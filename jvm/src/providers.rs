@@ -9,12 +9,14 @@ use std::os::fd::OwnedFd;
 use std::os::unix::fs::FileExt;
 use std::os::unix::net::UnixStream;
 use std::process::{Child, ExitStatus};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::BufMut;
 use parking_lot::Mutex;
 use rustix::net::{RecvFlags, recv};
 
+use crate::faults::MISSING_CLASS;
 use crate::files::{self, TemporaryDirectory};
 use crate::frame::{self, HEARTBEAT_ID, START_ID, read_response};
 use crate::process::{self, EXIT_TIMEOUT, OUT_OF_MEMORY_CODE};
@@ -31,6 +33,12 @@ const STARTUP_OUTPUT_LINES: usize = 3;
 
 /// Is held while a JVM runs, because the memory plan counts only one.
 static RUNNING: Mutex<()> = Mutex::new(());
+static IS_CANCELLED: AtomicBool = AtomicBool::new(false);
+
+/// Makes the running query and all later ones fail, so that a provider that hangs does not delay the exit of this process.
+pub fn cancel_provider_queries() {
+    IS_CANCELLED.store(true, Ordering::Relaxed);
+}
 
 /// A config provider, and what to ask it for.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -147,6 +155,9 @@ fn exchange(
     socket.set_write_timeout(Some(launch.timeout))?;
     socket.write_all(request)?;
     loop {
+        if IS_CANCELLED.load(Ordering::Relaxed) {
+            return Err(Failure::Other("was stopped, because the server is shutting down".to_owned()));
+        }
         let left = launch.timeout.checked_sub(began.elapsed()).filter(|it| !it.is_zero());
         let left = left.ok_or(Failure::TimedOut)?;
         // The socket stays open after the JVM's exit if a process that a provider has started holds it.
@@ -246,8 +257,7 @@ impl<'a> Results<'a> {
             Some(Response { payload, .. }) => Err(redact(&payload)),
         };
         let of_provider = |ProviderQuery { class, keys, .. }: &ProviderQuery| {
-            let created =
-                next(&|| format!("the class {class} is neither in kafka.libs nor on the CLASSPATH"));
+            let created = next(&|| format!("the class {class} {MISSING_CLASS}"));
             let mut values = ProvidedValues::new();
             for (path, key) in keys.iter().flat_map(|(path, keys)| keys.iter().map(move |key| (path, key))) {
                 let value =

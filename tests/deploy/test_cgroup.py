@@ -8,10 +8,12 @@ import urllib.request
 
 import pytest
 
-from weirtest import brokers, wire
+from weirtest import brokers, session, stores, wire  # noqa: F401 - session defines FindTransactionCoordinator
 from weirtest.budgeted import await_coordinator, check_committed, create, each_partition, partitions_of
 from weirtest.cgroups import memory_group
-from weirtest.kit import check, equal, wait_until
+from weirtest.cluster import WEIR, Cluster, errors_in
+from weirtest.kit import WAIT, check, equal, wait_until
+from weirtest.tiered import Tiered, await_offloaded, tiered_topic
 from weirtest.weir import Weir
 
 pytestmark = pytest.mark.root
@@ -124,6 +126,106 @@ def test_a_budget_that_groups_have_filled_is_the_same_after_a_restart(test):
         equal(page(server, "/memory")["limit"], 40 * MIB, "the budget")
         equal(server.stop(), 0, "the exit code")
     test.prove(f"the {admitted} groups that fill the lowered budget do not raise it beyond the container")
+
+
+def test_the_default_budget_holds_the_segments_of_a_stray_directory(test):
+    server = Weir(test, budget=None)
+    server.stop()
+    server.partition("stray").mkdir()
+    for offset in range(16_000):
+        (server.partition("stray") / f"{offset:020}.log").touch()
+    with memory_group(48 * MIB) as group:
+        file = server.dir / "server.properties"
+        refused = subprocess.run([brokers.BINARY, "server", file, "--override=memory.budget.bytes=24MiB"], capture_output=True, text=True,
+                                 timeout=WAIT, check=False)
+        check(refused.returncode == 1 and "segments" in refused.stderr, "the budget that fits is enough:", refused.stderr)
+        server.command = [*group.prefix, *server.command]
+        server.start()
+        check(server.said("the stored state needs that much") and server.said("renamed it as stray"), server.tail())
+        equal(server.stop(), 0, "the exit code")
+    test.prove("16,000 segments that startup charges before it sets them aside raise the default budget")
+
+
+def test_a_node_with_remote_segments_keeps_the_default_budget(test):
+    server = Tiered(test, stores.Directory(test.scratch / "store"), budget_mib=None)
+    client = server.wire()
+    tiered_topic(client, "t")
+    for offset in range(2):
+        equal(client.produce("t", 0, wire.batch([b"a" * 600_000])), (0, offset), "Produce")
+    await_offloaded(server, "t")
+    server.stop()
+    with memory_group(128 * MIB) as group:
+        file = server.dir / "server.properties"
+        equal(plan(group.prefix, file, properties=[f"log.dirs={test.scratch}/empty"])[0], 64, "the budget of a new node")
+        budget, _, said = plan(group.prefix, file)
+        check(budget == 256 and "it includes remote segments" in said and "exceeds the memory of the cgroup" in said, budget, said)
+    test.prove("the memory of remote segments cannot be measured, so the default is not lowered, and a warning says so")
+
+
+def register_ids(server, count):
+    """Registers transactional ids of 4 KB, which are idle at once. Returns the memory of all ids that are kept."""
+    client = server.wire()
+    wait_until(lambda: client.call("FindTransactionCoordinator", key="any", type=1)["error"] == 0, "a transaction coordinator")
+    wait_until(lambda: server.metrics()['weir_transaction_coordinator_partitions{state="active"}'] == "1", "the ids are loaded")
+    errors = {client.call("InitProducerId", transactional_id=f"{it:04000}", timeout_ms=1)["error"] for it in range(count)}
+    equal(errors - {0}, set(), "the errors of InitProducerId")
+    return server.metric("weir_transaction_state_bytes")
+
+
+IDLE_AT_ONCE = {"transaction.state.log.num.partitions": 1, "transaction.max.timeout.ms": 1}
+
+
+def test_the_default_budget_holds_idle_transactional_ids(test):
+    server = Weir(test, budget=None, overrides=IDLE_AT_ONCE)
+    before = register_ids(server, 1500)
+    server.stop()
+    with memory_group(48 * MIB) as group:
+        server.command = [*group.prefix, *server.command]
+        server.start()
+        equal(register_ids(server, 0), before, "the memory of the ids")
+        oldest = server.wire().call("InitProducerId", transactional_id=f"{0:04000}", timeout_ms=1)
+        equal((oldest["error"], oldest["epoch"]), (0, 1), "the next epoch of the oldest id")
+        check(server.said("the stored state needs that much") and not server.said("evicting"), server.tail())
+        equal(server.stop(), 0, "the exit code")
+    test.prove(f"{before / MIB:.1f} MiB of idle ids survive a restart in a container whose budget would evict them")
+
+
+def test_a_budget_that_transactional_ids_have_filled_is_the_same_after_a_restart(test):
+    with memory_group(48 * MIB) as group:
+        server = Weir(test, budget=None, prefix=group.prefix, overrides=IDLE_AT_ONCE)
+        register_ids(server, 1500)
+        server.said_soon("evicting transactional ids")
+        server.stop()
+        server.start()
+        equal((page(server, "/memory")["limit"], server.stop()), (24 * MIB, 0), "the budget and the exit code")
+    test.prove("the ids that a lowered budget has kept do not raise it beyond the container")
+
+
+@pytest.mark.jvm
+@pytest.mark.seconds(15)
+@pytest.mark.parametrize("state", ["metadata", pytest.param("replicas", marks=pytest.mark.full)])
+def test_the_default_budget_of_an_empty_member_holds_what_its_cluster_has(test, state):
+    with memory_group(56 * MIB) as group, Cluster(test, [WEIR], start=state == "replicas") as cluster:
+        node = cluster[1]
+        if state == "replicas":
+            cluster.create_topic([[1]] * 2000, name="t")
+            node.stop()
+            node.wipe()
+        else:
+            for number in range(30):
+                # These are subscriptions to client metrics, of which a broker keeps nothing but the metadata.
+                configs = [{"name": "metrics", "op": 0, "value": "m" * 30_000}]
+                resources = [{"type": 16, "name": f"{number}-{it}", "configs": configs} for it in range(10)]
+                equal(errors_in(cluster.admin("IncrementalAlterConfigs", resources=resources, validate=False)), [], "the errors")
+        node.prefix = group.prefix
+        node.start()
+        check(node.said("so the budget is 28 MiB") and node.said("starting again") and node.said("the stored state needs that much"), node.tail())
+        budget = page(node, "/memory")["limit"] / MIB
+        check(28 < budget < 96, budget)
+        if state == "replicas":
+            cluster.wait_serving("t")
+        node.stop()
+    test.prove(f"a member with empty disks takes a budget of {budget} MiB for its cluster's {state}, where only 28 MiB fit")
 
 
 @pytest.mark.full

@@ -2,19 +2,24 @@
 
 import json
 import os
+import re
+import shutil
 import signal
+import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
 
 from configs.test_providers import CANARY, CHAIN, KEY, check_secrecy, serves
-from configs.ways import BROKER, DIRECTORY_PROVIDER, INVALID_REQUEST, PROVIDER, accept, alter, describe, restart
+from configs.ways import BROKER, DIRECTORY_PROVIDER, INVALID_REQUEST, PROVIDER, TOPIC, accept, alter, describe, restart
+from deploy.test_cgroup import page, plan
 from install.program import contains, run
-from weirtest import brokers, jvm
+from weirtest import brokers, jvm, wire
+from weirtest.cgroups import memory_group
 from weirtest.cluster import WEIR, Cluster
 from weirtest.encrypted import Listeners
-from weirtest.kit import check, equal, wait_until
+from weirtest.kit import WAIT, check, equal, wait_until
 from weirtest.kubernetes import ApiServer
 from weirtest.weir import Weir
 
@@ -22,7 +27,7 @@ pytestmark = pytest.mark.jvm
 
 HOME = brokers.INTEROP / "providers"
 RETENTION, REFERENCE = "log.retention.ms", "${vault:limits:retention}"
-MIB = 1 << 20
+MIB, MESSAGE_TOO_LARGE = 1 << 20, 10
 
 
 class Vault:
@@ -78,8 +83,8 @@ def test_a_file_is_resolved_with_kafkas_calls(test):
     server.stop()
     vault.put({"fault": ""})
     file = server.dir / "server.properties"
-    plan = json.loads(run(test, "plan", file, "--format", "json").stdout)
-    equal([(it["name"], it["bytes"]) for it in plan["children"]], [("config_providers", 288 * MIB)], "the children in the plan")
+    planned = json.loads(run(test, "plan", file, "--format", "json").stdout)
+    equal([(it["name"], it["bytes"]) for it in planned["children"]], [("config_providers", 288 * MIB)], "the children in the plan")
     for override, words in [
         ("broker.rack=${vault:limits:absent}", 'cannot resolve broker.rack: weirtest.Vault has no value for the key "absent"'),
         ("config.providers.vault.class=example.Absent", "example.Absent is neither in kafka.libs nor on the CLASSPATH"),
@@ -149,6 +154,133 @@ def test_a_provider_that_hangs_stalls_no_client_and_dies_with_weir(test):
     options = ("--override", f"{RETENTION}={REFERENCE}", "--override", "kafka.provider.timeout.ms=2000")
     contains(run(test, "plan", server.dir / "server.properties", *options, code=1).stderr, "within 2000 ms (kafka.provider.timeout.ms)")
     test.prove("clients are served while a provider hangs; it has a timeout; kill -9 leaves one directory, which the next JVM deletes")
+
+
+def check_metadata_changes(server, create, alter_topic):
+    """A new topic takes records, and its configs change."""
+    create("new")
+    equal(server.wire().produce("new", 0, wire.batch([b"a"])), (0, 0), "Produce to a new topic")
+    alter_topic("new", {"max.message.bytes": 100})
+    wait_until(lambda: server.wire().produce("new", 0, wire.batch([b"a" * 200]))[0] == MESSAGE_TOO_LARGE, "the topic's config applies")
+
+
+@pytest.mark.seconds(8)
+def test_a_provider_that_hangs_delays_neither_other_metadata_nor_the_shutdown(test):
+    vault = Vault(test)
+    server = Weir(test, overrides=vault.properties | {"kafka.provider.timeout.ms": 20 * WAIT * 1000})
+    vault.put({"limits/retention": 2000})
+    accept(server.wire(), BROKER, 1, vault.declared | {RETENTION: REFERENCE})
+    # A request runs the provider twice: to validate the change, and to apply it. A pipe holds each call until it is written.
+    value = vault.root / "limits/retention"
+    value.unlink()
+    os.mkfifo(value)
+    with ThreadPoolExecutor(1) as thread:
+        altering = thread.submit(alter, server.wire(), BROKER, 1, {"log.roll.ms": 5000})
+        for topic in ("validating", "applying"):
+            with open(value, "w") as pipe:
+                vault.take_calls()
+                equal(server.wire().create_topic(topic, config={"retention.ms": "-1"}), 0, f"CreateTopics while {topic}")
+                if topic == "applying":
+                    check_metadata_changes(server, server.wire().create_topic, lambda *it: accept(server.wire(), TOPIC, *it))
+                check(not altering.done() and retention(server) == "2000", "the change has not waited for its provider")
+                pipe.write("3000")
+            wait_until(lambda: "close" in (vault.root / "calls").read_text(), "the provider has returned")
+        equal((altering.result(WAIT), retention(server)), ((0, None), "3000"), "the response, and the retention once it has arrived")
+
+        vault.take_calls()
+        thread.submit(alter, server.wire(), BROKER, 1, {"log.roll.ms": 6000})
+        vault.wait_for_get()
+        children = jvm.children(server.pid)
+        equal(server.stop(WAIT), 0, "the exit code")
+    jvm.wait_gone(children)
+    test.prove("topics are created and configured while a provider holds up a broker's config, and SIGTERM does not wait for it")
+
+
+@pytest.mark.full
+@pytest.mark.seconds(20)
+def test_a_member_follows_the_metadata_while_its_provider_hangs(test):
+    vault = Vault(test)
+    with Cluster(test, [WEIR], properties=vault.properties | {"kafka.provider.timeout.ms": 20 * WAIT * 1000, RETENTION: 1000}) as cluster:
+        node, value = cluster[1], vault.root / "limits/forever"
+        kept = cluster.create_topic([[1]], {"retention.ms": -1, "max.message.bytes": 100})
+        os.mkfifo(value)
+        cluster.alter(1, {RETENTION: "${vault:limits:forever}"}, kind=BROKER)
+        with open(value, "w") as pipe:
+            cluster.alter(kept, {"retention.ms": None, "max.message.bytes": None})
+            check_metadata_changes(node, lambda name: cluster.create_topic([[1]], {"retention.ms": -1}, name), cluster.alter)
+            equal(node.wire().produce(kept, 0, wire.batch([b"a" * 200]))[0], MESSAGE_TOO_LARGE, "a topic that would fall back to an old value")
+            pipe.write("-1")
+        wait_until(lambda: node.wire().produce(kept, 0, wire.batch([b"a" * 200]))[0] == 0, "the topic loses its overrides")
+        equal(retention(node), "-1", "the retention")
+    test.prove("a member opens new partitions while a provider hangs, and a topic keeps a deleted override until the broker's value is known")
+
+
+@pytest.mark.root
+@pytest.mark.seconds(8)
+def test_a_provider_that_a_dynamic_config_declares_is_in_the_plan(test):
+    vault = Vault(test)
+    with memory_group(600 * MIB) as group:
+        server = Weir(test, budget=None, prefix=group.prefix, overrides={"kafka.libs": jvm.libs("4.4.0")})
+        file = server.dir / "server.properties"
+
+        def planned():
+            memory = page(server, "/memory")
+            return memory["limit"] / MIB, memory["container"]["planned"] / MIB
+        equal(planned(), (256, 512), "the budget and the plan without a provider")
+        accept(server.wire(), BROKER, 1, vault.declared)
+        equal((planned(), plan([], file)[:2]), ((256, 800),) * 2, "the plan of the server and of weir plan")
+        budget = json.loads(run(test, "plan", "--takeover", file, "--format", "json").stdout)["budget"]
+        equal(budget["container_bytes"], 2 * budget["recommended_bytes"] + 288 * MIB, "the limit that the takeover check recommends")
+        server.said_soon("WARN", "288 MiB for the JVM of the config providers")
+        restart(server)
+        equal((planned(), plan(group.prefix, file)[:2]), ((156, 600),) * 2, "the plans after a restart")
+        accept(server.wire(), BROKER, 1, dict.fromkeys(vault.declared))
+        equal((planned(), server.stop()), ((156, 312), 0), "the plan once the provider is deleted, and the exit code")
+    test.prove("the provider's JVM counts as soon as it is declared, and the next startup lowers the default budget for it")
+
+
+@pytest.mark.seconds(8)
+def test_only_a_class_that_cannot_be_used_prevents_a_restart(test):
+    vault = Vault(test)
+    server = Weir(test, overrides=vault.properties)
+    accept(server.wire(), BROKER, 1, vault.declared | {RETENTION: REFERENCE})
+    server.stop()
+    plugin = ["remote.log.storage.system.enable=true", "remote.log.storage.manager.class.name=weirtest.Storag", "memory.budget.bytes=256MiB"]
+
+    def refuse(code, words, properties, **variables):
+        done = subprocess.run([brokers.BINARY, "server", server.dir / "server.properties", "--config-error-exit-code=78",
+                               *(f"--override={it}" for it in properties)], capture_output=True, text=True, timeout=2 * WAIT, check=False,
+                              env=os.environ | variables)
+        check(done.returncode == code and words in done.stderr.rpartition("weir: ")[2], properties, done.returncode, done.stderr[-2000:])
+    refuse(78, "weirtest.Valut is neither", ["config.providers.vault.class=weirtest.Valut"])
+    refuse(78, "does not implement", ["config.providers.vault.class=java.lang.String"])
+    refuse(78, "class is not set", ["config.providers=vault,valut"])
+    refuse(78, "not in config.providers", ["broker.rack=${valut:rack}"])
+    refuse(78, "a JVM with Kafka's jars is needed", ["kafka.libs=missing"])
+    refuse(78, "kafka.provider.timeout.ms", ["kafka.provider.timeout.ms=soon"])
+    refuse(78, f"the dynamic config {RETENTION}", ["config.providers="], CLASSPATH="")
+    refuse(78, "weirtest.Storag", plugin)
+    vault.put({"fault": "throw"})
+    refuse(1, "the vault refuses", ["broker.rack=${vault:limits:retention}"])
+    refuse(1, f"the dynamic config {RETENTION}", [])
+    test.prove("a mistyped provider or plug-in has the exit code of a wrong configuration; a provider whose server refuses has 1")
+
+
+def test_the_sizes_of_a_child_do_not_depend_on_the_memory_that_it_sees(test):
+    vault, java = Vault(test), test.scratch / "home/bin/java"
+    java.parent.mkdir(parents=True)
+    # It prints the flags of the child's command line on a small and on a large machine. All children get their options from the same code.
+    java.write_text(f"""#!/bin/bash
+        while [ "$1" != -cp ]; do options+=("$1"); shift; done
+        for size in 256m 512g; do {shutil.which("java")} -XX:MaxRAM=$size "${{options[@]}}" -XX:+PrintFlagsFinal -version >{test.scratch}/$size; done""")
+    java.chmod(0o755)
+    run(test, "plan", *(f"--override={name}={value}" for name, value in vault.properties.items()), code=1,
+        env={"JAVA_HOME": str(java.parents[1]), "JAVA_TOOL_OPTIONS": "-XX:MaxRAMPercentage=75 -XX:InitialRAMPercentage=50"})
+    small, large = (dict(re.findall(r"^ *\S+ (\w+) +:?= (\S*)", (test.scratch / it).read_text(), re.MULTILINE)) for it in ("256m", "512g"))
+    # The address of the shared classes is random.
+    equal({name for name in small if small[name] != large[name]} - {"SharedBaseAddress"}, {"MaxRAM"}, "the flags that differ")
+    equal([int(large[it]) // MIB for it in ("InitialHeapSize", "MaxHeapSize", "MaxDirectMemorySize")], [16, 64, 32], "the sizes")
+    test.prove("a child that does not see its cgroup's limit has the same heap, collector and other flags")
 
 
 def test_a_request_may_name_only_an_allowed_class(test):

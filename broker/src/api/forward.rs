@@ -23,10 +23,6 @@ use crate::cluster::member::Member;
 use crate::net::peer::{PeerError, PeerResponse};
 use crate::security::authorizer::denial_message;
 
-/// Is held while a change of broker configs is validated. That may read key stores and run config providers, and slow ones
-/// must not occupy all blocking threads.
-static VALIDATING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
-
 /// Forwards an admin request to the controller unchanged. If the controller does not respond, `refuse` builds the error
 /// response.
 pub(super) async fn handle(
@@ -168,7 +164,7 @@ macro_rules! alter_configs {
                 let lease = request
                     .lease_work(local.resources.iter().map($module::work_bytes).sum::<usize>() as u64)
                     .await?;
-                let turn = VALIDATING.lock().await;
+                let turn = super::broker_configs::TURN.lock().await;
                 let (image, config) = (request.broker.image(), request.broker.config.load_full());
                 let check = move || Controller::new(&image, &config).$name(&local).reply.responses;
                 block_holding((lease, turn), check).await?

@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use arc_swap::ArcSwap;
 use parking_lot::{Mutex, RwLock};
+use tokio::sync::watch;
 use weir_budget::{CHUNK_BYTES, ChunkPool};
 use weir_jvm::Supervisor;
 use weir_metadata::image::MetadataImage;
@@ -52,7 +53,7 @@ pub(crate) struct Node {
 
 /// The memory plan, the budgets that enforce it, and the pools of buffers.
 ///
-/// Invariant: the plan only grows, and the budgets are enlarged before the larger plan is published. After startup both
+/// Invariant: the budget only grows, and the budgets are enlarged before the larger plan is published. After startup both
 /// change only under [`MetadataState::apply_lock`]. Readers take no lock.
 pub(crate) struct BrokerMemory {
     pub(crate) layout: ArcSwap<Layout>,
@@ -162,6 +163,22 @@ pub(crate) struct MetadataState {
     pub(crate) has_offline_replicas: AtomicBool,
     /// The replicas whose log directory the controller does not know yet.
     pub(crate) pending_assignments: Mutex<Vec<Assignment>>,
+    /// How far the broker's configuration lags behind `image`. It changes only under `apply_lock`.
+    pub(crate) config_changes: watch::Sender<ConfigChanges>,
+}
+
+/// Counts the changes of this broker's dynamic configs. A change is applied later than it is published if a config provider in
+/// a JVM must be asked first.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct ConfigChanges {
+    pub(crate) published: u64,
+    pub(crate) applied: u64,
+}
+
+impl ConfigChanges {
+    pub(crate) fn is_pending(&self) -> bool {
+        self.applied < self.published
+    }
 }
 
 impl MetadataState {
@@ -174,6 +191,7 @@ impl MetadataState {
             apply_lock: Mutex::default(),
             has_offline_replicas: AtomicBool::new(false),
             pending_assignments: Mutex::default(),
+            config_changes: watch::Sender::default(),
         }
     }
 }

@@ -47,13 +47,19 @@ impl ReplicationThrottles {
     pub(crate) fn follow(&self, delta: &MetadataDelta, image: &MetadataImage, config: &BrokerConfig) {
         let (configs, node_id) = (image.configs(), config.node_id());
         for side in [&self.leader, &self.follower] {
-            let rate = config.dynamic_value(side.rate_property).and_then(|it| it.trim().parse().ok());
-            side.bytes_per_second.store(rate.unwrap_or(UNLIMITED), Ordering::Relaxed);
             for topic in delta.configs_changed.iter().filter(|it| it.resource_type == resource_type::TOPIC) {
                 let overrides = configs.topic(&topic.name);
                 let list = overrides.get(side.replicas_property);
                 side.set_replicas(&topic.name, list.and_then(|list| Replicas::parse(list, node_id)));
             }
+        }
+    }
+
+    /// Applies the rates in the broker's dynamic configs.
+    pub(crate) fn follow_rates(&self, config: &BrokerConfig) {
+        for side in [&self.leader, &self.follower] {
+            let rate = config.dynamic_value(side.rate_property).and_then(|it| it.trim().parse().ok());
+            side.bytes_per_second.store(rate.unwrap_or(UNLIMITED), Ordering::Relaxed);
         }
     }
 }

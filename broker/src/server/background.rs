@@ -50,6 +50,7 @@ pub(crate) fn start(broker: &Arc<Broker>) -> Vec<JoinHandle<()>> {
         failure.watch("memory reclamation", reclaim(Arc::clone(broker))),
         failure.watch("memory trimming", trim(Arc::clone(broker))),
         failure.watch("the metrics timer", rotate_metric_windows(Arc::clone(broker))),
+        failure.watch("the config providers", super::broker_configs::run(Arc::clone(broker))),
         failure.watch("the log cleaner", super::cleaning::run(Arc::clone(broker))),
         failure.watch("the log mover", super::moves::run(Arc::clone(broker))),
         failure.watch("log maintenance", maintain_logs(Arc::clone(broker))),

@@ -89,7 +89,12 @@ impl Broker {
                 wanted.max(configured)
             );
         }
-        with_limits(&config, &self.layout())
+        // A dynamic config may declare a config provider that runs in a JVM.
+        let mut layout = Layout::clone(&self.layout());
+        layout.children = super::children::plans(&config);
+        let config = with_limits(&config, &layout);
+        self.memory.layout.store(Arc::new(layout));
+        config
     }
 
     fn raise_budget(&self, wanted: u64) -> Result<(), String> {

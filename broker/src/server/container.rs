@@ -3,15 +3,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use weir_budget::PlanError;
+use weir_metadata::image::MetadataImage;
 use weir_metadata::properties::{BrokerConfig, Note, NoteLevel, keys};
 
-use super::{plan_of, takeover};
+use super::takeover::StoredState;
+use super::{children, plan_of};
 use crate::broker::Broker;
-use crate::plan::Layout;
-use crate::runtime::machine::{self, MemoryLimit};
+use crate::plan::{ChildPlan, Layout};
+use crate::runtime::machine;
 use crate::telemetry::progress;
 
 const MIB: u64 = 1 << 20;
+/// The smallest value of `memory.budget.bytes`.
+const MIN_BUDGET_BYTES: u64 = 16 * MIB;
 /// The default budget in a container in which no plan fits. A smaller one would refuse ordinary load, and still not fit.
 const FALLBACK_BYTES: u64 = 32 * MIB;
 /// The name under which `/health` reports that the plan does not fit.
@@ -19,30 +24,88 @@ const PROBLEM: &str = "memory_limit";
 /// How often the limit is read again. Both the limit and the budget can change while the broker runs.
 const CHECK_EVERY: Duration = Duration::from_secs(5);
 
+/// The smallest memory limit of this process's cgroups and machine, if the system reports one.
+pub fn memory_limit_bytes() -> Option<u64> {
+    machine::memory_limit().map(|limit| limit.bytes)
+}
+
+/// The child JVMs of the node, including that of a config provider which only its stored dynamic configs declare. This reads
+/// the metadata log, which blocks.
+pub fn stored_children(config: &BrokerConfig) -> Vec<ChildPlan> {
+    children::plans_under(config, &StoredState::read_image(config).unwrap_or_else(MetadataImage::empty))
+}
+
+fn with_budget(config: &BrokerConfig, bytes: u64) -> BrokerConfig {
+    config.with_defaults(&[(keys::MEMORY_BUDGET_BYTES.name, i64::try_from(bytes).unwrap_or(i64::MAX))])
+}
+
+/// The plan of the first budget from `bytes` on that has one. Threads and reserves grow in steps, so a larger budget may have
+/// no plan where a smaller one has.
+fn first_plan_from(config: &BrokerConfig, bytes: u64) -> Result<Layout, PlanError> {
+    plan_of(&with_budget(config, bytes)).or_else(|error| plan_of(&with_budget(config, error.enough)))
+}
+
+/// The plan of the largest budget up to `max_bytes`, in whole MiB, that `fits`, or the smallest plan if none does. If a plan
+/// fits, all smaller ones must. `config` must not set `memory.budget.bytes`.
+///
+/// # Errors
+/// No budget has a plan.
+pub fn largest_plan(
+    config: &BrokerConfig,
+    max_bytes: u64,
+    fits: impl Fn(&Layout) -> bool,
+) -> Result<Layout, PlanError> {
+    let mut largest = first_plan_from(config, MIN_BUDGET_BYTES)?;
+    let mut too_large_mib = max_bytes / MIB + 1;
+    while largest.plan.limit / MIB + 1 < too_large_mib {
+        let middle_mib = (largest.plan.limit / MIB).midpoint(too_large_mib);
+        match first_plan_from(config, middle_mib * MIB) {
+            Ok(layout)
+                if (middle_mib..too_large_mib).contains(&(layout.plan.limit / MIB)) && fits(&layout) =>
+            {
+                largest = layout;
+            }
+            _ => too_large_mib = middle_mib,
+        }
+    }
+    Ok(largest)
+}
+
 /// Returns `config` with a default for `memory.budget.bytes` whose whole plan fits in the memory of this process's cgroup and
-/// machine, and a note that explains it. The default is never raised, and never lowered below what the state in the log
-/// directories needs. To measure that state, this reads the metadata log and the coordinators' logs, which blocks.
-pub fn fit_default_budget(config: &BrokerConfig) -> (BrokerConfig, Option<Note>) {
-    let property = keys::MEMORY_BUDGET_BYTES.name;
-    let is_short = |limit: &MemoryLimit| {
-        config.written().get(property).is_none()
-            && plan_of(config).is_ok_and(|layout| layout.container_bytes() > limit.bytes)
+/// machine, and a note that explains it. The default is never raised, and never lowered below `min_bytes` or below what the
+/// state in the log directories needs. To measure that state, this reads the metadata log and the coordinators' logs, which
+/// blocks.
+pub fn fit_default_budget(config: &BrokerConfig, min_bytes: u64) -> (BrokerConfig, Option<Note>) {
+    let (property, default_bytes) = (keys::MEMORY_BUDGET_BYTES.name, config.memory_budget_bytes());
+    let limit = machine::memory_limit().filter(|_| config.written().get(property).is_none());
+    let Some((limit, default_plan)) = limit.zip(plan_of(config).ok()) else { return (config.clone(), None) };
+    let fits_beside = |layout: &Layout, children: &[ChildPlan]| {
+        let mut layout = layout.clone();
+        layout.children = children.to_vec();
+        layout.container_bytes() <= limit.bytes
     };
-    let Some(limit) = machine::memory_limit().filter(is_short) else { return (config.clone(), None) };
-    let with_budget = |bytes: u64| config.with_defaults(&[(property, bytes as i64)]);
-    let default_bytes = config.memory_budget_bytes();
-    // Every size is tried in turn, because the threads and reserves of a plan change in steps.
-    let sizes = || (1..=default_bytes / MIB).map(|mib| mib * MIB);
-    let plan = |bytes: u64| plan_of(&with_budget(bytes)).ok();
-    let fitting_bytes = (sizes().rev().filter(|bytes| *bytes <= limit.bytes))
-        .find(|bytes| plan(*bytes).is_some_and(|layout| layout.container_bytes() <= limit.bytes))
-        .or_else(|| sizes().find(|bytes| *bytes >= FALLBACK_BYTES && plan(*bytes).is_some()))
-        .unwrap_or(default_bytes);
+    // The metadata is read only if a config provider that it declares could make a difference.
+    if fits_beside(&default_plan, &children::plans_with(config, true)) {
+        return (config.clone(), None);
+    }
     progress::begin("measuring the stored state");
-    let (bytes, reason) = match takeover::StoredState::measure(config) {
+    let image = StoredState::read_image(config);
+    let children =
+        image.as_ref().map_or_else(|| children::plans(config), |it| children::plans_under(config, it));
+    let fits = |layout: &Layout| fits_beside(layout, &children);
+    if fits(&default_plan) {
+        return (config.clone(), None);
+    }
+    let fitting = largest_plan(config, default_bytes, fits).ok().filter(fits);
+    let fitting = fitting.or_else(|| first_plan_from(config, FALLBACK_BYTES).ok());
+    let fitting_bytes = fitting.map_or(default_bytes, |layout| layout.plan.limit.min(default_bytes));
+    let (bytes, reason) = match StoredState::measure(config, image) {
         Ok(state) => {
-            let holds = |bytes: &u64| plan(*bytes).is_some_and(|layout| state.fits(&layout));
-            match sizes().filter(|bytes| *bytes >= fitting_bytes).find(holds).unwrap_or(default_bytes) {
+            let holds =
+                |bytes: &u64| plan_of(&with_budget(config, *bytes)).is_ok_and(|layout| state.fits(&layout));
+            let mut sizes =
+                (fitting_bytes.max(min_bytes).div_ceil(MIB)..=default_bytes / MIB).map(|mib| mib * MIB);
+            match sizes.find(holds).unwrap_or(default_bytes) {
                 bytes if bytes == fitting_bytes => (bytes, String::new()),
                 // The eighth is for connections, which would otherwise find the pool full of state.
                 bytes => (
@@ -59,7 +122,7 @@ pub fn fit_default_budget(config: &BrokerConfig) -> (BrokerConfig, Option<Note>)
         limit.bytes / MIB,
         bytes / MIB
     );
-    (with_budget(bytes), Some(Note { level: NoteLevel::Info, property: property.to_owned(), text }))
+    (with_budget(config, bytes), Some(Note { level: NoteLevel::Info, property: property.to_owned(), text }))
 }
 
 /// A warning with the figures, if the budget, the socket buffers and the child JVMs of `layout` together exceed the memory of

@@ -68,6 +68,10 @@ pub enum ServerError {
         /// The value of `memory.budget.bytes`.
         budget_bytes: u64,
     },
+    /// The cluster's metadata, or the replicas that it assigns to this member, need more than the default budget as it was
+    /// lowered for the container. Only `Server::start_with_fitted_budget` returns this, and before the member registers.
+    #[error("the cluster's metadata and this broker's replicas need more than the lowered default budget")]
+    LoweredBudgetTooSmall,
     /// The process may not open enough files.
     #[error("the file descriptor limit is {limit}, but at least {least} are needed: raise it (ulimit -n)")]
     TooFewDescriptors {

@@ -7,6 +7,16 @@ use weir_metadata::properties::{Key, PropertySet, Scope, Value, keys, lookup};
 
 use super::children;
 
+const NEEDS_JVM: &str = "a JVM with Kafka's jars is needed";
+const INVALID_SETTING: &str = "a setting of the providers' JVM is invalid";
+
+/// Whether `message`, which includes an error of [`query_java_providers`], names a fault that only the operator can repair.
+/// Any other failure may pass, because a provider may ask a server that is down for a while.
+pub fn is_provider_misconfigured(message: &str) -> bool {
+    weir_jvm::names_unusable_class(message)
+        || [NEEDS_JVM, INVALID_SETTING].iter().any(|it| message.contains(it))
+}
+
 /// Runs config providers in a JVM, and blocks until it has exited. `written` has the JVM's settings, and need not be valid
 /// otherwise, because it may still hold references. The result has an entry for each query.
 ///
@@ -19,7 +29,7 @@ pub fn query_java_providers(
     let libs = written.get(keys::KAFKA_LIBS.name).map(|it| it.value.trim());
     let installation = Installation::find(libs).map_err(|reason| {
         let classes = Vec::from_iter(queries.iter().map(|it| it.class.as_str())).join(", ");
-        format!("a JVM with Kafka's jars is needed to run {classes}: {reason}")
+        format!("{NEEDS_JVM} to run {classes}: {reason}")
     })?;
     let (heap, timeout) = (keys::KAFKA_PROVIDER_HEAP_BYTES, keys::KAFKA_PROVIDER_TIMEOUT_MS);
     let (heap_name, timeout_name) = (heap.name, timeout.name);
@@ -40,7 +50,9 @@ pub fn query_java_providers(
 fn number(written: &PropertySet, key: Key<i64>) -> Result<u64, String> {
     let row = lookup(Scope::Broker, key.name);
     let value = match row.zip(written.get(key.name)) {
-        Some((row, setting)) => Some(row.parse(&setting.value).map_err(|it| written.hide(&it.to_string()))?),
+        Some((row, setting)) => {
+            Some(row.parse(&setting.value).map_err(|it| written.hide(&format!("{INVALID_SETTING}: {it}")))?)
+        }
         None => row.and_then(|row| row.default_value()),
     };
     match value {

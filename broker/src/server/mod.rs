@@ -5,6 +5,7 @@
 mod acceptor;
 mod background;
 mod bootstrap;
+mod broker_configs;
 mod budget;
 mod changes;
 mod children;
@@ -62,10 +63,12 @@ use crate::telemetry::progress;
 
 pub use self::budget::startup_plan;
 pub use self::config::plan_of;
-pub use self::container::{check_memory_limit, fit_default_budget};
+pub use self::container::{
+    check_memory_limit, fit_default_budget, largest_plan, memory_limit_bytes, stored_children,
+};
 pub use self::descriptors::raise_descriptor_limit;
 pub use self::error::ServerError;
-pub use self::java_providers::query_java_providers;
+pub use self::java_providers::{is_provider_misconfigured, query_java_providers};
 pub use self::offline::alter_scram_credentials_offline;
 pub use self::tiering::check_remote_store;
 

@@ -17,9 +17,8 @@ use weir_protocol::wire::Uuid;
 use weir_replication::leader::Leader;
 use weir_storage::{Log, LogDir, StorageError, TopicPartition};
 
-use super::config::connection_limits;
 use super::offline_replicas::{Offline, may_be_elected};
-use super::{changes, cordon, ineffective, release, tiering};
+use super::{changes, ineffective, release, tiering};
 use crate::broker::{Broker, Role, StandaloneRole};
 use crate::cluster::quorum::Publisher;
 use crate::coordinators::groups::OFFSETS_TOPIC;
@@ -103,7 +102,7 @@ impl Broker {
         // Resolve config provider references again whenever this broker's config is written: setting the same reference again is
         // how its secret is rotated.
         let reads_references = new.configs().has_broker_records_since(old.configs(), self.node.id)
-            && self.config.load().has_dynamic_references();
+            && (self.config.load().has_dynamic_references() || self.awaits_config_providers());
         if delta.is_empty() && !has_new_release && !reads_references {
             // An idle controller writes a no-op record twice a second. Such a record changes no metadata, so responses in
             // progress stay valid.
@@ -119,7 +118,7 @@ impl Broker {
             self.security.quotas.follow(new);
         }
         if has_new_release || reads_references || delta.broker_configs_changed(self.node.id) {
-            self.follow_broker_configs(new);
+            self.follow_broker_configs(old, new);
         }
         self.replicas.throttles.follow(&delta, new, &self.config.load());
         let removed =
@@ -156,10 +155,15 @@ impl Broker {
         }
         for changed in delta.configs_changed.iter().filter(|name| name.resource_type == resource_type::TOPIC)
         {
+            let (before, after) = (old.configs().topic(&changed.name), new.configs().topic(&changed.name));
             if old.topics().by_name(&changed.name).is_some() {
-                release::warn_of_topic(&config, &changed.name, &new.configs().topic(&changed.name));
+                release::warn_of_topic(&config, &changed.name, &after);
             }
-            self.follow_topic_configs(new, &changed.name);
+            // A topic that loses an override must not fall back to a broker's value that an earlier record has replaced: a
+            // short retention would delete records. It keeps its settings until that record is applied.
+            if !(self.awaits_config_providers() && before.keys().any(|name| !after.contains_key(name))) {
+                self.follow_topic_configs(new, &changed.name);
+            }
         }
         if let Some(remote) = &self.replicas.remote {
             remote.follow(new);
@@ -175,36 +179,7 @@ impl Broker {
         delta
     }
 
-    fn follow_broker_configs(&self, image: &MetadataImage) {
-        let configs = image.configs();
-        let (config, notes) =
-            self.config.load().with_dynamic(&configs.broker_default(), &configs.broker(self.node.id));
-        for note in notes {
-            // Remove control characters before logging a config warning, because it may repeat a value that a client wrote.
-            tracing::warn!(property = note.property, "{}", note.text.replace(char::is_control, " "));
-        }
-        release::warn_of_broker(&config);
-        let config = self.follow_budget(config);
-        self.network.registry.set_limits(connection_limits(&config, &self.layout()));
-        self.replicas
-            .logs
-            .set_producer_id_expiration_ms(i64::from(config.get(keys::PRODUCER_ID_EXPIRATION_MS)));
-        if let Some(remote) = &self.replicas.remote {
-            remote.set_quotas(&config);
-        }
-        cordon::apply(&self.replicas.logs, &config, image);
-        self.coordinators.groups.configs().follow(&config);
-        self.config.store(Arc::new(config));
-        if let Some(tls) = &self.security.tls {
-            tls.reload(&self.config);
-        }
-        self.role.reload_credentials(&self.config.load());
-        for topic in self.replicas.topics.all() {
-            self.follow_topic_configs(image, &topic.name);
-        }
-    }
-
-    fn follow_topic_configs(&self, image: &MetadataImage, name: &str) {
+    pub(super) fn follow_topic_configs(&self, image: &MetadataImage, name: &str) {
         let Some(topic) = self.replicas.topics.by_name(name) else { return };
         let config = TopicConfig::resolve(&self.config.load(), &image.configs().topic(name));
         let settings = TopicSettings::new(config);

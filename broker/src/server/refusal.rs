@@ -11,7 +11,7 @@ use weir_storage::StorageError;
 
 use super::directories::{is_first_start, refuse_doubtful_first_start};
 use super::error::ServerError;
-use super::{check_remote_store, children, combined, config, plan_of};
+use super::{check_remote_store, children, combined, config, is_provider_misconfigured, plan_of};
 use crate::net::peer::Dialer;
 use crate::runtime::machine;
 use crate::security::sasl::Sasl;
@@ -41,8 +41,10 @@ impl ServerError {
             }
             // The other errors may also come from a peer, so the checks that need no peer are repeated.
             Self::Sasl(_) => memory().is_some_and(|memory| Sasl::offline(config, &memory).is_err()),
-            Self::RemoteStorage(_) => {
+            Self::Metadata(reason) => is_provider_misconfigured(reason),
+            Self::RemoteStorage(reason) => {
                 check_remote_store(config).is_err()
+                    || weir_jvm::names_unusable_class(reason)
                     || children::plugin_class(config).is_some() && lacks_jvm(Program::Plugin)
             }
             Self::Cluster(_) => {

@@ -27,12 +27,14 @@ use super::error::ServerError;
 use super::listeners::{HeldListener, bind_listeners, start_broker_state, start_http};
 use super::parts::PartBuilder;
 use super::source::{MetadataSource, PendingSource, Registered};
+use super::takeover::StoredState;
 use super::{
     Server, background, budget, combined, container, coordinators, cordon, hung_directories, membership,
     own_quorum, recovery, references, release, tiering, tls,
 };
 use crate::api::table;
 use crate::broker::{Broker, BrokerMemory, Lifecycle, MetadataState, Role};
+use crate::cluster::quorum::NO_MEMORY;
 use crate::http::HttpServer;
 use crate::plan::{Layout, Memory};
 use crate::replica::remote;
@@ -64,10 +66,32 @@ impl Server {
         config: BrokerConfig,
         interrupted: impl Future<Output = ()>,
     ) -> Result<Server, ServerError> {
+        Self::start_with_fitted_budget(config, false, interrupted).await
+    }
+
+    /// As [`Server::start_unless`], for a configuration from [`fit_default_budget`](crate::fit_default_budget). With
+    /// `is_lowered`, the caller can start again with a larger budget: a member learns the size of its cluster only now.
+    ///
+    /// # Errors
+    /// As [`Server::start_unless`], and [`ServerError::LoweredBudgetTooSmall`].
+    pub async fn start_with_fitted_budget(
+        config: BrokerConfig,
+        is_lowered: bool,
+        interrupted: impl Future<Output = ()>,
+    ) -> Result<Server, ServerError> {
         tokio::pin!(interrupted);
+        let may_outgrow = is_lowered && config.is_cluster_member();
         let planned = Planned::new(config)?;
         let locked = planned.lock_and_bind().await?;
-        let checked = locked.read_metadata(&mut interrupted).await?;
+        let checked = match locked.read_metadata(&mut interrupted).await {
+            Ok(checked) if may_outgrow && !checked.holds_replicas() => {
+                Err(ServerError::LoweredBudgetTooSmall)
+            }
+            Err(error) if may_outgrow && error.to_string().contains(NO_MEMORY) => {
+                Err(ServerError::LoweredBudgetTooSmall)
+            }
+            result => result,
+        }?;
         let recovered = checked.register_and_recover(&mut interrupted).await?;
         let running = recovered.assemble()?.apply_metadata()?.start_tasks()?;
         running.accept_clients(&mut interrupted).await
@@ -273,6 +297,12 @@ impl Locked {
 }
 
 impl Checked {
+    /// Whether a member's budget holds the fetched metadata and the replicas that it assigns to the member.
+    fn holds_replicas(&self) -> bool {
+        let Planned { config, layout, .. } = &self.locked.planned;
+        StoredState::assigned(self.source.image(), config.node_id()).fits(layout)
+    }
+
     async fn register_and_recover(
         self,
         interrupted: &mut (impl Future<Output = ()> + Unpin),

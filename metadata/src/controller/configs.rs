@@ -283,8 +283,12 @@ impl Controller<'_> {
         configs: &ConfigMap,
     ) -> Result<(), ApiError> {
         match resource_type {
-            resource_type::BROKER => validate_broker_change(self.config, before, configs, !name.is_empty())
-                .map_err(|error| ApiError::invalid_request(error.kafka_message())),
+            resource_type::BROKER => match self.broker_refusals.map(|refusals| refusals.get(name)) {
+                Some(Some((code, message))) => Err(ApiError::new(*code, message.clone())),
+                Some(None) => Ok(()),
+                None => validate_broker_change(self.config, before, configs, !name.is_empty())
+                    .map_err(|error| ApiError::invalid_request(error.kafka_message())),
+            },
             resource_type::CLIENT_METRICS => {
                 validate_client_metrics_configs(configs).map_err(|error| match error {
                     MetadataError::Conflict(_) => ApiError::invalid_config(&error),

@@ -114,12 +114,22 @@ pub struct Controller<'a> {
     config: &'a BrokerConfig,
     memory: Option<&'a dyn MetadataMemory>,
     mutation_quota: Option<&'a dyn MutationQuota>,
+    broker_refusals: Option<&'a BrokerRefusals>,
 }
+
+/// The error code and the message for each broker resource, by name, whose config change is refused.
+pub type BrokerRefusals = std::collections::BTreeMap<String, (weir_protocol::messages::ErrorCode, String)>;
 
 impl<'a> Controller<'a> {
     /// Creates a controller that handles commands against the metadata `image` with the broker configuration `config`.
     pub fn new(image: &'a MetadataImage, config: &'a BrokerConfig) -> Self {
-        Self { image, config, memory: None, mutation_quota: None }
+        Self { image, config, memory: None, mutation_quota: None, broker_refusals: None }
+    }
+
+    /// Makes the controller take `refusals` as the result of validating a request's broker configs. The caller has validated
+    /// them beforehand, because that reads key stores and asks config providers, which may block.
+    pub fn with_broker_refusals(self, refusals: &'a BrokerRefusals) -> Self {
+        Self { broker_refusals: Some(refusals), ..self }
     }
 
     /// Makes the controller reserve from `memory` before the metadata grows.

@@ -115,11 +115,15 @@ impl BrokerConfig {
     pub fn with_dynamic(&self, dynamic_default: &ConfigMap, dynamic: &ConfigMap) -> (Self, Vec<Note>) {
         let mut notes = Vec::new();
         let ignored = self.get(keys::DYNAMIC_CONFIG_IGNORE);
-        let texts = resolvable(dynamic_default, true, &ignored).chain(resolvable(dynamic, false, &ignored));
-        let resolver = self.resolver([dynamic_default, dynamic]).expecting(texts);
-        let context = Context { resolver, ignored: &ignored };
-        let mut all = Layer::new(dynamic_default, true, &self.inner.dynamic_default, &context, &mut notes);
-        let mut own = Layer::new(dynamic, false, &self.inner.dynamic, &context, &mut notes);
+        let context =
+            Context { resolver: self.resolver_of_values(dynamic_default, dynamic), ignored: &ignored };
+        let all = Layer::new(dynamic_default, true, &self.inner.dynamic_default, &context, &mut notes);
+        let own = Layer::new(dynamic, false, &self.inner.dynamic, &context, &mut notes);
+        self.with_layers(all, own, notes)
+    }
+
+    /// Returns a copy with the resolved dynamic configs of `all` brokers and this broker's `own`.
+    fn with_layers(&self, mut all: Layer, mut own: Layer, mut notes: Vec<Note>) -> (Self, Vec<Note>) {
         // Find the value of `max.connections.per.ip.overrides` that will be in effect, regardless of any earlier dynamic
         // value.
         let overrides = keys::MAX_CONNECTIONS_PER_IP_OVERRIDES.name;
@@ -127,7 +131,8 @@ impl BrokerConfig {
         let effective = own.applied(overrides).or(all.applied(overrides)).or(written);
         let merged = ConfigMap::unit(overrides.to_owned(), effective.unwrap_or_default().to_owned());
         let (mut values, mut overridden) = (self.static_values(), BTreeSet::new());
-        for (layer, stored) in [(&mut all, dynamic_default), (&mut own, dynamic)] {
+        for layer in [&mut all, &mut own] {
+            let stored = layer.stored.clone();
             for name in stored.keys() {
                 let Some((index, text)) = index_of(Scope::Broker, name).zip(layer.applied(name)) else {
                     continue;
@@ -165,7 +170,24 @@ impl BrokerConfig {
 
     /// Whether the file or the dynamic configs declare a config provider that runs in a child JVM.
     pub fn has_java_providers(&self) -> bool {
-        self.resolver([self.dynamic_default(), self.dynamic()]).needs_jvm()
+        self.declares_java_providers(self.dynamic_default(), self.dynamic())
+    }
+
+    /// What [`BrokerConfig::has_java_providers`] would return with these dynamic configs. It reads no reference.
+    pub fn declares_java_providers(&self, dynamic_default: &ConfigMap, dynamic: &ConfigMap) -> bool {
+        self.resolver([dynamic_default, dynamic]).needs_jvm()
+    }
+
+    /// Whether [`BrokerConfig::with_dynamic`] would start a JVM to resolve these dynamic configs.
+    pub fn asks_java_providers(&self, dynamic_default: &ConfigMap, dynamic: &ConfigMap) -> bool {
+        self.resolver_of_values(dynamic_default, dynamic).will_start_jvm()
+    }
+
+    /// Creates a resolver that expects the references in these dynamic configs.
+    fn resolver_of_values(&self, dynamic_default: &ConfigMap, dynamic: &ConfigMap) -> Resolver<'_> {
+        let ignored = self.get(keys::DYNAMIC_CONFIG_IGNORE);
+        let texts = resolvable(dynamic_default, true, &ignored).chain(resolvable(dynamic, false, &ignored));
+        self.resolver([dynamic_default, dynamic]).expecting(texts)
     }
 
     /// Creates a resolver for config provider references. `layers` are the dynamic configs of all brokers and
@@ -242,7 +264,7 @@ impl BrokerConfig {
     pub fn with_release(&self, release: Release) -> Self {
         let written = self.inner.written.with_release(release);
         let config = Self { inner: Arc::new(Inner { written, ..(*self.inner).clone() }) };
-        config.with_dynamic(self.dynamic_default(), self.dynamic()).0
+        config.with_layers(self.inner.dynamic_default.clone(), self.inner.dynamic.clone(), Vec::new()).0
     }
 
     /// Whether the file or a dynamic config sets `name`.

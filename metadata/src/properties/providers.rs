@@ -119,8 +119,17 @@ impl<'a> Resolver<'a> {
 
     /// Whether a declared provider runs in a child JVM.
     pub(super) fn needs_jvm(&self) -> bool {
-        let mut classes = self.names().filter_map(|name| self.settings.get(&class_property(name)));
-        self.providers.is_some_and(|providers| classes.any(|class| providers.needs_jvm(class.value.trim())))
+        self.names().any(|name| self.runs_in_jvm(name))
+    }
+
+    /// Whether an expected reference names a provider that runs in a child JVM.
+    pub(super) fn will_start_jvm(&self) -> bool {
+        self.wanted.keys().any(|name| self.runs_in_jvm(name))
+    }
+
+    fn runs_in_jvm(&self, provider: &str) -> bool {
+        let class = self.settings.get(&class_property(provider));
+        self.providers.zip(class).is_some_and(|(providers, class)| providers.needs_jvm(class.value.trim()))
     }
 
     /// Whether the config provider named `provider` is declared. A reference to an undeclared provider is literal text, as

@@ -76,7 +76,7 @@ impl ClientProperties {
         }
         let mut resolved = PropertySet::new();
         properties.iter().for_each(|(name, value)| resolved.insert(name, value, Origin::Override));
-        crate::providers::FileResolver::default().resolve(&mut resolved)?;
+        crate::providers::FileResolver::default().resolve(&mut resolved).map_err(|failure| failure.reason)?;
         let mut unknown = Vec::new();
         for (name, written) in properties.iter().filter(|(name, _)| !name.starts_with("config.providers")) {
             let value = resolved.get(name).map_or(written, |setting| &setting.value);

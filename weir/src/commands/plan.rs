@@ -71,8 +71,7 @@ fn plan_server(arguments: &Arguments) -> Result<ExitCode, String> {
     }
     weir_broker::check_remote_store(&loaded.config).map_err(|error| error.to_string())?;
     let layout = match arguments.container_limit {
-        Some(bytes) => weir_broker::plan_of(&super::plan_container::fit(&loaded.config, bytes)?)
-            .map_err(|error| error.to_string())?,
+        Some(bytes) => super::plan_container::fit(&loaded.config, bytes)?,
         None => plan_on_this_machine(&loaded.config)?,
     };
     if arguments.format == "json" {
@@ -99,6 +98,7 @@ fn plan_server(arguments: &Arguments) -> Result<ExitCode, String> {
             "pool_bytes": layout.pool_bytes,
             "socket_buffer_bytes": layout.socket_buffer_bytes,
             "container_bytes": layout.container_bytes(),
+            "available_bytes": weir_broker::memory_limit_bytes(),
             "page_cache_bytes": layout.page_cache_bytes(),
             "terms": terms,
             "children": children.collect::<Vec<_>>(),
@@ -156,9 +156,10 @@ fn plan_on_this_machine(
 ) -> Result<weir_broker::plan::Layout, String> {
     use std::io::Write;
 
-    let (config, fitted) = weir_broker::fit_default_budget(config);
+    let (config, fitted) = weir_broker::fit_default_budget(config, 0);
     super::warn_of(&fitted);
-    let layout = weir_broker::startup_plan(&config).map_err(|error| error.to_string())?;
+    let mut layout = weir_broker::startup_plan(&config).map_err(|error| error.to_string())?;
+    layout.children = weir_broker::stored_children(&config);
     let raised = (layout.plan.limit > config.memory_budget_bytes())
         .then(|| "memory.budget.bytes: a dynamic config has raised this node's budget".to_owned());
     for warning in raised.into_iter().chain(weir_broker::check_memory_limit(&layout)) {

@@ -8,9 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
+use tokio::runtime::Runtime;
 use tokio::sync::{Notify, oneshot};
 use weir_broker::{Server, ServerError};
-use weir_metadata::properties::{NoteLevel, PropertySet, keys};
+use weir_metadata::properties::{BrokerConfig, Note, NoteLevel, PropertySet, keys};
 
 use super::server_signals::{HangUp, Request, Signals};
 use crate::journal::StandardError;
@@ -66,61 +67,111 @@ fn serve(arguments: &Arguments, logger: Logger, hang_up: HangUp, notifier: &Noti
     let (loaded, environment, written) = arguments.properties.load_for_server()?;
     logger.configure(loaded.config.get(keys::LOGGING_LEVEL).as_deref()).map_err(Failure::misconfiguration)?;
     tracing::info!(version = env!("CARGO_PKG_VERSION"), pid = std::process::id(), "starting weir");
-    let (config, fitted) = weir_broker::fit_default_budget(&loaded.config);
-    for note in environment.iter().chain(&loaded.notes).chain(&fitted) {
+    log_notes(environment.iter().chain(&loaded.notes));
+    weir_broker::log_panics();
+    let settings =
+        Arc::new(Settings { properties: arguments.properties.clone(), at_startup: written, logger });
+    let (mut config, mut runtime) = plan(&loaded.config, 0)?;
+    let mut signals = runtime
+        .block_on(async { Signals::install(hang_up) })
+        .map_err(|error| Failure::transient(format!("cannot install signal handlers: {error}")))?;
+    loop {
+        let budget_bytes = config.memory_budget_bytes();
+        let is_lowered = budget_bytes < loaded.config.memory_budget_bytes();
+        match runtime.block_on(start_and_serve(&config, is_lowered, signals, &settings, notifier)) {
+            Ok(Ended::BudgetTooSmall(kept)) => signals = kept,
+            ended => {
+                // Dropping the runtime waits for its blocking threads.
+                weir_jvm::cancel_provider_queries();
+                return ended.map(drop);
+            }
+        }
+        drop(runtime);
+        // Each attempt has a larger budget, and that of the last one is the default.
+        (config, runtime) = plan(&loaded.config, budget_bytes + 1)?;
+    }
+}
+
+fn log_notes<'a>(notes: impl Iterator<Item = &'a Note>) {
+    for note in notes {
         match note.level {
             NoteLevel::Info => tracing::info!(property = note.property, "{}", note.text),
             NoteLevel::Warning => tracing::warn!(property = note.property, "{}", note.text),
         }
     }
+}
+
+/// Fits the default budget to the container, but not below `min_bytes`, and starts the threads of the resulting plan.
+fn plan(config: &BrokerConfig, min_bytes: u64) -> Result<(BrokerConfig, Runtime), Failure> {
+    let (config, fitted) = weir_broker::fit_default_budget(config, min_bytes);
+    log_notes(fitted.iter());
     let layout =
         weir_broker::plan_of(&config).map_err(|error| Failure::misconfiguration(error.to_string()))?;
     let runtime = weir_broker::runtime(&layout)
         .map_err(|error| Failure::transient(format!("cannot start the runtime: {error}")))?;
-    weir_broker::log_panics();
-    let settings =
-        Arc::new(Settings { properties: arguments.properties.clone(), at_startup: written, logger });
-    runtime.block_on(async {
-        let signals = Signals::install(hang_up)
-            .map_err(|error| Failure::transient(format!("cannot install signal handlers: {error}")))?;
-        let (started, is_started) = oneshot::channel();
-        // Watch for signals on another thread, because this one is busy reading and checking logs.
-        let (interrupt, interrupted) = oneshot::channel();
-        let watch = tokio::spawn(watch_startup(signals, Arc::clone(&settings), is_started, interrupt));
-        let server = match Server::start_unless(config.clone(), async { drop(interrupted.await) }).await {
-            Ok(server) => server,
-            Err(ServerError::Interrupted) => {
-                tracing::info!("stopped before joining the cluster");
-                return Ok(());
+    Ok((config, runtime))
+}
+
+/// How a server has ended without a failure.
+enum Ended {
+    Stopped,
+    /// Startup needs a larger default budget. The next attempt takes over the signals, so that none is lost.
+    BudgetTooSmall(Signals),
+}
+
+async fn start_and_serve(
+    config: &BrokerConfig,
+    is_lowered: bool,
+    signals: Signals,
+    settings: &Arc<Settings>,
+    notifier: &Notifier,
+) -> Result<Ended, Failure> {
+    let (started, is_started) = oneshot::channel();
+    // Watch for signals on another thread, because this one is busy reading and checking logs.
+    let (interrupt, interrupted) = oneshot::channel();
+    let watch = tokio::spawn(watch_startup(signals, Arc::clone(settings), is_started, interrupt));
+    let interrupted = async { drop(interrupted.await) };
+    let server = match Server::start_with_fitted_budget(config.clone(), is_lowered, interrupted).await {
+        Ok(server) => Some(server),
+        Err(error @ ServerError::LoweredBudgetTooSmall) => {
+            tracing::info!("{error}; starting again with a larger one");
+            None
+        }
+        Err(ServerError::Interrupted) => {
+            tracing::info!("stopped before joining the cluster");
+            return Ok(Ended::Stopped);
+        }
+        Err(error) => {
+            let reason = config.written().hide(&error.to_string());
+            return Err(Failure { reason, is_misconfiguration: error.is_misconfiguration(config) });
+        }
+    };
+    drop(started);
+    let (signals, early) =
+        watch.await.map_err(|error| Failure::transient(format!("cannot watch for signals: {error}")))?;
+    let Some(server) = server else {
+        return Ok(if early.is_some() { Ended::Stopped } else { Ended::BudgetTooSmall(signals) });
+    };
+    let signal = async {
+        match early {
+            Some(name) => name,
+            None if server.has_begun_serving() => {
+                serve_until_signal(&server, signals, settings, notifier).await
             }
-            Err(error) => {
-                let reason = config.written().hide(&error.to_string());
-                return Err(Failure { reason, is_misconfiguration: error.is_misconfiguration(&config) });
-            }
-        };
-        drop(started);
-        let (signals, early) =
-            watch.await.map_err(|error| Failure::transient(format!("cannot watch for signals: {error}")))?;
-        let signal = async {
-            match early {
-                Some(name) => name,
-                None if server.has_begun_serving() => {
-                    serve_until_signal(&server, signals, &settings, notifier).await
-                }
-                None => std::future::pending().await,
-            }
-        };
-        let failed = tokio::select! {
-            name = signal => {
-                tracing::info!(signal = name, "stopping");
-                None
-            }
-            part = server.failed() => Some(part),
-        };
-        notifier.stopping();
-        server.stop().await.map_err(|error| Failure::transient(error.to_string()))?;
-        failed
-            .map_or(Ok(()), |part| Err(Failure::transient(format!("{part} has failed; restart the server"))))
+            None => std::future::pending().await,
+        }
+    };
+    let failed = tokio::select! {
+        name = signal => {
+            tracing::info!(signal = name, "stopping");
+            None
+        }
+        part = server.failed() => Some(part),
+    };
+    notifier.stopping();
+    server.stop().await.map_err(|error| Failure::transient(error.to_string()))?;
+    failed.map_or(Ok(Ended::Stopped), |part| {
+        Err(Failure::transient(format!("{part} has failed; restart the server")))
     })
 }
 

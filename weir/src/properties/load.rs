@@ -138,11 +138,12 @@ impl PropertyArguments {
             let hints: String = sources.chain(quotes).collect();
             errors + &hints
         };
-        let is_misconfiguration = !has_third_party_provider(&properties);
-        resolver
-            .borrow_mut()
-            .resolve(&mut properties)
-            .map_err(|reason| Failure { reason: with_sources(reason), is_misconfiguration })?;
+        resolver.borrow_mut().resolve(&mut properties).map_err(
+            |Failure { reason, is_misconfiguration }| Failure {
+                reason: with_sources(reason),
+                is_misconfiguration,
+            },
+        )?;
         let mut loaded = for_their_release(&properties)
             .map_err(|errors| errors.to_string())
             .and_then(|loaded| {
@@ -162,16 +163,6 @@ fn merged(explicit: &PropertySet, variables: &[Variable]) -> PropertySet {
         properties.insert(&variable.property, &variable.value, Origin::Override);
     }
     properties
-}
-
-/// Whether a config provider is not one of Kafka's own, which read only local files and variables. Any other may ask a server
-/// that is down for a while.
-fn has_third_party_provider(properties: &PropertySet) -> bool {
-    properties.iter().any(|(name, setting)| {
-        name.starts_with("config.providers.")
-            && name.ends_with(".class")
-            && !setting.value.trim().starts_with("org.apache.kafka.")
-    })
 }
 
 /// Validates the properties by Kafka 4's rules, and by Kafka 3.9's if that fails and the node may follow 3.9. The server

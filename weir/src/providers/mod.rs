@@ -8,6 +8,8 @@ mod java;
 
 use std::collections::BTreeMap;
 
+#[cfg(feature = "broker")]
+use weir_broker::is_provider_misconfigured as is_misconfigured;
 use weir_metadata::properties::{
     ConfigProvider, ConfigProviders, OpenProviders, PropertySet, Reference, WantedKeys, keys, references,
 };
@@ -15,6 +17,7 @@ use weir_metadata::properties::{
 use self::built_in::Provider;
 #[cfg(feature = "broker")]
 pub(crate) use self::built_in::escaped;
+use crate::properties::Failure;
 
 /// The name of Kafka's system property that lists the config provider classes that dynamic configs may declare or configure.
 /// If it is not set, all classes are allowed.
@@ -36,7 +39,7 @@ pub(crate) struct FileResolver {
 
 impl FileResolver {
     /// Replaces the references to the providers of `config.providers` in all values.
-    pub(crate) fn resolve(&mut self, properties: &mut PropertySet) -> Result<(), String> {
+    pub(crate) fn resolve(&mut self, properties: &mut PropertySet) -> Result<(), Failure> {
         let names = properties.get(keys::CONFIG_PROVIDERS.name).map_or("", |it| &it.value);
         let mut wanted: WantedKeys = list(names).map(|name| (name.to_owned(), BTreeMap::new())).collect();
         if wanted.is_empty() {
@@ -59,24 +62,42 @@ impl FileResolver {
             let file = with_settings_of_the_jvm(properties);
             (inputs, Providers::new(file).open(&wanted, properties, false))
         });
-        if let Some(error) = providers.values().find_map(|it| it.as_ref().err()) {
-            return Err(error.clone());
+        let runs_in_jvm = |name: &&String| {
+            let class = properties.get(&format!("config.providers.{name}.class"));
+            class.is_some_and(|class| !built_in::has(class.value.trim()))
+        };
+        let of_java: Vec<&str> = wanted.keys().filter(runs_in_jvm).map(String::as_str).collect();
+        // The built-in providers read only local files and variables. Any other may ask a server that is down for a while.
+        let failure = |provider: &str, reason: String| Failure {
+            is_misconfiguration: !of_java.contains(&provider) || is_misconfigured(&reason),
+            reason,
+        };
+        if let Some((provider, error)) =
+            providers.iter().find_map(|(name, it)| Some((name, it.as_ref().err()?)))
+        {
+            return Err(failure(provider, error.clone()));
         }
         for name in properties.unresolved().map(str::to_owned).collect::<Vec<_>>() {
-            let lookup =
-                |reference: &Reference<'_>| match providers.get(reference.provider) {
+            let lookup = |reference: &Reference<'_>| {
+                let value = match providers.get(reference.provider) {
                     Some(Ok(provider)) => provider.get(reference),
                     // The error message does not repeat the text of the config provider reference, because it may be part of a
                     // literal password.
                     _ => Err("it has a reference ${provider:...} whose provider is not in config.providers"
                         .to_owned()),
                 };
-            if let Err(error) = properties.resolve(&name, lookup) {
-                return Err(format!("cannot resolve {name}: {error}"));
-            }
+                value.map_err(|error| failure(reference.provider, format!("cannot resolve {name}: {error}")))
+            };
+            properties.resolve(&name, lookup)?;
         }
         Ok(())
     }
+}
+
+/// Without the broker's code, no Java class can run at all.
+#[cfg(not(feature = "broker"))]
+fn is_misconfigured(_: &str) -> bool {
+    true
 }
 
 fn is_of_the_jvm(name: &str) -> bool {

@@ -3,11 +3,13 @@
 use std::sync::Arc;
 
 use weir_metadata::acl::Operation;
+use weir_metadata::image::resource_type;
 use weir_protocol::messages::k33_alter_configs::{
     AlterConfigsRequest, AlterConfigsResource, AlterConfigsResourceResponse, AlterConfigsResponse,
 };
 
 use super::k32_describe_configs::protected_by;
+use crate::api::broker_configs;
 use crate::api::error::ConnectionError;
 use crate::api::request::Request;
 use crate::api::response::Response;
@@ -51,8 +53,17 @@ pub(crate) async fn handle(
     });
     let asked = request.share(asked);
     let for_controller = asked.clone();
-    let altered =
-        request.command(&role.controller, move |controller| controller.alter_configs(&for_controller)).await;
+    let altered = broker_configs::command(
+        &mut request,
+        &role.controller,
+        asked.resources.iter().any(|it| it.resource_type == resource_type::BROKER),
+        move |controller| controller.alter_configs(&for_controller),
+        |response: AlterConfigsResponse| {
+            let results = response.responses.into_iter();
+            results.map(|it| (it.resource_type, it.resource_name, it.error_code, it.error_message)).collect()
+        },
+    )
+    .await?;
     let mut response = altered.unwrap_or_else(|error| {
         let refused = |resource: &AlterConfigsResource| AlterConfigsResourceResponse {
             error_code: controller_code(&error),

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use weir_metadata::acl::Operation;
+use weir_metadata::image::resource_type;
 use weir_protocol::messages::k44_incremental_alter_configs::{
     IncrementalAlterConfigsRequest, IncrementalAlterConfigsRequestAlterConfigsResource,
     IncrementalAlterConfigsResponse, IncrementalAlterConfigsResponseAlterConfigsResourceResponse,
@@ -11,6 +12,7 @@ use weir_protocol::messages::k44_incremental_alter_configs::{
 
 use super::k32_describe_configs::protected_by;
 use super::k33_alter_configs::{CONFIG_BYTES, RESOURCE_BYTES};
+use crate::api::broker_configs;
 use crate::api::error::ConnectionError;
 use crate::api::loggers;
 use crate::api::request::Request;
@@ -50,9 +52,17 @@ pub(crate) async fn handle(
     });
     let asked = request.share(asked);
     let for_controller = asked.clone();
-    let altered = request
-        .command(&role.controller, move |controller| controller.incremental_alter_configs(&for_controller))
-        .await;
+    let altered = broker_configs::command(
+        &mut request,
+        &role.controller,
+        asked.resources.iter().any(|it| it.resource_type == resource_type::BROKER),
+        move |controller| controller.incremental_alter_configs(&for_controller),
+        |response: IncrementalAlterConfigsResponse| {
+            let results = response.responses.into_iter();
+            results.map(|it| (it.resource_type, it.resource_name, it.error_code, it.error_message)).collect()
+        },
+    )
+    .await?;
     let mut response = altered.unwrap_or_else(|error| {
         let refused = |resource: &IncrementalAlterConfigsRequestAlterConfigsResource| {
             IncrementalAlterConfigsResponseAlterConfigsResourceResponse {

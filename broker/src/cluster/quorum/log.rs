@@ -74,9 +74,7 @@ pub(crate) enum MetadataLogError {
     )]
     Diverged { dir: PathBuf, offset: i64, committed: i64 },
     /// The metadata image does not fit in its budget.
-    #[error(
-        "the cluster metadata does not fit in memory: {0}; raise memory.budget.bytes or max.metadata.bytes"
-    )]
+    #[error("{what}: {0}; raise memory.budget.bytes or max.metadata.bytes", what = super::NO_MEMORY)]
     Memory(weir_budget::BudgetError),
     /// The metadata log was written by newer software, with an unsupported `kraft.version`.
     #[error(

@@ -90,6 +90,10 @@ pub struct Node {
     /// The part of the estimated coordinator memory that is for idle transactional ids, which a smaller budget would evict.
     /// It includes no safety margin.
     evictable_id_bytes: u64,
+    /// The estimated memory of all transactional ids in the partitions whose preferred leader is this node, without a margin.
+    led_id_bytes: u64,
+    /// The estimated lease of the groups in those partitions.
+    led_group_bytes: u64,
 }
 
 /// The result of [`check`]. weir can take over if there is no blocker.

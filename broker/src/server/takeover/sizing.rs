@@ -1,6 +1,6 @@
 //! Finds the memory budget that a Kafka node's state needs, by reserving memory for that state under real memory plans.
 
-use weir_budget::Holder;
+use weir_budget::{Budget as MemoryBudget, Holder};
 use weir_metadata::image::MetadataImage;
 use weir_metadata::properties::{BrokerConfig, Origin, keys};
 
@@ -9,7 +9,7 @@ use crate::cluster::charge::{ImageCharge, MetadataCharge};
 use crate::coordinators::transactions::eviction_threshold_bytes;
 use crate::plan::{CONNECTION_BYTES, Layout, PARTITION_BYTES, PRODUCER_ID_BYTES, SEGMENT_BYTES};
 use crate::server::standalone::check_fits;
-use crate::server::{ServerError, plan_of};
+use crate::server::{ServerError, children, plan_of};
 
 const MIB: u64 = 1 << 20;
 pub(super) const MAX_BUDGET_BYTES: u64 = 1 << 40;
@@ -38,8 +38,8 @@ pub struct Budget {
 pub(super) enum Demand {
     /// The state that cannot be evicted.
     Pinned,
-    /// The pinned state and the producers, whose retries could otherwise be written twice.
-    WithProducers,
+    /// The pinned state, the producers and the idle transactional ids, so that startup evicts nothing.
+    WithEvictable,
     /// All state, and headroom for growth and connections.
     WithHeadroom,
 }
@@ -105,9 +105,23 @@ impl State<'_> {
         ];
         let state = [segments, groups, (&memory.partitions, replicas * crate::replica::memory::OPEN_BYTES)];
         let wanted = state.into_iter().chain(headroom.into_iter().filter(|_| with_headroom));
-        let wanted = wanted.chain((demand == Demand::WithProducers).then_some(producers));
+        let wanted = wanted.chain((demand == Demand::WithEvictable).then_some(producers));
         let leases = wanted.map(|(budget, bytes)| budget.try_lease(bytes, Holder::new("takeover", 0)));
-        leases.collect::<Result<Vec<_>, _>>().map(drop).map_err(|error| error.to_string())
+        let _leases = leases.collect::<Result<Vec<_>, _>>().map_err(|error| error.to_string())?;
+        if demand == Demand::WithEvictable && !self.keeps_ids(&memory.groups) {
+            return Err("idle transactional ids would be evicted".to_owned());
+        }
+        Ok(())
+    }
+
+    /// Whether the transactional ids that this node coordinates stay below their threshold of eviction, once all other state
+    /// has its leases.
+    fn keeps_ids(&self, groups: &MemoryBudget) -> bool {
+        let available = groups.attainable().saturating_sub(self.node.led_group_bytes);
+        let threshold = eviction_threshold_bytes(available).max(groups.limit() / 16);
+        // A broker that has filled its budget with ids stays at the threshold. The tolerance is for the error of the estimate,
+        // which would otherwise raise that broker's budget at each restart.
+        self.node.led_id_bytes <= threshold + threshold / 32
     }
 }
 
@@ -129,7 +143,8 @@ pub(super) fn size(config: &BrokerConfig, state: &State<'_>, report: &mut Report
     let recommended = [Demand::WithHeadroom, Demand::Pinned]
         .into_iter()
         .find_map(|it| powers().find_map(|bytes| fitting(bytes, it)));
-    report.budget = recommended.map(|recommended| {
+    report.budget = recommended.map(|mut recommended| {
+        recommended.children = children::plans_under(config, state.image);
         let (mut too_small, mut enough) = (0_u64, recommended.plan.limit / MIB);
         while enough - too_small > 1 {
             let middle = too_small.midpoint(enough);

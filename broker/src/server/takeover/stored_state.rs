@@ -19,34 +19,50 @@ pub(in crate::server) struct StoredState {
 }
 
 impl StoredState {
-    /// Reads the log directories, which need not exist. Memory grows with the cluster's metadata. The error says what could
-    /// not be read.
-    pub(in crate::server) fn measure(config: &BrokerConfig) -> Result<Self, String> {
+    /// The metadata in the log directories, if they have any that can be read. Memory grows with the cluster's metadata.
+    pub(in crate::server) fn read_image(config: &BrokerConfig) -> Option<MetadataImage> {
+        read_metadata(config, &mut Report::default()).map(|stored| stored.image)
+    }
+
+    /// The metadata that a cluster member has fetched, and the replicas that it assigns to that member.
+    pub(in crate::server) fn assigned(image: &MetadataImage, node_id: i32) -> Self {
+        let partitions = image.topics().iter().flat_map(|topic| topic.partitions());
+        let partitions = partitions.filter(|it| it.replicas.contains(&node_id)).count() as u64;
+        let node = Node { node_id, is_member: true, partitions, ..Node::default() };
+        Self { image: image.clone(), node, charged_segments: 0 }
+    }
+
+    /// Reads the log directories, which need not exist. `image` is from [`Self::read_image`]. The error says what could not be
+    /// read.
+    pub(in crate::server) fn measure(
+        config: &BrokerConfig,
+        image: Option<MetadataImage>,
+    ) -> Result<Self, String> {
         let mut node =
             Node { node_id: config.node_id(), is_member: config.is_cluster_member(), ..Node::default() };
         let mut report = Report::default();
-        let Some(stored) = read_metadata(config, &mut report) else {
+        let Some(image) = image else {
             let metadata_log = Path::new(&config.metadata_log_dir()).join(format!("{}-0", quorum::TOPIC));
             if metadata_log.exists() || config.log_dirs().iter().any(|dir| has_partitions(Path::new(dir))) {
                 return Err(format!("{} cannot be read", metadata_log.display()));
             }
             return Ok(Self { image: MetadataImage::empty(), node, charged_segments: 0 });
         };
-        if stored.image.topics().by_name(tiering::METADATA_TOPIC).is_some() {
+        if image.topics().by_name(tiering::METADATA_TOPIC).is_some() {
             return Err("it includes remote segments".to_owned());
         }
-        let charged_segments = survey::partitions(config, &stored.image, &mut node, &mut report);
+        let charged_segments = survey::partitions(config, &image, &mut node, &mut report);
         // A directory that cannot be listed is no obstacle, because the broker cannot load its state either.
         match report.blockers.into_iter().find(|finding| finding.id == "partitions") {
             Some(finding) => Err(finding.text),
-            None => Ok(Self { image: stored.image, node, charged_segments }),
+            None => Ok(Self { image, node, charged_segments }),
         }
     }
 
     /// Whether a broker with the memory plan `layout` can load this state.
     pub(in crate::server) fn fits(&self, layout: &Layout) -> bool {
         let state = State { image: &self.image, node: &self.node, charged_segments: self.charged_segments };
-        state.check(layout, Demand::WithProducers).is_ok()
+        state.check(layout, Demand::WithEvictable).is_ok()
     }
 }
 

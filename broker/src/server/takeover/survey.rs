@@ -79,6 +79,14 @@ pub(super) fn partitions(
                         let (all, pinned) = (state.bytes(), state.pinned_bytes(idle_before_ms));
                         node.coordinator_bytes += all + all / 8;
                         node.evictable_id_bytes += all - pinned;
+                        let assigned = image.topics().by_name(partition.topic());
+                        let assigned = assigned.and_then(|topic| topic.partition(partition.partition()));
+                        let is_led = assigned.is_some_and(|it| it.replicas.first() == Some(&node.node_id));
+                        match partition.topic() {
+                            TRANSACTIONS_TOPIC if is_led => node.led_id_bytes += all,
+                            OFFSETS_TOPIC if is_led => node.led_group_bytes += all + all / 8,
+                            _ => {}
+                        }
                     }
                     Err(error) => {
                         report.block("partitions", format!("a coordinator could not load {name}: {error}"))
