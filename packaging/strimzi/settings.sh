@@ -42,7 +42,10 @@ sasl.oauthbearer.jwks.endpoint.url")
 
 # Prints the bytes of heap that Kafka would have had. The JVM knows its own units, percentages and defaults.
 kafka_heap_bytes() {
-  local word words sizes=()
+  local word words sizes=() available_bytes
+  # A JVM does not see the limit in every container, and would then take its percentage of the whole machine.
+  available_bytes=$(weir plan --ignore-environment --format json 2>/dev/null | sed -n 's/.*"available_bytes": \([0-9][0-9]*\).*/\1/p') || true
+  [ -z "$available_bytes" ] || sizes=("-XX:MaxRAM=$available_bytes")
   read -r -a words <<<"$(<"$HEAP_OPTIONS_FILE") ${KAFKA_JVM_PERFORMANCE_OPTS-}"
   for word in "${words[@]}"; do
     case $word in -Xmx* | -XX:MaxHeapSize=* | -XX:MaxRAM*) sizes+=("$word") ;; esac

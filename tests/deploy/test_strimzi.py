@@ -1,4 +1,5 @@
-"""The image for Strimzi's operator: packaging/strimzi, in pods with Strimzi's real config provider and a real API server."""
+"""The image for Strimzi's operator. The short forms install the scripts of packaging/strimzi in a container of the JVM image.
+--full builds the image, and runs it in pods with Strimzi's real config provider and a real API server."""
 
 import http.client
 import json
@@ -7,13 +8,16 @@ import subprocess
 
 import pytest
 
-from deploy.strimzi_pods import Nodes, base_image, host, with_weir
+from deploy.strimzi_pods import LOG4J, Nodes, base_image, host, with_weir
+from deploy.test_broker_state import ask, state
 from weirtest import brokers, frames, wire
 from weirtest.kit import WAIT, Failed, check, equal, wait_until
 from weirtest.podman import Podman, image
 from weirtest.pods import Pods
 
+pytestmark = pytest.mark.timeout(1800)
 MIB = 1 << 20
+SCRIPTS = brokers.ROOT / "packaging/strimzi"
 
 
 def programs(pod):
@@ -45,6 +49,7 @@ def append(node_id, earlier):
     return records
 
 
+@pytest.mark.full
 @pytest.mark.root
 @pytest.mark.jvm
 @pytest.mark.seconds(60)
@@ -113,8 +118,12 @@ OAUTH = "listener.name.a-9093.oauthbearer.sasl.server.callback.handler.class=io.
 # Each case has more properties, variables, the exit code, and texts that the output must have. A text with "!" must be absent.
 STARTS = [
     ("", {"KAFKA_HEAP_OPTS": "-Xms1g -Xmx2G"}, 0, [f"--default-budget {2048 * MIB} ", "http.listener=127.0.0.1:9404", "!kafka.controller"]),
-    ("", {"KAFKA_HEAP_OPTS": "-Xms128M", "KAFKA_JVM_PERFORMANCE_OPTS": "-XX:+UseG1GC -XX:MaxRAM=1g -XX:MaxRAMPercentage=75"}, 0,
-     [f"--default-budget {768 * MIB} "]),
+    # The container has 2 GiB, which this JVM does not see.
+    ("process.roles=broker,controller", {"KAFKA_HEAP_OPTS": "-Xms128M", "KAFKA_JVM_PERFORMANCE_OPTS": "-XX:+UseG1GC -XX:MaxRAMPercentage=75",
+                                         "JAVA_TOOL_OPTIONS": "-XX:-UseContainerSupport"}, 0,
+     [f"--default-budget {1536 * MIB} ", f"heap.bytes={384 * MIB}"]),
+    ("process.roles=controller", {}, 0, ["Kafka starts with /tmp/strimzi.properties", "!--override"]),
+    ("", {"WEIR_ENABLED": "false"}, 0, ["Kafka starts with /tmp/strimzi.properties", "!--override"]),
     ("", {"KAFKA_HEAP_OPTS": "-Xmx2x"}, 1, ["java refuses the heap size", "!server"]),
     ("process.roles=broker,controller", {"KAFKA_HEAP_OPTS": "-Xmx4g"}, 0, ["kafka.controller.enable=true", f"heap.bytes={1024 * MIB}"]),
     ("process.roles=broker,controller\nkafka.controller.heap.bytes=1", {"KAFKA_HEAP_OPTS": "-Xmx4g"}, 0, ["!--override kafka.controller.heap"]),
@@ -127,19 +136,71 @@ STARTS = [
 ]
 
 
+# Does to a container what the Dockerfile does to an image. The script of Kafka only says that it was called.
+INSTALL = """set -e; cd /opt/kafka
+cp /stand-ins/kafka_run.sh . && cp /stand-ins/probe.sh kafka_liveness.sh && cp /stand-ins/probe.sh kafka_readiness.sh
+rm bin/kafka-server-start.sh && printf '#!/bin/sh\\necho "Kafka starts with $*"\\n' >bin/kafka-server-start.sh && chmod +x bin/kafka-server-start.sh
+/opt/weir/install.sh
+"""
+
+
+def start_with_scripts(podman, config, script, *options, **more):
+    """Runs `script` in a container that has weir's scripts, and the directory `config` as the operator's files."""
+    return podman.start(image("jvm"), "--user=0", f"--volume={SCRIPTS}:/opt/weir:ro", f"--volume={config}:/opt/kafka/custom-config:ro",
+                        f"--volume={brokers.ROOT}/tests/deploy/strimzi:/stand-ins:ro", *options, arguments=["bash", "-c", INSTALL + script], **more)
+
+
+def probe(kind):
+    """Runs the probe of a pod that runs weir. It runs outside the container, because the JVM image has no curl."""
+    script = f'mount -t tmpfs none /tmp && touch /tmp/weir.properties && exec bash -c "$0" kafka_{kind}.sh'
+    return subprocess.run(["unshare", "--mount", "sh", "-c", script, (SCRIPTS / "probe.sh").read_text()], capture_output=True, text=True, check=False)
+
+
+@pytest.mark.root
+@pytest.mark.jvm
+@pytest.mark.seconds(10)
+def test_the_scripts_run_weir_in_place_of_kafka(test):
+    config = test.scratch / "config"
+    config.mkdir()
+    (config / "log4j2.properties").write_text(LOG4J.format(level="INFO"))
+    (config / "server.config").write_text("process.roles=broker\nnode.id=1\ncontroller.listener.names=C\ncontroller.quorum.voters=0@127.0.0.1:9090\n"
+                                          "listeners=PLAINTEXT://127.0.0.1:9092\nlog.dirs=/var/lib/kafka/data\n"
+                                          "initial.broker.registration.timeout.ms=600000\n")
+    start = "cp custom-config/server.config /tmp/strimzi.properties; exec bin/kafka-server-start.sh /tmp/strimzi.properties"
+    with Podman(test) as podman:
+        podman.enter()
+        equal(probe("liveness").returncode, 0, "the liveness probe before weir has opened its port")
+        name = start_with_scripts(podman, config, start, "--network=host", "--memory=640m",
+                                  variables={"KAFKA_HEAP_OPTS": "-Xmx384m", "KAFKA_NUM_PARTITIONS": "invalid"})
+        wait_until(lambda: ask(8443) == state(1), lambda: podman.logs(name))
+        live, ready = probe("liveness"), probe("readiness")
+        equal((live.returncode, live.stdout, ready.returncode), (0, "live\n", 22), "the probes of a broker that waits for its controllers")
+        check("so the budget is 320 MiB" in podman.logs(name) and " DEBUG " not in podman.logs(name), podman.logs(name))
+
+        def logs_debug_lines():
+            with socket.create_connection(("127.0.0.1", 8443), WAIT) as connection:
+                connection.sendall(b"\0")
+            return " DEBUG " in podman.logs(name)
+        (config / "log4j2.properties").write_text(LOG4J.format(level="DEBUG"))
+        wait_until(logs_debug_lines, "the new log level", pause=0.5)
+        equal(podman.stop(name), 0, "the exit code")
+    test.prove("the installed scripts start weir with a budget that fits, serve the probes and the state, and follow Log4j's file")
+
+
 @pytest.mark.root
 @pytest.mark.jvm
 @pytest.mark.seconds(15)
 def test_the_start_script_translates_or_refuses_each_setting(test):
-    stub, log4j = test.scratch / "weir", test.scratch / "log4j2.properties"
-    stub.write_text('#!/bin/sh\necho "$@" && cat "$2"\n')
+    stub, config = test.scratch / "weir", test.scratch / "config"
+    stub.write_text('#!/bin/sh\n[ "$1" = server ] || exec /usr/local/bin/weir "$@"\necho "$@" && cat "$2"\n')
     stub.chmod(0o755)
-    log4j.write_text("rootLogger.level=WARN\nappender.a.layout.type=JsonTemplateLayout\n")
+    config.mkdir()
+    (config / "log4j2.properties").write_text("rootLogger.level=WARN\nappender.a.layout.type=JsonTemplateLayout\n")
     start = "cat >/tmp/strimzi.properties && /opt/kafka/bin/kafka-server-start.sh /tmp/strimzi.properties"
-    swapped = with_weir(base_image())
     with Podman(test) as podman:
-        name = podman.start(swapped, "--network=none", "--stop-timeout=0", f"--volume={stub}:/usr/local/bin/weir",
-                            f"--volume={log4j}:/opt/kafka/custom-config/log4j2.properties", arguments=["sleep", "infinity"])
+        name = start_with_scripts(podman, config, "echo installed; exec sleep infinity", "--network=none", "--memory=2g", "--stop-timeout=0",
+                                  f"--volume={stub}:/usr/local/sbin/weir")
+        wait_until(lambda: "installed" in podman.logs(name), lambda: podman.logs(name), pause=0.5)
         for properties, variables, code, texts in STARTS:
             options = [f"--env={key}={value}" for key, value in variables.items()]
             done = podman.attempt("exec", "--interactive", *options, name, "sh", "-c", start, stdin=f"process.roles=broker\n{properties}\n")
@@ -172,6 +233,6 @@ def test_log4j_settings_become_log_levels(test):
         "logger.a.name=weir_storage\nlogger.a=DEBUG\nlogger.b.name=weir x\nlogger.b.level=INFO\nlogger.c.name=weir": "info,weir_storage=debug text 0",
     }
     for text, expected in cases.items():
-        done = subprocess.run(["awk", "-f", brokers.ROOT / "packaging/strimzi/log4j2.awk"], input=text, capture_output=True, text=True, check=True)
+        done = subprocess.run(["awk", "-f", SCRIPTS / "log4j2.awk"], input=text, capture_output=True, text=True, check=True)
         equal(done.stdout.strip(), expected, repr(text))
     test.prove("levels, the format and the reload interval, in each of Log4j's spellings")
