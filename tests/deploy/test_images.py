@@ -30,6 +30,10 @@ def test_any_user_keeps_records_in_a_volume_under_a_read_only_root(test, target,
         podman.wait_healthy(second)
         equal(read_all(server, topic), written, "the records in a new container")
         podman("exec", second, "test", "-d", f"/var/lib/weir/weir-data/{topic}-0")
+        if target == "jvm":
+            # With fs.protected_symlinks, other users may follow a link in a sticky directory only if both have the same owner.
+            owners = podman("exec", second, "sh", "-c", "test -d opt/kafka/libs && stat -c %u /var/lib/weir /var/lib/weir/opt")
+            equal(owners.split(), ["1000"] * 2, "the owners of the working directory and of its link to /opt")
     test.prove(f"as user {user}, it serves a published port with and without arguments, stops cleanly, and keeps its records")
 
 

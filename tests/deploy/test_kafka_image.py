@@ -222,8 +222,8 @@ def test_a_cluster_forms_and_survives_the_replacement_of_its_containers(test, ro
         equal(cluster_id(server), DEFAULT_CLUSTER_ID, "the cluster id")
         admin(server).create_topics([NewTopic("orders", 1, len(members), config={"min.insync.replicas": str(len(members))})])["orders"].result(WAIT)
         written = fill(server, "orders", 100)
-        for node in reversed(nodes.values()):
-            podman("kill", node)
+        # Unlike `podman kill`, this returns only when the ports and names are free again.
+        podman("stop", "--time=0", *nodes.values())
         start_all()
         equal(read_all(server, "orders"), written, "the records")
     test.prove("the nodes run the right programs under a read-only root, and keep replicated records when all containers are replaced")

@@ -121,6 +121,23 @@ def test_sighup_while_the_properties_are_read_does_not_end_the_server(test):
     test.prove("the server serves after a SIGHUP that arrived before it had its configuration")
 
 
+@pytest.mark.root
+def test_sigterm_while_the_first_process_of_a_container_reads_its_properties_stops_it(test):
+    server, pipe = Weir(test), test.scratch / "pipe"
+    server.stop()
+    os.mkfifo(pipe)
+    file, server.command = server.command[-1], ["unshare", "--pid", "--fork", "--kill-child", *server.command[:-1], pipe]
+    server.log_before = server.log.stat().st_size
+    server.launch()
+    with open(pipe, "w") as properties, open(file) as original:
+        [first] = jvm.children(server.pid)
+        os.kill(first, signal.SIGTERM)
+        properties.write(original.read())
+    equal(server.process.wait(WAIT), 0, "the exit code")
+    check(server.said("starting weir", "pid=1") and server.said("stopping", "SIGTERM"), server.tail())
+    test.prove("process 1, whose signals without a handler the kernel discards, obeys a SIGTERM from before its configuration")
+
+
 @pytest.mark.external
 def test_sighup_reloads_certificates_and_log_levels(test):
     listeners, manager = Listeners(test.scratch, SSL="SSL"), Manager(test.scratch / "notify")

@@ -157,6 +157,7 @@ def test_an_incident_in_chromium_with_markup_in_names_and_with_names_hidden(test
         pick(rows(page, "topics"), Topic="clicks", Partitions="2", Bytes__rejected="6.0 MiB")
         check(pick(rows(page, "disks"), Log__directory=str(server.data), State="Online")["Free"].endswith("iB"), rows(page, "disks"))
         check(f"version {load(server, '/health')['version']}" in text(page, "#identity"), text(page, "#identity"))
+        check(text(page, "#container").startswith(f"Limit of {load(server, '/memory')['container']['limit_of']}: "), text(page, "#container"))
         test.prove("the page names the senders of 79 MiB, of rejected and of oversized requests, and shows the lag and the topics")
 
         equal(page.value("return [window.injected ?? null, document.images.length, document.scripts.length]"), [None, 0, 1], "injected markup")
