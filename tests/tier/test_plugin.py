@@ -36,6 +36,10 @@ def with_history(server, topic, end=93):
     return client
 
 
+def files_below(pid, directory):
+    return [it for it in Path(f"/proc/{pid}/fd").iterdir() if os.path.realpath(it).startswith(f"{directory.resolve()}/")]
+
+
 def await_stored(server, topic, bases):
     wait_until(lambda: server.store.base_offsets(topic) == bases, lambda: f"the segments {bases}, not {server.store.base_offsets(topic)}")
 
@@ -143,6 +147,30 @@ def test_streams_begin_only_at_positions_from_the_offset_index(test):
         check_history(client, "t", 0, 1200)
         equal((total(server, "copyrequests_total"), total(server, "fetcherrors_total")), (1, 0), "copies and failed reads")
         test.prove("a plug-in that refuses other positions serves the check of a copy, batch headers and chunks")
+
+
+@pytest.mark.seconds(6)
+def test_readers_that_share_nothing_need_few_streams_and_leave_none_open(test):
+    readers, batches, batch_bytes, chunk_bytes = 16, 24, 256 << 10, 256 << 10
+    trace = test.scratch / "streams"
+    trace.touch()
+
+    def streams():
+        return [tuple(map(int, line.split())) for line in trace.read_text().splitlines()]
+
+    with hosting(test, {"remote.log.cache.bytes": 16 * MIB, "rsm.config.trace": trace}) as server:
+        (child,) = jvm.children(server.pid)
+        end = records.offload(server, "t", readers, 1, batches, batch_bytes)
+        trace.write_text("")
+        served = records.read_at_once(server, "t", readers, end, readers, end)["bytes"]
+        # This reader leaves in the middle of a segment.
+        records.await_fetch(server.wire(), "t", 0, 0)
+        wait_until(lambda: not files_below(child, server.store.dir), "every stream is closed")
+        opened, asked, at_once = len(streams()), sum(it for it, _ in streams()), max(it for _, it in streams())
+        shown = f"{opened} streams for {served // chunk_bytes} chunks, {at_once} at once, and {asked / served:.2f} bytes for each byte served"
+        check(opened < 0.7 * served / chunk_bytes and at_once <= 8 and asked < 1.6 * served, shown)
+        equal((total(server, "fetcherrors_total"), server.metric("weir_child_restarts_total")), (0, 0), "failed reads and restarts")
+        test.prove(shown)
 
 
 def test_a_copy_that_cannot_be_read_back_is_checked_again_and_not_repeated(test):

@@ -16,6 +16,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.locks.LockSupport;
 import java.util.zip.Deflater;
 import org.apache.kafka.server.log.remote.storage.RemoteLogSegmentMetadata;
@@ -23,10 +24,13 @@ import org.apache.kafka.server.log.remote.storage.RemoteStorageException;
 
 /**
  * Stores segments in the directory `rsm.config.root`, and has the fault that the file `rsm.config.faults` names. It refuses
- * positions that Kafka would not ask for, and empties the directory `rsm.config.cache` when it starts.
+ * positions that Kafka would not ask for, and empties the directory `rsm.config.cache` when it starts. For each stream of a log
+ * that is closed, the file `rsm.config.trace` gets a line: the bytes read, and the streams that were open when it began.
  */
 public final class FaultyStorage extends OneFileStorage {
     private final List<Object> leaked = new CopyOnWriteArrayList<>();
+    private final AtomicInteger openStreams = new AtomicInteger();
+    private String trace;
     private Path root;
     private Path faults;
     private String password;
@@ -36,6 +40,7 @@ public final class FaultyStorage extends OneFileStorage {
         root = Path.of((String) configs.get("root"));
         faults = Path.of((String) configs.get("faults"));
         password = (String) configs.get("password");
+        trace = (String) configs.get("trace");
         if (!(configs.get("broker.id") instanceof Integer) || password == null) {
             throw new IllegalArgumentException("needs broker.id and password, but got " + configs.keySet());
         }
@@ -60,7 +65,43 @@ public final class FaultyStorage extends OneFileStorage {
                 throw new RemoteStorageException(error);
             }
         }
-        return super.fetchLogSegment(segment, start);
+        InputStream in = super.fetchLogSegment(segment, start);
+        return trace == null ? in : new Traced(in);
+    }
+
+    /** Like a stream that holds a lock, it works only on the thread that opened it. */
+    private final class Traced extends FilterInputStream {
+        private final Thread owner = Thread.currentThread();
+        private final int openAtOnce = openStreams.incrementAndGet();
+        private long total;
+
+        Traced(InputStream in) {
+            super(in);
+        }
+
+        private void checkThread() throws IOException {
+            if (Thread.currentThread() != owner) {
+                throw new IOException("the stream was passed to another thread");
+            }
+        }
+
+        @Override
+        public int read(byte[] bytes, int offset, int length) throws IOException {
+            checkThread();
+            // As with a real store, readers are faster than downloads.
+            LockSupport.parkNanos(TimeUnit.MILLISECONDS.toNanos(20));
+            int count = super.read(bytes, offset, length);
+            total += Math.max(count, 0);
+            return count;
+        }
+
+        @Override
+        public void close() throws IOException {
+            checkThread();
+            super.close();
+            openStreams.decrementAndGet();
+            Files.writeString(Path.of(trace), total + " " + openAtOnce + "\n", StandardOpenOption.APPEND);
+        }
     }
 
     /** Returns the fault, if it does. */

@@ -53,6 +53,7 @@ impl CacheConfig {
             max_entries,
             unit_bytes,
             grace: self.grace,
+            max_continued: 0,
         };
         let blocks = (capacity / 32).min(quarter as u64 * BLOCK_BYTES);
         let records = capacity - capacity / 8 - blocks;

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
+use weir_protocol::records::HEADER_SIZE_BYTES;
 use weir_storage::{FileHandle, FileRange};
 
 use super::config::{BLOCK_BYTES, CacheConfig};
@@ -56,12 +57,17 @@ impl Shared {
                 )
             })?;
         }
+        let mut shapes = config.shapes();
+        if store.kind() == StoreKind::Plugin {
+            // One download slot is left for the readers that wait for their bytes.
+            shapes[RECORDS].max_continued = store.download_slots() - 1;
+        }
         let shared = Arc::new(Shared {
             store,
             dir: config.dir.as_path().into(),
             capacity_bytes: config.capacity_bytes.max(CacheConfig::MIN_CAPACITY_BYTES),
             state: Mutex::new(State {
-                lanes: config.shapes().map(Lane::new),
+                lanes: shapes.map(Lane::new),
                 active_downloads: 0,
                 downloaded_bytes: 0,
                 failed_downloads: 0,
@@ -130,6 +136,28 @@ impl Shared {
             }
             Err(error) => Lookup::Failed(error),
         }
+    }
+
+    pub(super) fn expect_batch(
+        &self,
+        reader: u64,
+        object: Object<'_>,
+        position: u64,
+        batch_bytes: u64,
+        want_bytes: u64,
+    ) -> Lookup<()> {
+        let header_bytes = HEADER_SIZE_BYTES as u64;
+        let need_bytes = batch_bytes.max(header_bytes).min(object.size_bytes.saturating_sub(position));
+        let request = match read_request(object, position, need_bytes, want_bytes) {
+            _ if need_bytes == 0 => return Lookup::Ready(()),
+            Ok(request) => ReadRequest { owner: reader, is_sequential: true, ..request },
+            Err(error) => return Lookup::Failed(error),
+        };
+        let lookup = self.state.lock().lanes[RECORDS].request_start(&request, header_bytes, Instant::now());
+        if matches!(lookup, Lookup::Pending(_)) {
+            self.wakeup.notify_one();
+        }
+        lookup
     }
 
     pub(super) fn prefetch(&self, reader: u64, object: Object<'_>, want_bytes: u64) {

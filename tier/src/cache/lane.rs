@@ -7,6 +7,9 @@
 //! - A reader that needs units beyond its claim gives the claim up before it queues: there is no hold-and-wait.
 //! - Claims grow (read-ahead) only while the queue is empty, and each one expires a grace time after its last download.
 //! - If nothing else is admitted, the first claim may exceed the capacity, so a batch of any size can be read.
+//!
+//! A plug-in's stream stays open for a moment after a download. So that few streams are opened, the next unit of the same
+//! object follows at once, for a run of limited length.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -20,6 +23,8 @@ use super::{Lookup, Wait};
 use crate::store::StoreError;
 
 const MAX_READ_AHEAD_BYTES: u64 = 128 << 20;
+/// A run of downloads from one stream ends at each multiple of this many units, so that other readers get its slot.
+const RUN_UNITS: u64 = 8;
 /// A failed download is reported to readers for this long before it is tried again.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 /// A reader's place in the queue for cache space, or a recorded download failure, is dropped if no reader polls it for this
@@ -43,6 +48,8 @@ pub(super) struct Shape {
     pub(super) max_entries: usize,
     pub(super) unit_bytes: u64,
     pub(super) grace: Duration,
+    /// How many downloads that continue a stream may run at once. It is 0 if the store keeps no stream open.
+    pub(super) max_continued: usize,
 }
 
 /// Identifies a cache entry or a reader's claim on entries: the object's key, with the chunk's number or the reader's id.
@@ -59,6 +66,10 @@ pub(super) struct Lane {
     /// Notifies waiting readers when the table of claims on cache space has room for another claim.
     vacancy: Arc<Notify>,
     reduced_capacity: Option<ReducedCapacity>,
+    /// The units that follow the downloads that have just finished.
+    continuable: Vec<Id>,
+    /// The number of running downloads that were started from `continuable`.
+    continued: usize,
     sequence: u64,
     pub(super) used_bytes: u64,
     /// Whether the first reader in the queue is waiting for cache space.
@@ -127,6 +138,7 @@ pub(super) struct Download {
     pub(super) size_bytes: Option<u64>,
     unit: u64,
     number: u64,
+    is_continued: bool,
 }
 
 pub(super) enum Outcome {
@@ -153,6 +165,8 @@ impl Lane {
             files_to_close: Vec::new(),
             vacancy: Arc::default(),
             reduced_capacity: None,
+            continuable: Vec::new(),
+            continued: 0,
             sequence: 0,
             used_bytes: 0,
             is_blocked: false,
@@ -190,6 +204,15 @@ impl Lane {
             }
             None => self.missed(id, request, now),
         }
+    }
+
+    /// Waits like [`Lane::request`], but only until the first `bytes` that the reader needs are cached, and serves nothing.
+    pub(super) fn request_start(&mut self, request: &ReadRequest, bytes: u64, now: Instant) -> Lookup<()> {
+        let start = request.need.start..request.need.end.min(request.need.start + bytes);
+        if self.has_all(&request.key, &self.units(&start)) {
+            return Lookup::Ready(());
+        }
+        self.missed((Arc::clone(&request.key), request.owner), request, now)
     }
 
     /// Prefetches the start of a remote object that the reader will need next, unless other readers are waiting for cache
@@ -264,7 +287,7 @@ impl Lane {
         self.claims.insert(id, claim);
     }
 
-    fn missed(&mut self, id: Id, request: &ReadRequest, now: Instant) -> Lookup<Vec<FileRange>> {
+    fn missed<T>(&mut self, id: Id, request: &ReadRequest, now: Instant) -> Lookup<T> {
         if !self.claims.contains_key(&id) && !self.make_claim_slot() {
             return Lookup::Pending(wait_for(&self.vacancy));
         }
@@ -549,27 +572,53 @@ impl Lane {
         });
     }
 
-    /// Starts the most urgent download. Bytes that readers wait for come first, in order of arrival, followed by the
-    /// read-ahead nearest to its reader.
+    /// Starts the download that continues a stream, or else the most urgent one.
     pub(super) fn start_download(&mut self, may_read_ahead: bool) -> Option<Download> {
-        let candidates = self.claims.iter().filter_map(|((key, _), claim)| {
-            let is_reserved =
-                |unit: &u64| matches!(self.entries[&(Arc::clone(key), *unit)].content, Content::Reserved);
-            let unit = claim.held.clone().find(is_reserved)?;
-            let distance = (unit + 1).saturating_sub(claim.need.end);
-            (distance == 0 || may_read_ahead).then_some((distance, claim.order, key, unit, claim.size_bytes))
-        });
-        let (_, _, key, unit, size_bytes) = candidates.min()?;
-        let (key, number) = (Arc::clone(key), self.next_number());
-        let entry = self.entries.get_mut(&(Arc::clone(&key), unit))?;
+        let continuation = self.continuation();
+        let is_continued = continuation.is_some();
+        let (id, size_bytes) = continuation.or_else(|| self.most_urgent(may_read_ahead))?;
+        let number = self.next_number();
+        let entry = self.entries.get_mut(&id)?;
         entry.content = Content::Loading(number);
+        self.continued += usize::from(is_continued);
+        let ((key, unit), bytes) = (id, entry.bytes);
         let start = unit * self.shape.unit_bytes;
-        Some(Download { key, range: start..start + entry.bytes, size_bytes, unit, number })
+        Some(Download { key, range: start..start + bytes, size_bytes, unit, number, is_continued })
+    }
+
+    /// A reserved unit at which an open stream stands, with the size of its object.
+    fn continuation(&mut self) -> Option<(Id, Option<u64>)> {
+        while let Some(id) = self.continuable.pop() {
+            if self.continued < self.shape.max_continued
+                && self.entries.get(&id).is_some_and(|entry| matches!(entry.content, Content::Reserved))
+                && let Some((_, holder)) =
+                    self.claims.iter().find(|(other, claim)| claim.held.contains(&id.1) && other.0 == id.0)
+            {
+                return Some((id, holder.size_bytes));
+            }
+        }
+        None
+    }
+
+    /// The reserved unit to download next, with the size of its object. Bytes that readers wait for come first, in order of
+    /// arrival, followed by the read-ahead nearest to its reader. A unit that a running stream is about to reach comes last.
+    fn most_urgent(&self, may_read_ahead: bool) -> Option<(Id, Option<u64>)> {
+        let candidates = self.claims.iter().filter_map(|((key, _), claim)| {
+            let content = |unit| self.entries.get(&(Arc::clone(key), unit)).map(|entry| &entry.content);
+            let unit = claim.held.clone().find(|unit| matches!(content(*unit), Some(Content::Reserved)))?;
+            let distance = (unit + 1).saturating_sub(claim.need.end);
+            let has_stream = self.shape.max_continued > 0
+                && matches!(unit.checked_sub(1).and_then(content), Some(Content::Loading(_)));
+            let rank = (has_stream, distance, claim.order);
+            (distance == 0 || may_read_ahead).then_some((rank, key, unit, claim.size_bytes))
+        });
+        candidates.min().map(|(_, key, unit, size_bytes)| ((Arc::clone(key), unit), size_bytes))
     }
 
     /// Records how a download ended, and wakes the readers that it concerns.
     pub(super) fn finish(&mut self, download: &Download, outcome: Outcome, now: Instant) {
         let (key, unit) = (&download.key, download.unit);
+        self.continued -= usize::from(download.is_continued);
         let id = (Arc::clone(key), unit);
         let is_current = |entry: &&mut Entry| matches!(entry.content, Content::Loading(number) if number == download.number);
         let Some(entry) = self.entries.get_mut(&id).filter(is_current) else {
@@ -580,6 +629,9 @@ impl Lane {
         if let Outcome::Loaded(file, position) = outcome {
             entry.content = Content::Ready(FileRange { file, position, length: entry.bytes as u32 });
             entry.used_at = now;
+            if self.shape.max_continued > 0 && !(unit + 1).is_multiple_of(RUN_UNITS) {
+                self.continuable.push((Arc::clone(key), unit + 1));
+            }
             let concerned =
                 self.claims.iter().filter(|(id, claim)| claim.need.contains(&unit) && id.0 == *key);
             let complete = concerned.filter(|(_, claim)| self.has_all(key, &claim.need));

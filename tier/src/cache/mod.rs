@@ -158,6 +158,19 @@ impl Cache {
         self.0.read(reader, object, position, need_bytes, want_bytes)
     }
 
+    /// Is ready once a chunk has the header of the batch at `position`. Until then it downloads what [`Cache::read`] would
+    /// for a batch of `batch_bytes`, so that [`Cache::peek`] needs no download of its own.
+    pub(crate) fn expect_batch(
+        &self,
+        reader: u64,
+        object: Object<'_>,
+        position: u64,
+        batch_bytes: u64,
+        want_bytes: u64,
+    ) -> Lookup<()> {
+        self.0.expect_batch(reader, object, position, batch_bytes, want_bytes)
+    }
+
     /// Starts to download the first `want_bytes` of an object that `reader` will read next, if the cache has space to spare.
     pub(crate) fn prefetch(&self, reader: u64, object: Object<'_>, want_bytes: u64) {
         self.0.prefetch(reader, object, want_bytes);

@@ -25,6 +25,15 @@ struct Load {
     /// One in this many downloads fails, and as often an object is invalidated or a reader leaves
     /// permanently.
     trouble: Option<u32>,
+    /// Whether the store keeps its streams open, as a plug-in's child does.
+    keeps_streams: bool,
+}
+
+struct Counts {
+    /// The ratio of bytes downloaded to bytes read.
+    amplification: f64,
+    /// The share of downloads that did not begin where one of the eight open streams stood.
+    openings: f64,
 }
 
 struct Reader {
@@ -36,10 +45,10 @@ struct Reader {
     sending: Option<(Vec<FileRange>, u32)>,
 }
 
-/// Runs the cache simulation, and returns the ratio of bytes downloaded to bytes read.
-fn run(load: &Load, seed: u64) -> f64 {
+fn run(load: &Load, seed: u64) -> Counts {
     println!("seed {seed}");
-    let shape = CacheConfig::new("", load.cache_bytes).shapes()[2];
+    let mut shape = CacheConfig::new("", load.cache_bytes).shapes()[2];
+    shape.max_continued = if load.keeps_streams { 7 } else { 0 };
     let (mut lane, mut random, mut now) = (Lane::new(shape), Rng::with_seed(seed), Instant::now());
     let span = WANT_BYTES.next_multiple_of(load.batch_bytes);
     let mut readers: Vec<Reader> = (0..load.readers)
@@ -55,7 +64,8 @@ fn run(load: &Load, seed: u64) -> f64 {
         })
         .collect();
     let mut downloads: Vec<(Download, u32)> = Vec::new();
-    let (mut downloaded, mut read) = (0, 0);
+    let (mut downloaded, mut read, mut started, mut opened) = (0, 0, 0, 0);
+    let mut idle_streams: Vec<(Arc<str>, u64)> = Vec::new();
     let batch_units = (load.batch_bytes.div_ceil(shape.unit_bytes) + 1) * shape.unit_bytes;
     let excess = if batch_units > shape.capacity_bytes { batch_units } else { 0 };
     let trouble = |random: &mut Rng| load.trouble.is_some_and(|one_in| random.u32(..one_in) == 0);
@@ -104,6 +114,7 @@ fn run(load: &Load, seed: u64) -> f64 {
         }
         for (download, _) in downloads.extract_if(.., |(_, until)| *until <= tick) {
             downloaded += download.range.end - download.range.start;
+            idle_streams.push((Arc::clone(&download.key), download.range.end));
             let outcome = match trouble(&mut random) {
                 true => Outcome::Failed(StoreError::new(ErrorKind::Unavailable, &download.key, "503")),
                 false => Outcome::Loaded(
@@ -121,8 +132,17 @@ fn run(load: &Load, seed: u64) -> f64 {
         while downloads.len() < 8
             && let Some(download) = lane.start_download(downloads.len() < 7)
         {
+            match idle_streams
+                .iter()
+                .position(|(key, at)| *key == download.key && *at == download.range.start)
+            {
+                Some(index) => drop(idle_streams.remove(index)),
+                None => opened += 1,
+            }
+            started += 1;
             downloads.push((download, tick + random.u32(1..5)));
         }
+        idle_streams.drain(..(idle_streams.len() + downloads.len()).saturating_sub(8));
         assert!(lane.used_bytes <= shape.capacity_bytes + excess && lane.entry_count() <= shape.max_entries);
         if downloads.is_empty() && readers.iter().all(|reader| reader.position >= reader.end) {
             break;
@@ -132,23 +152,47 @@ fn run(load: &Load, seed: u64) -> f64 {
     lane.invalidate("");
     lane.schedule(usize::MAX, now);
     assert_eq!((lane.used_bytes, lane.entry_count(), lane.has_claims()), (0, 0, false));
-    downloaded as f64 / read as f64
+    Counts {
+        amplification: downloaded as f64 / read as f64,
+        openings: f64::from(opened) / f64::from(started),
+    }
 }
 
-const INCIDENT: Load =
-    Load { cache_bytes: 256 * MIB, readers: 200, objects: 200, batch_bytes: MIB + 77, trouble: None };
+const INCIDENT: Load = Load {
+    cache_bytes: 256 * MIB,
+    readers: 200,
+    objects: 200,
+    batch_bytes: MIB + 77,
+    trouble: None,
+    keeps_streams: false,
+};
 
 #[test]
 fn two_hundred_readers_of_many_times_the_cache_progress_without_thrashing() {
     for (seed, batch_bytes) in [(1, MIB + 77), (2, 9 * MIB), (3, 79 * MIB)] {
-        let amplification = run(&Load { batch_bytes, ..INCIDENT }, seed);
-        assert!(amplification < 1.6, "{amplification} with batches of {batch_bytes} bytes");
+        for keeps_streams in [false, true] {
+            let amplification = run(&Load { batch_bytes, keeps_streams, ..INCIDENT }, seed).amplification;
+            assert!(amplification < 1.6, "{amplification} with batches of {batch_bytes} bytes");
+        }
+    }
+}
+
+#[test]
+fn most_downloads_of_readers_that_share_nothing_continue_a_stream() {
+    for (cache_bytes, readers) in [(512 * MIB, 24), (2048 * MIB, 200)] {
+        let load = Load { cache_bytes, readers, keeps_streams: true, ..INCIDENT };
+        let Counts { amplification, openings } = run(&load, 6);
+        assert!(
+            amplification < 1.3 && openings < 0.35,
+            "{amplification} and {openings} for {readers} readers"
+        );
     }
 }
 
 #[test]
 fn batches_larger_than_the_cache_are_read_one_at_a_time() {
-    assert!(run(&Load { cache_bytes: 32 * MIB, readers: 8, batch_bytes: 79 * MIB, ..INCIDENT }, 4) < 1.1);
+    let load = Load { cache_bytes: 32 * MIB, readers: 8, batch_bytes: 79 * MIB, ..INCIDENT };
+    assert!(run(&load, 4).amplification < 1.1);
 }
 
 #[test]
@@ -160,6 +204,11 @@ fn more_readers_than_claims_all_progress() {
 fn failures_invalidations_and_readers_that_leave_block_nobody() {
     for seed in weir_testkit::seeds(8) {
         let batch_bytes = [MIB + 77, 17 * MIB][seed as usize % 2];
-        run(&Load { readers: 30, objects: 4, batch_bytes, trouble: Some(40), ..INCIDENT }, seed);
+        for keeps_streams in [false, true] {
+            run(
+                &Load { readers: 30, objects: 4, batch_bytes, trouble: Some(40), keeps_streams, ..INCIDENT },
+                seed,
+            );
+        }
     }
 }

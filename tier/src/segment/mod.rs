@@ -201,6 +201,21 @@ impl SegmentReader<'_> {
         Ok(Some(Located { position, size_bytes, header }))
     }
 
+    /// Looks up a batch like [`SegmentReader::batch_at`], for a `reader` that will read up to `max_bytes` from it on. The
+    /// header is downloaded with the records, on the assumption that the batch has about `expected_bytes`.
+    pub async fn next_batch(
+        &self,
+        reader: u64,
+        position: u64,
+        expected_bytes: u64,
+        max_bytes: u64,
+    ) -> Result<Option<Located>, StoreError> {
+        let cache = &self.segments.cache;
+        until_ready(|| cache.expect_batch(reader, self.object(), position, expected_bytes, max_bytes))
+            .await?;
+        self.batch_at(position).await
+    }
+
     /// Scans from `batch` on, and returns the first batch that satisfies `wanted` and is part of the partition's current
     /// log.
     pub async fn first_from(

@@ -107,6 +107,11 @@ impl fmt::Debug for Source {
     }
 }
 
+/// Preallocates a download's file, because writes into allocated blocks take less CPU time. A failure is harmless.
+pub(super) fn preallocate(file: &File, bytes: u64) {
+    let _ = rustix::fs::fallocate(file, rustix::fs::FallocateFlags::KEEP_SIZE, 0, bytes);
+}
+
 /// An unlinked file that receives exactly the bytes of one download.
 pub(crate) struct CacheFile<'a> {
     file: File,
@@ -127,8 +132,7 @@ impl<'a> CacheFile<'a> {
     pub(super) fn new(dir: &'a Path, range: &Range<u64>) -> Result<Self, Failure> {
         let file = Self::create_in(dir).map_err(|error| Self::failure(dir, &error))?;
         let missing_bytes = range.end - range.start;
-        // Preallocate the download's file, because writes into allocated blocks take less CPU time. A failure is harmless.
-        let _ = rustix::fs::fallocate(&file, rustix::fs::FallocateFlags::KEEP_SIZE, 0, missing_bytes);
+        preallocate(&file, missing_bytes);
         Ok(CacheFile { file, dir, missing_bytes })
     }
 

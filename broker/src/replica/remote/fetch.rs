@@ -70,6 +70,8 @@ struct Cursor {
     offset: i64,
     segment: Uuid,
     position: u64,
+    /// The size of the previous read's first batch, as an estimate of the next one's.
+    batch_bytes: u64,
 }
 
 struct Ready {
@@ -442,7 +444,9 @@ impl RemoteReads {
             let segment = self.segments.open(&remote.id, found);
             let first = match cursor.filter(|cursor| cursor.segment == found.segment.id) {
                 Some(cursor) => {
-                    let next = segment.batch_at(cursor.position).await?;
+                    let next = segment
+                        .next_batch(reader, cursor.position, cursor.batch_bytes, fetch.max_bytes.into())
+                        .await?;
                     segment.first_from(next, |header| header.last_offset() >= offset).await?
                 }
                 None => segment.locate(offset).await?,
@@ -469,6 +473,7 @@ impl RemoteReads {
                 offset: batches.next_offset,
                 segment: found.segment.id,
                 position: batches.next_position,
+                batch_bytes: first.size_bytes,
             };
             return Ok(Some(Ready {
                 records: RemoteRecords { ranges: batches.ranges, turns: self.turns.clone(), lease },

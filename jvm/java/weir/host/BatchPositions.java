@@ -23,6 +23,7 @@ final class BatchPositions {
     private static final int MAX_SEGMENTS = 256;
 
     private final RemoteStorageManager plugin;
+    private final OpenStreams<?> streams;
     private final Map<RemoteLogSegmentId, Segment> recent = new LinkedHashMap<>(16, 0.75f, true);
 
     /** Its lock makes concurrent reads share one download of the index. */
@@ -30,12 +31,13 @@ final class BatchPositions {
         int[] positions;
     }
 
-    BatchPositions(RemoteStorageManager plugin) {
+    BatchPositions(RemoteStorageManager plugin, OpenStreams<?> streams) {
         this.plugin = plugin;
+        this.streams = streams;
     }
 
     /** The last known start of a batch at or before `position`. */
-    int floor(RemoteLogSegmentMetadata metadata, int position) throws IOException, RemoteStorageException {
+    int floor(RemoteLogSegmentMetadata metadata, int position) throws IOException, InterruptedException, RemoteStorageException {
         if (position < SPACING_BYTES) {
             return 0;
         }
@@ -62,10 +64,12 @@ final class BatchPositions {
         }
     }
 
-    private int[] read(RemoteLogSegmentMetadata metadata) throws IOException, RemoteStorageException {
+    private int[] read(RemoteLogSegmentMetadata metadata) throws IOException, InterruptedException, RemoteStorageException {
         IntStream.Builder positions = IntStream.builder().add(0);
-        InputStream index = plugin.fetchIndex(metadata, IndexType.OFFSET);
+        InputStream index = null;
+        streams.awaitOpening();
         try {
+            index = plugin.fetchIndex(metadata, IndexType.OFFSET);
             DataInputStream entries = new DataInputStream(new BufferedInputStream(index, 64 * 1024));
             // An index cannot have more entries than its segment has bytes, so an endless stream ends too.
             for (long count = 0, last = 0; count < metadata.segmentSizeInBytes(); count++) {
@@ -79,6 +83,7 @@ final class BatchPositions {
             // The metadata has no size of the index.
         } finally {
             Utils.closeQuietly(index, "a remote index");
+            streams.closed();
         }
         return positions.build().toArray();
     }

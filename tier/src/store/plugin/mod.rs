@@ -2,7 +2,8 @@
 //!
 //! The child writes what it reads into the cache's files, so no record passes through this process. A call cannot be
 //! cancelled: it keeps its slot until the child responds or is gone, and one that takes too long has the child restarted.
-//! A read may name any byte: the child begins the stream at a position from the offset index, as Kafka does.
+//! A read may name any byte: the child continues the stream of an earlier read, or begins one at a position from the offset
+//! index, as Kafka does.
 
 mod request;
 mod turns;
@@ -24,6 +25,7 @@ use weir_storage::SealedSegment;
 
 use self::turns::Turns;
 use super::attempt::Attempt;
+use super::backend::preallocate;
 use super::error::Failure;
 use super::{ErrorKind, Fetched, Request};
 use crate::layout::{self, Named, Part};
@@ -211,6 +213,7 @@ impl Plugin {
             |error| Failure::local(format!("cannot write to the cache in {}: {error}", cache_dir.display()));
         let (file, name) = self.download_file(cache_dir).map_err(local)?.into_parts();
         let length = range.end - range.start;
+        preallocate(&file, length);
         // Try to read one byte beyond the index's counted size, to detect that the plug-in's stream ended early while the
         // size was counted.
         let max_bytes = length + u64::from(part != Part::Log);
