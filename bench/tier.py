@@ -88,7 +88,7 @@ def from_directory(directory: Path, segment_mib: int, limits: Limits) -> Results
         return compare("file://, MiB per CPU-second beside Kafka 3.9.2", turns, FILE_GATE, limits)
 
 
-def through_plugin(directory: Path, limits: Limits) -> list[Results]:
+def through_plugin(directory: Path, limits: Limits, with_sharing: bool) -> list[Results]:
     """Each partition has one segment of 55 MiB."""
     def write(client: Wire) -> None:
         tiered_topic(client, TOPIC, READERS, end * MIB, {"max.message.bytes": 2 * MIB})
@@ -108,7 +108,8 @@ def through_plugin(directory: Path, limits: Limits) -> list[Results]:
             write(Wire(broker.bootstrap))
         wait_until(lambda: all(len(list(it.data.glob(f"{TOPIC}-*/*.log"))) == READERS for it in both), "both have offloaded the topic", 600)
         results = []
-        for name, partitions in (("each reader its own partition", READERS), (f"{READERS // SEGMENTS} readers of a partition", SEGMENTS)):
+        loads = [("each reader its own partition", READERS), (f"{READERS // SEGMENTS} readers of a partition", SEGMENTS)]
+        for name, partitions in loads if with_sharing else loads[:1]:
             turns: dict[str, paired.Turn] = {it.kind: functools.partial(read_turn, it, partitions, end, end) for it in both}
             results.append(compare(f"plug-in, {name}, MiB per CPU-second", turns, PLUGIN_GATE, limits))
         return results
@@ -161,14 +162,14 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     paired.add_flags(parser, "--turns")
     parser.add_argument("--segment-mib", type=int, default=128, help=f"of each of the {SEGMENTS} segments")
-    parser.add_argument("--only", choices=("file", "plugin", "minio"))
+    parser.add_argument("--only", choices=("file", "plugin", "plugin-unshared", "minio"))
     options = parser.parse_args()
     results, limits = [], paired.limits_of(options)
     with tempfile.TemporaryDirectory(prefix="weir-tier-bench-") as scratch:
         if options.only in (None, "file"):
             results.append(from_directory(Path(scratch), options.segment_mib, limits))
-        if options.only in (None, "plugin"):
-            results += through_plugin(Path(scratch), limits)
+        if options.only in (None, "plugin", "plugin-unshared"):
+            results += through_plugin(Path(scratch), limits, with_sharing=options.only != "plugin-unshared")
         if options.only in (None, "minio"):
             results += [cold_reader(Path(scratch, f"minio-{delay_ms}"), options.segment_mib, delay_ms, limits) for delay_ms in (0, 30)]
     measure.print_table([["", "weir", "peer"], *([it.comparisons[0].name, *(f"{it.median(name, 'rate'):.0f}" for name in it.turns)] for it in results)])
