@@ -20,16 +20,18 @@ RUN apt-get update \
 WORKDIR /var/lib/weir
 
 FROM system AS java
-# Commands that were written for apache/kafka use its nc and pgrep, the name of its user, and paths relative to /. Its sh also
-# accepts more than Debian's does, such as `echo -e` and variables with a dash in their name.
+# Commands that were written for apache/kafka use its nc, pgrep and BusyBox, its user's name and home, and paths relative to /.
+# Its sh also accepts more than Debian's does, such as `echo -e` and variables with a dash in their name.
 # The JRE's package fails without a directory for its man pages.
 RUN mkdir -p /usr/share/man/man1 \
     && apt-get update \
-    && apt-get install --yes --no-install-recommends openjdk-17-jre-headless netcat-openbsd procps \
+    && apt-get install --yes --no-install-recommends openjdk-17-jre-headless busybox netcat-openbsd procps \
     && rm -rf /var/lib/apt/lists/* \
+    && for it in ifconfig ip less netstat nslookup ping telnet unzip vi wget; do ln -s /bin/busybox "/usr/bin/$it" || exit; done \
     && useradd --non-unique --uid 1000 --gid weir --home-dir /var/lib/weir appuser \
     && groupadd --non-unique --gid 1000 appuser \
-    && install -d -o weir -g 0 -m 775 /etc/kafka /etc/kafka/secrets /mnt/shared/config /opt/kafka \
+    && install -d -o weir -g 0 -m 775 /etc/kafka /etc/kafka/secrets /home/appuser /mnt/shared/config /opt/kafka \
+    && ln -s /etc/kafka/docker/cacert_entrypoint.sh /__cacert_entrypoint.sh \
     && ln -s /opt /var/lib/weir/opt \
     && chown --no-dereference weir /var/lib/weir/opt \
     && ln -sf bash /bin/sh
@@ -53,7 +55,8 @@ COPY --from=kafka /opt/kafka/bin /opt/kafka/bin
 COPY --from=kafka --chown=1000:0 /opt/kafka/config /opt/kafka/config
 COPY --from=build /src/target/release/weir /src/packaging/entrypoint.sh /src/packaging/healthcheck.sh /usr/local/bin/
 COPY --from=build /src/packaging/kafka-image /etc/kafka/docker
-ENV KAFKA_HOME=/opt/kafka
+# Commands that were written for Bitnami's image name the tools without their directory.
+ENV KAFKA_HOME=/opt/kafka PATH=$PATH:/opt/kafka/bin
 USER 1000
 VOLUME /var/lib/weir
 EXPOSE 9092 9404

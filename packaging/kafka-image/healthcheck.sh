@@ -4,7 +4,17 @@ set -u
 # shellcheck source=packaging/kafka-image/settings.sh
 source "${BASH_SOURCE[0]%/*}/settings.sh"
 
-[ "$(setting process.roles)" = controller ] || exec healthcheck.sh "$(http_address)"
+# A container of this image may also run Kafka's tools, Connect or Kafka itself. apache/kafka has no health check, so
+# `docker compose up --wait` does not wait for those. A node that is configured but not running is still unhealthy.
+runs_something_else() {
+  ! pgrep --full '/usr/local/bin/entrypoint\.sh|/etc/kafka/docker/(run|launch)|(^|[ /])weir server' >/dev/null || return 1
+  pgrep --full ' kafka\.Kafka ' >/dev/null || [ -z "$(setting process.roles)$(setting listeners)$(setting advertised.listeners)" ]
+}
+
+if [ "$(setting process.roles)" != controller ]; then
+  ! runs_something_else || { echo "this container does not run weir"; exit 0; }
+  exec healthcheck.sh "$(http_address)"
+fi
 
 listeners=$(setting listeners)
 [[ $listeners =~ ://\[?([^],]*)\]?:([0-9]+) ]] || { echo "listeners is \"$listeners\", which has no address"; exit 1; }

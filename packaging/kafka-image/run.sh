@@ -1,5 +1,5 @@
 #!/bin/bash
-# /etc/kafka/docker/run in the JVM image. It starts a node from what the apache/kafka image reads: Kafka for a controller-only node,
+# The JVM image's start script. It starts a node from what the apache/kafka image reads: Kafka for a controller-only node,
 # and weir for any other. Usage: run [NAME=VALUE]... [OPTION]..., with environment variables and the options of `weir server`.
 set -euo pipefail
 # shellcheck source=packaging/kafka-image/settings.sh

@@ -73,8 +73,9 @@ def test_the_usual_health_checks_pass_with_the_variables_of_a_compose_file(test)
         node = start_single(podman, "--user=appuser:appuser", "--volume=data:/var/lib/kafka/data", variables=variables)
         topic = topic_of(test, Published(9092))
         checks = {"nc -z localhost 9092 && ! nc -z localhost 9 && echo -e 'open\\x21'": "open!",
+                  "netstat -an | grep :9092 && wget -q --spider http://127.0.0.1:9404/readyz && touch /home/appuser/ready": "LISTEN",
                   "./opt/kafka/bin/kafka-broker-api-versions.sh --bootstrap-server localhost:9092": "Produce(0)",
-                  "/opt/kafka/bin/kafka-cluster.sh cluster-id --bootstrap-server broker:19092": jvm.CLUSTER_ID}
+                  "kafka-cluster.sh cluster-id --bootstrap-server broker:19092": jvm.CLUSTER_ID}
         for command, expected in checks.items():
             contains(podman("exec", node, "sh", "-c", command), expected)
         if test.full:
@@ -85,6 +86,27 @@ def test_the_usual_health_checks_pass_with_the_variables_of_a_compose_file(test)
         contains(podman.logs(node), "Kafka Server started")
         equal(podman.stop(node), 0, "the exit code")
     test.prove("nc and Kafka's tools pass as health checks, and the node has the cluster id and the directory of its variables")
+
+
+def test_a_script_in_place_of_run_starts_weir_through_the_steps_of_kafka(test):
+    script = test.scratch / "run"
+    script.write_text("#!/bin/bash\nexport KAFKA_NUM_PARTITIONS=4\n"
+                      + "".join(f". /etc/kafka/docker/{it}\n" for it in ("bash-config", "configureDefaults", "configure", "launch")))
+    script.chmod(0o755)
+    with Podman(test) as podman:
+        podman.enter()
+        node = start_single(podman, f"--volume={script}:/etc/kafka/docker/run:ro", "--entrypoint=/__cacert_entrypoint.sh",
+                            variables=SINGLE_NODE, arguments=["/etc/kafka/docker/run"])
+        equal((programs(podman, node), Published(9092).configs()["num.partitions"]), (["weir"], "4"), "the programs and the script's property")
+        equal(podman.stop(node), 0, "the exit code")
+    test.prove("apache/kafka's entry point and the four steps of its run script start weir, which gets the signal to stop")
+
+
+def test_a_container_without_a_node_is_healthy_unless_it_configures_one(test):
+    with Podman(test) as podman:
+        containers = [podman.start(image("jvm"), variables=it, arguments=["sleep", "infinity"]) for it in ({}, SINGLE_NODE)]
+        equal([podman.attempt("healthcheck", "run", it).returncode for it in containers], [0, 1], "the health checks' exit codes")
+    test.prove("a container for Kafka's tools does not keep Compose waiting, and a node that is not running is not healthy")
 
 
 def test_variables_take_precedence_over_the_mounted_file(test):
