@@ -14,6 +14,8 @@ const IDLE_MS: i64 = 60_000;
 /// The most time that one maintenance run spends syncing the `partition.metadata` files of new replicas. Syncing them early
 /// spares each replica's first append that wait.
 const TOPIC_ID_SYNC_TIME: Duration = Duration::from_millis(100);
+/// The most logs that one tick visits, which keeps an idle broker's CPU use from growing with their number.
+const LOGS_PER_TICK: usize = 10_000;
 /// The maximum number of failures that one retention pass logs. On a full disk, a pass runs every second.
 const MAX_LOGGED_FAILURES: usize = 5;
 
@@ -53,7 +55,10 @@ impl LogManager {
     pub fn maintain_reserves(&self) {
         self.dirs.iter().filter(|dir| !dir.is_online()).for_each(|dir| dir.reserve.abandon());
         for dir in self.dirs.iter().filter(|dir| dir.is_online() && !dir.is_hung()) {
-            let logs = self.logs.read().values().filter(|log| Arc::ptr_eq(log.log_dir(), dir)).count();
+            let logs = match self.dirs.len() {
+                1 => self.log_count(),
+                _ => self.logs.read().values().filter(|log| Arc::ptr_eq(log.log_dir(), dir)).count(),
+            };
             dir.maintain_reserve(logs);
         }
     }
@@ -74,14 +79,23 @@ impl LogManager {
         flushed
     }
 
+    /// Returns up to `most` logs, continuing after those of the previous call until every log has had its turn.
+    fn logs_for_tick(&self, most: usize) -> Vec<Arc<Log>> {
+        let mut next = self.next_tick.lock();
+        let mut logs = self.logs_from(next.as_ref(), most + 1);
+        *next = logs.get(most).map(|log| log.topic_partition().clone());
+        logs.truncate(most);
+        logs
+    }
+
     /// Checks that the directories still exist, expires idle producers, retries read-only logs, and frees the memory of idle
-    /// logs. It is cheap enough to call every second.
+    /// logs. It is cheap enough to call every second. With more than 10,000 logs, each call visits the next 10,000.
     pub fn tick(&self, now_ms: i64) {
         for dir in &self.dirs {
             dir.check_presence();
         }
         let began = Instant::now();
-        for log in self.responsive_logs() {
+        for log in self.logs_for_tick(LOGS_PER_TICK).into_iter().filter(|log| !log.log_dir().is_hung()) {
             if self.is_replicated() && log.log_dir().is_online() && began.elapsed() < TOPIC_ID_SYNC_TIME {
                 // Ignore a failed sync of the topic id: the first append tries again, and reports the error.
                 let _ = log.sync_topic_id();
@@ -109,5 +123,28 @@ impl Scrubber {
         // for the end of all logs.
         let most = usize::try_from(max_bytes.div_ceil(VISIT_BYTES) + 1).unwrap_or(usize::MAX);
         self.step_over(&manager.logs_from(self.current_log(), most), max_bytes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fs::disk::Disk;
+    use crate::{LogManagerConfig, TopicPartition};
+
+    #[test]
+    fn ticks_visit_every_log_in_turn() {
+        let root = tempfile::tempdir().unwrap();
+        let paths = [root.path().to_path_buf()];
+        let manager = LogManager::lock(&Disk::new(), &paths, &LogManagerConfig::default()).unwrap();
+        for index in 0..5 {
+            manager.get_or_create(&TopicPartition::new("t", index), None, None, Arc::default(), 0).unwrap();
+        }
+        let turn = |most| -> Vec<i32> {
+            manager.logs_for_tick(most).iter().map(|log| log.topic_partition().partition()).collect()
+        };
+        assert_eq!([turn(2), turn(2), turn(2), turn(2)], [vec![0, 1], vec![2, 3], vec![4], vec![0, 1]]);
+        manager.delete(&TopicPartition::new("t", 2), Instant::now()).unwrap();
+        assert_eq!([turn(2), turn(4), turn(4)], [vec![3, 4], vec![0, 1, 3, 4], vec![0, 1, 3, 4]]);
     }
 }

@@ -129,6 +129,8 @@ pub struct LogManager {
     recovery_threads: usize,
     metadata_dir: Option<PathBuf>,
     is_replicated: AtomicBool,
+    /// The log with which the next [`Self::tick`] begins, or `None` for the first one.
+    next_tick: Mutex<Option<TopicPartition>>,
 }
 
 impl LogManager {
@@ -201,6 +203,7 @@ impl LogManager {
             recovery_threads: config.recovery_threads.max(1),
             metadata_dir: config.metadata_dir.clone(),
             is_replicated: AtomicBool::new(false),
+            next_tick: Mutex::default(),
         })
     }
 
