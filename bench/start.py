@@ -5,10 +5,11 @@ run, each on a directory of its own:
 
     python3 bench/start.py                                  # weir and Apache Kafka, 10,000 partitions each
     python3 bench/start.py --only weir --budget 64MiB --check
+    python3 bench/start.py --only weir --partitions 100000 300000 --budget 2GiB
 
---check fails when weir takes 3 s or more after a clean stop (5 s above 10,000 partitions),
-when its memory exceeds the budget, or when recovery reads
-more than the unflushed tail and one segment header of each partition."""
+--check fails when weir takes 3 s or more after a clean stop or the first kill -9 (above 10,000 partitions, 5 s for each
+100,000), when its memory exceeds the budget, or when recovery reads more than the unflushed tail and one segment header of
+each partition. The last startup, with an unflushed record in every partition, has no limit."""
 
 import argparse
 import json
@@ -26,6 +27,7 @@ from weirtest.measure import MIB, Peak, cpu_seconds, mib, program, rss_anon
 from weirtest.wire import Wire
 
 TOPIC_PARTITIONS = 1000
+TAIL_PARTITIONS = 8
 # Recovery looks at every log that is not known to be whole: at a window's worth of its end at least.
 SCAN_PER_PARTITION = 4096
 REST_SECONDS = 10
@@ -68,8 +70,30 @@ def start(broker, topic, timeout=600):
 
 
 def log_bytes(broker):
-    """Record bytes of all partitions on disk."""
-    return sum(f.stat().st_size for f in broker.data.glob("*/*.log"))
+    """Record bytes of the loaded topic on disk."""
+    return sum(f.stat().st_size for n in range(TAIL_PARTITIONS) for f in (broker.data / f"tail-{n}").glob("*.log"))
+
+
+def append_to_all(address: str, topics: list[str]) -> None:
+    """Appends one record to every partition, with one request for each topic."""
+    client, records = Client(address), batch([b"first"], int(time.time() * 1000))
+    for topic in topics:
+        if errors := {error for error, _ in client.produce({(topic, n): records for n in range(TOPIC_PARTITIONS)}).values()} - {0}:
+            raise SystemExit(f"Produce to {topic} failed with {errors}")
+    client.close()
+
+
+def make_topics(broker: measure.brokers.Broker, topics: list[str]) -> None:
+    """Creates the topics with a record in every partition. Only Kafka needs a client that waits for the leaders."""
+    for topic in topics:
+        if broker.kind != "weir":
+            measure.make_topic(broker.bootstrap, topic, TOPIC_PARTITIONS)
+            continue
+        client = Wire(broker.bootstrap)
+        if error := client.create_topic(topic, TOPIC_PARTITIONS):
+            raise SystemExit(f"CreateTopics failed with {error}")
+        client.close()
+        append_to_all(broker.bootstrap, [topic])
 
 
 def metric(broker, name):
@@ -95,8 +119,7 @@ def metadata_change_seconds(address: str) -> float:
     return statistics.median(times)
 
 
-def contender(kind, options, directory, report):
-    partitions = options.partitions if kind == "weir" else options.kafka_partitions or options.partitions
+def contender(kind, partitions, options, directory, report):
     overrides = {"log.segment.bytes": str(256 * MIB), "log.retention.ms": "-1", **dict(o.split("=", 1) for o in options.override)}
     if kind == "weir":
         # What is above the topics' own: the offsets topic and those of the load.
@@ -109,9 +132,8 @@ def contender(kind, options, directory, report):
         topics = [f"start-{n}" for n in range(partitions // TOPIC_PARTITIONS)]
         began = time.monotonic()
         with Peak(broker.pid) as peak:
-            for topic in topics:
-                measure.make_topic(broker.bootstrap, topic, TOPIC_PARTITIONS)
-            measure.make_topic(broker.bootstrap, "tail", 8)
+            make_topics(broker, topics)
+            measure.make_topic(broker.bootstrap, "tail", TAIL_PARTITIONS)
             fill(broker, "tail", options.seconds, options.rate)
             # Until housekeeping has run over the logs.
             time.sleep(3)
@@ -122,7 +144,7 @@ def contender(kind, options, directory, report):
         result["rest_cores"] = (cpu_seconds(broker.pid) - before) / REST_SECONDS
 
         began = time.monotonic()
-        code = broker.stop(timeout=300)
+        code = broker.stop(timeout=900)
         if code not in (0, 143):
             raise SystemExit(f"{kind} stopped with {code}:\n{broker.tail()}")
         result["stop_seconds"] = time.monotonic() - began
@@ -145,7 +167,12 @@ def contender(kind, options, directory, report):
         broker.kill()
         result["again_seconds"], _ = start(broker, topics[-1])
         result["again_scanned"] = metric(broker, "weir_storage_recovery_bytes_total")
-        broker.stop(timeout=300)
+
+        if kind == "weir":
+            # The worst case comes last, because the broker then syncs every log in the background.
+            append_to_all(broker.bootstrap, topics)
+            broker.kill()
+            result["all_unflushed_seconds"], result["all_unflushed_peak"] = start(broker, topics[-1])
     finally:
         broker.kill()
         broker.remove()
@@ -154,15 +181,16 @@ def contender(kind, options, directory, report):
 
 def wrong_with(result, options):
     wrong = []
-    most = 3 if result["partitions"] <= 10_000 else 5
-    if result["clean_seconds"] >= most:
-        wrong.append(f"{result['clean_seconds']:.1f} s after a clean stop, the limit is {most}")
+    most = 3 if result["partitions"] <= 10_000 else 5 * max(1, result["partitions"] / 100_000)
+    for key, after in (("clean_seconds", "a clean stop"), ("killed_seconds", "kill -9")):
+        if result[key] >= most:
+            wrong.append(f"{result[key]:.1f} s after {after}, the limit is {most:g}")
     if result["clean_scanned"]:
         wrong.append(f"{result['clean_scanned']} bytes read after a clean stop, where nothing needs a check")
     limit = result["tail_bytes"] + result["partitions"] * SCAN_PER_PARTITION
     if result["killed_scanned"] > limit:
         wrong.append(f"{result['killed_scanned']} bytes read after kill -9, the tail allows for {limit}")
-    for when in ("make_peak", "clean_peak", "killed_peak"):
+    for when in ("make_peak", "clean_peak", "killed_peak", "all_unflushed_peak"):
         if result[when] > size(options.budget):
             wrong.append(f"{when}: {mib(result[when])} MiB is above the budget of {options.budget}")
     return wrong
@@ -171,7 +199,7 @@ def wrong_with(result, options):
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--only", action="append", default=[])
-    parser.add_argument("--partitions", type=int, default=10000, help=f"a multiple of {TOPIC_PARTITIONS}")
+    parser.add_argument("--partitions", type=int, nargs="+", default=[10000], help=f"multiples of {TOPIC_PARTITIONS}, each a run")
     parser.add_argument("--kafka-partitions", type=int, help="fewer for Apache Kafka")
     parser.add_argument("--budget", default="256MiB", help="memory.budget.bytes of weir")
     parser.add_argument("--seconds", type=int, default=4, help="how long data is written before the stop and before the kill")
@@ -185,7 +213,9 @@ def main():
     report = []
     try:
         for kind in options.only or ["weir", "kafka-4.4.0"]:
-            contender(kind, options, directory / kind, report)
+            is_fewer = kind != "weir" and options.kafka_partitions
+            for partitions in [options.kafka_partitions] if is_fewer else options.partitions:
+                contender(kind, partitions, options, directory / kind, report)
     finally:
         shutil.rmtree(directory, ignore_errors=True)
         if options.report:
@@ -199,6 +229,8 @@ def main():
         ("unflushed tail, MiB", lambda r: mib(r["tail_bytes"])),
         ("start after kill -9 with that tail, s", lambda r: f"{r['killed_seconds']:.2f}{scanned(r['killed_scanned'])}"),
         ("start after kill -9 at once again, s", lambda r: f"{r['again_seconds']:.2f}{scanned(r['again_scanned'])}"),
+        ("start after kill -9 with every partition unflushed, s",
+         lambda r: f"{r['all_unflushed_seconds']:.2f}" if "all_unflushed_seconds" in r else ""),
         ("clean stop, s", lambda r: f"{r['stop_seconds']:.2f}"),
         ("creating a topic, ms", lambda r: f"{1000 * r['change_seconds']:.1f}"),
         ("CPU at rest, of one core", lambda r: f"{r['rest_cores']:.1%}"),
