@@ -9,6 +9,7 @@ use crate::config::LogConfig;
 use crate::dir::checkpoint;
 use crate::dir::log_dir::{LogDir, MetaProperties, parse_clean_shutdown};
 use crate::dir::partition_metadata;
+use crate::dir::summary::LogSummary;
 use crate::fs::disk::Disk;
 use crate::fs::file_handles::FileHandles;
 use crate::log::leader_epoch::LeaderEpochs;
@@ -64,6 +65,17 @@ pub fn fuzz_transaction_index(data: &[u8]) {
 pub fn fuzz_producer_snapshot(data: &[u8]) {
     if let Ok(entries) = snapshot::parse(data, nowhere()) {
         assert_eq!(snapshot::format(&entries), data);
+    }
+}
+
+/// Fuzzes the parser of an entry of `weir-summary`, with and without the length and CRC that few inputs would pass.
+pub fn fuzz_log_summary(data: &[u8]) {
+    assert!(LogSummary::parse(data).is_none_or(|(_, size_bytes)| size_bytes <= data.len()));
+    if let Some(summary) = LogSummary::parse_body(data)
+        && let Some(bytes) = summary.format()
+    {
+        assert!(bytes.ends_with(data));
+        assert_eq!(LogSummary::parse(&bytes), Some((summary, bytes.len())));
     }
 }
 

@@ -69,6 +69,7 @@ entries! {
     weir_storage::fuzz::fuzz_leader_epochs,
     weir_storage::fuzz::fuzz_meta_properties,
     weir_storage::fuzz::fuzz_partition_metadata,
+    weir_storage::fuzz::fuzz_log_summary,
     weir_storage::fuzz::fuzz_small,
     weir_storage::fuzz::fuzz_partition_directory,
     weir_tier::store::fuzz_hadoop_configuration,

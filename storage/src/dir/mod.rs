@@ -4,3 +4,4 @@ pub(crate) mod backlog;
 pub mod checkpoint;
 pub mod log_dir;
 pub mod partition_metadata;
+pub(crate) mod summary;

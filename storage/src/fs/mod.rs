@@ -3,6 +3,7 @@
 pub mod disk;
 pub mod faults;
 pub(crate) mod file_handles;
+pub(crate) mod fingerprint;
 pub(crate) mod no_wait;
 pub(crate) mod page_cache;
 pub(crate) mod preallocation;

@@ -226,6 +226,19 @@ impl LeaderEpochs {
         self.dirty || (self.is_last_unwritten && (has_batch || !self.has_file))
     }
 
+    /// The content of the checkpoint file, which is empty without one. Returns `None` if the file is out of date for a log
+    /// that ends at `log_end`.
+    pub(crate) fn file_content(&self, log_end: i64) -> Option<Vec<u8>> {
+        if self.is_file_behind(log_end) {
+            return None;
+        }
+        if !self.has_file {
+            return self.entries.is_empty().then(Vec::new);
+        }
+        let written = self.entries.len().checked_sub(usize::from(self.is_last_unwritten))?;
+        Some(Self { entries: self.entries[..written].to_vec(), ..Self::default() }.format())
+    }
+
     /// Writes the file if no readable one exists. An outdated file suffices until the next flush: recovery finds the epochs of
     /// all unflushed batches, and every startup drops an epoch without a batch. So a startup with thousands of partitions does
     /// not rewrite thousands of files.

@@ -215,6 +215,7 @@ pub struct Log {
     may_have_aborted: AtomicBool,
     last_append_ms: AtomicI64,
     segment_account: Arc<SegmentAccount>,
+    origin: recovery::summarized::Origin,
 }
 
 impl std::fmt::Debug for Log {

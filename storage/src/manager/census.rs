@@ -2,8 +2,10 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use super::summary;
 use super::threads::on_threads;
 use crate::dir::log_dir::LogDir;
+use crate::dir::summary::Found;
 use crate::error::StorageError;
 use crate::log::recovery::files::split_name;
 use crate::manager::LogManager;
@@ -57,7 +59,7 @@ impl LogManager {
     /// [`StorageError::Io`] when a log directory cannot be listed.
     pub fn survey(&self, mut found: impl FnMut(TopicPartition, u64)) -> Result<(), StorageError> {
         for dir in self.partition_dirs().filter(|dir| dir.is_online()) {
-            for (partition, [segments, _]) in self.census(dir, false)? {
+            for (partition, _, [segments, _]) in self.census(dir, false)? {
                 let charged = segments.into_inner().saturating_sub(PREPAID_SEGMENTS);
                 found(partition, charged as u64 * SegmentQuota::SEGMENT_BYTES);
             }
@@ -67,14 +69,19 @@ impl LogManager {
 
     /// The partitions of `dir`, each with its number of segments and, with `counts_full`, its number of full
     /// segments.
-    fn census(
-        &self,
-        dir: &LogDir,
-        counts_full: bool,
-    ) -> Result<Vec<(TopicPartition, [AtomicUsize; 2])>, StorageError> {
+    fn census(&self, dir: &LogDir, counts_full: bool) -> Result<Vec<Found<[AtomicUsize; 2]>>, StorageError> {
         let mut all = Vec::new();
-        self.list(dir, |partition| all.push((partition, [0, 0].map(AtomicUsize::new))))?;
-        on_threads(&all, self.recovery_threads, |(partition, [segments, full])| {
+        self.list(dir, |partition| all.push((partition, None, [0, 0].map(AtomicUsize::new))))?;
+        // A summary that cannot be read is reported later, when the logs are opened.
+        drop(summary::locate(dir, &mut all));
+        on_threads(&all, self.recovery_threads, |(partition, entry, [segments, full])| {
+            // The summary does not say which segments are full, but that matters only beyond the prepaid ones.
+            if let Some(entry) = entry
+                && (!counts_full || entry.segments as usize <= PREPAID_SEGMENTS)
+                && summary::describes_directory(entry, &dir.path().join(partition.dir_name()))
+            {
+                return segments.store(entry.segments as usize, Ordering::Relaxed);
+            }
             for_each_segment(dir, partition, |path| {
                 let is_full =
                     counts_full && dir.disk().length(path).is_ok_and(|size| size > FULL_SEGMENT_BYTES);
@@ -92,7 +99,7 @@ impl LogManager {
         let has_cap = quota.limit() != usize::MAX;
         let (mut total, mut sealed, mut charged, mut capped) = (0, 0, 0, 0);
         for dir in self.dirs.iter().filter(|dir| dir.is_online()) {
-            for (_, counts) in self.census(dir, has_cap)? {
+            for (.., counts) in self.census(dir, has_cap)? {
                 let [segments, exempt] = counts.map(AtomicUsize::into_inner);
                 total += segments;
                 sealed += segments.saturating_sub(1);

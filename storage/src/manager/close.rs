@@ -17,30 +17,40 @@ const SYNC_ONE_BY_ONE: usize = 16;
 
 impl LogManager {
     /// Shuts down cleanly: seals and syncs every log, writes the checkpoints, and releases the locks. Each directory
-    /// without a failure gets the clean-shutdown marker as its last write, so that the next startup skips recovery.
+    /// without a failure gets the clean-shutdown marker, so that the next startup skips recovery. Summaries are written after
+    /// all markers, because a process that is killed before it has written them loses nothing.
     ///
     /// # Errors
     /// The first failure. That directory gets no marker, so the next startup recovers its logs.
     pub fn close(&self, broker_epoch: i64, now_ms: i64) -> Result<(), StorageError> {
-        let mut first_error = Ok(());
+        let (mut first_error, mut clean) = (Ok(()), Vec::new());
         for (dir, last) in self.dirs.iter().zip(&self.last_checkpoints) {
             let logs: Vec<Arc<Log>> = {
                 let logs = self.logs.read();
                 logs.values().filter(|log| Arc::ptr_eq(log.log_dir(), dir)).cloned().collect()
             };
-            if let Err(error) = self.close_dir(dir, &logs, &mut last.lock(), broker_epoch, now_ms) {
-                tracing::error!(
-                    dir = %dir.path().display(),
-                    %error,
-                    "unclean shutdown: the next startup will recover this directory"
-                );
-                first_error = first_error.and(Err(error));
+            match self.close_dir(dir, &logs, &mut last.lock(), broker_epoch, now_ms) {
+                Ok(true) => clean.push((dir, logs)),
+                Ok(false) => dir.unlock(),
+                Err(error) => {
+                    tracing::error!(
+                        dir = %dir.path().display(),
+                        %error,
+                        "unclean shutdown: the next startup will recover this directory"
+                    );
+                    first_error = first_error.and(Err(error));
+                    dir.unlock();
+                }
             }
+        }
+        for (dir, logs) in clean {
+            self.write_summary(dir, &logs);
             dir.unlock();
         }
         first_error
     }
 
+    /// Closes the logs of one directory, and returns whether it got the clean-shutdown marker.
     fn close_dir(
         &self,
         dir: &Arc<LogDir>,
@@ -48,7 +58,7 @@ impl LogManager {
         last: &mut LastCheckpoints,
         broker_epoch: i64,
         now_ms: i64,
-    ) -> Result<(), StorageError> {
+    ) -> Result<bool, StorageError> {
         let to_sync = logs.iter().filter(|log| log.must_sync_to_close()).count();
         let one_by_one = to_sync <= SYNC_ONE_BY_ONE;
         let failure = Mutex::new(None);
@@ -71,7 +81,7 @@ impl LogManager {
             }
         });
         if !dir.is_online() {
-            return Ok(());
+            return Ok(false);
         }
         // Sync the file system even if the logs were synced one by one, because producer snapshots and leader epochs were
         // written without a sync.
@@ -90,13 +100,13 @@ impl LogManager {
             Some(error) => Err(error),
             None if lacks_space.into_inner() => {
                 tracing::warn!(dir = %dir.path().display(), "the disk is too full for the indexes and snapshots; the records are synced, and the next startup will recover the logs");
-                Ok(())
+                Ok(false)
             }
             None if here().any(|(_, it)| !it.options.clean) => {
                 tracing::warn!(dir = %dir.path().display(), "logs were not opened since a crash; the next startup will recover them");
-                Ok(())
+                Ok(false)
             }
-            None => dir.write_clean_shutdown_marker(broker_epoch),
+            None => dir.write_clean_shutdown_marker(broker_epoch).map(|()| true),
         }
     }
 }

@@ -9,6 +9,7 @@ use weir_protocol::wire::Uuid;
 use super::{LogManager, Unopened};
 use crate::config::LogConfig;
 use crate::dir::log_dir::LogDir;
+use crate::dir::summary::LogSummary;
 use crate::error::StorageError;
 use crate::log::{Log, LogOptions};
 use crate::topic_partition::TopicPartition;
@@ -68,7 +69,7 @@ impl LogManager {
         let opened = match unopened {
             Some(it) => {
                 let options = LogOptions { config, topic_id, now_ms, ..it.options };
-                self.open_log(&dir, &options, it.is_tiered, it.high_watermark)
+                self.open_log(&dir, &options, it.is_tiered, it.high_watermark, None)
             }
             None => {
                 if home.is_some() {
@@ -77,13 +78,13 @@ impl LogManager {
                 if self.is_foreign(&dir, name, topic_id, || false) {
                     self.rename_stray(&new.dir, name)?;
                 }
-                self.open_log(&dir, &new, false, 0)
+                self.open_log(&dir, &new, false, 0, None)
             }
         };
         let log = match opened {
             Err(StorageError::TopicIdMismatch { .. }) => {
                 self.rename_stray(&new.dir, name)?;
-                self.open_log(&dir, &new, false, 0)?
+                self.open_log(&dir, &new, false, 0, None)?
             }
             other => other?,
         };
@@ -102,11 +103,14 @@ impl LogManager {
         options: &LogOptions,
         is_tiered: bool,
         high_watermark: i64,
+        summary: Option<&LogSummary<'_>>,
     ) -> Result<Arc<Log>, StorageError> {
         let high_watermark = self.is_replicated().then_some(high_watermark);
-        Log::open_as(Arc::clone(&self.shared), Arc::clone(dir), options.clone(), is_tiered, high_watermark)
-            .inspect_err(|error| {
+        let (shared, options) = (Arc::clone(&self.shared), options.clone());
+        Log::open_as(shared, Arc::clone(dir), options, is_tiered, high_watermark, summary).inspect_err(
+            |error| {
                 dir.failed_opens.fetch_add(u64::from(error.is_disk_failure()), Ordering::Relaxed);
-            })
+            },
+        )
     }
 }

@@ -9,6 +9,7 @@ use std::time::Instant;
 use parking_lot::Mutex;
 
 use super::claim::{Claim, LogTopics, StartSummary};
+use super::summary;
 use super::threads::on_threads;
 use super::{LogManager, Unopened};
 use crate::dir::checkpoint::{
@@ -16,9 +17,17 @@ use crate::dir::checkpoint::{
 };
 use crate::dir::log_dir::LogDir;
 use crate::dir::partition_metadata;
+use crate::dir::summary::{Found, Located, SummaryFile};
 use crate::error::{IoContext, StorageError};
 use crate::log::LogOptions;
 use crate::topic_partition::{DirName, TopicPartition, parse_dir_name};
+
+/// A log that startup has to open.
+pub(super) struct Job {
+    dir: Arc<LogDir>,
+    pub(super) options: LogOptions,
+    summarized: Option<(Arc<SummaryFile>, Located)>,
+}
 
 impl LogManager {
     /// Removes the clean-shutdown markers. Call it before the first write to a log; otherwise [`Self::load`] does. A
@@ -56,7 +65,7 @@ impl LogManager {
         self.dirs.iter().for_each(|dir| dir.recovery_backlog().begin());
         let futures = self.find_futures(topics)?;
         let mut summary = StartSummary::default();
-        let mut jobs: Vec<(Arc<LogDir>, LogOptions)> = Vec::new();
+        let mut jobs = Vec::new();
         let mut foreign = HashSet::new();
         for dir in self.partition_dirs().filter(|dir| dir.is_online()) {
             self.plan_dir(dir, topics, now_ms, &mut summary, &mut jobs, &mut foreign)?;
@@ -68,11 +77,11 @@ impl LogManager {
             .filter(|dir| is_replicated && dir.is_online())
             .map(|dir| (dir.path(), dir.read_checkpoint(REPLICATION_OFFSET_CHECKPOINT)))
             .collect();
-        jobs.iter().for_each(|(dir, _)| dir.recovery_backlog().add_log());
+        jobs.iter().for_each(|job| job.dir.recovery_backlog().add_log());
         let done = AtomicUsize::new(0);
         let opened = Mutex::new(Vec::with_capacity(jobs.len()));
         let failed = Mutex::new(Vec::new());
-        on_threads(&jobs, self.recovery_threads, |(dir, options)| {
+        on_threads(&jobs, self.recovery_threads, |Job { dir, options, summarized }| {
             let is_tiered = topics.is_tiered(&options.topic_partition);
             let known = high_watermarks.get(dir.path()).and_then(|it| it.get(&options.topic_partition));
             let high_watermark = known.copied().unwrap_or(0);
@@ -84,7 +93,9 @@ impl LogManager {
             if is_deferred {
                 self.unopened.lock().insert(options.topic_partition.clone(), unopened());
             } else {
-                match self.open_log(dir, options, is_tiered, high_watermark) {
+                let mut buffer = Vec::new();
+                let entry = summarized.as_ref().and_then(|(file, entry)| file.read(entry, &mut buffer));
+                match self.open_log(dir, options, is_tiered, high_watermark, entry.as_ref()) {
                     Ok(log) => opened.lock().push(log),
                     Err(error) => failed.lock().push((unopened(), error)),
                 }
@@ -96,6 +107,10 @@ impl LogManager {
         self.shared.segments.end_reservation();
         let opened = opened.into_inner();
         summary.opened = opened.len();
+        let unchanged = opened.iter().filter(|log| log.is_from_summary()).count();
+        if unchanged > 0 {
+            tracing::info!(unchanged, total = opened.len(), "opened the unchanged logs from the summary");
+        }
         for dir in self.partition_dirs().filter(|dir| dir.is_online()) {
             let cleaned = dir.read_checkpoint(CLEANER_OFFSET_CHECKPOINT);
             for log in opened.iter().filter(|log| Arc::ptr_eq(log.log_dir(), dir)) {
@@ -128,43 +143,67 @@ impl LogManager {
         Ok(summary)
     }
 
+    /// Lists the partitions in `dir` with the names of their directories, and queues the directories of deleted ones for
+    /// removal.
+    fn list_for_load(
+        &self,
+        dir: &LogDir,
+        summary: &mut StartSummary,
+    ) -> Result<Vec<Found<String>>, StorageError> {
+        let mut topic_names: HashSet<Arc<str>> = HashSet::new();
+        let mut found = Vec::new();
+        let visit = |name: String, is_dir: bool| match parse_dir_name(&name) {
+            DirName::Partition(partition) if is_dir => {
+                // Let all partitions of a topic share one allocation of the topic's name.
+                let topic = topic_names.get(partition.topic()).unwrap_or(partition.topic_shared()).clone();
+                topic_names.insert(Arc::clone(&topic));
+                found.push((TopicPartition::new(topic, partition.partition()), None, name));
+            }
+            DirName::Delete if is_dir => {
+                summary.deleting += 1;
+                self.queue_delete(dir.path().join(name), Instant::now());
+            }
+            _ => {}
+        };
+        dir.disk().visit_entries(dir.path(), visit).context("list", dir.path())?;
+        Ok(found)
+    }
+
     fn plan_dir(
         &self,
         dir: &Arc<LogDir>,
         topics: &dyn LogTopics,
         now_ms: i64,
         summary: &mut StartSummary,
-        jobs: &mut Vec<(Arc<LogDir>, LogOptions)>,
+        jobs: &mut Vec<Job>,
         foreign: &mut HashSet<TopicPartition>,
     ) -> Result<(), StorageError> {
-        let disk = dir.disk();
         let recovery_points = dir.read_checkpoint(RECOVERY_POINT_CHECKPOINT);
         let cleaned = dir.read_checkpoint(CLEANER_OFFSET_CHECKPOINT);
-        let mut topic_names: HashMap<String, Arc<str>> = HashMap::new();
-        for (name, is_dir) in disk.list(dir.path()).context("list", dir.path())? {
-            if !is_dir {
-                continue;
+        let mut found = self.list_for_load(dir, summary)?;
+        let file = summary::locate(dir, &mut found).map(|(file, outcome)| {
+            if let Err(error) = outcome {
+                tracing::warn!(%error, "cannot use the whole summary; opening the other logs from their files");
             }
-            let path = dir.path().join(&name);
-            let partition = match parse_dir_name(&name) {
-                DirName::Partition(partition) => partition,
-                DirName::Delete => {
-                    summary.deleting += 1;
-                    self.queue_delete(path, Instant::now());
-                    continue;
-                }
-                DirName::Stray | DirName::Future | DirName::Other => continue,
+            Arc::new(file)
+        });
+        jobs.reserve(found.len());
+        for (partition, entry, name) in found {
+            let path = dir.path().join(name);
+            // Only a cluster member checks the topic id this early, and the summary spares it reading `partition.metadata`.
+            let is_known_as = |topic_id| {
+                self.is_replicated()
+                    && entry.is_some_and(|it| {
+                        Some(it.topic_id) == topic_id && summary::describes_directory(&it, &path)
+                    })
             };
-            // Let all partitions of a topic share one allocation of the topic's name.
-            let topic = topic_names
-                .entry(partition.topic().to_owned())
-                .or_insert_with(|| Arc::clone(partition.topic_shared()));
-            let partition = TopicPartition::new(Arc::clone(topic), partition.partition());
             match topics.claim(&partition) {
                 Claim::Ignore => {}
                 Claim::Open { topic_id, .. }
-                    if self
-                        .is_foreign(dir, &partition, topic_id, || topics.adopts_without_id(&partition)) =>
+                    if !is_known_as(topic_id)
+                        && self.is_foreign(dir, &partition, topic_id, || {
+                            topics.adopts_without_id(&partition)
+                        }) =>
                 {
                     self.retire_unclaimed(dir, &path, &partition, topics, summary)?;
                     foreign.insert(partition);
@@ -179,9 +218,10 @@ impl LogManager {
                     summary.deleting += 1;
                     self.rename_and_queue_delete(dir, &path, &partition, Instant::now())?;
                 }
-                Claim::Open { config, topic_id } => jobs.push((
-                    Arc::clone(dir),
-                    LogOptions {
+                Claim::Open { config, topic_id } => jobs.push(Job {
+                    dir: Arc::clone(dir),
+                    summarized: file.clone().zip(entry),
+                    options: LogOptions {
                         topic_id,
                         dir: path,
                         config,
@@ -193,7 +233,7 @@ impl LogManager {
                         topic_partition: partition,
                         now_ms,
                     },
-                )),
+                }),
             }
         }
         Ok(())

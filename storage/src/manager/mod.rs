@@ -16,6 +16,7 @@ mod maintenance;
 mod moving;
 mod placement;
 mod planned_moves;
+mod summary;
 mod threads;
 
 use std::collections::{BTreeMap, HashSet, VecDeque};

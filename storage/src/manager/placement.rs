@@ -11,8 +11,8 @@ use crate::dir::checkpoint::REPLICATION_OFFSET_CHECKPOINT;
 use crate::dir::log_dir::LogDir;
 use crate::dir::partition_metadata;
 use crate::error::{IoContext, StorageError};
-use crate::log::LogOptions;
 use crate::manager::census::count_segments;
+use crate::manager::load::Job;
 use crate::manager::{Claim, LogManager, LogTopics, StartSummary};
 use crate::topic_partition::{DirName, TopicPartition, parse_dir_name};
 
@@ -85,15 +85,14 @@ impl LogManager {
     /// Reports the partitions whose directory was removed externally although the checkpoint shows that they had records. It
     /// ignores a checkpoint entry left by a deleted partition of the same name, which remains after a crash before the new
     /// partition's directory was created.
-    pub(crate) fn note_missing(
+    pub(super) fn note_missing(
         &self,
         topics: &dyn LogTopics,
-        jobs: &[(Arc<LogDir>, LogOptions)],
+        jobs: &[Job],
         foreign: &HashSet<TopicPartition>,
         summary: &mut StartSummary,
     ) {
-        let found: HashSet<&TopicPartition> =
-            jobs.iter().map(|(_, options)| &options.topic_partition).collect();
+        let found: HashSet<&TopicPartition> = jobs.iter().map(|job| &job.options.topic_partition).collect();
         for dir in self.partition_dirs().filter(|dir| dir.is_online()) {
             for (name, high_watermark) in dir.read_checkpoint(REPLICATION_OFFSET_CHECKPOINT) {
                 if high_watermark > 0

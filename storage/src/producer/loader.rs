@@ -11,9 +11,9 @@ use crate::producer::control::{ControlMarker, MARKER_WINDOW_BYTES};
 use crate::producer::snapshot;
 use crate::producer::state::ProducerState;
 use crate::segment::index_file::Place;
-use crate::segment::scan::{LOOKUP_WINDOW_BYTES, SCAN_WINDOW_BYTES, ScanError, Scanner};
+use crate::segment::scan::{LOOKUP_WINDOW_BYTES, ScanError, Scanner};
 use crate::segment::transaction_index::AbortedTxn;
-use crate::segment::{Find, LOG_SUFFIX, Segment};
+use crate::segment::{Find, LOG_SUFFIX, Segment, scan_window_bytes};
 
 /// The parts of a log that are needed to load its producer state.
 pub(crate) struct ProducerLoader<'a> {
@@ -76,7 +76,7 @@ impl ProducerLoader<'_> {
         on_aborted: &mut dyn FnMut(i64, AbortedTxn),
     ) -> Result<(), StorageError> {
         let disk = self.handles.disk();
-        let mut window = vec![0; SCAN_WINDOW_BYTES];
+        let mut window = vec![0; scan_window_bytes(self.segments)];
         let first = self.segments.partition_point(|segment| segment.base_offset <= from).saturating_sub(1);
         for segment in self.segments.get(first..).unwrap_or_default() {
             if segment.base_offset >= end {

@@ -24,7 +24,7 @@ use crate::fs::no_wait;
 use crate::segment::index_file::Place;
 use crate::segment::offset_index::{OffsetIndex, OffsetPosition};
 use crate::segment::quota::Counted;
-use crate::segment::scan::{SCAN_WINDOW_BYTES, ScanError, Scanner, StoredBatch};
+use crate::segment::scan::{LOOKUP_WINDOW_BYTES, SCAN_WINDOW_BYTES, ScanError, Scanner, StoredBatch};
 use crate::segment::time_index::{TimeIndex, TimestampOffset};
 
 /// The file name suffix of a segment's log file.
@@ -493,6 +493,13 @@ impl Segment {
             + self.offset_index.0.memory_bytes()
             + self.time_index.0.memory_bytes()
     }
+}
+
+/// The size of the read buffer for scanning `segments`. Small logs get a small one, because a startup after a crash would
+/// otherwise clear a full-size buffer for each of very many logs.
+pub(crate) fn scan_window_bytes(segments: &[Arc<Segment>]) -> usize {
+    let largest = segments.iter().map(|segment| segment.size_bytes()).max().unwrap_or(0);
+    largest.clamp(LOOKUP_WINDOW_BYTES as u64, SCAN_WINDOW_BYTES as u64) as usize
 }
 
 /// Decides which batches get an index entry.

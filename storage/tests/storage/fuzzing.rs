@@ -12,7 +12,7 @@ use weir_storage::{TopicPartition, checkpoint, fuzz, partition_metadata};
 type Entry = (&'static str, fn(&[u8]), u64);
 
 /// The fuzz targets: the name, the entry function and the number of mutations of each.
-const ENTRIES: [Entry; 11] = [
+const ENTRIES: [Entry; 12] = [
     ("cleaner_records", fuzz::fuzz_cleaner_records, 5000),
     ("offset_index", fuzz::fuzz_offset_index, 5000),
     ("time_index", fuzz::fuzz_time_index, 5000),
@@ -22,6 +22,7 @@ const ENTRIES: [Entry; 11] = [
     ("leader_epochs", fuzz::fuzz_leader_epochs, 5000),
     ("meta_properties", fuzz::fuzz_meta_properties, 5000),
     ("partition_metadata", fuzz::fuzz_partition_metadata, 5000),
+    ("log_summary", fuzz::fuzz_log_summary, 5000),
     ("small", fuzz::fuzz_small, 5000),
     ("partition_directory", fuzz::fuzz_partition_directory, 800),
 ];

@@ -19,4 +19,5 @@ mod replicated;
 mod reserve;
 mod segment_quota;
 mod spool;
+mod summary;
 mod tiered;

@@ -49,6 +49,17 @@ pub(crate) struct Listing {
     has_leftovers: bool,
 }
 
+impl Listing {
+    /// The log's files, or `None` if [`remove_leftovers`] would change the directory.
+    pub(crate) fn without_leftovers(mut self) -> Option<Files> {
+        self.files.segments.sort_unstable();
+        self.files.snapshots.sort_unstable();
+        let has_orphans =
+            self.indexes.iter().flatten().any(|offset| self.files.segments.binary_search(offset).is_err());
+        (!self.has_swaps && !self.has_leftovers && !has_orphans).then_some(self.files)
+    }
+}
+
 const INDEX_SUFFIXES: [&str; 3] = [INDEX_SUFFIX, TIME_INDEX_SUFFIX, TXN_INDEX_SUFFIX];
 
 /// Splits the name of a segment's file into its base offset and its suffix.

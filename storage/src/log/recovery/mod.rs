@@ -4,10 +4,12 @@
 //! end, and that no segment ends before the next one begins. After a crash everything from the recovery point on is read:
 //! CRC, magic, offsets that grow without gap or overlap; the first batch that fails ends the log there. Recovery time is
 //! proportional to the unflushed tail. Whatever else is corrupt (indexes, snapshots, epochs) is rebuilt with a warning.
+//! None of this is needed for a log that has not changed since it was summarized (`summarized.rs`).
 
 mod epochs;
 pub(crate) mod files;
 mod phases;
+pub(crate) mod summarized;
 mod tail;
 
 use std::cell::Cell;
@@ -16,9 +18,11 @@ use std::sync::atomic::{AtomicBool, AtomicI64};
 
 use parking_lot::{Mutex, RwLock};
 
+use self::summarized::Origin;
 use crate::counters::count;
 use crate::dir::backlog::RecoveryBacklog;
 use crate::dir::log_dir::LogDir;
+use crate::dir::summary::LogSummary;
 use crate::error::StorageError;
 use crate::fs::file_handles::Access;
 use crate::fs::preallocation::{self, Preallocation};
@@ -49,18 +53,19 @@ impl Log {
         log_dir: Arc<LogDir>,
         options: LogOptions,
     ) -> Result<Arc<Self>, StorageError> {
-        Self::open_as(shared, log_dir, options, false, None)
+        Self::open_as(shared, log_dir, options, false, None, None)
     }
 
     /// Opens a log like [`Self::open`], but it may be tiered or replicated. A tiered log keeps its checkpointed start offset
     /// and its leader epochs, even below the first local segment. A replicated log starts with its checkpoint's
-    /// `high_watermark`, which appends do not move.
+    /// `high_watermark`, which appends do not move. `summary` is used only if it still describes the log.
     pub(crate) fn open_as(
         shared: Arc<LogShared>,
         log_dir: Arc<LogDir>,
         options: LogOptions,
         is_tiered: bool,
         high_watermark: Option<i64>,
+        summary: Option<&LogSummary<'_>>,
     ) -> Result<Arc<Self>, StorageError> {
         let segment_account = shared.segments.open_account();
         let loader = Loader {
@@ -72,10 +77,16 @@ impl Log {
             backlog: log_dir.recovery_backlog(),
             compacted: Cell::new(options.compacted || options.config.compact),
             unverified_gap: Cell::new(None),
+            origin: Cell::new(Origin::Files),
         };
-        let reserve = log_dir.use_reserve();
-        let mut loaded = loader.load()?;
-        drop(reserve);
+        let mut loaded = match summary.and_then(|summary| loader.load_summary(summary)) {
+            Some(loaded) => loaded,
+            None => {
+                let _reserve = log_dir.use_reserve();
+                loader.load()?
+            }
+        };
+        let origin = loader.origin.get();
         let (compacted, unverified_gap) = (loader.compacted.get(), loader.unverified_gap.get());
         // Give the log a cleaner checkpoint entry if it was compacted although its settings say otherwise, so that the next
         // startup accepts its offset gaps.
@@ -142,6 +153,7 @@ impl Log {
             may_have_aborted: AtomicBool::new(loaded.may_have_aborted),
             last_append_ms: AtomicI64::new(options.now_ms),
             segment_account,
+            origin,
         }))
     }
 }
@@ -169,6 +181,7 @@ pub(crate) struct Loader<'a> {
     pub(super) compacted: Cell<bool>,
     /// The first offset of the first gap that recovery accepted between two segments above the recovery point.
     unverified_gap: Cell<Option<i64>>,
+    origin: Cell<Origin>,
     is_tiered: bool,
     high_watermark: i64,
     segment_account: &'a Arc<SegmentAccount>,
@@ -194,11 +207,12 @@ impl<'a> Loader<'a> {
 
     /// Releases the preallocated space that a crash has left. A failure is harmless.
     fn release_preallocation(&self, active: &Segment) {
-        let size = active.size_bytes();
-        let cut = active.handle(self.place(active.base_offset), Access::Write).and_then(|handle| {
+        let (place, size) = (self.place(active.base_offset), active.size_bytes());
+        let cut = active.handle(place, Access::Read).and_then(|handle| {
             if !preallocation::has_preallocated_blocks(handle.file(), size) {
                 return Ok(());
             }
+            let handle = active.handle(place, Access::Write)?;
             self.shared.handles.disk().set_length(handle.file(), handle.path(), size)
         });
         if let Err(error) = cut {
@@ -267,18 +281,27 @@ impl<'a> Loader<'a> {
         if size == 0 {
             return Ok(index);
         }
-        let last = match segment.time_index.last(place) {
-            Ok(last) => last,
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-                let interval = self.options.config.index_interval_bytes;
-                match segment.rebuild_indexes(place, size, interval, segment.rebuild_count()) {
-                    Ok(()) => segment.known_max_timestamp(),
-                    Err(error) => {
-                        tracing::warn!(partition = %self.name(), ?error, "the time index cannot be rebuilt");
-                        None
-                    }
+        let rebuild = || {
+            let interval = self.options.config.index_interval_bytes;
+            match segment.rebuild_indexes(place, size, interval, segment.rebuild_count()) {
+                Ok(()) => segment.known_max_timestamp(),
+                Err(error) => {
+                    tracing::warn!(partition = %self.name(), ?error, "the time index cannot be rebuilt");
+                    None
                 }
             }
+        };
+        let has_offset_entries = || segment.offset_index.0.entries(place).is_ok_and(|count| count > 0);
+        let last = match segment.time_index.last(place) {
+            // A clean shutdown writes the largest timestamp to the time index, so this one was emptied. `end` covers only
+            // the batches from the last offset index entry on.
+            Ok(None) if end.largest.timestamp > 0 && has_offset_entries() => {
+                count(&self.shared.counters.index_rebuilds, 1);
+                tracing::warn!(partition = %self.name(), segment = segment.base_offset, "the time index is empty, rebuilding it from the log");
+                rebuild()
+            }
+            Ok(last) => last,
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => rebuild(),
             Err(error) => return Err(self.io("read the time index of", segment.base_offset, error)),
         };
         if let Some(last) = last
@@ -316,6 +339,7 @@ impl<'a> Loader<'a> {
                 return Ok(());
             }
             segment.close_handles();
+            self.origin.set(Origin::FilesWithGap);
             count(&self.shared.counters.gaps_found, 1);
             tracing::error!(
                 partition = %self.name(),
@@ -329,14 +353,15 @@ impl<'a> Loader<'a> {
     }
 
     /// Loads the producer state, and rewrites the transaction indexes of the segments that recovery verified, from offset
-    /// `checked_from` on. Returns whether those segments hold an aborted transaction.
+    /// `checked_from` on. `has_indexes` says whether the log has any such index. Returns whether those segments hold an
+    /// aborted transaction.
     fn load_producers(
         &self,
         producers: &mut ProducerState,
         snapshots: &mut Vec<i64>,
         segments: &[Arc<Segment>],
         log_end: i64,
-        checked_from: i64,
+        (checked_from, has_indexes): (i64, bool),
     ) -> Result<bool, StorageError> {
         let loader = ProducerLoader {
             handles: &self.shared.handles,
@@ -361,7 +386,8 @@ impl<'a> Loader<'a> {
         let mut latest_snapshot = i64::MAX;
         let mut from = checked_from;
         for segment in checked {
-            match transaction_index::read(self.place(segment.base_offset)) {
+            let place = self.place(segment.base_offset);
+            match if has_indexes { transaction_index::read(place) } else { Ok(Vec::new()) } {
                 Ok(mut entries) => {
                     let count = entries.partition_point(|entry| entry.last_offset < from);
                     stored.push(Some(entries.split_off(count)));

@@ -11,8 +11,8 @@ use crate::fs::reserve::ReserveGuard;
 use crate::log::Damage;
 use crate::log::leader_epoch::LeaderEpochs;
 use crate::producer::state::ProducerState;
-use crate::segment::scan::{LOOKUP_WINDOW_BYTES, SCAN_WINDOW_BYTES};
-use crate::segment::{FindError, IndexBuilder, LOG_SUFFIX, Segment};
+use crate::segment::scan::LOOKUP_WINDOW_BYTES;
+use crate::segment::{FindError, IndexBuilder, LOG_SUFFIX, Segment, scan_window_bytes};
 
 /// The state of one log that the phases of log recovery have built so far.
 struct Recovery {
@@ -48,7 +48,7 @@ impl Loader<'_> {
             active.set_max_timestamp(index.largest);
         }
         let first_base = segments.first().map_or(0, |segment| segment.base_offset);
-        let log_start = if self.is_tiered { start_floor } else { start_floor.max(first_base) }.min(log_end);
+        let log_start = self.log_start(start_floor, first_base, log_end);
         epochs.truncate_from_end(log_end);
         epochs.truncate_from_start(log_start);
         epochs.write_if_missing(disk, dir)?;
@@ -56,8 +56,9 @@ impl Loader<'_> {
         let mut snapshots = files.snapshots;
         files::remove_snapshots_above(disk, dir, &mut snapshots, log_end)?;
         let mut producers = ProducerState::new(Arc::clone(&self.shared.producer_ids));
+        let checked = (log.checked_from, files.has_transactions);
         let found_aborted =
-            self.load_producers(&mut producers, &mut snapshots, &segments, log_end, log.checked_from)?;
+            self.load_producers(&mut producers, &mut snapshots, &segments, log_end, checked)?;
         files::remove_stray_snapshots(disk, dir, &mut snapshots, &segments)?;
         for segment in &segments {
             segment.close_handles();
@@ -77,6 +78,11 @@ impl Loader<'_> {
             may_have_aborted: files.has_transactions || found_aborted,
             damages: log.damages,
         })
+    }
+
+    /// The log start offset of a log that cannot start below `start_floor`, and whose first segment begins at `first_base`.
+    pub(super) fn log_start(&self, start_floor: i64, first_base: i64, log_end: i64) -> i64 {
+        if self.is_tiered { start_floor } else { start_floor.max(first_base) }.min(log_end)
     }
 
     /// Lists the partition's directory and removes leftover files from it, or creates the directory.
@@ -136,7 +142,7 @@ impl Loader<'_> {
         };
         self.check_segment_gaps(&log.segments, flushed, &mut window)?;
         if !log.is_clean && !log.segments.is_empty() {
-            window.resize(SCAN_WINDOW_BYTES, 0);
+            window.resize(scan_window_bytes(&log.segments), 0);
             self.recover_tail(&mut log, flushed, &mut window)?;
         }
         Ok(log)

@@ -82,6 +82,11 @@ impl Integrity {
         self.damages.lock().clone()
     }
 
+    /// Whether no read, scrub or recovery has found a corrupt batch or missing records since the log was opened.
+    pub(in crate::log) fn is_whole(&self) -> bool {
+        !self.has_corruption.load(Ordering::Acquire) && self.logged_gaps.lock().is_empty()
+    }
+
     /// Locks the corrupt ranges. Returns `None`, without locking, if the log never had one.
     pub(in crate::log) fn lock_damages(&self) -> Option<MutexGuard<'_, Vec<Damage>>> {
         self.has_corruption.load(Ordering::Acquire).then(|| self.damages.lock())
