@@ -4,6 +4,7 @@ set -euo pipefail
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 target=$(realpath -m "${CARGO_TARGET_DIR:-$root/target}")
 source "$root/packaging/artifacts.sh"
+source "$root/packaging/pgo.sh"
 
 usage="usage: $0 [OPTION]...
   --out DIR               where the artifacts go (default: target/dist)
@@ -12,6 +13,7 @@ usage="usage: $0 [OPTION]...
   --arch LIST             some of x86_64,aarch64 (default: both)
   --profile NAME          the Cargo profile (default: release)
   --native                compile for this machine and its glibc, without zig (default artifacts: tarball,deb)
+  --pgo                   optimize this machine's weir with the profile of a training load; needs llvm-profdata
 These package existing files and compile nothing. Each may be given once for each architecture:
   --binary FILE           weir (default artifacts: tarball,deb)
   --java-library FILE     libweir_java.so (default artifact: jar)
@@ -37,7 +39,7 @@ check_portable() {
   [ -z "$unknown" ] || die "$1 needs symbols that glibc 2.17 does not have:$unknown"
 }
 
-host=$(uname -m) out=$target/dist only='' arches='' profile=release native=false with_deb=true
+host=$(uname -m) out=$target/dist only='' arches='' profile=release native=false pgo=false with_deb=true
 # The file that Cargo makes of each package, and the artifacts that hold it.
 declare -A file_of=([weir]=weir [weir-java]=libweir_java.so [weir-python]=libweir_python.so)
 declare -A package_of=([tarball]=weir [deb]=weir [rpm]=weir [jar]=weir-java [wheel]=weir-python)
@@ -60,6 +62,7 @@ while [ $# -gt 0 ]; do
     --help) echo "$usage"; exit ;;
     --no-deb) with_deb=false; shift; continue ;;
     --native) native=true; shift; continue ;;
+    --pgo) pgo=true; shift; continue ;;
     --out | --only | --arch | --profile | --binary | --java-library | --python-library) [ -n "${2-}" ] || die "$1 needs a value" 2 ;;
     *) die "$usage" 2 ;;
   esac
@@ -104,6 +107,11 @@ has() { [[ -n ${packages[$1]-} && ($mode != prebuilt || -n ${inputs[$1/$2]-}) ]]
 
 # Everything is checked before the compilation, which takes long.
 need cargo "install Rust"
+if $pgo; then
+  [ $mode != prebuilt ] || die "--pgo does not apply to existing files" 2
+  { has weir "$host" && [ "${arches[0]}" = "$host" ]; } || die "--pgo applies only to weir for $host, which --only and --arch omit" 2
+  profdata=$(find_profdata)
+fi
 need python3 "install Python 3, which collects the third-party notices"
 ! wanted deb || cargo deb --version >/dev/null 2>&1 || die "cargo-deb is missing: run 'cargo install --locked cargo-deb', or pass --no-deb"
 ! wanted rpm || need rpmbuild "install rpm (rpm-build on RHEL), or omit rpm with --only"
@@ -136,13 +144,17 @@ python3 "$root/packaging/notices.py" >"$notices"
 case $profile in dev | test) directory=debug ;; bench) directory=release ;; *) directory=$profile ;; esac
 for arch in "${arches[@]}"; do
   # One Cargo command for all packages, so that they share the compilation of their crates.
-  options=(--locked --profile "$profile" --target-dir "$target")
-  for package in "${!packages[@]}"; do options+=(--package "$package"); done
-  case $mode in
-    native) built=$target/$directory; (cd "$root" && cargo build "${options[@]}") ;;
+  options=(--locked --profile "$profile" --target-dir "$target") selected=()
+  if $pgo && [ "$arch" = "$host" ]; then
+    build_with_profile
+    inputs[weir/$arch]=$target/pgo/$arch-unknown-linux-gnu/$directory/weir
+  fi
+  for package in "${!packages[@]}"; do [ -n "${inputs[$package/$arch]-}" ] || selected+=(--package "$package"); done
+  [ ${#selected[@]} -eq 0 ] || case $mode in
+    native) built=$target/$directory; (cd "$root" && cargo build "${options[@]}" "${selected[@]}") ;;
     cross)
       built=$target/$arch-unknown-linux-gnu/$directory
-      (cd "$root" && cargo-zigbuild zigbuild "${options[@]}" --target "$arch-unknown-linux-gnu.2.17") ;;
+      (cd "$root" && cargo-zigbuild zigbuild "${options[@]}" "${selected[@]}" --target "$arch-unknown-linux-gnu.2.17") ;;
   esac
   strip='strip'
   [ "$arch" = "$host" ] || strip=$arch-linux-gnu-strip

@@ -160,7 +160,8 @@ def test_wrong_options_and_missing_tools_are_refused(test):
 
     for options, message in ((["--arch", "arm"], "x86_64, aarch64"), (["--only", "deb,msi"], "some of tarball"), (["--profile"], "needs a value"),
                              (["--only", "deb", "--no-deb"], "nothing to build"), (["--binary", brokers.BINARY, "--only", "jar"], "libweir_java.so"),
-                             (["--binary", brokers.BINARY] * 2, f"both for {HOST}"), (["--fast"], "usage")):
+                             (["--binary", brokers.BINARY] * 2, f"both for {HOST}"), (["--fast"], "usage"),
+                             (["--pgo", "--binary", brokers.BINARY], "existing files"), (["--pgo", "--only", "jar"], "only to weir")):
         contains(refused(*options, code=2), message)
     contains(refused("--binary", BUILD, code=1), "not a Linux program")
 
@@ -171,10 +172,16 @@ def test_wrong_options_and_missing_tools_are_refused(test):
     env = {"PATH": str(tools), "RUSTC": str(script(test.scratch / "rustc", "echo /missing"))}
     for artifact, tool in (("rpm", "rpmbuild"), ("jar", "mvn"), ("wheel", "maturin"), ("tarball", "cargo-zigbuild")):
         contains(refused("--only", artifact, code=1, env=env), f"{tool} is missing")
+    contains(refused("--native", "--pgo", code=1, env=env), "rustup component add llvm-tools")
     script(tools / "cargo-zigbuild", "exit 9")
     contains(refused("--only", "tarball", "--arch", "aarch64", code=1, env=env), "rustup target add aarch64-unknown-linux-gnu")
     check(not (test.scratch / "out").exists(), "a refused build wrote something")
     test.prove("each error says what to do, before anything is compiled")
+
+
+def test_the_training_load_of_a_profile_guided_build_runs(test):
+    test.run(ROOT / "packaging/train.py", brokers.BINARY, test.scratch / "weir.profraw", "--seconds", 0.05)
+    test.prove("every command of the load succeeds, and the broker shuts down cleanly")
 
 
 @pytest.mark.parametrize(("function", "message"), [("getrandom", "needs glibc 2.25"), ("future", "does not have: future")])
