@@ -16,8 +16,10 @@ use weir_storage::{Isolation, LogDir, StorageError};
 
 use super::large_batches::LargeBatches;
 use super::page_cache::PageCache;
+use super::prefetch::Prefetch;
 use super::read_ahead::ReadAhead;
 use crate::plan::CallLimit;
+use crate::runtime::machine;
 use crate::runtime::scheduling::{release_lifo_slot, yield_now};
 use crate::runtime::task::block_in_place;
 
@@ -32,6 +34,7 @@ impl Disks {
     pub(crate) fn new(dirs: &[Arc<LogDir>], inline: CallLimit, blocking: CallLimit) -> Self {
         let limit = |count| Arc::new(Semaphore::new(count));
         let (all_workers, all_threads) = (limit(inline.total), limit(blocking.total));
+        let memory_bytes = machine::memory_limit().map_or(0, |it| it.bytes) / dirs.len().max(1) as u64;
         let queues = |dir: &Arc<LogDir>| {
             let queue = |limits| Queue { dir: Arc::clone(dir), limits, waiting: AtomicU64::new(0) };
             let threads = limit(blocking.per_dir);
@@ -52,6 +55,7 @@ impl Disks {
                 large_batches: LargeBatches::default(),
                 page_cache: PageCache::default(),
                 read_ahead: ReadAhead::default(),
+                prefetch: Prefetch::new(memory_bytes, blocking.per_dir),
             })
         };
         Self(dirs.iter().map(queues).collect())
@@ -93,6 +97,7 @@ pub(crate) struct DiskQueues {
     pub(crate) large_batches: LargeBatches,
     pub(crate) page_cache: PageCache,
     pub(crate) read_ahead: ReadAhead,
+    pub(super) prefetch: Prefetch,
 }
 
 impl DiskQueues {
@@ -148,6 +153,18 @@ impl DiskQueues {
         let _permit = self.writes.try_admit()?;
         self.release_woken_task();
         Some(write())
+    }
+
+    /// Starts `read` on a blocking thread and does not wait for it. Returns false if it would have to wait in the disk queue.
+    pub(super) fn try_spawn_read(self: &Arc<Self>, read: fn(&Self)) -> bool {
+        let permits = self.reads.limits.iter().map(|limit| Arc::clone(limit).try_acquire_owned().ok());
+        let Some(permits) = permits.collect::<Option<Vec<_>>>() else { return false };
+        let disk = Arc::clone(self);
+        tokio::task::spawn_blocking(move || {
+            let _permits = permits;
+            read(&disk);
+        });
+        true
     }
 
     pub(super) fn has_waiting_writes(&self) -> bool {

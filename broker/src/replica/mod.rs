@@ -14,6 +14,7 @@ pub(crate) mod lookup;
 pub(crate) mod memory;
 mod page_cache;
 mod partition;
+mod prefetch;
 pub(crate) mod quota;
 pub(crate) mod read;
 mod read_ahead;

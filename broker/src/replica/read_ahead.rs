@@ -32,7 +32,7 @@ impl ReadAhead {
         is_loaded
     }
 
-    fn is_slow(&self) -> bool {
+    pub(super) fn is_slow(&self) -> bool {
         *self.0.lock() > SLOW_WAIT
     }
 

@@ -7,6 +7,7 @@ use weir_storage::{FileRange, Isolation};
 use weir_tier::segment::SendTurns;
 
 use super::disk::{DiskQueues, Queue};
+use super::prefetch;
 
 /// For a file range above this size, checking whether it is in the page cache costs little compared with sending it.
 const UNCHECKED_BYTES: u32 = 64 << 10;
@@ -71,6 +72,14 @@ impl RecordSource {
     pub(crate) fn is_cached(&self, range: &FileRange, position: u64, length: u64) -> bool {
         matches!(self, RecordSource::Local(LocalRecords { is_tail: true, .. }))
             || range.file.is_cached(position, length)
+    }
+
+    /// Lets the log directory read ahead of a backlog reader that is being sent the bytes from `position` to `end`. `missed`
+    /// is true if they were loaded from the disk.
+    pub(crate) fn prefetch_after(&self, position: u64, end: u64, missed: bool) {
+        if let RecordSource::Local(LocalRecords { range, disk, is_tail: false, .. }) = self {
+            prefetch::follow(disk, &range.file, position, end, missed);
+        }
     }
 }
 

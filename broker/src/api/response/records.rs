@@ -40,6 +40,7 @@ async fn send_window(
     end: u64,
     receiver: &Receiver,
 ) -> io::Result<()> {
+    records.prefetch_after(position, end, false);
     let mut is_cached = false;
     while position < end {
         is_cached = is_cached || records.is_cached(range, position, end - position);
@@ -51,6 +52,9 @@ async fn send_window(
             let _permit = records.queue().admit().await.map_err(io::Error::other)?;
             block_in_place(|| {
                 is_cached = records.disk().read_ahead.load(&range.file, position, end - position);
+                if is_cached {
+                    records.prefetch_after(position, end, true);
+                }
                 // Records that were already sent are not evicted from the page cache if they are remote, because readers
                 // share the cached files of remote segments.
                 if !records.is_remote() && records.disk().page_cache.is_full() {
