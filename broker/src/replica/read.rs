@@ -102,6 +102,8 @@ pub(crate) struct PartitionFetch {
     /// The follower that the client should fetch from instead, or -1.
     pub(crate) preferred_replica: i32,
     pub(crate) records: Option<RecordSource>,
+    /// The partition's leader epoch after its records were looked up.
+    pub(crate) leader_epoch: i32,
     /// A record lookup that was deferred because it needs the disk, with the leader epoch under which the fetch was checked.
     deferred: Option<(Arc<Partition>, Lookup, i32)>,
     /// Whether the records fetched from this partition count against the leader's replication throttle.
@@ -124,6 +126,7 @@ impl PartitionFetch {
             diverging: None,
             preferred_replica: -1,
             records: None,
+            leader_epoch: -1,
             deferred: None,
             is_throttled: false,
             traffic: None,
@@ -467,6 +470,7 @@ impl FetchPlan {
         result.high_watermark = read.high_watermark.get();
         result.last_stable_offset = read.last_stable_offset.get();
         result.log_start_offset = read.log_start_offset.get();
+        result.leader_epoch = partition.leader_epoch();
         (result.records, result.aborted) = (read.records, read.aborted);
     }
 

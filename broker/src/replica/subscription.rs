@@ -65,6 +65,10 @@ impl Subscribers {
         }));
     }
 
+    pub(super) fn is_any_waiting(&self) -> bool {
+        self.0.lock().iter().any(|(changes, _)| changes.wakeup.is_awaited())
+    }
+
     fn add(&self, changes: &Arc<Changes>, position: usize) {
         let list = &mut *self.0.lock();
         if list.len() == list.capacity() {

@@ -46,6 +46,10 @@ impl<S: Waiter> Wakeup<S> {
         self.is_set.load(SeqCst)
     }
 
+    pub(super) fn is_awaited(&self) -> bool {
+        self.successor.lock().is_some()
+    }
+
     pub(super) fn set(&self) {
         self.is_set.store(true, SeqCst);
         self.notify.notify_one();

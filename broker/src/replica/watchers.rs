@@ -24,6 +24,11 @@ impl Watchers {
         self.subscribers.get_or_init(Arc::default)
     }
 
+    /// Whether the fetch of a consumer waits for this partition, or was woken and has not run yet.
+    pub(super) fn has_waiting_consumer(&self) -> bool {
+        self.subscribers.get().is_some_and(|it| it.is_any_waiting())
+    }
+
     pub(super) fn add(&self, watcher: &Arc<Notify>) {
         let mut list = self.list.lock();
         list.push(Arc::clone(watcher));

@@ -148,6 +148,7 @@ async fn trim(broker: Arc<Broker>) {
         timer.tick().await;
         broker.memory.chunk_pool.trim();
         broker.replicas.appender.scratches.trim();
+        broker.replicas.appender.tails.trim();
         broker.memory.window_pool.trim();
         broker.security.quotas.expire();
         broker.replicas.fetch_sessions.unsubscribe_idle(Instant::now());

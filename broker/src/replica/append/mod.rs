@@ -14,6 +14,7 @@ mod response;
 mod scratch_cache;
 mod spool_space;
 mod spooled;
+mod tail_cache;
 mod uncommitted;
 
 use std::sync::Arc;
@@ -28,6 +29,7 @@ pub(crate) use self::pending::PendingBatch;
 pub(crate) use self::response::PartitionResponse;
 use self::scratch_cache::ScratchCache;
 pub(crate) use self::spool_space::SpoolSpace;
+pub(crate) use self::tail_cache::TailCache;
 pub(crate) use self::uncommitted::Uncommitted;
 use super::jobs::UNLIMITED;
 use crate::plan::Memory;
@@ -42,6 +44,7 @@ const FUTURE_BYTES: u64 = 3072;
 pub(crate) struct Appender {
     pub(crate) spool_space: SpoolSpace,
     pub(crate) scratches: Arc<ScratchCache>,
+    pub(crate) tails: Arc<TailCache>,
     receive: Budget,
     streams: Budget,
     chunks: ChunkPool,
@@ -68,6 +71,7 @@ impl Appender {
         Self {
             spool_space: SpoolSpace::new(config.get(keys::MAX_SPOOL_BYTES) as u64, spool_files as usize),
             scratches: ScratchCache::new(budgets),
+            tails: TailCache::new(budgets),
             receive: budgets.receive.clone(),
             streams: budgets.streams.clone(),
             chunks,

@@ -235,9 +235,11 @@ impl<'a> PendingBatch<'a> {
 
     pub(super) fn append(&self, header: &BatchHeader, body: &[IoSlice<'_>]) -> Result<Appended, JobError> {
         let leader_epoch = self.epoch_to_commit();
+        let led = (&*self.partition, self.partition.leader_epoch());
         let info = VerificationGuard::protect(self.guard.as_ref(), header, || {
             self.partition.append(header, body, (AppendOrigin::Client, -1), self.received_ms)
         })?;
+        self.appender.tails.offer(led, &info, header, body);
         Ok(Appended { info, size_bytes: header.size_bytes(), leader_epoch })
     }
 

@@ -18,6 +18,7 @@ use crate::api::request::Request;
 use crate::api::response::{Response, count};
 use crate::net::Holding;
 use crate::replica::RecordSource;
+use crate::replica::append::TailCache;
 use crate::replica::fetch_sessions::{Context, TopicKey};
 use crate::replica::read::{FetchParams, FetchPlan, PartitionFetch};
 use crate::replica::replay::read_exact_at;
@@ -57,6 +58,7 @@ struct Encoder<'a> {
     files: Vec<(usize, RecordSource)>,
     /// How many more bytes of records may be copied into the response buffer instead of being sent from their files.
     copy_bytes: u64,
+    tails: &'a TailCache,
     /// The cluster metadata, present only if the Fetch response names partition leaders.
     image: Option<Arc<MetadataImage>>,
 }
@@ -113,6 +115,7 @@ impl FetchPlan {
             bytes: Vec::with_capacity(header_bytes + endpoints_bytes + copy_bytes as usize),
             files: Vec::with_capacity(ranges),
             copy_bytes,
+            tails: &request.broker.replicas.appender.tails,
             image,
         };
         request.header().put(&mut encoder.bytes, 0);
@@ -242,9 +245,10 @@ impl Encoder<'_> {
                     && takes_copy(&mut self.copy_bytes, range.length.into())
                     && records.is_cached(range, range.position, range.length.into()) =>
             {
+                let copied = self.tails.copy(range, result.leader_epoch, bytes);
                 let start = bytes.len();
-                bytes.resize(start + range.length as usize, 0);
-                read_exact_at(range, &mut bytes[start..], 0)?;
+                bytes.resize(start + range.length as usize - copied, 0);
+                read_exact_at(range, &mut bytes[start..], copied as u64)?;
             }
             records => self.files.extend(records.map(|records| (bytes.len(), records))),
         }

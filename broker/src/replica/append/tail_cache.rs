@@ -1,0 +1,213 @@
+//! Keeps the small batches that waiting consumers are about to fetch, so that no fetch reads them back from the page cache.
+//!
+//! All partitions share one ring of a fixed size, which is leased as a cache. Nothing waits for its lock: a batch is then not
+//! stored, or is read from its file.
+//!
+//! A batch is found by its open file, its position and the partition's leader epoch. Only a follower truncates its log, so the
+//! bytes that a leader has written at a position do not change within its epoch.
+
+use std::collections::VecDeque;
+use std::io::IoSlice;
+use std::ops::Range;
+use std::sync::{Arc, Weak};
+
+use parking_lot::RwLock;
+use weir_budget::{Budget, Holder, Lease};
+use weir_protocol::records::BatchHeader;
+use weir_storage::{AppendInfo, FileHandle, FileRange, Isolation};
+
+use crate::plan::Memory;
+use crate::replica::Partition;
+
+const RING_BYTES: usize = 256 << 10;
+/// A fetch response sends larger batches from their files without a copy.
+const MAX_BATCH_BYTES: usize = 64 << 10;
+const MAX_BATCHES: usize = 64;
+/// The memory of the ring and of its entries, each of which may keep the allocation of a closed file's handle.
+const LEASE_BYTES: usize = RING_BYTES + MAX_BATCHES * (size_of::<Entry>() + size_of::<FileHandle>() + 16);
+
+struct Entry {
+    file: Weak<FileHandle>,
+    position: u64,
+    leader_epoch: i32,
+    in_ring: Range<usize>,
+}
+
+struct Ring {
+    bytes: Box<[u8]>,
+    /// The stored batches, oldest first.
+    entries: VecDeque<Entry>,
+    recently_used: bool,
+    _lease: Lease,
+}
+
+impl Ring {
+    fn new(lease: Lease) -> Self {
+        let (bytes, entries) = (vec![0; RING_BYTES].into(), VecDeque::with_capacity(MAX_BATCHES));
+        Self { bytes, entries, recently_used: true, _lease: lease }
+    }
+
+    /// Stores the batch at `range`, whose bytes are `parts`, in place of the oldest ones.
+    fn push<'a>(&mut self, range: &FileRange, leader_epoch: i32, parts: impl Iterator<Item = &'a [u8]>) {
+        let size = range.length as usize;
+        let after_newest = self.entries.back().map(|it| it.in_ring.end);
+        let start = after_newest.filter(|end| end + size <= RING_BYTES).unwrap_or(0);
+        self.entries.retain(|it| it.in_ring.end <= start || it.in_ring.start >= start + size);
+        if self.entries.len() == MAX_BATCHES {
+            self.entries.pop_front();
+        }
+        let mut end = start;
+        for part in parts {
+            self.bytes[end..end + part.len()].copy_from_slice(part);
+            end += part.len();
+        }
+        let (file, position) = (Arc::downgrade(&range.file), range.position);
+        self.entries.push_back(Entry { file, position, leader_epoch, in_ring: start..end });
+        self.recently_used = true;
+    }
+
+    fn copy(&self, range: &FileRange, leader_epoch: i32, out: &mut Vec<u8>) -> usize {
+        let (length, mut copied) = (range.length as usize, 0);
+        for entry in &self.entries {
+            if std::ptr::eq(entry.file.as_ptr(), Arc::as_ptr(&range.file))
+                && (entry.position, entry.leader_epoch) == (range.position + copied as u64, leader_epoch)
+            {
+                let count = entry.in_ring.len().min(length - copied);
+                out.extend_from_slice(&self.bytes[entry.in_ring.start..][..count]);
+                copied += count;
+            }
+        }
+        copied
+    }
+}
+
+/// The latest batches that were appended while a consumer waited for them.
+pub(crate) struct TailCache {
+    budget: Budget,
+    ring: RwLock<Option<Ring>>,
+}
+
+impl TailCache {
+    pub(super) fn new(memory: &Memory) -> Arc<Self> {
+        let cache = Arc::new(Self { budget: memory.cache.clone(), ring: RwLock::default() });
+        let weak = Arc::downgrade(&cache);
+        memory.pool.on_pressure(move || {
+            if let Some(cache) = weak.upgrade() {
+                cache.free_if(|_| true);
+            }
+        });
+        cache
+    }
+
+    /// Stores a batch that was just appended, if it is small and a consumer waits for it. `leader_epoch` is the partition's
+    /// epoch before the append.
+    pub(super) fn offer(
+        &self,
+        (partition, leader_epoch): (&Partition, i32),
+        appended: &AppendInfo,
+        header: &BatchHeader,
+        body: &[IoSlice<'_>],
+    ) {
+        let size = header.size_bytes();
+        if appended.duplicate || size > MAX_BATCH_BYTES || !partition.watchers.has_waiting_consumer() {
+            return;
+        }
+        let (log, base_offset) = (partition.log(), appended.first_offset);
+        let read = log.if_cached(|| log.read(base_offset, size as u32, false, Isolation::LogEnd));
+        let Some(range) = read.and_then(|read| read.ok().filter(|it| it.base_offset == base_offset)?.range)
+        else {
+            return;
+        };
+        if range.length as usize == size && partition.check_leader(leader_epoch).is_ok() {
+            let mut stored = *header;
+            (stored.base_offset, stored.partition_leader_epoch) = (base_offset, leader_epoch);
+            let stored = stored.to_bytes();
+            let parts = std::iter::once(&stored[..]).chain(body.iter().map(|part| &part[..]));
+            self.with_ring(|ring| ring.push(&range, leader_epoch, parts));
+        }
+    }
+
+    fn with_ring(&self, change: impl FnOnce(&mut Ring)) {
+        let Some(mut ring) = self.ring.try_write() else { return };
+        if let Some(ring) = &mut *ring {
+            return change(ring);
+        }
+        // Leases are taken and released outside the cache's lock, because the memory pool takes that lock under pressure.
+        drop(ring);
+        if let Ok(lease) = self.budget.try_lease(LEASE_BYTES as u64, Holder::new("latest batches", 0)) {
+            let mut ring = Ring::new(lease);
+            change(&mut ring);
+            let _replaced = self.ring.write().replace(ring);
+        }
+    }
+
+    /// Appends to `out` the bytes at the start of `range` that are stored, and returns their number. `leader_epoch` is the
+    /// partition's epoch after the range was looked up.
+    pub(crate) fn copy(&self, range: &FileRange, leader_epoch: i32, out: &mut Vec<u8>) -> usize {
+        self.ring.try_read().and_then(|ring| Some(ring.as_ref()?.copy(range, leader_epoch, out))).unwrap_or(0)
+    }
+
+    /// Frees the ring if nothing was stored since the last call.
+    pub(crate) fn trim(&self) {
+        self.free_if(|ring| !std::mem::take(&mut ring.recently_used));
+    }
+
+    fn free_if(&self, condition: impl FnOnce(&mut Ring) -> bool) {
+        let _freed = self.ring.write().take_if(condition);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn cache(limit_bytes: usize) -> TailCache {
+        TailCache { budget: Budget::root("cache", limit_bytes as u64), ring: RwLock::default() }
+    }
+
+    fn range(length: usize) -> FileRange {
+        let file = Arc::new(FileHandle::adopt(tempfile::tempfile().unwrap(), "segment".into()));
+        FileRange { file, position: 0, length: length as u32 }
+    }
+
+    fn copied(cache: &TailCache, range: &FileRange, leader_epoch: i32) -> Vec<u8> {
+        let mut out = Vec::new();
+        assert_eq!(cache.copy(range, leader_epoch, &mut out), out.len());
+        out
+    }
+
+    #[test]
+    fn a_copy_is_a_prefix_of_its_range_whatever_has_been_replaced() {
+        let (cache, mut random) = (cache(LEASE_BYTES), fastrand::Rng::with_seed(1));
+        let mut logs = [0; 3].map(|_| (range(0), Vec::new(), Vec::new()));
+        for round in 0..1000 {
+            let (last, content, starts) = &mut logs[random.usize(..3)];
+            let most_bytes = if round % 200 < 100 { 100 } else { MAX_BATCH_BYTES };
+            let batch = vec![random.u8(..); random.usize(1..=most_bytes)];
+            (last.position, last.length) = (content.len() as u64, batch.len() as u32);
+            starts.push(content.len());
+            content.extend_from_slice(&batch);
+            if round % 7 != 0 {
+                cache.with_ring(|ring| ring.push(last, 5, batch.chunks(1000)));
+                assert!(copied(&cache, last, 5) == batch && copied(&cache, last, 6).is_empty());
+            }
+            let start = starts[starts.len().saturating_sub(random.usize(1..30))];
+            let length = random.usize(1..=content.len() - start);
+            let wanted = FileRange { position: start as u64, length: length as u32, ..last.clone() };
+            assert!(content[start..start + length].starts_with(&copied(&cache, &wanted, 5)), "{round}");
+            assert!(cache.ring.read().iter().all(|ring| ring.entries.len() <= MAX_BATCHES));
+        }
+    }
+
+    #[test]
+    fn the_ring_needs_its_lease_and_is_freed_when_idle() {
+        for (limit_bytes, stored_bytes) in [(LEASE_BYTES - 1, 0), (LEASE_BYTES, 3)] {
+            let (cache, range) = (cache(limit_bytes), range(3));
+            cache.with_ring(|ring| ring.push(&range, 0, [&b"abc"[..]].into_iter()));
+            cache.trim();
+            assert_eq!(copied(&cache, &range, 0).len(), stored_bytes);
+            cache.trim();
+            assert_eq!((copied(&cache, &range, 0).len(), cache.budget.used()), (0, 0));
+        }
+    }
+}
