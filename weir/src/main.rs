@@ -33,8 +33,7 @@ use clap::{CommandFactory, Parser, Subcommand};
 use weir_budget::CountingAllocator;
 
 #[global_allocator]
-static ALLOCATOR: CountingAllocator<tikv_jemallocator::Jemalloc> =
-    CountingAllocator::new(tikv_jemallocator::Jemalloc);
+static ALLOCATOR: CountingAllocator<allocator::Jemalloc> = CountingAllocator::new(allocator::Jemalloc);
 
 /// Kafka with bounded memory: a broker, client commands and a diagnosis tool for JVM brokers
 #[derive(Debug, Parser)]

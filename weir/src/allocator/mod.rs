@@ -4,6 +4,14 @@ use std::ffi::CStr;
 use std::path::Path;
 
 use tikv_jemalloc_ctl::{Access, AsName, arenas};
+#[cfg(not(debug_assertions))]
+pub(crate) use tikv_jemallocator::Jemalloc;
+
+#[cfg(debug_assertions)]
+pub(crate) use self::counted::Jemalloc;
+
+#[cfg(debug_assertions)]
+mod counted;
 
 /// Whether jemalloc is built with 64 KiB pages, which is its default on aarch64 whatever the kernel uses.
 #[cfg(target_os = "linux")]

@@ -1,0 +1,154 @@
+"""The system calls, allocations and copies of the most frequent requests. A change that adds one must change a table here.
+
+Copies are counted per byte of payload: the difference between two sizes of a request, divided by the difference of their payloads.
+`kernel copies` are those of all read, write, receive and send calls, but not of sendfile. `user copies` are those of memcpy, memmove
+and memset, which the compiler calls for every copy or fill whose length is not a constant. Checksums and decompression are not copies."""
+
+import itertools
+
+import pytest
+
+from weirtest import costs, wire
+from weirtest.cluster import WEIR, Cluster
+from weirtest.kit import check, equal, wait_until
+from weirtest.weir import Weir
+
+RECORDS = 8
+FEWEST_STEPS, MOST_STEPS = 10, 150
+
+
+def check_costs(test, meters, step, sizes, *expected):
+    """`step` takes the size of its payload. Each broker has one table. Its `scheduling` is an upper bound, and the rest is exact.
+    With `...` among its keys, the counts that it omits are free."""
+    def found_by(small, large):
+        small, large = costs.lowest(small), costs.lowest(large)
+        for name, kind in (("kernel copies", "bytes in the kernel"), ("user copies", "bytes in user space")):
+            small[name] = round((large.get(kind, 0) - small.pop(kind, 0)) / (sizes[1] - sizes[0]), 1)
+        return small
+
+    def differences(found, table):
+        names = table.keys() - {...} if ... in table else found.keys() | table.keys()
+        return {name: f"{found.get(name, 0)}, expected {table.get(name, 0)}" for name in sorted(names)
+                if (found.get(name, 0) > table[name] if name == "scheduling" else found.get(name, 0) != table.get(name, 0))}
+
+    samples = [([], []) for _ in meters]
+    # Further steps can only remove the work of timers from the result, so they cannot hide a cost that was added.
+    for count in range(1, MOST_STEPS + 1):
+        for index, size in enumerate(sizes):
+            for own, cost in zip(samples, costs.sample(meters, lambda size=size: step(size)), strict=True):
+                own[index].append(cost)
+        if count >= FEWEST_STEPS:
+            found = [found_by(*it) for it in samples]
+            if not any(wrong := [differences(*it) for it in zip(found, expected, strict=True)]):
+                return test.prove(f"after {count} steps of each size: {[dict(sorted(it.items())) for it in found]}")
+    check(False, "the costs have changed; update the table if that is intended:", *wrong)
+
+
+def started(test):
+    server = Weir(test, prefix=costs.counting_prefix(test), overrides={"scrub.bytes.per.second": 0})
+    equal(server.wire().create_topic("t"), 0, "CreateTopics")
+    return server, costs.Meter(test, server)
+
+
+def producer_of(server):
+    """A function that appends a batch of an idempotent producer to the topic t, and returns its offset."""
+    client, sequences = server.wire(), itertools.count(0, RECORDS)
+    producer = client.new_producer()
+
+    def produce(size):
+        error, offset = client.produce("t", 0, wire.batch([bytes(size // RECORDS)] * RECORDS, producer=(*producer, next(sequences))))
+        equal(error, 0, "Produce")
+        return offset
+    return produce
+
+
+class Consumer:
+    """Fetches the topic t in a fetch session."""
+
+    def __init__(self, server):
+        self.client, self.session, self.epoch = server.wire(), 0, 0
+        self.send(0, max_wait_ms=0)
+        self.receive()
+
+    def send(self, offset, max_bytes=1 << 20, max_wait_ms=100_000):
+        partition = {"index": 0, "leader_epoch": -1, "offset": offset, "log_start": -1, "max_bytes": max_bytes}
+        self.client.send("Fetch", replica=-1, max_wait_ms=max_wait_ms, min_bytes=1, max_bytes=50 << 20, isolation=0, session=self.session,
+                         epoch=self.epoch, topics=[{"name": "t", "partitions": [partition]}], forgotten=[], rack="")
+
+    def receive(self):
+        """The number of whole batches in the response."""
+        response = self.client.receive("Fetch")
+        check(response["session"] and not response["error"], "Fetch:", response)
+        self.session, self.epoch = response["session"], self.epoch + 1
+        return len(wire.batches(response["topics"][0]["partitions"][0]["records"]))
+
+
+@pytest.mark.external
+def test_produce(test):
+    server, meter = started(test)
+    check_costs(test, [meter], producer_of(server), (8 << 10, 16 << 10), PRODUCE)
+    # The number of reads of a batch above the read window depends on how its packets arrive.
+    check_costs(test, [meter], producer_of(server), (128 << 10, 256 << 10), LARGE_PRODUCE)
+
+
+@pytest.mark.external
+def test_produce_and_the_fetches_of_two_consumers_that_wait_for_it(test):
+    server, meter = started(test)
+    produce, consumers, offsets = producer_of(server), [Consumer(server), Consumer(server)], itertools.count(0, RECORDS)
+
+    def step(size):
+        offset = next(offsets)
+        for consumer in consumers:
+            consumer.send(offset)
+            meter.settle()
+        equal(produce(size), offset, "the offset")
+        equal([consumer.receive() for consumer in consumers], [1, 1], "the batches")
+    check_costs(test, [meter], step, (8 << 10, 16 << 10), TAILING)
+
+
+@pytest.mark.external
+def test_fetch_of_a_cached_backlog(test):
+    server, meter = started(test)
+    produce, consumer = producer_of(server), Consumer(server)
+    offsets = [produce(16 << 10) for _ in range(40)]
+
+    def step(size):
+        consumer.send(offsets[10], max_bytes=size)
+        equal(consumer.receive(), size // (16 << 10) - 1, "the batches")
+    check_costs(test, [meter], step, (80 << 10, 96 << 10), BACKLOG)
+
+
+@pytest.mark.external
+def test_commit(test):
+    server, meter = started(test)
+    client, offsets = server.wire(), itertools.count()
+    wait_until(lambda: client.find_coordinator("g") == 0 and client.commit("g", "t", 0, 0) == 0, "the coordinator")
+
+    def step(size):
+        partition = {"index": 0, "offset": next(offsets), "leader_epoch": -1, "metadata": "m" * size}
+        response = client.call("OffsetCommit", group="g", generation=-1, member="", topics=[{"name": "t", "partitions": [partition]}])
+        equal(response["topics"][0]["partitions"][0]["error"], 0, "OffsetCommit")
+    check_costs(test, [meter], step, (200, 800), COMMIT)
+
+
+@pytest.mark.jvm
+def test_produce_and_the_replica_fetches_that_it_causes(test):
+    # The brokers' own requests are made rare, so that most steps have none of them.
+    rare = {"broker.heartbeat.interval.ms": 2000, "replica.fetch.wait.max.ms": 60_000, "replica.lag.time.max.ms": 120_000,
+            "replica.socket.timeout.ms": 120_000, "scrub.bytes.per.second": 0}
+    with Cluster(test, [WEIR, WEIR], properties=rare, start=False,
+                 controller_properties={"metadata.max.idle.interval.ms": 0, "broker.session.timeout.ms": 120_000}) as cluster:
+        cluster[1].prefix = cluster[2].prefix = costs.counting_prefix(test)
+        cluster.start()
+        cluster.create_topic([[1, 2]], {"min.insync.replicas": 2}, name="t")
+        leader, follower = (costs.Meter(test, cluster[it]) for it in (1, 2))
+        produce = producer_of(cluster[1])
+
+        def step(size):
+            """The follower fetches the records, and then the new high watermark."""
+            before = follower.read()["sendto"]
+            produce(size)
+            wait_until(lambda: follower.read()["sendto"] >= before + 2, "two fetches", pause=0.002)
+        check_costs(test, [leader, follower], step, (8 << 10, 16 << 10), LEADER, FOLLOWER)
+
+PRODUCE=TAILING=BACKLOG=COMMIT=LEADER=FOLLOWER=LARGE_PRODUCE={"scheduling":0}
