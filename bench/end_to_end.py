@@ -10,6 +10,7 @@ import functools
 import json
 import subprocess
 import sys
+import tempfile
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import NamedTuple
@@ -21,7 +22,7 @@ from paired import Comparison, Gate, Results
 from weirtest import brokers, measure
 from weirtest.kit import check
 
-KAFKA, EARLIER = "kafka-4.4.0", "earlier"
+KAFKA, EARLIER, FLOOR = "kafka-4.4.0", "earlier", "floor"
 GROUPS_PER_TOPIC = 2
 KAFKA_GATE = Gate(1, goal=5)
 # The only gate against an earlier build is that of the tailing load against this release.
@@ -59,6 +60,14 @@ def running(name: str, load: Load, earlier: Path | None) -> Iterator[Turn]:
             yield turn
 
 
+def floor_turn(load: Load, seconds: float) -> dict[str, float]:
+    """A loop that only receives, appends and sends. Its batches have the 16 records that fill the default `batch.size`."""
+    records = 16
+    result = measure.program("floor", "tail", tempfile.gettempdir(), load.partitions_per_topic, GROUPS_PER_TOPIC, records * 1024,
+                             load.records_per_second / records, seconds)
+    return {"rate": result["batches"] * records / result["cpu_seconds"], paired.COMPILING: 0}
+
+
 def measure_load(title: str, gates: dict[str, Gate], options: argparse.Namespace) -> Results:
     """`gates` has the gate of each peer."""
     load = LOADS[title]
@@ -73,7 +82,7 @@ def measure_load(title: str, gates: dict[str, Gate], options: argparse.Namespace
     with contextlib.ExitStack() as stack:
         turns = {}
         for name in ("weir", *gates):
-            turn = stack.enter_context(running(name, load, options.against))
+            turn = functools.partial(floor_turn, load) if name == FLOOR else stack.enter_context(running(name, load, options.against))
             turn(options.warm_up if name == KAFKA else options.warm_up / 9)
             turns[name] = functools.partial(measured, turn)
         return paired.take(turns, paired.limits_of(options), compare, warm_share=paired.WARM_SHARE if KAFKA in gates else None)
@@ -97,9 +106,14 @@ def main() -> int:
         gates = {EARLIER: BASELINE_GATE if is_baseline and title == "tailing" else paired.NO_GATE} if options.against else {}
         if not options.without_kafka:
             gates[KAFKA] = KAFKA_GATE
+        if title == "tailing":
+            gates[FLOOR] = paired.NO_GATE
         results = measure_load(title, gates, options)
         comparisons += results.comparisons
         for name in results.turns:
+            if name == FLOOR:
+                rows.append([title, name, f"{results.median(name, 'rate'):,.0f}", "", ""])
+                continue
             rate, p50, p99 = (results.median(name, what) for what in ("rate", "p50_ms", "p99_ms"))
             rows.append([title, name, f"{rate:,.0f}", f"{p50:.1f}", f"{p99:.1f}"])
             if (seconds := max(results.values(name, "seconds"))) >= 1.1 * options.seconds:
