@@ -4,6 +4,7 @@ loads, peak anonymous memory, and fetches beside a bare sendfile loop. With them
 receives, checks, appends and answers and does nothing else: what a broker could reach here.
 
     run.py [--rounds 1] [--pieces N] [--only TEXT]    everything; about 25 minutes a round
+    run.py --gates --only uncached                    only the backlog from the disk
     run.py --quick                                    three pieces, fewer loads
     run.py --check                                    exit code 1 if a gate is missed, or else 3 if one is undecided
     run.py --gates                                    --check without the bare server, which no gate needs
@@ -223,12 +224,13 @@ def measure_load(contenders, name, piece, argument, gates, limits):
     return results.comparisons
 
 
-def consume(contenders, limits):
+def consume(contenders, limits, only_uncached=False):
     topic, comparisons = f"read-{time.time_ns()}", []
     for c in contenders:
         c.fill(topic)
     for name, piece in ((CONSUME, Contender.consume), (FETCH, Contender.fetch), (UNCACHED, Contender.fetch_uncached)):
-        comparisons += measure_load(contenders, name, piece, topic, READ_GATES[name], limits)
+        if name == UNCACHED or not only_uncached:
+            comparisons += measure_load(contenders, name, piece, topic, READ_GATES[name], limits)
     for c in contenders:
         c.drop_topic(topic)
     return comparisons
@@ -250,6 +252,8 @@ def one_round(kinds, directory, loads, options):
             comparisons.append(paired.geometric_mean(f"geometric mean of {len(uncompressed)} uncompressed loads, weir / Kafka", uncompressed))
         if not options.only or any(o in "consume fetch" for o in options.only):
             comparisons += consume(brokers, limits)
+        elif "uncached" in options.only:
+            comparisons += consume(brokers, limits, only_uncached=True)
     finally:
         for c in contenders:
             c.end()
@@ -281,7 +285,7 @@ def main():
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     loads = {n: v for n, v in LOADS.items() if (not options.quick or n.startswith(QUICK)) and (not options.only or any(o in n for o in options.only))}
     for only in options.only:
-        if not any(only in name for name in [*loads, "consume fetch"]):
+        if only != "uncached" and not any(only in name for name in [*loads, "consume fetch"]):
             parser.error(f"--only {only} matches no load")
     contenders = [c for c in options.contenders.split(",") if c != BARE or not options.gates]
     if options.against:
