@@ -1,8 +1,8 @@
 # Sourced by build.sh: the profile-guided build of weir.
 # shellcheck shell=bash disable=SC2154
 #
-# A profile names functions by their symbols, which depend on the target, the Cargo profile and the features. It therefore fits only
-# the architecture that it was taken on, and both builds must select the same packages.
+# A profile names functions by their symbols, which depend on the target, the linker, the Cargo profile and the features. It therefore
+# fits only the architecture that it was taken on, and both builds must use the same command.
 
 # Prints the llvm-profdata that has the major version of rustc's LLVM, because the format of profiles changes between versions.
 find_profdata() {
@@ -20,6 +20,7 @@ build_with_profile() {
   local triple=$host-unknown-linux-gnu work=$target/pgo
   # With --target, the flags do not apply to build scripts and macros.
   local options=(--locked --profile "$profile" --target-dir "$work" --package weir) build=(cargo build --target "$triple")
+  [ "$mode" != cross ] || build=(cargo-zigbuild zigbuild --target "$triple.2.17")
   # Cargo's encoded flags are separated by this character, so the path of the profile may contain spaces.
   local flags=${CARGO_ENCODED_RUSTFLAGS-} separator=$'\x1f' words
   [ -n "$flags" ] || { read -ra words <<<"${RUSTFLAGS-}"; flags=$(IFS=$separator; echo "${words[*]}"); }
@@ -30,6 +31,8 @@ build_with_profile() {
   [ -s "$work/weir.profraw" ] || die "the training load wrote no profile"
   # --sparse omits the functions that never ran, such as the doctor's. The compiler would otherwise optimize them for size.
   "$profdata" merge --sparse --output "$work/weir.profdata" "$work/weir.profraw"
-  [ "$mode" != cross ] || build=(cargo-zigbuild zigbuild --target "$triple.2.17")
   (cd "$root" && CARGO_ENCODED_RUSTFLAGS=$flags-Cprofile-use=$work/weir.profdata "${build[@]}" "${options[@]}")
+  # The compiler silently ignores a profile whose symbols differ from its own.
+  "$profdata" show --all-functions "$work/weir.profdata" | grep -o '_ZN[0-9]*weir[^:]*' >"$work/profiled.txt"
+  nm "$work/$triple/$directory/weir" | grep -Ff "$work/profiled.txt" >/dev/null || die "the profile matches no function of weir"
 }
