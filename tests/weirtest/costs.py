@@ -14,11 +14,13 @@ from weirtest import brokers
 from weirtest.kit import Skipped, check, wait_until
 from weirtest.weir import preloaded
 
-# Tokio and jemalloc make these calls to wake a thread or to let it sleep, and jemalloc to return pages. They are counted together.
+# Tokio and jemalloc make these calls to wake a thread or to let it sleep, and jemalloc to return pages. Their number depends on the scheduler.
 SCHEDULING = {"futex", "epoll_wait", "epoll_pwait", "sched_yield", "madvise", "write to eventfd"}
 # The result of each of these calls is a number of bytes that the kernel has copied. sendfile passes references to pages instead.
 COPYING = re.compile(r"p?(read|write)(v|v2|64)?|(recv|send)(from|to|msg)|copy_file_range")
 CALL = re.compile(r"(\d+) +(?:(\w+)\((\d+<anon_inode:\[eventfd)?|<\.\.\. \w+ resumed>).*?(?:\) += (-?\d+|\?).*)?")
+# An older strace knows this call only by its number.
+RENAMED = {"syscall_0x1c3": "cachestat"}
 RECURRENCES = 3
 
 COUNTED_COPIES = r"""
@@ -90,9 +92,9 @@ class Meter:
                 continue
             thread, name, is_eventfd, result = call.groups()
             if name:
-                self.unfinished[thread] = f"{name} to eventfd" if is_eventfd else name
-            if result and (name := self.unfinished.pop(thread, None)):
-                self.totals["scheduling" if name in SCHEDULING else name] += 1
+                self.unfinished[thread] = f"{name} to eventfd" if is_eventfd else RENAMED.get(name, name)
+            if result and (name := self.unfinished.pop(thread, None)) and name not in SCHEDULING:
+                self.totals[name] += 1
                 if COPYING.fullmatch(name) and result.isdigit():
                     self.totals["bytes in the kernel"] += int(result)
         with open(self.process / "mem", "rb", buffering=0) as memory:

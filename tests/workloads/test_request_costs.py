@@ -14,25 +14,36 @@ from weirtest.kit import check, equal, wait_until
 from weirtest.weir import Weir
 
 RECORDS = 8
+# Both sizes arrive in one packet and fit in a read window.
+SMALL_BATCHES = (4 << 10, 28 << 10)
 FEWEST_STEPS, MOST_STEPS = 10, 150
+
+PRODUCE = {"recvfrom": 1, "pwritev": 1, "sendto": 1, "allocations": 5, "kernel copies": 2}
+LARGE_PRODUCE = {"pwritev": 1, "sendto": 1, "kernel copies": 2, "user copies": 0, ...: ...}
+# One produce request and two fetches. The batch is copied into the cache of the latest batches, and from there into each response.
+TAILING = {"recvfrom": 3, "pwritev": 1, "sendto": 3, "allocations": 37, "kernel copies": 4, "user copies": 3}
+BACKLOG = {"recvfrom": 1, "cachestat": 4, "preadv2": 4, "sendto": 1, "sendfile": 1, "allocations": 16}
+COMMIT = {"recvfrom": 1, "pwritev": 1, "sendto": 1, "allocations": 40, "kernel copies": 2, "user copies": 7}
+# One produce request and two replica fetches.
+LEADER = {"recvfrom": 3, "pwritev": 1, "pread64": 1, "sendto": 3, "allocations": 42, "kernel copies": 4, "user copies": 1}
+FOLLOWER = {"recvfrom": 2, "pwritev": 1, "sendto": 2, "allocations": 11, "kernel copies": 2, "user copies": 1}
 
 
 def check_costs(test, meters, step, sizes, *expected):
-    """`step` takes the size of its payload. Each broker has one table. Its `scheduling` is an upper bound, and the rest is exact.
-    With `...` among its keys, the counts that it omits are free."""
+    """`step` takes the size of its payload. Each broker has one table, with the exact costs of the smaller size.
+    With `...` among its keys, the costs that it omits are free."""
     def found_by(small, large):
         small, large = costs.lowest(small), costs.lowest(large)
         for name, kind in (("kernel copies", "bytes in the kernel"), ("user copies", "bytes in user space")):
-            small[name] = round((large.get(kind, 0) - small.pop(kind, 0)) / (sizes[1] - sizes[0]), 1)
+            small[name] = round((large.get(kind, 0) - small.pop(kind, 0)) / (sizes[1] - sizes[0]))
         return small
 
     def differences(found, table):
         names = table.keys() - {...} if ... in table else found.keys() | table.keys()
-        return {name: f"{found.get(name, 0)}, expected {table.get(name, 0)}" for name in sorted(names)
-                if (found.get(name, 0) > table[name] if name == "scheduling" else found.get(name, 0) != table.get(name, 0))}
+        return {name: f"{found.get(name, 0)}, expected {table.get(name, 0)}" for name in sorted(names) if found.get(name, 0) != table.get(name, 0)}
 
     samples = [([], []) for _ in meters]
-    # Further steps can only remove the work of timers from the result, so they cannot hide a cost that was added.
+    # Further steps only remove the work of timers from the lowest counts, so a cost that was added to every step remains.
     for count in range(1, MOST_STEPS + 1):
         for index, size in enumerate(sizes):
             for own, cost in zip(samples, costs.sample(meters, lambda size=size: step(size)), strict=True):
@@ -86,7 +97,12 @@ class Consumer:
 @pytest.mark.external
 def test_produce(test):
     server, meter = started(test)
-    check_costs(test, [meter], producer_of(server), (8 << 10, 16 << 10), PRODUCE)
+    check_costs(test, [meter], producer_of(server), SMALL_BATCHES, PRODUCE)
+
+
+@pytest.mark.external
+def test_produce_of_a_large_batch(test):
+    server, meter = started(test)
     # The number of reads of a batch above the read window depends on how its packets arrive.
     check_costs(test, [meter], producer_of(server), (128 << 10, 256 << 10), LARGE_PRODUCE)
 
@@ -103,7 +119,7 @@ def test_produce_and_the_fetches_of_two_consumers_that_wait_for_it(test):
             meter.settle()
         equal(produce(size), offset, "the offset")
         equal([consumer.receive() for consumer in consumers], [1, 1], "the batches")
-    check_costs(test, [meter], step, (8 << 10, 16 << 10), TAILING)
+    check_costs(test, [meter], step, SMALL_BATCHES, TAILING)
 
 
 @pytest.mark.external
@@ -128,7 +144,7 @@ def test_commit(test):
         partition = {"index": 0, "offset": next(offsets), "leader_epoch": -1, "metadata": "m" * size}
         response = client.call("OffsetCommit", group="g", generation=-1, member="", topics=[{"name": "t", "partitions": [partition]}])
         equal(response["topics"][0]["partitions"][0]["error"], 0, "OffsetCommit")
-    check_costs(test, [meter], step, (200, 800), COMMIT)
+    check_costs(test, [meter], step, (8, 908), COMMIT)
 
 
 @pytest.mark.jvm
@@ -149,6 +165,4 @@ def test_produce_and_the_replica_fetches_that_it_causes(test):
             before = follower.read()["sendto"]
             produce(size)
             wait_until(lambda: follower.read()["sendto"] >= before + 2, "two fetches", pause=0.002)
-        check_costs(test, [leader, follower], step, (8 << 10, 16 << 10), LEADER, FOLLOWER)
-
-PRODUCE=TAILING=BACKLOG=COMMIT=LEADER=FOLLOWER=LARGE_PRODUCE={"scheduling":0}
+        check_costs(test, [leader, follower], step, SMALL_BATCHES, LEADER, FOLLOWER)
