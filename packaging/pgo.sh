@@ -1,8 +1,8 @@
 # Sourced by build.sh: the profile-guided build of weir.
 # shellcheck shell=bash disable=SC2154
 #
-# A profile names functions by their symbols, which depend on the target, the linker, the Cargo profile and the features. It therefore
-# fits only the architecture that it was taken on, and both builds must use the same command.
+# A profile names functions by their symbols, which depend on the target, the features and Cargo's configuration. It therefore fits
+# only the architecture that it was taken on, and both builds must use the same command.
 
 # Prints the llvm-profdata that has the major version of rustc's LLVM, because the format of profiles changes between versions.
 find_profdata() {
@@ -18,14 +18,16 @@ find_profdata() {
 # Compiles weir with counters, trains it, and compiles it again into $target/pgo.
 build_with_profile() {
   local triple=$host-unknown-linux-gnu work=$target/pgo
-  # With --target, the flags do not apply to build scripts and macros.
-  local options=(--locked --profile "$profile" --target-dir "$work" --package weir) build=(cargo build --target "$triple")
+  # With --target, the flags do not apply to build scripts and macros. The symbols are kept for the check below.
+  local options=(--locked --profile "$profile" --target-dir "$work" --package weir --config "profile.$profile.strip=false")
+  local build=(cargo build --target "$triple")
   [ "$mode" != cross ] || build=(cargo-zigbuild zigbuild --target "$triple.2.17")
   # Cargo's encoded flags are separated by this character, so the path of the profile may contain spaces.
   local flags=${CARGO_ENCODED_RUSTFLAGS-} separator=$'\x1f' words
   [ -n "$flags" ] || { read -ra words <<<"${RUSTFLAGS-}"; flags=$(IFS=$separator; echo "${words[*]}"); }
   flags+=${flags:+$separator}
-  (cd "$root" && CARGO_ENCODED_RUSTFLAGS=$flags-Cprofile-generate "${build[@]}" "${options[@]}")
+  # zig cannot link the profiler's runtime. The binary with counters runs only here, so this machine's linker will do.
+  (cd "$root" && CARGO_ENCODED_RUSTFLAGS=$flags-Cprofile-generate$separator-Clinker=cc "${build[@]}" "${options[@]}")
   rm -f "$work/weir.profraw"
   python3 "$root/packaging/train.py" "$work/$triple/$directory/weir" "$work/weir.profraw" >&2
   [ -s "$work/weir.profraw" ] || die "the training load wrote no profile"
