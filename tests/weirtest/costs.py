@@ -59,11 +59,13 @@ class Meter:
                          "bytes in user space": self._address(test.scratch / "copies.so", "copied_bytes")}
         self.path.touch()
         self.trace, self.unfinished, self.totals = self.path.open("rb"), {}, collections.Counter()
-        self.strace = test.spawn("strace", "-f", "-qq", "-y", "-s", 0, "-e", "verbose=none", "-e", "signal=none", "-o", self.path, "-p", server.pid)
+        # The number of sends to each address.
+        self.sends = collections.Counter()
+        self.strace = test.spawn("strace", "-f", "-qq", "-yy", "-s", 0, "-e", "verbose=none", "-e", "signal=none", "-o", self.path, "-p", server.pid)
         wait_until(lambda: all("TracerPid:\t0\n" not in it for it in self._threads()), "strace attaches")
 
     def _address(self, file: Path, symbol: str) -> int:
-        found = re.search(rb"^(\w+) \w %b$" % symbol.encode(), subprocess.check_output(["nm", "--no-sort", file]), re.M)
+        found = re.search(rb"^(\w+) \w %b$" % symbol.encode(), subprocess.check_output(["nm", "--no-sort", file]), re.MULTILINE)
         if not found:
             raise Skipped(f"{file} does not count allocations: test the build of `cargo build --profile checked`")
         inode = str(file.stat().st_ino)
@@ -91,6 +93,8 @@ class Meter:
             if not (call := CALL.fullmatch(line.decode().rstrip())):
                 continue
             thread, name, is_eventfd, result = call.groups()
+            if name == "sendto":
+                self.sends.update(re.findall(r"->([\d.:]+)\]", call[0]))
             if name:
                 self.unfinished[thread] = f"{name} to eventfd" if is_eventfd else RENAMED.get(name, name)
             if result and (name := self.unfinished.pop(thread, None)) and name not in SCHEDULING:

@@ -1,8 +1,9 @@
 """The system calls, allocations and copies of the most frequent requests. A change that adds one must change a table here.
 
-Copies are counted per byte of payload: the difference between two sizes of a request, divided by the difference of their payloads.
+Copies are counted per byte of payload: the difference between two sizes of a request, divided by the difference of their payloads and rounded.
 `kernel copies` are those of all read, write, receive and send calls, but not of sendfile. `user copies` are those of memcpy, memmove
-and memset, which the compiler calls for every copy or fill whose length is not a constant. Checksums and decompression are not copies."""
+and memset, which the compiler calls for every copy or fill whose length is not a constant. Checksums and decompression are not copies.
+Calls that only wake a thread or let it sleep are not counted (`costs.SCHEDULING`)."""
 
 import itertools
 
@@ -16,17 +17,17 @@ from weirtest.weir import Weir
 RECORDS = 8
 # Both sizes arrive in one packet and fit in a read window.
 SMALL_BATCHES = (4 << 10, 28 << 10)
-FEWEST_STEPS, MOST_STEPS = 10, 150
+FEWEST_STEPS, MOST_STEPS = 10, 500
 
 PRODUCE = {"recvfrom": 1, "pwritev": 1, "sendto": 1, "allocations": 5, "kernel copies": 2}
 LARGE_PRODUCE = {"pwritev": 1, "sendto": 1, "kernel copies": 2, "user copies": 0, ...: ...}
 # One produce request and two fetches. The batch is copied into the cache of the latest batches, and from there into each response.
 TAILING = {"recvfrom": 3, "pwritev": 1, "sendto": 3, "allocations": 37, "kernel copies": 4, "user copies": 3}
 BACKLOG = {"recvfrom": 1, "cachestat": 4, "preadv2": 4, "sendto": 1, "sendfile": 1, "allocations": 16}
-COMMIT = {"recvfrom": 1, "pwritev": 1, "sendto": 1, "allocations": 40, "kernel copies": 2, "user copies": 7}
+COMMIT = {"recvfrom": 1, "pwritev": 1, "sendto": 1, "allocations": 38, "kernel copies": 2, "user copies": 7}
 # One produce request and two replica fetches.
-LEADER = {"recvfrom": 3, "pwritev": 1, "pread64": 1, "sendto": 3, "allocations": 42, "kernel copies": 4, "user copies": 1}
-FOLLOWER = {"recvfrom": 2, "pwritev": 1, "sendto": 2, "allocations": 11, "kernel copies": 2, "user copies": 1}
+LEADER = {"recvfrom": 3, "pwritev": 1, "pread64": 1, "sendto": 3, "allocations": 38, "kernel copies": 4, "user copies": 1}
+FOLLOWER = {"recvfrom": 2, "pwritev": 1, "sendto": 2, "allocations": 10, "kernel copies": 2}
 
 
 def check_costs(test, meters, step, sizes, *expected):
@@ -160,9 +161,13 @@ def test_produce_and_the_replica_fetches_that_it_causes(test):
         leader, follower = (costs.Meter(test, cluster[it]) for it in (1, 2))
         produce = producer_of(cluster[1])
 
+        def fetches():
+            follower.read()
+            return follower.sends[cluster[1].addresses["INTERNAL"]]
+
         def step(size):
             """The follower fetches the records, and then the new high watermark."""
-            before = follower.read()["sendto"]
+            before = fetches()
             produce(size)
-            wait_until(lambda: follower.read()["sendto"] >= before + 2, "two fetches", pause=0.002)
+            wait_until(lambda: fetches() >= before + 2, "two fetches", pause=0.002)
         check_costs(test, [leader, follower], step, SMALL_BATCHES, LEADER, FOLLOWER)
