@@ -290,6 +290,36 @@ impl Disk {
         file.sync_data()
     }
 
+    /// Syncs the file at `path`. A missing file is not an error.
+    pub(crate) fn sync_if_present(&self, path: &Path) -> io::Result<()> {
+        ignore_missing(self.open_read(path).and_then(|file| self.sync_data(&file, path)))
+    }
+
+    /// Writes a file's content again in place, so that the next sync covers the pages that a failed sync marked clean. A
+    /// missing file is not an error.
+    pub(crate) fn rewrite_if_present(&self, path: &Path, window: &mut [u8]) -> io::Result<()> {
+        let source = match self.open_read(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+            opened => opened?,
+        };
+        let target = self.open_write(path)?;
+        let mut position = 0;
+        loop {
+            let count = self.read_at(&source, path, window, position)?;
+            if count == 0 {
+                return Ok(());
+            }
+            self.write_all_at(&target, path, &window[..count], position)?;
+            position += count as u64;
+        }
+    }
+
+    /// Whether the permissions of `path` forbid this process to write to it.
+    pub(crate) fn is_write_denied(&self, path: &Path) -> bool {
+        use rustix::fs::{Access, AtFlags, CWD, accessat};
+        accessat(CWD, path, Access::WRITE_OK, AtFlags::EACCESS) == Err(rustix::io::Errno::ACCESS)
+    }
+
     pub(crate) fn sync_dir(&self, path: &Path) -> io::Result<()> {
         self.check(Op::SyncDir, path, 0)?;
         File::open(path)?.sync_all()

@@ -9,8 +9,10 @@ use crate::counters::count;
 use crate::dir::partition_metadata;
 use crate::error::{IoContext, StorageError};
 use crate::fs::file_handles::{Access, FileHandle};
+use crate::log::leader_epoch::LEADER_EPOCH_CHECKPOINT;
 use crate::log::{Log, Writer};
 use crate::offsets::RecoveryPoint;
+use crate::producer::snapshot;
 use crate::segment::scan::{LOOKUP_WINDOW_BYTES, SCAN_WINDOW_BYTES, ScanError, Scanner};
 use crate::segment::transaction_index::TXN_INDEX_SUFFIX;
 use crate::segment::{Find, LOG_SUFFIX, Segment};
@@ -121,11 +123,25 @@ impl Log {
                 Err(error) if error.kind() == io::ErrorKind::NotFound && segment.has_ended() => {}
                 other => other.map_err(|error| self.io_error("sync", segment.base_offset, error))?,
             }
+            // Once retention or compaction has removed the earlier records, only this snapshot has their producers.
+            if self.may_have_unsynced_snapshot(segment.base_offset) {
+                snapshot::sync(disk, &self.dir, segment.base_offset)?;
+            }
         }
+        // Recovery trusts the checkpoint for the leader epochs below the recovery point.
+        self.unsynced.sync_epochs(|| {
+            let path = self.dir.join(LEADER_EPOCH_CHECKPOINT);
+            disk.sync_if_present(&path).context("sync", &path)
+        })?;
         self.sync_topic_id()?;
         self.unsynced.sync_dir(|| disk.sync_dir(&self.dir).context("sync", &self.dir))?;
         let parent = self.log_dir.path();
         self.unsynced.sync_parent(|| disk.sync_dir(parent).context("sync", parent))
+    }
+
+    /// Whether no flush may have covered the producer snapshot that the roll at `base_offset` took.
+    pub(super) fn may_have_unsynced_snapshot(&self, base_offset: i64) -> bool {
+        base_offset > 0 && base_offset >= self.unsynced.recovery_point()
     }
 
     /// Syncs `partition.metadata` if needed. Without it, the records could be mistaken for those of a later topic with the
@@ -154,11 +170,7 @@ impl Log {
         // Recovery does not look for aborted transactions below the recovery point, so one that a power failure took from
         // the index would count as committed.
         if !is_active || (self.unsynced.has_aborts() && self.may_have_aborted.load(Ordering::Acquire)) {
-            let path = place.path(TXN_INDEX_SUFFIX);
-            match disk.open_read(&path) {
-                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                file => disk.sync_data(&file?, &path)?,
-            }
+            disk.sync_if_present(&place.path(TXN_INDEX_SUFFIX))?;
         }
         Ok(())
     }
@@ -230,10 +242,19 @@ impl Log {
                 disk.write_all_at(handle.file(), handle.path(), bytes, position).map_err(failed)?;
                 position += count as u64;
             }
+            disk.rewrite_if_present(&place.path(TXN_INDEX_SUFFIX), &mut window).map_err(failed)?;
+            if self.may_have_unsynced_snapshot(segment.base_offset) {
+                let path = snapshot::path(&self.dir, segment.base_offset);
+                disk.rewrite_if_present(&path, &mut window).context("rewrite", &path)?;
+            }
         }
-        self.sync_files(segments)?;
+        if self.unsynced.has_epochs() {
+            let path = self.dir.join(LEADER_EPOCH_CHECKPOINT);
+            disk.rewrite_if_present(&path, &mut window).context("rewrite", &path)?;
+        }
         // Write the leader epoch checkpoint before the recovery point moves past batches whose epoch that file lacks.
         self.checkpoint_epochs(writer, self.log_end_offset().get())?;
+        self.sync_files(segments)?;
         self.unsynced.mark_flushed(self.offsets.log_end(), self.unsynced.last_flush_ms());
         if let Some(read_only) = &mut writer.read_only {
             read_only.rewrite_unflushed = false;

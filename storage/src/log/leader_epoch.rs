@@ -204,8 +204,8 @@ impl LeaderEpochs {
         }
     }
 
-    /// Writes the leader epoch checkpoint if it is out of date for a log that ends at `log_end`. It is not synced, because
-    /// entries lost in a power failure are rebuilt from the batches.
+    /// Writes the leader epoch checkpoint if it is out of date for a log that ends at `log_end`. The next flush syncs
+    /// it, before the recovery point moves.
     pub(crate) fn write_if_behind(
         &mut self,
         disk: &Disk,

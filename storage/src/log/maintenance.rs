@@ -227,6 +227,7 @@ impl Log {
     /// Deletes the files of the segments that retention has removed from the log. A file that cannot be deleted now is tried
     /// again by the next call.
     fn delete_pending_segments(&self, retained: &mut Retained) -> Result<(), StorageError> {
+        let mut synced_base = None;
         let outcome = loop {
             let _removing = self.lifecycle.lock_removal();
             if self.is_out_of_service() {
@@ -235,6 +236,13 @@ impl Log {
                 break Ok(());
             }
             let Some(segment) = self.segments.pop_pending_delete() else { break Ok(()) };
+            let first_base = self.segments.read().first().map_or(0, |first| first.base_offset);
+            if synced_base.replace(first_base) != Some(first_base)
+                && let Err(error) = self.sync_first_snapshot(first_base)
+            {
+                // Delete the segment anyway, because the sync may have failed for lack of the space that this frees.
+                tracing::warn!(partition = %self.topic_partition, %error, "cannot sync the producer snapshot before deleting segments");
+            }
             if let Err(error) = self.delete_segment_files(&segment) {
                 self.segments.requeue_pending_delete(segment);
                 break Err(error);
@@ -262,6 +270,15 @@ impl Log {
             writer.snapshots.drain(..gone);
             writer.snapshots.shrink_to_fit();
             self.note_log_start(&writer);
+        }
+        Ok(())
+    }
+
+    /// Makes the producer snapshot at `first_base` durable, because it cannot be rebuilt without the segments before it.
+    fn sync_first_snapshot(&self, first_base: i64) -> Result<(), StorageError> {
+        let disk = self.shared.handles.disk();
+        if self.may_have_unsynced_snapshot(first_base) && snapshot::sync(disk, &self.dir, first_base)? {
+            disk.sync_dir(&self.dir).context("sync", &self.dir)?;
         }
         Ok(())
     }

@@ -384,8 +384,19 @@ impl Log {
     ) -> Result<(), StorageError> {
         let mut epochs = self.leader_epochs();
         write(&mut epochs, self.shared.handles.disk())?;
-        *self.epochs.lock() = epochs;
+        let mut current = self.epochs.lock();
+        // The copy differs only if it was written to the file.
+        if *current != epochs {
+            self.unsynced.mark_epochs_written();
+        }
+        *current = epochs;
         Ok(())
+    }
+
+    /// The path of the active segment's `.log` file.
+    pub(crate) fn active_segment_path(&self) -> PathBuf {
+        let base_offset = self.segments.read().last().map_or(0, |segment| segment.base_offset);
+        self.place(base_offset).path(crate::segment::LOG_SUFFIX)
     }
 
     /// The producers that the log remembers, as DescribeProducers shows them.

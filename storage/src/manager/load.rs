@@ -1,7 +1,8 @@
 //! Opens the logs at startup, and takes the directories that no topic claims out of service.
 
 use std::collections::{HashMap, HashSet};
-use std::path::Path;
+use std::io;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
@@ -54,7 +55,8 @@ impl LogManager {
     ///
     /// # Errors
     /// [`StorageError::Io`] when a directory cannot be listed: its content is unknown, and its partitions must not be
-    /// recreated elsewhere. A single log that cannot be opened is reported in the summary.
+    /// recreated elsewhere. Also when every directory has a log that this process may not write. A single log that
+    /// cannot be opened is reported in the summary.
     pub fn load(
         &self,
         topics: &dyn LogTopics,
@@ -81,6 +83,7 @@ impl LogManager {
         let done = AtomicUsize::new(0);
         let opened = Mutex::new(Vec::with_capacity(jobs.len()));
         let failed = Mutex::new(Vec::new());
+        let denied = Mutex::new(HashMap::new());
         on_threads(&jobs, self.recovery_threads, |Job { dir, options, summarized }| {
             let is_tiered = topics.is_tiered(&options.topic_partition);
             let known = high_watermarks.get(dir.path()).and_then(|it| it.get(&options.topic_partition));
@@ -90,21 +93,31 @@ impl LogManager {
                 let (dir, options) = (Arc::clone(dir), options.clone());
                 Box::new(Unopened { dir, options, is_tiered, high_watermark, is_deferred })
             };
+            let mut active_segment = None;
             if is_deferred {
                 self.unopened.lock().insert(options.topic_partition.clone(), unopened());
             } else {
                 let mut buffer = Vec::new();
                 let entry = summarized.as_ref().and_then(|(file, entry)| file.read(entry, &mut buffer));
                 match self.open_log(dir, options, is_tiered, high_watermark, entry.as_ref()) {
-                    Ok(log) => opened.lock().push(log),
+                    Ok(log) => {
+                        active_segment = Some(log.active_segment_path());
+                        opened.lock().push(log);
+                    }
                     Err(error) => failed.lock().push((unopened(), error)),
                 }
+            }
+            // One check suffices, because a user who created the partition's directory also created its active segment.
+            let path = active_segment.unwrap_or_else(|| options.dir.clone());
+            if dir.disk().is_write_denied(&path) {
+                denied.lock().entry(dir.path().to_path_buf()).or_insert(path);
             }
             dir.recovery_backlog().finish_log();
             progress(done.fetch_add(1, Ordering::Relaxed) + 1, jobs.len());
         });
         drop((jobs, high_watermarks));
         self.shared.segments.end_reservation();
+        self.fail_unwritable_dirs(denied.into_inner())?;
         let opened = opened.into_inner();
         summary.opened = opened.len();
         let unchanged = opened.iter().filter(|log| log.is_from_summary()).count();
@@ -141,6 +154,28 @@ impl LogManager {
             }
         }
         Ok(summary)
+    }
+
+    /// Takes the log directories in `denied` offline, as Kafka does. Each maps to a file in it that this process may not
+    /// write. Fails if no directory for partitions stays online.
+    fn fail_unwritable_dirs(&self, mut denied: HashMap<PathBuf, PathBuf>) -> Result<(), StorageError> {
+        let mut failure = None;
+        for dir in self.partition_dirs() {
+            let Some(path) = denied.remove(dir.path()) else { continue };
+            let advice = format!(
+                "permission denied; if the server once ran as another user, run `chown -R` on {} to give its files \
+                 to the current user",
+                dir.path().display()
+            );
+            let source = io::Error::new(io::ErrorKind::PermissionDenied, advice);
+            let error = StorageError::Io { action: "write", path, source };
+            dir.mark_offline(error.to_string());
+            failure.get_or_insert(error);
+        }
+        match failure {
+            Some(error) if !self.partition_dirs().any(|dir| dir.is_online()) => Err(error),
+            _ => Ok(()),
+        }
     }
 
     /// Lists the partitions in `dir` with the names of their directories, and queues the directories of deleted ones for

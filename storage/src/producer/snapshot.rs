@@ -172,7 +172,20 @@ pub(crate) fn read(
     Ok(())
 }
 
-/// Writes the snapshot as of `offset`. It is not synced: the CRC detects a torn file, and recovery then uses an
+/// Syncs the snapshot as of `offset` if it exists and has producers, and returns whether it did.
+pub(crate) fn sync(disk: &Disk, dir: &Path, offset: i64) -> Result<bool, StorageError> {
+    let path = path(dir, offset);
+    let has_producers = match disk.length(&path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => false,
+        length => length.context("stat", &path)? > HEADER_BYTES as u64,
+    };
+    if has_producers {
+        disk.sync_if_present(&path).context("sync", &path)?;
+    }
+    Ok(has_producers)
+}
+
+/// Writes the snapshot as of `offset`. It is not synced here: the CRC detects a torn file, and recovery then uses an
 /// earlier snapshot or the log.
 pub(crate) fn write(
     disk: &Disk,

@@ -270,6 +270,42 @@ fn after_power_cuts_every_abort_marker_in_the_log_is_in_its_transaction_index() 
     }
 }
 
+#[test]
+fn the_recovery_point_waits_for_the_leader_epochs_the_snapshot_and_the_transaction_index() {
+    for suffix in ["leader-epoch-checkpoint", ".snapshot", ".txnindex"] {
+        let home = Home::default();
+        let log = home.open(false);
+        Batch::transactional(1, 5, 0, 0).append(&log).unwrap();
+        assert_eq!(log.flush(NOW).unwrap().get(), 1);
+        log.roll(NOW).unwrap();
+        Batch::marker(5, 0, false, 0).append_at(&log, NOW, 1).unwrap();
+        home.faults.fail(&[Op::Sync], suffix, EIO, 0);
+        assert!(log.flush(NOW).is_err(), "{suffix} is not synced");
+        home.faults.lift();
+        home.faults.fail(&[Op::Write], suffix, EIO, 0);
+        assert!(log.flush(NOW).is_err(), "{suffix} is not rewritten after its sync failed");
+        assert_eq!(log.recovery_point().get(), 1, "{suffix}");
+        home.faults.lift();
+        assert_eq!(log.flush(NOW).unwrap().get(), 2, "{suffix}");
+        assert_eq!(log.aborted_transactions(0, 2).unwrap().len(), 1, "{suffix}");
+    }
+}
+
+#[test]
+fn retention_syncs_the_snapshot_that_replaces_the_segments_and_works_if_that_fails() {
+    for sync_fails in [false, true] {
+        let home = Home::new(LogConfig { retention_ms: 1000, ..LogConfig::default() });
+        let log = home.open(false);
+        Batch::idempotent(2, 1, 0, 0).append(&log).unwrap();
+        if sync_fails {
+            home.faults.fail(&[Op::Sync], ".snapshot", ENOSPC, 0);
+        }
+        let syncs = home.faults.count(Op::Sync);
+        assert_eq!(log.apply_retention(NOW + 5000).unwrap().deleted_segments, 1);
+        assert_eq!(home.faults.count(Op::Sync), syncs + 1);
+    }
+}
+
 /// Writes a log with at least three sealed segments and an active one, closes it cleanly, and returns its segments.
 fn sealed(home: &Home) -> Vec<(i64, u64)> {
     let log = home.open(false);

@@ -412,6 +412,39 @@ fn a_stop_with_a_broken_disk_leaves_no_marker() {
 }
 
 #[test]
+fn a_segment_that_may_not_be_written_fails_its_directory_at_startup() {
+    use std::os::unix::fs::PermissionsExt;
+    let as_ordinary_user = || {
+        // Root may write any file. The new user applies only to this thread and those that it starts.
+        if rustix::process::geteuid().is_root() {
+            rustix::thread::set_thread_uid(rustix::process::Uid::from_raw(65534)).unwrap();
+        }
+        for dirs in [1, 2] {
+            let root = tempfile::tempdir().unwrap();
+            let manager = open(root.path(), dirs);
+            let home = create(&manager, &name("t", 0)).log_dir().path().to_path_buf();
+            manager.close(1, NOW).unwrap();
+            drop(manager);
+            let segment = home.join("t-0/00000000000000000000.log");
+            std::fs::set_permissions(&segment, std::fs::Permissions::from_mode(0o444)).unwrap();
+            let manager = LogManager::lock(&Disk::new(), &paths(root.path(), dirs), &config()).unwrap();
+            let claim = |_: &TopicPartition| Claim::Open { config: Arc::default(), topic_id: Some(TOPIC_ID) };
+            let loaded = manager.load(&claim, NOW, &|_, _| {});
+            assert!(manager.dirs().iter().all(|dir| dir.is_online() == (dir.path() != home)));
+            assert_eq!(loaded.is_err(), dirs == 1);
+            if let Err(error) = loaded {
+                let message = error.to_string();
+                assert!(
+                    message.contains(segment.to_str().unwrap()) && message.contains("chown"),
+                    "{message}"
+                );
+            }
+        }
+    };
+    std::thread::spawn(as_ordinary_user).join().unwrap();
+}
+
+#[test]
 fn a_thousand_idle_partitions_hold_few_files_and_little_memory() {
     let root = tempfile::tempdir().unwrap();
     let manager = open(root.path(), 1);

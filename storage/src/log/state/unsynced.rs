@@ -27,6 +27,8 @@ pub(in crate::log) struct Unsynced {
     parent: AtomicBool,
     /// Whether `partition.metadata` still needs a sync.
     topic_id: AtomicBool,
+    /// Whether the leader epoch checkpoint still needs a sync.
+    epochs: AtomicBool,
 }
 
 /// The metadata that is not synced when a log has been opened. The fields mean the same as in [`Unsynced`].
@@ -52,7 +54,9 @@ impl Unsynced {
             // Request an early flush of the records that a crash left unflushed. Otherwise a server that crashes repeatedly
             // would recover the same records at every startup.
             is_flush_requested: AtomicBool::new(recovery_point < log_end),
-            dir: AtomicBool::new(metadata.dir),
+            // The crash may have interrupted a flush that had replaced the leader epoch checkpoint.
+            epochs: AtomicBool::new(recovery_point < log_end),
+            dir: AtomicBool::new(metadata.dir || recovery_point < log_end),
             parent: AtomicBool::new(metadata.parent),
             topic_id: AtomicBool::new(metadata.topic_id),
         }
@@ -121,6 +125,24 @@ impl Unsynced {
         self.dir.store(true, Ordering::Relaxed);
     }
 
+    /// Notes that the leader epoch checkpoint was replaced.
+    pub(in crate::log) fn mark_epochs_written(&self) {
+        self.epochs.store(true, Ordering::Relaxed);
+        self.mark_dir_changed();
+    }
+
+    pub(in crate::log) fn has_epochs(&self) -> bool {
+        self.epochs.load(Ordering::Relaxed)
+    }
+
+    /// Calls `sync` if the leader epoch checkpoint is not synced.
+    pub(in crate::log) fn sync_epochs(
+        &self,
+        sync: impl FnOnce() -> Result<(), StorageError>,
+    ) -> Result<(), StorageError> {
+        sync_entries(&self.epochs, sync)
+    }
+
     /// Calls `sync` if the partition's directory has changes that are not yet synced to disk.
     pub(in crate::log) fn sync_dir(
         &self,
@@ -150,7 +172,7 @@ impl Unsynced {
     }
 }
 
-/// Syncs a directory if the flag `are_unsynced` is set, and clears the flag. If the sync fails, the flag stays set, because
+/// Syncs a file or directory if the flag `are_unsynced` is set, and clears the flag. If the sync fails, the flag stays set, because
 /// losing a file's directory entry loses the file's data too.
 fn sync_entries(
     are_unsynced: &AtomicBool,
