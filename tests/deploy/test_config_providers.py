@@ -6,6 +6,7 @@ import re
 import shutil
 import signal
 import subprocess
+import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -164,10 +165,11 @@ def check_metadata_changes(server, create, alter_topic):
     wait_until(lambda: server.wire().produce("new", 0, wire.batch([b"a" * 200]))[0] == MESSAGE_TOO_LARGE, "the topic's config applies")
 
 
-@pytest.mark.seconds(8)
+@pytest.mark.seconds(11)
 def test_a_provider_that_hangs_delays_neither_other_metadata_nor_the_shutdown(test):
     vault = Vault(test)
-    server = Weir(test, overrides=vault.properties | {"kafka.provider.timeout.ms": 20 * WAIT * 1000})
+    prompt_retention = {"log.retention.check.interval.ms": 100, "log.initial.task.delay.ms": 0}
+    server = Weir(test, overrides=vault.properties | prompt_retention | {"kafka.provider.timeout.ms": 20 * WAIT * 1000})
     vault.put({"limits/retention": 2000})
     accept(server.wire(), BROKER, 1, vault.declared | {RETENTION: REFERENCE})
     # A request runs the provider twice: to validate the change, and to apply it. A pipe holds each call until it is written.
@@ -182,10 +184,15 @@ def test_a_provider_that_hangs_delays_neither_other_metadata_nor_the_shutdown(te
                 equal(server.wire().create_topic(topic, config={"retention.ms": "-1"}), 0, f"CreateTopics while {topic}")
                 if topic == "applying":
                     check_metadata_changes(server, server.wire().create_topic, lambda *it: accept(server.wire(), TOPIC, *it))
+                    equal(server.wire().create_topic("short", config={"retention.ms": "1"}), 0, "CreateTopics")
+                    equal(server.wire().produce("short", 0, wire.batch([b"a"])), (0, 0), "Produce")
+                    time.sleep(1.5)
+                    equal(server.wire().offset_for("short", 0, -2), (0, 0), "the log start while the broker's configs are outdated")
                 check(not altering.done() and retention(server) == "2000", "the change has not waited for its provider")
                 pipe.write("3000")
             wait_until(lambda: "close" in (vault.root / "calls").read_text(), "the provider has returned")
         equal((altering.result(WAIT), retention(server)), ((0, None), "3000"), "the response, and the retention once it has arrived")
+        wait_until(lambda: server.wire().offset_for("short", 0, -2) == (0, 1), "retention resumes")
 
         vault.take_calls()
         thread.submit(alter, server.wire(), BROKER, 1, {"log.roll.ms": 6000})
@@ -256,7 +263,8 @@ def test_only_a_class_that_cannot_be_used_prevents_a_restart(test):
     refuse(78, "does not implement", ["config.providers.vault.class=java.lang.String"])
     refuse(78, "class is not set", ["config.providers=vault,valut"])
     refuse(78, "not in config.providers", ["broker.rack=${valut:rack}"])
-    refuse(78, "a JVM with Kafka's jars is needed", ["kafka.libs=missing"])
+    refuse(78, "a JVM with Kafka's jars is needed", [f"kafka.libs={vault.root}"])
+    refuse(1, "which cannot be read", ["kafka.libs=missing"])
     refuse(78, "kafka.provider.timeout.ms", ["kafka.provider.timeout.ms=soon"])
     refuse(78, f"the dynamic config {RETENTION}", ["config.providers="], CLASSPATH="")
     refuse(78, "weirtest.Storag", plugin)

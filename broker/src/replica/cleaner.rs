@@ -80,7 +80,8 @@ impl CleanerContext<'_> {
         config.min_cleanable_dirty_ratio = topic.min_cleanable_dirty_ratio;
         config.max_map_bytes = broker.get(keys::LOG_CLEANER_DEDUPE_BUFFER_SIZE).max(0) as u64;
         config.map_load_factor = broker.get(keys::LOG_CLEANER_IO_BUFFER_LOAD_FACTOR);
-        (topic.compact && is_enabled(&broker) && log.log_dir().is_online()).then_some(config)
+        (topic.compact && !settings.is_provisional && is_enabled(&broker) && log.log_dir().is_online())
+            .then_some(config)
     }
 }
 

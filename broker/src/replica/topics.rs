@@ -26,13 +26,22 @@ pub(crate) struct TopicSettings {
     pub(crate) config: TopicConfig,
     /// The log settings that all logs of the topic share.
     pub(crate) log_config: Arc<LogConfig>,
+    /// Whether the broker's defaults in `config` may be outdated, so that the log cleaner must leave the topic alone.
+    pub(crate) is_provisional: bool,
 }
 
 impl TopicSettings {
     /// Creates a topic's settings from its configuration, and derives the configuration of its logs.
     pub(crate) fn new(config: TopicConfig) -> Self {
         let log_config = Arc::new(log_config(&config));
-        TopicSettings { config, log_config }
+        TopicSettings { config, log_config, is_provisional: false }
+    }
+
+    /// Creates settings under which no record expires, for the time in which a change of the broker's configs waits for a
+    /// config provider. Because the settings themselves say so, this also holds for a retention round that is running.
+    pub(crate) fn provisional(config: TopicConfig) -> Self {
+        let log_config = Arc::new(LogConfig { retention_bytes: -1, retention_ms: -1, ..log_config(&config) });
+        TopicSettings { config, log_config, is_provisional: true }
     }
 }
 

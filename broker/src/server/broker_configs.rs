@@ -1,7 +1,8 @@
 //! Applies this broker's dynamic configs.
 //!
 //! A config provider in a JVM may take a minute, so it is asked outside `apply_lock`, and all other metadata changes go on
-//! meanwhile. The broker's configs wait as a whole, because a part of a change may be unsafe alone.
+//! meanwhile. The broker's configs wait as a whole, because a part of a change may be unsafe alone. Until they apply,
+//! every topic has provisional settings, under which neither retention nor the log cleaner deletes records.
 
 use std::panic::resume_unwind;
 use std::sync::Arc;
@@ -41,8 +42,11 @@ impl Broker {
         let (config, (of_all, own)) = (self.config.load_full(), stored(new, self.node.id));
         // The old image is empty only at startup, when nothing may be served before the configs apply.
         let is_deferred = !old.is_empty() && config.asks_java_providers(&of_all, &own);
-        if !is_deferred {
+        if is_deferred {
+            self.follow_all_topic_configs(new, true);
+        } else {
             self.apply_broker_config(config.with_dynamic(&of_all, &own), new);
+            self.follow_all_topic_configs(new, false);
         }
         self.metadata.config_changes.send_modify(|changes| {
             changes.published += 1;
@@ -63,7 +67,9 @@ impl Broker {
         let _turn = self.metadata.apply_lock.lock();
         // The result is obsolete if a later change has replaced the configuration meanwhile.
         if !*is_stopping && Arc::ptr_eq(&before, &self.config.load_full()) {
+            let is_outdated = self.metadata.config_changes.borrow().published != published;
             self.apply_broker_config(resolved, &self.image());
+            self.follow_all_topic_configs(&self.image(), is_outdated);
             self.metadata.config_changes.send_modify(|changes| changes.applied = published);
         }
     }
@@ -91,8 +97,11 @@ impl Broker {
             tls.reload(&self.config);
         }
         self.role.reload_credentials(&self.config.load());
+    }
+
+    fn follow_all_topic_configs(&self, image: &MetadataImage, is_provisional: bool) {
         for topic in self.replicas.topics.all() {
-            self.follow_topic_configs(image, &topic.name);
+            self.follow_topic_configs(image, &topic.name, is_provisional);
         }
     }
 }

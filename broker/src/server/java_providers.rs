@@ -8,13 +8,16 @@ use weir_metadata::properties::{Key, PropertySet, Scope, Value, keys, lookup};
 use super::children;
 
 const NEEDS_JVM: &str = "a JVM with Kafka's jars is needed";
+/// Part of the error for a directory of jars that may be on a disk that is not mounted yet.
+const UNREADABLE_LIBS: &str = "which cannot be read";
 const INVALID_SETTING: &str = "a setting of the providers' JVM is invalid";
 
 /// Whether `message`, which includes an error of [`query_java_providers`], names a fault that only the operator can repair.
 /// Any other failure may pass, because a provider may ask a server that is down for a while.
 pub fn is_provider_misconfigured(message: &str) -> bool {
     weir_jvm::names_unusable_class(message)
-        || [NEEDS_JVM, INVALID_SETTING].iter().any(|it| message.contains(it))
+        || message.contains(INVALID_SETTING)
+        || (message.contains(NEEDS_JVM) && !message.contains(UNREADABLE_LIBS))
 }
 
 /// Runs config providers in a JVM, and blocks until it has exited. `written` has the JVM's settings, and need not be valid

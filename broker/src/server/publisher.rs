@@ -136,6 +136,7 @@ impl Broker {
             }
         }
         let config = self.config.load_full();
+        let is_provisional = self.awaits_config_providers();
         ineffective::warn(&config, old, new, &delta);
         for created in &delta.topics_created {
             let overrides = new.configs().topic(&created.name);
@@ -144,6 +145,10 @@ impl Broker {
             let name = Arc::clone(&created.name);
             let internal = is_internal(&name);
             let topic = Topic::new(name, created.id, internal, settings);
+            if is_provisional {
+                let settings = TopicSettings::provisional(TopicConfig::resolve(&config, &overrides));
+                topic.settings.store(Arc::new(settings));
+            }
             topic.traffic.count_in(&self.telemetry.metrics.traffic);
             self.replicas.topics.put(Arc::new(topic));
         }
@@ -155,15 +160,10 @@ impl Broker {
         }
         for changed in delta.configs_changed.iter().filter(|name| name.resource_type == resource_type::TOPIC)
         {
-            let (before, after) = (old.configs().topic(&changed.name), new.configs().topic(&changed.name));
             if old.topics().by_name(&changed.name).is_some() {
-                release::warn_of_topic(&config, &changed.name, &after);
+                release::warn_of_topic(&config, &changed.name, &new.configs().topic(&changed.name));
             }
-            // A topic that loses an override must not fall back to a broker's value that an earlier record has replaced: a
-            // short retention would delete records. It keeps its settings until that record is applied.
-            if !(self.awaits_config_providers() && before.keys().any(|name| !after.contains_key(name))) {
-                self.follow_topic_configs(new, &changed.name);
-            }
+            self.follow_topic_configs(new, &changed.name, is_provisional);
         }
         if let Some(remote) = &self.replicas.remote {
             remote.follow(new);
@@ -179,10 +179,11 @@ impl Broker {
         delta
     }
 
-    pub(super) fn follow_topic_configs(&self, image: &MetadataImage, name: &str) {
+    pub(super) fn follow_topic_configs(&self, image: &MetadataImage, name: &str, is_provisional: bool) {
         let Some(topic) = self.replicas.topics.by_name(name) else { return };
         let config = TopicConfig::resolve(&self.config.load(), &image.configs().topic(name));
-        let settings = TopicSettings::new(config);
+        let settings =
+            if is_provisional { TopicSettings::provisional(config) } else { TopicSettings::new(config) };
         let tiering = tiering::of_topic(&self.config.load(), image, name);
         for partition in topic.partitions() {
             if let Some(remote) = &self.replicas.remote {
