@@ -16,9 +16,12 @@ import org.apache.kafka.server.log.remote.storage.RemoteLogSegmentId;
  */
 final class OpenStreams<R> {
     private static final long IDLE_MS = 1000;
+    /** Each stream whose close() hangs keeps a thread and buffers, which only a restart frees. */
+    private static final int MAX_HUNG_STREAMS = 64;
 
     /** The oldest comes first. */
     private final Deque<Idle<R>> idle = new ArrayDeque<>();
+    private final Deque<Idle<R>> closing = new ArrayDeque<>();
     private int open;
     private int reads;
     private int peakReads;
@@ -28,6 +31,7 @@ final class OpenStreams<R> {
         final RemoteLogSegmentId segment;
         final long position;
         final CompletableFuture<R> next = new CompletableFuture<>();
+        long closingSinceNanos;
         boolean isClosed;
 
         Idle(RemoteLogSegmentId segment, long position) {
@@ -47,23 +51,46 @@ final class OpenStreams<R> {
 
     /** Waits until a read that has no stream may open one. The read must call {@link #closed} afterwards. */
     synchronized void awaitOpening() throws InterruptedException {
-        while (open >= peakReads) {
+        while (open - hungStreams() >= peakReads) {
             Idle<R> oldest = idle.poll();
             if (oldest == null) {
-                wait();
+                wait(IDLE_MS / 10);
                 continue;
             }
-            oldest.next.complete(null);
+            beginClosing(oldest);
             // A stream whose close() hangs must not stop the reads of other segments, so the next one is tried after a while.
-            long began = System.nanoTime();
-            while (!oldest.isClosed && System.nanoTime() - began < TimeUnit.MILLISECONDS.toNanos(IDLE_MS)) {
-                wait(IDLE_MS);
+            while (!oldest.isClosed && !isHung(oldest)) {
+                wait(IDLE_MS / 10);
             }
         }
         open++;
     }
 
+    private void beginClosing(Idle<R> stream) {
+        stream.closingSinceNanos = System.nanoTime();
+        closing.add(stream);
+        stream.next.complete(null);
+    }
+
+    private boolean isHung(Idle<R> stream) {
+        return System.nanoTime() - stream.closingSinceNanos >= TimeUnit.MILLISECONDS.toNanos(IDLE_MS);
+    }
+
+    /** Counts the streams that have been closing for so long that reads no longer wait for them. Halts if there are too many. */
+    private int hungStreams() {
+        int count = 0;
+        for (Idle<R> stream : closing) {
+            count += isHung(stream) ? 1 : 0;
+        }
+        if (count > MAX_HUNG_STREAMS) {
+            System.err.println("close() has not returned for " + count + " of the plug-in's streams");
+            Runtime.getRuntime().halt(1);
+        }
+        return count;
+    }
+
     synchronized void closed(Idle<R> stream) {
+        closing.remove(stream);
         stream.isClosed = true;
         closed();
     }
@@ -98,7 +125,9 @@ final class OpenStreams<R> {
             return stream.next.get(IDLE_MS, TimeUnit.MILLISECONDS);
         } catch (TimeoutException | InterruptedException | ExecutionException unused) {
             synchronized (this) {
-                idle.remove(stream);
+                if (idle.remove(stream)) {
+                    beginClosing(stream);
+                }
                 return stream.next.getNow(null);
             }
         }
