@@ -70,6 +70,10 @@ pub fn controller_properties(config: &BrokerConfig) -> BTreeMap<String, String> 
         let own: Vec<_> = entries(config.written(), name).filter(is_controllers).collect();
         properties.extend((!own.is_empty()).then(|| (name.to_owned(), own.join(","))));
     }
+    // Kafka 4 refuses the empty elements that weir ignores.
+    if let Some(names) = properties.get_mut(keys::CONTROLLER_LISTENER_NAMES.name) {
+        *names = config.get(keys::CONTROLLER_LISTENER_NAMES).join(",");
+    }
     let dir = config.metadata_log_dir();
     let fixed = [("process.roles", "controller"), ("log.dirs", &dir), ("metadata.log.dir", &dir)];
     properties.extend(fixed.map(|(name, value)| (name.to_owned(), value.to_owned())));

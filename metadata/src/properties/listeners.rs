@@ -342,6 +342,15 @@ mod tests {
     }
 
     #[test]
+    fn empty_entries_are_ignored() {
+        let text = "listeners=PLAINTEXT://:1,C://:2\nadvertised.listeners=PLAINTEXT://h:1\ncontroller.listener.names=C\n\
+                    listener.security.protocol.map=PLAINTEXT:PLAINTEXT,C:PLAINTEXT\n";
+        let with_empty = text.replace(',', ", ,").replace('=', "=,").replace('\n', ",\n");
+        assert_eq!(resolve(&with_empty).unwrap(), resolve(text).unwrap());
+        assert!(resolve("listeners=,").is_err());
+    }
+
+    #[test]
     fn controller_listeners_need_no_map_entry() {
         let listeners =
             resolve("listeners=PLAINTEXT://:9092,CTL://:9093\ncontroller.listener.names=CTL").unwrap();

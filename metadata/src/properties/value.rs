@@ -268,7 +268,16 @@ impl Value {
             PropertyType::List => {
                 // Kafka 4 drops repeated elements, unless the list has a validator of its own.
                 let mut seen = BTreeSet::new();
+                // Kafka 3 ignores empty elements in the lists of listeners.
+                let drops_empty = matches!(
+                    name,
+                    "listeners"
+                        | "advertised.listeners"
+                        | "early.start.listeners"
+                        | "controller.listener.names"
+                );
                 let kept = java::split_list(trimmed)
+                    .filter(|it| !(drops_empty && it.is_empty()))
                     .filter(|it| *range == Range::ThrottledReplicas || seen.insert(*it));
                 Self::List(kept.map(str::to_owned).collect())
             }
