@@ -399,6 +399,33 @@ def test_a_dead_broker_is_not_an_idle_topic(t):
 
 
 @on(WEIR)
+@pytest.mark.seconds(7)
+def test_produce_gives_up_soon_after_a_signal(t):
+    broker = brokers.Broker(WEIR, t.scratch / "gone", {"num.partitions": 1})
+    process = subprocess.Popen([t.weir, "produce", "-b", broker.bootstrap, "-t", "t", "--linger-ms", "60000"],
+                               stdin=subprocess.PIPE, stderr=subprocess.PIPE)
+
+    def send(data):
+        process.stdin.write(data)
+        process.stdin.flush()
+        wait_until(lambda: fcntl.ioctl(process.stdin, termios.FIONREAD, b"\0" * 4) == b"\0" * 4, "the input to be read")
+
+    try:
+        send(b"lost\n")
+        # More input is read only after the first record was sent.
+        send(b"unfinished")
+        broker.kill()
+        process.send_signal(signal.SIGTERM)
+        equal(process.wait(20), 1, "the exit code")
+    finally:
+        process.kill()
+        broker.kill()
+    said = process.stderr.read().decode()
+    check("1 of 1 not acknowledged; 0 records were delivered" in said, said)
+    t.prove("after SIGTERM, produce stops waiting for a dead broker and counts the records that it abandons")
+
+
+@on(WEIR)
 @pytest.mark.seconds(2)
 def test_produce_sends_lines_as_they_come_and_flushes_at_ctrl_c(t):
     topic = t.topic()

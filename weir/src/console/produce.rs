@@ -2,12 +2,12 @@
 
 use std::io::{BufRead, BufReader};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use weir_client::{Delivery, ErrorCode, Producer, ProducerConfig, ProducerRecord};
 
 use super::source::require_partition;
@@ -17,6 +17,8 @@ use crate::commands::connection::warn;
 /// The most sent records whose delivery results wait to be checked. It bounds their memory to about 4 MiB.
 const MAX_PENDING_RECORDS: usize = 1 << 16;
 const READ_BUFFER_BYTES: usize = 64 << 10;
+/// How long the records that were sent may take to be acknowledged after a signal.
+const FLUSH_AFTER_SIGNAL: Duration = Duration::from_secs(5);
 
 /// The options of `weir produce`: what to send, and to which topic.
 #[derive(Debug)]
@@ -62,8 +64,14 @@ pub(crate) async fn run(config: ProducerConfig, options: Options) -> Result<(), 
     let mut signals = Signals::install()?;
     let (lines, mut receiver) = mpsc::channel(MAX_PENDING_RECORDS);
     let has_unsent_input = Arc::new(AtomicBool::new(false));
-    let reader =
-        Reader { producer: producer.clone(), options, lines, has_unsent_input: has_unsent_input.clone() };
+    let sent_records = Arc::new(AtomicU64::new(0));
+    let reader = Reader {
+        producer: producer.clone(),
+        options,
+        lines,
+        has_unsent_input: has_unsent_input.clone(),
+        sent_records: sent_records.clone(),
+    };
     let runtime = Handle::current();
     (std::thread::Builder::new().name("reader".to_owned()).spawn(move || runtime.block_on(reader.run())))
         .map_err(|error| format!("cannot start a thread: {error}"))?;
@@ -75,15 +83,31 @@ pub(crate) async fn run(config: ProducerConfig, options: Options) -> Result<(), 
     };
     receiver.close();
     let closed = tokio::select! {
-        (closed, ()) = async { tokio::join!(producer.close(), outcome.check(&mut receiver, false)) } => closed,
-        () = signals.next() => return Err("interrupted while waiting for acknowledgements; records may be lost".to_owned()),
+        (closed, ()) = async { tokio::join!(producer.close(), outcome.check(&mut receiver, false)) } => Some(closed),
+        () = signals.next() => None,
+        () = sleep(FLUSH_AFTER_SIGNAL), if is_signalled => None,
+    };
+    let delivered = producer.metrics().delivered_records;
+    let failure = match closed {
+        Some(closed) => outcome.failure.or(closed.err().map(|error| error.to_string())),
+        None => {
+            let sent = sent_records.load(Ordering::SeqCst);
+            let missing = sent.saturating_sub(delivered);
+            let abandoned = (missing > 0).then(|| {
+                format!("interrupted while waiting for acknowledgements; records may be lost: {missing} of {sent} not acknowledged")
+            });
+            [outcome.failure, abandoned]
+                .into_iter()
+                .flatten()
+                .reduce(|first, second| format!("{first}; {second}"))
+        }
     };
     let interrupted = (is_signalled && has_unsent_input.load(Ordering::SeqCst))
         .then(|| "interrupted before the end of the input".to_owned());
-    let Some(reason) = outcome.failure.or(closed.err().map(|error| error.to_string())).or(interrupted) else {
+    let Some(reason) = failure.or(interrupted) else {
         return Ok(());
     };
-    Err(match producer.metrics().delivered_records {
+    Err(match delivered {
         1 => format!("{reason}; 1 record was delivered"),
         count => format!("{reason}; {count} records were delivered"),
     })
@@ -122,6 +146,8 @@ struct Reader {
     lines: mpsc::Sender<(u64, Sent)>,
     /// Whether some input has been read but not sent. It is false while the reader thread waits at the start of a line.
     has_unsent_input: Arc<AtomicBool>,
+    /// The number of records that the producer has accepted.
+    sent_records: Arc<AtomicU64>,
 }
 
 impl Reader {
@@ -190,6 +216,7 @@ impl Reader {
             record = record.timestamp_ms(timestamp_ms);
         }
         let delivery = self.producer.send(record).await.map_err(|error| error.to_string())?;
+        self.sent_records.fetch_add(1, Ordering::SeqCst);
         if !options.is_synchronous {
             return Ok(Some(Sent::Pending(delivery)));
         }
