@@ -15,6 +15,7 @@ use tokio::sync::Semaphore;
 use weir_storage::{Isolation, LogDir, StorageError};
 
 use super::large_batches::LargeBatches;
+use super::overload::Overload;
 use super::page_cache::PageCache;
 use super::prefetch::Prefetch;
 use super::read_ahead::ReadAhead;
@@ -52,6 +53,7 @@ impl Disks {
                 spooled_batches: on_threads(2),
                 timestamp_lookups: on_threads(2),
                 replication: on_threads(2),
+                overload: Overload::default(),
                 large_batches: LargeBatches::default(),
                 page_cache: PageCache::default(),
                 read_ahead: ReadAhead::default(),
@@ -94,6 +96,7 @@ pub(crate) struct DiskQueues {
     pub(super) timestamp_lookups: Queue,
     /// The disk queue for a follower's log truncations, its syncs, and its copying of spool files.
     pub(super) replication: Queue,
+    pub(crate) overload: Overload,
     pub(crate) large_batches: LargeBatches,
     pub(crate) page_cache: PageCache,
     pub(crate) read_ahead: ReadAhead,

@@ -17,8 +17,10 @@ use parking_lot::Mutex;
 use tokio::sync::{Mutex as AsyncMutex, Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep, timeout};
 
+use super::overload::Counted;
+
 /// Smaller batches pass without a turn, so that they do not wait behind much larger ones.
-pub(super) const LARGE_BYTES: usize = 8 << 20;
+const LARGE_BYTES: usize = 8 << 20;
 const STAGE_MIB: u32 = 256;
 /// The most that one batch counts for, so that a stage has room for at least four.
 const MOST_MIB: u32 = STAGE_MIB / 4;
@@ -68,31 +70,20 @@ impl Default for LargeBatches {
     }
 }
 
-/// A guard that adds an amount to a count until it is dropped.
-struct Counted<'a>(&'a AtomicU32, u32);
-
-impl<'a> Counted<'a> {
-    fn new(count: &'a AtomicU32, amount: u32) -> Self {
-        count.fetch_add(amount, Relaxed);
-        Self(count, amount)
-    }
-}
-
-impl Drop for Counted<'_> {
-    fn drop(&mut self) {
-        self.0.fetch_sub(self.1, Relaxed);
-    }
-}
-
 impl LargeBatches {
     /// The number of batches that wait for their turn to be received.
     pub(crate) fn queued(&self) -> u64 {
         self.queued.load(Relaxed).into()
     }
 
+    /// The place of a batch that has not asked for its turn. It never waits.
+    pub(super) fn outside(&self) -> Place<'_> {
+        Place { stages: self, mib: 0, permit: None, patience: PATIENCE }
+    }
+
     /// Waits for the turn of a batch of `bytes` to be received. A batch below [`LARGE_BYTES`] never waits.
     pub(super) async fn enter(&self, bytes: usize) -> Place<'_> {
-        let mut place = Place { stages: self, mib: 0, permit: None, patience: PATIENCE };
+        let mut place = self.outside();
         if bytes >= LARGE_BYTES {
             let _queued = Counted::new(&self.queued, 1);
             place.mib = bytes.div_ceil(1 << 20).min(MOST_MIB as usize) as u32;

@@ -12,6 +12,7 @@ pub(crate) mod leader;
 mod leadership;
 pub(crate) mod lookup;
 pub(crate) mod memory;
+mod overload;
 mod page_cache;
 mod partition;
 mod prefetch;

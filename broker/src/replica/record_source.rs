@@ -68,6 +68,16 @@ impl RecordSource {
         }
     }
 
+    /// Whether a consumer, not a follower, reads `length` bytes at `position` from remote storage or from the disk.
+    pub(crate) fn is_backlog(&self, range: &FileRange, position: u64, length: u64) -> bool {
+        match self {
+            RecordSource::Local(records) => {
+                records.isolation != Isolation::LogEnd && !self.is_cached(range, position, length)
+            }
+            RecordSource::Remote(..) => true,
+        }
+    }
+
     /// Whether `length` bytes at `position` of the file of `range` can be read without waiting for the disk.
     pub(crate) fn is_cached(&self, range: &FileRange, position: u64, length: u64) -> bool {
         matches!(self, RecordSource::Local(LocalRecords { is_tail: true, .. }))

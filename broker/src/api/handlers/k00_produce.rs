@@ -201,9 +201,9 @@ async fn one_batch(
     length: usize,
 ) -> Result<PartitionResponse, ConnectionError> {
     frame.receiver().note_batch(length);
-    let batch = admit(broker, frame, target, length).await?;
+    let mut batch = admit(broker, frame, target, length).await?;
     match batch {
-        Ok(ref batch) => Ok(batch.receive(frame).await?),
+        Ok(ref mut batch) => Ok(batch.receive(frame).await?),
         Err(response) => {
             frame.skip(length).await?;
             broker.telemetry.metrics.failed_produce(target.traffic(), length);

@@ -27,7 +27,13 @@ pub(super) async fn send(records: &RecordSource, receiver: &Receiver) -> io::Res
             if let RecordSource::Remote(remote, _) = records {
                 watch_yields(std::pin::pin!(remote.turns.wait())).await;
             }
-            send_window(records, range, start, end.min(start + window_bytes), receiver).await?;
+            let (end, overload) = (end.min(start + window_bytes), &records.disk().overload);
+            let send = || send_window(records, range, start, end, receiver);
+            if overload.is_active() && records.is_backlog(range, start, end - start) {
+                Box::pin(overload.in_turn(receiver.state.waits_for_memory(), send())).await?;
+            } else {
+                send().await?;
+            }
         }
     }
     Ok(())

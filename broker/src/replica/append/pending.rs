@@ -62,7 +62,10 @@ impl<'a> PendingBatch<'a> {
     }
 
     /// Consumes the batch from `frame`, header included, whether or not it can be appended.
-    pub(crate) async fn receive(&self, frame: &mut Frame<'_>) -> Result<PartitionResponse, FrameError> {
+    pub(crate) async fn receive(&mut self, frame: &mut Frame<'_>) -> Result<PartitionResponse, FrameError> {
+        if !self.partition.admit(self.header.size_bytes(), self.appender.max_lag_ms) {
+            Box::pin(self.wait_for_followers(&frame.receiver().state)).await;
+        }
         let appended = match self.read_and_append(frame).await? {
             Ok(appended) => appended,
             Err(error) => return Ok(self.reject(&error)),
@@ -96,15 +99,6 @@ impl<'a> PendingBatch<'a> {
 
     async fn read_and_append(&self, frame: &mut Frame<'_>) -> Result<Result<Appended, JobError>, FrameError> {
         let size = self.header.size_bytes();
-        if !self.partition.admit(size, self.appender.max_lag_ms) {
-            let state = &frame.receiver().state;
-            let holder = Holder::new("delayed batch", state.id);
-            let _waiting = state.waits_for_memory();
-            // Without memory for the wait, the batch is admitted: replication must not make other requests fail.
-            if let Ok(_lease) = self.appender.streams.try_lease(FUTURE_BYTES, holder) {
-                Box::pin(self.wait_for_followers(state)).await;
-            }
-        }
         if frame.arrived(size).is_some()
             && let receiver = frame.receiver()
             && let Some(result) =
@@ -129,11 +123,15 @@ impl<'a> PendingBatch<'a> {
     }
 
     /// Leaves the batch in its socket while a follower of its partition is late.
-    async fn wait_for_followers(&self, state: &ConnectionState) {
-        let (began, telemetry) = (Instant::now(), &self.appender.telemetry);
-        telemetry.metrics.replication.delayed_batches.inc();
+    async fn wait_for_followers(&mut self, state: &Arc<ConnectionState>) {
+        // Without memory for the wait, the batch is admitted: replication must not make other requests fail.
+        let holder = Holder::new("delayed batch", state.id);
+        let Ok(_lease) = self.appender.streams.try_lease(FUTURE_BYTES, holder) else { return };
+        let (began, _waiting) = (Instant::now(), state.waits_for_memory());
+        self.appender.telemetry.metrics.replication.delayed_batches.inc();
         self.partition.wait_for_followers(self.header.size_bytes(), self.appender.max_lag_ms).await;
         state.waited(began);
+        self.received_ms = now_ms();
     }
 
     async fn lease(&self, state: &Arc<ConnectionState>, is_large: bool) -> Result<Lease, JobError> {

@@ -22,6 +22,9 @@ use crate::runtime::{lease_or_retry, now_ms};
 const WINDOW_BYTES: usize = 128 << 10;
 /// The maximum bytes that one sender spools before it yields to the next.
 const TURN_BYTES: usize = 1 << 20;
+/// A large batch waits for its turn only after this many bytes. By then its sender has used up any window that it was offered
+/// before the socket's buffer shrank. The kernel would drop that much, and the sender would back off for as long as it waits.
+const BEFORE_TURN_BYTES: usize = 2 << 20;
 
 /// Why a batch was not spooled.
 #[derive(Debug, thiserror::Error)]
@@ -54,15 +57,17 @@ impl PendingBatch<'_> {
         let holder = Holder::new("spooled batch", frame.receiver().state.id);
         frame.peek("records", 1).await?;
         let disk = &self.partition.disk;
-        let waiting = frame.receiver().state.waits_for_memory();
-        let mut place = disk.unless_hung(disk.large_batches.enter(*left)).await.map_err(JobError::from)?;
-        let mut claim = place.wait_for(self.appender.spool_space.claim()).await;
-        drop(waiting);
+        let mut claim = self.appender.spool_space.claim().await;
+        let (mut place, mut size) = (disk.large_batches.outside(), Some(*left));
         let _owes_progress = frame.receiver().state.holds(Holding::Spool);
         let writes = &disk.spool_writes;
         let mut spool = writes.run(|| self.partition.spool()).await.map_err(JobError::from)?;
         let mut left_at_progress = *left;
         while *left > 0 {
+            if let Some(size) = size.take_if(|size| *size - *left >= BEFORE_TURN_BYTES) {
+                let _waiting = (frame.receiver().state.waits_for_memory(), disk.overload.producer_waits());
+                place = disk.unless_hung(disk.large_batches.enter(size)).await.map_err(JobError::from)?;
+            }
             let arrival = async {
                 frame.receiver().await_arrival(WINDOW_BYTES.min(*left)).await;
                 frame.peek("records", 1).await.map(drop)
@@ -89,10 +94,13 @@ impl PendingBatch<'_> {
                 frame.receiver().state.progressed();
             }
         }
+        let waiting = disk.overload.producer_waits();
         disk.unless_hung(place.received()).await.map_err(JobError::from)?;
+        drop(waiting);
+        let epoch = self.partition.leader_epoch();
         let appended = self.append_spooled(&validator, spool, holder).await?;
         let (partition, offset) = (Arc::downgrade(&self.partition), appended.info.last_offset);
-        place.appended(move || partition.upgrade().is_some_and(|it| it.is_replicating(offset)));
+        place.appended(move || partition.upgrade().is_some_and(|it| it.is_replicating(offset, epoch)));
         Ok(appended)
     }
 

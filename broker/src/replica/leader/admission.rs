@@ -59,17 +59,19 @@ impl Partition {
     /// Waits for [`Partition::admit`]. The wait ends when the late followers have caught up, have stopped fetching or have
     /// left the ISR.
     pub(in crate::replica) async fn wait_for_followers(self: &Arc<Self>, bytes: usize, max_lag_ms: i64) {
-        let mut watch = Watch::default();
+        let (mut watch, _waiting) = (Watch::default(), self.disk.overload.producer_waits());
         watch.add(Arc::clone(self));
         while !self.admit(bytes, max_lag_ms) {
             let _ = tokio::time::timeout(CHECK_EVERY, watch.changed()).await;
         }
     }
 
-    /// Whether an in-sync follower that is fetching still lacks `offset`.
-    pub(in crate::replica) fn is_replicating(&self, offset: i64) -> bool {
+    /// Whether an in-sync follower that is fetching still lacks `offset`, which was appended in the leader epoch `epoch`. In a
+    /// later epoch, the log may have been truncated below it.
+    pub(in crate::replica) fn is_replicating(&self, offset: i64, epoch: i32) -> bool {
         let Some(state) = self.state() else { return false };
-        let mut behind = state.leader.iter().flat_map(|leader| leader.followers_before(offset + 1));
+        let leader = state.leader.iter().filter(|leader| leader.epoch() == epoch);
+        let mut behind = leader.flat_map(|leader| leader.followers_before(offset + 1));
         behind.any(|it| is_fetching(&state.subscriptions, it))
     }
 
