@@ -89,7 +89,8 @@ impl LogManager {
     }
 
     /// Checks that the directories still exist, expires idle producers, retries read-only logs, and frees the memory of idle
-    /// logs. It is cheap enough to call every second. With more than 10,000 logs, each call visits the next 10,000.
+    /// logs. It is cheap enough to call every second. With more than 10,000 logs, each call visits the next 10,000
+    /// and the read-only ones.
     pub fn tick(&self, now_ms: i64) {
         for dir in &self.dirs {
             dir.check_presence();
@@ -103,12 +104,14 @@ impl LogManager {
             log.expire_producers(now_ms);
             log.retry_deferred_roll(now_ms);
             log.shrink_if_idle(now_ms, IDLE_MS);
-            if log.is_read_only() {
-                // Ignore a failed retry of the truncation: its first failure was logged, and the log stays read-only until
-                // it is finished.
-                let _ = log.finish_truncation(now_ms);
-                log.probe(now_ms);
-            }
+        }
+        // Read-only logs do not take turns, because a cluster member gives up a directory in which one stays so for seconds.
+        let read_only: Vec<_> = self.logs.read().values().filter(|log| log.is_read_only()).cloned().collect();
+        for log in read_only.into_iter().filter(|log| !log.log_dir().is_hung()) {
+            // Ignore a failed retry of the truncation: its first failure was logged, and the log stays read-only until it is
+            // finished.
+            let _ = log.finish_truncation(now_ms);
+            log.probe(now_ms);
         }
     }
 }
