@@ -99,6 +99,9 @@ def test_kafka_python_groups(t):
             self.c = KafkaConsumer(bootstrap_servers=t.bootstrap, group_id=group, auto_offset_reset="earliest",
                                    session_timeout_ms=60000, heartbeat_interval_ms=300, enable_auto_commit=False, **config)
             self.c.subscribe([topic], listener=self)
+            # Without the topic's metadata, the first assignment is empty and the member joins again. kafka-python 3.0.12 never
+            # completes that second join if a poll times out during it, and then sends no more heartbeats.
+            self.c.topics()
             self.thread = threading.Thread(target=self.run, daemon=True)
             self.thread.start()
 
