@@ -3,9 +3,12 @@
 //! Kernel autotuning is off. A buffer starts at a minimum and grows when bulk data passes through it, up to an equal share
 //! of three quarters of the limit. The last quarter is for what the minimum buffers hold. Sizes are as the kernel counts
 //! them, which is twice the value of `SO_RCVBUF` or `SO_SNDBUF`.
+//!
+//! A full receive buffer cannot give its share back, so producers that wait could leave nothing for the replication that they
+//! wait for. While there are preferred sockets, a quarter of the shares' total is therefore reserved for those.
 
 use std::os::fd::AsFd;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -42,9 +45,16 @@ pub struct SocketBuffers {
     limit: u64,
     /// The maximum buffer size for each direction.
     max_bytes: [u32; 2],
-    granted: Arc<AtomicU64>,
+    usage: Arc<Mutex<Usage>>,
+}
+
+/// What the ordinary sockets and the preferred ones hold, indexed by whether they are preferred.
+#[derive(Debug, Default)]
+struct Usage {
+    granted: [u64; 2],
     /// The number of socket buffers whose traffic calls for more than the minimum size.
-    busy: Arc<AtomicU64>,
+    busy: [u64; 2],
+    preferred_sockets: u64,
 }
 
 impl SocketBuffers {
@@ -52,14 +62,13 @@ impl SocketBuffers {
     /// and `SO_SNDBUF` of one socket, if positive.
     pub fn new(limit: u64, receive: i32, send: i32) -> Arc<Self> {
         let max_bytes = [receive, send].map(max_bytes);
-        Arc::new(SocketBuffers { limit, max_bytes, granted: Arc::default(), busy: Arc::default() })
+        Arc::new(SocketBuffers { limit, max_bytes, usage: Arc::default() })
     }
 
     /// Returns a handle that shares this limit on socket buffer memory, for sockets with another maximum `SO_RCVBUF`.
     pub fn with_receive_limit(&self, receive: i32) -> Arc<Self> {
         let max_bytes = [max_bytes(receive), self.max_bytes[Direction::Send as usize]];
-        let (granted, busy) = (Arc::clone(&self.granted), Arc::clone(&self.busy));
-        Arc::new(SocketBuffers { limit: self.limit, max_bytes, granted, busy })
+        Arc::new(SocketBuffers { limit: self.limit, max_bytes, usage: Arc::clone(&self.usage) })
     }
 
     /// Makes a listener's connections start with a small receive window. Call it before `listen`.
@@ -78,7 +87,7 @@ impl SocketBuffers {
 
     /// The bytes by which all socket buffers together exceed their minimum sizes.
     pub fn granted(&self) -> u64 {
-        self.granted.load(Relaxed)
+        self.usage().granted.iter().sum()
     }
 
     /// Whether `connections` connections would exceed the limit on socket buffer memory if all of them filled their buffers.
@@ -90,9 +99,35 @@ impl SocketBuffers {
         self.limit / 4 * 3
     }
 
-    fn share(&self) -> u32 {
-        let share = self.grantable() / (self.busy.load(Relaxed) + SPARE_SHARES);
+    fn usage(&self) -> MutexGuard<'_, Usage> {
+        self.usage.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn reserve(&self, usage: &Usage) -> u64 {
+        if usage.preferred_sockets > 0 { self.grantable() / 4 } else { 0 }
+    }
+
+    /// A preferred socket gets the larger of an equal share among all sockets and an equal share of the reserve.
+    fn share(&self, is_preferred: bool) -> u32 {
+        let usage = self.usage();
+        let ([ordinary, preferred], reserve) = (usage.busy, self.reserve(&usage));
+        let equal = self.grantable() / (ordinary + preferred + SPARE_SHARES);
+        let share = if is_preferred {
+            equal.max(reserve / (preferred + SPARE_SHARES))
+        } else {
+            equal.min((self.grantable() - reserve) / (ordinary + SPARE_SHARES))
+        };
         u32::try_from(share).unwrap_or(u32::MAX) / MIN_BYTES * MIN_BYTES
+    }
+
+    /// Grants up to `bytes`, but at most half of what is free, so that every connection in a burst gets something.
+    fn grant(&self, is_preferred: bool, bytes: u32) -> u32 {
+        let mut usage = self.usage();
+        let [ordinary, preferred] = usage.granted;
+        let held = ordinary + if is_preferred { preferred } else { preferred.max(self.reserve(&usage)) };
+        let bytes = u64::from(bytes).min(self.grantable().saturating_sub(held) / 2);
+        usage.granted[usize::from(is_preferred)] += bytes;
+        bytes as u32
     }
 }
 
@@ -118,11 +153,14 @@ struct Buffer {
 pub(crate) struct Buffers {
     total: Arc<SocketBuffers>,
     both: Mutex<[Buffer; 2]>,
+    /// Changed only while `both` is locked.
+    is_preferred: AtomicBool,
 }
 
 impl Buffers {
     pub(crate) fn new(total: &Arc<SocketBuffers>, socket: &TcpStream) -> Self {
-        let buffers = Buffers { total: Arc::clone(total), both: Mutex::default() };
+        let buffers =
+            Buffers { total: Arc::clone(total), both: Mutex::default(), is_preferred: false.into() };
         // Start from the receive window that the TCP handshake offered.
         let initial = SockRef::from(socket).recv_buffer_size().map_or(MIN_BYTES, |bytes| bytes as u32);
         for (direction, size) in [(Direction::Receive, initial), (Direction::Send, MIN_BYTES)] {
@@ -130,6 +168,31 @@ impl Buffers {
             buffers.lock()[direction as usize].size = size;
         }
         buffers
+    }
+
+    fn is_preferred(&self) -> bool {
+        self.is_preferred.load(Relaxed)
+    }
+
+    /// The index of this socket's kind in [`Usage`].
+    fn kind(&self) -> usize {
+        usize::from(self.is_preferred())
+    }
+
+    /// Lets this socket use the reserve from now on.
+    pub(crate) fn prefer(&self) {
+        if self.is_preferred() {
+            return;
+        }
+        let (both, mut usage) = (self.lock(), self.total.usage());
+        if !self.is_preferred.swap(true, Relaxed) {
+            usage.preferred_sockets += 1;
+            for buffer in both.iter() {
+                let (granted, busy) = (u64::from(buffer.granted), u64::from(buffer.wanted > 0));
+                usage.granted = [usage.granted[0] - granted, usage.granted[1] + granted];
+                usage.busy = [usage.busy[0] - busy, usage.busy[1] + busy];
+            }
+        }
     }
 
     /// Records a read or a send of at least [`BULK_BYTES`], and grows the socket's kernel buffer for that direction if
@@ -140,7 +203,7 @@ impl Buffers {
         let buffer = &mut self.lock()[direction as usize];
         buffer.idle_rounds = 0;
         if wanted > buffer.wanted {
-            self.total.busy.fetch_add(u64::from(buffer.wanted == 0), Relaxed);
+            self.total.usage().busy[self.kind()] += u64::from(buffer.wanted == 0);
             buffer.wanted = wanted;
             self.resize(socket, direction, buffer);
         }
@@ -149,8 +212,11 @@ impl Buffers {
     pub(crate) fn rebalance(&self, socket: &TcpStream) {
         for (buffer, direction) in self.lock().iter_mut().zip([Direction::Receive, Direction::Send]) {
             buffer.idle_rounds = buffer.idle_rounds.saturating_add(1);
-            if buffer.wanted > 0 && buffer.idle_rounds > IDLE_ROUNDS && self.total.share() < MEDIUM_BYTES {
-                self.total.busy.fetch_sub(1, Relaxed);
+            if buffer.wanted > 0
+                && buffer.idle_rounds > IDLE_ROUNDS
+                && self.total.share(self.is_preferred()) < MEDIUM_BYTES
+            {
+                self.total.usage().busy[self.kind()] -= 1;
                 buffer.wanted = 0;
             }
             if buffer.wanted > 0 || buffer.granted > 0 {
@@ -169,7 +235,7 @@ impl Buffers {
     /// Resizes a socket buffer toward its fair share of the shared limit, as far as that limit allows.
     fn resize(&self, socket: &TcpStream, direction: Direction, buffer: &mut Buffer) {
         let total = &self.total;
-        let mut size = buffer.wanted.min(total.share()).max(MIN_BYTES);
+        let mut size = buffer.wanted.min(total.share(self.is_preferred())).max(MIN_BYTES);
         if size < buffer.size && direction == Direction::Receive {
             // Do not shrink the buffer below two TCP segments if those are large, as on loopback. A sender stalls on a
             // window below its segment size.
@@ -178,11 +244,7 @@ impl Buffers {
         }
         let missing = (size - MIN_BYTES).saturating_sub(buffer.granted);
         if missing > 0 {
-            // Grant a socket buffer at most half of the unused limit, so that every connection in a burst gets something.
-            let grant = |granted: u64| u64::from(missing).min((total.grantable() - granted) / 2);
-            let (Ok(before) | Err(before)) =
-                total.granted.fetch_update(Relaxed, Relaxed, |it| Some(it + grant(it)));
-            buffer.granted += grant(before) as u32;
+            buffer.granted += total.grant(self.is_preferred(), missing);
             size = size.min((MIN_BYTES + buffer.granted).max(buffer.size));
         }
         if size != buffer.size {
@@ -197,7 +259,7 @@ impl Buffers {
             let queued = sockopt::queued_bytes(socket)[direction as usize];
             let surplus = (MIN_BYTES + buffer.granted).saturating_sub(size.max(queued));
             buffer.granted -= surplus;
-            total.granted.fetch_sub(u64::from(surplus), Relaxed);
+            total.usage().granted[self.kind()] -= u64::from(surplus);
         }
     }
 
@@ -208,9 +270,11 @@ impl Buffers {
 
 impl Drop for Buffers {
     fn drop(&mut self) {
-        for buffer in self.lock().iter() {
-            self.total.granted.fetch_sub(u64::from(buffer.granted), Relaxed);
-            self.total.busy.fetch_sub(u64::from(buffer.wanted > 0), Relaxed);
+        let (both, mut usage) = (self.lock(), self.total.usage());
+        usage.preferred_sockets -= u64::from(self.is_preferred());
+        for buffer in both.iter() {
+            usage.granted[self.kind()] -= u64::from(buffer.granted);
+            usage.busy[self.kind()] -= u64::from(buffer.wanted > 0);
         }
     }
 }
@@ -253,6 +317,28 @@ mod tests {
         }
         assert_eq!((size(&all[0].0), size(&all[1].0)), (MEDIUM_BYTES, MIN_BYTES));
         drop(all);
-        assert_eq!((total.granted(), total.busy.load(Relaxed)), (0, 0));
+        assert_eq!((total.granted(), total.usage().busy), (0, [0, 0]));
+    }
+
+    #[tokio::test]
+    async fn a_preferred_socket_grows_although_the_others_never_give_their_shares_back() {
+        let total = SocketBuffers::new(8 << 20, -1, -1);
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut all = Vec::new();
+        for _ in 0..40 {
+            let socket = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+            all.push((Buffers::new(&total, &socket), socket));
+        }
+        all[0].0.prefer();
+        for (buffers, socket) in all.iter().rev() {
+            buffers.transfer(socket, Direction::Send, 1 << 20);
+        }
+        let size = |index: usize| all[index].0.lock()[Direction::Send as usize].size;
+        assert!(size(0) >= MEDIUM_BYTES && size(1) < 2 * MIN_BYTES, "{} and {}", size(0), size(1));
+        all[39].0.prefer();
+        assert!(total.granted() <= total.grantable());
+        drop(all);
+        let usage = total.usage();
+        assert_eq!((usage.granted, usage.busy, usage.preferred_sockets), ([0, 0], [0, 0], 0));
     }
 }

@@ -99,6 +99,14 @@ impl Transport {
         socket2::SockRef::from(&self.stream).set_linger(Some(Duration::ZERO))
     }
 
+    /// Lets this connection's socket buffers grow even if those of other connections have taken all that they may. A broker
+    /// calls it for the connections that carry replication.
+    pub fn prefer_buffers(&self) {
+        if let Some(buffers) = &self.buffers {
+            buffers.prefer();
+        }
+    }
+
     pub(crate) fn transfer(&self, direction: Direction, bytes: usize) {
         if let Some(buffers) = self.buffers.as_ref().filter(|_| bytes >= BULK_BYTES) {
             buffers.transfer(&self.stream, direction, bytes);

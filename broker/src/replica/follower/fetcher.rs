@@ -234,6 +234,7 @@ impl Fetcher<'_> {
         watchdog: &Watchdog,
     ) -> Result<bool, PeerError> {
         let Context { intake, throttle, telemetry, .. } = self.context;
+        frame.receiver().transport.prefer_buffers();
         let mut stream = ResponseStream::begin(frame, version).await?;
         let mut has_records = false;
         while let Some(header) = stream.next_partition(frame, 0).await? {

@@ -37,6 +37,7 @@ pub(super) async fn serve(
     fetch: FetchRequest,
 ) -> Result<Response, ConnectionError> {
     let arrived = Instant::now();
+    request.connection.transport().inspect(|transport| transport.prefer_buffers());
     let mut params = FetchParams { read_committed: false, ..FetchParams::new(request, &fetch, u64::MAX) };
     params.deadline = params.deadline.min(arrived + leaders.max_lag);
     let (replica_id, broker_epoch) = match fetch.replica_id {
