@@ -8,8 +8,6 @@
 //! wait for. While there are preferred sockets, a quarter of the shares' total is therefore reserved for those.
 
 use std::os::fd::AsFd;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use socket2::SockRef;
@@ -146,6 +144,15 @@ struct Buffer {
     /// The smallest size to which this socket buffer has shrunk, in KiB; 0 if it has never shrunk.
     shrunk_kib: u16,
     idle_rounds: u8,
+    /// Whether the buffer may use the reserve. Both buffers of a socket have the same value.
+    is_preferred: bool,
+}
+
+impl Buffer {
+    /// The index of this buffer's kind in [`Usage`].
+    fn kind(&self) -> usize {
+        usize::from(self.is_preferred)
+    }
 }
 
 /// The kernel's receive buffer and send buffer of one socket.
@@ -153,14 +160,11 @@ struct Buffer {
 pub(crate) struct Buffers {
     total: Arc<SocketBuffers>,
     both: Mutex<[Buffer; 2]>,
-    /// Changed only while `both` is locked.
-    is_preferred: AtomicBool,
 }
 
 impl Buffers {
     pub(crate) fn new(total: &Arc<SocketBuffers>, socket: &TcpStream) -> Self {
-        let buffers =
-            Buffers { total: Arc::clone(total), both: Mutex::default(), is_preferred: false.into() };
+        let buffers = Buffers { total: Arc::clone(total), both: Mutex::default() };
         // Start from the receive window that the TCP handshake offered.
         let initial = SockRef::from(socket).recv_buffer_size().map_or(MIN_BYTES, |bytes| bytes as u32);
         for (direction, size) in [(Direction::Receive, initial), (Direction::Send, MIN_BYTES)] {
@@ -170,28 +174,19 @@ impl Buffers {
         buffers
     }
 
-    fn is_preferred(&self) -> bool {
-        self.is_preferred.load(Relaxed)
-    }
-
-    /// The index of this socket's kind in [`Usage`].
-    fn kind(&self) -> usize {
-        usize::from(self.is_preferred())
-    }
-
     /// Lets this socket use the reserve from now on.
     pub(crate) fn prefer(&self) {
-        if self.is_preferred() {
+        let mut both = self.lock();
+        if both[0].is_preferred {
             return;
         }
-        let (both, mut usage) = (self.lock(), self.total.usage());
-        if !self.is_preferred.swap(true, Relaxed) {
-            usage.preferred_sockets += 1;
-            for buffer in both.iter() {
-                let (granted, busy) = (u64::from(buffer.granted), u64::from(buffer.wanted > 0));
-                usage.granted = [usage.granted[0] - granted, usage.granted[1] + granted];
-                usage.busy = [usage.busy[0] - busy, usage.busy[1] + busy];
-            }
+        let mut usage = self.total.usage();
+        usage.preferred_sockets += 1;
+        for buffer in both.iter_mut() {
+            let (granted, busy) = (u64::from(buffer.granted), u64::from(buffer.wanted > 0));
+            usage.granted = [usage.granted[0] - granted, usage.granted[1] + granted];
+            usage.busy = [usage.busy[0] - busy, usage.busy[1] + busy];
+            buffer.is_preferred = true;
         }
     }
 
@@ -203,7 +198,7 @@ impl Buffers {
         let buffer = &mut self.lock()[direction as usize];
         buffer.idle_rounds = 0;
         if wanted > buffer.wanted {
-            self.total.usage().busy[self.kind()] += u64::from(buffer.wanted == 0);
+            self.total.usage().busy[buffer.kind()] += u64::from(buffer.wanted == 0);
             buffer.wanted = wanted;
             self.resize(socket, direction, buffer);
         }
@@ -214,9 +209,9 @@ impl Buffers {
             buffer.idle_rounds = buffer.idle_rounds.saturating_add(1);
             if buffer.wanted > 0
                 && buffer.idle_rounds > IDLE_ROUNDS
-                && self.total.share(self.is_preferred()) < MEDIUM_BYTES
+                && self.total.share(buffer.is_preferred) < MEDIUM_BYTES
             {
-                self.total.usage().busy[self.kind()] -= 1;
+                self.total.usage().busy[buffer.kind()] -= 1;
                 buffer.wanted = 0;
             }
             if buffer.wanted > 0 || buffer.granted > 0 {
@@ -235,7 +230,7 @@ impl Buffers {
     /// Resizes a socket buffer toward its fair share of the shared limit, as far as that limit allows.
     fn resize(&self, socket: &TcpStream, direction: Direction, buffer: &mut Buffer) {
         let total = &self.total;
-        let mut size = buffer.wanted.min(total.share(self.is_preferred())).max(MIN_BYTES);
+        let mut size = buffer.wanted.min(total.share(buffer.is_preferred)).max(MIN_BYTES);
         if size < buffer.size && direction == Direction::Receive {
             // Do not shrink the buffer below two TCP segments if those are large, as on loopback. A sender stalls on a
             // window below its segment size.
@@ -244,7 +239,7 @@ impl Buffers {
         }
         let missing = (size - MIN_BYTES).saturating_sub(buffer.granted);
         if missing > 0 {
-            buffer.granted += total.grant(self.is_preferred(), missing);
+            buffer.granted += total.grant(buffer.is_preferred, missing);
             size = size.min((MIN_BYTES + buffer.granted).max(buffer.size));
         }
         if size != buffer.size {
@@ -259,7 +254,7 @@ impl Buffers {
             let queued = sockopt::queued_bytes(socket)[direction as usize];
             let surplus = (MIN_BYTES + buffer.granted).saturating_sub(size.max(queued));
             buffer.granted -= surplus;
-            total.usage().granted[self.kind()] -= u64::from(surplus);
+            total.usage().granted[buffer.kind()] -= u64::from(surplus);
         }
     }
 
@@ -271,10 +266,10 @@ impl Buffers {
 impl Drop for Buffers {
     fn drop(&mut self) {
         let (both, mut usage) = (self.lock(), self.total.usage());
-        usage.preferred_sockets -= u64::from(self.is_preferred());
+        usage.preferred_sockets -= u64::from(both[0].is_preferred);
         for buffer in both.iter() {
-            usage.granted[self.kind()] -= u64::from(buffer.granted);
-            usage.busy[self.kind()] -= u64::from(buffer.wanted > 0);
+            usage.granted[buffer.kind()] -= u64::from(buffer.granted);
+            usage.busy[buffer.kind()] -= u64::from(buffer.wanted > 0);
         }
     }
 }
