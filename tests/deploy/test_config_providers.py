@@ -207,19 +207,22 @@ def test_a_provider_that_hangs_delays_neither_other_metadata_nor_the_shutdown(te
 @pytest.mark.seconds(20)
 def test_a_member_follows_the_metadata_while_its_provider_hangs(test):
     vault = Vault(test)
-    with Cluster(test, [WEIR], properties=vault.properties | {"kafka.provider.timeout.ms": 20 * WAIT * 1000, RETENTION: 1000}) as cluster:
+    settings = {"kafka.provider.timeout.ms": 20 * WAIT * 1000, RETENTION: 100, "log.retention.check.interval.ms": 100, "log.initial.task.delay.ms": 0}
+    with Cluster(test, [WEIR], properties=vault.properties | settings) as cluster:
         node, value = cluster[1], vault.root / "limits/forever"
-        kept = cluster.create_topic([[1]], {"retention.ms": -1, "max.message.bytes": 100})
+        kept = cluster.create_topic([[1]], {"retention.ms": -1})
+        equal(node.wire().produce(kept, 0, wire.batch([b"a"])), (0, 0), "Produce")
         os.mkfifo(value)
         cluster.alter(1, {RETENTION: "${vault:limits:forever}"}, kind=BROKER)
         with open(value, "w") as pipe:
-            cluster.alter(kept, {"retention.ms": None, "max.message.bytes": None})
+            cluster.alter(kept, {"retention.ms": None})
             check_metadata_changes(node, lambda name: cluster.create_topic([[1]], {"retention.ms": -1}, name), cluster.alter)
-            equal(node.wire().produce(kept, 0, wire.batch([b"a" * 200]))[0], MESSAGE_TOO_LARGE, "a topic that would fall back to an old value")
+            time.sleep(2)
+            equal(node.wire().offset_for(kept, 0, -2), (0, 0), "the log start of a topic that would fall back to the broker's old retention")
             pipe.write("-1")
-        wait_until(lambda: node.wire().produce(kept, 0, wire.batch([b"a" * 200]))[0] == 0, "the topic loses its overrides")
-        equal(retention(node), "-1", "the retention")
-    test.prove("a member opens new partitions while a provider hangs, and a topic keeps a deleted override until the broker's value is known")
+        wait_until(lambda: retention(node) == "-1", "the broker's retention changes")
+        equal(node.wire().offset_for(kept, 0, -2), (0, 0), "the log start afterwards")
+    test.prove("a member opens new partitions while a provider hangs, and retention deletes nothing until the broker's value is known")
 
 
 @pytest.mark.root

@@ -247,5 +247,8 @@ def test_a_cluster_forms_and_survives_the_replacement_of_its_containers(test, ro
         # Unlike `podman kill`, this returns only when the ports and names are free again.
         podman("stop", "--time=0", *nodes.values())
         start_all()
+        # The high watermark was not checkpointed before the kill, and stands still while the ISR is below its minimum.
+        client = admin(server)
+        wait_until(lambda: len(client.list_topics("orders", timeout=WAIT).topics["orders"].partitions[0].isrs) == len(members), "a full ISR")
         equal(read_all(server, "orders"), written, "the records")
     test.prove("the nodes run the right programs under a read-only root, and keep replicated records when all containers are replaced")
