@@ -236,6 +236,6 @@ def test_the_memory_attacks_in_a_cgroup_of_the_planned_size(test):
     _, limit_mib, _ = plan([], properties=["memory.budget.bytes=64MiB"])
     with memory_group(int(limit_mib * MIB)) as group:
         code = subprocess.call([*brokers.DIE_WITH_PARENT, sys.executable, brokers.ROOT / "bench/attack.py", "--start", "weir", "--budget", "64MiB",
-                                "--check", "--short", "--cgroup", group.inner], stdin=subprocess.DEVNULL, stderr=subprocess.STDOUT)
+                                "--check", "--cgroup", group.inner], stdin=subprocess.DEVNULL, stderr=subprocess.STDOUT)
         equal((group.oom_kills(), code), (0, 0), "the OOM kills, and the exit code of bench/attack.py")
-    test.prove(f"the short form of every attack passes in a cgroup of {limit_mib:.0f} MiB")
+    test.prove(f"every attack passes in a cgroup of {limit_mib:.0f} MiB")
