@@ -14,6 +14,7 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use weir_storage::{Isolation, LogDir, StorageError};
 
+use super::counted::Counted;
 use super::large_batches::LargeBatches;
 use super::overload::Overload;
 use super::page_cache::PageCache;
@@ -217,14 +218,6 @@ impl Drop for Permit<'_> {
     }
 }
 
-struct Waiting<'a>(&'a AtomicU64);
-
-impl Drop for Waiting<'_> {
-    fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::Relaxed);
-    }
-}
-
 impl Queue {
     /// Runs `call` while this worker's other tasks move to other workers. Fails if the directory is hung.
     pub(crate) async fn run<T, E: From<StorageError>>(
@@ -258,8 +251,7 @@ impl Queue {
     }
 
     async fn wait(&self) -> Result<Permit<'_>, StorageError> {
-        self.waiting.fetch_add(1, Ordering::Relaxed);
-        let _waiting = Waiting(&self.waiting);
+        let _waiting = Counted::new(&self.waiting, 1);
         // Yield once before queueing for a disk permit. A released permit goes to the first waiter before that waiter runs,
         // so if callers queued immediately, the queue would never empty.
         yield_now().await;

@@ -10,14 +10,14 @@
 
 use std::fmt;
 use std::pin::pin;
-use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::{Mutex as AsyncMutex, Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::overload::Counted;
+use super::counted::Counted;
 
 /// Smaller batches pass without a turn, so that they do not wait behind much larger ones.
 const LARGE_BYTES: usize = 8 << 20;
@@ -43,9 +43,9 @@ pub(crate) struct LargeBatches {
     receiving: Semaphore,
     replicating: Semaphore,
     /// The number of batches that wait for the receiving stage.
-    queued: AtomicU32,
+    queued: AtomicU64,
     /// The MiB of received batches that wait for the replicating stage.
-    received_mib: AtomicU32,
+    received_mib: AtomicU64,
     /// Held by the first of those batches, which alone checks for room.
     first_received: AsyncMutex<()>,
     appended: Mutex<Vec<Appended>>,
@@ -62,8 +62,8 @@ impl Default for LargeBatches {
         Self {
             receiving: Semaphore::new(STAGE_MIB as usize),
             replicating: Semaphore::new(STAGE_MIB as usize),
-            queued: AtomicU32::new(0),
-            received_mib: AtomicU32::new(0),
+            queued: AtomicU64::new(0),
+            received_mib: AtomicU64::new(0),
             first_received: AsyncMutex::new(()),
             appended: Mutex::default(),
         }
@@ -73,7 +73,7 @@ impl Default for LargeBatches {
 impl LargeBatches {
     /// The number of batches that wait for their turn to be received.
     pub(crate) fn queued(&self) -> u64 {
-        self.queued.load(Relaxed).into()
+        self.queued.load(Relaxed)
     }
 
     /// The place of a batch that has not asked for its turn. It never waits.
@@ -89,7 +89,7 @@ impl LargeBatches {
             place.mib = bytes.div_ceil(1 << 20).min(MOST_MIB as usize) as u32;
             place.permit = self.receiving.acquire_many(place.mib).await.ok();
             // The batches of slow senders have left the receiving stage, and would otherwise pile up before the next one.
-            while self.received_mib.load(Relaxed) >= STAGE_MIB {
+            while self.received_mib.load(Relaxed) >= u64::from(STAGE_MIB) {
                 sleep(CHECK_EVERY).await;
             }
         }
@@ -116,7 +116,7 @@ impl Place<'_> {
     pub(super) async fn wait_for<T>(&mut self, wait: impl Future<Output = T>) -> T {
         let mut wait = pin!(wait);
         if self.permit.is_some() {
-            let steps = 1 + self.stages.queued.load(Relaxed) / QUEUED_PER_STEP;
+            let steps = 1 + self.stages.queued() as u32 / QUEUED_PER_STEP;
             let began = Instant::now();
             if let Ok(done) = timeout(self.patience.min(LONGEST_PAUSE / steps), &mut wait).await {
                 self.patience = self.patience.saturating_sub(began.elapsed());
@@ -136,7 +136,7 @@ impl Place<'_> {
             return;
         }
         let stages = self.stages;
-        let _received = Counted::new(&stages.received_mib, self.mib);
+        let _received = Counted::new(&stages.received_mib, self.mib.into());
         let _first = stages.first_received.lock().await;
         loop {
             stages.release_replicated();

@@ -2,6 +2,7 @@
 
 pub(crate) mod append;
 pub(crate) mod cleaner;
+mod counted;
 pub(crate) mod disk;
 pub(crate) mod errors;
 pub(crate) mod fetch_sessions;

@@ -3,42 +3,28 @@
 //! Readers of old records take all that they are offered. Hundreds of them would leave the few connections that carry
 //! replication a hundredth of the CPU time each.
 
-use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use tokio::sync::Semaphore;
+
+use super::counted::Counted;
 
 /// The number of backlog readers that send at a time under overload.
 const READERS: usize = 4;
 /// A reader that has not taken its window after this long continues without a turn, so that slow readers do not block others.
 const LONGEST_TURN: Duration = Duration::from_millis(50);
 
-/// A guard that adds an amount to a count until it is dropped.
-pub(super) struct Counted<'a>(&'a AtomicU32, u32);
-
-impl<'a> Counted<'a> {
-    pub(super) fn new(count: &'a AtomicU32, amount: u32) -> Self {
-        count.fetch_add(amount, Relaxed);
-        Self(count, amount)
-    }
-}
-
-impl Drop for Counted<'_> {
-    fn drop(&mut self) {
-        self.0.fetch_sub(self.1, Relaxed);
-    }
-}
-
 /// Whether a log directory is overloaded, and the turns of its backlog readers.
 #[derive(Debug)]
 pub(crate) struct Overload {
-    waiting_producers: AtomicU32,
+    waiting_producers: AtomicU64,
     turns: Semaphore,
 }
 
 impl Default for Overload {
     fn default() -> Self {
-        Self { waiting_producers: AtomicU32::new(0), turns: Semaphore::new(READERS) }
+        Self { waiting_producers: AtomicU64::new(0), turns: Semaphore::new(READERS) }
     }
 }
 

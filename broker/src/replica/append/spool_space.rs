@@ -10,6 +10,8 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use tokio::sync::{Semaphore, SemaphorePermit};
 
+use crate::replica::counted::Counted;
+
 /// The bytes of spool space that one semaphore permit stands for: one file system block.
 const UNIT_BYTES: u64 = 4096;
 
@@ -27,22 +29,6 @@ impl Part {
     /// The number of permits for `bytes`, capped at the total number of permits.
     fn permits(&self, bytes: u64) -> u32 {
         bytes.div_ceil(UNIT_BYTES).min(self.units) as u32
-    }
-}
-
-/// A guard that adds an amount to a gauge, and subtracts it again when it is dropped.
-struct Counted<'a>(&'a AtomicU64, u64);
-
-impl<'a> Counted<'a> {
-    fn new(gauge: &'a AtomicU64, amount: u64) -> Self {
-        gauge.fetch_add(amount, Relaxed);
-        Self(gauge, amount)
-    }
-}
-
-impl Drop for Counted<'_> {
-    fn drop(&mut self) {
-        self.0.fetch_sub(self.1, Relaxed);
     }
 }
 
@@ -155,10 +141,9 @@ impl Claim<'_> {
     /// Counts the bytes written to a spool file, and releases the disk space that was reserved for bytes that did not
     /// arrive.
     pub(in crate::replica) fn wrote(&mut self, bytes: u64) {
-        self.written.0.fetch_add(bytes, Relaxed);
-        self.written.1 += bytes;
+        let written = self.written.add(bytes);
         if let Some(arrived) = &mut self.arrived {
-            let used = self.written.1.div_ceil(UNIT_BYTES) as usize;
+            let used = written.div_ceil(UNIT_BYTES) as usize;
             drop(arrived.split(arrived.num_permits().saturating_sub(used)));
         }
     }
