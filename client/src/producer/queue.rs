@@ -127,6 +127,9 @@ pub(super) struct Queue {
     /// Whether all batches get new sequence numbers once none is in flight, because the first one is known not to be in the
     /// log.
     must_renumber: bool,
+    /// Whether a transactional producer took back a sequence number that the log may hold. If it aborted and kept its epoch,
+    /// the broker could take the next transaction's first batch for a duplicate.
+    has_rewound: bool,
     backoff: Backoff,
     pub(super) retry_at: Option<Instant>,
     last_error: Option<Box<Error>>,
@@ -143,6 +146,7 @@ impl Queue {
             confirmed_at: None,
             gap: Gap::None,
             must_renumber: false,
+            has_rewound: false,
             backoff: settings.backoff.clone(),
             retry_at: None,
             last_error: None,
@@ -317,7 +321,10 @@ impl Queue {
         match self.batches.front().and_then(|batch| batch.sequence) {
             // A transactional producer reuses the failed batch's sequence number, because only the coordinator can give it a
             // new epoch.
-            Some(sequence) if settings.is_transactional() => self.next_sequence = sequence,
+            Some(sequence) if settings.is_transactional() => {
+                self.next_sequence = sequence;
+                self.has_rewound |= self.batches.iter().any(|batch| batch.may_be_written);
+            }
             _ => self.gap = self.gap.max(Gap::Certain),
         }
         self.batches.iter_mut().for_each(Batch::forget_attempts);
@@ -386,12 +393,12 @@ impl Queue {
     }
 
     pub(super) fn has_gap(&self) -> bool {
-        self.gap != Gap::None
+        self.gap != Gap::None || self.has_rewound
     }
 
     /// Restarts the partition at sequence 0 with the producer's next id and epoch. No batch may have a sequence number yet.
     pub(super) fn forget_identity(&mut self) {
-        (self.identity, self.gap) = (None, Gap::None);
+        (self.identity, self.gap, self.has_rewound) = (None, Gap::None, false);
     }
 }
 

@@ -52,6 +52,10 @@ pub(crate) fn sequences(cluster: &Cluster) -> Vec<(i16, i32)> {
 
 /// Responds to a Produce request with `error_code` for every partition.
 pub(crate) fn refuse(request: &Request, error_code: ErrorCode) -> Action {
+    request.respond(&refusal(request, error_code))
+}
+
+pub(crate) fn refusal(request: &Request, error_code: ErrorCode) -> ProduceResponse {
     let result = |index| PartitionProduceResponse { index, error_code, ..Default::default() };
     let responses =
         request.decode::<ProduceRequest>().topic_data.into_iter().map(|topic| TopicProduceResponse {
@@ -59,7 +63,7 @@ pub(crate) fn refuse(request: &Request, error_code: ErrorCode) -> Action {
             name: topic.name,
             ..Default::default()
         });
-    request.respond(&ProduceResponse { responses: responses.collect(), ..Default::default() })
+    ProduceResponse { responses: responses.collect(), ..Default::default() }
 }
 
 fn hold_produce(cluster: &Cluster) -> Gate {

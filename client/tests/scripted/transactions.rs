@@ -12,7 +12,7 @@ use weir_client::{
 use weir_protocol::messages::*;
 
 use crate::broker::{Action, Cluster, Gate, wait_until};
-use crate::producer::{numbers, offset, refuse, send, sequences, within};
+use crate::producer::{numbers, offset, refusal, refuse, send, sequences, within};
 
 /// The error codes of the coordinator's next responses, by API key. Each list is used from its end.
 #[derive(Clone, Default)]
@@ -162,6 +162,38 @@ async fn a_transaction_splits_a_batch_also_after_an_error_that_can_follow_an_app
     }
     within(producer.commit_transaction()).await.unwrap();
     assert_eq!((numbers(&cluster, 0), sequences(&cluster)), (vec![0, 1, 2, 3], vec![(0, 0), (0, 2)]));
+}
+
+#[tokio::test]
+async fn an_abort_just_after_the_split_of_a_written_batch_starts_a_new_epoch() {
+    let (cluster, config) = setup(false);
+    coordinate(&cluster);
+    cluster.intercept_once(ApiKey::Produce, |_| Action::DropResponse);
+    // The throttle time holds the first piece back until the abort.
+    cluster.intercept_once(ApiKey::Produce, |request| {
+        let refusal = refusal(request, ErrorCode::MESSAGE_TOO_LARGE);
+        request.respond(&ProduceResponse { throttle_time_ms: 1000, ..refusal })
+    });
+    let producer = begin(config.linger(Duration::from_secs(60))).await;
+    // These records are large, so that the next transaction's two still fit in one batch after the split.
+    for number in [0_i64, 1] {
+        let value = number.to_be_bytes().repeat(100);
+        within(producer.send(ProducerRecord::new("t").partition(0).value(&value))).await.unwrap();
+    }
+    let split = async {
+        wait_until("the batch is retried", || cluster.count(ApiKey::Produce) >= 2).await;
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    };
+    tokio::select! {
+        result = producer.flush() => assert!(result.is_err()),
+        () = split => {}
+    }
+    within(producer.abort_transaction()).await.unwrap();
+    producer.begin_transaction().unwrap();
+    send(&producer, 2).await;
+    send(&producer, 3).await;
+    within(producer.commit_transaction()).await.unwrap();
+    assert_eq!((numbers(&cluster, 0), sequences(&cluster)), (vec![0, 1, 2, 3], vec![(0, 0), (1, 0)]));
 }
 
 #[tokio::test]
