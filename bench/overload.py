@@ -46,7 +46,7 @@ SMALL_BYTES, SMALL_RATE = 100, 200
 FOLLOWER = 3
 # The controller checks sessions periodically, and its decision then has to reach the leaders.
 ISR_ALLOWANCE_SECONDS = 3
-# Each fault is injected once, so a difference in the longest wait that scheduling alone can cause decides nothing.
+# A fault is injected only a few times, so a difference in the longest wait that scheduling alone can cause decides nothing.
 WAIT_NOISE_MS = 250
 # Retention frees pages about as fast as the load takes them, so this covers a turn of any length.
 SUPPLIED_BYTES = 1024 * MIB
@@ -60,7 +60,8 @@ PROPERTIES = {
     "remote.log.storage.manager.class.path": stores.LOCAL_TIERED_STORAGE_JAR, "remote.log.metadata.manager.listener.name": "INTERNAL",
     "rlmm.config.remote.log.metadata.topic.replication.factor": 3, "remote.fetch.max.wait.ms": 20_000}
 RETAINED = {"min.insync.replicas": 2, "segment.bytes": 32 * MIB, "retention.bytes": 32 * MIB}
-SHORT = {"without_kafka": True, "turns": 1, "seconds": 0.3, "ramp": 0.1, "sustained_seconds": 0.3, "rate": 2, "backlog_mib": 4, "producers": 4}
+SHORT = {"without_kafka": True, "turns": 1, "seconds": 0.3, "ramp": 0.1, "sustained_seconds": 0.3, "rate": 2, "backlog_mib": 4, "producers": 4,
+         "hangs": 1, "warm_seconds": 0}
 SHORT_PROPERTIES = {"broker.session.timeout.ms": 4000, "broker.heartbeat.interval.ms": 500}
 
 # What was checked, what was seen, and the verdict.
@@ -189,6 +190,20 @@ class Contender:
     def step(self, multiple: int, seconds: float) -> Figures:
         return self.offer(multiple * self.rate_mib, seconds)
 
+    def turn_without_fault(self) -> Figures:
+        """The clients' JVM compiles again for acks=1, which would delay the records of whichever cluster has the first fault."""
+        self.start_producers(FAULTS, "1", self.rate_mib / 2)
+        self.mark(self.load)
+        with measure.CpuTime(self.load.process.pid, *(node.pid for node in self.cluster.brokers.values())) as cpu:
+            time.sleep(self.options.seconds)
+        print(f"  {self.name}: no fault, longest wait {self.mark(self.load)['max_ms']:.0f} ms, compiling {cpu.compiling:.2f}", flush=True)
+        self.load.ask("stop")
+        return {paired.COMPILING: cpu.compiling}
+
+    def delayed_batches(self) -> int:
+        leaders = (1, 2) if self.name == WEIR else ()
+        return sum(int(self.cluster[it].metric("weir_delayed_batches_total")) for it in leaders)
+
     def lose_follower(self, phase: str, limit_seconds: float) -> tuple[float, float]:
         """Returns the seconds until the follower has left all ISRs, and the longest wait of a record in ms."""
         def has_left() -> bool:
@@ -196,10 +211,8 @@ class Contender:
             return all(view and all(FOLLOWER not in it["isr"] for it in view["topics"][0]["partitions"]) for view in views)
 
         follower = self.cluster[FOLLOWER]
-        if follower.paused:
-            follower.resume()
-        self.cluster.wait_in_sync(FAULTS)
         self.start_producers(FAULTS, "1", self.rate_mib / 2)
+        delayed = self.delayed_batches()
         self.mark(self.load)
         began = time.monotonic()
         if phase == "hung":
@@ -214,7 +227,12 @@ class Contender:
         wait_ms = self.mark(self.load)["max_ms"]
         self.load.ask("stop")
         kit.wait_until(has_left, f"the {phase} follower of {self.name} leaves the ISR", pause=0.1)
-        return left_seconds or time.monotonic() - began, wait_ms
+        left_seconds = left_seconds or time.monotonic() - began
+        print(f"  {self.name}: {phase} follower, longest wait {wait_ms:.0f} ms, {self.delayed_batches() - delayed} batches waited for it", flush=True)
+        if follower.paused:
+            follower.resume()
+            self.cluster.wait_in_sync(FAULTS)
+        return left_seconds, wait_ms
 
 
 def compare_steps(results: Results) -> Iterator[Comparison]:
@@ -237,13 +255,17 @@ def print_loads(results: Results) -> None:
         [name, *(f"{results.median(name, it):.1f}" for it in columns), f"{results.median(name, paired.COMPILING):.0%}"] for name in results.turns)])
 
 
-def check_fault(phase: str, contenders: list[Contender], properties: dict[str, object]) -> Iterator[Check]:
+def check_fault(phase: str, times: int, contenders: list[Contender], properties: dict[str, object]) -> Iterator[Check]:
+    """The worst of the injections counts."""
     session, lag = (int(str(properties[name])) / 1000 for name in ("broker.session.timeout.ms", "replica.lag.time.max.ms"))
     # A leader looks for lagging followers twice in each replica.lag.time.max.ms.
     limit = min(session, 1.5 * lag) + ISR_ALLOWANCE_SECONDS
-    left, waits = {}, {}
-    for it in contenders:
-        left[it.name], waits[it.name] = it.lose_follower(phase, limit)
+    left: Figures = {}
+    waits: Figures = {}
+    for number in range(times):
+        for it in reversed(contenders) if number % 2 else contenders:
+            seconds, wait_ms = it.lose_follower(phase, limit)
+            left[it.name], waits[it.name] = max(left.get(it.name, 0), seconds), max(waits.get(it.name, 0), wait_ms)
     yield f"a {phase} follower leaves the ISR within {limit:g} s", seen(left, ".1f"), Verdict.of(left[WEIR] <= limit)
     verdict = Verdict.HOLDS if waits[WEIR] <= max(waits.get(KAFKA, 0), WAIT_NOISE_MS) else Verdict.UNDECIDED
     if KAFKA in waits and waits[WEIR] > waits[KAFKA] + WAIT_NOISE_MS:
@@ -277,9 +299,12 @@ def run(contenders: list[Contender], options: argparse.Namespace, properties: di
         shrinks: Figures = {it.name: it.shrinks() for it in contenders}
         checks.append(("no ISR shrinks", seen(shrinks, "d"), Verdict.of(not shrinks[WEIR])))
     verdicts = paired.report(results.comparisons)
-    for phase in ("hung", "dead"):
-        if phase in phases:
-            checks += check_fault(phase, contenders, properties)
+    faults = {phase: times for phase, times in (("hung", options.hangs), ("dead", 1)) if phase in phases}
+    for it in contenders if faults else ():
+        it.cluster.wait_in_sync(FAULTS)
+        paired.warm_up(it.turn_without_fault, options.warm_seconds / 2)
+    for phase, times in faults.items():
+        checks += check_fault(phase, times, contenders, properties)
     errors: Figures = {it.name: it.errors for it in contenders}
     checks.append(("no record fails", seen(errors, "d"), Verdict.of(not errors[WEIR])))
     print()
@@ -298,6 +323,7 @@ def main() -> int:
     parser.add_argument("--seconds", type=float, default=3, help="of each turn, after the ramp")
     parser.add_argument("--ramp", type=float, default=1.5, metavar="SECONDS", help="in which the producers' queues fill before each turn")
     parser.add_argument("--sustained-seconds", type=float, default=50)
+    parser.add_argument("--hangs", type=int, default=3, help="how often the follower hangs")
     parser.add_argument("--rate", type=float, metavar="MIB", help="take this as the sustainable MiB/s, and skip the warm-up")
     parser.add_argument("--producers", type=int, default=16, help="with too few, their requests in flight limit the rate, and not the brokers")
     parser.add_argument("--record-bytes", type=int, default=16_000, help="up to 1,000,000; the default fills one batch of a producer")
@@ -307,8 +333,8 @@ def main() -> int:
     if is_short := parser.parse_args().short:
         parser.set_defaults(**SHORT)
     options = parser.parse_args()
-    if not all("=" in it for it in options.override) or not 0 < options.record_bytes <= 1_000_000 or options.backlog_mib < 2:
-        parser.error("--override takes K=V, --record-bytes 1 to 1000000, and --backlog-mib at least 2")
+    if not all("=" in it for it in options.override) or not 0 < options.record_bytes <= 1_000_000 or options.backlog_mib < 2 or options.hangs < 1:
+        parser.error("--override takes K=V, --record-bytes 1 to 1000000, --backlog-mib at least 2, and --hangs at least 1")
     kit.check(stores.LOCAL_TIERED_STORAGE_JAR.exists(), f"{stores.LOCAL_TIERED_STORAGE_JAR} is missing: run tests/tier/setup.sh")
     properties: dict[str, object] = {**DEFAULTS, **(SHORT_PROPERTIES if is_short else {}), **dict(it.split("=", 1) for it in options.override)}
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
