@@ -23,7 +23,7 @@ import sys
 import tempfile
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -119,11 +119,14 @@ class Contender:
                 self.polled_shrinks += bool(self.isrs.get(key, set()) - set(it["isr"]))
                 self.isrs[key] = set(it["isr"])
 
+    def counted(self, metric: str, node_ids: Iterable[int]) -> int:
+        """The sum of one of weir's counters over these brokers, or 0 on Kafka."""
+        return sum(int(self.cluster[it].metric(metric)) for it in node_ids) if self.name == WEIR else 0
+
     def shrinks(self) -> int:
         """Polling can miss a short shrink, which weir's metric counts. The metric misses those by the controller."""
         self.poll_isrs()
-        nodes = self.cluster.brokers.values() if self.name == WEIR else ()
-        return max(self.polled_shrinks, sum(int(node.metric("kafka_server_replicamanager_isrshrinks_total")) for node in nodes))
+        return max(self.polled_shrinks, self.counted("kafka_server_replicamanager_isrshrinks_total", self.cluster.brokers))
 
     def evict_backlog(self) -> None:
         for node in self.cluster.brokers.values():
@@ -201,8 +204,7 @@ class Contender:
         return {paired.COMPILING: cpu.compiling}
 
     def delayed_batches(self) -> int:
-        leaders = (1, 2) if self.name == WEIR else ()
-        return sum(int(self.cluster[it].metric("weir_delayed_batches_total")) for it in leaders)
+        return self.counted("weir_delayed_batches_total", (1, 2))
 
     def lose_follower(self, phase: str, limit_seconds: float) -> tuple[float, float]:
         """Returns the seconds until the follower has left all ISRs, and the longest wait of a record in ms."""
