@@ -101,6 +101,8 @@ class Comparison(NamedTuple):
     ratios: Sequence[float]
     gate: Gate = NO_GATE
     is_warm: bool = True
+    # A contender that no other comparison needs. It gets no more turns once this one is decided.
+    sole_peer: str | None = None
 
     @property
     def ratio(self) -> Ratio:
@@ -135,7 +137,7 @@ class Results:
         return statistics.median(self.values(contender, figure))
 
     def compare(self, name: str, figure: str, dividend: str, divisor: str, gate: Gate = NO_GATE) -> Comparison:
-        pairs = zip(self.values(dividend, figure), self.values(divisor, figure), strict=True)
+        pairs = zip(self.values(dividend, figure), self.values(divisor, figure), strict=False)
         return Comparison(name, [one / other if other else math.inf if one else 1 for one, other in pairs], gate,
                           self.cold.isdisjoint((dividend, divisor)))
 
@@ -209,6 +211,8 @@ def take(contenders: Mapping[str, Turn], limits: Limits, compare: Callable[[Resu
                 results.turns = {name: turns[1:] for name, turns in results.turns.items()}
                 continue
         results.comparisons = list(compare(results))
+        finished = {it.sole_peer for it in results.comparisons if it.verdict is not Verdict.UNDECIDED}
+        order = [name for name in order if name not in finished]
         is_open = any(it.is_warm and it.verdict is Verdict.UNDECIDED for it in results.comparisons)
         if not is_open or len(durations) >= limits.max_turns or sum(durations) >= limits.max_seconds:
             return results
