@@ -18,8 +18,9 @@ find_profdata() {
 # Compiles weir with counters, trains it, and compiles it again into $target/pgo.
 build_with_profile() {
   local triple=$host-unknown-linux-gnu work=$target/pgo
-  # With --target, the flags do not apply to build scripts and macros. The symbols are kept for the check below.
-  local options=(--locked --profile "$profile" --target-dir "$work" --package weir --config "profile.$profile.strip=false")
+  # With --target, the flags do not apply to build scripts and macros. The check below needs the symbols. Cargo strips
+  # debug information from a package with settings of its own, whatever the profile says, and zig then removes the symbols too.
+  local options=(--locked --profile "$profile" --target-dir "$work" --package weir --config "profile.$profile.package.weir.strip=false")
   local build=(cargo build --target "$triple")
   [ "$mode" != cross ] || build=(cargo-zigbuild zigbuild --target "$triple.2.17")
   # Cargo's encoded flags are separated by this character, so the path of the profile may contain spaces.

@@ -20,7 +20,8 @@ jobs:
           apt-get update && apt-get install -y --no-install-recommends binutils-aarch64-linux-gnu default-jdk-headless maven
           target/interop/wheel-tools/bin/pip install -r packaging/requirements-cross.txt
           rustup target add aarch64-unknown-linux-gnu
-      - run: PATH=$PWD/target/interop/cargo-deb/bin:$PWD/target/interop/wheel-tools/bin:$PATH packaging/build.sh
+          rustup component add llvm-tools
+      - run: PATH=$PWD/target/interop/cargo-deb/bin:$PWD/target/interop/wheel-tools/bin:$PATH packaging/build.sh --pgo
       - uses: actions/upload-artifact@v4
         with:
           name: packages
