@@ -49,7 +49,7 @@ STEPS = {
     "attack": Step(6, "bench/attack.py --start weir --budget 64MiB --check", "memory when idle and under attack"),
     "start": Step(2, "bench/start.py --kafka-partitions 1000 --budget 1GiB --check", "startup with 10,000 partitions, and Kafka's with 1,000"),
     "start-100k": Step(3, "bench/start.py --only weir --partitions 100000 --budget 1GiB --check", "startup with 100,000 partitions"),
-    "overload": Step(19, "bench/overload.py --check --max-seconds 250", "overload, and the loss of a follower"),
+    "overload": Step(25, "bench/overload.py --check --turns 12 --max-seconds 850", "overload, and the loss of a follower"),
     "copies": Step(7, "bench/replay.py --copies", "plain copies of the incident's bytes"),
     "replay": Step(6, "bench/replay.py --check", "the incident, and its chart"),
     "replay-2": Step(6, "bench/replay.py --check", "the second of three replays in a row"),
