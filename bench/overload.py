@@ -247,7 +247,7 @@ def compare_steps(results: Results) -> Iterator[Comparison]:
             ratios = [turn["acknowledged"] / min(turn["offered"], most) if most else 1 for turn, most in pairs]
             yield Comparison(f"throughput of {name} / its peak at {peak.split(', ')[1]}", ratios, THROUGHPUT_GATE)
         if (peer := name.replace(WEIR, KAFKA)) in results.turns:
-            yield results.compare(f"small producer's p99 of {peer} / weir's", "p99_ms", peer, name, P99_GATE)._replace(sole_peer=peer)
+            yield results.compare(f"small producer's p99 of {peer} / weir's", "p99_ms", peer, name, P99_GATE, sole_peer=peer)
 
 
 def print_loads(results: Results) -> None:

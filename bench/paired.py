@@ -136,10 +136,10 @@ class Results:
     def median(self, contender: str, figure: str) -> float:
         return statistics.median(self.values(contender, figure))
 
-    def compare(self, name: str, figure: str, dividend: str, divisor: str, gate: Gate = NO_GATE) -> Comparison:
-        pairs = zip(self.values(dividend, figure), self.values(divisor, figure), strict=False)
+    def compare(self, name: str, figure: str, dividend: str, divisor: str, gate: Gate = NO_GATE, sole_peer: str | None = None) -> Comparison:
+        pairs = zip(self.values(dividend, figure), self.values(divisor, figure), strict=sole_peer is None)
         return Comparison(name, [one / other if other else math.inf if one else 1 for one, other in pairs], gate,
-                          self.cold.isdisjoint((dividend, divisor)))
+                          self.cold.isdisjoint((dividend, divisor)), sole_peer)
 
 
 class Limits(NamedTuple):

@@ -104,9 +104,11 @@ def test_a_peer_gets_no_more_turns_once_its_only_comparison_is_decided():
     rates = itertools.cycle((0.5, 2))
     contenders = {"weir": lambda: {"rate": 1}, "slow": lambda: {"rate": 0.5}, "equal": lambda: {"rate": next(rates)}}
     results = paired.take(contenders, Limits(max_turns=12), lambda it: [
-        it.compare(peer, "rate", "weir", peer, Gate(1))._replace(sole_peer=peer) for peer in ("slow", "equal")])
+        it.compare(peer, "rate", "weir", peer, Gate(1), sole_peer=peer) for peer in ("slow", "equal")])
     assert [len(it) for it in results.turns.values()] == [12, paired.MIN_TURNS, 12]
     assert [(it.verdict, it.ratio.turns) for it in results.comparisons] == [(Verdict.HOLDS, paired.MIN_TURNS), (Verdict.UNDECIDED, 12)]
+    with pytest.raises(ValueError, match="shorter"):
+        results.compare("slow", "rate", "weir", "slow")
 
 
 def test_a_peer_that_compiles_again_after_its_warm_up_is_warmed_for_longer(source):
