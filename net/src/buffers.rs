@@ -6,6 +6,9 @@
 //!
 //! A full receive buffer cannot give its share back, so producers that wait could leave nothing for the replication that they
 //! wait for. While there are preferred sockets, a quarter of the shares' total is therefore reserved for those.
+//!
+//! The kernel may exceed a send buffer by one segment of up to 64 KiB, so a socket with minimum buffers can hold 96 KiB. When
+//! those sockets are overcommitted, the broker measures their queues twice a second and closes stalled connections.
 
 use std::os::fd::AsFd;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

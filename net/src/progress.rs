@@ -2,6 +2,9 @@
 //!
 //! A connection that waits for its peer's bytes is disconnected by shutting its read side down. Bytes that arrived earlier
 //! are still read, so a complete request gets its response.
+//!
+//! If a peer's socket buffer shrank and filled while it waited, the kernel may have dropped segments. The peer then gets
+//! as long again as it waited, up to 2 minutes, to retransmit them.
 
 use std::net::SocketAddr;
 use std::panic::AssertUnwindSafe;

@@ -1,4 +1,8 @@
 //! Forwards a cluster member's admin requests to the active controller, which authorizes and executes them.
+//!
+//! ApiVersions offers a forwarded request only in the versions that the controller has. Broker configs are
+//! validated by the broker that receives them. Sizes such as `2MiB` in altered broker and topic configs are
+//! stored as plain numbers, so that Apache Kafka can read them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

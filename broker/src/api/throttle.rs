@@ -1,4 +1,7 @@
 //! Applies quotas to a connection: meters each request, reports the delay in its response, and then stops reading (KIP-219).
+//!
+//! A delayed client gets its response at once, with `throttle_time_ms`, and its connection is then not read for that long.
+//! The connection holds no read window meanwhile, and is neither idle nor stalled.
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};

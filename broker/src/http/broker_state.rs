@@ -2,6 +2,9 @@
 //! unready broker is recovering and must not be restarted.
 //!
 //! The port has the TLS settings of the inter-broker listener, and its TLS memory is leased like that of a Kafka connection.
+//!
+//! `brokerState` is 1 while the broker reads its metadata, 2 from the recovery of its logs until it serves, then 3, and 6 or
+//! 7 during shutdown. In state 2, `recoveryState` has `remainingLogsToRecover` and `remainingSegmentsToRecover`.
 
 use std::io;
 use std::net::SocketAddr;

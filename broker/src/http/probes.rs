@@ -1,5 +1,8 @@
 //! `/livez`, `/readyz` and `/readyz/in-sync`. They lease no memory and touch no disk, so that neither load nor a recovery
 //! delays them.
+//!
+//! A broker that is short of memory or has lost its controllers stays ready. It still serves its clients, and both
+//! conditions tend to affect all brokers at once.
 
 use super::site::{Site, Stage};
 

@@ -1,4 +1,7 @@
 //! Binds listeners and sets socket options.
+//!
+//! Unless `socket.listen.backlog.size` is set, the backlog is up to 1024, so that clients which reconnect
+//! together do not wait for a retransmission.
 
 use std::io;
 use std::net::{Ipv6Addr, SocketAddr};

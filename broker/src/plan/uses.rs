@@ -1,4 +1,16 @@
 //! The table of memory budgets: how much memory is reserved for each, and how much of the shared pool it may borrow.
+//!
+//! A cluster member has eight more uses, whose reserves clients cannot take:
+//!
+//! - `peers`: connections to brokers, 6 KiB each and about 6 KiB more with TLS.
+//! - `replication`: requests to brokers, and followers' requests and their responses.
+//! - `followers`: fetch sessions of followers.
+//! - `markers`: transaction markers and verifications on their way to other brokers, and commits that wait for
+//!   replication while `waiting` is full.
+//! - `share calls`: share state, dead letters and lag lookups on their way to other brokers.
+//! - `failover`: inherited groups beyond the `groups` limit, and the estimates of those on other brokers.
+//! - `quorum link`: connections to controllers.
+//! - `controller`: metadata fetches and other requests to the controller.
 
 use weir_budget::Lifetime::{self, Cache, State, Transient};
 

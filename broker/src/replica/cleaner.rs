@@ -1,6 +1,14 @@
 //! Schedules log compaction: picks the logs that are due, throttles the passes and keeps their outcome for reports.
 //!
 //! A log that fails is marked uncleanable and tried again later; the others go on.
+//!
+//! The cleaner reserves nothing. During a pass it borrows from the pool as the `cleaner` use:
+//!
+//! | purpose | size |
+//! |---|---|
+//! | buffers and its thread | 0.7 MiB |
+//! | key map | 16 bytes per slot; at most `log.cleaner.dedupe.buffer.size`, and half of what the use can borrow |
+//! | compressed batches | 0.6 MiB or more to decompress (2.5 MiB for default zstd), up to 3 MiB to compress |
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -5,6 +5,16 @@
 //!
 //! A task waits in only one queue at a time. A fetch first looks its records up in a mode that gives up instead of
 //! waiting (`fs/no_wait.rs` in the storage crate), and repeats a miss in the queue.
+//!
+//! One directory admits one append per core up to 4, and on larger machines just under half of the cores in use. It
+//! admits one other call per 8 MiB of the budget, from 4 to 64; with several directories half of that, but at least 4.
+//! All directories together get twice as many calls as one. The plan's term `threads` pays for their threads.
+//!
+//! Small batches wait for the disk in their read windows. Once the windows or the `streams` memory run out, further
+//! small batches queue for memory with large batches, where a stalled producer can delay them by
+//! `receive.stall.timeout.ms`.
+//!
+//! Small batches, commits and replicated records pass a backlog of larger produced batches.
 
 use std::cell::Cell;
 use std::sync::Arc;

@@ -7,6 +7,9 @@
 //! |---|---|---|
 //! | receiving | when the next stage has room | the sender is slow; the batch is then received beside the others |
 //! | replicating | when the in-sync followers have the batch | those followers have stopped fetching |
+//!
+//! Each log directory receives 256 MiB at a time, but at least four batches, and half as much may be on its way to the
+//! followers.
 
 use std::fmt;
 use std::pin::pin;

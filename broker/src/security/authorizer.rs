@@ -1,4 +1,15 @@
 //! Authorizes requests as Kafka's `StandardAuthorizer` does, and writes the audit log of denials.
+//!
+//! The first rule that applies decides:
+//!
+//! 1. A super user is allowed.
+//! 2. Any matching denial denies, however specific the patterns are.
+//! 3. Any matching permission allows. Read, Write, Delete and Alter imply Describe; AlterConfigs implies
+//!    DescribeConfigs.
+//! 4. A resource that no ACL matches, of any principal, follows `allow.everyone.if.no.acl.found`. Everything
+//!    else is denied.
+//!
+//! A denied batch is skipped on the socket: it is neither buffered nor spooled.
 
 use std::collections::HashSet;
 use std::hash::{BuildHasher, RandomState};

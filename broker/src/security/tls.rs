@@ -1,6 +1,17 @@
 //! The TLS listeners: their current certificates, the handshake of a new connection, and rotation.
 //!
 //! Invariant: a listener always has a configuration that loaded. One that fails to load leaves the previous one in use.
+//!
+//! A TLS listener adds four terms to the memory plan:
+//!
+//! - `tls` holds 5 KiB per connection, its client certificates, and the stores. When it is full, a new connection
+//!   replaces a long idle one or is refused, and stores still reload.
+//! - `tls buffers` holds 24 KiB per partial or unread record. When it is full, small requests pass and large ones wait,
+//!   and a peer that holds a record for `receive.stall.timeout.ms` is closed.
+//! - `tls handshakes` holds about 12 KiB per handshake, and three times what the peer has sent. Stalled handshakes are
+//!   also closed when handshakes take half of the connection limit. At most half of the worker threads compute
+//!   handshakes at a time.
+//! - `tls windows` holds 160 KiB per thread.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

@@ -1,4 +1,8 @@
 //! Compares the memory plan with the memory of the cgroup or the machine, and lowers the default budget until the plan fits.
+//!
+//! Startup then measures the stored state as the takeover check does, and never goes below what that state needs, including
+//! idle transactional ids. A node with remote segments keeps 256 MiB. A member that finds more metadata or replicas in its
+//! cluster starts again with a larger budget.
 
 use std::sync::Arc;
 use std::time::Duration;

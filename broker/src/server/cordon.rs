@@ -1,5 +1,8 @@
 //! Marks the log directories in `cordoned.log.dirs` as cordoned. Log creation, replica moves and broker heartbeats read that
 //! mark.
+//!
+//! DescribeLogDirs and `/metrics` report which directories are cordoned. A dynamic entry that is no longer in `log.dirs`
+//! causes a warning, and the other entries still apply.
 
 use std::path::Path;
 

@@ -1,4 +1,7 @@
 //! Divides the file descriptor limit between connections and log files.
+//!
+//! A fetch response keeps its files open until it is sent. While unsent responses hold too many, a new
+//! response carries the records of one partition only, and consumers get the others with their next fetches.
 
 use super::error::ServerError;
 use crate::replica::read::EVICTED_FILES_DIVISOR;

@@ -4,6 +4,9 @@
 //! long on a healthy disk too.
 //!
 //! A maintenance round or a fetcher that may be stuck in a hung directory is replaced.
+//!
+//! Every 2 s, weir writes 4 KiB of an unlinked file in each directory, past the page cache. That call blocks on a frozen
+//! file system and on a hung device.
 
 use std::io;
 use std::sync::Arc;

@@ -3,6 +3,14 @@
 //! The controller knows only whether a replica's directory is online (KIP-858). A replica that has no log is therefore
 //! assigned to the directory id `LOST`, which takes it out of the ISR and moves its leadership. Once its log is open, it is
 //! assigned to its real directory. Every change of a partition compares the two again, so a lost race corrects itself.
+//!
+//! At startup, the broker opens the replicas that fit: first the logs that may be the only complete copy, then those of
+//! internal topics, then other logs on disk, then new replicas. A replica needs 3,520 bytes, and 512 more to follow a
+//! leader.
+//!
+//! The broker tries again twice a second. Freed memory goes to a waiting replica at once only if another replica was
+//! deleted or moved away. Otherwise the replica waits until a sixteenth of the `partitions` limit is free, so that it does
+//! not take the memory of groups and connections.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

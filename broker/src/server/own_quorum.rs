@@ -1,6 +1,19 @@
 //! Keeps a node that is meant to join a dynamic quorum (KIP-853) from starting a cluster of its own.
 //!
 //! The properties have been checked. This looks at what they cannot show: the directory, and the addresses of host names.
+//!
+//! An address from `listeners` or `advertised.listeners` is accepted as written. Startup checks any other address:
+//!
+//! - The address has another port than the controller listener, or the node has no such listener. First startup: refused.
+//!   Later startups: warning.
+//! - The address resolves to the controller listener, as a Compose service name does for a wildcard listener. First
+//!   startup: accepted. Later startups: accepted.
+//! - The address resolves to another address. First startup: refused. Later startups: warning.
+//! - The address does not resolve, but begins with the machine's host name, as `kafka-0.kafka-headless` does in the pod
+//!   `kafka-0`. First startup: accepted. Later startups: accepted.
+//! - The address does not resolve within 5 seconds; `node.id` is 0 or 1, the listener is a wildcard, and the node
+//!   advertises no other name. First startup: warning. Later startups: warning.
+//! - The address does not resolve otherwise. First startup: retried for 5 seconds, then refused. Later startups: warning.
 
 use std::net::{IpAddr, ToSocketAddrs, UdpSocket};
 use std::path::Path;

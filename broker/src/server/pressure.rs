@@ -1,5 +1,15 @@
 //! Frees memory before it runs out, by evicting idle state from the shared memory pool and by limiting the kernel's socket
 //! queues.
+//!
+//! Once state passes 3/4 of its limit, fetch sessions that have been idle for 2 minutes and producer entries that have
+//! been idle for 5 minutes are evicted.
+//!
+//! Apart from the groups' own members and offsets, no one kind of state can take the memory for new groups:
+//!
+//! - Open transactions and idle transactional ids may together hold 7/8 of what groups leave of their budget.
+//! - Producer entries may hold 1/4 of the pool.
+//! - Fetch sessions and quota meters may hold 1/8 of the pool. Beyond that, the clients of one user share a meter.
+//! - There may be 10,000 member ids that nobody has joined with, and 16 in each group beyond that.
 
 use std::cmp::Reverse;
 use std::sync::Arc;

@@ -1,4 +1,8 @@
 //! Measures the `-stray` directories, which hold disk space until an operator deletes them.
+//!
+//! A log without a readable `partition.metadata` becomes a stray because it may belong to a deleted topic of
+//! the same name. The replica is then copied from its leader. A replica that the controller may elect as it
+//! is, such as the last one of an ISR, keeps its records instead.
 
 use std::fs::read_dir;
 use std::sync::atomic::Ordering;

@@ -4,6 +4,9 @@
 //! each update until it is committed or fenced, so nothing is rolled back. A share partition that no session uses is
 //! closed, so that the next member sees an administrator's reset. `__share_group_state` is pruned up to the oldest
 //! snapshot, not compacted.
+//!
+//! In a cluster, a dead-letter topic or a partition of `__share_group_state` that stalls does not block the others.
+//! Each has its own connection, up to 64 of each kind per broker, beside 16 shared connections.
 
 mod dead_letters;
 mod driver;

@@ -7,6 +7,10 @@
 //! A request is recorded if it reaches a threshold, which is all that an ordinary request reads. The threshold rises
 //! above each recorded request, up to [`COUNTED_BYTES`], and falls back at every tick: small requests are sampled, a few
 //! per tick, and large ones are all counted.
+//!
+//! Each period keeps the 24 largest rows of received requests and the 12 largest of failed ones. A row counts the
+//! requests that reach its largest request, rounded down to a power of two. A Produce request is listed under the topic
+//! of its largest appended batch and, if any failed, under that of its largest failed batch.
 
 use std::cmp::Reverse;
 use std::net::IpAddr;

@@ -1,5 +1,8 @@
 //! Decides when a consumer has used memory of a shared [`MemoryLimit`](super::MemoryLimit) for long enough, and what it then
 //! gives back to waiting consumers.
+//!
+//! While others wait, a consumer gives up its codec's state after a turn of 100 ms, and its batches after 500 ms. It does so
+//! sooner if it is paused or not polled, and later in a large batch. It reads them again afterwards.
 
 use std::time::Duration;
 

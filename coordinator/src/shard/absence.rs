@@ -4,6 +4,10 @@
 //! The reserved bytes count against the growth of all other groups. Their total is limited by how long a
 //! group had been active, so that short-lived groups can neither lock out new ones nor take what a
 //! long-running one needs.
+//!
+//! All reservations together may take 1/2 of the `groups` budget. A group that worked for less than a minute
+//! gets one only while they take less than 1/4, and one that worked for less than a second, 1/8. After a
+//! restart or a move of the coordinator, a group keeps its place but not the size of its reservation.
 
 use std::collections::HashMap;
 use std::sync::Arc;

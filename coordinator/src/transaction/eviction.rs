@@ -3,6 +3,11 @@
 //! An id with an open or unfinished transaction is never evicted. A single-use id has had one InitProducerId and at most
 //! one transaction, as Flink's have; it may be evicted at any age. A reused id probably has a live producer, so it stays
 //! for `transaction.max.timeout.ms` at least.
+//!
+//! Eviction never lets two producers hold one id at once. Each coordinator partition remembers the owners of the last 64
+//! evicted ids that may have fenced a producer, and any other former owner of such an id gets PRODUCER_FENCED. The
+//! partition forgets an id when it would have expired, after 64 more such evictions, or at a load after its records were
+//! compacted. A fenced producer can then take the id back, as in Kafka after an expiration.
 
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hasher};

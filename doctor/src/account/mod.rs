@@ -3,6 +3,15 @@
 //!
 //! Nothing is estimated. Any difference between the totals and the JVM's counters is reported as a line of its own.
 //! [`Account::conclusions`] lists what a corrupt dump cannot prove.
+//!
+//! Every allocation is counted once, for its owner; slices, duplicates and other views count as 0 bytes. Sizes are those
+//! that the JVM counts: with page alignment, 4,096 bytes more than the capacity. The total is compared with the counters
+//! in `java.nio.Bits`, and mapped files with those in `FileChannelImpl`; any difference is shown. The "last use" of a
+//! cached buffer is its `limit`, which is the size of its last read or write.
+//!
+//! Threads are grouped by role: network threads (per listener), request handlers, replica fetchers, remote-log readers,
+//! log cleaners and KRaft. Other threads are grouped by name. Minimum, P50, P95 and maximum cover only threads that have
+//! buffers, and percentiles are not interpolated. Shares are relative to all bytes that threads and objects hold.
 
 mod attribution;
 mod conclusions;

@@ -3,6 +3,10 @@
 //!
 //! Threads are matched by name, thread groups by role, and buffers by their holder. Nothing is matched by address, so
 //! captures from before and after a restart can be compared.
+//!
+//! Mapped files are matched by partition and file name, or by full path if that is ambiguous. The captures may contain
+//! different kinds of evidence: a pool size from a dump is compared with one from a metric. If the later capture lacks
+//! the kind of evidence that a finding needs, the finding is "unknown", not "gone".
 
 mod dumps;
 mod figures;

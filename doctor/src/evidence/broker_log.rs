@@ -1,5 +1,7 @@
 //! Parses broker logs: allocation failures with thread and stack, rejected request sizes, and the broker's version and
 //! configuration. Any log4j layout is accepted, and an excerpt of a few lines is enough.
+//!
+//! A log may have wrapped messages, stack traces without `at`, and any prefix that an error and its frames share.
 
 use std::collections::BTreeMap;
 

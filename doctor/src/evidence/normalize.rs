@@ -1,4 +1,7 @@
 //! Removes what wraps a line of evidence: indentation, quoting, markup, and prefixes of grep and container runtimes.
+//!
+//! Evidence may have indentation, `>` quotes, Markdown, Jira markup, shell prompts, grep prefixes, line numbers and
+//! color codes.
 
 use std::borrow::Cow;
 

@@ -1,4 +1,18 @@
 //! Decides which settings are in force when several sources give them, and records every disagreement.
+//!
+//! **Rank of evidence.** A heap dump outranks command output, which outranks configuration, which outranks
+//! prose. A JVM option that appears only in prose does not count if the report says that it is not set, or if
+//! the command line lacks it; `conflict` lists the contradiction. Command output is never a proposal. In a
+//! report with several dates (`2026-04-09`), the later value wins and metrics explain only a failure of their
+//! own date. If a report describes a change, the values from the time of its failure count, and none is
+//! called current, proposed or conflicting. Thread names give the listeners if no setting does. Failures are
+//! counted for each date. Failures under different limits are different runs, and the latest is diagnosed.
+//!
+//! **Precedence of settings.** From highest to lowest: `kafka-configs.sh`, `--override`, `KAFKA_*`, a
+//! properties file, values logged at startup, a sentence. Between sources of equal rank, the larger value
+//! wins. If there are several complete properties files, the one on the broker's command line is used,
+//! otherwise `server.properties`. Proposed settings are detected by English and Chinese keywords in headings,
+//! introductions and table headers ("Proposed fix", "we plan to set", "建议").
 
 use std::cmp::Reverse;
 

@@ -1,4 +1,19 @@
 //! A cause of a failure with its fixes, and the check of whether the figures support stating that cause.
+//!
+//! | a cause can hold | the report |
+//! |---|---|
+//! | half of the exhausted memory or more | states it |
+//! | a tenth to a half | names it as a candidate, and says how much is unexplained |
+//! | less than a tenth | puts collecting evidence first |
+//! | less than a quarter, as an upper bound | omits the cause's fixes |
+//! | half or more, but only as the worst case of its settings | names it as a candidate, with its fix |
+//! | an unknown amount | asks for a heap dump |
+//!
+//! The code in a stack trace may be the victim of whatever filled the heap, so a trace alone names no memory
+//! setting of Kafka. Only a plug-in's or driver's own buffers and a wrong `security.protocol` are candidates
+//! without a figure. `security.protocol` is not a fix in a heap above 1.3 GiB, unless the client is known to
+//! use plaintext or also ran out of direct memory. A class histogram outranks a trace, and a dump outranks
+//! both.
 
 use super::{Proof, Remedy, Text, human, text};
 

@@ -2,6 +2,14 @@
 //!
 //! Rules ask it whether a cause can explain the size of a failure. They test a fix by changing a copy of [`Sizes`] or
 //! [`Shortage`] and asking again.
+//!
+//! | figure | source |
+//! |---|---|
+//! | container | the smallest of the cgroup's limit, the memory that the JVM logs, and the machine's memory |
+//! | heap | `-Xmx`, a GC log or a metric; otherwise `-XX:MaxRAMPercentage` of the container |
+//! | direct | the error message, a dump or `-XX:MaxDirectMemorySize`; otherwise the heap |
+//! | the JVM itself | Native Memory Tracking; otherwise 128 MiB plus 1/16 of the heap is assumed |
+//! | unexplained | resident memory, or the container's limit after a kill, minus the three above, if that exceeds 10 % |
 
 use super::explanation::{Explanation, Share};
 use super::{Cited, Facts, Proof, exact, fixes, text};

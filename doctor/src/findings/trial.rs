@@ -1,5 +1,13 @@
 //! Tries each recommended fix, as it is printed, on the memory model, and drops those that change nothing or cause another
 //! failure.
+//!
+//! - New JVM limits must fit in 90 % of the container, or the fix says that it needs a larger one.
+//! - No fix lowers a limit that has been reached, or the direct memory limit below its usage.
+//! - A broker setting that is already at or below the recommended value is omitted.
+//! - A bound on native memory is fix 1 only if the JVM's limits leave room for it. The bound is at most half of what is in
+//!   use.
+//! - The cap on cached buffers is not offered for a transfer that exceeds the limit by itself, nor a smaller
+//!   `fetch.max.bytes` for a single large batch.
 
 use super::model::{Model, Sizes};
 use super::{Finding, Remedy, text};

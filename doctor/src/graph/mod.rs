@@ -3,6 +3,9 @@
 //! `census` counts, `objects` stores the graph in a mapped temporary file, `tree` gives each live object one parent, `groups`
 //! merges objects by their path of fields, and `choice` picks the holders. The file takes about 45 bytes per object; anonymous
 //! memory follows the classes, not the objects. Input is untrusted.
+//!
+//! The graph is not built for `--verify`, nor for a direct memory failure: when the log has only that error, or the dump's
+//! direct pool is more than half full. `--holders` builds it for such a failure too.
 
 mod census;
 mod choice;

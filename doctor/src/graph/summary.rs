@@ -1,4 +1,10 @@
 //! Turns the graph of a dump into its [`Holders`].
+//!
+//! If less than a quarter of the heap was in use at the failure, the cause is one large allocation, and the
+//! report names its method instead of a holder. The heap's size comes from the JVM's flags, or from the dump
+//! itself on JDK 9 and later without `-XX:MaxDirectMemorySize`. If no root reaches objects that take more
+//! than a quarter of the heap, the report gives their size and does not blame one allocation. They are
+//! garbage, or held by a reference that a dump omits, as in a `ClassValue` leak.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};

@@ -1,4 +1,6 @@
 //! Gives every live object one parent by a breadth-first search from the GC roots, and sums the bytes below each.
+//!
+//! Weak references hold nothing. Soft references and local variables hold only what no field does.
 
 use super::classes::TRANSPARENT;
 use super::objects::{Graph, LOCAL_RANK};

@@ -1,5 +1,14 @@
 //! Lists the inputs of a JVM memory plan that the broker's settings do not supply: defaults that are assumed, and values
 //! that cannot be parsed.
+//!
+//! Assumed defaults are listed next to the verdict. A file that sets `remote.log.reader.threads` but not
+//! `remote.log.storage.system.enable` is treated as using tiered storage. Sizes without a unit are bytes, as for the
+//! JVM. The command rejects:
+//!
+//! - a size below 1 MiB;
+//! - a file without Kafka broker settings;
+//! - an override that would have no effect: a misspelled name, or a value that Kafka or the JDK does not accept;
+//! - a plan that would fit only because a value was unreadable.
 
 use weir_metadata::properties::{Scope, lookup};
 

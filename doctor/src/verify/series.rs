@@ -1,5 +1,9 @@
 //! The values of the direct pool in the order of time, whatever the order of the files; only those since the last start of
 //! each process.
+//!
+//! Samples from before a process's last restart (`process_start_time_seconds`) are ignored. Processes are distinguished by
+//! labels such as `instance`, and each check reports the worst one. Invalid samples (NaN, infinite or negative) are
+//! ignored and counted.
 
 use std::collections::{BTreeMap, HashMap};
 

@@ -3,6 +3,16 @@
 //! One table (`table/*.txt`) names every property a broker meets, with type, default, range, how it may change, what
 //! weir does with it and what it costs in memory. Start-up, `DescribeConfigs`, `weir plan`, `weir doctor` and the docs
 //! read the same rows. A new property is one line there and, where code reads it, one line in `keys.rs`.
+//!
+//! Values are parsed as Kafka parses them:
+//!
+//! - Lists are split at commas, without the ASCII white space around them. Repeated elements are dropped, as in Kafka
+//!   4, except in lists of throttled replicas.
+//! - Whole numbers are decimal, with an optional sign. Other scripts' digits count too, except in throttle rates and
+//!   group configs.
+//! - Floating-point numbers are decimal, with an optional exponent and `d` or `f` suffix.
+//! - Booleans, listener names and security protocols ignore case. Other words ignore it only where Kafka's validator
+//!   does.
 
 mod authentication;
 mod authorization;

@@ -1,4 +1,24 @@
 //! `ssl.principal.mapping.rules`: from a certificate's subject to a user name, as Kafka's `SslPrincipalMapper` does it.
+//!
+//! Startup is refused for a rule with any of these constructs:
+//!
+//! - look-around, back-references, atomic groups, possessive quantifiers, the flag `U`, `\R`, `\G`, `\X`, `\N` and
+//!   `\c`;
+//! - `\p` classes other than POSIX classes, categories and scripts, and `&&` except as in `[a-z&&[^x]]`;
+//! - a repeated part that can match nothing, if the replacement uses a group in it (`$1` with `(a*)*`), if it has a
+//!   lazy quantifier or an empty alternative before another (`(a*?)*`, `(|a)*`), or if it must repeat (`(a*){2}`);
+//! - with the flag `x`: an octal escape, a backslash in a comment, and unescaped white space or `#` within a class, a
+//!   count, an escape or `(?:`;
+//! - a pattern that compiles to more than 1 MiB.
+//!
+//! A subject is refused where weir could match it differently from Java:
+//!
+//! | the pattern has | and the subject has |
+//! |---|---|
+//! | `$` | a final line break |
+//! | `(?m)`, and `^` or `$` | any line break |
+//! | `\b` | a character other than ASCII |
+//! | `(?iu)` | a letter with irregular case, such as `İ` |
 
 use crate::java::{Pattern, PatternError, Replacement};
 

@@ -1,6 +1,9 @@
 //! A trust store, and its verdict on a peer's chain.
 //!
 //! Invariant: every entry is trusted as itself, and only an authority's entry can vouch for another certificate.
+//!
+//! Startup warns of an entry whose key cannot be used, an authority without `keyCertSign` or of version 1, and
+//! an expired certificate that is not an authority.
 
 use std::ops::Range;
 

@@ -4,6 +4,12 @@
 //! The kernel's read-ahead marks a cached page, and the thread that reads that page submits the next disk requests. It may
 //! then wait for the device. So after [`FileHandle::load`], bytes count as cached only if everything that such a read-ahead
 //! could request is cached too.
+//!
+//! - A cached read can continue a read-ahead that compaction, another process or a since closed file descriptor began. Its
+//!   worker then waits if the device's queue is full.
+//! - weir asks the kernel what is cached: exactly from Linux 6.5 on, and otherwise by the ends of each MiB. On a file
+//!   system that does not say, every read but those of the last few small batches takes the slower path of an uncached one.
+//!   Only ext4 and tmpfs were tested.
 
 use std::fs::File;
 use std::io::{self, IoSliceMut};

@@ -2,6 +2,12 @@
 //!
 //! The entries live here, under one lock, so eviction needs no log's lock. That lock is never held across I/O, and
 //! only the budget's lock is taken inside it.
+//!
+//! - A new producer evicts an entry only after at least half of the other entries were written more recently.
+//! - A producer that wrote to the partition more than once, most recently within 10 minutes, survives any number of
+//!   one-time producers, as long as such producers hold at most half of the entries.
+//! - An entry with an open transaction is never evicted.
+//! - Recovery keeps the entries with the newest record timestamps.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError};

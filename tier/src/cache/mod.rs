@@ -13,6 +13,16 @@
 //! lose its place. A returned [`FileRange`] pins its file in the cache until it is dropped: **hold none while you wait**.
 //! Cached files have no name, so a crash leaves nothing behind. A `file://` store's objects are not copied: a download
 //! opens the object and reads the range into the page cache.
+//!
+//! - Segments are downloaded in chunks of 8 MiB, smaller in a cache below 2 GiB. Readers share them, and each gets up to
+//!   128 MiB of read-ahead, which continues into the next segment.
+//! - When space is short, readers take turns in arrival order. A finished download is kept for its reader for 10 s.
+//! - A batch is sent only when all of it is cached. One that does not fit is read alone and exceeds the size until it is
+//!   sent. The same applies to one batch when unread responses have filled the cache for 10 s.
+//! - Under load, a response has at most 8 MiB or one batch for each partition, and all remote readers together get as many
+//!   turns to send as 16 other connections, so that they do not starve followers and producers.
+//! - An eighth of the size is for indexes. When the disk is full, the cache shrinks and tries its full size again after
+//!   10 s.
 
 mod config;
 mod driver;

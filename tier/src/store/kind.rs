@@ -1,4 +1,13 @@
 //! The kinds of store, and the threads and memory that each needs.
+//!
+//! Store requests run on their own threads, and their number does not depend on the number of readers.
+//! `weir plan` includes these figures, and 1.5 KiB for each file that the cache may hold.
+//!
+//! | store | downloads | reserved uploads | reserve for requests | each further upload | threads and client |
+//! |---|---|---|---|---|---|
+//! | `file://` | 4 | 2 | 0.2 MiB | 228 KiB | 1.2 MiB |
+//! | S3, Azure, GCS | 8 | 2 | 2.8 MiB | 416 KiB | 1.8 MiB |
+//! | HDFS | 4 | 1 | 6.6 MiB | 3.5 MiB | 1 MiB |
 
 use super::config::redact_url;
 use super::error::ConfigError;

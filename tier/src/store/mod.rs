@@ -9,6 +9,11 @@
 //!
 //! All I/O runs on the store's own threads, so its futures can be awaited anywhere and never block. Dropping one cancels
 //! the request. Objects are read through [`crate::cache::Cache`]. Keys are relative paths with `/` between their parts.
+//!
+//! Each partition copies one segment at a time. The reserve covers two uploads, or one to HDFS. While more partitions
+//! wait, each further upload borrows its memory from the shared pool for one segment, if no request needs it. The plan's
+//! row `uploads` shows the limit, an eighth of the pool. At most 60 uploads borrow, and one for every 144 file
+//! descriptors of the process.
 
 mod attempt;
 mod backend;

@@ -1,4 +1,8 @@
 //! A private folder that is written only through its descriptor, so that no other user can redirect a write.
+//!
+//! Files are created exclusively, relative to the directory's descriptor and never through a link. When
+//! capture runs as root, the JVM's user has access only to the subdirectory `dump.partial`, and only while it
+//! writes the dump.
 
 use std::fs::File;
 use std::io::{self, Write};

@@ -2,6 +2,16 @@
 //!
 //! Invariants: nothing is written until the folder is known not to be Kafka's; a file with its final name is complete; a failed
 //! step does not affect the others; possible secrets are omitted from settings and command lines.
+//!
+//! - `proc-status.txt`, `proc-limits.txt`, `proc-smaps_rollup.txt`: from `/proc/N`. JVM pause: none.
+//! - `cgroup.txt`: from `/proc/N/cgroup`, and `memory.*` of each cgroup up to the root. JVM pause: none.
+//! - `machine.txt`: from `/proc/meminfo`, `vm.max_map_count`, number of mappings. JVM pause: none.
+//! - `server.properties`: from the file named on the broker's command line. JVM pause: none.
+//! - `VM.version.txt`, `VM.flags.txt`, `VM.flags-all.txt`, `VM.command_line.txt`, `VM.system_properties.txt`,
+//!   `GC.heap_info.txt`, `VM.native_memory.txt`: from `jcmd`. JVM pause: negligible.
+//! - `Thread.print.txt`: from `jcmd`. JVM pause: milliseconds.
+//! - `GC.class_histogram.txt`: from `jcmd N GC.class_histogram -all`. JVM pause: about 1 s per GiB of heap.
+//! - `heap.hprof`: from `jcmd N GC.heap_dump -all`, written by the JVM itself. JVM pause: about 1 s per 125 MiB of heap.
 
 mod folder;
 mod jcmd;

@@ -6,6 +6,9 @@
 //! headers are built under a lease of the `fetch` budget, whose holder waits only for its peer. A request that waits for data or
 //! for that budget holds a lease of the `waiting` budget, which is never waited for. If `max.waiting.requests` requests are
 //! already waiting, the response has what is available, with a throttle time.
+//!
+//! A follower that has left the ISR returns OFFSET_NOT_AVAILABLE from its high watermark on, so that the consumer neither waits
+//! there nor resets its position.
 
 mod follower;
 mod response;

@@ -2,6 +2,9 @@
 //!
 //! Method: the response is encoded topic by topic from an immutable image, once to count and once while it is sent, so that
 //! a cluster of any size costs a window and one partition's values.
+//!
+//! While all brokers are fenced, each lists itself in Metadata responses. Kafka lists none, after which librdkafka never
+//! reconnects.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

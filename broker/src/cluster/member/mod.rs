@@ -3,6 +3,9 @@
 //! The metadata observer and the broker's heartbeats each have a thread and a runtime of their own, so that neither client
 //! load nor the opening of logs delays them. They communicate with the metadata publisher and the server only through
 //! [`Member`]'s state.
+//!
+//! At startup the broker checks the cluster's id and features, catches up with the metadata log, registers, opens its logs
+//! and asks to be unfenced.
 
 mod discovery;
 mod features;

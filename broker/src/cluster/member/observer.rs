@@ -1,5 +1,9 @@
 //! Follows the controllers' metadata log as a KRaft observer (KIP-595, KIP-630). It also tells the broker's connection to
 //! the controller which node leads the quorum.
+//!
+//! A snapshot that a JVM broker or an earlier release of weir left there may hold wrong partition epochs, so the broker
+//! fetches the metadata again at startup. It recognizes its own snapshots by a tagged field in their header, which Kafka
+//! ignores.
 
 use std::io;
 use std::sync::Arc;

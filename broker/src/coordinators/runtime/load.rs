@@ -6,6 +6,15 @@
 //!
 //! A replay sees only committed records. It pauses at a high watermark below the log end: the shard then serves reads, and
 //! takes commands once the rest is committed and replayed. No write could be committed before that anyway.
+//!
+//! The former leader may have acknowledged the records above a new leader's high watermark. Until those records are
+//! committed:
+//!
+//! - OffsetFetch for an affected group gets COORDINATOR_LOAD_IN_PROGRESS. After 5 s, or below the minimum ISR, it gets the
+//!   group's committed offsets if there are any, or UNSTABLE_OFFSET_COMMIT if it asks for stable ones.
+//! - The batches of an affected transactional id are not verified, and its markers are not sent.
+//! - Groups with offsets of a topic that is deleted meanwhile get COORDINATOR_LOAD_IN_PROGRESS, and lose those offsets
+//!   when the wait ends. The offsets stay if the topic is deleted and created again while the log is still being read.
 
 use std::hash::{BuildHasher, RandomState};
 use std::ops::Range;

@@ -1,4 +1,12 @@
 //! Keeps transactional ids within their part of the memory, by evicting the oldest idle ones of all shards.
+//!
+//! Ids may hold 2/3 of what the groups leave of the `groups` budget, and at least 1/16 of it unless other
+//! state has filled the pool.
+//!
+//! After a takeover or a failover, or with a smaller budget, a log may hold more ids than fit. The broker
+//! then evicts the oldest evictable ids while it loads the log, and groups may also take the last 1/16. A
+//! partition that is loading or cannot replicate writes no tombstones for those ids, so a later load with
+//! more memory finds them again.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

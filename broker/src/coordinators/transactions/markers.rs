@@ -1,4 +1,7 @@
 //! Writes transaction markers to the partitions that this broker leads.
+//!
+//! In a cluster, EndTxn responds once the outcome is replicated. Markers follow, and are retried until every
+//! partition's leader has confirmed them.
 
 use std::sync::Arc;
 use std::time::Duration;

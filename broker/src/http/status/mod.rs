@@ -1,6 +1,9 @@
 //! The status page at `/` and its JSON under `/status/`. `docs/reference/monitoring.md` describes the fields.
 //!
 //! Invariant: every response fits in one [`Document`]. A list that does not fit is cut and has `"truncated": true`.
+//!
+//! The history and the table of requests take at most 224 KiB of the plan's `base` term. Memory is sampled four
+//! times a second. A point covers 2 s in the shortest range and 30 min in the longest.
 
 mod disks;
 mod history;

@@ -13,6 +13,12 @@
 //!
 //! A fetcher never waits for a window: without one it appends in parts. `Log::truncations` is taken before every other lock of a
 //! log.
+//!
+//! CRCs, offsets and leader epochs are verified. Nothing is decompressed, and no batch is refused for its size or its producer.
+//!
+//! A log whose last batch has no leader epoch is truncated to its high watermark. An empty log has no leader epoch to compare.
+//! Unless it is in the ISR or eligible as leader, it restarts at the leader's log start if that is lower, and so gets what an
+//! unclean leader wrote there.
 
 mod fetcher;
 mod records;

@@ -1,6 +1,18 @@
 //! Makes producers wait while an in-sync follower is fetching but falls behind.
 //!
 //! The `replication` crate decides which followers are late. This module knows which of them are fetching.
+//!
+//! Producers do not wait for a follower in these cases:
+//!
+//! - It is outside the ISR, has disconnected, has stopped fetching the partition or cannot append.
+//! - It hangs, which shows as a second of silence, plus a second for each 32 MiB of its last response.
+//! - It has made a request wait for half of that request's timeout, or it has joined an ISR that was below
+//!   `min.insync.replicas`. Producers then ignore it until it has caught up once.
+//!
+//! Once an in-sync follower has been behind for a second, the leader takes about 1 MiB more for that
+//! partition, and then leaves its batches in their sockets until the follower has caught up. For as long as
+//! the overload lasts, it then takes what the follower copies in half a second at a time, so that further
+//! waits are short.
 
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};

@@ -2,6 +2,20 @@
 //!
 //! Locks are taken in the order: the partition's leadership, [`Replication`], the log. The high watermark is published under
 //! the second, so a deposed leader cannot move it.
+//!
+//! - Leaving the ISR: Once a second, the leader asks the controller to remove the followers that have lagged for
+//!   `replica.lag.time.max.ms`.
+//! - Joining the ISR: A follower needs every committed record, and must be unfenced under the broker epoch with which it
+//!   fetches.
+//! - A refused ISR change: As in Kafka, the leader waits for the metadata that explains it, and the high watermark keeps
+//!   waiting for the proposed followers. After 30 s it logs an error, and `/health` is `degraded` with `problems.isr_update`.
+//! - Follower fetches: They need ClusterAction. Client quotas and `max.incremental.fetch.session.cache.slots` do not apply.
+//! - Followers' high watermark: It travels with the next records, or alone after at most 25 ms (2 ms with a replica
+//!   selector).
+//! - After an election: ListOffsets returns OFFSET_NOT_AVAILABLE for the latest offset until the high watermark has reached
+//!   the start of the new epoch.
+//!
+//! Retention and compaction leave records above the high watermark alone.
 
 mod admission;
 pub(crate) mod fetch;

@@ -3,6 +3,10 @@
 //! A fetch never waits for the remote store. It starts a remote read for its connection and partition, and gets no records
 //! until that read has put verified batches in the cache; the read then wakes the partition's delayed fetches. A read
 //! outlives the fetch that started it, so a store that is slower than `fetch.max.wait.ms` still makes progress.
+//!
+//! A fetch waits only for its own `fetch.max.wait.ms`; the read continues for the next fetch on that connection. A
+//! response has whole batches of one segment for each partition, and does not wait for `fetch.min.bytes`. As in Kafka, a
+//! ListOffsets response waits for the slowest of its partitions.
 
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -7,6 +7,10 @@
 //!
 //! A fetch never waits for a store: a separate task downloads the range, checks its CRCs, stores the result and wakes
 //! the fetch. A copy counts only if the store still has an earlier segment (`store_check`).
+//!
+//! A copy that failed or was interrupted by a crash is repeated under the same keys, or deleted if it is no longer needed.
+//! The objects of a deleted topic are removed in the background, also after a restart. If a standalone server loses a
+//! partition's directory, its log continues after its last remote segment.
 
 mod catch_up;
 mod copy;

@@ -3,6 +3,9 @@
 //! An unmounted volume is an empty directory, and a wrong prefix accepts uploads. Either can begin at any time, so every
 //! step looks for a segment that was copied earlier. A plug-in need not tell a missing segment from a failure, and could not be
 //! asked for the confirmation, so only its new copies are checked.
+//!
+//! The check tries the partition's newest and oldest segment, then the newest of up to eight other partitions. An object that
+//! cannot be read is skipped. If no other one is found and the store is not confirmed, `/health` shows that error.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -1,5 +1,20 @@
 //! Schedules the copying of segments to remote storage and their deletion from it. Each of the two has its own queue, in
 //! which partitions take turns one step at a time.
+//!
+//! - The leader changes: The new leader reads the metadata to its end, then copies from its segment that holds the first
+//!   offset missing in the store. Segments of different leaders may overlap. It deletes unfinished copies once their
+//!   offsets are in the store.
+//! - A follower applies local retention: It deletes a segment only when finished remote segments with the same leader
+//!   epochs cover it. It learns of them once per task interval.
+//! - A replica is new, wiped or far behind: It takes the leader epochs and the producer state from the last remote
+//!   segment before the leader's local start, and fetches only what follows. A Kafka 3.9.2 replica that starts this way
+//!   loses the producer state, whoever wrote the segment.
+//! - An unclean election: Remote records whose leader epochs differ from the new leader's are not served. They are
+//!   deleted when the log start passes them.
+//! - A replica is reassigned: The broker forgets the partition's remote segments. No object is deleted.
+//! - The topic is deleted: Each partition's leader deletes its objects, and another replica takes over if it makes no
+//!   progress. If all replicas are down, they are deleted at the next startup of a weir broker that has a replica of
+//!   their metadata partition.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

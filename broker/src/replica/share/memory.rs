@@ -3,6 +3,20 @@
 //! Each group has one lease for its sessions and share partitions. The lease keeps what the group's sessions and its first
 //! share partitions took within the last [`PERIOD`], so a member that restarts needs no new memory. A large group stops
 //! growing before a small one does, so its lease also keeps memory for acknowledgements that arrive out of order.
+//!
+//! - A group keeps the memory of its sessions, and up to 64 KiB for its share partitions, for 65 to 130 s after they end.
+//!   A member that restarts within that time gets its session whatever other groups hold, also beyond
+//!   `group.share.max.share.sessions`.
+//! - A group that holds more than 1/64 of the budget stops growing when the budget is about three quarters full. The rest
+//!   is for smaller groups.
+//! - For acknowledgements out of order, a group keeps 1/8 of its share partitions' memory beyond 64 KiB, or what they
+//!   recently took, up to as much again.
+//! - When the budget is more than 9/16 full, share partitions without locks are closed. Each is opened again when it has
+//!   records. `weir_share_partitions` counts only the open ones.
+//!
+//! A share partition takes about 5 KB, and 1 KB more on a cluster member. A closed one takes 50 bytes in each session.
+//!
+//! Locks are kept as ranges of offsets, so a consumer that never acknowledges holds one range for each fetch.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,7 @@
 //! Share sessions: the partitions that one member fetches from this broker. A session ends with its connection.
+//!
+//! Kafka chooses a fetch's first partition by the session epoch, which serves the partitions unevenly. In weir,
+//! each partition with records comes first in a response once per round.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};

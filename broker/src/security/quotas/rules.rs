@@ -1,5 +1,9 @@
 //! The table of configured quotas, and Kafka's order of precedence among them. Users and client ids are stored as keyed
 //! hashes, so that every quota meter has the same size.
+//!
+//! The most specific entity that has the quota applies. The order is: the user with the client id, with the default
+//! client id, and alone; then the default user in the same three forms; then the client id; then the default client id.
+//! Connections with the same matching names share one quota. A default quota applies to each name separately.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, Hash, RandomState};

@@ -1,5 +1,7 @@
 //! Turns received batches into records, lazily: nothing is decompressed or parsed before `poll` asks for it. Input is
 //! untrusted.
+//!
+//! A compressed batch above 1 MiB is freed as it is read; a smaller one stays in memory with its records.
 
 mod chunk;
 mod decompress;

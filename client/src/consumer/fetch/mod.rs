@@ -2,6 +2,18 @@
 //!
 //! A fetch's `max_bytes` is only a soft reservation of `buffer.memory`. It makes other fetches ask for less, but does not
 //! keep their batches from using that memory. Otherwise an idle long poll would delay a large batch from another broker.
+//!
+//! Prefetch uses at most half of what decompression and the application leave. Each fetch asks only for memory that is
+//! available, and its response is admitted batch by batch as it arrives. When a batch does not fit, its connection waits,
+//! and `request.timeout.ms` does not run. Group and metadata requests use other connections and never wait for this
+//! memory.
+//!
+//! - Brokers get memory in turn. Partitions are delivered in turns of about 128 KiB as received, 1 MiB decompressed, or
+//!   one batch. One with more than its share queued is omitted from fetches.
+//! - A paused partition keeps its data, so `resume` needs no fetch. After a second of pause, the data is evicted if
+//!   batches of other partitions have arrived and cannot be admitted otherwise. It is evicted at once if decompression or
+//!   another consumer of the pool cannot progress. A revoked partition frees its data at once.
+//! - A batch is decompressed only as `poll` needs its records, so it may expand far beyond the limit.
 
 mod aborted;
 mod batches;

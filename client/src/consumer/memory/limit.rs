@@ -9,6 +9,8 @@
 //! - Only a pool that keeps asking stays in the queue, so one that is not polled delays nobody.
 //!
 //! Lock order: a consumer's state, its pool's `Ledger`, then the limit's `Book`.
+//!
+//! A quarter of the limit is divided into equal reserves, and consumers take turns at the rest, the longest waiting first.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};

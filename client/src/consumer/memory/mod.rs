@@ -8,6 +8,11 @@
 //!   block progress.
 //!
 //! Lock order: a consumer's state, then the ledger.
+//!
+//! If consumers share a pool, one that lacks memory for half a second evicts what the others have prefetched.
+//!
+//! Buffers above 4 KiB are anonymous mappings, so the bound does not depend on the application's allocator. Freed buffers
+//! are reused for one to two seconds, within the limit, and then returned to the system.
 
 mod account;
 mod block;

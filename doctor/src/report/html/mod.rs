@@ -2,6 +2,9 @@
 //!
 //! Invariants: the page has no script and no external URL, and a content security policy in its head forbids both. All text
 //! that does not come from this program goes through [`escape::Page::text`].
+//!
+//! The page lists the 50 largest buffers and mapped files, and JSON lists all of them. If the heap failed, the page shows
+//! the chart and the table of its holders instead.
 
 mod charts;
 mod compare;

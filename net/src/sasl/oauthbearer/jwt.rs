@@ -1,4 +1,8 @@
 //! Validates JSON Web Tokens (RFC 7519) as Kafka's two validators do: signed ones, and unsecured ones for development.
+//!
+//! As in Kafka, only spaces and ASCII control characters are trimmed from a signed token's user name, and its `iat`
+//! may be in the future. A key whose `use` is not `sig`, or whose `key_ops` lack `verify`, is ignored. A signed token
+//! is refused if a scope in `sasl.oauthbearer.scope.claim.name` is blank or repeated.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;

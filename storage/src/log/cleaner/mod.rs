@@ -6,6 +6,22 @@
 //! so a power failure cannot take the record that superseded a removed one.
 //!
 //! The parent module lists the order of the locks.
+//!
+//! | item | retained until |
+//! |---|---|
+//! | a record | a later committed record has its key |
+//! | a tombstone | the first pass that comes `delete.retention.ms` after it was first cleaned |
+//! | aborted records, records without a key | the first pass |
+//! | a transaction marker | `delete.retention.ms` after the transaction's last batch was removed |
+//! | a producer's last batch | the producer expires; the header remains after its records are removed |
+//!
+//! A log is eligible when its dirty ratio exceeds `min.cleanable.dirty.ratio`, or a dirty record is older than
+//! `max.compaction.lag.ms`. The cleaner stops before the active segment, the last stable offset, records that are not
+//! yet synced, and the first segment within `min.compaction.lag.ms`. As in Kafka, only an append rolls the active
+//! segment.
+//!
+//! Unchanged batches are copied without recompression, and an unchanged segment is not rewritten unless it is merged
+//! with others.
 
 mod backlog;
 mod filter;

@@ -5,6 +5,8 @@
 //! CRC, magic, offsets that grow without gap or overlap; the first batch that fails ends the log there. Recovery time is
 //! proportional to the unflushed tail. Whatever else is corrupt (indexes, snapshots, epochs) is rebuilt with a warning.
 //! None of this is needed for a log that has not changed since it was summarized (`summarized.rs`).
+//!
+//! Recovery points advance at each recovery, so repeated crashes do not make it longer.
 
 mod epochs;
 pub(crate) mod files;

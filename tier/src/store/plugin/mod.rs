@@ -4,6 +4,10 @@
 //! cancelled: it keeps its slot until the child responds or is gone, and one that takes too long has the child restarted.
 //! A read may name any byte: the child continues the stream of an earlier read, or begins one at a position from the offset
 //! index, as Kafka does.
+//!
+//! The child's default heap is 64 MiB, 58 MiB for each copy and 16 MiB for each download, which is sized for the upload
+//! buffers of 25 MiB and the chunks of 4 MiB of Aiven's plug-in. A stream stays open for up to 1 s for the next download,
+//! and at most 8 are open.
 
 mod request;
 mod turns;
