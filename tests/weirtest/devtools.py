@@ -9,9 +9,12 @@ import subprocess
 import tempfile
 import time
 
-FLAGS = ("--headless", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage", "--disable-quic", "--no-first-run",
+FLAGS = ("--headless", "--disable-gpu", "--disable-dev-shm-usage", "--disable-quic", "--no-first-run",
          "--disable-background-networking", "--disable-component-update", "--disable-sync", "--hide-scrollbars",
          "--remote-debugging-pipe")
+# Chromium refuses to start as root with its sandbox.
+if os.geteuid() == 0:
+    FLAGS += ("--no-sandbox",)
 # A machine may be busy; nothing here is judged by time.
 PATIENCE = 180
 
