@@ -3,6 +3,7 @@
 set -u
 # shellcheck source=packaging/kafka-image/settings.sh
 source "${BASH_SOURCE[0]%/*}/settings.sh"
+choose_file "$@" 2>/dev/null
 
 # A container of this image may also run Kafka's tools, Connect or Kafka itself. apache/kafka has no health check, so
 # `docker compose up --wait` does not wait for those. A node that is configured but not running is still unhealthy.

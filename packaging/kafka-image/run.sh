@@ -10,6 +10,31 @@ default_cluster_id=5L6g3nShT-eMCtK--X86sw
 
 die() { printf 'error: %s\n' "$1" >&2; exit 1; }
 
+# Bitnami names this file after the user's own options.
+use_bitnami_jaas_file() {
+  local file
+  for file in {"$bitnami_dir",/opt/bitnami/kafka/config}/kafka_jaas.conf; do
+    if [ -s "$file" ]; then
+      export KAFKA_OPTS="${KAFKA_OPTS-} -Djava.security.auth.login.config=$file"
+      return
+    fi
+  done
+}
+
+# Exits unless each file of the user is read, or is replaced by another file as in the original image.
+check_files() {
+  local names script handled=("$shared_file" "$mounted_file")
+  [ "$mounted_file" != "$shared_file" ] || handled+=("$default_file")
+  entrypoint.sh --refuse-unread-files "${handled[@]}"
+  if [ "$mounted_file" = "$default_file" ]; then
+    mapfile -t names < <(competing_variables)
+    [ ${#names[@]} -eq 0 ] || die "apache/kafka ignores $default_file because of ${names[*]}; remove the file, or mount it at $shared_file to apply both"
+  fi
+  for script in /docker-entrypoint-initdb.d/*.sh; do
+    [ ! -e "$script" ] || echo "warning: this image does not run $script" >&2
+  done
+}
+
 # is_formatted DIRECTORIES succeeds if one of the comma-separated directories holds a node's data.
 is_formatted() {
   local directories directory
@@ -41,7 +66,7 @@ choose_log_dirs() {
     log_dirs=$(default_log_dir)
     if [ "$log_dirs" != "$own_dir" ] || [ -s "$mounted_file" ] || [ "$roles" = controller ]; then export KAFKA_LOG_DIRS=$log_dirs; fi
   elif ! given log.dir >/dev/null && is_formatted "$own_dir" && ! is_formatted "$log_dirs"; then
-    # The images of weir 0.2.0 and earlier did not read the mounted file.
+    # Earlier images of weir did not read every mounted file.
     echo "warning: the data stays in $own_dir, although $mounted_file names $log_dirs; to choose, set KAFKA_LOG_DIRS" >&2
     export KAFKA_LOG_DIRS=$own_dir
     log_dirs=$own_dir
@@ -77,18 +102,13 @@ merged_properties() {
   printf '\n\n'
   while IFS= read -r -d '' entry; do
     name=${entry%%=*}
-    case $name in
-      # These are not properties of apache/kafka, and weir decides what they mean.
-      KAFKA_CFG_* | *_OPTS | *_LOG4J_* | KAFKA_JMX_* | KAFKA_HOME | KAFKA_VERSION | KAFKA_DEBUG | KAFKA_ENABLE_KRAFT | *_CLUSTER_ID) ;;
-      *_PORT | *_PORT_* | *_SERVICE_HOST) ;;
-      KAFKA_?*)
-        environment+=(-u "$name")
-        name=${name#KAFKA_}
-        name=${name//_/.}
-        name=${name//.../-}
-        name=${name//../_}
-        printf '%s=%s\n\n' "${name,,}" "${entry#*=}" ;;
-    esac
+    is_property "$name" || continue
+    environment+=(-u "$name")
+    name=${name#KAFKA_}
+    name=${name//_/.}
+    name=${name//.../-}
+    name=${name//../_}
+    printf '%s=%s\n\n' "${name,,}" "${entry#*=}"
   done < <(env -0)
 }
 
@@ -111,7 +131,10 @@ start_weir() {
     && ! is_formatted "$log_dirs,$(setting metadata.log.dir)"; then
     export CLUSTER_ID=$default_cluster_id
   fi
-  [[ " $* " =~ \ --log-format[\ =]json\  ]] || announce_readiness &
+  if ! [[ " $* " =~ \ --log-format[\ =]json\  ]]; then
+    [ ! -s "$mounted_file" ] || echo "The configuration is read from $mounted_file."
+    announce_readiness &
+  fi
   if [ -s "$mounted_file" ]; then
     resolve_secrets
     if [ -z "${KAFKA_LISTENERS-}" ] && [ -n "${KAFKA_ADVERTISED_LISTENERS-}" ]; then
@@ -155,6 +178,9 @@ while [[ ${1-} == [!-]*=* ]]; do
   export "${1?}"
   shift
 done
+choose_file "$@"
+use_bitnami_jaas_file
+check_files
 previous=
 for argument in "$@"; do
   if [ "$previous" = --override ]; then overrides+=("$argument"); elif [[ $argument == --override=* ]]; then overrides+=("${argument#*=}"); fi

@@ -1,9 +1,53 @@
 # shellcheck shell=bash
 # Sourced by the JVM image's scripts. It looks up the few properties that they need before a server has read them.
 
-mounted_file=/mnt/shared/config/server.properties
+shared_file=/mnt/shared/config/server.properties
+# apache/kafka reads this file only if nothing else sets a property.
+default_file=/etc/kafka/docker/server.properties
 # These are the KEY=VALUE arguments of --override.
 overrides=()
+
+# is_property NAME succeeds if apache/kafka takes a property from this variable. weir decides what the others mean.
+is_property() {
+  case $1 in
+    KAFKA_CFG_* | *_OPTS | *_LOG4J_* | KAFKA_JMX_* | KAFKA_HOME | KAFKA_VERSION | KAFKA_DEBUG | KAFKA_ENABLE_KRAFT | *_CLUSTER_ID) false ;;
+    *_PORT | *_PORT_* | *_SERVICE_HOST | KAFKA_MOUNTED_CONF_DIR*) false ;;
+    *) [[ $1 == KAFKA_?* ]] ;;
+  esac
+}
+
+# Prints the variables that set a property, except those that the guide tells users to add when they change to this image.
+competing_variables() {
+  local entry name
+  while IFS= read -r -d '' entry; do
+    name=${entry%%=*}
+    case $name in
+      KAFKA_MEMORY_BUDGET_BYTES | KAFKA_HTTP_LISTENER | KAFKA_LOG_DIRS | KAFKA_KAFKA_CONTROLLER_ENABLE) ;;
+      *) if [[ $name == KAFKA_CFG_* ]] || is_property "$name"; then printf '%s\n' "$name"; fi ;;
+    esac
+  done < <(env -0)
+}
+
+# choose_file ARGUMENT... sets `mounted_file`, which need not exist. Bitnami ignores the variables if it finds its file, so the script
+# then starts again without them: `unset` cannot remove a name with a dash.
+choose_file() {
+  local names
+  bitnami_dir=${KAFKA_MOUNTED_CONF_DIR:-/bitnami/kafka/config}
+  mounted_file=$shared_file
+  if grep -qs '[^[:space:]]' "$shared_file"; then
+    return
+  elif [ -s "$bitnami_dir/server.properties" ]; then
+    mounted_file=$bitnami_dir/server.properties
+    mapfile -t names < <(competing_variables)
+    if [ ${#names[@]} -gt 0 ]; then
+      echo "warning: as in Bitnami's image, $mounted_file replaces these variables: ${names[*]}" >&2
+      exec env "${names[@]/#/--unset=}" "$0" "$@"
+    fi
+    export CLUSTER_ID=${KAFKA_CLUSTER_ID:-${KAFKA_KRAFT_CLUSTER_ID:-${CLUSTER_ID-}}}
+  elif [ -s "$default_file" ]; then
+    mounted_file=$default_file
+  fi
+}
 
 # variable_of PROPERTY prints the name of the property's variable, without a prefix.
 variable_of() {
