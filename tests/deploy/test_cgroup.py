@@ -44,6 +44,16 @@ def commit(client, group):
     return {it["error"] for it in partitions_of(client.call("OffsetCommit", group=group, generation=-1, member="", topics=topics))}
 
 
+@pytest.mark.full
+def test_a_kill_at_the_limit_is_counted(test):
+    """Without this, the attacks could pass in a cgroup that enforces or reports nothing."""
+    # The pages are locked, so that swap cannot take them.
+    program = f"import ctypes; ctypes.CDLL(None).mlockall(2); b'x' * {64 * MIB}"
+    with memory_group(32 * MIB) as group:
+        equal((subprocess.call([*group.prefix, sys.executable, "-c", program]), group.oom_kills()), (-9, 1), "the exit code and the kills")
+    test.prove("the kernel kills a process that exceeds the limit, and the cgroup reports it")
+
+
 def test_the_default_budget_is_the_largest_whose_plan_fits(test):
     with memory_group(128 * MIB) as group:
         for limit, properties, budget, fits in [

@@ -5,7 +5,6 @@ import contextlib
 import itertools
 import json
 import os
-import re
 import socket
 import struct
 import time
@@ -17,9 +16,10 @@ from confluent_kafka.admin import ConfigResource
 
 from weirtest import brokers, wire
 from weirtest.budgeted import Server, create, tmpfs
+from weirtest.cgroups import cpu_group
 from weirtest.cluster import WEIR, Cluster
 from weirtest.encrypted import SECRET, USER, Listeners
-from weirtest.kit import WAIT, Skipped, check, equal, wait_until
+from weirtest.kit import WAIT, check, equal, wait_until
 from weirtest.weir import Weir, admin
 
 CLASS = "com.linkedin.kafka.cruisecontrol.metricsreporter.CruiseControlMetricsReporter"
@@ -127,24 +127,16 @@ def test_a_report_has_every_metric_that_the_sampler_needs_with_true_values(test)
 @pytest.mark.full
 @pytest.mark.root
 def test_cpu_use_is_a_fraction_of_the_cgroups_quota(test):
-    own = re.search(r"[:,]cpu(?:,\w+)*:/(.*)", Path("/proc/self/cgroup").read_text())
-    if not own:
-        raise Skipped("only cgroup v1 allows a CPU quota below a cgroup that has processes")
     server = Weir(test, overrides={**ON, f"{CLIENT}kubernetes.mode": "true"})
-    group = Path("/sys/fs/cgroup/cpu", own[1], test.name("weir"))
-    group.mkdir()
-    try:
-        (group / "cpu.cfs_quota_us").write_text(str(int((group / "cpu.cfs_period_us").read_text()) // 2))
-        (group / "cgroup.procs").write_text(str(server.pid))
+    with cpu_group(0.5) as group:
+        (group.inner / "cgroup.procs").write_text(str(server.pid))
         with Reports(server) as reports:
             reports.next()
             reported, used = reported_cpu_seconds(reports), cpu_seconds(server)
             wait_until(lambda: server.metrics() and cpu_seconds(server) > used + 1, "the broker works for a second")
             reports.next()
             ratio = (reported_cpu_seconds(reports) - reported) / (cpu_seconds(server) - used)
-    finally:
         server.kill()
-        group.rmdir()
     check(1.7 < ratio < 2.3, f"the reports have {ratio} times the use of one processor")
     test.prove("with a quota of half a processor, the reported use is twice that of one processor")
 

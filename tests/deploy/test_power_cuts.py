@@ -14,26 +14,20 @@ from pathlib import Path
 
 import pytest
 
-from weirtest import brokers, frames, server_log, wire
+from weirtest import brokers, frames, server_log, vm, wire
 from weirtest.budgeted import await_coordinator
 from weirtest.kit import WAIT, check, equal, wait_until
 
 pytestmark = [pytest.mark.full, pytest.mark.root, pytest.mark.external, pytest.mark.timeout(7200)]
 
-HOME = brokers.INTEROP / "vm"
 MODULES = ("virtio_pci", "virtio_blk", "virtio_net", "crc32c_generic", "xfs", "ext4")
-# All but the first three only shorten the boot.
-KERNEL_OPTIONS = "console=ttyS0 quiet panic=-1 cryptomgr.notests mitigations=off no_timer_check nokaslr init_on_alloc=0 rodata=off tsc=reliable"
 CUTS, PARTITIONS, WRITERS = 20, 2, 4
 # Segments roll often, and the largest batches go through the spool.
 PROPERTIES = {"log.segment.bytes": 2 << 20, "message.max.bytes": 2 << 20, "offsets.topic.num.partitions": 1, "memory.budget.bytes": "64MiB"}
 SIZES = {100: 120, 5_000: 60, 100_000: 8, 1_200_000: 1}
 # COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE and NOT_COORDINATOR.
 RETRIABLE = (14, 15, 16)
-INIT = """#!/bin/busybox sh
-/bin/busybox --install -s /bin
-mount -t proc proc /proc && mount -t sysfs sysfs /sys && mount -t devtmpfs devtmpfs /dev
-for module in {modules}; do insmod /$module; done
+INIT = """
 ip link set lo up && ip link set eth0 up && ip address add 10.0.2.15/24 dev eth0
 mount -t ext4 -o ro /dev/vdc /opt
 {brokers}
@@ -97,20 +91,17 @@ class Machine:
     """Debian's kernel with an initramfs of busybox, and weir on a disk of its own. Its network reaches nothing, and only the brokers' ports lead into it."""
 
     def __init__(self, test, properties):
-        check(HOME.exists(), "the kernel is missing: run tests/deploy/setup_systemd.sh --full")
         self.test, self.console = test, test.scratch / "console.log"
         self.brokers = [Broker(test, "xfs"), Broker(test, "ext4")]
         root = test.scratch / "initramfs"
-        for directory in ("bin", "dev", "opt", "proc", "sys", *(it.file_system for it in self.brokers)):
+        for directory in ("opt", *(it.file_system for it in self.brokers)):
             (root / directory).mkdir(parents=True)
-        shutil.copy(HOME / "bin/busybox", root / "bin")
         (test.scratch / "opt").mkdir()
         test.run("strip", "-o", "opt/weir", brokers.BINARY)
         test.run("mkfs.ext4", "-q", "-O", "^has_journal", "-d", "opt", "opt.img", "1G")
         for library in map(Path, re.findall(r"(/\S+) \(0x", test.run("ldd", brokers.BINARY))):
             (root / library.parent.relative_to("/")).mkdir(parents=True, exist_ok=True)
             shutil.copy(library, root / library.relative_to("/"))
-        modules = [Path(shutil.copy(it, root)).name for it in self.modules()]
         starts = []
         for device, broker in zip(("vda", "vdb"), self.brokers, strict=True):
             name = broker.file_system
@@ -118,28 +109,14 @@ class Machine:
                                                   "advertised.listeners": f"PLAINTEXT://{broker.address}", "http.listener": ""}
             overrides = " ".join(f"--override {key}={value}" for key, value in settings.items())
             starts.append(f"(mount -t {name} /dev/{device} /{name} && NO_COLOR=1 /opt/weir server {overrides}; echo {name} has ended) &")
-        (root / "init").write_text(INIT.format(modules=" ".join(modules), brokers="\n".join(starts)))
-        (root / "init").chmod(0o755)
-        test.run("sh", "-c", 'find . | "$0" cpio -o -H newc >../initramfs.cpio', HOME / "bin/busybox", cwd=root)
-
-    @staticmethod
-    def modules():
-        """The files of MODULES, each after those that it needs. A module that is built into the kernel has none."""
-        [directory] = HOME.glob("lib/modules/*")
-        lines = [line.replace(":", "").split() for line in (directory / "modules.dep").read_text().splitlines()]
-        needs = {Path(files[0]).stem: files[::-1] for files in lines if files}
-        return [directory / file for file in dict.fromkeys(file for name in MODULES for file in needs.get(name, []))]
+        vm.pack(test, root, MODULES, INIT.format(brokers="\n".join(starts)))
 
     @contextlib.contextmanager
     def powered(self):
         """Boots the machine, waits for its brokers, and cuts the power at the end."""
-        [kernel] = HOME.glob("boot/vmlinuz-*")
         forwards = "".join(f",hostfwd=tcp:{it.address}-:{it.port}" for it in self.brokers)
-        self.console.write_text("")
-        # Under nested virtualization KVM can be present and yet hang the guest, so the processor is always emulated.
-        qemu = self.test.spawn(
-            "qemu-system-x86_64", "-accel", "tcg", "-m", "512", "-nodefaults", "-display", "none", "-no-reboot",
-            "-kernel", kernel, "-initrd", "initramfs.cpio", "-append", KERNEL_OPTIONS, "-serial", f"file:{self.console}",
+        qemu = vm.boot(
+            self.test, self.console, "-m", "512",
             "-netdev", f"user,id=net,restrict=on{forwards}", "-device", "virtio-net-pci,netdev=net,romfile=",
             *(word for it in self.brokers for word in ("-drive", f"file={it.disk},format=raw,if=virtio")),
             "-drive", "file=opt.img,format=raw,if=virtio,readonly=on")

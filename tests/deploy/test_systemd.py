@@ -9,12 +9,11 @@ from pathlib import Path
 
 import pytest
 
-from weirtest import brokers
+from weirtest import brokers, namespaces
 from weirtest.kit import WAIT, check, equal, wait_until
 
 BOOT = r"""
 set -eu
-for it in /sys/fs/cgroup{,/*}/cgroup.procs; do [ ! -e "$it" ] || echo 0 >"$it"; done
 mkdir /run/{upper,work,root}
 mount -t overlay -o lowerdir=/,upperdir=/run/upper,workdir=/run/work overlay /run/root
 cd /run/root
@@ -76,14 +75,12 @@ def build_deb(test):
 def booted(test, package):
     work = test.scratch / "namespaces"
     work.mkdir()
-    holder = subprocess.Popen(["bash", brokers.ROOT / "tests/weirtest/namespaces.sh", work, test.scratch], cwd="/", stdin=subprocess.PIPE,
-                              stdout=subprocess.PIPE, text=True, start_new_session=True)
+    holder = namespaces.hold(work, test.scratch)
     try:
         inside = holder.stdout.readline().strip()
         check(inside, "cannot make the namespaces")
         with open(test.scratch / "boot.log", "wb") as log:
-            nspawn = subprocess.Popen(["nsenter", "--target", inside, "--mount", "--net", "--pid", "--cgroup", "bash", "-c", BOOT, package],
-                                      stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+            nspawn = subprocess.Popen([*namespaces.prefix(inside), "bash", "-c", BOOT, package], stdin=subprocess.DEVNULL, stdout=log, stderr=log)
 
         def find_systemd(pid):
             with contextlib.suppress(OSError):
@@ -109,6 +106,18 @@ def test_the_unit_needs_nothing_that_systemd_239_lacks(test):
     equal({name for section in unit.values() for name in section} - SETTINGS_OF_239, {"OOMPolicy"}, "newer settings")
     equal((unit["Service"]["Type"], unit["Service"]["OOMPolicy"]), ("notify", "continue"), "the type, and the policy that 239 always has")
     test.prove("the only newer setting asks for what systemd 239 does anyway")
+
+
+@pytest.mark.full
+@pytest.mark.root
+@pytest.mark.external
+def test_systemd_boots_and_gives_a_service_its_cgroup(test):
+    """test_cgroup_v2.py runs this test, because its emulated processor is too slow to build the package."""
+    with booted(test, os.devnull) as system:
+        system("systemd-run --unit=weir sleep infinity")
+        [pid] = system.show("MainPID")
+        system(f"grep :/system.slice/weir.service /proc/{pid}/cgroup")
+    test.prove("systemd runs a service in a cgroup of the test's namespace")
 
 
 @pytest.mark.root

@@ -1,8 +1,9 @@
 #!/usr/bin/env bash
-# Usage: namespaces.sh DIRECTORY SCRATCH. Holds mount, network, process and cgroup namespaces for podman until its standard input ends.
+# Usage: namespaces.sh DIRECTORY SCRATCH CGROUP. Holds mount, network, process and cgroup namespaces until its standard input ends.
 # It prints the id of a process in them. At the end it removes its cgroups and DIRECTORY, and the kernel kills all that ran inside.
+# CGROUP is the parent of its cgroup under version 2, and empty under version 1.
 set -euo pipefail
-directory=$1 scratch=$2
+directory=$1 scratch=$2 delegated=$3
 
 # Prints the mount point and the controllers of each cgroup hierarchy. crun refuses a mixture of both versions.
 # Version 1's CPU controller is left out: in a cgroup of it, all containers together would get the share of one busy thread.
@@ -32,6 +33,7 @@ inside() {
   mount -t sysfs sysfs /sys
   if [ "$list" = /sys/fs/cgroup ]; then
     mount -t cgroup2 cgroup2 /sys/fs/cgroup
+    echo +memory +pids >/sys/fs/cgroup/cgroup.subtree_control
   else
     mount -t tmpfs -o mode=755 tmpfs /sys/fs/cgroup
     while read -r point controllers; do
@@ -53,14 +55,22 @@ remove_cgroup() {
   done
 }
 
-if [ "${3-}" = inside ]; then
-  inside
-  exit
-fi
+case ${4-} in
+  in-cgroup)
+    # Under version 2, containers get limits only if the root of the namespace has no processes.
+    if [ -n "$delegated" ]; then
+      mkdir "$5"/{holder,commands}
+      echo 0 >"$5/holder/cgroup.procs"
+    fi
+    exec unshare --mount --net --pid --fork --kill-child bash "$0" "${@:1:3}" inside ;;
+  inside)
+    inside
+    exit ;;
+esac
 
 cgroups=()
 while read -r point controllers; do
-  parent=$point$(sed -n "s|^[0-9]*:$controllers:||p" /proc/self/cgroup)
+  parent=${delegated:-$point$(sed -n "s|^[0-9]*:$controllers:||p" /proc/self/cgroup)}
   # These are left if this script itself was killed.
   for old in "$parent"/weir-podman-*; do
     [ ! -d "$old" ] || [ -d "/proc/${old##*-}" ] || remove_cgroup "$old"
@@ -77,7 +87,7 @@ done < <(hierarchies)
 code=0
 (
   for cgroup in "${cgroups[@]}"; do echo "$BASHPID" >"$cgroup/cgroup.procs"; done
-  exec unshare --mount --net --cgroup --pid --fork --kill-child bash "$0" "$directory" "$scratch" inside
+  exec unshare --cgroup bash "$0" "$@" in-cgroup "${cgroups[0]}"
 ) || code=$?
 for cgroup in "${cgroups[@]}"; do remove_cgroup "$cgroup"; done
 rm -rf "$directory"

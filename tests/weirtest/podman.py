@@ -19,7 +19,7 @@ import subprocess
 import tempfile
 from pathlib import Path
 
-from weirtest import brokers, jvm, server_log
+from weirtest import brokers, jvm, namespaces, server_log
 from weirtest.kit import WAIT, Failed, check, wait_until
 from weirtest.wire import Wire
 
@@ -180,10 +180,8 @@ class Podman:
         (self.directory / "containers.conf").write_text(CONTAINERS_CONF.format(directory=self.directory))
         storage = STORAGE_CONF.format(graph=self.directory / "storage", run="/run/containers/storage", shared=json.dumps([str(STORE)]))
         (self.directory / "storage.conf").write_text(storage)
-        # In a session of its own, the script survives the kill of the test's process group, and cleans up.
         with open(test.scratch / "namespaces.log", "ab") as log:
-            self.holder = subprocess.Popen(["bash", Path(__file__).with_name("namespaces.sh"), self.directory, test.scratch], cwd="/",
-                                           stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, text=True, start_new_session=True)
+            self.holder = namespaces.hold(self.directory, test.scratch, log)
         self.pid = self.holder.stdout.readline().strip()
         check(self.pid, "cannot make the namespaces:", (test.scratch / "namespaces.log").read_text())
 
@@ -212,9 +210,7 @@ class Podman:
 
     def command(self, *command):
         """The command line that runs a program in all of the namespaces, for `test.run` or `test.spawn`. /run and /dev/shm are private there."""
-        # The program joins the cgroups of the namespace first, so that the cgroups which it makes are below those.
-        join = 'for it in /sys/fs/cgroup{,/*}/cgroup.procs; do [ ! -e "$it" ] || echo 0 >"$it"; done; exec "$@"'
-        return ["nsenter", "--target", self.pid, "--mount", "--net", "--pid", "--cgroup", f"--wdns={self.test.scratch}", "bash", "-c", join, "-",
+        return [*namespaces.prefix(self.pid, self.test.scratch),
                 "env", f"CONTAINERS_CONF={self.directory}/containers.conf", f"CONTAINERS_STORAGE_CONF={self.directory}/storage.conf",
                 *map(str, command)]
 
