@@ -6,7 +6,7 @@ root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 cd "$root"
 source tests/install.sh
 
-release=ed2e3980
+release=997fa519
 home=$dir/semver
 [ -x "$dir/bin/cargo-semver-checks" ] || again cargo install --quiet --locked cargo-semver-checks@0.51.0 --root "$dir"
 
@@ -21,6 +21,7 @@ describe() {
 # The format of the JSON depends on the toolchain.
 baseline=$home/$release-$(rustc --version | cut -d' ' -f2)
 if [ ! -d "$baseline" ]; then
+  rm -rf "$home/source"
   mkdir -p "$home/source"
   git archive "$release" | tar -x -C "$home/source"
   describe "$home/source" "$baseline"
