@@ -46,8 +46,6 @@ SMALL_BYTES, SMALL_RATE = 100, 200
 FOLLOWER = 3
 # The controller checks sessions periodically, and its decision then has to reach the leaders.
 ISR_ALLOWANCE_SECONDS = 3
-# A fault is injected only a few times, so a difference in the longest wait that scheduling alone can cause decides nothing.
-WAIT_NOISE_MS = 250
 # Retention frees pages about as fast as the load takes them, so this covers a turn of any length.
 SUPPLIED_BYTES = 1024 * MIB
 # Kafka's defaults, which the tests' clusters would otherwise change.
@@ -269,9 +267,7 @@ def check_fault(phase: str, times: int, contenders: list[Contender], properties:
             seconds, wait_ms = it.lose_follower(phase, limit)
             left[it.name], waits[it.name] = max(left.get(it.name, 0), seconds), max(waits.get(it.name, 0), wait_ms)
     yield f"a {phase} follower leaves the ISR within {limit:g} s", seen(left, ".1f"), Verdict.of(left[WEIR] <= limit)
-    verdict = Verdict.HOLDS if waits[WEIR] <= max(waits.get(KAFKA, 0), WAIT_NOISE_MS) else Verdict.UNDECIDED
-    if KAFKA in waits and waits[WEIR] > waits[KAFKA] + WAIT_NOISE_MS:
-        verdict = Verdict.MISSED
+    verdict = Verdict.of(waits[WEIR] <= waits[KAFKA]) if KAFKA in waits else Verdict.UNDECIDED
     yield f"longest wait with acks=1 and a {phase} follower, ms", seen(waits, ".0f"), verdict
 
 
