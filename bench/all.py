@@ -27,6 +27,7 @@ from weirtest import brokers, measure
 FAILED = "FAILED"
 LIBRARIES = ("libweir_java.so", "libweir_python.so")
 KAFKA_ATTACKS = " ".join(f"--only {name}" for name in ("large-batch", "burst", "prefix", "slow", "idle", "hostile"))
+TUNED_KAFKA = f"kafka-4.4.0{brokers.TUNED}"
 
 
 class Step(NamedTuple):
@@ -47,13 +48,17 @@ STEPS = {
     "replication": Step(9, "bench/replication.py --check --only speed --warm-up 180 --warm-seconds 240 --max-seconds 240", "three replicas: CPU time and p99"),
     "tier": Step(6, "bench/tier.py --check --max-seconds 45", "remote reads"),
     "attack": Step(6, "bench/attack.py --start weir --budget 64MiB --check", "memory when idle and under attack"),
-    "start": Step(2, "bench/start.py --kafka-partitions 1000 --budget 1GiB --check", "startup with 10,000 partitions, and Kafka's with 1,000"),
+    "attack-tuned": Step(16, f"bench/attack.py --start {TUNED_KAFKA}", "the same for a tuned Kafka"),
+    "run-tuned": Step(2, f"bench/run.py --contenders {TUNED_KAFKA} --quick --only producer --pieces 1 --warm-seconds 0", "its memory under produce loads"),
+    "buffer-cache": Step(2, "bench/buffer_cache.py", "Kafka's CPU time with jdk.nio.maxCachedBufferSize"),
+    "start": Step(4, "bench/start.py --kafka-partitions 1000 --budget 1GiB --check", "startup with 10,000 partitions, and both Kafkas' with 1,000"),
     "start-100k": Step(3, "bench/start.py --only weir --partitions 100000 --budget 1GiB --check", "startup with 100,000 partitions"),
     "overload": Step(25, "bench/overload.py --check --turns 12 --max-seconds 850", "overload, and the loss of a follower"),
     "copies": Step(7, "bench/replay.py --copies", "plain copies of the incident's bytes"),
     "replay": Step(6, "bench/replay.py --check", "the incident, and its chart"),
     "replay-2": Step(6, "bench/replay.py --check", "the second of three replays in a row"),
     "replay-3": Step(6, "bench/replay.py --check", "the third"),
+    "replay-tuned": Step(5, "bench/replay.py --tuned", "the incident's load on a tuned Kafka"),
     "tls": Step(6, "bench/tls.py --check", "produce and fetch over TLS"),
     "cleaner": Step(3, "bench/cleaner.py --check --records 1000000 --max-seconds 60", "compaction"),
     "transactions": Step(2, "bench/transactions.py --check --seconds 3", "transactions"),
@@ -62,12 +67,12 @@ STEPS = {
     "slow-link": Step(5, "bench/slow_link.py --check --seconds 1 --max-seconds 60", "slow links; needs root"),
     "client": Step(7, "bench/client.py --check --max-seconds 30", "weir-client: CPU time and memory", ("examples/bench_peer",)),
     "bindings": Step(6, "bench/bindings.py --check --max-seconds 60", "Java and Python consumers: CPU time and memory", LIBRARIES),
-    "many-consumers": Step(4, "bench/many_consumers.py --check", "memory of many consumers in one process", LIBRARIES),
+    "many-consumers": Step(6, "bench/many_consumers.py --check", "memory of many consumers in one process", LIBRARIES),
     "doctor": Step(8, "bench/doctor.py --check", "the doctor; its first run also builds two peers and the dumps"),
     "demo": Step(1, "{binary} demo", "the peak of weir demo"),
     "start-300k": Step(11, "bench/start.py --only weir --partitions 300000 --budget 2GiB", "startup with 300,000 partitions", is_default=False),
     "sizing": Step(2, "tests/pytest.sh tests/cluster --full -n 0 -rP -k 'sizing or many_replicas'", "memory per replica and peer", is_default=False),
-    "attack-kafka": Step(14, f"bench/attack.py --start kafka-4.4.0 {KAFKA_ATTACKS}", "Kafka's memory under attack", is_default=False),
+    "attack-kafka": Step(14, f"bench/attack.py --start kafka-4.4.0 {KAFKA_ATTACKS}", "the default Kafka's memory under attack", is_default=False),
 }
 
 

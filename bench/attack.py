@@ -2,6 +2,7 @@
 """The memory attacks, with a well-behaved producer and group member beside them.
 
     attack.py --start weir [--budget 64MiB]      on a broker of its own; also kafka-4.4.0, kafka-3.9.2
+    attack.py --start kafka-4.4.0-tuned          on a Kafka that is tuned for memory, with a new JVM for each attack
     attack.py --bootstrap HOST:PORT --pid PID    on one that runs
     --only NAME      burst, burst-held, held-few, prefix, slow, idle, questions, greedy, hostile, large-batch (may be given several times)
     --short          smaller and shorter variants, for every check
@@ -383,7 +384,8 @@ def main():
             sys.exit(f"/proc/{options.pid}/status has no RssAnon: cannot measure memory")
         print(f"base: {mib(base)} MiB", flush=True)
         todo = attacks(options.bootstrap, options.short, options.seed, options.hold_ms)
-        for name in [n for n in todo if not options.only or n in options.only]:
+        names = [n for n in todo if not options.only or n in options.only]
+        for name in names:
             what, attack = todo[name]
             r = run(name, what, attack, options.bootstrap, options.pid, budget, base, broker)
             results.append(r)
@@ -394,11 +396,12 @@ def main():
                   + (f"back at base after {r['back_after_s']} s" if r["back_after_s"] is not None else "not back at base"), flush=True)
             for w in r["wrong"]:
                 print(f"       {w}", flush=True)
-            if broker and not options.check and r["wrong"]:
-                # A broker that an attack has hurt would say nothing about the next one.
+            # A broker that an attack has hurt would say nothing about the next one. Neither would a heap that an attack has grown.
+            has_grown = broker and broker.kind.endswith(measure.brokers.TUNED) and name != names[-1] and broker.process.poll() is None
+            if broker and not options.check and (r["wrong"] or has_grown):
                 broker.kill()
                 broker.remove()
-                broker = start(len(results))
+                broker = start(len(results)) if name != names[-1] else None
                 todo = attacks(options.bootstrap, options.short, options.seed, options.hold_ms)
             elif broker and broker.process.poll() is not None:
                 ended = broker.process.returncode

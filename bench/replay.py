@@ -7,6 +7,8 @@
 4. Kafka's own producers and consumers repeat a part of the load, at their default timeouts.
 5. Kafka takes the cluster back, and reads what either has tiered.
 
+With --tuned, a Kafka 3.9.2 that is tuned for memory gets the load of step 3 instead, and no other step runs.
+
 Prints a table, writes docs/images/replay.svg, and exits with 1 if a step does not hold. bench/replay.md describes the method.
 Needs tests/setup.sh and tests/tier/setup.sh, 10 GiB of memory and 24 GB in TMPDIR. WEIR_BIN names the binary."""
 
@@ -22,6 +24,7 @@ import sys
 import tempfile
 import threading
 import time
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor, wait
 from pathlib import Path
 from typing import Any
@@ -98,16 +101,49 @@ class Replay:
         self.rows.append(["" if any(row[0] == self.step for row in self.rows) else self.step, what, result])
         self.say(f"  {what}: {result}")
 
-    def run(self) -> tuple[Samples, Samples, Samples]:
-        """Returns the memory of Kafka, of weir, and of weir's children."""
-        self.begin("1 Kafka 3.9.2")
+    @contextlib.contextmanager
+    def deployed(self, is_tuned: bool = False) -> Iterator[tuple[Cluster, stores.Hdfs]]:
+        """A cluster of Kafka that has offloaded the tiered topic."""
         with contextlib.ExitStack() as running:
             hdfs = stores.Hdfs(self.scratch / "hdfs")
             running.callback(hdfs.stop)
             plugin = plugins.on_hdfs(hdfs) | {
                 "kafka.libs": None, "rsm.config.staging.dir": self.scratch, "remote.log.metadata.manager.listener.name": "BROKER"}
-            cluster = running.enter_context(deployment.new_cluster(self.test, self.form, plugin))
+            cluster = running.enter_context(deployment.new_cluster(self.test, self.form, plugin, is_tuned))
             self.fill(cluster)
+            yield cluster, hdfs
+
+    def run_tuned(self) -> None:
+        """Starts all clients together, as `serve` does. Their errors are a result, and do not fail the run."""
+        self.begin("tuned Kafka 3.9.2")
+        with self.deployed(is_tuned=True) as (cluster, _):
+            # No producer holds back its last byte for a reader, because its request would keep that reader's out of Kafka's memory pool.
+            load = Load(cluster, self.form, self.history, 1)
+            for client in load.clients:
+                client.connect()
+            start = threading.Barrier(len(load.clients))
+            with sampling([node.pid for node in cluster.brokers.values()]) as samples, ThreadPoolExecutor(len(load.clients)) as pool:
+                try:
+                    runs = [pool.submit(client.run, start) for client in load.clients]
+                    wait(runs[:len(load.producers)])
+                    load.enough.set()
+                    for run in runs:
+                        run.result()
+                finally:
+                    start.abort()
+                    load.abort()
+            waits = [it.longest_wait_s for it in load.producers if it.offset is not None]
+            errors = [it.error for it in load.clients if it.error]
+            self.report("batches", f"{len(waits)} of {len(load.producers)} acknowledged"
+                                   + (f"; median {statistics.median(waits):.0f} s, slowest {max(waits):.0f} s" if waits else ""))
+            self.report("remote reads", f"{size_text(load.read_bytes())}; longest wait of a reader {max(it.longest_wait_s for it in load.readers):.0f} s")
+            self.report("client errors", "; ".join([f"{len(errors)} in {samples[-1][0]:.0f} s", *errors[:3]]))
+            self.report("peak RssAnon", f"{', '.join(measure.mib(max(it)) for it in zip(*(sizes for _, sizes in samples), strict=True))} MiB")
+
+    def run(self) -> tuple[Samples, Samples, Samples]:
+        """Returns the memory of Kafka, of weir, and of weir's children."""
+        self.begin("1 Kafka 3.9.2")
+        with self.deployed() as (cluster, hdfs):
             failed = Load(cluster, self.form, self.history, 0)
             kafka, requested_bytes = self.exhaust(cluster, failed)
             self.begin("2 weir doctor")
@@ -310,10 +346,16 @@ def main() -> int:
     parser.add_argument("--keep", action="store_true", help="keep the doctor's report, and the logs and data of the last step")
     parser.add_argument("--check", action="store_true", help=f"also fail if an ISR shrinks, or the median batch takes over {MEDIAN_GATE} of the slowest one's time")
     parser.add_argument("--copies", action="store_true", help="first time plain copies of the same bytes beside the same readers")
+    parser.add_argument("--tuned", action="store_true", help="only run the load of step 3 on a Kafka that is tuned for memory; writes no chart")
     options = parser.parse_args()
+    if options.tuned and (options.check or options.copies):
+        parser.error("--tuned does not run weir: omit --check and --copies")
     scratch = Path(tempfile.mkdtemp(prefix="weir-replay-"))
     replay = Replay(deployment.SHORT if options.short else deployment.FULL, scratch, options.copies)
     try:
+        if options.tuned:
+            replay.run_tuned()
+            return 0
         samples = replay.run()
     except Failed as failure:
         print(f"FAIL in step {replay.step}: {failure}", file=sys.stderr)

@@ -9,6 +9,7 @@ receives, checks, appends and answers and does nothing else: what a broker could
     run.py --check                                    exit code 1 if a gate is missed, or else 3 if one is undecided
     run.py --gates                                    --check without the bare server, which no gate needs
     run.py --contenders weir,kafka-4.4.0              who takes part, in turns of seconds, each on a fresh directory
+    run.py --contenders kafka-4.4.0-tuned             a Kafka that is tuned for memory
     run.py --against REV                              also a build of that commit (or a binary), without a gate
     run.py --report FILE                              everything as JSON
 

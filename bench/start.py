@@ -3,7 +3,7 @@
 never flushed. Time runs from exec to the first answered Metadata and Produce. Contenders run one after the other in one
 run, each on a directory of its own:
 
-    python3 bench/start.py                                  # weir and Apache Kafka, 10,000 partitions each
+    python3 bench/start.py                                  # weir, Apache Kafka and a tuned Kafka, 10,000 partitions each
     python3 bench/start.py --only weir --budget 64MiB --check
     python3 bench/start.py --only weir --partitions 100000 300000 --budget 2GiB
 
@@ -212,7 +212,7 @@ def main():
     directory = Path(tempfile.mkdtemp(prefix="weir-start-", dir=options.dir))
     report = []
     try:
-        for kind in options.only or ["weir", "kafka-4.4.0"]:
+        for kind in options.only or ["weir", "kafka-4.4.0", "kafka-4.4.0-tuned"]:
             is_fewer = kind != "weir" and options.kafka_partitions
             for partitions in [options.kafka_partitions] if is_fewer else options.partitions:
                 contender(kind, partitions, options, directory / kind, report)

@@ -34,6 +34,16 @@ JVM_PERFORMANCE = ["-server", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20", "-XX:In
                    "-XX:+ExplicitGCInvokesConcurrent", "-Djava.awt.headless=true"]
 # For short-lived JVMs, in which the optimizing compiler and the verification of classes cost more than the work.
 QUICK = ["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:-UsePerfData", "-XX:+UnlockDiagnosticVMOptions", "-XX:-BytecodeVerificationRemote"]
+# A kind with this suffix, such as kafka-4.4.0-tuned, is a Kafka that is tuned for memory and still accepts requests of 100 MiB, as weir
+# does. bench/README.md gives the reason for each setting.
+TUNED = "-tuned"
+TUNED_PROPERTIES = {
+    "queued.max.request.bytes": 100 << 20, "num.network.threads": 2, "num.io.threads": 2, "socket.receive.buffer.bytes": 1 << 20,
+    "socket.send.buffer.bytes": 1 << 20, "log.cleaner.dedupe.buffer.size": 4 << 20}
+TUNED_TIERED_PROPERTIES = {
+    **TUNED_PROPERTIES, "num.replica.fetchers": 1, "remote.log.reader.threads": 10, "remote.log.reader.max.pending.tasks": 1000,
+    "fetch.max.bytes": 1 << 20}
+JVM_TUNED = ["-XX:+UseSerialGC", "-Xms64m", "-Xmn24m", "-XX:MinHeapFreeRatio=20", "-XX:TrimNativeHeapInterval=5000", "-Djava.awt.headless=true"]
 CACHE = INTEROP / "cluster"
 _LIBC = ctypes.CDLL(None, use_errno=True)
 # Runs the command after it as die_with_parent would, without Python code between fork and exec.
@@ -167,6 +177,9 @@ class Broker:
             self.properties["http.listener"] = self.http
             if budget:
                 self.properties["memory.budget.bytes"] = str(budget)
+        is_tuned = kind.endswith(TUNED)
+        if is_tuned:
+            self.properties.update(TUNED_PROPERTIES)
         self.properties.update(overrides or {})
         if dynamic_quorum:
             self.properties["controller.quorum.bootstrap.servers"] = f"127.0.0.1:{controller}"
@@ -179,8 +192,7 @@ class Broker:
             if not binary.exists():
                 raise SystemExit(f"{binary} is missing: build it, or set WEIR_BIN")
             command = [str(binary), "server", str(file)]
-        elif kind.startswith("kafka-") and kind[6:] in KAFKA_VERSIONS:
-            version = kind[6:]
+        elif kind.startswith("kafka-") and (version := kind[6:].removesuffix(TUNED)) in KAFKA_VERSIONS:
             # A directory that another server left is taken as it is.
             if not Path(self.properties["log.dirs"].split(",")[0], "meta.properties").exists():
                 done = subprocess.run(
@@ -189,12 +201,12 @@ class Broker:
                 if done.returncode != 0:
                     raise SystemExit(f"format of {kind} failed:\n{done.stdout}{done.stderr}")
             home = INTEROP / f"kafka-{version}"
-            command = ["java", f"-Xmx{heap}", f"-Xms{heap}", *JVM_PERFORMANCE, *java_options,
+            command = ["java", f"-Xmx{heap}", *(JVM_TUNED if is_tuned else [f"-Xms{heap}", *JVM_PERFORMANCE]), *java_options,
                        f"-Dlog4j2.configurationFile={JAVA / 'log4j2.properties'}",
                        f"-Dlog4j.configuration=file:{JAVA / 'log4j.properties'}",
                        "-cp", f"{home / 'libs'}/*", "kafka.Kafka", str(file)]
         else:
-            raise SystemExit(f"unknown broker {kind}: weir, " + ", ".join(f"kafka-{v}" for v in KAFKA_VERSIONS))
+            raise SystemExit(f"unknown broker {kind}: weir, " + ", ".join(f"kafka-{v}, kafka-{v}{TUNED}" for v in KAFKA_VERSIONS))
         if nofile:
             nofile = descriptors(nofile)
             command = ["prlimit", f"--nofile={nofile}:{nofile}", *command]
