@@ -1,8 +1,9 @@
 #!/usr/bin/env python3
-"""The memory of a process with many consumers and a limit of 32 MiB for all of them, beside the stock consumers'.
+"""The memory of a process with many consumers and a limit of 32 MiB for all of them, beside default and tuned stock consumers.
 
     many_consumers.py                 1, 16 and 200 consumers in Java and in Python, then Spring Boot, Connect and Flink
     many_consumers.py --only TEXT     the cases whose name contains TEXT, such as "Python" or "Flink"
+    many_consumers.py --kind KIND     only these consumers: limited, default, stock or tuned; may be repeated
     many_consumers.py --short         weir's consumers only, without the frameworks
     many_consumers.py --check         exit code 1 if a gate is missed
 
@@ -11,6 +12,7 @@ of its consumers makes no progress."""
 
 import argparse
 import contextlib
+import functools
 import os
 import signal
 import subprocess
@@ -34,6 +36,12 @@ PARTITIONS, FRAMEWORK_PARTITIONS = 2, 50
 # A stock consumer that needs more is stopped.
 CAP_BYTES = 2048 * MIB
 TIMEOUT_SECONDS = 600
+STOCK_KINDS = ("stock", "tuned")
+KINDS = ("limited", "default", *STOCK_KINDS)
+# A fetch returns one batch, which is the least that a broker sends. librdkafka requires fetch.max.bytes to be at least message.max.bytes.
+SMALL_FETCHES = {"fetch.max.bytes": 16384, "max.partition.fetch.bytes": 16384}
+TUNED = {"Java": {**SMALL_FETCHES, "max.poll.records": 10},
+         "Python": {**SMALL_FETCHES, "message.max.bytes": 16384, "queued.max.messages.kbytes": 64, "fetch.queue.backoff.ms": 10}}
 DEPENDENCIES = {
     "SpringBootSink": ["org.springframework.boot:spring-boot-starter:3.5.6", "org.springframework.kafka:spring-kafka:3.3.10",
                        "org.slf4j:slf4j-api:2.0.17"],
@@ -55,17 +63,29 @@ def fill(bootstrap: str, topic: str, partitions: int, records: int, value_bytes:
             raise RuntimeError(f"cannot fill {topic}")
 
 
+def tuning(kind: str, language: str = "Java", prefix: str = "") -> list[str]:
+    """The consumer properties of a kind, as K=V."""
+    return [f"{prefix}{name}={value}" for name, value in TUNED[language].items() if kind == "tuned"]
+
+
 class Runner:
-    """Starts each program with a kind of consumer: "stock", "default" for weir's without any setting, or "limited"."""
+    """Starts each program with a kind of consumer: "stock", "tuned" for a tuned stock one, "default" for weir's without any setting, or "limited"."""
 
     def __init__(self, directory: Path, libraries: Path, bootstrap: str) -> None:
-        from weirtest import java_package, python_package
-        self.directory, self.bootstrap = directory, bootstrap
-        self.jar = java_package.assemble(libraries / "libweir_java.so")
-        self.package = python_package.assemble(directory / "package", libraries / "libweir_python.so")
+        self.directory, self.libraries, self.bootstrap = directory, libraries, bootstrap
+
+    @functools.cached_property
+    def jar(self) -> Path:
+        from weirtest import java_package
+        return Path(java_package.assemble(self.libraries / "libweir_java.so"))
+
+    @functools.cached_property
+    def package(self) -> Path:
+        from weirtest import python_package
+        return Path(python_package.assemble(self.directory / "package", self.libraries / "libweir_python.so"))
 
     def java_options(self, kind: str) -> list[str]:
-        agent = [f"-javaagent:{self.jar}"] * (kind != "stock") + [f"-Dweir.memory={LIMIT_BYTES}"] * (kind == "limited")
+        agent = [] if kind in STOCK_KINDS else [f"-javaagent:{self.jar}"] + [f"-Dweir.memory={LIMIT_BYTES}"] * (kind == "limited")
         return [*JVM_MEMORY_OPTIONS, "-Xmx3g", *agent]
 
     def java(self, main_class: str, kind: str) -> list[str]:
@@ -80,10 +100,10 @@ class Runner:
         output = self.directory / "output.txt"
         with output.open("wb") as file:
             process = subprocess.Popen([*brokers.DIE_WITH_PARENT, *command], stdin=subprocess.PIPE, stdout=file, stderr=file,
-                                       cwd=self.directory, env={**os.environ, "PYTHONPATH": str(self.package)})
+                                       cwd=self.directory, env=None if kind in STOCK_KINDS else {**os.environ, "PYTHONPATH": str(self.package)})
         try:
             yield process, output
-            if any(name in Path(f"/proc/{process.pid}/maps").read_text() for name in ("libweir_java", "weir/_native")) == (kind == "stock"):
+            if any(name in Path(f"/proc/{process.pid}/maps").read_text() for name in ("libweir_java", "weir/_native")) == (kind in STOCK_KINDS):
                 raise RuntimeError(f"{command} ran the wrong consumer")
         finally:
             process.kill()
@@ -91,9 +111,10 @@ class Runner:
 
     def bare(self, language: str, count: int, kind: str, records: int) -> tuple[int, int]:
         """The idle and the peak RssAnon of a program that only reads."""
-        launcher = ["-m", "weir"] * (kind != "stock") + ["--memory", str(LIMIT_BYTES)] * (kind == "limited")
+        launcher = ["-m", "weir"] * (kind not in STOCK_KINDS) + ["--memory", str(LIMIT_BYTES)] * (kind == "limited")
         program = self.java("Many", kind) if language == "Java" else [sys.executable, *launcher, str(client.PEERS / "many.py")]
-        with self.start([*program, self.bootstrap, "backlog", str(PARTITIONS), str(count), str(records)], kind) as (process, output):
+        arguments = [self.bootstrap, "backlog", str(PARTITIONS), str(count), str(records), *tuning(kind, language)]
+        with self.start([*program, *arguments], kind) as (process, output):
             watch(process, output, lambda: "idle" in output.read_text().splitlines())
             idle = int(measure.rss_anon(process.pid))
             assert process.stdin
@@ -108,9 +129,9 @@ class Runner:
         if name.startswith("Spring"):
             command = [*self.java("SpringBootSink", kind), "--topic=wide", f"--spring.kafka.bootstrap-servers={self.bootstrap}",
                        f"--spring.kafka.consumer.group-id={group}", "--spring.kafka.consumer.auto-offset-reset=earliest",
-                       f"--spring.kafka.listener.concurrency={FRAMEWORK_PARTITIONS}"]
+                       f"--spring.kafka.listener.concurrency={FRAMEWORK_PARTITIONS}", *tuning(kind, prefix="--spring.kafka.consumer.properties.")]
         elif name.startswith("Flink"):
-            command = [*self.java("FlinkSink", kind), self.bootstrap, "wide", group, str(FRAMEWORK_PARTITIONS)]
+            command = [*self.java("FlinkSink", kind), self.bootstrap, "wide", group, str(FRAMEWORK_PARTITIONS), *tuning(kind)]
         else:
             command = self.connect(group.removeprefix("connect-"), kind)
         partitions = [TopicPartition("wide", number) for number in range(FRAMEWORK_PARTITIONS)]
@@ -123,7 +144,7 @@ class Runner:
         files = {
             "worker": {"bootstrap.servers": self.bootstrap, "listeners": f"http://127.0.0.1:{brokers.free_port()}", "key.converter": strings,
                        "value.converter": strings, "plugin.discovery": "service_load", "offset.flush.interval.ms": 1000,
-                       "offset.storage.file.filename": self.directory / "offsets"},
+                       "offset.storage.file.filename": self.directory / "offsets", **dict(it.split("=") for it in tuning(kind, prefix="consumer."))},
             "sink": {"name": name, "connector.class": "FileStreamSink", "file": os.devnull, "topics": "wide", "tasks.max": FRAMEWORK_PARTITIONS},
         }
         for file, properties in files.items():
@@ -169,6 +190,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--libraries", type=Path, default=client.WEIR.parent, metavar="DIRECTORY", help="has libweir_java.so and libweir_python.so")
     parser.add_argument("--only", default="", metavar="TEXT")
+    parser.add_argument("--kind", action="append", choices=KINDS)
     parser.add_argument("--short", action="store_true")
     parser.add_argument("--check", action="store_true")
     options = parser.parse_args()
@@ -176,7 +198,9 @@ def main() -> int:
     frameworks = [name for it in ("Spring Boot", "Connect", "Flink") if not options.short and options.only in (name := f"{it}, {FRAMEWORK_PARTITIONS}")]
     if not cases and not frameworks:
         parser.error(f"--only {options.only} matches no case")
-    kinds = ("limited",) if options.short else ("limited", "default", "stock")
+    kinds = [it for it in KINDS if it in (options.kind or (["limited"] if options.short else KINDS))]
+    if options.check and "limited" not in kinds:
+        parser.error("--check applies to the limited consumers: add --kind limited")
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     rows, holds = [["program, consumers", *kinds, "limited, above idle", "gate", "result"]], True
     with contextlib.ExitStack() as stack:
@@ -190,9 +214,12 @@ def main() -> int:
         for name, (language, count) in cases.items():
             began = time.monotonic()
             results = {kind: runner.bare(language, count, kind, max(2000 // count, 20) * (1 if options.short else 10)) for kind in kinds}
-            (idle, peak), gate = results["limited"], LIMIT_BYTES + FIXED_BYTES + count * CONSUMER_BYTES[language]
-            holds &= (is_within := peak - idle <= gate)
-            rows.append([name, *(cell(it) for _, it in results.values()), cell(peak - idle), cell(gate), "holds" if is_within else "MISSED"])
+            checked = ["", "", ""]
+            if "limited" in results:
+                (idle, peak), gate = results["limited"], LIMIT_BYTES + FIXED_BYTES + count * CONSUMER_BYTES[language]
+                holds &= (is_within := peak - idle <= gate)
+                checked = [cell(peak - idle), cell(gate), "holds" if is_within else "MISSED"]
+            rows.append([name, *(cell(it) for _, it in results.values()), *checked])
             print(" ", *rows[-1], f"({time.monotonic() - began:.0f} s)", flush=True)
         if frameworks:
             fill(broker.bootstrap, "wide", FRAMEWORK_PARTITIONS, 20_000, 1000)

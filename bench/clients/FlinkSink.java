@@ -1,4 +1,5 @@
 // A local Flink job whose tasks take a millisecond for each record. Arguments: the bootstrap servers, a topic, a group and the parallelism.
+// Further arguments are consumer properties, as K=V.
 
 import org.apache.flink.api.common.eventtime.WatermarkStrategy;
 import org.apache.flink.api.common.functions.FilterFunction;
@@ -22,8 +23,12 @@ public class FlinkSink implements FilterFunction<String> {
         var environment = StreamExecutionEnvironment.createLocalEnvironment(Integer.parseInt(arguments[3]), configuration);
         environment.enableCheckpointing(2000);
         var source = KafkaSource.<String>builder().setBootstrapServers(arguments[0]).setTopics(arguments[1]).setGroupId(arguments[2])
-            .setValueOnlyDeserializer(new SimpleStringSchema()).build();
-        environment.fromSource(source, WatermarkStrategy.noWatermarks(), "kafka").filter(new FlinkSink()).print();
+            .setValueOnlyDeserializer(new SimpleStringSchema());
+        for (int index = 4; index < arguments.length; index++) {
+            String[] property = arguments[index].split("=", 2);
+            source.setProperty(property[0], property[1]);
+        }
+        environment.fromSource(source.build(), WatermarkStrategy.noWatermarks(), "kafka").filter(new FlinkSink()).print();
         environment.execute();
     }
 }

@@ -1,8 +1,9 @@
 // Many consumers, each on a thread of its own. Arguments: the bootstrap servers, a topic, its partitions, the number of consumers and
 // the records that each must read. It prints "idle" after one record of the topic "idle", and begins at the next line of its input. Each
-// consumer goes on reading until all have their records, and then it prints "done".
+// consumer goes on reading until all have their records, and then it prints "done". Further arguments are consumer properties, as K=V.
 
 import java.time.Duration;
+import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CountDownLatch;
@@ -11,9 +12,13 @@ import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 
 public class Many {
-    static KafkaConsumer<byte[], byte[]> open(String bootstrap, TopicPartition partition) {
-        var consumer = new KafkaConsumer<>(Map.<String, Object>of("bootstrap.servers", bootstrap, "auto.offset.reset", "earliest"),
-            new ByteArrayDeserializer(), new ByteArrayDeserializer());
+    static KafkaConsumer<byte[], byte[]> open(String[] arguments, TopicPartition partition) {
+        var properties = new HashMap<String, Object>(Map.of("bootstrap.servers", arguments[0], "auto.offset.reset", "earliest"));
+        for (int index = 5; index < arguments.length; index++) {
+            String[] property = arguments[index].split("=", 2);
+            properties.put(property[0], property[1]);
+        }
+        var consumer = new KafkaConsumer<>(properties, new ByteArrayDeserializer(), new ByteArrayDeserializer());
         consumer.assign(List.of(partition));
         return consumer;
     }
@@ -23,7 +28,7 @@ public class Many {
             failure.printStackTrace();
             Runtime.getRuntime().halt(1);
         });
-        try (var consumer = open(arguments[0], new TopicPartition("idle", 0))) {
+        try (var consumer = open(arguments, new TopicPartition("idle", 0))) {
             while (consumer.poll(Duration.ofSeconds(1)).isEmpty()) {
                 continue;
             }
@@ -34,7 +39,7 @@ public class Many {
         var unfinished = new CountDownLatch(count);
         var opened = new CountDownLatch(count);
         for (int number = 0; number < count; number++) {
-            var consumer = open(arguments[0], new TopicPartition(arguments[1], number % partitions));
+            var consumer = open(arguments, new TopicPartition(arguments[1], number % partitions));
             new Thread(() -> {
                 try {
                     opened.await();

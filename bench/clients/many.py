@@ -10,7 +10,8 @@ import confluent_kafka
 
 
 def open_consumer(topic: str, partition: int) -> confluent_kafka.Consumer:
-    consumer = confluent_kafka.Consumer({"bootstrap.servers": sys.argv[1], "group.id": "many", "enable.auto.commit": False})
+    properties = dict(it.split("=", 1) for it in sys.argv[6:])
+    consumer = confluent_kafka.Consumer({"bootstrap.servers": sys.argv[1], "group.id": "many", "enable.auto.commit": False, **properties})
     consumer.assign([confluent_kafka.TopicPartition(topic, partition, 0)])
     return consumer
 
@@ -33,7 +34,7 @@ def fail(failure: threading.ExceptHookArgs) -> None:
 
 def main() -> None:
     threading.excepthook = fail
-    partitions, count, records = map(int, sys.argv[3:])
+    partitions, count, records = map(int, sys.argv[3:6])
     first = open_consumer("idle", 0)
     first.poll()
     print("idle", flush=True)
