@@ -5,6 +5,7 @@
 // In a build without the `broker` feature, parts of the shared modules are unused.
 #![cfg_attr(not(feature = "broker"), allow(dead_code))]
 
+mod action_forms;
 mod allocator;
 mod bench;
 mod capture;
@@ -63,6 +64,7 @@ Examples:
   weir doctor capture --pid 4711 -o evidence     collect evidence from a running JVM broker
   weir log dump weir-data/t-0 --deep
 
+An action is a word or a flag: `weir topic create orders` is `weir topic --create --topic orders`.
 Exit codes: 0 success, 1 failure (the reason is on standard error), 2 invalid arguments.";
 
 #[derive(Debug, Subcommand)]
@@ -111,14 +113,21 @@ fn harmless(message: &str) -> String {
     message.split('\n').map(weir_doctor::report::plain).collect::<Vec<_>>().join("\n")
 }
 
+fn parse_arguments() -> Arguments {
+    let parsed = Arguments::try_parse().or_else(|error| {
+        action_forms::translate(Arguments::command(), std::env::args_os().collect())
+            .map_or(Err(error), Arguments::try_parse_from)
+    });
+    parsed.unwrap_or_else(|error| {
+        let command = std::env::args_os().nth(1).unwrap_or_default();
+        usage::with_tips(error, &command.to_string_lossy()).exit()
+    })
+}
+
 fn main() -> ExitCode {
     allocator::hold_no_huge_pages();
     weir_budget::set_allocator_purge(allocator::purge);
-    let arguments = Arguments::try_parse().unwrap_or_else(|error| {
-        let command = std::env::args_os().nth(1).unwrap_or_default();
-        usage::with_tips(error, &command.to_string_lossy()).exit()
-    });
-    let outcome = match arguments.command {
+    let outcome = match parse_arguments().command {
         #[cfg(feature = "broker")]
         Command::Server(arguments) => commands::server::run(&arguments),
         Command::Plan(arguments) => commands::plan::run(&arguments),

@@ -1,0 +1,106 @@
+//! Lets each administrative command take its action as a word (`weir topic create orders`) or, like Kafka's tools, as a flag
+//! (`weir user --list`). A command declares one of these forms, and this module translates the other.
+
+use std::ffi::OsString;
+
+use clap::Command;
+
+/// The id of the group of flags, or of the positional argument, that selects a command's action.
+const ACTION: &str = "action";
+
+/// Translates `arguments`, which begin with the program's name, to the form that their command declares. Returns `None` if
+/// they have no action in the other form.
+pub(crate) fn translate(mut program: Command, mut arguments: Vec<OsString>) -> Option<Vec<OsString>> {
+    program.build();
+    let command = program.find_subcommand(arguments.get(1)?)?;
+    let mut rest = arguments.split_off(2);
+    flag_from_word(command, &mut rest).or_else(|| word_from_flag(command, &mut rest))?;
+    arguments.extend(rest);
+    Some(arguments)
+}
+
+fn flag_from_word(command: &Command, arguments: &mut [OsString]) -> Option<()> {
+    let actions = command.get_groups().find(|group| group.get_id() == ACTION)?;
+    let flag = |name: &str| command.get_arguments().find(|flag| flag.get_long() == Some(name));
+    let is_word = |&index: &usize| {
+        let is_value = index > 0 && takes_value(command, &arguments[index - 1]);
+        !is_value && !arguments[index].as_encoded_bytes().starts_with(b"-")
+    };
+    let words: Vec<usize> = (0..arguments.len()).filter(is_word).collect();
+    let (&first, names) = words.split_first()?;
+    let action =
+        flag(arguments[first].to_str()?).filter(|it| actions.get_args().any(|id| id == it.get_id()))?;
+    arguments[first] = format!("--{}", action.get_long()?).into();
+    // The other words name topics for `weir topic`, and groups for `weir group`.
+    if flag(command.get_name()).is_some() {
+        for &index in names {
+            let mut option = OsString::from(format!("--{}=", command.get_name()));
+            option.push(&arguments[index]);
+            arguments[index] = option;
+        }
+    }
+    Some(())
+}
+
+fn word_from_flag(command: &Command, arguments: &mut [OsString]) -> Option<()> {
+    let positional = command.get_positionals().find(|it| it.get_id() == ACTION);
+    let values = positional.map(clap::Arg::get_possible_values).unwrap_or_default();
+    let (index, word) = arguments.iter().enumerate().find_map(|(index, argument)| {
+        let word = argument.to_str()?.strip_prefix("--").filter(|word| *word != "help")?;
+        let is_subcommand = command.is_subcommand_required_set() && command.find_subcommand(word).is_some();
+        (is_subcommand || values.iter().any(|it| it.get_name() == word)).then(|| (index, word.into()))
+    })?;
+    arguments[index] = word;
+    arguments[..=index].rotate_right(1);
+    Some(())
+}
+
+/// Whether `argument` is an option whose value is the next argument.
+fn takes_value(command: &Command, argument: &OsString) -> bool {
+    command.get_opts().any(|option| {
+        let mut longs = option.get_long().into_iter().chain(option.get_all_aliases().unwrap_or_default());
+        longs.any(|long| *argument == *format!("--{long}"))
+            || option.get_short().is_some_and(|short| *argument == *format!("-{short}"))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::{CommandFactory, Parser};
+
+    use super::*;
+    use crate::Arguments;
+
+    fn words(line: &str) -> Vec<OsString> {
+        format!("weir {line}").split(' ').map(OsString::from).collect()
+    }
+
+    #[test]
+    fn every_command_takes_both_forms() {
+        for (typed, declared) in [
+            ("topic create orders -b a:1", "topic --create --topic=orders -b a:1"),
+            ("topic -b list create --topic delete", "topic -b list --create --topic delete"),
+            ("topic describe -b a:1 delete", "topic --describe -b a:1 --topic=delete"),
+            ("group delete a b -b a:1", "group --delete --group=a --group=b -b a:1"),
+            ("group delete-offsets g -t t -b a:1", "group --delete-offsets --group=g -t t -b a:1"),
+            ("config describe -t t -b a:1", "config --describe -t t -b a:1"),
+            ("acl list -b a:1", "acl --list -b a:1"),
+            ("quota describe -b a:1", "quota --describe -b a:1"),
+            ("features describe -b a:1", "features --describe -b a:1"),
+            ("user -b a:1 --create alice", "user create -b a:1 alice"),
+            ("cluster -b a:1 --wait-healthy", "cluster wait-healthy -b a:1"),
+        ] {
+            assert_eq!(translate(Arguments::command(), words(typed)), Some(words(declared)));
+            Arguments::try_parse_from(words(declared)).unwrap();
+        }
+    }
+
+    #[test]
+    fn other_mistakes_keep_their_own_error() {
+        for typed in
+            ["topic", "topic orders delete", "topic if-exists", "topic -t delete", "user --help", "x list"]
+        {
+            assert_eq!(translate(Arguments::command(), words(typed)), None, "{typed}");
+        }
+    }
+}
