@@ -169,6 +169,16 @@ def test_config_command(t):
     t.prove("topics, a broker and the broker defaults; a rejected change alters nothing")
 
 
+@on(WEIR)
+def test_a_misspelled_broker_config_gets_a_suggestion(t):
+    config = Command(t, "config")
+    config("alter", "--broker-defaults", "--add-config", "memory.budget=1GiB")
+    check("did you mean memory.budget.bytes?" in config.stderr, config.stderr)
+    config("alter", "--broker-defaults", "--delete-config", "memory.budget")
+    equal(config.stderr, "", "the warnings of the advised command")
+    t.prove("the warning names the config that was meant, and its advice removes the other")
+
+
 @on(WEIR, KAFKA_4)
 def test_config_command_on_a_group(t):
     config, name, key = Command(t, "config"), t.name("cli"), "consumer.session.timeout.ms"

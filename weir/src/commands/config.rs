@@ -6,9 +6,10 @@ use std::path::PathBuf;
 use clap::{ArgGroup, Args, ValueEnum, value_parser};
 use serde_json::json;
 use weir_client::{Admin, ConfigChange, ConfigResource, Configs};
+use weir_metadata::properties::{Scope, lookup, meant, overridden_property};
 
 use super::admin::{AdminArgs, Outcome, Report, wrong_arguments};
-use super::connection::{name_value, read_properties};
+use super::connection::{name_value, read_properties, warn};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -206,11 +207,14 @@ async fn alter(
             return Err(format!("{name:?} is not set on {resource}; nothing was changed").into());
         }
     }
-    let changes = changes.iter().map(|(name, value)| match value {
+    let operations = changes.iter().map(|(name, value)| match value {
         Some(value) => ConfigChange::set(name, value),
         None => ConfigChange::delete(name),
     });
-    admin.alter_config(resource, changes).await?;
+    admin.alter_config(resource, operations).await?;
+    if matches!(resource, ConfigResource::Broker(_) | ConfigResource::BrokerDefaults) {
+        warn_of_misspellings(changes);
+    }
     let (title, entity_type, entity_name) = names(resource);
     let kind = if entity_name.is_some() { "config" } else { "default config" };
     report.line(&format!("Completed updating {kind} for {title}."));
@@ -218,6 +222,30 @@ async fn alter(
         json!({ "entity_type": entity_type, "entity_name": entity_name, "added": added, "deleted": deleted }),
     );
     Ok(())
+}
+
+/// A broker stores a config of any name, because a plug-in may read it. A misspelled name therefore causes no error.
+fn warn_of_misspellings(changes: &BTreeMap<String, Option<String>>) {
+    for (name, value) in changes {
+        if let Some(meant) = value.as_ref().and_then(|value| meant_broker_config(name, value)) {
+            warn(&format!(
+                "{name} is not a known broker config; did you mean {meant}? It was stored, and --delete-config removes it"
+            ));
+        }
+    }
+}
+
+fn meant_broker_config(name: &str, value: &str) -> Option<String> {
+    if lookup(Scope::Broker, name).is_some() {
+        return None;
+    }
+    if let Some((listener, base)) = name.strip_prefix("listener.name.").and_then(|rest| rest.split_once('.'))
+    {
+        let meant = meant(Scope::Broker, base, value).filter(|_| overridden_property(name).is_none())?;
+        return Some(format!("listener.name.{listener}.{meant}"));
+    }
+    let of_topic = lookup(Scope::Topic, name).and_then(|row| row.broker_names.first());
+    of_topic.map(ToString::to_string).or_else(|| meant(Scope::Broker, name, value))
 }
 
 fn describe(resource: &ConfigResource, mut configs: Configs, all: bool, report: &mut Report) {
@@ -246,4 +274,26 @@ fn describe(resource: &ConfigResource, mut configs: Configs, all: bool, report: 
         items.insert(name, item);
     }
     report.item(json!({ "entity_type": entity_type, "entity_name": entity_name, "configs": items }));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_misspelled_broker_config_gets_a_suggestion() {
+        for (name, expected) in [
+            ("memory.budget", Some("memory.budget.bytes")),
+            ("retention.ms", Some("log.retention.ms")),
+            ("listener.name.a.ssl.keystore.locaton", Some("listener.name.a.ssl.keystore.location")),
+            ("memory.budget.bytes", None),
+            ("listener.name.a.plain.sasl.jaas.config", None),
+            ("leader.replication.throttled.rate", None),
+            ("follower.replication.throttled.rate", None),
+            ("replica.alter.log.dirs.io.max.bytes.per.second", None),
+            ("config.providers.file.class", None),
+        ] {
+            assert_eq!(meant_broker_config(name, "1").as_deref(), expected, "{name}");
+        }
+    }
 }
