@@ -52,6 +52,8 @@ def test_a_full_budget_is_raised_and_stays_raised(test):
         equal({commit_large(client, name) for name in names}, {0}, "errors of commits in the raised budget")
 
         client = server.crash()
+        source = f"the dynamic config of {64 * MIB} overrides the static value of {20 * MIB}"
+        check(source in server.log.read_text(), "the log does not say where the budget comes from")
         await_coordinator(client)
         equal({client.committed(name, "t", 14) for name in names}, {(0, 1)}, "offsets after kill -9")
         equal(client.offset_for("wide", 2999, -1), (0, 0), "the last partition after kill -9")

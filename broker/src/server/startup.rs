@@ -189,6 +189,14 @@ impl Planned {
             limit_of = limit.as_ref().map(|it| it.of),
             "memory plan; `weir plan` and /memory list its terms"
         );
+        if layout.plan.limit > config.memory_budget_bytes() {
+            tracing::info!(
+                property = keys::MEMORY_BUDGET_BYTES.name,
+                "the dynamic config of {} overrides the static value of {}; `weir config --alter --delete-config` removes it",
+                layout.plan.limit,
+                config.memory_budget_bytes()
+            );
+        }
         tracing::debug!("terms of the plan:\n{}", layout.plan);
         if let Some(warning) = container::check_memory_limit(&layout) {
             tracing::warn!(property = keys::MEMORY_BUDGET_BYTES.name, "{warning}");
