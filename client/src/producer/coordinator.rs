@@ -346,7 +346,13 @@ impl Shared {
         };
         let attempt = || async {
             let response = self.cluster.call_any(|_| request.clone()).await?;
-            identity_of(response, || "getting a producer id for enable.idempotence".to_owned())
+            let context = "getting a producer id for enable.idempotence";
+            if response.error_code == ErrorCode::CLUSTER_AUTHORIZATION_FAILED {
+                // Since KIP-679, a principal that may write to any topic gets a producer id.
+                let advice = "the principal needs Write on the topic, and before Kafka 2.8 also IdempotentWrite on the cluster";
+                return Err(Error::broker(context, response.error_code, Some(advice.to_owned())));
+            }
+            identity_of(response, || context.to_owned())
         };
         let identity = retry(self.cluster.config(), "getting a producer id", attempt).await?;
         self.state.lock().identity = Some(identity);

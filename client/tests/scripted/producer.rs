@@ -307,6 +307,18 @@ async fn the_last_epoch_is_followed_by_a_new_producer_id() {
 }
 
 #[tokio::test]
+async fn a_denied_producer_id_names_the_acl_on_the_topic() {
+    let (cluster, config) = setup(1, 1);
+    let denied = ErrorCode::CLUSTER_AUTHORIZATION_FAILED;
+    cluster.intercept(ApiKey::InitProducerId, move |request| {
+        request.edit(move |response: &mut InitProducerIdResponse| response.error_code = denied)
+    });
+    let error = Producer::connect(config).await.unwrap_err();
+    assert_eq!(error.code(), Some(denied));
+    assert!(error.to_string().contains("needs Write on the topic"), "{error}");
+}
+
+#[tokio::test]
 async fn without_idempotence_retries_are_limited_and_acks_0_has_no_offset() {
     let (cluster, config) = setup(1, 1);
     let producer = Producer::connect(config.clone().acks(Acks::None)).await.unwrap();
