@@ -10,8 +10,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-/// Tokio runs this many woken tasks in a row before it shares them with other workers.
-const CHAIN_LENGTH: usize = 3;
+use crate::runtime::scheduling::LIFO_CHAIN_LENGTH;
 
 /// A flag that is set to wake the waiting Fetch request of a fetch session.
 #[derive(Debug)]
@@ -74,7 +73,7 @@ pub(super) fn wake_all<S: Waiter>(sessions: impl Iterator<Item = Arc<S>>) {
     for session in sessions {
         // Sessions wake each other in chains. A session's wakeup flag is set before that of the next session in its chain,
         // so that concurrent chains cannot form a cycle.
-        let link = previous.as_ref().filter(|_| !woken.is_multiple_of(CHAIN_LENGTH)).and_then(|it| {
+        let link = previous.as_ref().filter(|_| !woken.is_multiple_of(LIFO_CHAIN_LENGTH)).and_then(|it| {
             Some(it.wakeup().successor.lock())
                 .filter(|link| matches!(**link, Some(None)) && it.wakeup().is_set())
         });

@@ -26,6 +26,9 @@ use tokio::runtime::Handle;
 
 const INTERVAL: Duration = Duration::from_millis(25);
 
+/// If each task wakes the next, a worker runs this many of them from its LIFO slot before it shares one with other workers.
+pub(crate) const LIFO_CHAIN_LENGTH: usize = 3;
+
 /// The wakers of the tasks that have yielded since the last check by the watchdog, which wakes them in case their Tokio
 /// worker is blocked.
 static YIELDED: Mutex<Vec<Waker>> = Mutex::new(Vec::new());
@@ -170,6 +173,26 @@ mod tests {
             wait_until("the other worker steals the released task", || woken.is_finished());
         });
         runtime.block_on(blocking).unwrap();
+    }
+
+    #[test]
+    fn tokio_runs_a_chain_of_woken_tasks_before_the_tasks_in_its_queue() {
+        fn chain(length: usize, order: mpsc::Sender<&'static str>) {
+            if length > 0 {
+                tokio::spawn(async move {
+                    order.send("chained").unwrap();
+                    chain(length - 1, order);
+                });
+            }
+        }
+        let runtime = Builder::new_multi_thread().worker_threads(1).build().unwrap();
+        let (order, ran) = mpsc::channel();
+        runtime.spawn(async move {
+            let queued = order.clone();
+            tokio::spawn(async move { queued.send("queued").unwrap() });
+            chain(2 * LIFO_CHAIN_LENGTH, order);
+        });
+        assert_eq!(ran.iter().position(|task| task == "queued"), Some(LIFO_CHAIN_LENGTH));
     }
 
     #[test]
