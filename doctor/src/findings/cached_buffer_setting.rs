@@ -1,6 +1,7 @@
 //! Reports a `jdk.nio.maxCachedBufferSize` setting that has no effect, because its value is not a plain number or its name
 //! is misspelt.
 
+use super::fixes::cost_of_capping;
 use super::{Facts, Finding, Proof, Remedy, Severity, text};
 use crate::evidence::excerpt;
 
@@ -28,7 +29,7 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
                 "JDK 只接受十进制数字；带单位、后缀、十六进制或负数都会被静默忽略，每个线程仍保留其最大的缓冲区。"
             ),
             evidence: vec![proof.clone()],
-            remedies: vec![Remedy::new(text!("use -D{NAME}={meant}", "写成 -D{NAME}={meant}"), true)],
+            remedies: vec![Remedy::new(text!("use -D{NAME}={meant}", "写成 -D{NAME}={meant}"), true).caution(cost_of_capping())],
         });
     }
     findings
@@ -49,7 +50,10 @@ fn misspelt(name: &str, value: &str, proof: &Proof) -> Finding {
             "系统属性名区分大小写，未知的名称会被静默忽略。"
         ),
         evidence: vec![proof.clone()],
-        remedies: vec![Remedy::new(text!("use -D{NAME}={value}", "写成 -D{NAME}={value}"), true)],
+        remedies: vec![
+            Remedy::new(text!("use -D{NAME}={value}", "写成 -D{NAME}={value}"), true)
+                .caution(cost_of_capping()),
+        ],
     }
 }
 
@@ -108,6 +112,13 @@ mod tests {
             let text = found(&format!("-Djdk.nio.maxCachedBufferSize={value}")).unwrap();
             assert!(text.contains("plain digits") && text.ends_with(meant), "{text}");
         }
+    }
+
+    #[test]
+    fn the_corrected_flag_comes_with_its_cost() {
+        let text = "VM Arguments:\njvm_args: -Djdk.nio.maxCachedBufferSize=1m\n";
+        let fix = one("cached-buffer-setting-ignored", &[text]).unwrap().remedies.remove(0);
+        assert!(fix.caution.unwrap().en.contains("can stall large requests"));
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Fixes that several rules recommend, each worded once. Values are written so that they can be pasted.
 
 use super::model::{Model, Sizes, option_size};
-use super::{CAP_BYTES, Facts, Remedy, TRANSFER_BYTES, decode_size, human, text};
+use super::{CAP_BYTES, Facts, Remedy, TRANSFER_BYTES, Text, decode_size, human, text};
 use crate::evidence::{MemoryKind, ServerProperties, ThreadRole};
 use crate::jvm_plan::JvmPlan;
 use crate::pattern::pattern;
@@ -27,11 +27,25 @@ pub(super) fn largest_request(facts: &Facts<'_>) -> Option<u64> {
 }
 
 pub(super) fn cap_thread_cache() -> Remedy {
-    Remedy::new(text!("start the JVM with -Djdk.nio.maxCachedBufferSize={CAP_BYTES}", "以 -Djdk.nio.maxCachedBufferSize={CAP_BYTES} 启动"), true).caution(text!(
-        "larger buffers are then freed after each transfer, but concurrent transfers still need them; use plain digits, \
-         because the JDK silently ignores 1m",
-        "更大的缓冲区用完即释放，但传输中的峰值不变；必须写纯数字，写成 1m 会被静默忽略"
-    ))
+    Remedy::new(
+        text!(
+            "start the JVM with -Djdk.nio.maxCachedBufferSize={CAP_BYTES}",
+            "以 -Djdk.nio.maxCachedBufferSize={CAP_BYTES} 启动"
+        ),
+        true,
+    )
+    .caution(cost_of_capping())
+}
+
+/// The caution for every fix that puts `jdk.nio.maxCachedBufferSize` into effect. `bench/buffer_cache.py` measures the cost.
+pub(super) fn cost_of_capping() -> Text {
+    text!(
+        "larger buffers are then freed after each transfer, but concurrent transfers still need them; this can stall large \
+         requests: in a test, batches of 79 MiB took 70 times the CPU time, or 7 times with \
+         socket.receive.buffer.bytes=1048576; use plain digits, because the JDK silently ignores 1m",
+        "更大的缓冲区用完即释放，但传输中的峰值不变；大请求可能因此停滞：测试中 79 MiB 的批次耗用 70 倍的 CPU 时间，\
+         设置 socket.receive.buffer.bytes=1048576 后为 7 倍；必须写纯数字，写成 1m 会被静默忽略"
+    )
 }
 
 pub(super) fn take_dump() -> Remedy {

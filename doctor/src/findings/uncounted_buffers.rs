@@ -35,20 +35,7 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
     )];
     evidence.extend(pool.proofs.iter().chain(&java.proofs).cloned());
     let (hidden_text, exact_hidden, jdk) = (human(hidden), exact(hidden), java.value);
-    let cap = (!capped).then(|| {
-        Remedy::new(
-            text!(
-                "start the JVM with -Djdk.nio.maxCachedBufferSize={CAP_BYTES}",
-                "以 -Djdk.nio.maxCachedBufferSize={CAP_BYTES} 启动"
-            ),
-            true,
-        )
-        .frees(Some(hidden))
-        .caution(text!(
-            "buffers up to 1 MiB stay cached; other native memory is unaffected",
-            "线程保留的每个缓冲区最多 1 MiB；该数字中的其他部分不变"
-        ))
-    });
+    let cap = (!capped).then(|| super::fixes::cap_thread_cache().frees(Some(hidden)));
     vec![Finding {
         id: "uncounted-buffers",
         severity: if much { Severity::Warning } else { Severity::Note },
