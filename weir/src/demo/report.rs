@@ -13,11 +13,11 @@ use super::tally::Outcome;
 use super::{chart, page};
 
 /// Apache Kafka's results under the large-batch load, shown for comparison. They were recorded with `bench/attack.py --start
-/// kafka-4.4.0 --only large-batch`; see bench/README.md.
+/// kafka-4.4.0-tuned --only large-batch`; see bench/README.md.
 const KAFKA: [&str; 4] = [
-    "Apache Kafka 4.4.0, 1 GiB heap, 80 batches of 79 MiB",
-    "peak 1.5 GiB",
-    "0 of 80 acknowledged",
+    "Apache Kafka 4.4.0, tuned, 80 batches of 79 MiB",
+    "peak 661 MiB",
+    "80 of 80 acknowledged",
     "recorded, not part of this run",
 ];
 
