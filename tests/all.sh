@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # The full run: installs what the tests need, then runs `cargo xtask test` and every test that it leaves out. A step that fails does
 # not stop the others, but sets the exit code. --full runs the long forms with a random WEIR_SEED, then cargo-semver-checks and the fuzzer.
-# --lint also runs clippy and rustdoc, beside the set-up.
+# --lint also runs clippy and rustdoc, beside the cluster tests.
 set -euo pipefail
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 cd "$root"
@@ -30,19 +30,19 @@ if [ "$(df --output=avail -k "${TMPDIR:-/tmp}" | tail -1)" -lt 14000000 ]; then
 fi
 
 # One build for everything that follows: optimised, with assertions.
+export WEIR_PROFILE=checked RUSTC_WRAPPER=${RUSTC_WRAPPER-$root/xtask/rustc.sh}
 export WEIR_BIN=$(realpath -m "${CARGO_TARGET_DIR:-$root/target}")/checked/weir
 # Tests that compare with Apache Kafka's own classes find them here.
 export WEIR_KAFKA_LIBS=$dir/kafka-4.4.0/libs
 export WEIR_KAFKA_3_9_LIBS=$dir/kafka-3.9.2/libs
 export WEIR_ORACLE_CLASSPATH=$WEIR_KAFKA_LIBS:$WEIR_KAFKA_3_9_LIBS
 
-build() {
-  if [ -n "$lint" ]; then
-    # With the tests' profile, whose build scripts (an allocator and a codec in C) then run once.
-    step 'lints' 2400 cargo clippy --profile checked --workspace --all-targets -- -D warnings
-    step 'docs' 1200 env RUSTDOCFLAGS='-D warnings' cargo doc --profile checked --workspace --no-deps
-  fi
-  step 'build' 2400 cargo build --profile checked --workspace --all-targets
+build() { step 'build' 2400 cargo build --profile checked --workspace --all-targets; }
+lints() {
+  [ -n "$lint" ] || return 0
+  # With the tests' profile, whose build scripts (an allocator and a codec in C) have run already.
+  step 'lints' 3600 nice -n 19 cargo clippy --jobs 1 --profile checked --workspace --all-targets -- -D warnings
+  step 'docs' 1800 nice -n 19 env RUSTDOCFLAGS='-D warnings' cargo doc --jobs 1 --profile checked --workspace --no-deps
 }
 set_up() {
   step 'set-up: foreign clients' 1800 tests/setup.sh
@@ -89,8 +89,10 @@ keep_going=1
 # Set-up may need them to reach the network; the JVMs of the tests print a line for each, where none is expected.
 unset JAVA_TOOL_OPTIONS _JAVA_OPTIONS JDK_JAVA_OPTIONS CLASSPATH
 step 'quick' 1800 cargo xtask test
-# Alone, because a controller fences a broker that waits four seconds for a core or the disk.
-step 'cluster' 14400 tests/pytest.sh "${quiet[@]}" -n 2 --junit-xml "$dir/cluster.xml"
+# Without other tests, because a controller fences a broker that waits four seconds for a core or the disk. These tests mostly
+# wait, so one compiler at the lowest priority uses the idle time.
+cluster() { step 'cluster' 14400 tests/pytest.sh "${quiet[@]}" -n 2 --junit-xml "$dir/cluster.xml"; }
+in_parallel cluster lints
 # Not beside the process tests: the scheduler gives each of those, a session of its own, as much time as all Rust tests together.
 step 'Rust with Kafka' 3600 python3 tests/with_kafka.py cargo xtask test --rest
 step 'process tests' 28800 tests/pytest.sh "${suites[@]}" --durations 15 --junit-xml "$dir/suites.xml"

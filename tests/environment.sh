@@ -7,5 +7,10 @@ ulimit -Sn "$(ulimit -Hn)"
 # Tests kill processes on purpose.
 ulimit -c 0
 WEIR_INTEROP_DIR=$(realpath -m "${WEIR_INTEROP_DIR:-${root:?}/target/interop}")
-WEIR_BIN=$(realpath -ms "${WEIR_BIN:-${CARGO_TARGET_DIR:-$root/target}/checked/weir}")
-export WEIR_INTEROP_DIR WEIR_BIN PATH=$PATH:$WEIR_INTEROP_DIR/bin
+# Without a choice, the tests take the newer of the two builds.
+builds=${CARGO_TARGET_DIR:-$root/target}
+if [ "$builds/quick/weir" -nt "$builds/checked/weir" ]; then : "${WEIR_PROFILE:=quick}"; else : "${WEIR_PROFILE:=checked}"; fi
+WEIR_BIN=$(realpath -ms "${WEIR_BIN:-$builds/$WEIR_PROFILE/weir}")
+# Each worker and each script would otherwise compile all test modules again.
+unset PYTHONDONTWRITEBYTECODE
+export WEIR_INTEROP_DIR WEIR_PROFILE WEIR_BIN PATH=$PATH:$WEIR_INTEROP_DIR/bin

@@ -85,13 +85,7 @@ done
 # --- Python clients ----------------------------------------------------------------------------------------
 again "$root/tests/pytest.sh" --version
 
-# --- Test runner and JVM start-up --------------------------------------------------------------------------
-if [ ! -x "$dir/bin/cargo-nextest" ]; then
-  command -v micromamba >/dev/null || die "micromamba is missing: install it (https://mamba.readthedocs.io), or put cargo-nextest in $dir/bin"
-  say "installing cargo-nextest"
-  again micromamba create -y -q -p "$dir/nextest" --override-channels -c conda-forge cargo-nextest=0.9.132
-  ln -sf ../nextest/bin/cargo-nextest "$dir/bin/"
-fi
+# --- JVM start-up ------------------------------------------------------------------------------------------
 say "archiving Kafka's classes"
 PYTHONPATH=$root/tests "$dir/venv/bin/python" -m weirtest.jvm
 

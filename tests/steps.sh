@@ -36,7 +36,7 @@ stop_on_signal() { trap 'stop "$running"; exit 130' INT TERM; }
 stop_on_signal
 
 # in_parallel FIRST SECOND: runs two functions of steps at once, because most steps wait more than they compute. The output
-# of the second follows that of the first. The check ends if either fails.
+# of the second follows that of the first. The check ends if either fails, unless `keep_going` is set.
 in_parallel() {
   local code=0
   lane_log=$(mktemp)
@@ -47,10 +47,11 @@ in_parallel() {
   wait "$lane" || code=$?
   lane=
   cat "$lane_log"
+  [ "$code" = 0 ] || [ -z "$keep_going" ] || endings+=$(printf '\n'; tail -n 150 "$lane_log")
   rm "$lane_log"
   [ "$code" = 0 ] && return
   failures+=("a step of $2, named above")
-  summary
+  [ -n "$keep_going" ] || summary
 }
 
 # Prints what each step took and, because CI shows only the last lines, how the failed ones ended; and ends the check if any has failed.

@@ -22,5 +22,5 @@ jobs:
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE" && rustup component add clippy rustfmt
       - run: cargo fmt --all --check
       - run: .ci/lint
-      - run: cargo clippy --profile checked --workspace --all-targets -- -D warnings
+      - run: cargo clippy --profile quick --workspace --all-targets -- -D warnings
       - run: cargo xtask test

@@ -9,6 +9,7 @@ reconfigures a broker starts its own."""
 
 import functools
 import json
+import os
 import subprocess
 
 import pytest
@@ -53,7 +54,7 @@ def on(*kinds, full=()):
 @functools.cache
 def programs():
     """The client's test binary and examples, by name. The whole workspace is named so that Cargo reuses the build of its tests."""
-    arguments = ("--profile", "checked", "--workspace", "--test=real", *(f"--example={name}" for name in EXAMPLES))
+    arguments = ("--profile", os.environ["WEIR_PROFILE"], "--workspace", "--test=real", *(f"--example={name}" for name in EXAMPLES))
     done = subprocess.run(["cargo", "build", "--message-format", "json-render-diagnostics", *arguments], cwd=brokers.ROOT,
                           stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False)
     kit.check(done.returncode == 0, "cargo build failed:\n", done.stderr[-4000:])

@@ -14,9 +14,9 @@ from weirtest.kit import WAIT, check, equal, wait_until
 from weirtest.weir import Weir, fill, read_all
 
 GUIDE = brokers.ROOT / "docs" / "guide"
-CARGO_RUN = "cargo run --release --locked -p weir -- "
-# The test runs within the second one, on a binary that is built and on the path already.
-NOT_RUN = ("cargo install --locked --path weir", "cargo xtask test", "export PATH=$PWD/target/release:$PATH")
+CARGO_RUN = "cargo xtask run "
+# The test runs within the first one, on a binary that is built and on the path already.
+NOT_RUN = ("cargo xtask test", "export PATH=$PWD/target/quick:$PATH")
 
 
 def blocks(text):

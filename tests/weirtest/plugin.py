@@ -16,6 +16,8 @@ pytest_plugins = ["weirtest.target"]
 FAILED = pytest.StashKey[bool]()
 OUTPUT_CHARACTERS, LOGS, LOG_LINES = 2000, 4, 12
 SLOW_SECONDS = 8
+# Why a marker keeps a test out of the quick run. The first that applies is reported.
+NOT_QUICK = {"full": "runs only with tests/all.sh --full", "root": "needs root", "jvm": "needs a JVM", "external": "needs another program", "slow": "is slow"}
 
 
 def pytest_addoption(parser):
@@ -55,6 +57,14 @@ def pytest_collection_modifyitems(config, items):
         config.hook.pytest_deselected(items=[item for item in items if item.get_closest_marker("full")])
         items[:] = [item for item in items if not item.get_closest_marker("full")]
     items.sort(key=seconds, reverse=True)
+
+
+def pytest_deselected(items):
+    # Every worker collects all tests.
+    if os.environ.get("PYTEST_XDIST_WORKER", "gw0") == "gw0":
+        for item in items:
+            if not item.config.option.keyword and (marker := next(filter(item.get_closest_marker, NOT_QUICK), None)):
+                skips.record(f"process test: {NOT_QUICK[marker]}")
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -119,6 +129,8 @@ def pytest_runtest_makereport(item):
     report = yield
     if report.skipped and not skips.allowed(name := item.nodeid.partition("@")[0]):
         report.outcome, report.longrepr = "failed", f"{report.longrepr}; '{name}' is not in WEIR_ALLOWED_SKIPS"
+    if report.skipped:
+        skips.record(f"{name}: {report.longrepr[-1]}")
     report.sections = [(title, text[-OUTPUT_CHARACTERS:]) for title, text in report.sections]
     if report.failed:
         item.stash[FAILED] = True

@@ -14,3 +14,11 @@ def skip(name: str, reason: str) -> None:
     if not allowed(name):
         raise AssertionError(f"{reason}; '{name}' is not in WEIR_ALLOWED_SKIPS")
     print(f"skipped ({name}): {reason}", flush=True)
+    record(f"part of a process test ({name}): {reason}")
+
+
+def record(line: str) -> None:
+    """Adds a line to the list of skipped tests that `cargo xtask test` prints."""
+    if path := os.environ.get("WEIR_SKIPS_FILE"):
+        with open(path, "a") as file:
+            print(*line.split(), file=file)

@@ -22,21 +22,46 @@ pub(crate) fn cargo() -> Command {
     command(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
 }
 
+/// The Cargo profile of all tasks. `tests/all.sh` chooses `checked`.
+pub(crate) fn profile() -> String {
+    std::env::var("WEIR_PROFILE").unwrap_or_else(|_| "quick".to_owned())
+}
+
 /// Builds a Cargo command that runs `subcommand` on the whole workspace. Using `--package` would select other features, and
 /// so rebuild the dependencies.
 pub(crate) fn workspace(subcommand: &str) -> Command {
     let mut command = cargo();
-    command.args([subcommand, "--profile", "checked", "--workspace"]);
+    command.args([subcommand, "--profile", &profile(), "--workspace"]);
+    // Cargo rebuilds nothing when this variable changes, so a plain `cargo build --profile quick` shares the build.
+    if std::env::var_os("RUSTC_WRAPPER").is_none() {
+        command.env("RUSTC_WRAPPER", crate::generate::root().join("xtask/rustc.sh"));
+    }
     command
 }
 
-pub(crate) fn target_directory() -> Result<PathBuf, String> {
+/// The directory of the binaries that [`workspace`] builds.
+pub(crate) fn output_directory() -> Result<PathBuf, String> {
     let output = cargo().args(["metadata", "--no-deps", "--format-version", "1"]).output();
     let output = output.map_err(|error| format!("cannot run cargo: {error}"))?;
-    let json = String::from_utf8_lossy(&output.stdout);
-    let path = json.split_once(r#""target_directory":""#).and_then(|(_, rest)| rest.split_once('"'));
-    path.map(|(path, _)| path.into())
+    json_string(&String::from_utf8_lossy(&output.stdout), "target_directory")
+        .map(|target| {
+            PathBuf::from(target).join(Some(profile()).filter(|it| it != "dev").unwrap_or("debug".into()))
+        })
         .ok_or_else(|| format!("cargo metadata failed: {}", String::from_utf8_lossy(&output.stderr)))
+}
+
+/// Returns the first string with the key `name` in Cargo's output. The string must have no control characters. A JSON library
+/// would have to be compiled before any other build could start.
+pub(crate) fn json_string(json: &str, name: &str) -> Option<String> {
+    let mut rest = json.split_once(&format!(r#""{name}":""#))?.1.chars();
+    let mut value = String::new();
+    loop {
+        match rest.next()? {
+            '"' => return Some(value),
+            '\\' => value.push(rest.next()?),
+            other => value.push(other),
+        }
+    }
 }
 
 /// Runs `command`. Returns false if it exits with `nothing_matched`, and an error for any other code but 0.

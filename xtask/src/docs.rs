@@ -11,7 +11,7 @@ use crate::{cargo, generate};
 /// If the page cannot be generated or written.
 pub fn write() -> Result<(), String> {
     cargo::run(cargo::workspace("build").args(["--example", "properties"]))?;
-    let made = cargo::command(cargo::target_directory()?.join("checked/examples/properties"))
+    let made = cargo::command(cargo::output_directory()?.join("examples/properties"))
         .stderr(std::process::Stdio::inherit())
         .output()
         .map_err(|error| format!("cannot run the example `properties`: {error}"))?;

@@ -5,6 +5,7 @@ use std::process::ExitCode;
 const USAGE: &str = "\
 usage: cargo xtask COMMAND
 
+  run [ARGUMENT...]    build weir quickly and run it with these arguments, or as `weir server`
   test [WORD]          run the Rust tests and the process tests that need neither a JVM nor root;
                        with WORD, only those with that word in their name
       --rust           only the Rust tests
@@ -12,12 +13,15 @@ usage: cargo xtask COMMAND
       --rest           only the tests that --all adds
   generate [--check]   generate protocol/src/messages from protocol/schema, or check that it is up to date
   corpus               generate the fuzz corpus of the messages
-  docs                 generate docs/reference/properties.md";
+  docs                 generate docs/reference/properties.md
+
+WEIR_PROFILE=checked selects the build of tests/all.sh, which has assertions and recompiles incrementally.";
 
 fn main() -> ExitCode {
-    let args: Vec<String> = std::env::args().skip(1).collect();
-    let args: Vec<&str> = args.iter().map(String::as_str).collect();
+    let arguments: Vec<_> = std::env::args_os().skip(1).collect();
+    let args: Vec<&str> = arguments.iter().map(|it| it.to_str().unwrap_or_default()).collect();
     let result = match args.as_slice() {
+        ["run", ..] => xtask::run::run(&arguments[1..]),
         ["test", rest @ ..] => {
             xtask::test::Options::parse(rest).ok_or(USAGE.into()).and_then(xtask::test::run)
         }

@@ -67,6 +67,11 @@ fn serve(arguments: &Arguments, logger: Logger, hang_up: HangUp, notifier: &Noti
     let (loaded, environment, written) = arguments.properties.load_for_server()?;
     logger.configure(loaded.config.get(keys::LOGGING_LEVEL).as_deref()).map_err(Failure::misconfiguration)?;
     tracing::info!(version = env!("CARGO_PKG_VERSION"), pid = std::process::id(), "starting weir");
+    if cfg!(unoptimized) {
+        tracing::info!(
+            "this is a quick build for trying weir; `cargo install --locked --path weir` builds the optimized one"
+        );
+    }
     log_notes(environment.iter().chain(&loaded.notes));
     weir_broker::log_panics();
     let settings =

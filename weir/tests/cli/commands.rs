@@ -7,7 +7,7 @@ use std::process::{Command, Output, Stdio};
 
 use serde_json::Value;
 
-use crate::support::{assert_clean, stdout, weir};
+use crate::support::{assert_clean, send_signal, stdout, weir};
 
 fn stderr(output: &Output) -> String {
     String::from_utf8(output.stderr.clone()).unwrap()
@@ -431,16 +431,13 @@ fn every_signal_that_ends_a_server_ends_it_cleanly_and_sighup_reloads() {
             .lines()
             .map(Result::unwrap)
             .inspect(|line| assert_clean(line));
+        if cfg!(unoptimized) {
+            let hint =
+                lines.find(|line| line.contains("cargo install") || line.contains(" started ")).unwrap();
+            assert!(hint.contains("builds the optimized one"), "{hint}");
+        }
         assert!(lines.any(|line| line.contains(" started ")));
-        let send = |signal: &str| {
-            assert!(
-                Command::new("kill")
-                    .args(["-s", signal, &child.id().to_string()])
-                    .status()
-                    .unwrap()
-                    .success()
-            );
-        };
+        let send = |signal| send_signal(&child, signal);
         send(signal);
         if !ends {
             assert!(lines.any(|line| line.contains("the reload is complete")));
@@ -475,8 +472,7 @@ fn a_second_signal_ends_a_start_that_takes_long() {
         .inspect(|line| assert_clean(line));
     for awaited in ["memory plan", "shutting down after startup"] {
         assert!(lines.any(|line| line.contains(awaited)), "{awaited}");
-        let sent = Command::new("kill").args(["-s", "INT", &child.id().to_string()]).status().unwrap();
-        assert!(sent.success());
+        send_signal(&child, "INT");
     }
     assert!(lines.any(|line| line.contains("exiting before startup has completed")));
     assert_eq!(child.wait().unwrap().code(), Some(1));

@@ -25,3 +25,14 @@ pub(crate) fn weir(arguments: &[&str]) -> Output {
 pub(crate) fn stdout(output: &Output) -> String {
     String::from_utf8(output.stdout.clone()).unwrap()
 }
+
+/// Uses the shell's own `kill`, because a small system has no such program.
+pub(crate) fn send_signal(child: &std::process::Child, name: &str) {
+    assert!(
+        Command::new("sh")
+            .args(["-c", &format!("kill -s {name} {}", child.id())])
+            .status()
+            .unwrap()
+            .success()
+    );
+}

@@ -1,15 +1,15 @@
-//! `cargo xtask test`: the Rust tests under nextest, then the process tests under pytest.
+//! `cargo xtask test`: the Rust tests, then the process tests under pytest.
 
+mod binaries;
+mod rust;
 mod targets;
 
-use std::path::PathBuf;
+use std::process::{Command, Stdio};
 use std::time::Instant;
 
+use crate::prerequisites::{self, BUILD, PROCESS_TESTS, RUST_TESTS};
 use crate::{cargo, generate};
 
-/// The version of cargo-nextest that is installed if none is on the `PATH`.
-const NEXTEST_VERSION: &str = "0.9.132";
-const NEXTEST_NOTHING_MATCHED: i32 = 4;
 const PYTEST_NOTHING_MATCHED: i32 = 5;
 const SELF_CONTAINED: &str = "not jvm and not root and not full and not external";
 
@@ -18,8 +18,17 @@ const SELF_CONTAINED: &str = "not jvm and not root and not full and not external
 pub struct Options<'a> {
     word: Option<&'a str>,
     rust_only: bool,
-    /// The value of nextest's `--run-ignored`, if the tests that need a JVM are to run.
-    run_ignored: Option<&'static str>,
+    selection: Selection,
+}
+
+/// Whether the Rust tests that need a JVM are to run.
+#[derive(Debug, Default, Clone, Copy, PartialEq)]
+enum Selection {
+    #[default]
+    Quick,
+    All,
+    /// Only what `All` adds to `Quick`.
+    Rest,
 }
 
 impl<'a> Options<'a> {
@@ -29,8 +38,8 @@ impl<'a> Options<'a> {
         for argument in arguments {
             match *argument {
                 "--rust" => options.rust_only = true,
-                "--all" => options.run_ignored = Some("all"),
-                "--rest" => (options.run_ignored, options.rust_only) = (Some("only"), true),
+                "--all" => options.selection = Selection::All,
+                "--rest" => (options.selection, options.rust_only) = (Selection::Rest, true),
                 word if options.word.is_none() && !word.starts_with('-') => options.word = Some(word),
                 _ => return None,
             }
@@ -39,25 +48,30 @@ impl<'a> Options<'a> {
     }
 }
 
-/// Runs some of the tests, and returns whether any matched.
-type Step = fn(Options<'_>) -> Result<bool, String>;
+/// Runs some of the tests, adds a line for each test that it skips, and returns whether any matched.
+type Step = fn(Options<'_>, &mut Vec<String>) -> Result<bool, String>;
 
 /// Runs every step, also after a failed one, and prints a summary.
 ///
 /// # Errors
-/// If a step fails, or no test matches.
+/// If a prerequisite is missing, a step fails, or no test matches.
 pub fn run(options: Options<'_>) -> Result<(), String> {
-    let has_jvm = options.run_ignored.is_some();
-    let steps: [(&str, bool, Step); 4] = [
-        ("Rust tests", true, rust_tests),
-        ("JDK comparison", has_jvm, jdk_tests),
-        ("doc tests", has_jvm && options.word.is_none(), doc_tests),
+    prerequisites::check(&[BUILD, RUST_TESTS, if options.rust_only { &[] } else { PROCESS_TESTS }])?;
+    if !options.rust_only {
+        // This installs the Python packages, which can fail too.
+        cargo::run(pytest().arg("--version").stdout(Stdio::null()))?;
+    }
+    let has_doc_tests = options.selection != Selection::Quick && options.word.is_none();
+    let mut skipped = Vec::new();
+    let steps: [(&str, bool, Step); 3] = [
+        ("Rust tests", true, rust::run),
+        ("doc tests", has_doc_tests, doc_tests),
         ("process tests", !options.rust_only, process_tests),
     ];
     let (mut summary, mut failed, mut matched) = (String::new(), false, false);
     for (name, _, step) in steps.into_iter().filter(|(_, is_selected, _)| *is_selected) {
         let start = Instant::now();
-        let result = step(options);
+        let result = step(options, &mut skipped);
         failed |= result.is_err();
         matched |= result == Ok(true);
         let outcome = match result {
@@ -67,12 +81,15 @@ pub fn run(options: Options<'_>) -> Result<(), String> {
         };
         summary += &format!("{name:<15}{:>5} s  {outcome}\n", start.elapsed().as_secs());
     }
-    eprint!("\n{summary}");
-    if !has_jvm {
+    if !skipped.is_empty() {
+        eprint!("\nSkipped:\n{}", counted(skipped));
+    }
+    if options.selection == Selection::Quick {
         eprintln!(
-            "Slow tests and those that need a JVM, another program or root did not run; tests/all.sh runs them."
+            "tests/all.sh also runs the doc tests, the slow tests, and those that need a JVM, another program or root."
         );
     }
+    eprint!("\n{summary}");
     match (failed, matched) {
         (true, _) => Err("the tests failed".into()),
         (_, false) => {
@@ -82,81 +99,37 @@ pub fn run(options: Options<'_>) -> Result<(), String> {
     }
 }
 
-fn rust_tests(options: Options<'_>) -> Result<bool, String> {
-    let targets = options.word.map(|word| targets::matching(&generate::root(), word));
-    let targets = targets.transpose().map_err(|error| format!("cannot read the test sources: {error}"))?;
-    if targets.as_ref().is_some_and(|targets| targets.is_empty()) {
-        return Ok(false);
-    }
-    let mut nextest = cargo::command(nextest()?);
-    nextest.args(["nextest", "run", "--cargo-profile", "checked", "--workspace", "--no-tests=fail"]);
-    nextest.args(targets.into_iter().flatten()).args(options.word);
-    if let Some(which) = options.run_ignored {
-        nextest.args(["--run-ignored", which]);
-        nextest.env("WEIR_ALLOWED_SKIPS", std::env::var_os("WEIR_ALLOWED_SKIPS").unwrap_or_default());
-    }
-    cargo::run_matching(&mut nextest, options.word.and(Some(NEXTEST_NOTHING_MATCHED)))
+/// Lists each distinct line once, with its count.
+fn counted(mut lines: Vec<String>) -> String {
+    lines.sort();
+    lines.chunk_by(PartialEq::eq).map(|equal| format!("{:>5} × {}\n", equal.len(), equal[0])).collect()
 }
 
-/// These tests share a JVM and generated certificates, which nextest would set up once for each test.
-fn jdk_tests(options: Options<'_>) -> Result<bool, String> {
-    let command = |flags: &[&str]| {
-        let mut command = cargo::workspace("test");
-        command.args(["--test", "jdk", "--", "--include-ignored"]).args(flags).args(options.word);
-        command
-    };
-    let list = command(&["--list"]).output().map_err(|error| format!("cannot run cargo: {error}"))?;
-    if list.status.success() && !String::from_utf8_lossy(&list.stdout).contains(": test") {
-        return Ok(false);
-    }
-    cargo::run_matching(&mut command(&[]), None)
-}
-
-fn doc_tests(_: Options<'_>) -> Result<bool, String> {
+fn doc_tests(_: Options<'_>, _: &mut Vec<String>) -> Result<bool, String> {
     cargo::run_matching(cargo::workspace("test").args(["--doc", "--no-fail-fast"]), None)
 }
 
-fn process_tests(options: Options<'_>) -> Result<bool, String> {
-    // With an example among the targets, Cargo enables the features of the dev-dependencies, as it does for the Rust tests.
-    cargo::run(cargo::workspace("build").args(["--bin", "weir", "--example", "properties"]))?;
-    let mut pytest = cargo::command(generate::root().join("tests/pytest.sh"));
+fn pytest() -> Command {
+    cargo::command(generate::root().join("tests/pytest.sh"))
+}
+
+fn process_tests(options: Options<'_>, skipped: &mut Vec<String>) -> Result<bool, String> {
+    let weir = crate::run::build()?;
+    let skips = weir.with_file_name(format!("skipped-{}.txt", std::process::id()));
+    let mut pytest = pytest();
+    pytest.env("WEIR_SKIPS_FILE", &skips).env("WEIR_PROFILE", cargo::profile());
     match options.word {
         Some(word) => pytest.args(["-m", SELF_CONTAINED, "-k", word]),
         None => pytest.args(["-m", &format!("{SELF_CONTAINED} and not slow")]),
     };
     if std::env::var_os("WEIR_BIN").is_none() {
-        pytest.env("WEIR_BIN", cargo::target_directory()?.join("checked/weir"));
+        pytest.env("WEIR_BIN", weir);
     }
-    cargo::run_matching(&mut pytest, options.word.and(Some(PYTEST_NOTHING_MATCHED)))
-}
-
-/// The `cargo-nextest` on the path, or one that is installed in the target directory on first use.
-fn nextest() -> Result<PathBuf, String> {
-    if cargo::command("cargo-nextest").arg("--version").output().is_ok() {
-        return Ok("cargo-nextest".into());
-    }
-    let root = cargo::target_directory()?.join(format!("nextest-{NEXTEST_VERSION}"));
-    let program = root.join("bin/cargo-nextest");
-    if !program.exists() {
-        eprintln!(
-            "cargo-nextest is not on the path: installing {NEXTEST_VERSION} in {}. This takes several minutes, once.",
-            root.display()
-        );
-        let mut install = cargo::cargo();
-        // nextest only starts other processes, so optimizing it would take longer than it could ever save.
-        install.env("CARGO_PROFILE_DEV_DEBUG", "false");
-        install.args([
-            "install",
-            "--locked",
-            "--debug",
-            "cargo-nextest",
-            "--version",
-            NEXTEST_VERSION,
-            "--root",
-        ]);
-        cargo::run(install.arg(&root))?;
-    }
-    Ok(program)
+    let outcome = cargo::run_matching(&mut pytest, options.word.and(Some(PYTEST_NOTHING_MATCHED)));
+    // The file exists only if something was skipped.
+    skipped.extend(std::fs::read_to_string(&skips).unwrap_or_default().lines().map(str::to_owned));
+    let _ = std::fs::remove_file(&skips);
+    outcome
 }
 
 #[cfg(test)]
@@ -165,7 +138,7 @@ mod tests {
 
     #[test]
     fn arguments_are_flags_and_at_most_one_word() {
-        let all = Options { word: Some("fetch"), rust_only: true, run_ignored: Some("all") };
+        let all = Options { word: Some("fetch"), rust_only: true, selection: Selection::All };
         assert_eq!(Options::parse(&["--rust", "fetch", "--all"]), Some(all));
         assert_eq!(Options::parse(&["fetch", "produce"]), None);
         assert_eq!(Options::parse(&["--help"]), None);
@@ -175,6 +148,6 @@ mod tests {
     #[test]
     #[ignore = "`cargo test` omits the process tests: run `cargo xtask test`"]
     fn the_process_tests_pass() {
-        assert_eq!(process_tests(Options::default()), Ok(true));
+        assert_eq!(process_tests(Options::default(), &mut Vec::new()), Ok(true));
     }
 }

@@ -1,0 +1,189 @@
+//! Runs each Rust test in a process of its own, several at a time.
+//!
+//! `cargo test` runs one binary at a time, so it would leave the cores idle during the longest test of each. It also has no
+//! timeout, and hides what a passing test says that it skipped.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::Path;
+use std::process::Stdio;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Instant;
+
+use super::binaries::{self, Binary};
+use super::{Options, Selection, targets};
+use crate::{cargo, generate};
+
+/// More than the cores of a small machine, because many tests wait for a timer or for the disk.
+const PROCESSES: usize = 4;
+/// Longer than any wait in the tests.
+const TIMEOUT_SECONDS: u32 = 600;
+/// Tests with one of these in their title start first, and have three times the timeout.
+const LONG: [&str; 4] = ["broker/memory ", " beside_kafka::", "a_directory_goes_from_kafka", ONE_PROCESS];
+/// The tests of this binary share a JVM and generated certificates.
+const ONE_PROCESS: &str = "net/jdk";
+/// A test that takes this long is named even if it passes.
+const SLOW_SECONDS: u64 = 5;
+/// The exit code of `timeout` when the time is up.
+const TIMED_OUT: i32 = 124;
+
+/// The tests of one process.
+struct Job<'a> {
+    binary: &'a Binary,
+    tests: Vec<String>,
+}
+
+/// Builds and runs the selected tests, adds what did not run to `skipped`, and returns whether any test matched.
+pub(super) fn run(options: Options<'_>, skipped: &mut Vec<String>) -> Result<bool, String> {
+    let targets = match options.word {
+        Some(word) => targets::matching(&generate::root(), word)
+            .map_err(|error| format!("cannot read the test sources: {error}"))?,
+        None => ["--tests".to_owned()].into(),
+    };
+    if targets.is_empty() {
+        return Ok(false);
+    }
+    let binaries = binaries::build(targets)?;
+    let jobs = select(&binaries, options, skipped)?;
+    if jobs.is_empty() {
+        return options.word.map(|_| false).ok_or_else(|| "Cargo has built no test".to_owned());
+    }
+    let count: usize = jobs.iter().map(|job| job.tests.len()).sum();
+    println!("running {count} Rust tests");
+    let mut failed = Vec::new();
+    for (job, outcome) in run_all(&jobs, options.selection != Selection::Quick, &cargo::output_directory()?) {
+        match outcome {
+            Ok(skips) => skipped.extend(skips),
+            Err(_) => failed.extend(job.tests.iter().map(|test| format!("{} {test}", job.binary.name))),
+        }
+    }
+    println!("{} passed, {} failed", count - failed.len(), failed.len());
+    if failed.is_empty() { Ok(true) } else { Err(failed.join(", ")) }
+}
+
+fn select<'a>(
+    binaries: &'a [Binary],
+    options: Options<'_>,
+    skipped: &mut Vec<String>,
+) -> Result<Vec<Job<'a>>, String> {
+    let mut jobs = Vec::new();
+    for binary in binaries {
+        let mut tests = Vec::new();
+        for test in binary.tests(options.word)? {
+            match (test.ignored, options.selection) {
+                (None, Selection::Rest) => {}
+                (None, _) => tests.push(test.name),
+                // The other ignored tests write committed files, or are started by another test.
+                (Some(reason), Selection::All | Selection::Rest) if reason.starts_with("needs ") => {
+                    tests.push(test.name)
+                }
+                (Some(_), _) if test.name.ends_with("::the_process_tests_pass") => {}
+                (Some(reason), _) => skipped.push(format!("Rust test: {reason}")),
+            }
+        }
+        let size = if binary.name == ONE_PROCESS { usize::MAX } else { 1 };
+        jobs.extend(tests.chunks(size).map(|tests| Job { binary, tests: tests.to_vec() }));
+    }
+    jobs.sort_by_key(|job| !job.is_long());
+    Ok(jobs)
+}
+
+/// What a passing job has skipped, or the output of a failing one.
+type Outcome = Result<Vec<String>, String>;
+
+fn run_all<'a>(jobs: &'a [Job<'a>], forbids_skips: bool, directory: &Path) -> Vec<(&'a Job<'a>, Outcome)> {
+    let next = AtomicUsize::new(0);
+    let work = || {
+        let mut outcomes = Vec::new();
+        loop {
+            let index = next.fetch_add(1, Ordering::Relaxed);
+            let Some(job) = jobs.get(index) else { return outcomes };
+            let (log, start) =
+                (directory.join(format!("test-{}-{index}.log", std::process::id())), Instant::now());
+            let timeout_seconds = TIMEOUT_SECONDS * if job.is_long() { 3 } else { 1 };
+            let outcome = (job.run(forbids_skips, timeout_seconds, &log))
+                .unwrap_or_else(|error| Err(format!("cannot run the test: {error}")));
+            match (&outcome, start.elapsed().as_secs()) {
+                (Err(output), seconds) => println!("FAILED {seconds:>4} s  {}\n{output}", job.title()),
+                (_, seconds @ SLOW_SECONDS..) => println!("passed {seconds:>4} s  {}", job.title()),
+                _ => {}
+            }
+            outcomes.push((job, outcome));
+        }
+    };
+    std::thread::scope(|scope| {
+        let workers = [work; PROCESSES].map(|work| scope.spawn(work));
+        workers.into_iter().flat_map(|worker| worker.join().expect("a worker has panicked")).collect()
+    })
+}
+
+impl Job<'_> {
+    fn title(&self) -> String {
+        match self.tests.as_slice() {
+            [test] => format!("{} {test}", self.binary.name),
+            _ => self.binary.name.clone(),
+        }
+    }
+
+    fn is_long(&self) -> bool {
+        LONG.iter().any(|part| self.title().contains(part))
+    }
+
+    /// The output goes to the file `log`, because a child that outlives the test would keep a pipe open.
+    fn run(&self, forbids_skips: bool, timeout_seconds: u32, log: &Path) -> io::Result<Outcome> {
+        let mut command = cargo::command("timeout");
+        command
+            .args(["--foreground", "--kill-after=10", &timeout_seconds.to_string()])
+            .arg(&self.binary.path);
+        command.args(["--include-ignored", "--nocapture", "--exact"]).args(&self.tests);
+        if forbids_skips {
+            command.env("WEIR_ALLOWED_SKIPS", std::env::var_os("WEIR_ALLOWED_SKIPS").unwrap_or_default());
+        }
+        let file = File::create(log)?;
+        command
+            .current_dir(&self.binary.directory)
+            .stdin(Stdio::null())
+            .stdout(file.try_clone()?)
+            .stderr(file);
+        let status = command.status()?;
+        let output = String::from_utf8_lossy(&fs::read(log)?).into_owned();
+        fs::remove_file(log)?;
+        // The count catches a test that exits with 0 before its end.
+        if status.success() && output.contains(&format!(" {} passed; 0 failed", self.tests.len())) {
+            let skips = output.lines().filter_map(|line| line.split_once("skipped (")?.1.split_once("): "));
+            return Ok(Ok(skips.map(|(_, reason)| format!("{}: {reason}", self.title())).collect()));
+        }
+        Ok(Err(match status.code() {
+            Some(TIMED_OUT) => format!("{output}\nthe test did not end within {timeout_seconds} s"),
+            _ => format!("{output}\n{status}"),
+        }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
+    use super::*;
+
+    #[test]
+    fn a_job_passes_only_if_its_test_ends_and_succeeds() {
+        let path = std::env::temp_dir().join(format!("weir-xtask-{}", std::process::id()));
+        let binary = Binary { name: "crate/target".into(), path, directory: "/".into() };
+        let run = |script: &str, timeout_seconds| {
+            fs::write(&binary.path, format!("#!/bin/sh\n{script}")).unwrap();
+            fs::set_permissions(&binary.path, fs::Permissions::from_mode(0o700)).unwrap();
+            let job = Job { binary: &binary, tests: vec!["name".into()] };
+            let outcome = job.run(false, timeout_seconds, &binary.path.with_extension("log")).unwrap();
+            fs::remove_file(&binary.path).unwrap();
+            outcome
+        };
+        let passed = "echo 'test result: ok. 1 passed; 0 failed'";
+        assert_eq!(run(passed, 60), Ok(vec![]));
+        let skipping = format!("echo 'skipped (disk): it is small' >&2; {passed}");
+        assert_eq!(run(&skipping, 60), Ok(vec!["crate/target name: it is small".to_owned()]));
+        assert!(run(&format!("{passed}; exit 101"), 60).unwrap_err().ends_with("101"));
+        assert!(run("exit 0", 60).is_err());
+        assert!(run("exec sleep 600", 1).unwrap_err().ends_with("did not end within 1 s"));
+    }
+}
