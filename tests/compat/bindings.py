@@ -28,9 +28,11 @@ def describe(path, item):
                 describe(f"{path}.{name}", getattr(item, name))
 for name in weir.__all__:
     describe(f"weir.{name}", getattr(weir, name))
+for name, value in weir.status().items():
+    print("weir.status() has", name, "of", type(value).__name__)
 """
-# System properties, consumer properties and metrics are string constants of the classes.
-JAVA_NAMES = re.compile(r"^ +#\d+ = String +#\d+ +// (weir\.[a-z.]*|(?:buffer|memory)[.-][a-z.-]+)$", re.MULTILINE)
+# System properties, consumer properties, metrics and MBean names are string constants of the classes.
+JAVA_NAMES = re.compile(r"^ +#\d+ = String +#\d+ +// (weir\.[a-z.]*|weir:type=\w+|(?:buffer|memory)[.-][a-z.-]+)$", re.MULTILINE)
 
 
 def output(*command, **options):

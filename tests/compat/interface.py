@@ -6,8 +6,9 @@ import subprocess
 import urllib.request
 from pathlib import Path
 
-from compat import format2, format3, stored
-from weirtest.brokers import BINARY
+from compat import format2, format3, format4, stored
+from weirtest.brokers import BINARY, ROOT, free_port
+from weirtest.kit import wait_until
 
 EVIDENCE = Path(__file__).resolve().parent / "evidence"
 RECORDED = EVIDENCE.with_name("interface.txt")
@@ -15,10 +16,12 @@ RECORDED = EVIDENCE.with_name("interface.txt")
 ADDED = EVIDENCE.with_name(f"interface-{format2.RELEASE}.txt")
 # What the third release added.
 THIRD = EVIDENCE.with_name(f"interface-{format3.RELEASE}.txt")
+# What the fourth release added.
+FOURTH = EVIDENCE.with_name(f"interface-{format4.RELEASE}.txt")
 # Programs select the elements of these lists by name.
 NAMED = re.compile(r"\.(terms|budgets)\[\]\.name$|\.checks\[\]\.id$")
 # These depend on what the server is doing at that moment.
-TRANSIENT = re.compile(r"\.oldest\[\]")
+TRANSIENT = re.compile(r"\.oldest\[\]|\.points\.rows\[\]")
 
 
 def weir(*arguments):
@@ -33,7 +36,7 @@ def flags(*command):
         yield from (f"{name}: flag {it}{' VALUE' * bool(value)}" for it in (short, flag, *aliases) if it)
         for values in re.findall(r"\[possible values: (.*?)\]", description):
             yield from (f"{name}: flag {flag}={it}" for it in values.split(", "))
-    for child in re.findall(r"^  (\w+)", text.partition("Commands:\n")[2].partition("\n\n")[0], re.MULTILINE):
+    for child in re.findall(r"^  (\w[\w-]*)", text.partition("Commands:\n")[2].partition("\n\n")[0], re.MULTILINE):
         if child != "help":
             yield from flags(*command, child)
 
@@ -92,19 +95,37 @@ def facts(test):
 
 
 def added_facts(test):
-    """Facts of the commands and features that the second release added."""
-    server = format2.serve(test, stored.unpack(test, f"{format2.RELEASE}-clean"))
+    """Facts of the commands and features that later releases added."""
+    state_address = f"127.0.0.1:{free_port()}"
+    server = format2.serve(test, stored.unpack(test, f"{format2.RELEASE}-clean"), {"http.state.listener": state_address})
     format2.observe(test, server)
     for command in ("topic --list", "topic --describe", "topic --describe --topic missing", "topic --create --topic new",
                     "topic --alter --topic new --partitions 2", "config --alter --topic new --add-config retention.ms=5",
                     "config --describe --topic new", "topic --delete --topic new", "group --list",
                     "group --describe --group billing", "group --describe --group billing --state",
                     "group --reset-offsets --group billing --all-topics --to-earliest", "group --delete --group ledger",
-                    "features --describe", "acl --list", "quota --describe", "user describe"):
+                    "features --describe", "acl --list", "quota --describe", "user describe", "group --list --prefix bill"):
         yield from output(command, "-b", server.bootstrap)
-    yield from routes(server, ("/livez", "/readyz", "/status/topics", "/status/lag"))
+    yield from routes(server, ("/livez", "/readyz", "/status/topics", "/status/lag", "/readyz/in-sync", "/status/disks",
+                               "/status/history?range=1h", "/status/requests?range=1h"))
+    with urllib.request.urlopen(f"http://{state_address}/v1/broker-state", timeout=120) as page:
+        yield from fields("/v1/broker-state: $", json.load(page))
     server.stop()
     yield from output("plan --takeover", server.dir / "server.properties")
+    for command in ("plan --container-limit 1GiB", "plan --container-limit 1MiB", "plan --default-budget 64MiB --ignore-environment",
+                    "doctor heap.hprof", "doctor --compare heap.hprof heap.hprof"):
+        yield from output(command)
+    for command in ("server --override num.partitions=0", "server --override num.partitions=0 --config-error-exit-code 78"):
+        yield f"weir {command}: exit code {weir(*command.split()).returncode}"
+    yield from documented_metrics()
+
+
+def documented_metrics():
+    """The generated page also has the metrics of features that these servers lack. A test in tests/manual keeps it true."""
+    page = (ROOT / "docs/reference/metrics.md").read_text()
+    for name, kind, labels in re.findall(r"^\| `(\w+)` \| (\w+) \|(.*?)\|", page, re.MULTILINE):
+        yield f"documented /metrics: {name} is {kind}"
+        yield from (f"documented /metrics: {name} has label {label}" for label in re.findall(r"`(\w+)`", labels))
 
 
 def member_facts(node):
@@ -121,6 +142,7 @@ def third_facts(server):
 
 
 def combined_facts(cluster):
+    wait_until(lambda: "/metrics: kafka_server_raftmetrics_number_of_voters" in routes(cluster[1]), "the controller's first report", pause=0.5)
     yield from (f"combined {fact}" for fact in routes(cluster[1]))
     for command in ("cluster wait-healthy --brokers 2 --timeout 120000", "cluster describe"):
         yield from (f"combined {fact}" for fact in output(command, "-b", cluster.bootstrap))

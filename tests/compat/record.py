@@ -1,7 +1,7 @@
 """`PYTHONPATH=tests python3 -m compat.record RELEASE` writes that release's files in data/ and its list of interface facts.
 
-WEIR_BIN must be the binary of that commit, 4ab80aa, 915328a or ed2e3980, never the one under test. For ed2e3980, the native
-libraries beside it and the sources in bindings/ must be that commit's too."""
+WEIR_BIN must be the binary of that commit, 4ab80aa, 915328a, ed2e3980 or 997fa519, never the one under test. From ed2e3980 on, the
+native libraries beside it, bindings/ and docs/ must be that commit's too. Record an earlier release with the scripts of its time."""
 
 import json
 import sys
@@ -12,7 +12,7 @@ from weirtest import measure
 
 measure.in_venv()
 
-from compat import bindings, format2, format3, interface, stored
+from compat import bindings, format2, format3, format4, interface, stored
 from weirtest import jvm, kit
 
 
@@ -62,18 +62,18 @@ def record_second(test):
     save_facts(interface.ADDED, facts - set(interface.RECORDED.read_text().splitlines()))
 
 
-def record_third(test):
-    facts = {*interface.facts(test), *interface.added_facts(test), *bindings.facts(test)}
+def record_with_jvms(test, release, prefix):
+    """Saves the data of format3.py, and returns the facts of its servers."""
     for how in ("clean", "killed"):
         server = format3.serve(test, test.scratch / f"new-{how}")
         known, _session = format3.write(server)
         expected = {**known, "state": format3.observe(server, known)}
         end(server, how)
-        save(f"{format3.RELEASE}-{how}", {".": server.home}, expected)
+        save(f"{prefix}-{how}", {".": server.home}, expected)
     # The facts are those of a server that was started on the data, as in the test.
     server.start()
     format3.observe(server, known)
-    facts |= set(interface.third_facts(server))
+    facts = set(interface.third_facts(server))
     server.kill()
     with format3.combined_on(test) as cluster:
         format3.write_combined(cluster)
@@ -81,15 +81,46 @@ def record_third(test):
         for node in cluster.nodes.values():
             node.kill()
         jvm.wait_gone(children)
-        save(f"{format3.RELEASE}-combined", {str(node.id): node.data for node in cluster.nodes.values()}, expected)
+        save(f"{release}-combined", {str(node.id): node.data for node in cluster.nodes.values()}, expected)
         cluster.start()
         format2.observe_member(cluster)
         facts |= set(interface.combined_facts(cluster))
-    earlier = set((interface.RECORDED.read_text() + interface.ADDED.read_text()).splitlines())
+    return facts
+
+
+def save_added_facts(test, file, facts, *earlier_files):
+    facts = {*facts, *interface.facts(test), *interface.added_facts(test), *bindings.facts(test)}
+    earlier = {line for it in earlier_files for line in it.read_text().splitlines()}
     # What a plain server or a member shows too is pinned once, for that server.
-    shared = {f"{kind} {fact.removeprefix('member ')}" for fact in facts | earlier for kind in ("third", "combined")}
-    save_facts(interface.THIRD, facts - earlier - shared)
+    shared = {f"{kind} {fact.removeprefix('member ')}" for fact in facts | earlier for kind in ("third", "combined", "documented")}
+    shared |= {f"member {fact}" for fact in facts}
+    implied = {fact[:at] for fact in earlier if " property: " not in fact for at, mark in enumerate(fact) if mark in " .["}
+    save_facts(file, facts - earlier - shared - implied)
 
 
-with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as scratch:
-    {"4ab80aa": record_first, format2.RELEASE: record_second, format3.RELEASE: record_third}[sys.argv[1]](kit.Test(None, scratch, {}))
+def record_third(test):
+    save_added_facts(test, interface.THIRD, record_with_jvms(test, format3.RELEASE, format3.RELEASE), interface.RECORDED, interface.ADDED)
+
+
+def record_summarized(test):
+    for how in ("clean", "killed"):
+        server = format2.serve(test, test.scratch / f"summarized-{how}")
+        expected = {"producer": format4.write(test, server), "state": format2.observe(test, server)}
+        end(server, how)
+        save(f"{format4.RELEASE}-{how}", {".": server.data.parent}, expected | {"summarized": format4.summarized(server.data)})
+
+
+def record_fourth(test):
+    record_summarized(test)
+    facts = record_with_jvms(test, format4.RELEASE, f"{format4.RELEASE}-groups")
+    with format2.cluster_on(test, stored.unpack(test, f"{format2.RELEASE}-cluster")) as cluster:
+        cluster.start()
+        format2.observe_member(cluster)
+        facts |= set(interface.member_facts(cluster[1]))
+    save_added_facts(test, interface.FOURTH, facts, interface.RECORDED, interface.ADDED, interface.THIRD)
+
+
+if __name__ == "__main__":
+    recorders = {"4ab80aa": record_first, format2.RELEASE: record_second, format3.RELEASE: record_third, format4.RELEASE: record_fourth}
+    with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as scratch:
+        recorders[sys.argv[1]](kit.Test(None, scratch, {}))

@@ -1,10 +1,11 @@
 """The two compatibility promises: released data opens whole, and programs written against the release keep working."""
 
 import json
+import re
 
 import pytest
 
-from compat import bindings, format2, format3, interface, stored
+from compat import bindings, format2, format3, format4, interface, stored, summary
 from weirtest.kit import check, equal, wait_until
 from weirtest.session import Session, is_settled
 
@@ -21,9 +22,14 @@ def check_facts(recorded, facts):
     check(not missing, "no longer true:\n" + "\n".join(missing))
 
 
+def check_state(state, expected):
+    for what in state | expected["state"]:
+        equal(state.get(what), expected["state"].get(what), what)
+
+
 def recorded_facts(*kinds):
     """The facts of these kinds; without one, those of a plain standalone server."""
-    lines = "".join(file.read_text() for file in (interface.RECORDED, interface.ADDED, interface.THIRD)).splitlines()
+    lines = "".join(file.read_text() for file in (interface.RECORDED, interface.ADDED, interface.THIRD, interface.FOURTH)).splitlines()
     return [line for line in lines if (line.startswith(kinds) if kinds else not line.startswith(KINDS))]
 
 
@@ -32,9 +38,7 @@ def test_released_data_opens(test, name):
     expected, is_format_2 = expected_of(name), name.startswith(format2.RELEASE)
     server = (format2 if is_format_2 else stored).serve(test, stored.unpack(test, name))
     for stop in (server.kill, server.stop):
-        state = format2.observe(test, server) if is_format_2 else stored.observe(server.wire())
-        for what in state | expected["state"]:
-            equal(state.get(what), expected["state"].get(what), what)
+        check_state(format2.observe(test, server) if is_format_2 else stored.observe(server.wire()), expected)
         stop()
         server.start()
     client, producer = server.wire(), expected["producer"]
@@ -50,6 +54,42 @@ def test_released_data_opens(test, name):
     dumped = interface.weir("log", "dump", "--deep", "--quiet", server.data)
     check(dumped.returncode == 0, dumped.stdout, dumped.stderr)
     test.prove("topics, configs, records of every codec, offsets and producer state are as the release left them")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("how", ["clean", "killed"])
+@pytest.mark.parametrize("is_in_place", [True, pytest.param(False, marks=pytest.mark.full)], ids=["in-place", "copied"])
+def test_released_summary_and_reserve_open(test, how, is_in_place):
+    name = f"{format4.RELEASE}-{how}"
+    expected, home = expected_of(name), stored.unpack(test, name)
+    file, reserve = home / "data" / summary.FILE, home / "data" / format4.RESERVE
+    released, reserve_before = file.read_bytes(), reserve.stat()
+    equal("codecs-0" in expected["summarized"], how == "clean", "whether the summary has the last write")
+    adopted = expected["summarized"] if is_in_place else []
+    summary.adopt(home / "data", adopted)
+
+    server = format2.serve(test, home)
+    equal(format4.opened_from_summary(server), len(adopted), "the logs that were opened from the released summary")
+    check_state(format2.observe(test, server), expected)
+    retry, following = (stored.idempotent_batch(expected["producer"], it) for it in (6, 7))
+    equal(server.wire().produce("idempotent", 0, retry), (0, 6), "the retry of the last batch")
+    Session(server, "unfinished")
+    wait_until(lambda: is_settled(server, format2.OPEN_TOPIC), "the open transaction ends")
+    equal(format2.committed_values(test, server, format2.OPEN_TOPIC), [], "the records of the open transaction")
+    test.prove(f"{len(adopted)} logs open from the released entries and the rest from their files, with records, producers and transactions")
+
+    server.kill()
+    file.write_bytes(released)
+    server.start()
+    equal(format4.opened_from_summary(server), 0, "the logs that were opened from entries that describe other files")
+    check_state(format2.observe(test, server), expected)
+    check(not re.search(r"WARN.*weir-(summary|reserve)", server.log.read_text()), server.tail())
+    equal(server.wire().produce("idempotent", 0, following), (0, 7), "the next batch")
+    equal(server.stop(), 0, "exit code")
+    check(file.read_bytes() != released, "the shutdown did not replace the summary")
+    equal(reserve.stat().st_ino, reserve_before.st_ino, "the reserve's inode")
+    check(reserve.stat().st_blocks * 512 >= reserve_before.st_size >= 4 << 20, reserve.stat(), reserve_before)
+    test.prove("in a copy, the summary is ignored without a warning and then replaced; the reserve file keeps its space")
 
 
 @pytest.mark.seconds(20)
@@ -70,13 +110,12 @@ def test_released_cluster_opens(test):
 @pytest.mark.seconds(8)
 @pytest.mark.jvm
 @pytest.mark.parametrize("how", ["clean", "killed"])
-def test_released_groups_tokens_moves_and_plugin_segments_open(test, how):
-    name = f"{format3.RELEASE}-{how}"
+@pytest.mark.parametrize("prefix", [format3.RELEASE, pytest.param(f"{format4.RELEASE}-groups", marks=pytest.mark.full)])
+def test_released_groups_tokens_moves_and_plugin_segments_open(test, prefix, how):
+    name = f"{prefix}-{how}"
     expected, server = expected_of(name), format3.serve(test, stored.unpack(test, name))
     for stop in (server.kill, server.stop, None):
-        state = format3.observe(server, expected)
-        for what in state | expected["state"]:
-            equal(state.get(what), expected["state"].get(what), what)
+        check_state(format3.observe(server, expected), expected)
         if stop:
             stop()
             server.start()
@@ -88,8 +127,9 @@ def test_released_groups_tokens_moves_and_plugin_segments_open(test, how):
 
 @pytest.mark.seconds(25)
 @pytest.mark.jvm
-def test_released_combined_nodes_open(test):
-    name = f"{format3.RELEASE}-combined"
+@pytest.mark.parametrize("release", [format3.RELEASE, pytest.param(format4.RELEASE, marks=pytest.mark.full)])
+def test_released_combined_nodes_open(test, release):
+    name = f"{release}-combined"
     with format3.combined_on(test, stored.unpack(test, name)) as cluster:
         equal(format2.observe_member(cluster), expected_of(name), "the stored state")
         check_facts(recorded_facts(COMBINED), interface.combined_facts(cluster))
