@@ -92,7 +92,7 @@ print("result", Consumer.__name__, value, json.loads(statistics[0])["buffer_memo
 
 def test_a_consumer_that_escapes_the_limit_is_reported(t):
     program = t.script("""
-import gc, sys, confluent_kafka, weir
+import sys, confluent_kafka, weir
 config = {"bootstrap.servers": sys.argv[1], "group.id": "g", "log_level": 0}
 class InUse(confluent_kafka.Consumer): pass
 class Unused(confluent_kafka.Consumer): pass
@@ -104,15 +104,12 @@ assert early.assignment() == [] and isinstance(Unused(config), weir.Consumer)
 bounded = weir.Consumer(config)
 weir.install(memory="8MiB")
 late = [create(), create()]
-gc.collect()
 import kafka
 other = kafka.KafkaConsumer(bootstrap_servers=sys.argv[1])
-gc.collect()
 other.close()
 import aiokafka, asyncio
 async def use():
     consumer = aiokafka.AIOKafkaConsumer(bootstrap_servers=sys.argv[1])
-    gc.collect()
     await consumer.stop()
 asyncio.run(use())
 """)
@@ -122,3 +119,85 @@ asyncio.run(use())
           f"the classes in {done.stderr}")
     check("weir: the memory limit 8MiB does not apply to the consumers that exist already" in done.stderr, done.stderr)
     t.prove("standard error names stock consumers that exist before install or come from a hidden reference, and those of other libraries")
+
+
+def reports_of(t, source):
+    done = subprocess.run([sys.executable, t.script(source), t.bootstrap], env=t.environment, capture_output=True, text=True, timeout=WAIT,
+                          check=False)
+    equal(done.returncode, 0, f"the exit code after {done.stderr}")
+    return [line.split(" class ")[1].split(",")[0] for line in done.stderr.splitlines() if line.startswith("weir: ")]
+
+
+def test_a_consumer_is_reported_by_its_constructor_and_still_works(t):
+    reported = reports_of(t, f"""
+import gc, inspect, os, sys, confluent_kafka, kafka, weir
+gc.disable()
+hidden, signature = [confluent_kafka.Consumer], inspect.signature(kafka.KafkaConsumer)
+weir.install()
+import aiokafka
+assert inspect.signature(kafka.KafkaConsumer) == signature
+config = {t.config()}
+class Late(hidden[0]): pass
+consumer = Late(config)
+consumer.assign([confluent_kafka.TopicPartition("{t.filled(1)}", 0, 0)])
+assert consumer.poll(60).value() == b"0"
+kafka.KafkaConsumer(bootstrap_servers=sys.argv[1]).close()
+del config["auto.offset.reset"]
+shared = confluent_kafka.ShareConsumer(config)
+os._exit(0)
+""")
+    equal(reported, ["__main__.Late", "kafka.consumer.group.KafkaConsumer", "cimpl.ShareConsumer"], "the classes")
+    t.prove("a report needs neither a collection nor an orderly exit, and an import alone causes none")
+
+
+def test_a_library_from_a_later_path_is_reported_at_exit(t):
+    reported = reports_of(t, """
+import sys, weir
+path, sys.path = sys.path, []
+weir.install()
+sys.path = path
+import kafka
+""")
+    equal(reported, ["kafka.consumer.group.KafkaConsumer"], "the classes")
+    t.prove("a consumer class whose constructor weir could not wrap is named")
+
+
+def test_no_code_of_weir_runs_in_unrelated_code(t):
+    program = t.script("""
+import gc, sys, threading
+calls = set()
+def record(frame, *_):
+    if frame.f_globals.get("__name__", "").partition(".")[0] == "weir":
+        calls.add(frame.f_code.co_name)
+def work():
+    import colorsys, wsgiref.util
+    rows = [tuple([it] for it in range(20)) for _ in range(1000)]
+    gc.collect()
+hooks = [gc.callbacks, sys.gettrace(), sys.getprofile(), len(sys.meta_path), len(sys.path_hooks), threading.active_count()]
+sys.setprofile(record)
+work()
+sys.setprofile(None)
+print(calls, hooks)
+""")
+    equal(t.python("-m", "weir", "--memory", "32MiB", program), t.python(program), "weir's calls and the interpreter's hooks")
+    t.prove("collections and imports call nothing of weir, where a signal handler's exception could be lost")
+
+
+def test_install_does_not_disturb_a_thread_that_builds_tuples(t):
+    t.python(t.script("""
+import concurrent.futures, sys, threading, time, weir
+is_running, is_installed = threading.Event(), threading.Event()
+def work():
+    while not is_installed.is_set():
+        tuple(time.sleep(0) for _ in range(3))
+        is_running.set()
+with concurrent.futures.ThreadPoolExecutor() as pool:
+    result = pool.submit(work)
+    is_running.wait()
+    # The other thread gets a turn wherever the interpreter could give it one.
+    sys.setprofile(lambda frame, *_: frame.f_code.co_filename.endswith(("_stock.py", "_escapes.py")) and time.sleep(0.001))
+    weir.install()
+    is_installed.set()
+    result.result()
+"""))
+    t.prove("the search for existing consumers holds no reference to another thread's unfinished tuple")

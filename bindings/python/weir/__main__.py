@@ -26,6 +26,9 @@ def main() -> None:
         parser.error("name a script, or a module with -m")
     if not options.module and not os.path.exists(command[0]):
         parser.error(f"there is no file {command[0]!r}")
+    # As `python SCRIPT` does, put the script's directory in place of the working directory.
+    if not (options.module or sys.flags.isolated or getattr(sys.flags, "safe_path", False)):
+        sys.path[0] = os.path.dirname(os.path.realpath(command[0]))
     try:
         install(buffer_memory=options.buffer_memory, memory=options.memory)
     except ValueError as error:
@@ -34,9 +37,6 @@ def main() -> None:
     if options.module:
         runpy.run_module(command[0], run_name="__main__", alter_sys=True)
         return
-    # As `python SCRIPT` does, put the script's directory in place of the working directory.
-    if not (sys.flags.isolated or getattr(sys.flags, "safe_path", False)):
-        sys.path[0] = os.path.dirname(os.path.realpath(command[0]))
     runpy.run_path(command[0], run_name="__main__")
 
 
