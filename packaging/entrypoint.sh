@@ -32,7 +32,8 @@ refuse_unread_files() {
     case $file in
       *.conf) [[ ${KAFKA_OPTS-} == *"$file"* ]] ||
         refuse "$file would be ignored; remove it, or add -Djava.security.auth.login.config=$file to KAFKA_OPTS" ;;
-      *.properties) refuse "$file would be ignored; remove it, or make \"server $file\" the container's command" ;;
+      *.properties) refuse "$file would be ignored; remove it, or make \"server $file\" the container's command. The file then overrides \
+the variables, so first give it their listeners and security settings, and a log.dirs in the volume" ;;
       *) refuse "$file would be ignored; move its settings to KAFKA_* variables, and remove it" ;;
     esac
   done

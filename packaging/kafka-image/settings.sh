@@ -28,6 +28,22 @@ competing_variables() {
   done < <(env -0)
 }
 
+# refuse_to_drop NAME... exits if one of these variables secures the broker or locates its data, and the mounted file does not say the
+# same. Earlier images of weir applied the variable, so an upgrade would open the broker or start it without its data.
+refuse_to_drop() {
+  local name value property
+  for name in "$@"; do
+    value=$(printenv "$name")
+    [[ $name =~ SASL|SSL|AUTHORIZER|_ACL_|SUPER_USERS|LOG_DIRS?$ || ${value^^} =~ SASL|SSL ]] || continue
+    property=${name#KAFKA_}
+    property=${property#CFG_}
+    property=${property//_/[._-]}
+    [ "$(file_setting "${property,,}")" != "${value//[[:space:]]/}" ] || continue
+    echo "error: $mounted_file would replace $name, but has another value or none; move the setting into the file, or remove one of the two" >&2
+    exit 1
+  done
+}
+
 # choose_file ARGUMENT... sets `mounted_file`, which need not exist. Bitnami ignores the variables if it finds its file, so the script
 # then starts again without them: `unset` cannot remove a name with a dash.
 choose_file() {
@@ -40,6 +56,7 @@ choose_file() {
     mounted_file=$bitnami_dir/server.properties
     mapfile -t names < <(competing_variables)
     if [ ${#names[@]} -gt 0 ]; then
+      refuse_to_drop "${names[@]}"
       echo "warning: as in Bitnami's image, $mounted_file replaces these variables: ${names[*]}" >&2
       exec env "${names[@]/#/--unset=}" "$0" "$@"
     fi
@@ -70,18 +87,23 @@ given() {
   printenv "KAFKA_CFG_$name" | grep . || printenv "KAFKA_$name"
 }
 
+# file_setting PATTERN prints the value of the matching property in the mounted file, without white space, and fails if there is none.
+file_setting() {
+  local value
+  [ -f "$mounted_file" ] || return 1
+  # The first expressions drop comments and join continued lines.
+  value=$(LC_ALL=C sed -nE -e '/^\s*[#!]/d' -e ':join' -e '/\\\r?$/{N; s/\\\r?\n//; b join}' \
+    -e "s/^\\s*$1(\\s*[=:]|\\s|\$)/=/p" "$mounted_file" | tail -n 1)
+  [ -n "$value" ] || return 1
+  value=${value#=}
+  value=${value//\\:/:}
+  printf '%s\n' "${value//[[:space:]]/}"
+}
+
 # setting PROPERTY is like `given`, but also reads the mounted file. It removes all white space from the value.
 setting() {
   local value
-  if ! value=$(given "$1"); then
-    [ -f "$mounted_file" ] || return 1
-    # The first expressions drop comments and join continued lines.
-    value=$(LC_ALL=C sed -nE -e '/^\s*[#!]/d' -e ':join' -e '/\\\r?$/{N; s/\\\r?\n//; b join}' \
-      -e "s/^\\s*${1//./\\.}(\\s*[=:]|\\s|\$)/=/p" "$mounted_file" | tail -n 1)
-    [ -n "$value" ] || return 1
-    value=${value#=}
-    value=${value//\\:/:}
-  fi
+  value=$(given "$1") || value=$(file_setting "${1//./\\.}") || return 1
   printf '%s\n' "${value//[[:space:]]/}"
 }
 

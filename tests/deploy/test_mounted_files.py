@@ -41,7 +41,8 @@ def mounts(test, files):
 @pytest.mark.parametrize(("path", "files", "variables"), [
     pytest.param(DEFAULT, {DEFAULT: SECURED, SHARED: "\n"}, {"KAFKA_HEAP_OPTS": "-Xmx1g"}, id="apache"),
     pytest.param(BITNAMI, {BITNAMI: WITHOUT_USERS, JAAS_FILES[0]: f"KafkaServer {{ {LOGIN} }};"}, {
-        "KAFKA_LISTENERS": OPEN, "KAFKA_CFG_NUM_PARTITIONS": 7, "KAFKA_CFG_PROCESS_ROLES": "controller", "KAFKA_CFG_A-B": 1}, id="bitnami"),
+        "KAFKA_LISTENERS": OPEN, "KAFKA_CFG_NUM_PARTITIONS": 7, "KAFKA_CFG_PROCESS_ROLES": "controller", "KAFKA_CFG_A-B": 1,
+        "KAFKA_CFG_SASL_ENABLED_MECHANISMS": "PLAIN"}, id="bitnami"),
     pytest.param(SHARED, {SHARED: SECURED, DEFAULT: "num.partitions=7"}, {}, id="both-of-apache", marks=pytest.mark.full),
     pytest.param("/given/server.properties", {"/given/server.properties": WITHOUT_USERS, JAAS_FILES[1]: f"KafkaServer {{ {LOGIN} }};"},
                  {"KAFKA_MOUNTED_CONF_DIR": "/given"}, id="moved", marks=pytest.mark.full)])
@@ -71,6 +72,8 @@ def test_a_file_that_would_be_ignored_stops_the_container(test, target):
               (SHARED, f"chmod 600 $file; start {as_user}"), (BITNAMI, f"chmod 700 /bitnami/kafka; start {as_user}")]
     if target:
         cases += [(NEVER_READ[0], "start /etc/kafka/docker/launch"), (BITNAMI, f"cp $file {SHARED}; start entrypoint.sh")]
+        cases += [(BITNAMI, f"KAFKA_{it} start entrypoint.sh") for it in (
+            "CFG_LISTENERS=SASL_SSL://:9092", "CFG_SSL_CLIENT_AUTH=required", "AUTHORIZER_CLASS_NAME=a", "CFG_LOG_DIRS=/data", "LOG_DIR=/data")]
     script = 'start() { said=$(timeout 60 "$@" 2>&1); echo "$? ${said//$\'\\n\'/ }"; }\n' + "".join(
         f"file={file}; mkdir -p ${{file%/*}}; echo num.partitions=2 >$file; {code}; rm -r $file\n" for file, code in cases)
     generated = "/opt/kafka/config/server.properties"
