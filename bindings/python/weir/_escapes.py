@@ -8,6 +8,7 @@ import atexit
 import contextlib
 import functools
 import gc
+import inspect
 import itertools
 import os
 import sys
@@ -66,6 +67,8 @@ def _wrap_constructor(base: Any, reason: str) -> None:
             _report(type(self), reason)
 
     if not base.__flags__ & _IMMUTABLE:
+        # `inspect.getfullargspec` does not look behind a wrapper.
+        vars(constructor)["__signature__"] = inspect.signature(original)
         base.__init__ = constructor
     elif not _set_native_constructor(base, constructor):
         _write(f"this interpreter cannot report consumers of the class {base.__module__}.{base.__qualname__}, which have no memory limit")
