@@ -45,10 +45,17 @@ fn flag_from_word(command: &Command, arguments: &mut [OsString]) -> Option<()> {
 fn word_from_flag(command: &Command, arguments: &mut [OsString]) -> Option<()> {
     let positional = command.get_positionals().find(|it| it.get_id() == ACTION);
     let values = positional.map(clap::Arg::get_possible_values).unwrap_or_default();
-    let (index, word) = arguments.iter().enumerate().find_map(|(index, argument)| {
-        let word = argument.to_str()?.strip_prefix("--").filter(|word| *word != "help")?;
+    let is_action = |word: &str| {
         let is_subcommand = command.is_subcommand_required_set() && command.find_subcommand(word).is_some();
-        (is_subcommand || values.iter().any(|it| it.get_name() == word)).then(|| (index, word.into()))
+        word != "help" && (is_subcommand || values.iter().any(|it| it.get_name() == word))
+    };
+    // `weir user list --delete` must not delete the user "list".
+    if arguments.iter().filter_map(|it| it.to_str()).any(is_action) {
+        return None;
+    }
+    let (index, word) = arguments.iter().enumerate().find_map(|(index, argument)| {
+        let word = argument.to_str()?.strip_prefix("--")?;
+        is_action(word).then(|| (index, word.into()))
     })?;
     arguments[index] = word;
     arguments[..=index].rotate_right(1);
@@ -97,9 +104,15 @@ mod tests {
 
     #[test]
     fn other_mistakes_keep_their_own_error() {
-        for typed in
-            ["topic", "topic orders delete", "topic if-exists", "topic -t delete", "user --help", "x list"]
-        {
+        for typed in [
+            "topic",
+            "topic orders delete",
+            "topic if-exists",
+            "topic -t delete",
+            "user --help",
+            "user list --delete",
+            "x list",
+        ] {
             assert_eq!(translate(Arguments::command(), words(typed)), None, "{typed}");
         }
     }
