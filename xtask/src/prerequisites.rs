@@ -28,7 +28,11 @@ pub(crate) const RUST_TESTS: &[Prerequisite] = &[
     need("openssl", "openssl version", "install the package openssl"),
     need("rustfmt", "rustfmt --version", "run `rustup component add rustfmt`"),
     need("bash", "command -v bash", "install the package bash"),
-    need("timeout", "timeout --foreground 60 true", "install the package coreutils"),
+    need(
+        "setpriv or timeout",
+        "setpriv --pdeathsig TERM timeout 60 true",
+        "install the packages util-linux and coreutils",
+    ),
 ];
 
 pub(crate) const PROCESS_TESTS: &[Prerequisite] = &[
@@ -44,8 +48,8 @@ pub(crate) const PROCESS_TESTS: &[Prerequisite] = &[
     ),
     need("gcc", "gcc --version", "install the package gcc"),
     need(
-        "flock, prlimit, setpriv or taskset",
-        "flock -V && prlimit -V && setpriv -V && taskset -V",
+        "flock, prlimit or taskset",
+        "flock -V && prlimit -V && taskset -V",
         "install the package util-linux",
     ),
     need(

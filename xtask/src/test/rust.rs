@@ -22,6 +22,8 @@ const TIMEOUT_SECONDS: u32 = 600;
 const LONG: [&str; 4] = ["broker/memory ", " beside_kafka::", "a_directory_goes_from_kafka", ONE_PROCESS];
 /// The tests of this binary share a JVM and generated certificates.
 const ONE_PROCESS: &str = "net/jdk";
+/// How the reason begins of an ignored test that writes committed files, or that something else starts.
+const NEVER_RUN: [&str; 4] = ["writes ", "run by ", "the child process ", "`cargo test` omits "];
 /// A test that takes this long is named even if it passes.
 const SLOW_SECONDS: u64 = 5;
 /// The exit code of `timeout` when the time is up.
@@ -73,8 +75,9 @@ fn select<'a>(
             match (test.ignored, options.selection) {
                 (None, Selection::Rest) => {}
                 (None, _) => tests.push(test.name),
-                // The other ignored tests write committed files, or are started by another test.
-                (Some(reason), Selection::All | Selection::Rest) if reason.starts_with("needs ") => {
+                (Some(reason), Selection::All | Selection::Rest)
+                    if !NEVER_RUN.iter().any(|it| reason.starts_with(it)) =>
+                {
                     tests.push(test.name)
                 }
                 (Some(_), _) if test.name.ends_with("::the_process_tests_pass") => {}
@@ -131,9 +134,10 @@ impl Job<'_> {
 
     /// The output goes to the file `log`, because a child that outlives the test would keep a pipe open.
     fn run(&self, forbids_skips: bool, timeout_seconds: u32, log: &Path) -> io::Result<Outcome> {
-        let mut command = cargo::command("timeout");
+        // `timeout` ends the test together with its children, also when Ctrl-C has ended this process.
+        let mut command = cargo::command("setpriv");
         command
-            .args(["--foreground", "--kill-after=10", &timeout_seconds.to_string()])
+            .args(["--pdeathsig", "TERM", "timeout", "--kill-after=10", &timeout_seconds.to_string()])
             .arg(&self.binary.path);
         command.args(["--include-ignored", "--nocapture", "--exact"]).args(&self.tests);
         if forbids_skips {
