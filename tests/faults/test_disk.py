@@ -11,7 +11,7 @@ import time
 
 import pytest
 
-from weirtest import frames, wire
+from weirtest import frames, log_dirs, wire
 from weirtest.kit import Failed, Skipped, check, equal, wait_until
 from weirtest.load import IdempotentProducer
 from weirtest.weir import Mount, Weir, admin, fill, read_all, topic_of
@@ -132,6 +132,27 @@ def test_full(test):
         every.nothing_is_lost()
         test.prove("appends get KAFKA_STORAGE_ERROR, commits and topic creation get retriable errors, and reads continue; "
                    f"everything recovers {seconds:.1f} s after space is freed; no acknowledged record is lost")
+
+
+@pytest.mark.root
+def test_replicas_move_off_a_full_disk(test):
+    test.expect_errors("No space left on device")
+    with Mount(test.scratch / "disk", "-t", "tmpfs", "-o", "size=16m", "tmpfs") as disk:
+        if not disk.allowed:
+            raise Skipped("mounting a tmpfs is not allowed here")
+        large = test.scratch / "large"
+        server = Weir(test, overrides={"log.dirs": f"{large},{disk.path}"})
+        client, topic, batch = server.wire(), topic_of(test, server, partitions=4), wire.batch([bytes(100_000)])
+        moved = [index for (_, index), path in log_dirs.places(server).items() if path == disk.path]
+        equal([client.produce(topic, index, batch) for index in moved], [(0, 0)] * 2, "Produce")
+        with contextlib.suppress(OSError):
+            (disk.path / "filler").write_bytes(bytes(16 << 20))
+        equal(client.produce(topic, moved[0], batch)[0], wire.STORAGE, "Produce to the full disk")
+        equal([log_dirs.alter(server, large, topic, index) for index in moved], [0, 0], "AlterReplicaLogDirs")
+        wait_until(lambda: list(log_dirs.places(server).values()) == [large] * 4, lambda: f"the moves:\n{server.tail(8)}")
+        for index in moved:
+            wait_until(lambda index=index: client.produce(topic, index, batch) == (0, 1), "the moved log continues")
+        test.prove("a read-only log and a writable one move off a disk with no free byte")
 
 
 @pytest.mark.seconds(15)

@@ -132,7 +132,9 @@ impl MovingLog<'_> {
                 pace(bytes) && !planned.is_over()
             })?;
             // Flush now, so that the sync when the log is closed for the switch has little to write.
+            let reserve = log.log_dir().use_reserve();
             log.flush(now_ms())?;
+            drop(reserve);
             let before = std::mem::replace(&mut missing, self.mirror.missing_bytes());
             if missing <= SWITCH_BYTES {
                 return Ok(self.check_directories()?);
@@ -157,7 +159,9 @@ impl MovingLog<'_> {
             return Err(MoveError::Cancelled);
         }
         manager.remove_record(&planned)?;
+        let reserve = log.log_dir().use_reserve();
         let closed = log.close(now_ms, true);
+        drop(reserve);
         let is_clean = closed.is_ok();
         let copied = closed.and_then(|()| self.mirror.pass(&mut |_| true));
         log.abandon_for_successor();
