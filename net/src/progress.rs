@@ -304,7 +304,7 @@ mod tests {
     use std::io::Write;
 
     use super::*;
-    use crate::buffers::{Buffers, Direction, SocketBuffers};
+    use crate::buffers::{Buffers, SocketBuffers};
 
     #[tokio::test]
     async fn a_peer_gets_time_to_retransmit_what_a_shrunk_buffer_may_have_dropped() {
@@ -314,12 +314,12 @@ mod tests {
             let mut peer = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
             let (socket, address) = listener.accept().await.unwrap();
             let transport = Arc::new(Transport::plaintext(socket).with_buffers(&total));
-            transport.transfer(Direction::Receive, 1 << 20);
+            transport.received(1 << 20, 1 << 20);
             let mut others = Vec::new();
             for _ in 0..busy_sockets {
                 let socket = tokio::net::TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
                 let buffers = Buffers::new(&total, &socket);
-                buffers.transfer(&socket, Direction::Send, 1 << 20);
+                buffers.received(&socket, 1 << 20, 1 << 20);
                 others.push(buffers);
             }
             // The reader takes a megabyte, so that the offered window grows to the buffer's size.

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use weir_budget::{Budget, Chunk, ChunkChain, ChunkPool, Holder, Lease};
 
-use crate::buffers::Direction;
+use crate::buffers::BULK_BYTES;
 use crate::progress::ConnectionState;
 use crate::transport::Transport;
 
@@ -263,7 +263,8 @@ impl Receiver {
                 Ok(_) => {
                     awaited.record_read(chain.len() - before);
                     // A sender that paces its packets fills the chain in small reads, which alone would keep the buffer small.
-                    transport.transfer(Direction::Receive, chain.len());
+                    let uncounted = Some(chain.len() - before).filter(|count| *count < BULK_BYTES);
+                    transport.received(uncounted.unwrap_or(0), chain.len());
                     on_bytes(chain);
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
@@ -273,6 +274,11 @@ impl Receiver {
             }
         }
         Ok(())
+    }
+
+    /// Whether the next `count` bytes can be read without waiting for the peer.
+    pub fn has_arrived(&self, count: usize) -> bool {
+        self.transport.has_arrived(count.saturating_sub(self.end - self.start))
     }
 
     /// Waits briefly for the next `count` bytes, up to the size of one read. Cancel-safe.
@@ -470,14 +476,14 @@ pub(super) mod tests {
         let socket = Arc::clone(&receiver.transport);
         let mut reading = Box::pin(receiver.read_chain(&mut chain, |_| ()));
         let mut granted_kib = Vec::new();
-        for _ in 0..11 {
+        for _ in 0..50 {
             peer.write_all(&[1; 3000]).unwrap();
             wait_for_unread(&socket, 3000);
             read_what_came(&socket, reading.as_mut()).await;
             granted_kib.push(total.granted() >> 10);
         }
         granted_kib.dedup();
-        assert_eq!(granted_kib, [0, 256 - 16, 8192 - 16]);
+        assert_eq!(granted_kib, [0, 128 - 16, 256 - 16, 512 - 16, 1024 - 16]);
     }
 
     #[tokio::test]

@@ -18,13 +18,16 @@ use rustix::net::{RecvFlags, SendFlags, Shutdown};
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 
-use crate::buffers::{BULK_BYTES, Buffers, Direction, SocketBuffers};
+use crate::buffers::{BULK_BYTES, Buffers, SocketBuffers};
 use crate::progress::ConnectionState;
 use crate::tls::Session;
 use crate::{arrival, sockopt};
 
 /// The maximum bytes of a file passed to one `sendfile` call.
 const SEND_WINDOW_BYTES: usize = 512 * 1024;
+
+/// About what the kernel counts for a queued segment in addition to its bytes.
+const SEGMENT_OVERHEAD_BYTES: usize = 1024;
 
 /// How often to poll for a close while unread bytes keep the socket readable.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -107,10 +110,31 @@ impl Transport {
         }
     }
 
-    pub(crate) fn transfer(&self, direction: Direction, bytes: usize) {
-        if let Some(buffers) = self.buffers.as_ref().filter(|_| bytes >= BULK_BYTES) {
-            buffers.transfer(&self.stream, direction, bytes);
+    /// Records a read of `bytes`, which are part of a transfer of `whole_bytes`.
+    pub(crate) fn received(&self, bytes: usize, whole_bytes: usize) {
+        if let Some(buffers) = self.buffers.as_ref().filter(|_| whole_bytes >= BULK_BYTES) {
+            buffers.received(&self.stream, bytes, whole_bytes);
         }
+    }
+
+    /// Calls `send` with as many of `length` bytes as the limit on all socket buffers admits, and with whether the send is
+    /// metered. The kernel must not hold back a metered send, because its bytes could keep the socket from becoming writable.
+    fn send_admitted(
+        &self,
+        length: usize,
+        send: impl FnOnce(usize, bool) -> io::Result<usize>,
+    ) -> io::Result<usize> {
+        let Some(buffers) = &self.buffers else { return send(length, false) };
+        let sent = if buffers.admit(&self.stream, length) {
+            let fitting =
+                |free: usize| free.saturating_sub(SEGMENT_OVERHEAD_BYTES).max(SEGMENT_OVERHEAD_BYTES);
+            self.send_capacity(length + SEGMENT_OVERHEAD_BYTES, None)
+                .and_then(|free| send(length.min(fitting(free)), true))
+        } else {
+            send(length, false)
+        };
+        buffers.sent(*sent.as_ref().unwrap_or(&0));
+        sent
     }
 
     pub(crate) fn poll_readable(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -154,7 +178,7 @@ impl Transport {
     }
 
     fn read_with(&self, capacity: usize, read: impl FnOnce() -> io::Result<usize>) -> io::Result<usize> {
-        try_read(&self.stream, capacity, read).inspect(|count| self.transfer(Direction::Receive, *count))
+        try_read(&self.stream, capacity, read).inspect(|count| self.received(*count, *count))
     }
 
     /// Whether `bytes` bytes can be read without waiting.
@@ -194,7 +218,11 @@ impl Transport {
 
     /// After a send has returned `WouldBlock`, waits until another attempt may succeed.
     pub async fn writable(&self) -> io::Result<()> {
-        self.transfer(Direction::Send, BULK_BYTES);
+        if let Some(buffers) = &self.buffers {
+            // Small sends that have filled the buffer count as a large one.
+            buffers.admit(&self.stream, BULK_BYTES);
+            buffers.sent(0);
+        }
         self.send_blocked.store(true, Ordering::Relaxed);
         let ready = std::future::poll_fn(|context| self.stream.poll_write_ready(context)).await;
         self.send_blocked.store(false, Ordering::Relaxed);
@@ -221,18 +249,22 @@ impl Transport {
     }
 
     fn send_some(&self, bytes: &[u8], more: bool) -> io::Result<usize> {
-        match self.tls.get() {
-            Some(tls) => tls.try_send(self, bytes.len(), more, |window| {
-                window.copy_from_slice(&bytes[..window.len()]);
-                Ok(window.len())
-            }),
-            None => self.send_socket(bytes, if more { sockopt::MORE } else { SendFlags::empty() }),
-        }
+        self.send_admitted(bytes.len(), |length, is_metered| {
+            let more = more && !is_metered;
+            match self.tls.get() {
+                Some(tls) => tls.try_send(self, length, more, |window| {
+                    window.copy_from_slice(&bytes[..window.len()]);
+                    Ok(window.len())
+                }),
+                None => {
+                    self.send_socket(&bytes[..length], if more { sockopt::MORE } else { SendFlags::empty() })
+                }
+            }
+        })
     }
 
     /// Sends as much of `bytes` as the socket takes without a wait. The next send must begin with the rest.
     pub fn try_send(&self, bytes: &[u8]) -> io::Result<usize> {
-        self.transfer(Direction::Send, bytes.len());
         match self.send_some(bytes, false) {
             Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => {
                 Ok(0)
@@ -244,7 +276,6 @@ impl Transport {
     /// Sends all of `bytes`. With `more` the kernel holds back a last short packet, since a file range follows.
     /// Not cancel-safe: a cancelled send leaves half a frame on the wire, so the connection must end.
     pub async fn send_bytes(&self, state: &ConnectionState, mut bytes: &[u8], more: bool) -> io::Result<()> {
-        self.transfer(Direction::Send, bytes.len());
         while !bytes.is_empty() {
             match self.send_some(bytes, more) {
                 Ok(count) => {
@@ -263,18 +294,18 @@ impl Transport {
     pub async fn send_vectored(&self, mut parts: &mut [IoSlice<'_>]) -> io::Result<()> {
         /// The kernel's limit on the number of slices in one vectored send.
         const MAX_PARTS: usize = 1024;
-        self.transfer(Direction::Send, parts.iter().map(|part| part.len()).sum());
         while !parts.is_empty() {
             let some = &parts[..parts.len().min(MAX_PARTS)];
-            let sent = match self.tls.get() {
-                Some(tls) => {
-                    let length = some.iter().map(|part| part.len()).sum();
-                    tls.try_send(self, length, false, |mut window| window.write_vectored(some))
+            let whole = some.iter().map(|part| part.len()).sum();
+            let sent = self.send_admitted(whole, |length, _| match self.tls.get() {
+                Some(tls) => tls.try_send(self, length, false, |mut window| window.write_vectored(some)),
+                None if length < whole => {
+                    self.send_socket(&some[0][..length.min(some[0].len())], SendFlags::empty())
                 }
                 None => self.stream.try_io(Interest::WRITABLE, || {
                     Ok(rustix::net::sendmsg(&self.stream, some, &mut Default::default(), sockopt::NO_SIGNAL)?)
                 }),
-            };
+            });
             match sent {
                 Ok(count) => IoSlice::advance_slices(&mut parts, count),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.writable().await?,
@@ -313,15 +344,14 @@ impl Transport {
     /// Returns the bytes sent, or `WouldBlock`. The next send must begin with the unsent bytes.
     pub fn try_send_file(&self, file: BorrowedFd<'_>, mut position: u64, length: u64) -> io::Result<u64> {
         let window = length.min(SEND_WINDOW_BYTES as u64) as usize;
-        self.transfer(Direction::Send, window);
-        let sent = match self.tls.get() {
+        let sent = self.send_admitted(window, |window, _| match self.tls.get() {
             Some(tls) => {
                 tls.try_send(self, window, false, |window| Ok(rustix::io::pread(file, window, position)?))
             }
             None => self
                 .stream
                 .try_io(Interest::WRITABLE, || sockopt::send_file(&self.stream, file, &mut position, window)),
-        };
+        });
         match sent {
             Ok(0) => Err(io::ErrorKind::UnexpectedEof.into()),
             Err(error) if error.kind() == io::ErrorKind::Interrupted => Ok(0),

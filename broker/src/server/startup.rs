@@ -267,6 +267,11 @@ impl Planned {
             config.get(keys::SOCKET_RECEIVE_BUFFER_BYTES),
             config.get(keys::SOCKET_SEND_BUFFER_BYTES),
         );
+        if let Some(settings) = socket_buffers.missing_sysctls() {
+            tracing::warn!(
+                "the kernel's limits on socket buffers slow distant clients; run: sysctl -w {settings}"
+            );
+        }
         Ok(Locked {
             controller: None,
             socket_buffers,

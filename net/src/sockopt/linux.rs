@@ -11,10 +11,16 @@ pub(crate) const MORE: SendFlags = SendFlags::MORE;
 /// The send flag that makes a send to a closed peer return an error instead of raising SIGPIPE.
 pub(crate) const NO_SIGNAL: SendFlags = SendFlags::NOSIGNAL;
 
-/// Lets the kernel tune a socket's buffer sizes again after they were set explicitly. It requires Linux 5.14.
-pub(crate) fn unlock_buffers(socket: &impl AsFd) -> io::Result<()> {
-    const SO_BUF_LOCK: c_int = 72;
-    super::set(socket, libc::SOL_SOCKET, SO_BUF_LOCK, 0)
+const SO_BUF_LOCK: c_int = 72;
+
+/// Chooses the buffers that the kernel does not tune: 1 is the send buffer, and 2 the receive buffer. It requires Linux 5.14.
+pub(crate) fn lock_buffers(socket: &impl AsFd, locks: usize) -> io::Result<()> {
+    super::set(socket, libc::SOL_SOCKET, SO_BUF_LOCK, locks)
+}
+
+/// The buffers that the kernel does not tune, as for [`lock_buffers`].
+pub(crate) fn buffer_locks(socket: &impl AsFd) -> io::Result<usize> {
+    get(socket, SO_BUF_LOCK).map(|[locks]| locks as usize)
 }
 
 /// Limits the TCP receive window that the socket advertises to `bytes`.
@@ -61,17 +67,17 @@ pub(crate) fn unsent_bytes(socket: &impl AsFd) -> usize {
 
 /// The first fields of `SO_MEMINFO` (sock_diag(7)).
 fn memory_info(socket: &impl AsFd) -> [u32; 6] {
-    let mut info = [0_u32; 6];
-    let (descriptor, mut length) = (socket.as_fd().as_raw_fd(), size_of_val(&info) as socklen_t);
-    // SAFETY: the descriptor is open, and the kernel writes at most `length` bytes, which is the size of `info`.
-    unsafe {
-        libc::getsockopt(
-            descriptor,
-            libc::SOL_SOCKET,
-            libc::SO_MEMINFO,
-            info.as_mut_ptr().cast(),
-            &mut length,
-        )
-    };
-    info
+    get(socket, libc::SO_MEMINFO).unwrap_or_default()
+}
+
+fn get<const N: usize>(socket: &impl AsFd, name: c_int) -> io::Result<[u32; N]> {
+    let mut values = [0_u32; N];
+    let (descriptor, mut length) = (socket.as_fd().as_raw_fd(), size_of_val(&values) as socklen_t);
+    // SAFETY: the descriptor is open, and the kernel writes at most `length` bytes, which is the size of `values`.
+    match unsafe {
+        libc::getsockopt(descriptor, libc::SOL_SOCKET, name, values.as_mut_ptr().cast(), &mut length)
+    } {
+        0 => Ok(values),
+        _ => Err(io::Error::last_os_error()),
+    }
 }

@@ -11,8 +11,8 @@ use std::os::fd::{AsFd, AsRawFd};
 use libc::{c_int, socklen_t};
 
 pub(crate) use self::system::{
-    MORE, NO_SIGNAL, clamp_window, free_send_bytes, queued_bytes, send_file, unlock_buffers, unsent_bytes,
-    unsent_limit,
+    MORE, NO_SIGNAL, buffer_locks, clamp_window, free_send_bytes, lock_buffers, queued_bytes, send_file,
+    unsent_bytes, unsent_limit,
 };
 
 /// Sets an integer option.

@@ -9,7 +9,11 @@ pub(crate) const MORE: SendFlags = SendFlags::empty();
 /// No send flag is needed to suppress SIGPIPE, because Rust programs ignore that signal.
 pub(crate) const NO_SIGNAL: SendFlags = SendFlags::empty();
 
-pub(crate) fn unlock_buffers(_: &impl AsFd) -> io::Result<()> {
+pub(crate) fn buffer_locks(_: &impl AsFd) -> io::Result<usize> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
+pub(crate) fn lock_buffers(_: &impl AsFd, _: usize) -> io::Result<()> {
     Err(io::ErrorKind::Unsupported.into())
 }
 
