@@ -37,6 +37,13 @@ groups:
         annotations:
           summary: '{{ $labels.instance }}: requests wait for {{ $labels.budget }} more than half of the time'
           description: Clients are slowed down. /memory names the oldest holders. Raise memory.budget.bytes.
+      - alert: WeirProducersWaitForFollowers
+        expr: rate(weir_queue_wait_seconds_total{queue="followers"}[5m]) > 0.1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} slows its producers, because followers fall behind'
+          description: The log and /health name a follower. Check its disk and network, or add brokers.
       - alert: WeirProducersEvictedEarly
         expr: weir_producer_evicted_idle_seconds < 120 and increase(weir_producer_evictions_total[5m]) > 0
         for: 10m

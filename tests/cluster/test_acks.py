@@ -7,7 +7,7 @@ import time
 
 import pytest
 
-from weirtest import batches, frames, wire
+from weirtest import frames, wire
 from weirtest.cluster import JVM, MIB, WEIR, Cluster
 from weirtest.kit import check, equal, wait_until
 from weirtest.messages import kafka
@@ -213,111 +213,9 @@ def too_few_replicas(test, cluster):
 
 
 @pytest.mark.seconds(15)
-class SlowFollower:
-    """Fetches in the place of the paused broker 2, and takes one batch with each fetch."""
-
-    def __init__(self, leader, topic):
-        self.client, self.topic, self.offset, self.session = frames.Client(leader.bootstrap), topic, 0, 0
-        self.fetched_at, self.longest_pause = time.monotonic(), 0
-
-    def fetch(self, step=1):
-        self.offset += step
-        partition = {"index": 0, "leader_epoch": -1, "offset": self.offset, "log_start": 0, "max_bytes": 1}
-        began = time.monotonic()
-        response = self.client.call("Fetch", replica=2, max_wait_ms=0, min_bytes=1, max_bytes=1, isolation=0, session=self.session, epoch=0,
-                                    forgotten=[], rack="", topics=[{"name": self.topic, "partitions": [partition]}])
-        equal(response["topics"][0]["partitions"][0]["error"], 0, "the error of the follower's fetch")
-        self.session, self.longest_pause = response["session"], max(self.longest_pause, time.monotonic() - self.fetched_at)
-        self.fetched_at = began
-
-
-def producers_wait_only_for_a_follower_that_fetches(test, cluster):
-    leader, topic, other = cluster[1], cluster.create_topic([[1, 2]]), cluster.create_topic([[1, 2]])
-    cluster[2].pause()
-    producer, follower, large = Pipelined(leader.bootstrap), SlowFollower(leader, topic), batches.build([bytes(600_000)])
-
-    def produce(batch=None, timeout_ms=600_000):
-        return producer.send_produce(topic, batch, acks=1, timeout_ms=timeout_ms)
-
-    def overload(timeout_ms=600_000):
-        """Produces faster than the follower fetches, until a batch waits."""
-        delayed, deadline = leader.metric("weir_delayed_batches_total"), time.monotonic() + 60
-        for _ in range(200):
-            produce().results()
-        follower.fetch(0)
-        time.sleep(1.1)
-        while True:
-            check(time.monotonic() < deadline, "no batch waits for the follower")
-            follower.longest_pause = 0
-            follower.fetch()
-            produce(large, timeout_ms)
-            while producer.is_silent():
-                if leader.metric("weir_delayed_batches_total") > delayed:
-                    return
-            equal(producer.results()[0][0], 0, "the error of an admitted batch")
-
-    overload()
-    for _ in range(3):
-        follower.fetch()
-        check(producer.is_silent() or follower.longest_pause + time.monotonic() - follower.fetched_at > 1, "a batch passed a fetching follower")
-    equal([leader.wire().produce(other, 0, large, acks=1)[0] for _ in range(3)], [0] * 3, "Produce to another partition")
-    follower.fetch(int(of_partition(leader, "kafka_log_log_logendoffset", topic)) - follower.offset)
-    equal(producer.results()[0][0], 0, "the batch that waited until the follower had caught up")
-
-    check("follower=2" in leader.log.read_text(), "the log does not name the follower")
-
-    overload(timeout_ms=2000)
-    while producer.is_silent():
-        follower.fetch()
-    equal(producer.results()[0][0], 0, "the batch that waited for half of its timeout")
-    delayed, end = leader.metric("weir_delayed_batches_total"), int(of_partition(leader, "kafka_log_log_logendoffset", topic))
-    check(follower.offset < end - 2, "the batch waited until the follower had caught up")
-    for _ in range(3):
-        follower.fetch()
-        equal(produce(large).results()[0][0], 0, "a batch after the timeout")
-    equal(leader.metric("weir_delayed_batches_total"), delayed, "the batches that waited")
-    follower.fetch(end + 3 - follower.offset)
-
-    for failure in ("cannot append", "hangs", "disconnects"):
-        overload()
-        if failure == "disconnects":
-            follower.client.close()
-        deadline = time.monotonic() + 60
-        while producer.is_silent():
-            check(time.monotonic() < deadline, f"a batch waits for a follower that {failure}")
-            if failure == "cannot append":
-                follower.fetch(0)
-        equal(producer.results()[0][0], 0, f"the batch that waited for a follower that {failure}")
-    cluster.delete_topic(topic)
-    cluster[2].resume()
-    test.prove("acks=1 waits for a late follower, but not on other partitions, nor for one that cannot append, hangs or has disconnected")
-
-
-def test_without_backpressure_producers_pass_a_late_follower(test):
-    with Cluster(test, [WEIR, WEIR], **{**PATIENT, "properties": PATIENT["properties"] | {"replica.backpressure.enable": "false"}}) as cluster:
-        leader, topic = cluster[1], cluster.create_topic([[1, 2]], {"max.message.bytes": 70 << 20})
-        cluster[2].pause()
-        producer, follower = Pipelined(leader.bootstrap), SlowFollower(leader, topic)
-        for _ in range(100):
-            producer.send_produce(topic, acks=1).results()
-        follower.fetch(0)
-        time.sleep(1.1)
-        for size in (600_000, 600_000, 600_000, 64 << 20, 64 << 20, 64 << 20):
-            producer.send_produce(topic, batches.build([bytes(size)]), acks=1)
-            follower.fetch()
-            while producer.is_silent():
-                follower.fetch()
-            equal(producer.results()[0][0], 0, "the error of a batch")
-        check(follower.offset < 100, "a batch waited for the follower")
-        equal(leader.metric("weir_delayed_batches_total"), 0, "the batches that waited")
-        cluster[2].resume()
-        test.prove("neither small nor large batches wait for a follower that is late")
-
-
 def test_waiting_for_a_follower(test):
     with Cluster(test, [WEIR, WEIR], **PATIENT) as cluster:
         responses_wait_in_order(test, cluster)
-        producers_wait_only_for_a_follower_that_fetches(test, cluster)
         delete_records_waits(test, cluster)
         for side in ("leader", "follower"):
             throttles_hold_a_reassignment_back(test, cluster, side)

@@ -5,7 +5,7 @@ import shutil
 
 import pytest
 
-from weirtest import jvm, log_dirs, wire
+from weirtest import batches, jvm, log_dirs, wire
 from weirtest.cluster import JVM, KAFKA_3, KAFKA_4, WEIR, Cluster
 from weirtest.kit import Skipped, check, equal, wait_until
 from weirtest.load import IdempotentProducer
@@ -169,6 +169,31 @@ def test_a_full_disk(test):
             load.grows()
             load.stop()
             test.prove(f"the full disk's partition moves to the other broker; {len(load.verify())} records are intact")
+
+
+@pytest.mark.seconds(15)
+@pytest.mark.root
+def test_a_full_follower_leaves_the_isrs_that_can_spare_it(test):
+    test.expect_errors(*DIRECTORY_ERRORS)
+    with Mount(test.scratch / "small", "-t", "tmpfs", "-o", "size=32m", "none") as small:
+        if not small.allowed:
+            raise Skipped("cannot mount a tmpfs")
+        properties = {"replica.lag.time.max.ms": 3_600_000}
+        with Cluster(test, [WEIR, WEIR], KAFKA_3, properties=properties, overrides={2: {"log.dirs": str(small.path)}}) as cluster:
+            busy, quiet, needed = (cluster.create_topic([[1, 2]], {"min.insync.replicas": count}) for count in (1, 1, 2))
+            client, batch = cluster[1].wire(), batches.build([bytes(1_000_000)])
+            equal({client.produce(busy, 0, batch)[0] for _ in range(40)}, {0}, "acks=all while the follower's disk fills")
+            cluster.wait_isr(quiet, 0, [1])
+            cluster.wait_isr(needed, 0, [1, 2])
+            cluster[2].stop()
+            cluster[2].start()
+            cluster[2].said_soon("stay out of their ISRs")
+            equal(client.produce(quiet, 0, batch)[0], 0, "acks=all after the restart")
+            equal(cluster[1].metric("kafka_server_replicamanager_isrexpands_total"), 0, "ISR expansions")
+            cluster.delete_topic(busy)
+            cluster.wait_in_sync(quiet, needed)
+            cluster.compare_replicas(quiet)
+            test.prove("a full follower leaves ISRs without the lag timeout, stays out after a restart, and returns when it has space")
 
 
 @pytest.mark.full

@@ -48,6 +48,7 @@ def test_promtool_each_rule_fires_at_its_threshold_and_not_below_it(test):
     for alert, severity, key, bad, good, more in [
         ("WeirRefusingState", "critical", "weir_state_refusals_total", "0+1x30", "7x30", {}),
         ("WeirRequestsWaitForMemory", "warning", "weir_budget_dry_seconds_total", "0+31x30", "0+29x30", {}),
+        ("WeirProducersWaitForFollowers", "warning", 'weir_queue_wait_seconds_total{queue="followers"}', "0+7x30", "0+5x30", {}),
         ("WeirProducersEvictedEarly", "warning", "weir_producer_evicted_idle_seconds", "119x30", "120x30",
          {"weir_producer_evictions_total": "0+5x30"}),
         ("WeirNotReady", "critical", "weir_ready", "0x30", "1x30", {}),

@@ -19,6 +19,7 @@ use weir_replication::leader::{Change, Committed, Proposal};
 use super::link::ControllerChannel;
 use super::member::Member;
 use super::quorum::TOPIC;
+use crate::replica::leader::Backpressure;
 use crate::replica::leader::fetch::Leaders;
 use crate::replica::{Partition, Topics};
 use crate::telemetry::Telemetry;
@@ -52,6 +53,7 @@ pub(crate) struct IsrUpdates<'a> {
     pub(crate) node_id: i32,
     pub(crate) member: &'a Member,
     pub(crate) leaders: &'a Leaders,
+    pub(crate) backpressure: &'a Backpressure,
     pub(crate) topics: &'a Topics,
     pub(crate) image: &'a ArcSwap<MetadataImage>,
     pub(crate) telemetry: &'a Telemetry,
@@ -86,6 +88,7 @@ impl IsrUpdates<'_> {
                     }
                 }
             }
+            self.backpressure.refresh(&image, self.telemetry);
             self.report_stuck(stuck_count, first_stuck);
             if has_proposals {
                 self.leaders.proposed.notify_one();

@@ -8,9 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::Notify;
 use weir_metadata::controller::ApiError;
 use weir_protocol::messages::{AllocateProducerIdsRequest, ErrorCode};
+use weir_queue::{Queue, Wait};
 
 use super::link::ControllerChannel;
 use super::quorum::ControllerHandle;
@@ -28,12 +29,12 @@ const BACKOFF: Duration = Duration::from_millis(200);
 pub(crate) struct ProducerIds {
     left: Mutex<Range<i64>>,
     /// A permit held by the one request that asks the controller for the next block of producer ids.
-    allocation_permit: Semaphore,
+    allocation_permit: Queue,
 }
 
 impl Default for ProducerIds {
     fn default() -> Self {
-        ProducerIds { left: Mutex::new(0..0), allocation_permit: Semaphore::new(1) }
+        ProducerIds { left: Mutex::new(0..0), allocation_permit: Queue::new(Wait::ProducerIds, 1) }
     }
 }
 
@@ -52,9 +53,7 @@ impl ProducerIds {
             if let Some(id) = self.left.lock().next() {
                 return Ok(id);
             }
-            let Ok(_asking) = self.allocation_permit.acquire().await else {
-                return Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS);
-            };
+            let _asking = self.allocation_permit.acquire(1).await;
             // Another request may have fetched a block of producer ids while this one waited for the permit.
             if !self.left.lock().is_empty() {
                 continue;

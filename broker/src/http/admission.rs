@@ -7,7 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
+use tokio::sync::Notify;
+use weir_queue::{OwnedPermit, Queue, Wait};
 
 /// How long a new HTTP connection has to send its request before it may be closed to admit another connection.
 const GRACE: Duration = Duration::from_millis(100);
@@ -19,7 +20,7 @@ pub(super) struct Slot {
     opened: Instant,
     has_request: AtomicBool,
     eviction: Notify,
-    _permit: OwnedSemaphorePermit,
+    _permit: OwnedPermit,
 }
 
 impl Slot {
@@ -39,14 +40,17 @@ impl Slot {
 
 /// The fixed number of slots that limits how many HTTP connections are served at once.
 pub(super) struct Slots {
-    free: Arc<Semaphore>,
+    free: Queue,
     /// The connections that have sent no request, oldest first.
     without_request: VecDeque<Weak<Slot>>,
 }
 
 impl Slots {
     pub(super) fn new(count: usize) -> Self {
-        Slots { free: Arc::new(Semaphore::new(count)), without_request: VecDeque::with_capacity(count) }
+        Slots {
+            free: Queue::new(Wait::HttpConnections, count),
+            without_request: VecDeque::with_capacity(count),
+        }
     }
 
     /// Waits for a free HTTP connection slot. While none is free, closes the oldest connection that has sent no request.
@@ -54,14 +58,13 @@ impl Slots {
         loop {
             self.without_request
                 .retain(|slot| slot.upgrade().is_some_and(|slot| !slot.has_request.load(Ordering::Relaxed)));
-            if self.free.available_permits() == 0
+            if self.free.available() == 0
                 && let Some(oldest) = self.without_request.front().and_then(Weak::upgrade)
                 && oldest.opened.elapsed() >= GRACE
             {
                 oldest.eviction.notify_one();
             }
-            if let Ok(Ok(_permit)) = tokio::time::timeout(RETRY, Arc::clone(&self.free).acquire_owned()).await
-            {
+            if let Ok(_permit) = tokio::time::timeout(RETRY, self.free.acquire_owned()).await {
                 let (has_request, eviction) = (AtomicBool::new(false), Notify::new());
                 let slot = Arc::new(Slot { opened: Instant::now(), has_request, eviction, _permit });
                 self.without_request.push_back(Arc::downgrade(&slot));

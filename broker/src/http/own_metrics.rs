@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use weir_budget::{
     BudgetReport, accounted_bytes, allocated_bytes, peak_allocated_bytes, peak_unaccounted_bytes,
 };
+use weir_queue::{Wait, WaitReport};
 
 use super::process::{cpu_seconds, open_descriptors, process_memory};
 use super::text::{Disconnected, Kind, Page};
@@ -16,6 +17,7 @@ type Written = Result<(), Disconnected>;
 
 pub(super) async fn render(page: &mut Page, broker: &Broker) -> Written {
     budgets(page, broker).await?;
+    queues(page).await?;
     pool(page, broker).await?;
     children(page, broker).await?;
     memory(page, broker).await?;
@@ -67,14 +69,31 @@ async fn spool(page: &mut Page, broker: &Broker) -> Written {
         ("weir_spool_used_bytes", "Received bytes in spool files", &usage.bytes),
         ("weir_spool_files", "Batches that have a spool file", &usage.files),
         ("weir_spool_waiters", "Batches waiting for spool space", &usage.waiters),
+        ("weir_large_batch_waiters", "The same as weir_spool_waiters", &usage.waiters),
     ] {
         page.gauge(name, help, value.load(Ordering::Relaxed)).await?;
     }
-    let queued: u64 = broker.replicas.disks.all().iter().map(|disk| disk.large_batches.queued()).sum();
-    page.gauge("weir_large_batch_waiters", "Large batches waiting for their turn", queued).await?;
     let delayed = broker.telemetry.metrics.replication.delayed_batches.get();
     page.counter("weir_delayed_batches", "Produced batches that waited for a late follower", delayed).await?;
     page.counter("weir_spool_batches", "Batches spooled", usage.batches.load(Ordering::Relaxed)).await
+}
+
+async fn queues(page: &mut Page) -> Written {
+    type OfWait = fn(WaitReport) -> f64;
+    let families: [(&str, &str, Kind, OfWait); 3] = [
+        ("weir_queue_waiters", "Tasks that wait in a queue", Kind::Gauge, |it| it.waiters as f64),
+        ("weir_queue_waits", "Times that a task had to wait in a queue", Kind::Counter, |it| it.waits as f64),
+        ("weir_queue_wait_seconds", "Sum of the waiting times in a queue", Kind::Counter, |it| {
+            it.time.as_secs_f64()
+        }),
+    ];
+    for (name, help, kind, read) in families {
+        page.family(name, help, kind).await?;
+        for wait in Wait::ALL {
+            page.value(&[("queue", wait.name())], read(wait.report())).await?;
+        }
+    }
+    Ok(())
 }
 
 async fn children(page: &mut Page, broker: &Broker) -> Written {

@@ -11,8 +11,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
+use weir_queue::{Queue, Wait};
 use weir_storage::LogManager;
 
 use super::broker_state::Endpoint;
@@ -47,7 +48,7 @@ pub(super) struct Site {
     state: watch::Sender<State>,
     /// Limits how many HTTP requests may wait for the broker to start, so that the other connections stay free for health
     /// probes.
-    waiting: Semaphore,
+    waiting: Queue,
     pub(super) failure: Arc<Failure>,
     /// The host name or address that is configured in `http.listener`.
     pub(super) host: String,
@@ -69,7 +70,7 @@ impl Site {
     /// current lifecycle stage.
     pub(super) async fn broker(&self) -> Result<Arc<Broker>, Stage> {
         let is_settled = |state: &State| state.broker.is_some() || state.stage == Stage::Stopping;
-        if let Ok(_waiting) = self.waiting.try_acquire() {
+        if let Some(_waiting) = self.waiting.try_acquire(1) {
             let mut changes = self.state.subscribe();
             let _ = tokio::time::timeout(STARTUP_TIMEOUT, changes.wait_for(is_settled)).await;
         }
@@ -95,7 +96,7 @@ impl HttpServer {
         let site = Arc::new(Site {
             socket: Mutex::new(socket),
             state: watch::Sender::default(),
-            waiting: Semaphore::new(super::MAX_CONNECTIONS / 2),
+            waiting: Queue::new(Wait::HttpConnections, super::MAX_CONNECTIONS / 2),
             failure: Arc::clone(failure),
             host,
             is_loopback: address.is_some_and(|address| address.ip().to_canonical().is_loopback()),

@@ -11,22 +11,19 @@
 //! All directories together get twice as many calls as one. The plan's term `threads` pays for their threads.
 //!
 //! Small batches wait for the disk in their read windows. Once the windows or the `streams` memory run out, further
-//! small batches queue for memory with large batches, where a stalled producer can delay them by
-//! `receive.stall.timeout.ms`.
+//! small batches queue for memory with large batches.
 //!
 //! Small batches, commits and replicated records pass a backlog of larger produced batches.
 
 use std::cell::Cell;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use tokio::sync::Semaphore;
+use weir_queue::{Queue, Wait};
 use weir_storage::{Isolation, LogDir, StorageError};
 
 use super::counted::Counted;
-use super::large_batches::LargeBatches;
-use super::overload::Overload;
 use super::page_cache::PageCache;
 use super::prefetch::Prefetch;
 use super::read_ahead::ReadAhead;
@@ -44,31 +41,32 @@ pub(crate) struct Disks(Vec<Arc<DiskQueues>>);
 
 impl Disks {
     pub(crate) fn new(dirs: &[Arc<LogDir>], inline: CallLimit, blocking: CallLimit) -> Self {
-        let limit = |count| Arc::new(Semaphore::new(count));
+        let limit = |count| Queue::new(Wait::DiskThreads, count);
         let (all_workers, all_threads) = (limit(inline.total), limit(blocking.total));
-        let memory_bytes = machine::memory_limit().map_or(0, |it| it.bytes) / dirs.len().max(1) as u64;
+        let memory_bytes = machine::memory_limit().map_or(0, |it| it.bytes);
         let queues = |dir: &Arc<LogDir>| {
-            let queue = |limits| Queue { dir: Arc::clone(dir), limits, waiting: AtomicU64::new(0) };
+            let queue = |limits| DiskQueue { dir: Arc::clone(dir), limits, waiting: AtomicU64::new(0) };
             let threads = limit(blocking.per_dir);
             let on_threads =
-                |count| queue(vec![limit(count), Arc::clone(&threads), Arc::clone(&all_threads)]);
-            let shared_workers = (inline.total > inline.per_dir).then(|| Arc::clone(&all_workers));
-            let workers: Vec<_> = [limit(inline.per_dir)].into_iter().chain(shared_workers).collect();
+                |name, count| queue(vec![Queue::new(name, count), threads.clone(), all_threads.clone()]);
+            let shared_workers = (inline.total > inline.per_dir).then(|| all_workers.clone());
+            let [bulk_writes, writes] =
+                [Wait::BulkWrites, Wait::Writes].map(|it| Queue::new(it, inline.per_dir));
+            let workers: Vec<_> = [writes].into_iter().chain(shared_workers).collect();
             Arc::new(DiskQueues {
-                bulk_writes: queue([limit(inline.per_dir)].into_iter().chain(workers.clone()).collect()),
+                bulk_writes: queue([bulk_writes].into_iter().chain(workers.clone()).collect()),
                 writes: queue(workers),
-                reads: on_threads(blocking.per_dir * 3 / 4),
-                follower_reads: on_threads(blocking.per_dir / 2),
-                syncs: on_threads(blocking.per_dir * 3 / 4),
-                spool_writes: on_threads(1),
-                spooled_batches: on_threads(2),
-                timestamp_lookups: on_threads(2),
-                replication: on_threads(2),
-                overload: Overload::default(),
-                large_batches: LargeBatches::default(),
-                page_cache: PageCache::default(),
+                reads: on_threads(Wait::Reads, blocking.per_dir * 3 / 4),
+                follower_reads: on_threads(Wait::FollowerReads, blocking.per_dir / 2),
+                syncs: on_threads(Wait::Syncs, blocking.per_dir * 3 / 4),
+                spool_writes: on_threads(Wait::SpoolWrites, 1),
+                spooled_batches: on_threads(Wait::SpooledAppends, 2),
+                timestamp_lookups: on_threads(Wait::TimestampLookups, 2),
+                replication: on_threads(Wait::ReplicaChanges, 2),
+                is_full: AtomicBool::new(dir.is_nearly_full()),
+                page_cache: PageCache::new(memory_bytes),
                 read_ahead: ReadAhead::default(),
-                prefetch: Prefetch::new(memory_bytes, blocking.per_dir),
+                prefetch: Prefetch::new(memory_bytes / dirs.len() as u64, blocking.per_dir),
             })
         };
         Self(dirs.iter().map(queues).collect())
@@ -92,23 +90,23 @@ impl Disks {
 /// One directory's queues. Each kind of call has its own, so that a backlog of one kind does not delay the others.
 #[derive(Debug)]
 pub(crate) struct DiskQueues {
-    writes: Queue,
+    writes: DiskQueue,
     /// The queue for produced batches that need leased memory. Only a few of them at a time queue with the other writes.
-    bulk_writes: Queue,
+    bulk_writes: DiskQueue,
     /// The queue for lookups and sends whose data is not in the page cache.
-    pub(crate) reads: Queue,
+    pub(crate) reads: DiskQueue,
     /// The same for followers, which must not wait behind consumers that read a backlog.
-    pub(super) follower_reads: Queue,
-    pub(crate) syncs: Queue,
+    pub(super) follower_reads: DiskQueue,
+    pub(crate) syncs: DiskQueue,
     /// The queue for copies from sockets to spool files, which the kernel may throttle.
-    pub(super) spool_writes: Queue,
+    pub(super) spool_writes: DiskQueue,
     /// The queue for decompressing, recompressing and appending spooled batches.
-    pub(super) spooled_batches: Queue,
-    pub(super) timestamp_lookups: Queue,
+    pub(super) spooled_batches: DiskQueue,
+    pub(super) timestamp_lookups: DiskQueue,
     /// The disk queue for a follower's log truncations and syncs.
-    pub(super) replication: Queue,
-    pub(crate) overload: Overload,
-    pub(crate) large_batches: LargeBatches,
+    pub(super) replication: DiskQueue,
+    /// On a cluster member, whether the directory's followers stay out of their ISRs for lack of space.
+    pub(crate) is_full: AtomicBool,
     pub(crate) page_cache: PageCache,
     pub(crate) read_ahead: ReadAhead,
     pub(super) prefetch: Prefetch,
@@ -126,7 +124,7 @@ impl DiskQueues {
     }
 
     /// The queue for uncached reads up to `bound`. Only followers read up to the log end.
-    pub(super) fn reads_up_to(&self, bound: Isolation) -> &Queue {
+    pub(super) fn reads_up_to(&self, bound: Isolation) -> &DiskQueue {
         if bound == Isolation::LogEnd { &self.follower_reads } else { &self.reads }
     }
 
@@ -171,7 +169,7 @@ impl DiskQueues {
 
     /// Starts `read` on a blocking thread and does not wait for it. Returns false if it would have to wait in the disk queue.
     pub(super) fn try_spawn_read(self: &Arc<Self>, read: fn(&Self)) -> bool {
-        let permits = self.reads.limits.iter().map(|limit| Arc::clone(limit).try_acquire_owned().ok());
+        let permits = self.reads.limits.iter().map(Queue::try_acquire_owned);
         let Some(permits) = permits.collect::<Option<Vec<_>>>() else { return false };
         let disk = Arc::clone(self);
         tokio::task::spawn_blocking(move || {
@@ -212,23 +210,23 @@ impl DiskQueues {
 
 /// A first-in, first-out queue for one kind of disk call in a log directory.
 #[derive(Debug)]
-pub(crate) struct Queue {
+pub(crate) struct DiskQueue {
     dir: Arc<LogDir>,
-    /// A disk call needs a permit from each of these semaphores. The one with the narrowest scope is acquired first.
-    limits: Vec<Arc<Semaphore>>,
+    /// A disk call needs a permit from each of these queues. The one with the narrowest scope is acquired first.
+    limits: Vec<Queue>,
     waiting: AtomicU64,
 }
 
 /// A permit to make one disk call, which blocks a thread. Dropping the permit releases it.
-pub(crate) struct Permit<'a>(&'a [Arc<Semaphore>]);
+pub(crate) struct Permit<'a>(&'a [Queue]);
 
 impl Drop for Permit<'_> {
     fn drop(&mut self) {
-        self.0.iter().for_each(|limit| limit.add_permits(1));
+        self.0.iter().for_each(Queue::release);
     }
 }
 
-impl Queue {
+impl DiskQueue {
     /// Runs `call` while this worker's other tasks move to other workers. Fails if the directory is hung.
     pub(crate) async fn run<T, E: From<StorageError>>(
         &self,
@@ -254,7 +252,7 @@ impl Queue {
     fn try_admit(&self) -> Option<Permit<'_>> {
         let mut permit = Permit(&[]);
         for (index, limit) in self.limits.iter().enumerate() {
-            limit.try_acquire().ok()?.forget();
+            limit.try_acquire(1)?.forget();
             permit.0 = &self.limits[..=index];
         }
         Some(permit)
@@ -267,7 +265,7 @@ impl Queue {
         yield_now().await;
         let mut permit = Permit(&[]);
         for (index, limit) in self.limits.iter().enumerate() {
-            unless_hung(&self.dir, limit.acquire()).await?.expect("it is never closed").forget();
+            unless_hung(&self.dir, limit.acquire(1)).await?.forget();
             permit.0 = &self.limits[..=index];
         }
         Ok(permit)

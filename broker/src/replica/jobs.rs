@@ -6,7 +6,7 @@ use weir_budget::{Budget, BudgetError, Holder};
 use weir_protocol::records::{BatchError, InflateLimits, READ_WINDOW_BYTES, Scratch};
 use weir_storage::StorageError;
 
-use super::disk::{Permit, Queue};
+use super::disk::{DiskQueue, Permit};
 use crate::runtime::lease_with_timeout;
 use crate::runtime::task::block_in_place;
 
@@ -57,7 +57,7 @@ pub(super) struct Turn<'a> {
 }
 
 impl<'a> Turn<'a> {
-    pub(super) async fn take(queue: &'a Queue, memory: &'a Budget) -> Result<Self, StorageError> {
+    pub(super) async fn take(queue: &'a DiskQueue, memory: &'a Budget) -> Result<Self, StorageError> {
         Ok(Turn { _thread: queue.admit().await?, memory })
     }
 

@@ -156,9 +156,7 @@ fn load(disk: &DiskQueues) {
     while let Some(step) = disk.prefetch.next_step(disk.waiting() == 0 && !disk.dir().is_hung()) {
         let file = step.file.upgrade().filter(|file| !file.is_cached(step.start, STEP_BYTES));
         let has_loaded = file.is_some_and(|file| {
-            if disk.page_cache.is_full() {
-                file.evict_before(step.position);
-            }
+            disk.page_cache.release_before(&file, step.position);
             file.load(step.start, STEP_BYTES)
         });
         disk.prefetch.finish(&step, has_loaded);

@@ -9,9 +9,6 @@
 //! 128 to 1024. Otherwise, and while reads wait more than 3 ms on average, weir reads ahead by about 1 MiB itself. This
 //! hides the disk's latency, but can take over twice the CPU time, because the kernel then caches single pages instead of
 //! large folios.
-//!
-//! While more than three quarters of the machine's or the cgroup's memory are in use, weir drops the pages behind such a
-//! reader, so that a backlog does not displace the ends of the logs.
 
 use std::time::{Duration, Instant};
 

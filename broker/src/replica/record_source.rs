@@ -1,12 +1,13 @@
 //! The file ranges that a fetch response sends.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use weir_budget::Lease;
 use weir_storage::{FileRange, Isolation};
 use weir_tier::segment::SendTurns;
 
-use super::disk::{DiskQueues, Queue};
+use super::disk::{DiskQueue, DiskQueues};
 use super::prefetch;
 
 /// For a file range above this size, checking whether it is in the page cache costs little compared with sending it.
@@ -61,20 +62,10 @@ impl RecordSource {
     }
 
     /// The disk queue through which these records are read if they are not in the page cache.
-    pub(crate) fn queue(&self) -> &Queue {
+    pub(crate) fn queue(&self) -> &DiskQueue {
         match self {
             RecordSource::Local(records) => records.disk.reads_up_to(records.isolation),
             RecordSource::Remote(_, disk) => &disk.reads,
-        }
-    }
-
-    /// Whether a consumer, not a follower, reads `length` bytes at `position` from remote storage or from the disk.
-    pub(crate) fn is_backlog(&self, range: &FileRange, position: u64, length: u64) -> bool {
-        match self {
-            RecordSource::Local(records) => {
-                records.isolation != Isolation::LogEnd && !self.is_cached(range, position, length)
-            }
-            RecordSource::Remote(..) => true,
         }
     }
 
@@ -88,6 +79,7 @@ impl RecordSource {
     /// is true if they were loaded from the disk.
     pub(crate) fn prefetch_after(&self, position: u64, end: u64, missed: bool) {
         if let RecordSource::Local(LocalRecords { range, disk, is_tail: false, .. }) = self {
+            disk.page_cache.note(&range.file, position, end, Instant::now());
             prefetch::follow(disk, &range.file, position, end, missed);
         }
     }

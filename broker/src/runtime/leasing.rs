@@ -4,6 +4,8 @@
 //! takes `streams`, `receive` and `replies`. Other requests take `small` or `control`, then `work`, then `replies` or
 //! `fetch`. Delayed fetches and lookups hold a lease of `waiting`, for which no request waits. No request waits for
 //! `windows` either: a connection without a read window uses its own buffer of 1 KiB.
+//!
+//! [`weir_queue::Wait`] has the order of all other waits, and the place of memory among them.
 
 use std::time::Duration;
 

@@ -81,11 +81,12 @@ pub(crate) fn start(broker: &Arc<Broker>) -> Vec<JoinHandle<()>> {
     tasks
 }
 
-fn start_for_member(broker: &Arc<Broker>, member: &Arc<MemberRole>) -> [JoinHandle<()>; 4] {
+fn start_for_member(broker: &Arc<Broker>, member: &Arc<MemberRole>) -> [JoinHandle<()>; 5] {
     let (failure, cluster) = (&broker.lifecycle.failure, Arc::clone(&member.cluster));
     [
         failure.watch("the replica fetchers", fetchers::run(Arc::clone(broker), Arc::clone(member))),
         failure.watch("the log directory monitor", directory_failure::run(Arc::clone(broker), cluster)),
+        failure.watch("the disk space monitor", super::full_directory::watch(Arc::clone(broker))),
         failure.watch("the ISR updates", update_isrs(Arc::clone(broker), Arc::clone(member))),
         failure.watch("the coordinator monitor", coordinator_health::watch_failover(Arc::clone(broker))),
     ]
@@ -200,6 +201,7 @@ async fn update_isrs(broker: Arc<Broker>, role: Arc<MemberRole>) {
         node_id: broker.node.id,
         member,
         leaders,
+        backpressure: &broker.replicas.appender.backpressure,
         topics: &broker.replicas.topics,
         image: &broker.metadata.image,
         telemetry: &broker.telemetry,

@@ -86,6 +86,7 @@ impl Broker {
         self.replicas
             .logs
             .set_producer_id_expiration_ms(i64::from(config.get(keys::PRODUCER_ID_EXPIRATION_MS)));
+        self.replicas.appender.backpressure.follow(&config);
         self.replicas.throttles.follow_rates(&config);
         if let Some(remote) = &self.replicas.remote {
             remote.set_quotas(&config);

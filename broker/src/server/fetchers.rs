@@ -5,6 +5,7 @@ use std::sync::Arc;
 use weir_metadata::image::Partition as PartitionState;
 use weir_metadata::properties::keys;
 
+use super::full_directory::lacks_space;
 use super::offline_replicas::is_complete;
 use crate::broker::{Broker, MemberRole};
 use crate::replica::follower::{Assignment, Context, Intake, Membership, Settings};
@@ -28,7 +29,7 @@ pub(super) async fn run(broker: Arc<Broker>, member: Arc<MemberRole>) {
 
 impl MemberRole {
     /// Fetches a partition if `state` makes this broker its follower. A broker that is shutting down stops once it is out
-    /// of the ISR, as in Kafka.
+    /// of the ISR, as in Kafka, and so does a replica in a full directory.
     pub(super) fn follow_leader(
         &self,
         node_id: i32,
@@ -37,7 +38,8 @@ impl MemberRole {
         state: Option<&PartitionState>,
     ) {
         let followed = state.filter(|state| {
-            let members = if self.cluster.is_shutting_down() { &state.isr } else { &state.replicas };
+            let may_join = !self.cluster.is_shutting_down() && !lacks_space(partition);
+            let members = if may_join { &state.replicas } else { &state.isr };
             state.leader >= 0 && state.leader != node_id && members.contains(&node_id)
         });
         let assignment = followed.map(|state| Assignment {

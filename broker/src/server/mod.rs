@@ -22,6 +22,7 @@ mod directories;
 mod directory_failure;
 mod error;
 mod fetchers;
+mod full_directory;
 mod hung_directories;
 mod ineffective;
 mod java_providers;

@@ -13,9 +13,9 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use rustix::net::Shutdown;
 use rustls::server::UnbufferedServerConnection;
-use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 use weir_budget::{Budget, BudgetError, Holder, Lease};
+use weir_queue::{Queue, Wait};
 
 use super::config::ServerTls;
 use super::engine::Engine;
@@ -106,7 +106,7 @@ pub struct Acceptor {
     /// The handshakes in progress by connection id, so the oldest comes first.
     pending: Mutex<BTreeMap<u64, Entry>>,
     admission_queue: Mutex<AdmissionQueue>,
-    turns: Semaphore,
+    turns: Queue,
 }
 
 /// A handshake's registration among those in progress, and its leased memory.
@@ -122,7 +122,8 @@ impl Acceptor {
     /// Creates an acceptor whose handshakes take their memory from `budget`. The budget must have 1 MiB for the largest
     /// handshake.
     pub fn new(memory: TlsMemory, budget: Budget, limits: HandshakeLimits) -> Self {
-        let (admission_queue, turns) = (Mutex::default(), Semaphore::new(limits.threads.max(1)));
+        let (admission_queue, turns) =
+            (Mutex::default(), Queue::new(Wait::TlsHandshakes, limits.threads.max(1)));
         Acceptor { memory, budget, limits, pending: Mutex::default(), admission_queue, turns }
     }
 
@@ -195,7 +196,7 @@ impl Ticket<'_> {
         let grace = if began.elapsed() < STALLED { STALLED } else { STALLED_IN_OVERLOAD };
         // New handshakes are admitted no faster than they can be processed, so admitted ones never queue behind many of
         // them.
-        drop(acceptor.turns.acquire().await);
+        drop(acceptor.turns.acquire(1).await);
         while acceptor.budget.available() < self.base_bytes + HEADROOM_BYTES
             || self.reserve(self.base_bytes).is_err()
         {
@@ -255,7 +256,7 @@ impl Throttle for Ticket<'_> {
         let (acceptor, kept) = (self.acceptor, self.lease.as_ref().map_or(0, Lease::bytes));
         let needed = kept + self.base_bytes + COMPUTE_BYTES + PARSED_PER_BYTE * input as u64;
         let _turn = loop {
-            let turn = acceptor.turns.acquire().await;
+            let turn = acceptor.turns.acquire(1).await;
             if self.reserve(needed).is_ok() {
                 break turn;
             }

@@ -1,12 +1,17 @@
-//! Decides whether a leader admits new batches while an in-sync follower falls behind.
+//! Decides whether a leader admits new batches while in-sync followers fall behind.
 //!
-//! Kafka's rule removes a follower from the ISR when it has not caught up for `replica.lag.time.max.ms`. A leader that stops
-//! admitting batches long before that lets the follower catch up instead.
+//! Kafka's rule removes a follower from the ISR when it has not caught up for `replica.lag.time.max.ms`. That is right for one
+//! faulty follower, so producers pass it. They wait, which lets followers catch up, only in two cases:
+//!
+//! - Several followers are late and none is on time, which points to overload. Producers then wait for the fastest.
+//! - The producer uses `acks=all`, and the ISR would be below `min.insync.replicas` without the late followers.
+//!
+//! A follower is late once it has been behind for a second and the leader has taken 1 MiB more.
 
-use super::{Follower, Leader, Moment};
+use super::{Follower, Leader, Moment, effective_min_isr};
 
 /// How long a follower may be behind before producers wait for it, unless that is above a tenth of the allowed lag.
-const PATIENCE_MS: i64 = 1000;
+const LATE_MS: i64 = 1000;
 /// The bytes that are still admitted while a follower is late. One fetch carries that much at Kafka's default settings, so
 /// a partition with little traffic does not wait for the backlog of other partitions.
 const LATE_BYTES: u32 = 1 << 20;
@@ -18,7 +23,8 @@ const WINDOW_MS: u64 = 500;
 /// Producers that have waited send their queues at once. Without this limit, that burst would make their next wait even longer.
 #[derive(Clone, Debug)]
 pub(super) struct Window {
-    replica_id: i32,
+    /// The follower that has to catch up, or `None` if any in-sync follower will do.
+    replica_id: Option<i32>,
     admitted_bytes: u32,
     limit_bytes: u32,
     has_delayed: bool,
@@ -27,14 +33,18 @@ pub(super) struct Window {
 }
 
 impl Window {
+    fn applies_to(&self, follower: &Follower) -> bool {
+        follower.is_in_isr && self.replica_id.is_none_or(|id| id == follower.id)
+    }
+
     fn is_full_for(&self, follower: &Follower) -> bool {
-        follower.id == self.replica_id && self.admitted_bytes >= self.limit_bytes
+        self.applies_to(follower) && self.admitted_bytes >= self.limit_bytes
     }
 
     /// Begins the next window if it is this follower's. Call it before the follower's `caught_up_ms` is updated.
     pub(super) fn caught_up(&mut self, follower: &Follower, fetch_offset: i64, at: Moment) {
         // The follower's rate is known only once it has the whole window.
-        if follower.id != self.replica_id || (self.has_delayed && fetch_offset < at.log_end) {
+        if !self.applies_to(follower) || (self.has_delayed && fetch_offset < at.log_end) {
             return;
         }
         let copied_bytes = u64::from(std::mem::take(&mut self.admitted_bytes));
@@ -60,8 +70,7 @@ impl Leader {
         self.followers.iter().filter(is_awaited).filter(move |it| it.log_end < offset)
     }
 
-    /// Admits a batch of `bytes` if it may be appended now. Only a follower for which `is_fetching` holds can delay it, because
-    /// waiting does not help a dead one.
+    /// [`Leader::admit_with_acks`] for a batch with `acks=all`.
     ///
     /// # Errors
     /// The id of the follower for which the batch must wait.
@@ -71,26 +80,56 @@ impl Leader {
         at: Moment,
         is_fetching: impl Fn(&Follower) -> bool,
     ) -> Result<(), i32> {
+        self.admit_with_acks(bytes, true, at, is_fetching)
+    }
+
+    /// Admits a batch of `bytes` if it may be appended now. Only a follower for which `can_catch_up` holds can delay it, because
+    /// waiting does not help a dead one.
+    ///
+    /// # Errors
+    /// The id of the follower for which the batch must wait.
+    pub fn admit_with_acks(
+        &mut self,
+        bytes: usize,
+        is_acks_all: bool,
+        at: Moment,
+        can_catch_up: impl Fn(&Follower) -> bool,
+    ) -> Result<(), i32> {
         let lag_ms = |follower: &Follower| at.now_ms.saturating_sub(follower.caught_up_ms);
-        let patience_ms = PATIENCE_MS.min(at.max_lag_ms / 10);
+        let late_ms = LATE_MS.min(at.max_lag_ms / 10);
         self.window.take_if(|it| it.until_ms < at.now_ms);
-        let is_exhausted = |it: &Follower| {
+        let is_late = |it: &Follower| {
             // Thousands of partitions can overload a follower although each stays below the bytes that are still admitted.
-            it.late_bytes >= LATE_BYTES
+            let is_exhausted = it.late_bytes >= LATE_BYTES
                 || lag_ms(it) > at.max_lag_ms / 3
-                || self.window.as_ref().is_some_and(|window| window.is_full_for(it))
+                || self.window.as_ref().is_some_and(|window| window.is_full_for(it));
+            it.log_end < at.log_end && is_exhausted
         };
-        let awaited = self.followers_before(at.log_end).filter(|it| is_exhausted(it) && is_fetching(it));
-        if let Some(replica_id) = awaited.max_by_key(|it| lag_ms(it)).map(Follower::id) {
-            self.window.take_if(|it| it.replica_id != replica_id);
-            let first =
-                Window { replica_id, admitted_bytes: 0, limit_bytes: 0, has_delayed: true, until_ms: 0 };
-            let window = self.window.get_or_insert_with(|| Box::new(first));
-            (window.has_delayed, window.until_ms) = (true, at.now_ms.saturating_add(at.max_lag_ms));
-            return Err(replica_id);
+        let awaitable = || self.followers_before(at.log_end).filter(|it| is_late(it) && can_catch_up(it));
+        if let Some(fastest) = awaitable().max_by_key(|it| it.log_end).map(Follower::id) {
+            let (late, on_time) = (
+                awaitable().count(),
+                self.followers.iter().filter(|it| it.is_in_isr && !is_late(it)).count(),
+            );
+            let needed =
+                effective_min_isr(self.min_insync_replicas, 1 + self.followers.len()).saturating_sub(1);
+            let is_overloaded = on_time == 0 && late > 1;
+            if is_overloaded || (is_acks_all && (on_time + 1..=on_time + late).contains(&needed)) {
+                let replica_id = (!is_overloaded).then_some(fastest);
+                self.window.take_if(|it| it.replica_id != replica_id);
+                let first =
+                    Window { replica_id, admitted_bytes: 0, limit_bytes: 0, has_delayed: true, until_ms: 0 };
+                let window = self.window.get_or_insert_with(|| Box::new(first));
+                (window.has_delayed, window.until_ms) = (true, at.now_ms.saturating_add(at.max_lag_ms));
+                return Err(fastest);
+            }
+        }
+        if !is_acks_all {
+            // Such batches pass a single follower, so its window would never begin again, and would starve `acks=all`.
+            self.window.take_if(|it| it.replica_id.is_some() && it.has_delayed);
         }
         let add = |sum: &mut u32| *sum = sum.saturating_add(u32::try_from(bytes).unwrap_or(u32::MAX));
-        let late = self.followers.iter_mut().filter(|it| it.log_end < at.log_end && lag_ms(it) > patience_ms);
+        let late = self.followers.iter_mut().filter(|it| it.log_end < at.log_end && lag_ms(it) > late_ms);
         late.for_each(|it| add(&mut it.late_bytes));
         self.window.iter_mut().for_each(|it| add(&mut it.admitted_bytes));
         Ok(())
@@ -120,7 +159,7 @@ mod tests {
             isr: replicas,
             is_recovering: false,
         };
-        Leader::new(1, state, 1, 0, 0, 0)
+        Leader::new(1, state, 2, 0, 0, 0)
     }
 
     fn at(log_end: i64, now_ms: i64) -> Moment {
@@ -149,6 +188,67 @@ mod tests {
             }
         }
         Some(copied as f64 / 30_000.0)
+    }
+
+    /// Offers four batches in each of 12,000 steps of 10 ms, of which each follower copies its number in `speeds`. Returns the
+    /// percentage that was admitted, and the followers that are in the ISR at the end.
+    fn outcome(speeds: &[i64], min_isr: i32, is_acks_all: bool, catching_up: i32) -> (i64, Vec<i32>) {
+        let replicas = &Vec::from_iter(1..=1 + speeds.len() as i32);
+        let state = PartitionState {
+            leader_epoch: 0,
+            partition_epoch: 0,
+            replicas,
+            isr: replicas,
+            is_recovering: false,
+        };
+        let (mut leader, mut log_end, mut copied) =
+            (Leader::new(1, state, min_isr, 0, 0, 0), 0, vec![0; speeds.len()]);
+        for now_ms in (0..12_000).map(|step| step * 10) {
+            for _ in 0..4 {
+                let admitted = leader.admit_with_acks(BATCH_BYTES, is_acks_all, at(log_end, now_ms), |it| {
+                    it.id != catching_up
+                });
+                log_end += i64::from(admitted.is_ok());
+            }
+            for ((replica_id, offset), speed) in (2..).zip(&mut copied).zip(speeds) {
+                let position =
+                    Position { replica_id, broker_epoch: -1, fetch_offset: *offset, log_start_offset: 0 };
+                leader.fetched(position, at(log_end, now_ms), || None).unwrap();
+                *offset = log_end.min(*offset + speed);
+            }
+            leader.check_lag(at(log_end, now_ms), |_| None);
+            if let Some(proposal) = leader.proposal() {
+                let isr = Vec::from_iter(proposal.followers.iter().map(|it| it.0));
+                leader.commit(leader.partition_epoch + 1, &isr, now_ms);
+            }
+        }
+        (log_end / 480, leader.followers.iter().filter(|it| it.is_in_isr).map(Follower::id).collect())
+    }
+
+    #[test]
+    fn a_faulty_follower_leaves_the_isr_and_delays_nobody() {
+        for is_acks_all in [false, true] {
+            assert_eq!(outcome(&[4, 2], 2, is_acks_all, 0), (100, vec![2]));
+            assert_eq!(outcome(&[4, 2, 1, 4], 3, is_acks_all, 0), (100, vec![2, 5]));
+            assert_eq!(outcome(&[2], 1, is_acks_all, 0), (100, vec![]), "the only follower");
+            assert_eq!(outcome(&[2], 2, is_acks_all, 2), (100, vec![]), "it is catching up elsewhere");
+        }
+        assert_eq!(outcome(&[4, 2], 3, false, 0), (100, vec![2]), "acks=1 needs no ISR");
+    }
+
+    #[test]
+    fn producers_get_the_rate_of_the_fastest_followers_that_they_need() {
+        let cases: [(&[i64], _, _, &[i32]); 5] = [
+            (&[2, 2], 1, false, &[2, 3]),
+            (&[2, 2], 3, true, &[2, 3]),
+            (&[2, 1], 2, true, &[2]),
+            (&[4, 2], 3, true, &[2, 3]),
+            (&[4, 1, 2], 3, true, &[2, 4]),
+        ];
+        for (speeds, min_isr, is_acks_all, expected) in cases {
+            let (percent, isr) = outcome(speeds, min_isr, is_acks_all, 0);
+            assert!((47..=52).contains(&percent) && isr == expected, "{speeds:?}: {percent} %, {isr:?}");
+        }
     }
 
     #[test]

@@ -10,10 +10,9 @@ mod turns;
 
 use std::io;
 use std::ops::Range;
-use std::sync::Arc;
 
-use tokio::sync::Semaphore;
 use weir_protocol::records::{BatchHeader, HEADER_SIZE_BYTES, ReadAt};
+use weir_queue::{Queue, Wait};
 use weir_storage::FileRange;
 
 use self::batches::{MAX_TRANSACTIONAL_BATCHES, Unusable, WINDOW_BYTES, parse_header, size_of_batch};
@@ -62,7 +61,7 @@ pub fn truncate_ranges(ranges: &mut Vec<FileRange>, mut bytes: u64) {
 #[derive(Debug)]
 pub struct Segments {
     cache: Cache,
-    threads: Arc<Semaphore>,
+    threads: Queue,
 }
 
 impl Segments {
@@ -71,7 +70,7 @@ impl Segments {
 
     /// Creates a reader of remote segments that gets their bytes through `cache`.
     pub fn new(cache: Cache) -> Self {
-        Self { cache, threads: Arc::new(Semaphore::new(THREADS)) }
+        Self { cache, threads: Queue::new(Wait::RemoteChecks, THREADS) }
     }
 
     /// The cache through which segments are read.
@@ -148,7 +147,7 @@ impl SegmentReader<'_> {
         ranges: Vec<FileRange>,
         work: impl FnOnce(&ReadAt<'_>, u64) -> Result<T, Unusable> + Send + 'static,
     ) -> Result<(T, Vec<FileRange>), StoreError> {
-        let turn = Arc::clone(&self.segments.threads).acquire_owned().await;
+        let turn = self.segments.threads.acquire_owned().await;
         let task = tokio::task::spawn_blocking(move || {
             let _turn = turn;
             let length = ranges.iter().map(|range| u64::from(range.length)).sum();
@@ -290,7 +289,7 @@ impl SegmentReader<'_> {
         let mut ranges =
             until_ready(|| cache.read(reader, self.object(), first.position, first.size_bytes, max_bytes))
                 .await?;
-        if self.segments.threads.available_permits() == 0 {
+        if self.segments.threads.available() == 0 {
             truncate_ranges(&mut ranges, first.size_bytes.max(CONTENDED_READ_BYTES));
         }
         let offsets = first.header.base_offset..self.found.end;

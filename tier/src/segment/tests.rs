@@ -120,7 +120,7 @@ async fn a_read_is_short_while_all_threads_are_busy_but_has_its_first_batch() {
     // Read until the whole segment is cached.
     while read(0).await < ends[3] {}
     for (position, end) in [(0, ends[0]), (ends[0], ends[2])] {
-        let busy = segments.threads.acquire_many(THREADS as u32).await.unwrap();
+        let busy = segments.threads.acquire(THREADS as u32).await;
         let (reached, ()) = tokio::join!(biased; read(position), async { drop(busy) });
         assert_eq!(reached, end);
     }

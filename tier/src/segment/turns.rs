@@ -4,20 +4,18 @@
 //! drop out of the ISR while it fetches one large batch. Here the readers queue separately, and only a few of them at a time
 //! compete with the other connections. A turn is never held while waiting for a peer, and idle capacity is not withheld.
 
-use std::sync::Arc;
-
-use tokio::sync::Semaphore;
+use weir_queue::{Queue, Wait};
 
 /// All readers of remote records together get the same share of the broker's workers as this many other connections.
 const AT_ONCE: usize = 16;
 
 /// The queue that senders of remote records share.
 #[derive(Clone, Debug)]
-pub struct SendTurns(Arc<Semaphore>);
+pub struct SendTurns(Queue);
 
 impl Default for SendTurns {
     fn default() -> Self {
-        Self(Arc::new(Semaphore::new(AT_ONCE)))
+        Self(Queue::new(Wait::RemoteReaders, AT_ONCE))
     }
 }
 
@@ -27,13 +25,14 @@ impl SendTurns {
 
     /// Waits for the caller's turn, in arrival order, and then yields so that other ready tasks run first.
     pub async fn wait(&self) {
-        let _turn = self.0.acquire().await;
+        let _turn = self.0.acquire(1).await;
         tokio::task::yield_now().await;
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
     use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
     use super::*;

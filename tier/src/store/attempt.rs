@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use weir_budget::{Budget, Holder, Lease};
+use weir_queue::{OwnedPermit, Queue, Wait};
 
 use super::error::Failure;
 
@@ -16,7 +16,7 @@ pub(super) const STEP_BYTES: u64 = 4096;
 
 /// A class of requests to the remote store that share a concurrency limit.
 pub(super) struct Class {
-    slots: Arc<Semaphore>,
+    slots: Queue,
     memory: Memory,
     /// The bytes transferred by all requests that share this concurrency limit. A request that waits for its turn does not
     /// time out while this number grows.
@@ -38,28 +38,28 @@ pub(crate) struct Attempt(Arc<Held>);
 struct Held {
     _lease: Arc<Lease>,
     is_borrowed: bool,
-    _slot: OwnedSemaphorePermit,
+    _slot: OwnedPermit,
     progress: AtomicU64,
     class_progress: Arc<AtomicU64>,
     has_ended: AtomicBool,
 }
 
 impl Class {
-    pub(super) fn new(what: &'static str, slots: usize, lease_bytes: u64) -> Self {
+    pub(super) fn new(what: &'static str, slots: Queue, lease_bytes: u64) -> Self {
         let memory = Memory::Reserved(what, lease_bytes);
-        Class { slots: Arc::new(Semaphore::new(slots)), memory, progress: Arc::default() }
+        Class { slots, memory, progress: Arc::default() }
     }
 
     /// Creates a class of remote store requests that runs one request at a time, using the memory of `lease`.
     pub(super) fn borrowed(lease: Lease) -> Self {
         let memory = Memory::Borrowed(Arc::new(lease));
-        Class { slots: Arc::new(Semaphore::new(1)), memory, progress: Arc::default() }
+        Class { slots: Queue::new(Wait::RemoteUploads, 1), memory, progress: Arc::default() }
     }
 
     /// Waits until the concurrency limit allows another request, and leases that request's memory.
     pub(super) async fn begin(&self, budget: &Budget, timeout: Duration) -> Result<Attempt, Failure> {
         let wait = async {
-            let slot = Arc::clone(&self.slots).acquire_owned().await.map_err(Failure::unavailable)?;
+            let slot = self.slots.acquire_owned().await;
             let lease = match &self.memory {
                 Memory::Reserved(what, bytes) => {
                     Arc::new(budget.lease(*bytes, Holder::new(what, 0)).await.map_err(Failure::unavailable)?)

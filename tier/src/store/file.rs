@@ -263,7 +263,8 @@ mod tests {
     async fn a_root_that_returns_during_a_call_proves_no_object_absent() {
         let dir = tempfile::tempdir().unwrap();
         let budget = weir_budget::Budget::root("store", 1 << 20);
-        let attempt = Class::new("reads", 1, 1).begin(&budget, Duration::from_secs(60)).await.unwrap();
+        let slots = weir_queue::Queue::new(weir_queue::Wait::RemoteDownloads, 1);
+        let attempt = Class::new("reads", slots, 1).begin(&budget, Duration::from_secs(60)).await.unwrap();
         let failures = Directory::new(&dir.path().join("root"))
             .call("t-0/x", &attempt, |call| {
                 let not_found = File::open(&call.path).unwrap_err();

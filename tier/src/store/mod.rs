@@ -44,6 +44,7 @@ use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 use weir_budget::{Budget, Holder};
+use weir_queue::{Queue, Wait};
 
 use attempt::Class;
 use backend::Backend;
@@ -170,9 +171,17 @@ impl Store {
             access,
             config: config.clone(),
             budget,
-            uploads: Class::new("remote upload", limits.uploads, limits.upload_bytes),
-            downloads: Class::new("remote download", limits.downloads, limits.download_bytes),
-            deletes: Class::new("remote delete", 1, limits.delete_bytes),
+            uploads: Class::new(
+                "remote upload",
+                Queue::new(Wait::RemoteUploads, limits.uploads),
+                limits.upload_bytes,
+            ),
+            downloads: Class::new(
+                "remote download",
+                Queue::new(Wait::RemoteDownloads, limits.downloads),
+                limits.download_bytes,
+            ),
+            deletes: Class::new("remote delete", Queue::new(Wait::RemoteDeletes, 1), limits.delete_bytes),
             threads,
         })))
     }

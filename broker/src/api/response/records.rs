@@ -27,13 +27,7 @@ pub(super) async fn send(records: &RecordSource, receiver: &Receiver) -> io::Res
             if let RecordSource::Remote(remote, _) = records {
                 watch_yields(std::pin::pin!(remote.turns.wait())).await;
             }
-            let (end, overload) = (end.min(start + window_bytes), &records.disk().overload);
-            let send = || send_window(records, range, start, end, receiver);
-            if overload.is_active() && records.is_backlog(range, start, end - start) {
-                Box::pin(overload.in_turn(receiver.state.waits_for_memory(), send())).await?;
-            } else {
-                send().await?;
-            }
+            send_window(records, range, start, end.min(start + window_bytes), receiver).await?;
         }
     }
     Ok(())
@@ -63,8 +57,8 @@ async fn send_window(
                 }
                 // Records that were already sent are not evicted from the page cache if they are remote, because readers
                 // share the cached files of remote segments.
-                if !records.is_remote() && records.disk().page_cache.is_full() {
-                    range.file.evict_before(position);
+                if !records.is_remote() {
+                    records.disk().page_cache.release_before(&range.file, position);
                 }
                 send()
             })

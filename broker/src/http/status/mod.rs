@@ -12,6 +12,7 @@ mod list;
 mod names;
 mod requests;
 mod topics;
+mod waits;
 
 use std::fmt::{self, Write};
 use std::net::IpAddr;
@@ -49,6 +50,7 @@ pub(super) async fn respond<B>(
         ("/", _) => page(broker).await,
         ("/status/topics", _) => json(broker, |document| topics::render(broker, names, document)).await,
         ("/status/disks", _) => json(broker, |document| disks::render(broker, document)).await,
+        ("/status/waits", _) => json(broker, |document| waits::render(broker, document)).await,
         ("/status/lag", _) => json(broker, |document| lag::render(broker, names, document)).await,
         ("/status/history", Some(range)) => {
             json(broker, |document| history::render(broker, range, document)).await
@@ -62,7 +64,7 @@ pub(super) async fn respond<B>(
         _ => plain(
             StatusCode::NOT_FOUND,
             TEXT,
-            "not found; use /status/history, /status/requests, /status/topics, /status/disks or /status/lag\n",
+            "not found; use /status/history, /status/requests, /status/waits, /status/topics, /status/disks or /status/lag\n",
         ),
     };
     response.headers_mut().insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));

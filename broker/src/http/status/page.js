@@ -261,6 +261,14 @@ function drawDisks(disks) {
   drawNote("disks-note", "The figures are those of the whole file system.", truncated && `Truncated: showing ${rows.length} of ${disks.total}.`);
 }
 
+function drawWaits({ waits }) {
+  drawTable("waits", waits.rows, [
+    textColumn("Queue or budget", row => row.name), textColumn("Meaning", row => row.description),
+    numberColumn("Waiting now", row => span(row.waiters ? "bad" : "", count(row.waiters))),
+    numberColumn("Waits since startup", row => count(row.waits)), numberColumn("Total time", row => duration(row.seconds)),
+  ], "Nothing has waited since startup.");
+}
+
 // --- polling ---
 
 async function load(path, okStatuses = [200]) {
@@ -287,6 +295,7 @@ async function refresh(scans) {
   shownHistory = await load(`status/history?range=${range}`);
   drawChart();
   drawRequests(await load(`status/requests?range=${range}`));
+  drawWaits(await load("status/waits"));
   drawMemory(await load("memory"));
   if (scans) {
     drawLag(await load("status/lag"));

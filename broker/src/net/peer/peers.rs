@@ -1,12 +1,12 @@
 //! The other brokers' endpoints, and shared connections for requests to them.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use weir_budget::Budget;
+use weir_queue::{OwnedPermit, Queue, Wait};
 
 use super::{Dialer, Endpoint, PeerConnection, PeerError, PeerRequest, PeerResponse, within};
 
@@ -43,9 +43,9 @@ struct Peer {
 
 #[derive(Debug)]
 struct Connections {
-    slots: Arc<Semaphore>,
-    /// A semaphore for the one extra connection of each lane (requests that stall together) that is in use.
-    lanes: Mutex<Vec<(u64, Weak<Semaphore>)>>,
+    slots: Queue,
+    /// A queue for the one extra connection of each lane (requests that stall together) that is in use.
+    lanes: Mutex<Vec<(u64, Queue)>>,
     idle: Mutex<Vec<PeerConnection>>,
 }
 
@@ -53,7 +53,7 @@ struct Connections {
 pub(crate) struct Turn<'a> {
     peers: &'a Peers,
     peer: Arc<Peer>,
-    _slot: OwnedSemaphorePermit,
+    _slot: OwnedPermit,
 }
 
 impl Turn<'_> {
@@ -140,7 +140,7 @@ impl Peers {
     ) -> Result<PeerResponse<R::Response>, PeerError> {
         let peer = self.peer(node_id)?;
         let call = async {
-            let _slot = peer.by_purpose[self.purpose as usize].slots.acquire().await;
+            let _slot = peer.by_purpose[self.purpose as usize].slots.acquire(1).await;
             self.exchange(&peer, build).await
         };
         within(timeout, call).await
@@ -157,10 +157,11 @@ impl Peers {
     ) -> Result<Turn<'_>, PeerError> {
         let peer = self.peer(node_id)?;
         let connections = &peer.by_purpose[self.purpose as usize];
+        let lane = connections.lane(lane);
         let slot = tokio::select! {
             biased;
-            Ok(slot) = connections.lane(lane).acquire_owned() => slot,
-            Ok(slot) = Arc::clone(&connections.slots).acquire_owned() => slot,
+            slot = lane.acquire_owned() => slot,
+            slot = connections.slots.acquire_owned() => slot,
             () = tokio::time::sleep(timeout) => return Err(PeerError::Timeout(timeout)),
         };
         Ok(Turn { peers: self, peer, _slot: slot })
@@ -192,20 +193,20 @@ impl Peers {
 
 impl Connections {
     fn new() -> Self {
-        let slots = Arc::new(Semaphore::new(CONNECTIONS_PER_BROKER));
+        let slots = Queue::new(Wait::PeerConnections, CONNECTIONS_PER_BROKER);
         Self { slots, lanes: Mutex::default(), idle: Mutex::default() }
     }
 
-    /// Returns the semaphore for the one extra connection of lane `id`, a set of requests that stall together. The semaphore
+    /// Returns the queue for the one extra connection of lane `id`, a set of requests that stall together. The queue
     /// has no permit if [`LANES_PER_BROKER`] lanes are already in use.
-    fn lane(&self, id: u64) -> Arc<Semaphore> {
+    fn lane(&self, id: u64) -> Queue {
         let mut lanes = self.lanes.lock();
-        lanes.retain(|(_, lane)| lane.strong_count() > 0);
-        lanes.iter().filter(|it| it.0 == id).find_map(|it| it.1.upgrade()).unwrap_or_else(|| {
+        lanes.retain(|(_, lane)| lane.is_shared());
+        lanes.iter().find(|it| it.0 == id).map(|it| it.1.clone()).unwrap_or_else(|| {
             let has_slot = lanes.len() < LANES_PER_BROKER;
-            let lane = Arc::new(Semaphore::new(has_slot.into()));
+            let lane = Queue::new(Wait::PeerConnections, has_slot.into());
             if has_slot {
-                lanes.push((id, Arc::downgrade(&lane)));
+                lanes.push((id, lane.clone()));
             }
             lane
         })
@@ -224,7 +225,7 @@ mod tests {
     #[test]
     fn a_limited_number_of_lanes_have_one_slot_each() {
         let connections = Connections::new();
-        let take = |id| connections.lane(id).try_acquire_owned().ok();
+        let take = |id| connections.lane(id).try_acquire_owned();
         let mut slots: Vec<_> = (0..100).filter_map(take).collect();
         assert_eq!(slots.len(), LANES_PER_BROKER);
         assert!(take(0).is_none());

@@ -3,13 +3,13 @@
 use std::io::IoSlice;
 use std::sync::Arc;
 
-use tokio::sync::SemaphorePermit;
 use weir_budget::{ChunkChain, Holder, Lease};
 use weir_net::{ConnectionState, Frame, FrameError};
 use weir_protocol::records::{
     BatchError, BatchHeader, BatchSummary, BatchValidator, Body, Codec, HEADER_SIZE_BYTES, Scratch,
     compressor_memory_bytes, max_working_memory_bytes,
 };
+use weir_queue::Permit;
 
 use super::pending::Appended;
 use super::{FUTURE_BYTES, MAX_IN_MEMORY_BYTES, PendingBatch};
@@ -90,7 +90,15 @@ impl<'a> PendingBatch<'a> {
         Some(waiting.await)
     }
 
-    /// The bytes to lease for receiving the batch. They include an estimate for the compression codecs, so that the lease
+    /// Leases memory for a batch whose bytes may take long to arrive, if that leaves three quarters of it to other batches.
+    pub(super) fn try_lease_ahead(&self, holder: Holder) -> Option<Lease> {
+        let budget = &self.appender.receive;
+        let bytes = ChunkChain::lease_bytes(self.header.body_size_bytes()) + FUTURE_BYTES;
+        let is_spare = 3 * budget.used() + 4 * bytes <= budget.available();
+        is_spare.then(|| budget.try_lease(bytes, holder).ok())?
+    }
+
+    /// The bytes to lease for a batch that has arrived. They include an estimate for the compression codecs, so that the lease
     /// seldom has to grow.
     pub(super) fn lease_bytes(&self) -> u64 {
         let body_bytes = self.header.body_size_bytes();
@@ -138,6 +146,7 @@ impl<'a> PendingBatch<'a> {
             })
             .await?;
         frame.receiver().release_if_empty();
+        grow_to(&mut lease, self.lease_bytes() - chain.lease().bytes());
         let mut turn = None;
         loop {
             let prepared = self.prepare(&validator, &chain.slices(0), Some(&mut lease), turn.take());
@@ -149,7 +158,7 @@ impl<'a> PendingBatch<'a> {
                 Err(Stopped::NeedsMemory) => break,
                 Err(Stopped::NeedsTurn) => {}
             }
-            turn = self.appender.in_memory_jobs.acquire().await.ok();
+            turn = Some(self.appender.in_memory_jobs.acquire(1).await);
         }
         lease.shrink_to(FUTURE_BYTES);
         let holder = Holder::new("spooled batch", frame.receiver().state.id);
@@ -160,7 +169,7 @@ impl<'a> PendingBatch<'a> {
     pub(super) async fn append_from_memory(&self, body: &[u8]) -> Result<Appended, JobError> {
         let mut validator = self.validator()?;
         validator.update(body);
-        let turn = self.appender.in_memory_jobs.acquire().await.ok();
+        let turn = Some(self.appender.in_memory_jobs.acquire(1).await);
         let (chain_bytes, holder) = (ChunkChain::lease_bytes(body.len()), Holder::new("own batch", 0));
         let mut lease = self.appender.receive.try_lease(chain_bytes + FUTURE_BYTES, holder)?;
         let mut chain = ChunkChain::new(&self.appender.chunks, lease.split(chain_bytes), body.len());
@@ -187,7 +196,7 @@ impl<'a> PendingBatch<'a> {
         validator: &BatchValidator,
         body: &[IoSlice<'_>],
         mut lease: Option<&mut Lease>,
-        mut turn: Option<SemaphorePermit<'a>>,
+        mut turn: Option<Permit<'a>>,
     ) -> Result<(BatchHeader, Option<ChunkChain>), Stopped> {
         // An error in estimating the decompression memory is ignored: validation reports the corrupt stream, or the CRC
         // error if the CRC is wrong too.
@@ -241,7 +250,7 @@ impl<'a> PendingBatch<'a> {
         validator: &BatchValidator,
         body: &[IoSlice<'_>],
         scratch: &mut Scratch,
-        turn: &mut Option<SemaphorePermit<'a>>,
+        turn: &mut Option<Permit<'a>>,
     ) -> Result<BatchSummary, Stopped> {
         let mut abandoned = false;
         let summary = validator.clone().finish_with(body, scratch, |rest| {
@@ -250,8 +259,8 @@ impl<'a> PendingBatch<'a> {
         if abandoned { Err(Stopped::NeedsTurn) } else { Ok(summary?) }
     }
 
-    fn has_turn(&self, turn: &mut Option<SemaphorePermit<'a>>) -> bool {
-        *turn = turn.take().or_else(|| self.appender.in_memory_jobs.try_acquire().ok());
+    fn has_turn(&self, turn: &mut Option<Permit<'a>>) -> bool {
+        *turn = turn.take().or_else(|| self.appender.in_memory_jobs.try_acquire(1));
         turn.is_some()
     }
 }

@@ -5,8 +5,10 @@
 //! | already in the read window | used in place |
 //! | up to [`MAX_IN_MEMORY_BYTES`] | leased, then read into chunks (`in_memory`) |
 //! | larger, or needs more memory than its lease can grow to | written to a spool file (`spooled`) |
+//! | still arriving while a quarter of the memory is in use | written to a spool file, unless those are scarce too |
 //!
-//! Invariant: whoever holds batch memory never waits for more memory or for spool space.
+//! Invariant: whoever holds batch memory never waits for more memory or for spool space. No batch needs more than three
+//! quarters of the memory, so one that has arrived does not wait for those that have not.
 
 mod in_memory;
 mod pending;
@@ -18,13 +20,11 @@ mod tail_cache;
 mod uncommitted;
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
-use parking_lot::Mutex;
-use tokio::sync::Semaphore;
 use weir_budget::{Budget, ChunkPool};
 use weir_metadata::properties::{BrokerConfig, keys};
 use weir_protocol::records::InflateLimits;
+use weir_queue::{Queue, Wait};
 use weir_storage::LogShared;
 
 pub(crate) use self::pending::PendingBatch;
@@ -35,14 +35,13 @@ pub(crate) use self::tail_cache::TailCache;
 pub(crate) use self::uncommitted::Uncommitted;
 use super::jobs::UNLIMITED;
 use crate::plan::Memory;
-use crate::replica::Partition;
+use crate::replica::leader::Backpressure;
 use crate::telemetry::Telemetry;
 
 /// Largest body that is held in memory: a little above the default `message.max.bytes`.
 pub(super) const MAX_IN_MEMORY_BYTES: usize = (1 << 20) + (64 << 10);
 /// The memory for the future that receives a batch, leased in addition to the batch's bytes.
 const FUTURE_BYTES: u64 = 3072;
-const LOG_DELAY_EVERY: Duration = Duration::from_secs(60);
 
 /// The memory budgets, buffers and limits that all appends of produced batches share.
 pub(crate) struct Appender {
@@ -55,14 +54,9 @@ pub(crate) struct Appender {
     telemetry: Arc<Telemetry>,
     logs: Arc<LogShared>,
     limits: InflateLimits,
-    /// `replica.lag.time.max.ms`.
-    max_lag_ms: i64,
-    /// `replica.backpressure.enable`.
-    has_backpressure: bool,
-    /// When a delayed batch was last logged.
-    delay_logged: Mutex<Option<Instant>>,
+    pub(crate) backpressure: Backpressure,
     /// Limits concurrent long decompression and recompression of batches in memory.
-    in_memory_jobs: Semaphore,
+    in_memory_jobs: Queue,
 }
 
 impl Appender {
@@ -86,25 +80,8 @@ impl Appender {
             telemetry,
             logs,
             limits: InflateLimits { max_inflated_bytes, ..UNLIMITED },
-            max_lag_ms: config.get(keys::REPLICA_LAG_TIME_MAX_MS),
-            has_backpressure: config.get(keys::REPLICA_BACKPRESSURE_ENABLE),
-            delay_logged: Mutex::default(),
-            in_memory_jobs: Semaphore::new(2),
-        }
-    }
-
-    /// Counts a batch that waits for a follower. The ISR looks healthy then, so the log must name that follower.
-    fn note_delay(&self, partition: &Partition, follower: i32) {
-        self.telemetry.metrics.replication.delayed_batches.inc();
-        let mut logged = self.delay_logged.lock();
-        if logged.is_none_or(|it| it.elapsed() >= LOG_DELAY_EVERY) {
-            *logged = Some(Instant::now());
-            drop(logged);
-            tracing::warn!(
-                partition = %partition.name(),
-                follower,
-                "producers wait for a follower that falls behind; see replica.backpressure.enable"
-            );
+            backpressure: Backpressure::new(config),
+            in_memory_jobs: Queue::new(Wait::Codecs, 2),
         }
     }
 }

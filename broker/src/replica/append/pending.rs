@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use weir_budget::{Holder, Lease};
 use weir_metadata::properties::{CompressionType, TimestampType};
-use weir_net::{ConnectionState, Frame, FrameError};
+use weir_net::{ConnectionState, Frame, FrameError, Receiver};
 use weir_protocol::messages::ErrorCode;
 use weir_protocol::records::{
     BatchError, BatchErrorKind, BatchHeader, BatchSummary, BatchValidator, Body, Codec, Compression,
@@ -31,6 +31,12 @@ pub(super) struct Appended {
     pub(super) leader_epoch: Option<i32>,
 }
 
+/// Where a batch is received, and the memory for doing so.
+enum Destination {
+    Memory(Lease),
+    Spool(Lease),
+}
+
 /// A produced batch that has passed the first checks, and of which only the header has been seen.
 pub(crate) struct PendingBatch<'a> {
     pub(super) appender: &'a Appender,
@@ -42,6 +48,8 @@ pub(crate) struct PendingBatch<'a> {
     settings: Arc<TopicSettings>,
     /// Whether the producer waits for the in-sync replicas (acks=all in a cluster).
     awaits_replicas: bool,
+    /// The timeout of the batch's request.
+    timeout_ms: i32,
 }
 
 impl<'a> PendingBatch<'a> {
@@ -59,6 +67,7 @@ impl<'a> PendingBatch<'a> {
             header,
             guard,
             awaits_replicas,
+            timeout_ms: 0,
             received_ms: now_ms(),
             settings: topic.settings.load_full(),
         }
@@ -70,10 +79,10 @@ impl<'a> PendingBatch<'a> {
         frame: &mut Frame<'_>,
         timeout_ms: i32,
     ) -> Result<PartitionResponse, FrameError> {
-        if self.appender.has_backpressure
-            && let Err(follower) = self.partition.admit(self.header.size_bytes(), self.appender.max_lag_ms)
-        {
-            Box::pin(self.wait_for_followers(&frame.receiver().state, follower, timeout_ms)).await;
+        self.timeout_ms = timeout_ms;
+        if !self.is_admitted(self.header.size_bytes()) {
+            Box::pin(self.wait_for_followers(&frame.receiver().state, self.header.size_bytes())).await;
+            self.received_ms = now_ms();
         }
         let appended = match self.read_and_append(frame).await? {
             Ok(appended) => appended,
@@ -122,32 +131,39 @@ impl<'a> PendingBatch<'a> {
             // memory is held only briefly.
             frame.receiver().await_arrival(size).await;
         }
-        let lease = self.lease(&frame.receiver().state, is_large).await;
-        let result = match lease {
-            Ok(lease) if is_large => Box::pin(self.receive_spooled(frame, lease)).await?,
-            Ok(lease) => Box::pin(self.receive_in_memory(frame, lease)).await?,
+        let destination = self.lease(frame.receiver(), is_large).await;
+        let result = match destination {
+            Ok(Destination::Spool(lease)) => Box::pin(self.receive_spooled(frame, lease)).await?,
+            Ok(Destination::Memory(lease)) => Box::pin(self.receive_in_memory(frame, lease)).await?,
             Err(error) => frame.skip(size).await.map(|()| Err(error))?,
         };
         Ok(result)
     }
 
-    /// Leaves the batch in its socket while a follower of its partition is late. The batches of a request wait for at most
-    /// half of its timeout, because a producer that gives up sends them again.
-    async fn wait_for_followers(&mut self, state: &Arc<ConnectionState>, follower: i32, timeout_ms: i32) {
+    /// Whether the partition's followers can take `bytes` more now.
+    pub(super) fn is_admitted(&self, bytes: usize) -> bool {
+        self.partition.admit(bytes, self.awaits_replicas, &self.appender.backpressure).is_ok()
+    }
+
+    /// Waits until `bytes` are admitted. The batches of a request wait for at most half of its timeout, because a producer that
+    /// gives up sends them again.
+    pub(super) async fn wait_for_followers(&self, state: &Arc<ConnectionState>, bytes: usize) {
         // Without memory for the wait, the batch is admitted: replication must not make other requests fail.
         let holder = Holder::new("delayed batch", state.id);
         let Ok(_lease) = self.appender.streams.try_lease(FUTURE_BYTES, holder) else { return };
         let _waiting = state.waits_for_memory();
-        self.appender.note_delay(&self.partition, follower);
+        self.appender.telemetry.metrics.replication.delayed_batches.inc();
         let began = Instant::now() - Duration::from_micros(state.take_waited_us().into());
-        let deadline = began + Duration::from_millis((timeout_ms / 2).max(SHORTEST_WAIT_MS) as u64);
-        self.partition.wait_for_followers(self.header.size_bytes(), self.appender.max_lag_ms, deadline).await;
+        let deadline = began + Duration::from_millis((self.timeout_ms / 2).max(SHORTEST_WAIT_MS) as u64);
+        self.partition
+            .wait_for_followers(bytes, self.awaits_replicas, &self.appender.backpressure, deadline)
+            .await;
         state.waited(began);
-        self.received_ms = now_ms();
     }
 
-    async fn lease(&self, state: &Arc<ConnectionState>, is_large: bool) -> Result<Lease, JobError> {
-        let (_waiting, holder) = (state.waits_for_memory(), Holder::new("produce batch", state.id));
+    async fn lease(&self, receiver: &Receiver, is_large: bool) -> Result<Destination, JobError> {
+        let (_waiting, holder) =
+            (receiver.state.waits_for_memory(), Holder::new("produce batch", receiver.state.id));
         // While writes to this partition's disk are queued, leave the batch in its socket, so that the memory stays free for
         // batches that go to other disks.
         if self.partition.disk.has_waiting_writes()
@@ -155,11 +171,21 @@ impl<'a> PendingBatch<'a> {
         {
             self.partition.disk.wait_for_writes().await?;
         }
-        Ok(if is_large {
-            lease_with_timeout(&self.appender.streams, FUTURE_BYTES, holder).await?
-        } else {
-            lease_or_retry(&self.appender.receive, self.lease_bytes(), holder).await?
-        })
+        if is_large {
+            return Ok(Destination::Spool(
+                lease_with_timeout(&self.appender.streams, FUTURE_BYTES, holder).await?,
+            ));
+        }
+        if let Some(lease) = self.try_lease_ahead(holder) {
+            return Ok(Destination::Memory(lease));
+        }
+        if !receiver.has_arrived(self.header.size_bytes())
+            && self.appender.spool_space.has_spare_capacity()
+            && let Ok(lease) = self.appender.streams.try_lease(FUTURE_BYTES, holder)
+        {
+            return Ok(Destination::Spool(lease));
+        }
+        Ok(Destination::Memory(lease_or_retry(&self.appender.receive, self.lease_bytes(), holder).await?))
     }
 
     pub(super) fn codec(&self) -> Codec {

@@ -8,22 +8,22 @@
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use tokio::sync::{Semaphore, SemaphorePermit};
+use weir_queue::{Permit, Queue, Wait};
 
 use crate::replica::counted::Counted;
 
-/// The bytes of spool space that one semaphore permit stands for: one file system block.
+/// The bytes of spool space that one permit stands for: one file system block.
 const UNIT_BYTES: u64 = 4096;
 
 struct Part {
-    free: Semaphore,
+    free: Queue,
     units: u64,
 }
 
 impl Part {
     fn new(bytes: u64) -> Self {
         let units = (bytes / UNIT_BYTES).clamp(1, u32::MAX.into());
-        Self { free: Semaphore::new(units as usize), units }
+        Self { free: Queue::new(Wait::SpoolSpace, units as usize), units }
     }
 
     /// The number of permits for `bytes`, capped at the total number of permits.
@@ -49,18 +49,20 @@ pub(crate) struct SpoolSpace {
     arriving: Part,
     finishing: Part,
     moved: Part,
-    files: Semaphore,
-    moved_files: Semaphore,
+    files: Queue,
+    moved_files: Queue,
+    /// The files that are left to batches which are too large for memory.
+    kept_files: usize,
 }
 
 /// The disk space and the file descriptor reserved for one spool file.
 pub(super) struct Claim<'a> {
     space: &'a SpoolSpace,
     written: Counted<'a>,
-    _file: (Counted<'a>, SemaphorePermit<'a>),
-    arrived: Option<SemaphorePermit<'a>>,
+    _file: (Counted<'a>, Permit<'a>),
+    arrived: Option<Permit<'a>>,
     /// The spool space that is reserved for all remaining bytes of the batch.
-    rest: Option<SemaphorePermit<'a>>,
+    rest: Option<Permit<'a>>,
 }
 
 impl SpoolSpace {
@@ -70,13 +72,19 @@ impl SpoolSpace {
             arriving: Part::new(limit_bytes / 8 * 3),
             finishing: Part::new(limit_bytes / 2),
             moved: Part::new(limit_bytes / 8),
-            files: Semaphore::new(files - files / 4),
-            moved_files: Semaphore::new(files / 4),
+            files: Queue::new(Wait::SpoolFiles, files - files / 4),
+            moved_files: Queue::new(Wait::SpoolFiles, files / 4),
+            kept_files: files / 4,
         }
     }
 
     pub(crate) fn has_waiters(&self) -> bool {
         self.usage.waiters.load(Relaxed) > 0
+    }
+
+    /// Whether a batch that could also wait for memory may be spooled.
+    pub(super) fn has_spare_capacity(&self) -> bool {
+        self.files.available() > self.kept_files && !self.has_waiters()
     }
 
     /// Waits until a file descriptor is available for a spool file.
@@ -86,30 +94,24 @@ impl SpoolSpace {
 
     /// Claims spool file space without waiting, for a batch that already occupies memory and so must not wait.
     pub(super) fn try_claim(&self, bytes: u64) -> Option<Claim<'_>> {
-        let take =
-            |part: fn(&Self) -> &Part| part(self).free.try_acquire_many(part(self).permits(bytes)).ok();
+        let take = |part: fn(&Self) -> &Part| part(self).free.try_acquire(part(self).permits(bytes));
         let space = take(|space| &space.moved).or_else(|| take(|space| &space.finishing))?;
-        let file = self.moved_files.try_acquire().or_else(|_| self.files.try_acquire()).ok()?;
+        let file = self.moved_files.try_acquire(1).or_else(|| self.files.try_acquire(1))?;
         Some(self.new_claim(file, Some(space), bytes))
     }
 
-    fn new_claim<'a>(
-        &'a self,
-        file: SemaphorePermit<'a>,
-        rest: Option<SemaphorePermit<'a>>,
-        bytes: u64,
-    ) -> Claim<'a> {
+    fn new_claim<'a>(&'a self, file: Permit<'a>, rest: Option<Permit<'a>>, bytes: u64) -> Claim<'a> {
         self.usage.batches.fetch_add(1, Relaxed);
         let _file = (Counted::new(&self.usage.files, 1), file);
         Claim { space: self, written: Counted::new(&self.usage.bytes, bytes), _file, arrived: None, rest }
     }
 
-    async fn acquire<'a>(&self, from: &'a Semaphore, count: u32) -> SemaphorePermit<'a> {
-        if let Ok(permit) = from.try_acquire_many(count) {
+    async fn acquire<'a>(&self, from: &'a Queue, count: u32) -> Permit<'a> {
+        if let Some(permit) = from.try_acquire(count) {
             return permit;
         }
         let _waiting = Counted::new(&self.usage.waiters, 1);
-        from.acquire_many(count).await.expect("it is never closed")
+        from.acquire(count).await
     }
 }
 
@@ -121,11 +123,11 @@ impl Claim<'_> {
         }
         let SpoolSpace { arriving, finishing, .. } = self.space;
         let count = arriving.permits(next_bytes);
-        let more = match arriving.free.try_acquire_many(count) {
-            Ok(more) => more,
-            Err(_) => tokio::select! {
+        let more = match arriving.free.try_acquire(count) {
+            Some(more) => more,
+            None => tokio::select! {
                 biased;
-                Ok(more) = arriving.free.acquire_many(count) => more,
+                more = arriving.free.acquire(count) => more,
                 rest = self.space.acquire(&finishing.free, finishing.permits(left_bytes)) => {
                     self.rest = Some(rest);
                     return;

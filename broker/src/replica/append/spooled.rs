@@ -3,7 +3,6 @@
 //! Only bytes that have already arrived are copied, so a slow sender holds no buffer, thread or lock.
 
 use std::io::{self, IoSlice};
-use std::sync::Arc;
 
 use weir_budget::{CHUNK_BYTES, ChunkChain, Holder, Lease};
 use weir_net::{Frame, FrameError};
@@ -14,6 +13,7 @@ use super::PendingBatch;
 use super::pending::Appended;
 use crate::net::Holding;
 use crate::replica::VerificationGuard;
+use crate::replica::disk::Permit;
 use crate::replica::jobs::{JobError, Turn};
 use crate::runtime::task::block_in_place;
 use crate::runtime::{lease_or_retry, now_ms};
@@ -22,9 +22,6 @@ use crate::runtime::{lease_or_retry, now_ms};
 const WINDOW_BYTES: usize = 128 << 10;
 /// The maximum bytes that one sender spools before it yields to the next.
 const TURN_BYTES: usize = 1 << 20;
-/// A large batch waits for its turn only after this many bytes. By then its sender has used up any window that it was offered
-/// before the socket's buffer shrank. The kernel would drop that much, and the sender would back off for as long as it waits.
-const BEFORE_TURN_BYTES: usize = 2 << 20;
 
 /// Why a batch was not spooled.
 #[derive(Debug, thiserror::Error)]
@@ -55,30 +52,19 @@ impl PendingBatch<'_> {
     async fn spool(&self, frame: &mut Frame<'_>, left: &mut usize) -> Result<Appended, SpoolError> {
         let mut validator = self.validator().map_err(JobError::from)?;
         let holder = Holder::new("spooled batch", frame.receiver().state.id);
-        frame.peek("records", 1).await?;
+        frame.peek("records", 1.min(*left)).await?;
         let disk = &self.partition.disk;
         let mut claim = self.appender.spool_space.claim().await;
-        let (mut place, mut size) = (disk.large_batches.outside(), Some(*left));
         let _owes_progress = frame.receiver().state.holds(Holding::Spool);
         let writes = &disk.spool_writes;
         let mut spool = writes.run(|| self.partition.spool()).await.map_err(JobError::from)?;
         let mut left_at_progress = *left;
         while *left > 0 {
-            if let Some(size) = size.take_if(|size| *size - *left >= BEFORE_TURN_BYTES) {
-                let _waiting = (frame.receiver().state.waits_for_memory(), disk.overload.producer_waits());
-                place = disk.unless_hung(disk.large_batches.enter(size)).await.map_err(JobError::from)?;
-            }
-            let arrival = async {
-                frame.receiver().await_arrival(WINDOW_BYTES.min(*left)).await;
-                frame.peek("records", 1).await.map(drop)
-            };
-            place.wait_for(arrival).await?;
+            frame.receiver().await_arrival(WINDOW_BYTES.min(*left)).await;
+            frame.peek("records", 1).await?;
             let (before, stop) = (*left, left.saturating_sub(TURN_BYTES));
-            place.wait_for(claim.reserve((before - stop) as u64, before as u64)).await;
-            let _turn = writes.admit().await.map_err(JobError::from)?;
-            let _lease = lease_or_retry(&self.appender.receive, WINDOW_BYTES as u64, holder)
-                .await
-                .map_err(JobError::from)?;
+            claim.reserve((before - stop) as u64, before as u64).await;
+            let _admitted = self.admit_write(holder).await?;
             block_in_place(|| {
                 let mut window = vec![0; WINDOW_BYTES];
                 while let count @ 1.. = frame.read_arrived(&mut window[..WINDOW_BYTES.min(*left - stop)])? {
@@ -94,16 +80,23 @@ impl PendingBatch<'_> {
                 frame.receiver().state.progressed();
             }
         }
-        let waiting = disk.overload.producer_waits();
-        disk.unless_hung(place.received()).await.map_err(JobError::from)?;
-        drop(waiting);
-        let epoch = self.partition.leader_epoch();
-        let appended = self.append_spooled(&validator, spool, holder).await?;
-        let (partition, offset) = (Arc::downgrade(&self.partition), appended.info.last_offset);
-        if self.appender.has_backpressure {
-            place.appended(move || partition.upgrade().is_some_and(|it| it.is_replicating(offset, epoch)));
+        // Many batches may have been admitted and appended while this one arrived.
+        if !self.is_admitted(0) {
+            Box::pin(self.wait_for_followers(&frame.receiver().state, 0)).await;
         }
-        Ok(appended)
+        Ok(self.append_spooled(&validator, spool, holder).await?)
+    }
+
+    /// Waits for a window's memory and the permit to write it. The permit is tried first, so that a slow disk holds little
+    /// memory, but it is not held during a wait for memory.
+    async fn admit_write(&self, holder: Holder) -> Result<(Lease, Permit<'_>), JobError> {
+        let (memory, writes) = (&self.appender.receive, &self.partition.disk.spool_writes);
+        let permit = writes.admit().await?;
+        if let Ok(lease) = memory.try_lease(WINDOW_BYTES as u64, holder) {
+            return Ok((lease, permit));
+        }
+        drop(permit);
+        Ok((lease_or_retry(memory, WINDOW_BYTES as u64, holder).await?, writes.admit().await?))
     }
 
     /// Moves a received batch from memory to a spool file and appends it from there. The append then holds no memory, so it

@@ -1,26 +1,22 @@
-//! Makes producers wait while an in-sync follower is fetching but falls behind.
+//! Makes producers wait while a partition's followers are fetching but fall behind.
 //!
-//! The `replication` crate decides which followers are late. This module knows which of them are fetching.
+//! The `replication` crate decides which followers are late, and whether the partition can do without them. This module knows
+//! for which of them waiting can help. It cannot in these cases:
 //!
-//! Producers do not wait for a follower in these cases:
-//!
-//! - It is outside the ISR, has disconnected, has stopped fetching the partition or cannot append.
+//! - The follower is outside the ISR, has disconnected, has stopped fetching the partition or cannot append.
+//! - Its broker is catching up on any partition.
 //! - It hangs, which shows as a second of silence, plus a second for each 32 MiB of its last response.
 //! - It has made a request wait for half of that request's timeout, or it has joined an ISR that was below
 //!   `min.insync.replicas`. Producers then ignore it until it has caught up once.
-//!
-//! Once an in-sync follower has been behind for a second, the leader takes about 1 MiB more for that
-//! partition, and then leaves its batches in their sockets until the follower has caught up. For as long as
-//! the overload lasts, it then takes what the follower copies in half a second at a time, so that further
-//! waits are short.
 
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use weir_net::ConnectionState;
+use weir_queue::Wait;
 use weir_replication::leader::Follower;
 
-use super::{State, Subscription, clock_ms};
+use super::{Backpressure, State, Subscription, clock_ms};
 use crate::replica::{Partition, Watch};
 
 /// How long a follower may stay silent after a small response and still count as fetching.
@@ -62,10 +58,22 @@ fn is_fetching(subscriptions: &[Subscription], follower: &Follower) -> bool {
 
 impl Partition {
     /// Admits a produced batch of `bytes` if it may be received now, or returns the follower for which it must wait.
-    pub(in crate::replica) fn admit(&self, bytes: usize, max_lag_ms: i64) -> Result<(), i32> {
+    pub(in crate::replica) fn admit(
+        &self,
+        bytes: usize,
+        is_acks_all: bool,
+        backpressure: &Backpressure,
+    ) -> Result<(), i32> {
         let Some(mut state) = self.state() else { return Ok(()) };
         let State { leader: Some(leader), subscriptions, .. } = &mut *state else { return Ok(()) };
-        leader.admit(bytes, self.moment(clock_ms(), max_lag_ms), |it| is_fetching(subscriptions, it))
+        let can_catch_up =
+            |it: &Follower| backpressure.may_wait_for(it.id()) && is_fetching(subscriptions, it);
+        leader.admit_with_acks(
+            bytes,
+            is_acks_all,
+            self.moment(clock_ms(), backpressure.max_lag_ms),
+            can_catch_up,
+        )
     }
 
     /// Waits for [`Partition::admit`]. The wait ends when the late followers have caught up, have stopped fetching or have
@@ -73,27 +81,20 @@ impl Partition {
     pub(in crate::replica) async fn wait_for_followers(
         self: &Arc<Self>,
         bytes: usize,
-        max_lag_ms: i64,
+        is_acks_all: bool,
+        backpressure: &Backpressure,
         deadline: Instant,
     ) {
-        let (mut watch, _waiting) = (Watch::default(), self.disk.overload.producer_waits());
+        let (mut watch, _waiting) = (Watch::default(), Wait::Followers.begin());
         watch.add(Arc::clone(self));
-        while let Err(follower) = self.admit(bytes, max_lag_ms) {
+        while let Err(follower) = self.admit(bytes, is_acks_all, backpressure) {
+            backpressure.note_wait(self.name(), follower, clock_ms());
             if Instant::now() < deadline {
                 let _ = tokio::time::timeout(CHECK_EVERY, watch.changed()).await;
             } else if let Some(leader) = self.state().as_mut().and_then(|state| state.leader.as_mut()) {
                 leader.stop_waiting_for(follower);
             }
         }
-    }
-
-    /// Whether an in-sync follower that is fetching still lacks `offset`, which was appended in the leader epoch `epoch`. In a
-    /// later epoch, the log may have been truncated below it.
-    pub(in crate::replica) fn is_replicating(&self, offset: i64, epoch: i32) -> bool {
-        let Some(state) = self.state() else { return false };
-        let leader = state.leader.iter().filter(|leader| leader.epoch() == epoch);
-        let mut behind = leader.flat_map(|leader| leader.followers_before(offset + 1));
-        behind.any(|it| is_fetching(&state.subscriptions, it))
     }
 
     /// Notes that records are being sent to a follower, and returns whether it is in the ISR.

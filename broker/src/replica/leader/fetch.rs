@@ -5,8 +5,7 @@
 //! adds those to the ISR that have become eligible.
 //!
 //! Partitions in whose ISR the follower is come first, so that a reassignment or a restart does not make it late for them. If
-//! they leave no room for the next of the others, those come first in the next one. While producers wait, only
-//! one of the others follows them, because a partition gets `replica.fetch.max.bytes` for each response however long that takes.
+//! they leave no room for the next of the others, those come first in the next one.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -94,9 +93,8 @@ impl FollowerFetch<'_> {
         let mut plan = FetchPlan::new(if is_incremental { FIRST_RESULTS } else { partitions.len() }, lease);
         plan.is_urgent = partitions.is_empty();
         let (inbox, now_ms) = (Arc::clone(&worklist.inbox), arrived.map(|_| clock_ms()));
-        let (mut do_producers_wait, mut has_catch_up) = (false, false);
         // Returns whether the partition stays in the queue.
-        let mut serve = |plan: &mut FetchPlan, cached: &mut Cached, slot: u32| {
+        let serve = |plan: &mut FetchPlan, cached: &mut Cached, slot: u32| {
             let found = self.check(cached, now_ms, (&inbox, slot));
             if !self.has_capacity(plan) {
                 plan.is_urgent = true;
@@ -105,14 +103,7 @@ impl FollowerFetch<'_> {
             let (result, has_more) = match found {
                 Ok(partition) => {
                     let has_more = cached.wanted.fetch_offset < partition.log_end_offset().get();
-                    let is_postponed = has_more
-                        && has_catch_up
-                        && do_producers_wait
-                        && !partition.has_in_sync(self.replica_id);
-                    // Waiting for `min_bytes` would not add a postponed partition's records.
-                    plan.is_urgent |= is_postponed;
-                    let result =
-                        self.read(plan, &cached.wanted, &partition, params, has_more && !is_postponed);
+                    let result = self.read(plan, &cached.wanted, &partition, params, has_more);
                     if result.has_records() {
                         // A deferred read may yet find no records that fit.
                         let is_in_sync = match result.records {
@@ -120,8 +111,6 @@ impl FollowerFetch<'_> {
                             None => partition.has_in_sync(self.replica_id),
                         };
                         cached.is_catching_up = is_incremental && !is_in_sync;
-                        has_catch_up |= cached.is_catching_up;
-                        do_producers_wait |= is_in_sync && partition.disk.overload.is_active();
                     }
                     (result, has_more)
                 }

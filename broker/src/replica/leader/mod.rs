@@ -18,6 +18,7 @@
 //! Retention and compaction leave records above the high watermark alone.
 
 mod admission;
+mod backpressure;
 pub(crate) mod fetch;
 mod inbox;
 mod succession;
@@ -34,6 +35,7 @@ use weir_replication::leader::{
     Committed, Leader, Moment, PartitionState, Position, Proposal, effective_min_isr,
 };
 
+pub(crate) use self::backpressure::Backpressure;
 pub(crate) use self::inbox::{Inbox, Urgency};
 use self::succession::Succession;
 use super::wakeup::wake_all;

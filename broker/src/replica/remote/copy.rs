@@ -26,7 +26,7 @@ impl RemoteLogManager {
     }
 
     async fn in_turn<T>(&self, work: impl Future<Output = T>) -> T {
-        let _turn = self.copy_turns.acquire().await;
+        let _turn = self.copy_turns.acquire(1).await;
         work.await
     }
 

@@ -31,13 +31,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
-use tokio::sync::Semaphore;
 use weir_budget::Budget;
 use weir_metadata::image::MetadataImage;
 use weir_metadata::properties::tiering::{METADATA_TOPIC, TopicTiering, metadata_partitions};
 use weir_metadata::properties::{BrokerConfig, keys};
 use weir_protocol::records::{BatchBuilder, Codec};
 use weir_protocol::wire::Uuid;
+use weir_queue::{Queue, Wait};
 use weir_storage::{Log, StorageError, Tiering};
 use weir_tier::cache::Cache;
 use weir_tier::layout;
@@ -168,7 +168,7 @@ pub(crate) struct RemoteLogManager {
     max_borrowed_copies: usize,
     /// Permits that let only a few segment copies at a time use a blocking thread or the metadata topic, however many are
     /// uploading.
-    copy_turns: Semaphore,
+    copy_turns: Queue,
     copy_quota: Quota,
     task_interval: std::time::Duration,
     plugin_timeout: std::time::Duration,
@@ -227,7 +227,7 @@ impl RemoteLogManager {
             topics,
             upload_memory: budgets.uploads.clone(),
             max_borrowed_copies,
-            copy_turns: Semaphore::new(tasks::CONCURRENCY),
+            copy_turns: Queue::new(Wait::SegmentCopies, tasks::CONCURRENCY),
             copy_quota: Quota::default(),
             task_interval: std::time::Duration::from_millis(interval_ms),
             plugin_timeout: std::time::Duration::from_millis(plugin_timeout_ms),

@@ -237,8 +237,8 @@ impl Plugin {
             let _slot = attempt;
             let failures = plugin.child.health().memory_failures;
             let _turn = match call {
-                Call::Copy { .. } => plugin.turns[0].take(failures).await,
-                Call::Read { .. } => plugin.turns[1].take(failures).await,
+                Call::Copy { .. } => Some(plugin.turns[0].take(failures).await),
+                Call::Read { .. } => Some(plugin.turns[1].take(failures).await),
                 Call::Delete => None,
             };
             let session = plugin.child.session().await.map_err(Failure::unavailable)?;

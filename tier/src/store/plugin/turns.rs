@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use tokio::sync::{Semaphore, SemaphorePermit};
+use weir_queue::{Permit, Queue, Wait};
 
 use crate::store::StoreKind;
 
@@ -42,7 +42,7 @@ impl Halvings {
 pub(super) struct Turns {
     what: &'static str,
     count: u32,
-    slots: Semaphore,
+    slots: Queue,
     halvings: Mutex<Halvings>,
 }
 
@@ -53,14 +53,14 @@ impl Turns {
         [("copies", limits.uploads), ("reads", limits.downloads)].map(|(what, count)| Self {
             what,
             count: count as u32,
-            slots: Semaphore::new(count),
+            slots: Queue::new(Wait::PluginCalls, count),
             halvings: Mutex::default(),
         })
     }
 
     /// Waits for a permit to make a call to the storage plug-in. `failures` is how often its process has run out of memory;
     /// each new failure lowers the limit on concurrent calls.
-    pub(super) async fn take(&self, failures: u64) -> Option<SemaphorePermit<'_>> {
+    pub(super) async fn take(&self, failures: u64) -> Permit<'_> {
         let (is_new, halved) = {
             let mut halvings = self.halvings.lock();
             (failures > halvings.seen_failures, halvings.update(failures, self.count.ilog2(), Instant::now()))
@@ -73,8 +73,7 @@ impl Turns {
                 self.count >> halved
             );
         }
-        // Acquiring slots cannot fail, because the semaphore is never closed.
-        self.slots.acquire_many(1 << halved).await.ok()
+        self.slots.acquire(1 << halved).await
     }
 }
 

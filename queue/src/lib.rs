@@ -1,0 +1,98 @@
+//! The queue in which the broker's work waits for anything other than memory.
+//!
+//! Each [`Queue`] has a name, which is a [`Wait`], and counts its waiters and their waiting time under that name.
+
+mod wait;
+
+use std::sync::Arc;
+
+use tokio::sync::Semaphore;
+pub use tokio::sync::{OwnedSemaphorePermit as OwnedPermit, SemaphorePermit as Permit};
+
+pub use self::wait::{Wait, WaitReport, Waiter};
+
+/// A fixed number of permits, which callers get in the order of their arrival. Clones share the permits.
+#[derive(Clone, Debug)]
+pub struct Queue {
+    name: Wait,
+    permits: Arc<Semaphore>,
+}
+
+impl Queue {
+    /// Creates a queue with `permits` free permits.
+    pub fn new(name: Wait, permits: usize) -> Self {
+        Self { name, permits: Arc::new(Semaphore::new(permits)) }
+    }
+
+    /// Waits for `count` permits. A cancelled call loses its place and nothing else.
+    pub async fn acquire(&self, count: u32) -> Permit<'_> {
+        if let Some(permit) = self.try_acquire(count) {
+            return permit;
+        }
+        let _waiter = self.name.begin();
+        self.permits.acquire_many(count).await.expect("it is never closed")
+    }
+
+    /// Takes `count` permits if they are free and nobody waits for them.
+    pub fn try_acquire(&self, count: u32) -> Option<Permit<'_>> {
+        self.permits.try_acquire_many(count).ok()
+    }
+
+    /// Waits for one permit that can move to another task or thread.
+    pub async fn acquire_owned(&self) -> OwnedPermit {
+        if let Some(permit) = self.try_acquire_owned() {
+            return permit;
+        }
+        let _waiter = self.name.begin();
+        Arc::clone(&self.permits).acquire_owned().await.expect("it is never closed")
+    }
+
+    /// Takes one permit that can move to another task or thread, if one is free.
+    pub fn try_acquire_owned(&self) -> Option<OwnedPermit> {
+        Arc::clone(&self.permits).try_acquire_owned().ok()
+    }
+
+    /// Returns a permit that was kept with [`Permit::forget`].
+    pub fn release(&self) {
+        self.permits.add_permits(1);
+    }
+
+    /// The number of free permits.
+    pub fn available(&self) -> usize {
+        self.permits.available_permits()
+    }
+
+    /// Whether a clone of this queue or one of its owned permits exists.
+    pub fn is_shared(&self) -> bool {
+        Arc::strong_count(&self.permits) > 1
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use tokio::time::timeout;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn waiters_are_served_in_order_and_counted_while_they_wait() {
+        let (queue, second) = (Queue::new(Wait::Codecs, 2), Duration::from_secs(1));
+        let counts = || {
+            let WaitReport { waiters, waits, time } = Wait::Codecs.report();
+            (waiters, waits, time.as_secs())
+        };
+        let held = queue.acquire(1).await;
+        assert_eq!(counts(), (0, 0, 0));
+        let mut large = std::pin::pin!(queue.acquire(2));
+        assert!(timeout(second, &mut large).await.is_err());
+        assert_eq!(counts(), (1, 1, 1));
+        assert!(timeout(second, queue.acquire_owned()).await.is_err(), "it does not pass the first waiter");
+        assert_eq!(counts(), (1, 2, 3));
+        drop(held);
+        drop(large.await);
+        tokio::time::sleep(second).await;
+        assert_eq!((counts(), queue.available(), queue.is_shared()), ((0, 2, 3), 2, false));
+    }
+}
