@@ -17,8 +17,8 @@ MIB = 1 << 20
 NEVER_STALLED = {"receive.stall.timeout.ms": 3_600_000}
 
 
-def socket_figures(field, port):
-    listed = subprocess.check_output(["ss", "-tmn", "sport", "=", f":{port}"], text=True)
+def socket_figures(field, port, *conditions):
+    listed = subprocess.check_output(["ss", "-tmn", "sport", "=", f":{port}", *conditions], text=True)
     return [int(it) for it in re.findall(rf"\b{field}(\d+)", listed)]
 
 
@@ -61,7 +61,9 @@ def test_socket_buffers_under_the_limits_of_a_stock_kernel(test):
             it.send("Fetch", replica=-1, max_wait_ms=0, min_bytes=1, max_bytes=MIB, isolation=0, session=0, epoch=-1, rack="", forgotten=[],
                     topics=[{"name": "t", "partitions": [{"index": 0, "leader_epoch": -1, "offset": 0, "log_start": -1, "max_bytes": MIB}]}])
         wait_until(lambda: sum(it > 2000 for it in socket_figures("w", port)) == len(consumers), "all responses have begun, and none was reset")
-        equal(busy.fetch("t", 0, 0)[0], 0, "a fetch on another link")
+        reader = Wire(f"{ROUTER}:{port}")
+        own = ("and", "dport", "=", f":{reader.socket.getsockname()[1]}")
+        wait_until(lambda: reader.fetch("t", 0, 0)[0] == 0 and socket_figures("tb", port, *own)[0] >= 128 << 10, "a new consumer gets a buffer")
         queued = sum(socket_figures("w", port))
         check(queued <= total, f"the send queues hold {queued} bytes")
         test.prove(f"a busy socket passes rmem_max, and {len(consumers)} silent consumers hold {queued / MIB:.1f} of {total // MIB} MiB")

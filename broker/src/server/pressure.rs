@@ -73,10 +73,12 @@ pub(super) async fn reclaim_coordinator_state(broker: Arc<Broker>) {
 }
 
 /// Redistributes the kernel's socket buffer memory among connections. If the socket queues still exceed their total limit,
-/// closes the stalled connections that hold the most.
+/// closes the stalled connections that hold the most. If they only leave too little for a busy connection, it closes those
+/// that have been stalled for `receive.stall.timeout.ms`.
 pub(super) fn limit_socket_buffers(broker: &Broker) {
     let connections = broker.network.registry.states();
-    let must_measure = broker.network.socket_buffers.is_overcommitted(connections.len());
+    let mut shortage = broker.network.socket_buffers.take_shortage();
+    let must_measure = shortage > 0 || broker.network.socket_buffers.is_overcommitted(connections.len());
     let (mut total, mut stalled) = (0, Vec::new());
     for connection in connections {
         let Some(transport) = connection.transport() else { continue };
@@ -90,9 +92,11 @@ pub(super) fn limit_socket_buffers(broker: &Broker) {
     }
     stalled.sort_unstable_by_key(|(queued, _)| Reverse(*queued));
     let limit = broker.network.socket_buffers.limit();
+    let timeout =
+        Duration::from_millis(broker.config.load().get(keys::RECEIVE_STALL_TIMEOUT_MS).unsigned_abs());
     for (queued, connection) in stalled {
-        if total <= limit {
-            break;
+        if total <= limit && (shortage == 0 || connection.idle() < timeout) {
+            continue;
         }
         let (id, peer) = (connection.id, connection.peer);
         let what = format_args!(
@@ -103,6 +107,6 @@ pub(super) fn limit_socket_buffers(broker: &Broker) {
         // ends.
         let _ = connection.transport().map(|transport| transport.reset_on_close());
         broker.network.registry.close(id);
-        total -= queued;
+        (total, shortage) = (total - queued, shortage.saturating_sub(queued));
     }
 }

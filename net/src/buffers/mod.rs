@@ -44,9 +44,11 @@ pub(crate) enum Direction {
 /// How a socket's sends are admitted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Sends {
-    /// No recent send had [`BULK_BYTES`].
+    /// No send has had [`BULK_BYTES`] yet.
     #[default]
     Small,
+    /// The peer has taken all larger sends, and none was recent.
+    Drained,
     Unmetered,
     Metered,
 }
@@ -57,10 +59,10 @@ struct Buffer {
     /// The bytes that this socket buffer has reserved from the memory limit that all sockets share. After the buffer
     /// shrinks, the reservation still covers the bytes queued in it.
     granted: u32,
-    /// The bytes that have passed in this round.
-    moved: u32,
-    /// The smallest size to which this socket buffer has shrunk, in KiB; 0 if it has never shrunk.
-    shrunk_kib: u16,
+    /// What has passed in this round.
+    moved_kib: u16,
+    /// The binary logarithm of the smallest size to which this buffer has shrunk; 0 if it has never shrunk.
+    shrunk_log2: u8,
     /// The binary logarithm of the size that the buffer's traffic calls for.
     wanted_log2: u8,
     idle_rounds: u8,
@@ -82,14 +84,19 @@ impl Buffer {
         1 << self.wanted_log2
     }
 
+    fn moved(&self) -> u32 {
+        u32::from(self.moved_kib) * KIB
+    }
+
+    fn count(&mut self, bytes: usize) {
+        self.moved_kib =
+            self.moved_kib.saturating_add(u16::try_from(bytes.div_ceil(1024)).unwrap_or(u16::MAX));
+    }
+
     fn apply_size(&self, socket: &TcpStream, direction: Direction) {
         let withheld = if self.sends == Sends::Metered { MIN_BYTES - METERED_MIN_BYTES } else { 0 };
         kernel::set_size(socket, direction, self.size - withheld);
     }
-}
-
-fn saturated(bytes: usize) -> u32 {
-    u32::try_from(bytes).unwrap_or(u32::MAX)
 }
 
 /// The kernel's receive buffer and send buffer of one socket.
@@ -135,8 +142,8 @@ impl Buffers {
     /// Records a read of `bytes`, which are part of a transfer of `whole_bytes`, and grows the buffer if needed.
     pub(crate) fn received(&self, socket: &TcpStream, bytes: usize, whole_bytes: usize) {
         let buffer = &mut self.lock()[Direction::Receive as usize];
-        buffer.moved = buffer.moved.saturating_add(saturated(bytes));
-        self.grow(socket, Direction::Receive, buffer, buffer.moved, whole_bytes);
+        buffer.count(bytes);
+        self.grow(socket, Direction::Receive, buffer, buffer.moved(), whole_bytes);
     }
 
     /// Prepares for a send of `bytes`, and returns whether that must be shortened to the buffer's free space. Call
@@ -147,22 +154,18 @@ impl Buffers {
         if bytes < BULK_BYTES {
             return buffer.sends == Sends::Metered;
         }
-        if buffer.sends == Sends::Small {
-            let mut usage = self.total.usage();
-            if buffer.is_preferred || usage.unmetered < self.total.max_unmetered() {
-                (buffer.sends, usage.unmetered) = (Sends::Unmetered, usage.unmetered + 1);
-            } else {
-                drop(usage);
-                buffer.sends = Sends::Metered;
-                buffer.apply_size(socket, Direction::Send);
-            }
+        let was_drained = buffer.sends == Sends::Drained;
+        if was_drained || buffer.sends == Sends::Small {
+            self.set_sends(socket, buffer, Sends::Unmetered);
         }
-        let mut moved = buffer.moved.saturating_add(saturated(bytes).min(SEGMENT_BYTES));
+        let mut moved = buffer.moved()
+            + bytes.min(if was_drained { MEDIUM_BYTES } else { SEGMENT_BYTES } as usize) as u32;
         // Unless most of the memory is free, only what the peer has acknowledged counts, so that dead peers get no shares.
-        if self.demand(Direction::Send, moved, bytes) > buffer.wanted()
+        if !was_drained
+            && self.demand(Direction::Send, moved, bytes) > buffer.wanted()
             && self.total.granted() > self.total.limit() / 8
         {
-            moved = buffer.moved.saturating_sub(sockopt::queued_bytes(socket)[Direction::Send as usize]);
+            moved = buffer.moved().saturating_sub(sockopt::queued_bytes(socket)[Direction::Send as usize]);
         }
         self.grow(socket, Direction::Send, buffer, moved, bytes);
         buffer.sends == Sends::Metered
@@ -171,7 +174,8 @@ impl Buffers {
     /// Records that the socket has taken `bytes` of an admitted send.
     pub(crate) fn sent(&self, bytes: usize) {
         let buffer = &mut self.lock()[Direction::Send as usize];
-        (buffer.moved, buffer.is_sending) = (buffer.moved.saturating_add(saturated(bytes)), false);
+        buffer.count(bytes);
+        buffer.is_sending = false;
     }
 
     /// The size for a buffer that moves `moved` bytes in a round, in transfers of `whole_bytes`.
@@ -208,7 +212,7 @@ impl Buffers {
     /// Ends a round: follows the changes of the share, and returns what this socket does not use and others need.
     pub(crate) fn rebalance(&self, socket: &TcpStream) {
         for (buffer, direction) in self.lock().iter_mut().zip([Direction::Receive, Direction::Send]) {
-            let moved = std::mem::take(&mut buffer.moved);
+            let moved = u32::from(std::mem::take(&mut buffer.moved_kib)) * KIB;
             let half = buffer
                 .wanted()
                 .min(buffer.size.saturating_add(1).checked_next_power_of_two().unwrap_or(u32::MAX))
@@ -224,26 +228,52 @@ impl Buffers {
             if buffer.wanted() > MIN_BYTES || buffer.granted > 0 {
                 self.resize(socket, direction, buffer);
             }
-            if buffer.sends != Sends::Small && moved == 0 && !buffer.is_sending {
-                self.end_bulk_sends(socket, buffer);
+            if !buffer.is_sending {
+                self.review_sends(socket, buffer, moved > 0);
             }
         }
     }
 
-    fn end_bulk_sends(&self, socket: &TcpStream, buffer: &mut Buffer) {
-        if sockopt::queued_bytes(socket)[Direction::Send as usize] == 0 {
-            match std::mem::take(&mut buffer.sends) {
-                Sends::Unmetered => self.total.usage().unmetered -= 1,
-                _ => buffer.apply_size(socket, Direction::Send),
+    /// Moves the right to send unmetered from idle and stalled sockets to busy ones.
+    fn review_sends(&self, socket: &TcpStream, buffer: &mut Buffer, has_moved: bool) {
+        match (buffer.sends, has_moved) {
+            (Sends::Small | Sends::Drained, _) | (Sends::Unmetered, true) => {}
+            (Sends::Metered, true) => {
+                self.set_sends(socket, buffer, Sends::Unmetered);
+                self.total.usage().is_starved |=
+                    buffer.sends == Sends::Metered && buffer.size < SEGMENT_BYTES;
             }
+            (_, false) => {
+                let queued = sockopt::queued_bytes(socket)[Direction::Send as usize];
+                let uncharged = queued.saturating_sub(METERED_MIN_BYTES + buffer.granted);
+                buffer.granted += uncharged;
+                self.total.usage().granted[buffer.kind()] += u64::from(uncharged);
+                self.set_sends(socket, buffer, if queued == 0 { Sends::Drained } else { Sends::Metered });
+            }
+        }
+    }
+
+    /// A socket that cannot be unmetered now is metered.
+    fn set_sends(&self, socket: &TcpStream, buffer: &mut Buffer, mut sends: Sends) {
+        let mut usage = self.total.usage();
+        if sends == Sends::Unmetered && !buffer.is_preferred && !self.total.admits_unmetered(&usage) {
+            sends = Sends::Metered;
+        }
+        let old = std::mem::replace(&mut buffer.sends, sends);
+        let change = |count: u64, kind| count + u64::from(sends == kind) - u64::from(old == kind);
+        (usage.unmetered, usage.metered) =
+            (change(usage.unmetered, Sends::Unmetered), change(usage.metered, Sends::Metered));
+        drop(usage);
+        if (old == Sends::Metered) != (sends == Sends::Metered) {
+            buffer.apply_size(socket, Direction::Send);
         }
     }
 
     /// Whether the kernel may have dropped segments from the peer. It does so when a receive buffer fills that has shrunk below
     /// the window that the peer was offered.
     pub(crate) fn may_have_dropped(&self, socket: &TcpStream) -> bool {
-        let shrunk_bytes = u32::from(self.lock()[Direction::Receive as usize].shrunk_kib) * KIB;
-        shrunk_bytes > 0 && sockopt::queued_bytes(socket)[Direction::Receive as usize] >= shrunk_bytes / 2
+        let shrunk_bytes = 1_u32 << self.lock()[Direction::Receive as usize].shrunk_log2;
+        shrunk_bytes > 1 && sockopt::queued_bytes(socket)[Direction::Receive as usize] >= shrunk_bytes / 2
     }
 
     /// Resizes a socket buffer toward its fair share of the shared limit, as far as that limit allows.
@@ -260,12 +290,16 @@ impl Buffers {
         let missing = (size - MIN_BYTES).saturating_sub(buffer.granted);
         if missing > 0 {
             buffer.granted += total.grant(buffer.is_preferred, missing);
+            if direction == Direction::Send || buffer.is_preferred {
+                let essential = (size.min(MEDIUM_BYTES) - MIN_BYTES).saturating_sub(buffer.granted);
+                buffer.granted += total.grant_from_headroom(buffer.is_preferred, essential);
+            }
             size = size.min((MIN_BYTES + buffer.granted).max(buffer.size));
         }
         if size != buffer.size {
-            let kib = u16::try_from(size / KIB).unwrap_or(u16::MAX);
-            if size < buffer.size && (buffer.shrunk_kib == 0 || kib < buffer.shrunk_kib) {
-                buffer.shrunk_kib = kib;
+            let log2 = size.ilog2() as u8;
+            if size < buffer.size && (buffer.shrunk_log2 == 0 || log2 < buffer.shrunk_log2) {
+                buffer.shrunk_log2 = log2;
             }
             buffer.size = size;
             buffer.apply_size(socket, direction);
@@ -292,6 +326,7 @@ impl Drop for Buffers {
             usage.granted[buffer.kind()] -= u64::from(buffer.granted);
             usage.demands[buffer.kind()][usize::from(buffer.wanted_log2)] -= 1;
             usage.unmetered -= u64::from(buffer.sends == Sends::Unmetered);
+            usage.metered -= u64::from(buffer.sends == Sends::Metered);
         }
     }
 }
@@ -325,6 +360,7 @@ mod tests {
     }
 
     fn assert_is_unused(total: &SocketBuffers) {
+        total.take_shortage();
         assert_eq!(format!("{:?}", total.usage()), format!("{:?}", total::Usage::default()));
     }
 
@@ -351,9 +387,9 @@ mod tests {
         let (_listener, all) = sockets(&total, 40).await;
         all[0].0.prefer();
         all.iter().rev().for_each(send);
-        assert!(size(&all[0]) >= MEDIUM_BYTES && size(&all[1]) < 2 * MIN_BYTES, "{all:?}");
+        assert!(size(&all[0]) >= MEDIUM_BYTES && size(&all[1]) < MEDIUM_BYTES, "{all:?}");
         all[39].0.prefer();
-        assert!(total.granted() <= total.limit() - 40 * 96 * 1024);
+        assert!(total.granted() + total.usage().unmetered * 80 * 1024 <= total.limit());
         drop(all);
         assert_is_unused(&total);
     }

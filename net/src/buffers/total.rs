@@ -11,12 +11,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use socket2::SockRef;
 
-use super::{Direction, KIB, MIN_BYTES, SEGMENT_BYTES, kernel};
+use super::{Direction, KIB, METERED_MIN_BYTES, MIN_BYTES, SEGMENT_BYTES, kernel};
 use crate::sockopt;
 
 const MAX_BYTES: u32 = 8 * KIB * KIB;
 /// What a blocked socket can hold without a share: two minimum buffers, and a segment beyond its send buffer.
 const UNSHARED_BYTES: u32 = 2 * MIN_BYTES + SEGMENT_BYTES;
+/// What an unmetered send queue can hold without a share.
+const UNMETERED_BYTES: u64 = (MIN_BYTES + SEGMENT_BYTES) as u64;
 /// This many shares stay free for buffers that become busy before the sizes are next adjusted.
 const SPARE_SHARES: u64 = 4;
 
@@ -41,6 +43,9 @@ pub(super) struct Usage {
     pub(super) preferred_sockets: u64,
     /// The sockets whose send queue may exceed their share by a minimum buffer and a segment.
     pub(super) unmetered: u64,
+    pub(super) metered: u64,
+    /// Whether a socket whose peer reads has lacked a useful send buffer.
+    pub(super) is_starved: bool,
 }
 
 impl SocketBuffers {
@@ -87,9 +92,33 @@ impl SocketBuffers {
         (self.max_bytes == [MAX_BYTES; 2]).then(|| kernel::missing_sysctls(MAX_BYTES))?
     }
 
-    /// The number of sockets whose sends need not be metered. They hold at most a quarter of the limit beyond their shares.
-    pub(super) fn max_unmetered(&self) -> u64 {
-        self.limit / 4 / u64::from(MIN_BYTES + SEGMENT_BYTES)
+    /// The bytes that stalled connections should free, because a busy one has lacked a send buffer since the last call.
+    pub fn take_shortage(&self) -> u64 {
+        let mut usage = self.usage();
+        if std::mem::take(&mut usage.is_starved) {
+            (self.limit / 8).saturating_sub(self.headroom(&usage))
+        } else {
+            0
+        }
+    }
+
+    /// Whether one more socket may send unmetered. Such sockets hold at most a quarter of the limit beyond their shares.
+    pub(super) fn admits_unmetered(&self, usage: &Usage) -> bool {
+        (usage.unmetered + 1) * UNMETERED_BYTES <= self.limit / 4 && self.headroom(usage) >= UNMETERED_BYTES
+    }
+
+    /// What no socket can hold now, apart from an eighth of the limit for the minimum receive buffers.
+    fn headroom(&self, usage: &Usage) -> u64 {
+        let sends = usage.unmetered * UNMETERED_BYTES + usage.metered * u64::from(METERED_MIN_BYTES);
+        (self.limit / 8 * 7).saturating_sub(usage.granted.iter().sum::<u64>() + sends)
+    }
+
+    /// Grants up to `bytes` beyond the shares' total, which stalled peers can hold for long.
+    pub(super) fn grant_from_headroom(&self, is_preferred: bool, bytes: u32) -> u32 {
+        let mut usage = self.usage();
+        let bytes = u64::from(bytes).min(self.headroom(&usage) / if is_preferred { 2 } else { 32 });
+        usage.granted[usize::from(is_preferred)] += bytes;
+        bytes as u32
     }
 
     fn grantable(&self, usage: &Usage) -> u64 {
