@@ -175,25 +175,25 @@ def test_a_full_disk(test):
 @pytest.mark.root
 def test_a_full_follower_leaves_the_isrs_that_can_spare_it(test):
     test.expect_errors(*DIRECTORY_ERRORS)
-    with Mount(test.scratch / "small", "-t", "tmpfs", "-o", "size=32m", "none") as small:
+    with Mount(test.scratch / "small", "-t", "tmpfs", "-o", "size=64m", "none") as small:
         if not small.allowed:
             raise Skipped("cannot mount a tmpfs")
-        properties = {"replica.lag.time.max.ms": 3_600_000}
-        with Cluster(test, [WEIR, WEIR], KAFKA_3, properties=properties, overrides={2: {"log.dirs": str(small.path)}}) as cluster:
-            busy, quiet, needed = (cluster.create_topic([[1, 2]], {"min.insync.replicas": count}) for count in (1, 1, 2))
+        overrides = {node_id: {"log.dirs": str(small.path / str(node_id))} for node_id in (2, 3)}
+        with Cluster(test, [WEIR] * 3, KAFKA_3, properties={"replica.lag.time.max.ms": 3_600_000}, overrides=overrides) as cluster:
+            busy, quiet, needed = (cluster.create_topic([[1, 2, 3]], {"min.insync.replicas": count}) for count in (1, 1, 2))
             client, batch = cluster[1].wire(), batches.build([bytes(1_000_000)])
-            equal({client.produce(busy, 0, batch)[0] for _ in range(40)}, {0}, "acks=all while the follower's disk fills")
+            equal({client.produce(topic, 0, batch)[0] for topic in [quiet] * 20 + [busy] * 12}, {0}, "acks=all while both followers fill")
             cluster.wait_isr(quiet, 0, [1])
-            cluster.wait_isr(needed, 0, [1, 2])
-            cluster[2].stop()
-            cluster[2].start()
-            cluster[2].said_soon("stay out of their ISRs")
+            [left] = {2, 3} - set(cluster.wait_partition(needed, 0, lambda it: len(it["isr"]) == 2, "an ISR of two")["isr"])
+            cluster[left].stop()
+            cluster[left].start()
+            cluster[left].said_soon("stay out of their ISRs")
             equal(client.produce(quiet, 0, batch)[0], 0, "acks=all after the restart")
-            equal(cluster[1].metric("kafka_server_replicamanager_isrexpands_total"), 0, "ISR expansions")
-            cluster.delete_topic(busy)
-            cluster.wait_in_sync(quiet, needed)
-            cluster.compare_replicas(quiet)
-            test.prove("a full follower leaves ISRs without the lag timeout, stays out after a restart, and returns when it has space")
+            equal(len(cluster.wait_partition(needed)["isr"]), 2, "the size of the ISR that needs one of them")
+            equal(client.delete_records(quiet, 0, 21), (0, 21), "DeleteRecords, which frees the disk")
+            cluster.wait_in_sync()
+            cluster.compare_replicas(busy)
+            test.prove("full followers leave ISRs without the lag timeout, keep the minimum, stay out after a restart, and return with space")
 
 
 @pytest.mark.full

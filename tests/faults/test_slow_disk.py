@@ -132,13 +132,13 @@ def test_small_batches_that_wait_for_the_disk_do_not_queue_behind_stalled_produc
         for client in stalled:
             client.connect()
             client.socket.sendall(len(large).to_bytes(4) + large[:500])
-        wait_until(lambda: server.metric("kafka_server_socket_server_metrics_memorypooldepletedtimetotal") > 0, "batches wait for memory")
+        wait_until(lambda: server.metric("weir_spool_files") > 0, "incomplete batches have taken all the memory that they may")
         with volume.frozen():
             # More than may pass a large batch in the queue for memory.
             producers = [sent(server, "Produce", {"records": SMALL}, **fields) for _ in range(2 * CLIENTS)]
             wait_until(lambda: server.metric("weir_storage_waiting_calls") >= CLIENTS, "the small batches wait for the disk")
         equal({result(it, "Produce")["error"] for it in producers}, {0}, "the small batches")
-        test.prove("120 small batches are appended after the thaw, while stalled producers hold all memory for batches")
+        test.prove("120 small batches are appended after the thaw, while stalled producers hold their part of the memory")
 
 
 @pytest.mark.seconds(10)

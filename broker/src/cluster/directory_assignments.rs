@@ -18,10 +18,10 @@ const CHECK_EVERY: Duration = Duration::from_millis(100);
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum number of assignments in one request.
-const MAX_ASSIGNMENTS: usize = 500;
+pub(crate) const MAX_ASSIGNMENTS: usize = 500;
 /// The memory for a copy of one directory assignment and its part of the request, assuming that it is the only one of its
 /// topic.
-const ASSIGNMENT_BYTES: usize = size_of::<Assignment>()
+pub(crate) const ASSIGNMENT_BYTES: usize = size_of::<Assignment>()
     + size_of::<AssignReplicasToDirsRequestTopicData>()
     + size_of::<AssignReplicasToDirsRequestPartitionData>()
     + 16;
@@ -70,7 +70,7 @@ pub(crate) async fn run(member: &Member, node_id: i32, queue: &Mutex<Vec<Assignm
 }
 
 /// Builds an AssignReplicasToDirs request. If a partition has several assignments, the last one counts.
-fn request(
+pub(crate) fn request(
     broker_id: i32,
     broker_epoch: i64,
     mut assignments: Vec<Assignment>,

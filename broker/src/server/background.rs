@@ -86,7 +86,10 @@ fn start_for_member(broker: &Arc<Broker>, member: &Arc<MemberRole>) -> [JoinHand
     [
         failure.watch("the replica fetchers", fetchers::run(Arc::clone(broker), Arc::clone(member))),
         failure.watch("the log directory monitor", directory_failure::run(Arc::clone(broker), cluster)),
-        failure.watch("the disk space monitor", super::full_directory::watch(Arc::clone(broker))),
+        failure.watch(
+            "the disk space monitor",
+            super::full_directory::run(Arc::clone(broker), Arc::clone(member)),
+        ),
         failure.watch("the ISR updates", update_isrs(Arc::clone(broker), Arc::clone(member))),
         failure.watch("the coordinator monitor", coordinator_health::watch_failover(Arc::clone(broker))),
     ]

@@ -117,6 +117,12 @@ impl Server {
         self.broker.memory.budgets.root.report(0)
     }
 
+    /// The memory for batches, which tests exhaust because no client can hold all of it.
+    #[doc(hidden)]
+    pub fn receive_budget_for_tests(&self) -> &weir_budget::Budget {
+        &self.broker.memory.budgets.receive
+    }
+
     /// Waits until an essential component of the server has failed because of a bug, and returns the component's name. The
     /// caller should then stop the server.
     pub async fn failed(&self) -> &'static str {

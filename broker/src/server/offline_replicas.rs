@@ -20,7 +20,6 @@ use weir_metadata::image::{MetadataImage, Partition as PartitionState, directory
 use weir_metadata::properties::{BrokerConfig, keys};
 use weir_storage::{StorageError, TopicPartition};
 
-use super::full_directory::must_leave_isr;
 use crate::broker::{Broker, MemberRole};
 use crate::replica::Topic;
 use crate::replica::memory::{Limits, Refusal};
@@ -88,14 +87,6 @@ impl Broker {
         }
         let recorded = state.directory_of(node_id);
         let directory = match self.replicas.logs.get(&TopicPartition::new(Arc::clone(&topic.name), index)) {
-            Some(log) if log.log_dir().is_online() && must_leave_isr(node_id, topic, state) => {
-                // The controller acts only on a change, so a follower that has rejoined under `LOST` gets its directory first.
-                if recorded == Some(directory_id::LOST) {
-                    log.log_dir().id()
-                } else {
-                    Some(directory_id::LOST)
-                }
-            }
             // A replica in a failed log directory needs no report of its own, because the broker's heartbeats report the
             // directory.
             Some(log) => {

@@ -495,42 +495,23 @@ fn large_request() -> ProduceRequest {
     produce_request("t", 0, large.build().unwrap())
 }
 
-/// Opens connections that each send a quarter of [`large_request`] and then stall. Together they send more than the memory
-/// budget for receiving requests can hold.
-fn stalled(server: &Running) -> Vec<TcpStream> {
-    stalled_in(server, &large_request(), 30)
-}
-
-fn stalled_in(server: &Running, request: &ProduceRequest, count: u32) -> Vec<TcpStream> {
-    let bytes = frame(request, 9, 1, &[]);
-    let each = |_| {
-        let mut stream = TcpStream::connect(server.address()).unwrap();
-        stream.write_all(&bytes[..bytes.len() / 4]).unwrap();
-        stream
-    };
-    (0..count).map(each).collect()
-}
-
-fn waits_for_receive(budget: &weir_budget::BudgetReport) -> bool {
-    budget.name.ends_with("receive") && budget.waiters > 0
-}
-
 #[test]
 fn receive_stall_timeout_ms() {
     let server = start("receive.stall.timeout.ms=300");
     let mut client = server.client();
     client.create(&[("t", 1, &[])]);
-    let stalled = stalled(&server);
+    let (bytes, mut stalled) =
+        (frame(&large_request(), 9, 1, &[]), TcpStream::connect(server.address()).unwrap());
+    stalled.write_all(&bytes[..bytes.len() / 4]).unwrap();
     wait_until_or(
-        || {
-            server.budgets().iter().any(waits_for_receive)
-                || server.limit_reached("receive.stall.timeout.ms") > 0
-        },
-        || format!("nobody waits for memory: {:?}", server.budgets()),
+        || server.budgets().iter().any(|it| it.name.ends_with("receive") && it.used > 0),
+        || format!("the stalled batch has no memory: {:?}", server.budgets()),
     );
-    let response = client.call(&large_request(), 9);
-    assert_eq!(response.responses[0].partition_responses[0].error_code, ErrorCode::NONE);
-    drop(stalled);
+    let rest = server.exhaust_receive();
+    let producer = std::thread::spawn(move || client.call(&large_request(), 9));
+    assert!(is_closed(&mut stalled));
+    drop(rest);
+    assert_eq!(producer.join().unwrap().responses[0].partition_responses[0].error_code, ErrorCode::NONE);
     reached(&server, "receive.stall.timeout.ms", &[]);
 }
 
@@ -540,34 +521,20 @@ fn look_up(timestamp: i64) -> ListOffsetsRequest {
     ListOffsetsRequest { replica_id: -1, topics: vec![topic], ..Default::default() }
 }
 
-/// Exhausts the memory budget for receiving with stalled connections. Also returns a client, with a topic whose batch is
+/// Exhausts the memory budget for receiving. Also returns a client, with a topic whose batch is
 /// larger than the memory that is left.
-fn without_room(server: &Running) -> (Client, Vec<TcpStream>) {
+fn without_room(server: &Running) -> (Client, weir_budget::Lease) {
     let mut client = server.client();
     client.create(&[("t", 1, &[])]);
     let response = client.call(&large_request(), 9);
     assert_eq!(response.responses[0].partition_responses[0].error_code, ErrorCode::NONE);
-    let stalled = stalled(server);
-    wait_until_or(
-        || server.budgets().iter().any(waits_for_receive),
-        || format!("nobody waits for memory: {:?}", server.budgets()),
-    );
-    // Also use up the remaining memory with small requests, because a small lease may overtake the large ones that wait.
-    let mut small = BatchBuilder::new(Codec::None);
-    small.append(1, None, Some(&[7; 8000]), &[]).unwrap();
-    let mut all = stalled_in(server, &produce_request("t", 0, small.build().unwrap()), 64);
-    wait_until_or(
-        || server.budgets().iter().any(|it| waits_for_receive(it) && it.waiters > stalled.len()),
-        || format!("no small batch waits for memory: {:?}", server.budgets()),
-    );
-    all.extend(stalled);
-    (client, all)
+    (client, server.exhaust_receive())
 }
 
 #[test]
 fn look_ups_that_wait_for_memory_keep_no_control_request_from_its_own() {
     let server = start("receive.stall.timeout.ms=3600000\nlog.retention.ms=-1");
-    let (mut client, stalled) = without_room(&server);
+    let (mut client, all_memory) = without_room(&server);
     // Open far more connections than the memory budget for small requests can serve at once.
     let mut waiting: Vec<Client> = (0..100).map(|_| server.client()).collect();
     // Count the waiting offset lookups by the `waiting` memory metric, to which each adds the same amount. They cannot be
@@ -585,7 +552,7 @@ fn look_ups_that_wait_for_memory_keep_no_control_request_from_its_own() {
         lives(&mut client);
         lives(&mut server.client());
     }
-    drop(stalled);
+    drop(all_memory);
     for client in &mut waiting {
         let response = client.read_response::<ListOffsetsRequest>(7);
         let found = &response.topics[0].partitions[0];
@@ -597,13 +564,13 @@ fn look_ups_that_wait_for_memory_keep_no_control_request_from_its_own() {
 #[test]
 fn a_look_up_that_may_not_wait_for_memory_is_to_be_asked_again() {
     let server = start("receive.stall.timeout.ms=3600000\nlog.retention.ms=-1\nmax.waiting.requests=1");
-    let (mut client, stalled) = without_room(&server);
+    let (mut client, all_memory) = without_room(&server);
     for (version, code) in [(4, ErrorCode::LEADER_NOT_AVAILABLE), (5, ErrorCode::OFFSET_NOT_AVAILABLE)] {
         let response = client.call(&look_up(1), version);
         assert_eq!(response.topics[0].partitions[0].error_code, code);
         assert_eq!(client.call(&look_up(-1), version).topics[0].partitions[0].offset, 1);
     }
-    drop(stalled);
+    drop(all_memory);
     server.assert_at_rest();
     assert_eq!(client.call(&look_up(1), 7).topics[0].partitions[0].offset, 0);
 }

@@ -5,7 +5,7 @@
 //! | already in the read window | used in place |
 //! | up to [`MAX_IN_MEMORY_BYTES`] | leased, then read into chunks (`in_memory`) |
 //! | larger, or needs more memory than its lease can grow to | written to a spool file (`spooled`) |
-//! | still arriving while a quarter of the memory is in use | written to a spool file, unless those are scarce too |
+//! | still arriving while a quarter of the memory is in use | written to a spool file |
 //!
 //! Invariant: whoever holds batch memory never waits for more memory or for spool space. No batch needs more than three
 //! quarters of the memory, so one that has arrived does not wait for those that have not.

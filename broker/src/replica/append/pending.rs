@@ -180,7 +180,6 @@ impl<'a> PendingBatch<'a> {
             return Ok(Destination::Memory(lease));
         }
         if !receiver.has_arrived(self.header.size_bytes())
-            && self.appender.spool_space.has_spare_capacity()
             && let Ok(lease) = self.appender.streams.try_lease(FUTURE_BYTES, holder)
         {
             return Ok(Destination::Spool(lease));

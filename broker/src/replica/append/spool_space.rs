@@ -51,8 +51,6 @@ pub(crate) struct SpoolSpace {
     moved: Part,
     files: Queue,
     moved_files: Queue,
-    /// The files that are left to batches which are too large for memory.
-    kept_files: usize,
 }
 
 /// The disk space and the file descriptor reserved for one spool file.
@@ -74,17 +72,11 @@ impl SpoolSpace {
             moved: Part::new(limit_bytes / 8),
             files: Queue::new(Wait::SpoolFiles, files - files / 4),
             moved_files: Queue::new(Wait::SpoolFiles, files / 4),
-            kept_files: files / 4,
         }
     }
 
     pub(crate) fn has_waiters(&self) -> bool {
         self.usage.waiters.load(Relaxed) > 0
-    }
-
-    /// Whether a batch that could also wait for memory may be spooled.
-    pub(super) fn has_spare_capacity(&self) -> bool {
-        self.files.available() > self.kept_files && !self.has_waiters()
     }
 
     /// Waits until a file descriptor is available for a spool file.

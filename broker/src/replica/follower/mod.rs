@@ -21,6 +21,7 @@
 //! unclean leader wrote there.
 
 mod fetcher;
+pub(crate) mod log_start;
 mod records;
 mod request;
 mod reset;

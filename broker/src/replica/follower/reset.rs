@@ -5,6 +5,7 @@
 //! other records below its start. Such a log therefore starts no later than the leader's, unless the controller vouches for it.
 
 use std::collections::{BTreeMap, HashMap};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -14,11 +15,12 @@ use weir_storage::{Log, StorageError};
 
 use super::records::{Failure, Target};
 use super::{Assignment, Context, Key};
+use crate::net::peer::Peers;
 use crate::replica::remote::LeaderStart;
 use crate::runtime::now_ms;
 
 const LATEST: i64 = -1;
-const EARLIEST: i64 = -2;
+pub(super) const EARLIEST: i64 = -2;
 const EARLIEST_LOCAL: i64 = -4;
 
 #[derive(Clone, Copy, Debug)]
@@ -204,27 +206,41 @@ impl Reset {
     }
 
     async fn list(&self, context: &Context, timestamp: i64) -> Result<i64, Failure> {
-        let Assignment { partition, leader, leader_epoch, .. } = &self.assignment;
-        let partitions = vec![ListOffsetsPartition {
-            partition_index: partition.index(),
-            current_leader_epoch: *leader_epoch,
+        list_offset(
+            &self.assignment,
+            &context.peers,
+            context.settings.node_id,
             timestamp,
-            ..Default::default()
-        }];
-        let topic =
-            ListOffsetsTopic { name: partition.name().topic().to_owned(), partitions, ..Default::default() };
-        let request = ListOffsetsRequest {
-            replica_id: context.settings.node_id,
-            topics: vec![topic],
-            ..Default::default()
-        };
-        let response = context.peers.call(*leader, &request, context.settings.timeout).await;
-        let response = response.map_err(|error| Failure::Other(error.to_string()))?;
-        match response.topics.first().and_then(|topic| topic.partitions.first()) {
-            Some(found) if !found.error_code.is_ok() => Err(Failure::Refused(found.error_code)),
-            Some(found) if found.offset >= 0 => Ok(found.offset),
-            _ => Err(Failure::Other(format!("the leader's ListOffsets has no offset for {timestamp}"))),
-        }
+            context.settings.timeout,
+        )
+        .await
+    }
+}
+
+/// Asks the partition's leader for an offset, as the follower `node_id`.
+pub(super) async fn list_offset(
+    assignment: &Assignment,
+    peers: &Peers,
+    node_id: i32,
+    timestamp: i64,
+    timeout: Duration,
+) -> Result<i64, Failure> {
+    let Assignment { partition, leader, leader_epoch, .. } = assignment;
+    let partitions = vec![ListOffsetsPartition {
+        partition_index: partition.index(),
+        current_leader_epoch: *leader_epoch,
+        timestamp,
+        ..Default::default()
+    }];
+    let topic =
+        ListOffsetsTopic { name: partition.name().topic().to_owned(), partitions, ..Default::default() };
+    let request = ListOffsetsRequest { replica_id: node_id, topics: vec![topic], ..Default::default() };
+    let response = peers.call(*leader, &request, timeout).await;
+    let response = response.map_err(|error| Failure::Other(error.to_string()))?;
+    match response.topics.first().and_then(|topic| topic.partitions.first()) {
+        Some(found) if !found.error_code.is_ok() => Err(Failure::Refused(found.error_code)),
+        Some(found) if found.offset >= 0 => Ok(found.offset),
+        _ => Err(Failure::Other(format!("the leader's ListOffsets has no offset for {timestamp}"))),
     }
 }
 

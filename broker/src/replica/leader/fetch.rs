@@ -5,7 +5,8 @@
 //! adds those to the ISR that have become eligible.
 //!
 //! Partitions in whose ISR the follower is come first, so that a reassignment or a restart does not make it late for them. If
-//! they leave no room for the next of the others, those come first in the next one.
+//! they leave no room for the next of the others, those come first in the next one. Only about as many bytes of the others
+//! follow them, because `acks=all` waits until the follower has the whole response.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -93,8 +94,10 @@ impl FollowerFetch<'_> {
         let mut plan = FetchPlan::new(if is_incremental { FIRST_RESULTS } else { partitions.len() }, lease);
         plan.is_urgent = partitions.is_empty();
         let (inbox, now_ms) = (Arc::clone(&worklist.inbox), arrived.map(|_| clock_ms()));
+        // The number of partitions outside the ISR that may still follow the records of those inside.
+        let mut catch_ups = u64::MAX;
         // Returns whether the partition stays in the queue.
-        let serve = |plan: &mut FetchPlan, cached: &mut Cached, slot: u32| {
+        let mut serve = |plan: &mut FetchPlan, cached: &mut Cached, slot: u32| {
             let found = self.check(cached, now_ms, (&inbox, slot));
             if !self.has_capacity(plan) {
                 plan.is_urgent = true;
@@ -103,7 +106,11 @@ impl FollowerFetch<'_> {
             let (result, has_more) = match found {
                 Ok(partition) => {
                     let has_more = cached.wanted.fetch_offset < partition.log_end_offset().get();
-                    let result = self.read(plan, &cached.wanted, &partition, params, has_more);
+                    let is_postponed = has_more && catch_ups == 0 && !partition.has_in_sync(self.replica_id);
+                    // Waiting for `min_bytes` would not add a postponed partition's records.
+                    plan.is_urgent |= is_postponed;
+                    let result =
+                        self.read(plan, &cached.wanted, &partition, params, has_more && !is_postponed);
                     if result.has_records() {
                         // A deferred read may yet find no records that fit.
                         let is_in_sync = match result.records {
@@ -111,6 +118,11 @@ impl FollowerFetch<'_> {
                             None => partition.has_in_sync(self.replica_id),
                         };
                         cached.is_catching_up = is_incremental && !is_in_sync;
+                        catch_ups = if is_in_sync {
+                            1 + (plan.record_bytes >> 20)
+                        } else {
+                            catch_ups.saturating_sub(is_incremental.into())
+                        };
                     }
                     (result, has_more)
                 }

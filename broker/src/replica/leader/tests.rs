@@ -204,7 +204,15 @@ fn in_sync_partitions_are_served_before_those_that_catch_up_but_do_not_starve_th
     set_isr(&fixture, 0..last, 1, &[1]);
     (0..PARTITIONS).for_each(|index| fixture.append(index));
     let served = later_responses(&mut fixture);
-    assert!(served.iter().all(|it| it[0] == last && it.len() == FIRST_RESULTS), "{served:?}");
+    assert!(served.iter().all(|it| it[0] == last && it.len() == 2), "{served:?}");
+    assert!(served.windows(2).all(|pair| pair[0] != pair[1]), "{served:?}");
+    set_isr(&fixture, 7..8, 2, &[1, 2]);
+    let (plan, _) = fixture.fetch([]);
+    assert!(
+        plan.is_urgent && plan.results.iter().any(|it| it.partition == 7 && it.has_records()),
+        "it has rejoined"
+    );
+    drop(plan);
     set_isr(&fixture, 1..last, 2, &[1, 2]);
     let served = later_responses(&mut fixture);
     assert_eq!(served.iter().filter(|it| it[0] == 0).count(), 5, "{served:?}");

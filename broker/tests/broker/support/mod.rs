@@ -224,6 +224,14 @@ impl Running {
     }
 
     /// Every budget of the memory plan, parents first.
+    /// Leases all memory for batches.
+    pub(crate) fn exhaust_receive(&self) -> weir_budget::Lease {
+        let budget = self.server.as_ref().unwrap().receive_budget_for_tests();
+        let mut lease = budget.empty_lease(weir_budget::Holder::new("test", 0));
+        while lease.try_grow(4096).is_ok() {}
+        lease
+    }
+
     pub(crate) fn budgets(&self) -> Vec<weir_budget::BudgetReport> {
         self.server.as_ref().unwrap().budgets()
     }
