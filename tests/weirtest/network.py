@@ -5,6 +5,7 @@ import os
 import socket
 import struct
 import threading
+import time
 from pathlib import Path
 
 from weirtest.brokers import free_port
@@ -18,6 +19,7 @@ class Network:
     def __init__(self, nodes):
         """`nodes`: {node id: Node}, which may be filled later."""
         self.nodes, self.blocked, self.changed = nodes, set(), threading.Condition()
+        self.rates, self.silences = {}, []
 
     def proxy(self, node_id, port):
         """The port of a new proxy in front of a node's port."""
@@ -36,13 +38,21 @@ class Network:
         with self.changed:
             self.blocked |= {(a, b) for a in senders for b in receivers if a != b}
 
+    def slow_down(self, node_id, bytes_per_second):
+        """Limits each connection of a node until `heal`."""
+        self.rates[node_id] = bytes_per_second
+
+    def silence(self, node_id):
+        """The node's present connections never deliver or close again, as when a firewall has forgotten them. New ones work."""
+        self.silences.append(node_id)
+
     def is_cut(self, a, b):
         """Whether either direction is blocked."""
         return (a, b) in self.blocked or (b, a) in self.blocked
 
     def heal(self):
         with self.changed:
-            self.blocked = set()
+            self.blocked, self.rates = set(), {}
             self.changed.notify_all()
 
     def _accept(self, listener, node_id, port):
@@ -60,11 +70,17 @@ class Network:
                 back.join()
 
     def _forward(self, source, sink, link):
+        earlier = len(self.silences)
         with contextlib.suppress(OSError):
             sink.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            while data := source.recv(1 << 18):
+            while data := source.recv(4096 if self.rates else 1 << 18):
                 self._wait_until_open(link)
-                sink.sendall(data)
+                if rate := self.rates.get(link[0]) or self.rates.get(link[1]):
+                    time.sleep(len(data) / rate)
+                if set(link).isdisjoint(self.silences[earlier:]):
+                    sink.sendall(data)
+        if not set(link).isdisjoint(self.silences[earlier:]):
+            return
         self._wait_until_open(link)
         with contextlib.suppress(OSError):
             sink.shutdown(socket.SHUT_RDWR)

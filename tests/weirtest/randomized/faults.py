@@ -168,6 +168,14 @@ class Faults:
         self.cluster.network.cut_one_way(*([*side, *(self.cluster.controllers if CONTROLLERS in side else ())] for side in sides))
         return True
 
+    def slow_link(self, node_id: int, bytes_per_second: int) -> bool:
+        self.cluster.network.slow_down(node_id, bytes_per_second)
+        return True
+
+    def silence_link(self, node_id: int) -> bool:
+        self.cluster.network.silence(node_id)
+        return True
+
     def heal_network(self) -> bool:
         self.cluster.network.heal()
         return True

@@ -11,7 +11,7 @@ OFFSETS, TRANSACTIONS = INTERNAL = ("__consumer_offsets", "__transaction_state")
 CONTROLLERS = "controllers"
 # Longer than the brokers' 30 s timeouts.
 LONG_OUTAGE_S = 36
-FIRST_MOVE, FIRST_EXHAUSTION, REMEDIES = 800, 900, ("retention", "records", "topic")
+FIRST_LINK, FIRST_MOVE, FIRST_EXHAUSTION, REMEDIES = 700, 800, 900, ("retention", "records", "topic")
 
 Call = tuple[object, ...]
 
@@ -49,9 +49,21 @@ def generate(seed: int, rounds: int, has_all_features: bool = False) -> tuple[La
             if moves.random() < 0.2:
                 steps.append(Step(len(steps), 0, "move_replicas", (moves.choice(BROKERS), moves.choice((*TOPICS, *INTERNAL)), moves.randrange(2))))
         steps.append(Step(len(steps), chance.choice((1, 3, 6, LONG_OUTAGE_S)), "settle", ()))
+    steps = _with_links(steps, random.Random(f"links {seed}"))
     if has_all_features:
         steps.insert(0, Step(FIRST_MOVE, 0, "swap_directories", (moves.choice(BROKERS),)))
     return layout, _with_exhaustion(steps, random.Random(f"exhaustion {seed}"))
+
+
+def _with_links(steps: list[Step], chance: random.Random) -> list[Step]:
+    """Puts a slow or a silent link before some steps. The other steps keep their numbers."""
+    extended, numbers = [], itertools.count(FIRST_LINK)
+    for step in steps:
+        if chance.random() < 0.06:
+            node_id, rate = chance.choice(BROKERS), chance.choice((0, 5000, 50_000))
+            extended.append(Step(next(numbers), 0, "slow_link", (node_id, rate)) if rate else Step(next(numbers), 0, "silence_link", (node_id,)))
+        extended.append(step)
+    return extended
 
 
 def _with_exhaustion(steps: list[Step], chance: random.Random) -> list[Step]:
