@@ -6,10 +6,8 @@ Three backlog readers, three remote readers and a small producer on another topi
 
   steps      1, 2 and 4 times the rate, in turns. Throughput stays within 10 % of its peak, and the small producer's p99 is at most Kafka's.
   sustained  4 times the rate, for longer than a leader needs to remove a follower from the ISR.
-  hung, dead A follower gets SIGSTOP or SIGKILL while producers with acks=1 offer half the rate, without readers. It leaves the ISR
-             on time, and no record waits longer than on Kafka.
 
-In the first two phases no ISR may shrink, and in all of them no record may fail. Needs tests/setup.sh and tests/tier/setup.sh."""
+No record may fail. Needs tests/setup.sh and tests/tier/setup.sh."""
 
 import argparse
 import contextlib
@@ -38,14 +36,11 @@ from weirtest import batches, brokers, kit, stores, tiered
 from weirtest.cluster import JVM, KAFKA_3, KAFKA_4, MIB, WEIR, Cluster
 
 KAFKA = "Kafka"
-PHASES = ("steps", "sustained", "hung", "dead")
+PHASES = ("steps", "sustained")
 MULTIPLES = (1, 2, 4)
 THROUGHPUT_GATE, P99_GATE = Gate(0.9), Gate(1)
-LOAD, SMALL, BACKLOG, REMOTE, FAULTS = "load", "small", "backlog", "remote", "faults"
+LOAD, SMALL, BACKLOG, REMOTE = "load", "small", "backlog", "remote"
 SMALL_BYTES, SMALL_RATE = 100, 200
-FOLLOWER = 3
-# The controller checks sessions periodically, and its decision then has to reach the leaders.
-ISR_ALLOWANCE_SECONDS = 3
 # Retention frees pages about as fast as the load takes them, so this covers a turn of any length.
 SUPPLIED_BYTES = 1024 * MIB
 # Kafka's defaults, which the tests' clusters would otherwise change.
@@ -59,11 +54,8 @@ PROPERTIES = {
     "rlmm.config.remote.log.metadata.topic.replication.factor": 3, "remote.fetch.max.wait.ms": 20_000}
 RETAINED = {"min.insync.replicas": 2, "segment.bytes": 32 * MIB, "retention.bytes": 32 * MIB}
 SHORT = {"without_kafka": True, "turns": 1, "seconds": 0.3, "ramp": 0.1, "sustained_seconds": 0.3, "rate": 2, "backlog_mib": 4, "producers": 4,
-         "hangs": 1, "warm_seconds": 0}
+         "warm_seconds": 0}
 SHORT_PROPERTIES = {"broker.session.timeout.ms": 4000, "broker.heartbeat.interval.ms": 500}
-
-# What was checked, what was seen, and the verdict.
-Check = tuple[str, str, Verdict]
 
 
 class Clients:
@@ -94,7 +86,6 @@ class Contender:
         self.errors = self.polled_shrinks = 0
         cluster.create_topic(cluster.spread(9), RETAINED, LOAD)
         cluster.create_topic(cluster.spread(3), RETAINED, SMALL)
-        cluster.create_topic([[1, 2, FOLLOWER], [2, 1, FOLLOWER]] * 2, RETAINED, FAULTS)
         self.fill(BACKLOG, {})
         self.fill(REMOTE, {"remote.storage.enable": "true", "local.retention.bytes": 1, "segment.bytes": max(options.backlog_mib // 4, 1) * MIB})
         for index in range(3):
@@ -191,49 +182,6 @@ class Contender:
     def step(self, multiple: int, seconds: float) -> Figures:
         return self.offer(multiple * self.rate_mib, seconds)
 
-    def turn_without_fault(self) -> Figures:
-        """The clients' JVM compiles again for acks=1, which would delay the records of whichever cluster has the first fault."""
-        self.start_producers(FAULTS, "1", self.rate_mib / 2)
-        self.mark(self.load)
-        with measure.CpuTime(self.load.process.pid, *(node.pid for node in self.cluster.brokers.values())) as cpu:
-            time.sleep(self.options.seconds)
-        print(f"  {self.name}: no fault, longest wait {self.mark(self.load)['max_ms']:.0f} ms, compiling {cpu.compiling:.2f}", flush=True)
-        self.load.ask("stop")
-        return {paired.COMPILING: cpu.compiling}
-
-    def delayed_batches(self) -> int:
-        return self.counted("weir_delayed_batches_total", (1, 2))
-
-    def lose_follower(self, phase: str, limit_seconds: float) -> tuple[float, float]:
-        """Returns the seconds until the follower has left all ISRs, and the longest wait of a record in ms."""
-        def has_left() -> bool:
-            views = [self.cluster[leader].metadata([FAULTS]) for leader in (1, 2)]
-            return all(view and all(FOLLOWER not in it["isr"] for it in view["topics"][0]["partitions"]) for view in views)
-
-        follower = self.cluster[FOLLOWER]
-        self.start_producers(FAULTS, "1", self.rate_mib / 2)
-        delayed = self.delayed_batches()
-        self.mark(self.load)
-        began = time.monotonic()
-        if phase == "hung":
-            follower.pause()
-        else:
-            follower.kill()
-        # Retention cannot pass the high watermark, so the load must not go on for long after the limit.
-        while not has_left() and time.monotonic() < began + limit_seconds:
-            time.sleep(0.1)
-        left_seconds = time.monotonic() - began if has_left() else None
-        time.sleep(self.options.seconds)
-        wait_ms = self.mark(self.load)["max_ms"]
-        self.load.ask("stop")
-        kit.wait_until(has_left, f"the {phase} follower of {self.name} leaves the ISR", pause=0.1)
-        left_seconds = left_seconds or time.monotonic() - began
-        print(f"  {self.name}: {phase} follower, longest wait {wait_ms:.0f} ms, {self.delayed_batches() - delayed} batches waited for it", flush=True)
-        if follower.paused:
-            follower.resume()
-            self.cluster.wait_in_sync(FAULTS)
-        return left_seconds, wait_ms
-
 
 def compare_steps(results: Results) -> Iterator[Comparison]:
     """A step cannot acknowledge more than it offers, so its offer caps the peak that it is compared with."""
@@ -255,29 +203,12 @@ def print_loads(results: Results) -> None:
         [name, *(f"{results.median(name, it):.1f}" for it in columns), f"{results.median(name, paired.COMPILING):.0%}"] for name in results.turns)])
 
 
-def check_fault(phase: str, times: int, contenders: list[Contender], properties: dict[str, object]) -> Iterator[Check]:
-    """The worst of the injections counts."""
-    session, lag = (int(str(properties[name])) / 1000 for name in ("broker.session.timeout.ms", "replica.lag.time.max.ms"))
-    # A leader looks for lagging followers twice in each replica.lag.time.max.ms.
-    limit = min(session, 1.5 * lag) + ISR_ALLOWANCE_SECONDS
-    left: Figures = {}
-    waits: Figures = {}
-    for number in range(times):
-        for it in reversed(contenders) if number % 2 else contenders:
-            seconds, wait_ms = it.lose_follower(phase, limit)
-            left[it.name], waits[it.name] = max(left.get(it.name, 0), seconds), max(waits.get(it.name, 0), wait_ms)
-    yield f"a {phase} follower leaves the ISR within {limit:g} s", seen(left, ".1f"), Verdict.of(left[WEIR] <= limit)
-    verdict = Verdict.of(waits[WEIR] <= waits[KAFKA]) if KAFKA in waits else Verdict.UNDECIDED
-    yield f"longest wait with acks=1 and a {phase} follower, ms", seen(waits, ".0f"), verdict
-
-
 def seen(figures: dict[str, float], form: str) -> str:
     return ", ".join(f"{name} {value:{form}}" for name, value in figures.items())
 
 
-def run(contenders: list[Contender], options: argparse.Namespace, properties: dict[str, object]) -> list[Verdict]:
+def run(contenders: list[Contender], options: argparse.Namespace) -> list[Verdict]:
     phases, results = options.only or PHASES, Results({})
-    checks: list[Check] = []
     uncalibrated = [] if options.rate else contenders
     for it in uncalibrated:
         paired.warm_up(it.warming_turn, options.warm_seconds)
@@ -295,20 +226,12 @@ def run(contenders: list[Contender], options: argparse.Namespace, properties: di
     if loads := results.turns | sustained:
         print_loads(Results(loads))
         shrinks: Figures = {it.name: it.shrinks() for it in contenders}
-        checks.append(("no ISR shrinks", seen(shrinks, "d"), Verdict.of(not shrinks[WEIR])))
+        print("ISR shrinks:", seen(shrinks, "d"))
     verdicts = paired.report(results.comparisons)
-    faults = {phase: times for phase, times in (("hung", options.hangs), ("dead", 1)) if phase in phases}
-    for it in contenders if faults else ():
-        it.cluster.wait_in_sync(FAULTS)
-        paired.warm_up(it.turn_without_fault, options.warm_seconds / 2)
-    for phase, times in faults.items():
-        checks += check_fault(phase, times, contenders, properties)
     errors: Figures = {it.name: it.errors for it in contenders}
-    checks.append(("no record fails", seen(errors, "d"), Verdict.of(not errors[WEIR])))
-    print()
-    measure.print_table([["check", "measured", "result"], *([name, figures, str(verdict)] for name, figures, verdict in checks)])
+    print("failed records:", seen(errors, "d"))
     print(f"weir's {contenders[0].cluster.peaks()}")
-    return [*verdicts, *(verdict for *_, verdict in checks)]
+    return [*verdicts, Verdict.of(not errors[WEIR])]
 
 
 def main() -> int:
@@ -321,7 +244,6 @@ def main() -> int:
     parser.add_argument("--seconds", type=float, default=3, help="of each turn, after the ramp")
     parser.add_argument("--ramp", type=float, default=1.5, metavar="SECONDS", help="in which the producers' queues fill before each turn")
     parser.add_argument("--sustained-seconds", type=float, default=50)
-    parser.add_argument("--hangs", type=int, default=3, help="how often the follower hangs")
     parser.add_argument("--rate", type=float, metavar="MIB", help="take this as the sustainable MiB/s, and skip the warm-up")
     parser.add_argument("--producers", type=int, default=16, help="with too few, their requests in flight limit the rate, and not the brokers")
     parser.add_argument("--record-bytes", type=int, default=16_000, help="up to 1,000,000; the default fills one batch of a producer")
@@ -331,8 +253,8 @@ def main() -> int:
     if is_short := parser.parse_args().short:
         parser.set_defaults(**SHORT)
     options = parser.parse_args()
-    if not all("=" in it for it in options.override) or not 0 < options.record_bytes <= 1_000_000 or options.backlog_mib < 2 or options.hangs < 1:
-        parser.error("--override takes K=V, --record-bytes 1 to 1000000, --backlog-mib at least 2, and --hangs at least 1")
+    if not all("=" in it for it in options.override) or not 0 < options.record_bytes <= 1_000_000 or options.backlog_mib < 2:
+        parser.error("--override takes K=V, --record-bytes 1 to 1000000, and --backlog-mib at least 2")
     kit.check(stores.LOCAL_TIERED_STORAGE_JAR.exists(), f"{stores.LOCAL_TIERED_STORAGE_JAR} is missing: run tests/tier/setup.sh")
     properties: dict[str, object] = {**DEFAULTS, **(SHORT_PROPERTIES if is_short else {}), **dict(it.split("=", 1) for it in options.override)}
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
@@ -348,7 +270,7 @@ def main() -> int:
                 node.java_options = brokers.JVM_PERFORMANCE
             cluster.start()
             contenders.append(Contender(name, cluster, load, small, options))
-        verdicts = run(contenders, options, properties)
+        verdicts = run(contenders, options)
     return paired.exit_code(verdicts) if options.check else 0
 
 

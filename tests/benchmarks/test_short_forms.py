@@ -67,6 +67,13 @@ def test_every_phase_of_the_overload_benchmark_runs():
     run("overload.py", "--short")
 
 
+@pytest.mark.jvm
+@pytest.mark.root
+@pytest.mark.seconds(110)
+def test_bystanders_make_progress_under_every_fault():
+    run("isolation.py", "--short")
+
+
 def test_all_py_resumes_only_with_the_same_binary(tmp_path):
     binary, calls = tmp_path / "weir", tmp_path / "calls"
 
