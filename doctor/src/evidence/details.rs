@@ -79,7 +79,7 @@ pub(crate) struct Details {
     /// Whether a user's report describes the broker both before and after a change, so that none of its values is known to
     /// be current.
     pub(crate) describes_change: bool,
-    /// The security protocol of each listener, as found in the names of its threads.
+    /// The security protocol of each listener, as found in the names of its threads; empty if they omit it.
     pub(super) listeners: BTreeMap<String, String>,
     /// The dates that users' written reports mention, as `yyyymmdd`, keyed by file index and line number.
     pub(super) dates: BTreeMap<(usize, u64), u32>,

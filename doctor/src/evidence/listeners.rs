@@ -1,4 +1,4 @@
-//! Takes a broker's listeners from the names of its network threads if no setting gives them.
+//! Takes a broker's listeners from the names of its network threads, or from other text, if no setting gives them.
 
 use weir_metadata::properties::Origin;
 
@@ -6,15 +6,26 @@ use super::bundle::Bundle;
 use super::details::{Details, MAX_DETAILS};
 use crate::pattern::pattern;
 
-/// Notes the listeners in a text with names such as `…-ListenerName(INTERNAL)-SASL_SSL-3`. The text is untrusted.
+/// Notes the listeners that a text names: as in `…-ListenerName(INTERNAL)-SASL_SSL-3`, which people shorten, or by their
+/// protocol alone. The text is untrusted.
 pub(super) fn note(text: &str, details: &mut Details) {
-    if !text.contains("ListenerName(") {
+    let is_about_listeners = text.contains("ListenerName(")
+        || (text.contains("PLAINTEXT")
+            && !text.contains("protocol.map")
+            && !text.contains("PROTOCOL_MAP")
+            && pattern!(r"(?i-u:listener|network|processor)|监听|网络").is_match(text));
+    if !is_about_listeners {
         return;
     }
-    let names = pattern!(r"ListenerName\(([\w-]{1,64})\)-((?:SASL_)?(?:PLAINTEXT|SSL))\b");
+    let names = pattern!(
+        r"ListenerName\(([\w-]{1,64})\)(?:-((?:SASL_)?(?:PLAINTEXT|SSL))\b)?|\b((?:SASL_)?PLAINTEXT)\b"
+    );
     for parts in names.captures_iter(text) {
-        if details.listeners.len() < MAX_DETAILS {
-            details.listeners.insert(parts[1].to_ascii_uppercase(), parts[2].to_owned());
+        if let Some(name) = parts.get(1).or(parts.get(3)).filter(|_| details.listeners.len() < MAX_DETAILS) {
+            let protocol = details.listeners.entry(name.as_str().to_ascii_uppercase()).or_default();
+            if let Some(given) = parts.get(2) {
+                given.as_str().clone_into(protocol);
+            }
         }
     }
 }
@@ -26,8 +37,13 @@ pub(super) fn apply(bundle: &mut Bundle) {
     if seen.is_empty() || all.iter().any(|found| found.value.has_all_listeners()) {
         return;
     }
-    let listeners: Vec<_> = seen.keys().map(|name| format!("{name}://:0")).collect();
-    let protocols: Vec<_> = seen.iter().map(|(name, protocol)| format!("{name}:{protocol}")).collect();
+    // A protocol that is mentioned alone may be that of a listener with another name.
+    let own = seen
+        .iter()
+        .filter(|(name, protocol)| !protocol.is_empty() || seen.values().all(|other| other != *name));
+    let listeners: Vec<_> = own.map(|(name, _)| format!("{name}://:0")).collect();
+    let protocols = seen.iter().filter(|(_, protocol)| !protocol.is_empty());
+    let protocols: Vec<_> = protocols.map(|(name, protocol)| format!("{name}:{protocol}")).collect();
     for settings in all.iter_mut().map(|found| &mut found.value.settings) {
         settings.insert("listeners", &listeners.join(","), Origin::Embedded);
         if settings.get(PROTOCOLS).is_none_or(|setting| setting.origin == Origin::Embedded) {

@@ -124,7 +124,9 @@ impl Fetches {
             "set fetch.max.bytes={smaller} in the consumer",
             "在消费者中设置 fetch.max.bytes={smaller}"
         );
-        let frees = self.worst.checked_sub(self.brokers.saturating_mul(smaller)).filter(|_| failed.is_none());
+        let is_known =
+            failed.is_none() && self.is_given && model.details.gauges.contains_key(&Gauge::Brokers);
+        let frees = self.worst.checked_sub(self.brokers.saturating_mul(smaller)).filter(|_| is_known);
         Some(Remedy::new(action, true).frees(frees).caution(text!(
             "max.poll.records does not limit what is fetched, and a larger batch is still returned whole",
             "max.poll.records 不限制拉取的数据量，更大的批次仍会整批返回"

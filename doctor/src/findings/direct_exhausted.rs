@@ -358,6 +358,13 @@ fn thread_cache(
             }),
         );
         remedies.sort_by_key(|remedy| Reverse(remedy.frees_bytes));
+        if facts.assumes_listeners() {
+            // The estimates still order the fixes. Only what a dump has measured is stated.
+            let measured = dump.map(|dump| above(dump.heap, CAP_BYTES));
+            remedies
+                .iter_mut()
+                .for_each(|fix| fix.frees_bytes = fix.frees_bytes.filter(|bytes| Some(*bytes) == measured));
+        }
     }
     let cache = match facts.max_cached_buffer().map(human) {
         None => text!(
@@ -395,7 +402,7 @@ fn thread_cache(
     if dump.is_some() || is_tight || facts.max_cached_buffer().is_some() {
         return Explanation::new(why, remedies);
     }
-    let share = plan.zip(usage).map(|(plan, (used, _))| {
+    let share = plan.zip(usage).filter(|_| !facts.assumes_listeners()).map(|(plan, (used, _))| {
         let share = percent(plan.peak_bytes().min(used), used);
         text!("These threads can hold {share} % of the pool.", "这些线程最多可占内存池的 {share} %。")
     });
@@ -457,7 +464,8 @@ mod tests {
 
     #[test]
     fn a_failed_reservation_names_bytes_threads_and_cure() {
-        let found = one("direct-memory-exhausted", &[FAILURE, "num.network.threads=80\n"]).unwrap();
+        let settings = "listeners=PLAINTEXT://:9092\nnum.network.threads=80\n";
+        let found = one("direct-memory-exhausted", &[FAILURE, settings]).unwrap();
         assert!(
             found.title.en.contains("82,520,280 bytes requested, 851.96 KiB free of 2.00 GiB (872,403 bytes"),
             "{found:?}"

@@ -279,6 +279,12 @@ impl<'e> Facts<'e> {
         all.iter().find(|found| !from_log(found)).or(all.first())
     }
 
+    /// Whether the broker's settings are an excerpt without `listeners`. Every sum over its threads then rests on an
+    /// assumption, and stays out of the headline and the fixes.
+    pub(crate) fn assumes_listeners(&self) -> bool {
+        self.settings().is_some_and(|found| !found.value.has_all_listeners())
+    }
+
     /// A numeric broker setting, or its default.
     pub(crate) fn setting(&self, name: &str) -> u64 {
         let number = self

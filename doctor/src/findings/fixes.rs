@@ -187,7 +187,10 @@ pub(super) fn shrink_plan(plan: &JvmPlan, settings: &ServerProperties, largest: 
         );
     }
     let now = number("socket.request.max.bytes");
-    let size = plan.safe_request_bytes().filter(|safe| *safe < now).unwrap_or(TRANSFER_BYTES);
+    let size = plan
+        .safe_request_bytes()
+        .filter(|safe| *safe < now && settings.has_all_listeners())
+        .unwrap_or(TRANSFER_BYTES);
     let freed = saved(ThreadRole::Network, size).saturating_add(saved(ThreadRole::RequestHandler, size));
     remedies.push(limit_requests(settings, size, largest).frees(Some(freed).filter(|_| size < now)));
     remedies.retain(|remedy| remedy.frees_bytes.is_some());

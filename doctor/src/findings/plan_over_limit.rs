@@ -48,7 +48,8 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
     let near = facts.pool_used.as_ref().is_some_and(|pool| pool.value >= limit.value.0 / 10 * 7);
     let mut remedies = fixes::shrink_plan(&plan, &settings.value, fixes::largest_request(facts));
     for remedy in &mut remedies {
-        remedy.frees_bytes = remedy.frees_bytes.min(Some(plan.limit_bytes));
+        remedy.frees_bytes =
+            remedy.frees_bytes.min(Some(plan.limit_bytes)).filter(|_| !facts.assumes_listeners());
     }
     let over = human(plan.excess_bytes());
     let cause = text!(
@@ -81,7 +82,9 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
         }
         None => cause,
     };
-    let (id, title) = if let Some(used) = used {
+    let largest =
+        Text::join(&breaking.iter().take(1).map(|term| describe_term(term)).collect::<Vec<_>>(), "", "");
+    let (id, mut title) = if let Some(used) = used {
         let title = text!(
             "The settings explain only {sum} of the {used} of direct memory in use; the limit is {total}",
             "设置只能解释已占用的 {used} 直接内存中的 {sum}；上限为 {total}",
@@ -96,14 +99,20 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
         ("plan-over-limit", title)
     } else {
         let percent = u128::from(plan.peak_bytes()) * 100 / u128::from(plan.limit_bytes.max(1));
-        let largest =
-            Text::join(&breaking.iter().map(|term| describe_term(term)).collect::<Vec<_>>(), "", "");
         let title = text!(
             "The settings allow {sum} of direct memory, {percent} % of the limit of {total}; the largest term is {largest}",
             "按设置直接内存可达 {sum}，为上限 {total} 的 {percent} %；最大的项是 {largest}"; largest
         );
         ("plan-near-limit", title)
     };
+    if facts.assumes_listeners() {
+        let says = text!("{title} (with the assumed listeners)", "{title}（按假定的监听器）"; title);
+        evidence.push(facts.proof(settings.file, 0, says));
+        title = text!(
+            "The settings leave no margin in {total} of direct memory; the largest term is {largest}",
+            "按设置，{total} 的直接内存没有余量；最大的项是 {largest}"; largest
+        );
+    }
     vec![Finding {
         id,
         severity: if failed || near { Severity::Warning } else { Severity::Note },
@@ -119,7 +128,7 @@ mod tests {
     use super::*;
     use crate::findings::tests::one;
 
-    const THREADS: &str = "num.network.threads=80\nprocess.roles=broker\n";
+    const THREADS: &str = "num.network.threads=80\nprocess.roles=broker\nlisteners=PLAINTEXT://:9092\n";
 
     #[test]
     fn settings_that_can_pass_the_limit_are_a_note_until_it_comes_near() {

@@ -36,8 +36,8 @@ pub fn assumptions(settings: &ServerProperties) -> Vec<Text> {
         let names: Vec<_> = settings.listeners().into_iter().map(|listener| listener.name).collect();
         let names = names.join(", ");
         assumed.push(text!(
-            "no listeners but those in thread names ({names})",
-            "只有线程名中出现的监听器（{names}）"
+            "no listeners but those in the text or in thread names ({names})",
+            "只有文字或线程名中出现的监听器（{names}）"
         ));
     }
     let defaults =
