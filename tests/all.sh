@@ -48,6 +48,7 @@ set_up() {
   step 'set-up: foreign clients' 1800 tests/setup.sh
   step 'set-up: their test suites' 1800 tests/upstream/setup.sh
   step 'set-up: doctor' 900 tests/doctor/setup.sh
+  step 'set-up: agent' 900 tests/agent/setup.sh "${full[@]}"
   step 'set-up: remote stores' 900 tests/tier/setup.sh
   step 'set-up: SASL' 900 tests/security/setup.sh
   step 'set-up: TLS' 900 tests/security/setup_tls.sh

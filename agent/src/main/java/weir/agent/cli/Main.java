@@ -1,0 +1,85 @@
+package weir.agent.cli;
+
+import java.io.IOException;
+import java.nio.file.Path;
+import java.nio.file.Paths;
+import java.util.concurrent.ExecutionException;
+import java.util.concurrent.FutureTask;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.TimeoutException;
+import java.util.regex.Pattern;
+import weir.agent.core.Internals;
+import weir.agent.core.Options;
+import weir.agent.core.StatusProperty;
+import weir.agent.core.Text;
+
+/** The commands attach, status and detach. */
+public final class Main {
+    private static final int TIMEOUT_SECONDS = 120;
+    private static final String USAGE = String.join("\n",
+        "usage: java -jar weir-agent.jar attach PID [OPTIONS]   start the agent in a running JVM",
+        "       java -jar weir-agent.jar status PID             show cached buffers and large requests",
+        "       java -jar weir-agent.jar detach PID             restore the JVM's classes",
+        "       java -javaagent:weir-agent.jar[=OPTIONS] ...    start a JVM with the agent",
+        "",
+        "OPTIONS, separated by commas:",
+        "  window=SIZE|off     the most heap bytes in one system call (default " + (new Options("").windowBytes() >> 10) + "KiB)",
+        "  requests=SIZE|off   record a broker's requests and remote reads from this size (default 1MiB)",
+        "",
+        "The exit code is 1 if the command or a part of the agent has failed, and 2 for wrong arguments.");
+
+    private Main() {}
+
+    public static void main(String[] arguments) throws InterruptedException {
+        String line = String.join(" ", arguments);
+        if (line.matches("help|(.* )?(-h|--help)")) {
+            System.out.println(USAGE);
+            return;
+        } else if (arguments.length < 2 || !line.matches("(attach|status|detach) [1-9][0-9]{0,8}|attach [1-9][0-9]{0,8} \\S*")) {
+            exit(2, USAGE);
+        }
+        String options = arguments.length > 2 ? arguments[2] : "";
+        try {
+            new Options(options);
+            FutureTask<Integer> command = new FutureTask<>(() -> run(arguments[0], arguments[1], options));
+            new Thread(command).start();
+            System.exit(command.get(TIMEOUT_SECONDS, TimeUnit.SECONDS));
+        } catch (IllegalArgumentException e) {
+            exit(2, "error: " + e.getMessage());
+        } catch (ExecutionException e) {
+            exit(1, "error: " + Text.reason(e.getCause()));
+        } catch (TimeoutException e) {
+            exit(1, "error: no response within " + TIMEOUT_SECONDS + " s; the command may still take effect, so run status later");
+        }
+    }
+
+    private static int run(String command, String pid, String options) throws Exception {
+        Target target = new Target(pid);
+        // Java has Unix domain sockets from release 16 on.
+        Connection connection = Internals.release() < 16 ? AttachApi.connect(pid) : null;
+        if (connection == null) {
+            connection = new AttachSocket(target);
+        }
+        String status = connection.agentProperties().getProperty(StatusProperty.NAME);
+        if (command.equals("attach") || command.equals("detach") && status != null) {
+            Path jar = Paths.get(Main.class.getProtectionDomain().getCodeSource().getLocation().toURI());
+            target.requireVisible(jar);
+            connection.loadAgent(jar.toString(), command.equals("attach") ? options : command);
+            status = connection.agentProperties().getProperty(StatusProperty.NAME);
+            if (status == null) {
+                throw new IOException("the agent did not start; the standard error of process " + pid + " has the reason");
+            }
+        }
+        if (status == null) {
+            System.out.println("weir-agent is not loaded in process " + pid);
+            return command.equals("detach") ? 0 : 1;
+        }
+        System.out.println(status.replaceAll("[^\\n\\p{Print}]", "?"));
+        return Pattern.compile("(?m)^\\w+: failed").matcher(status).find() ? 1 : 0;
+    }
+
+    private static void exit(int code, String message) {
+        System.err.println(message);
+        System.exit(code);
+    }
+}

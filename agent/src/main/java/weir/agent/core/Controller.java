@@ -1,0 +1,96 @@
+package weir.agent.core;
+
+import java.lang.instrument.Instrumentation;
+import java.util.ArrayList;
+import java.util.Arrays;
+import java.util.List;
+import java.util.function.Consumer;
+import javax.management.MBeanServerFactory;
+import weir.agent.requests.RequestsPart;
+import weir.agent.window.WindowPart;
+
+/** Starts and stops the parts, for the JVM's flag and for each attach or detach. */
+public final class Controller implements Consumer<String> {
+    private final WindowPart window;
+    private final RequestsPart requests;
+    private final List<Part> parts;
+    private String appliedOptions;
+    /** Null while the agent is detached. */
+    private volatile Thread ticker;
+    private boolean beanPending;
+    private Bean bean;
+
+    public Controller(Instrumentation jvm) {
+        window = new WindowPart(jvm);
+        requests = new RequestsPart(jvm);
+        parts = Arrays.asList(window, requests);
+        try {
+            StatusProperty.publish(jvm, this::status);
+        } catch (Exception | LinkageError e) {
+            System.err.println("weir-agent: the status command does not support this JVM: " + Text.reason(e));
+        }
+    }
+
+    /** Takes "detach" or options. An attach without options keeps those of a running agent. */
+    @Override
+    public synchronized void accept(String text) {
+        if (text.equals("detach")) {
+            detach();
+        } else if (ticker == null || !text.isEmpty() && !text.equals(appliedOptions)) {
+            Options options = new Options(text);
+            detach();
+            parts.forEach(part -> part.turnOn(options));
+            appliedOptions = text;
+            beanPending = true;
+            ticker = new Thread(this::tickUntilDetached, "weir-agent");
+            ticker.setDaemon(true);
+            ticker.start();
+        } else {
+            parts.stream().filter(Part::hasFailed).forEach(part -> part.turnOn(new Options(appliedOptions)));
+        }
+    }
+
+    private void detach() {
+        ticker = null;
+        notifyAll();
+        parts.forEach(Part::turnOff);
+        if (bean != null) {
+            bean.unregister();
+            bean = null;
+        }
+    }
+
+    private synchronized void tickUntilDetached() {
+        while (ticker == Thread.currentThread()) {
+            try {
+                wait(1000);
+                if (ticker == Thread.currentThread()) {
+                    parts.forEach(Part::poll);
+                    registerBean();
+                }
+            } catch (Throwable e) {
+                // An interrupt or a full heap must not reach the application's handler of uncaught exceptions.
+            }
+        }
+    }
+
+    private void registerBean() {
+        try {
+            // Creating the MBean server would fix its builder and the log manager before the application has chosen them.
+            if (beanPending && !MBeanServerFactory.findMBeanServer(null).isEmpty()) {
+                bean = new Bean(window, requests, this::status).register();
+                beanPending = false;
+            }
+        } catch (Exception | LinkageError e) {
+            beanPending = false;
+            System.err.println("weir-agent: no MBean: " + Text.reason(e));
+        }
+    }
+
+    private String status() {
+        List<String> lines = new ArrayList<>();
+        lines.add("weir-agent " + Controller.class.getPackage().getImplementationVersion() + (ticker == null ? " detached" : " attached"));
+        parts.forEach(part -> part.addStatus(lines));
+        return String.join("\n", lines);
+    }
+}

@@ -1,0 +1,54 @@
+package weir.agent.core;
+
+import java.util.Locale;
+import java.util.regex.Matcher;
+import java.util.regex.Pattern;
+
+/** Parses the agent's options, such as {@code window=1MiB,requests=off}. */
+public final class Options {
+    /** Two such windows hold the 128 KiB that java.net.Socket transfers at a time. */
+    public static final int MIN_WINDOW_BYTES = 64 << 10;
+    private static final Pattern SIZE = Pattern.compile("([0-9]{1,10})(?:([kmg])(?:ib)?)?", Pattern.CASE_INSENSITIVE);
+    private int windowBytes = 256 << 10;
+    private int requestBytes = 1 << 20;
+
+    /** Throws an IllegalArgumentException that names the wrong option. */
+    public Options(String text) {
+        for (String option : text.isEmpty() ? new String[0] : text.split(",", -1)) {
+            if (option.startsWith("window=")) {
+                windowBytes = size(option, MIN_WINDOW_BYTES, 64 << 20);
+            } else if (option.startsWith("requests=")) {
+                requestBytes = size(option, 1 << 10, 1 << 30);
+            } else {
+                throw new IllegalArgumentException("unknown option '" + Text.escape(option) + "': use window=SIZE,requests=SIZE");
+            }
+        }
+    }
+
+    /** The most bytes of heap buffers that one system call transfers, or 0 for no window. */
+    public int windowBytes() {
+        return windowBytes;
+    }
+
+    /** The size from which a request or a remote read is recorded, or 0 for no table. */
+    public int requestBytes() {
+        return requestBytes;
+    }
+
+    private static int size(String option, int minBytes, int maxBytes) {
+        String value = option.substring(option.indexOf('=') + 1);
+        if (value.equals("off")) {
+            return 0;
+        }
+        Matcher size = SIZE.matcher(value);
+        if (size.matches()) {
+            int shift = size.group(2) == null ? 0 : 10 * (1 + "kmg".indexOf(size.group(2).toLowerCase(Locale.ROOT)));
+            long number = Long.parseLong(size.group(1));
+            if (number <= maxBytes >> shift && number << shift >= minBytes) {
+                return (int) (number << shift);
+            }
+        }
+        throw new IllegalArgumentException(
+            "invalid option '" + Text.escape(option) + "': use " + (minBytes >> 10) + "KiB to " + (maxBytes >> 20) + "MiB, or off");
+    }
+}

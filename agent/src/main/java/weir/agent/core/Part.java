@@ -1,0 +1,73 @@
+package weir.agent.core;
+
+import java.util.List;
+
+/** A feature of the agent that starts, fails and stops without the others. */
+public abstract class Part {
+    private final String name;
+    private volatile String state = "off";
+
+    protected Part(String name) {
+        this.name = name;
+    }
+
+    /** Returns the state for the status. If it throws, {@link #stop} follows. */
+    protected abstract String start(Options options) throws Exception;
+
+    /** Restores the classes. It may be called in any state. */
+    protected abstract void stop() throws Exception;
+
+    /** Runs once a second on the agent's thread. If it throws, the part is stopped. */
+    protected abstract void tick() throws Exception;
+
+    /** Adds the lines that follow the part's state in the status. */
+    protected abstract void describe(List<String> lines) throws Exception;
+
+    final void turnOn(Options options) {
+        try {
+            state = start(options);
+        } catch (Throwable e) {
+            fail(e);
+        }
+    }
+
+    final void turnOff() {
+        try {
+            stop();
+            state = "off";
+        } catch (Throwable e) {
+            state = "failed: cannot restore the classes: " + Text.reason(e);
+        }
+    }
+
+    final void poll() {
+        try {
+            tick();
+        } catch (OutOfMemoryError e) {
+            // A full heap is no reason to stop. The next tick tries again.
+        } catch (Throwable e) {
+            fail(e);
+        }
+    }
+
+    final boolean hasFailed() {
+        return state.startsWith("failed");
+    }
+
+    final void addStatus(List<String> lines) {
+        lines.add(name + ": " + state);
+        try {
+            describe(lines);
+        } catch (Exception | LinkageError e) {
+            lines.add("  no details: " + Text.reason(e));
+        }
+    }
+
+    private void fail(Throwable cause) {
+        turnOff();
+        if (!hasFailed()) {
+            state = "failed, and changes nothing: " + Text.reason(cause);
+        }
+        System.err.println("weir-agent: " + name + ": " + state);
+    }
+}

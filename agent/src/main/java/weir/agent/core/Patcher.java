@@ -1,0 +1,86 @@
+package weir.agent.core;
+
+import java.lang.instrument.ClassFileTransformer;
+import java.lang.instrument.Instrumentation;
+import java.lang.instrument.UnmodifiableClassException;
+import java.security.ProtectionDomain;
+import java.util.ArrayList;
+import java.util.HashSet;
+import java.util.List;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.function.BiFunction;
+import org.objectweb.asm.ClassReader;
+import org.objectweb.asm.ClassVisitor;
+import org.objectweb.asm.ClassWriter;
+
+/** Patches classes by name, whether they are loaded now or later, and restores them. */
+public final class Patcher implements ClassFileTransformer {
+    private final Instrumentation jvm;
+    private final List<String> names;
+    private final BiFunction<ClassLoader, ClassVisitor, ClassVisitor> patch;
+    private final Set<String> patched = ConcurrentHashMap.newKeySet();
+    private volatile String failure;
+
+    /** The names have slashes. A patch throws if it does not recognize a class, and computes its own stack map frames. */
+    public Patcher(Instrumentation jvm, List<String> names, BiFunction<ClassLoader, ClassVisitor, ClassVisitor> patch) {
+        this.jvm = jvm;
+        this.names = names;
+        this.patch = patch;
+    }
+
+    public void install() throws UnmodifiableClassException {
+        jvm.addTransformer(this, true);
+        retransform(new HashSet<>(names));
+        check();
+    }
+
+    public void remove() throws UnmodifiableClassException {
+        jvm.removeTransformer(this);
+        failure = null;
+        if (hasPatched()) {
+            retransform(patched);
+            patched.clear();
+        }
+    }
+
+    public boolean hasPatched() {
+        return !patched.isEmpty();
+    }
+
+    /** Throws if a class was not recognized. */
+    public void check() {
+        if (failure != null) {
+            throw new UnsupportedOperationException(failure);
+        }
+    }
+
+    @Override
+    public byte[] transform(ClassLoader loader, String name, Class<?> loaded, ProtectionDomain domain, byte[] bytes) {
+        if (!names.contains(name)) {
+            return null;
+        }
+        try {
+            ClassReader reader = new ClassReader(bytes);
+            ClassWriter writer = new ClassWriter(reader, ClassWriter.COMPUTE_MAXS);
+            reader.accept(patch.apply(loader, writer), 0);
+            patched.add(name);
+            return writer.toByteArray();
+        } catch (Throwable e) {
+            failure = "unrecognized class " + name.replace('/', '.') + ": " + Text.reason(e);
+            return null;
+        }
+    }
+
+    private void retransform(Set<String> wanted) throws UnmodifiableClassException {
+        List<Class<?>> classes = new ArrayList<>();
+        for (Class<?> type : jvm.getAllLoadedClasses()) {
+            if (wanted.contains(type.getName().replace('.', '/'))) {
+                classes.add(type);
+            }
+        }
+        if (!classes.isEmpty()) {
+            jvm.retransformClasses(classes.toArray(new Class<?>[0]));
+        }
+    }
+}

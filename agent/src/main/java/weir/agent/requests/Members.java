@@ -1,0 +1,59 @@
+package weir.agent.requests;
+
+import java.lang.reflect.AccessibleObject;
+import java.lang.reflect.Field;
+import java.lang.reflect.Method;
+import java.util.Map;
+import java.util.Optional;
+import java.util.concurrent.ConcurrentHashMap;
+import weir.agent.core.Internals;
+
+/** Reads Kafka's objects by the names of their members, which are fields in some releases and methods in others. */
+final class Members {
+    private static final ClassValue<Map<String, Optional<AccessibleObject>>> KNOWN =
+        new ClassValue<Map<String, Optional<AccessibleObject>>>() {
+            @Override
+            protected Map<String, Optional<AccessibleObject>> computeValue(Class<?> type) {
+                return new ConcurrentHashMap<>();
+            }
+        };
+
+    private Members() {}
+
+    static Object get(Object owner, String name) throws ReflectiveOperationException {
+        AccessibleObject member = member(owner.getClass(), name);
+        if (member == null) {
+            throw new UnsupportedOperationException(owner.getClass().getName() + " has no member " + name);
+        }
+        return member instanceof Field ? ((Field) member).get(owner) : ((Method) member).invoke(owner);
+    }
+
+    /** The first of these members that exists. Null if none does, or if the owner is null. */
+    static Object first(Object owner, String... names) throws ReflectiveOperationException {
+        for (String name : names) {
+            if (owner != null && member(owner.getClass(), name) != null) {
+                return get(owner, name);
+            }
+        }
+        return null;
+    }
+
+    private static AccessibleObject member(Class<?> type, String name) {
+        Map<String, Optional<AccessibleObject>> members = KNOWN.get(type);
+        Optional<AccessibleObject> member = members.get(name);
+        if (member == null) {
+            member = Optional.ofNullable(find(type, name));
+            members.put(name, member);
+        }
+        return member.orElse(null);
+    }
+
+    private static AccessibleObject find(Class<?> type, String name) {
+        Field field = Internals.optionalField(type, name);
+        try {
+            return field != null ? field : Internals.method(type, name);
+        } catch (NoSuchMethodException e) {
+            return type.getSuperclass() == null ? null : find(type.getSuperclass(), name);
+        }
+    }
+}

@@ -1,0 +1,59 @@
+import java.io.BufferedReader;
+import java.io.InputStreamReader;
+import java.lang.management.BufferPoolMXBean;
+import java.lang.management.ManagementFactory;
+import java.nio.ByteBuffer;
+import java.nio.channels.FileChannel;
+import java.nio.channels.Pipe;
+import java.nio.file.Paths;
+import java.nio.file.StandardOpenOption;
+import java.util.Arrays;
+import java.util.HashMap;
+import java.util.Map;
+import java.util.concurrent.ExecutorService;
+import java.util.concurrent.Executors;
+import java.util.concurrent.Future;
+import javax.management.ObjectName;
+
+/** An application to attach to. It responds to each line of its input with one line. */
+public final class Host {
+    public static void main(String[] arguments) throws Exception {
+        FileChannel file = FileChannel.open(Paths.get("data"), StandardOpenOption.CREATE, StandardOpenOption.READ, StandardOpenOption.WRITE);
+        Pipe pipe = Pipe.open();
+        Map<String, ExecutorService> threads = new HashMap<>();
+        BufferedReader input = new BufferedReader(new InputStreamReader(System.in));
+        Future<String> blocked = null;
+        for (String line; (line = input.readLine()) != null;) {
+            String[] words = line.split(" ");
+            ExecutorService thread = threads.computeIfAbsent(words[1], name -> Executors.newSingleThreadExecutor(it -> new Thread(it, name)));
+            ByteBuffer[] buffers = Arrays.stream(words).skip(2).map(it -> ByteBuffer.allocate(Integer.parseInt(it))).toArray(ByteBuffer[]::new);
+            Object response = "";
+            try {
+                if (words[0].equals("write")) {
+                    response = thread.submit(() -> file.position(0).write(buffers)).get();
+                } else if (words[0].equals("read")) {
+                    response = thread.submit(() -> file.read(buffers[0], 0)).get();
+                } else if (words[0].equals("block")) {
+                    blocked = thread.submit(() -> new String(buffers[0].array(), 0, pipe.source().read(buffers[0])));
+                } else if (words[0].equals("wake")) {
+                    pipe.sink().write(ByteBuffer.wrap(words[1].getBytes()));
+                    response = blocked.get();
+                } else if (words[0].equals("frames")) {
+                    file.read(ByteBuffer.allocate(1).asReadOnlyBuffer());
+                } else if (words[0].equals("direct")) {
+                    response = ManagementFactory.getPlatformMXBeans(BufferPoolMXBean.class).stream().mapToLong(it -> it.getMemoryUsed()).sum();
+                } else if (words[0].equals("open")) {
+                    Class.forName(words[1]).getDeclaredField("bufferCache").setAccessible(true);
+                } else if (words[0].equals("fork")) {
+                    response = new kafka.server.KafkaApis().handle(new kafka.server.KafkaApis.Request());
+                } else {
+                    response = ManagementFactory.getPlatformMBeanServer().getAttribute(new ObjectName("weir:type=Agent"), words[1]);
+                }
+            } catch (Exception e) {
+                response = e + " " + Arrays.toString(e.getStackTrace());
+            }
+            System.out.println(response);
+        }
+        System.exit(0);
+    }
+}

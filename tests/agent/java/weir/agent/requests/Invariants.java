@@ -1,0 +1,78 @@
+package weir.agent.requests;
+
+import java.io.IOException;
+import java.util.Arrays;
+import java.util.List;
+import java.util.Random;
+import java.util.concurrent.TimeUnit;
+import weir.agent.core.Options;
+import weir.agent.core.Text;
+
+/** Seeded properties of the agent's parser, escapes and table. The argument is the seed. */
+public final class Invariants {
+    public static void main(String[] arguments) throws Exception {
+        Random random = new Random(Long.parseLong(arguments[0]));
+        for (int i = 0; i < 3000; i++) {
+            options(random);
+            escapes(random);
+        }
+        assert window("window=65535") < 0 && window("window=64k") == 65536 && window("window=64MiB") > 0 && window("window=67108865") < 0;
+        assert window("requests=1023") < 0 && window("requests=1k") > 0 && window("requests=1g") > 0 && window("requests=1025m") < 0;
+        System.out.println("proved: options are within their limits or refused, and any string becomes one bounded, inert word");
+        table(random);
+        System.out.println("proved: the table keeps the 32 largest of 5,000 senders, and logs once a minute");
+    }
+
+    private static int window(String text) {
+        try {
+            return new Options(text).windowBytes();
+        } catch (IllegalArgumentException e) {
+            assert e.getMessage().matches("(unknown|invalid) option '.*': use .*") : e;
+            return -1;
+        }
+    }
+
+    private static String join(Random random, int count, String... pieces) {
+        StringBuilder text = new StringBuilder();
+        random.ints(count, 0, pieces.length).forEach(i -> text.append(pieces[i]));
+        return text.toString();
+    }
+
+    private static void options(Random random) {
+        long number = random.nextLong() >>> 1 + random.nextInt(63);
+        int unit = random.nextInt(4);
+        double bytes = number * Math.pow(1024, unit);
+        String text = "window=" + number + new String[] {"", "KiB", "m", "G"}[unit];
+        assert window(text) == (bytes >= 64 << 10 && bytes <= 64 << 20 ? bytes : -1) : text;
+        int any = window(join(random, random.nextInt(6), "window=", "requests=", "off", ",", "64", "99999", "k", "MiB", "-", "\n", "="));
+        assert any <= 0 || any >= 64 << 10 && any <= 64 << 20;
+    }
+
+    private static void escapes(Random random) throws IOException {
+        String text = join(random, random.nextInt(120), "a", "7", "${env:A}", "\n", "\033[", "<b>", "\"", " ", "%", "\u202e", "\u4e2d", "\0");
+        String word = Text.escape(text);
+        assert word.matches("[\\w%:/.]{0,262}") : word;
+        assert word.endsWith("...") ? word.length() > 256 : java.net.URLDecoder.decode(word, "UTF-8").equals(text) : word;
+    }
+
+    private static void table(Random random) {
+        Table table = new Table();
+        int[] largest = new int[5000];
+        int lines = 0;
+        assert table.takeLogLine(0) == null;
+        for (int second = 0; second < 12000; second++) {
+            int sender = random.nextInt(largest.length);
+            int bytes = random.nextInt(1 << 30);
+            largest[sender] = Math.max(largest[sender], bytes);
+            table.add("client=" + sender, bytes, "t", 1000L * second);
+            String line = table.takeLogLine(TimeUnit.SECONDS.toNanos(second));
+            assert line == null || line.endsWith(lines++ == 0 ? "suppressed=0" : "suppressed=59") : line;
+        }
+        Arrays.sort(largest);
+        List<String> rows = table.rows();
+        assert lines == 200 && rows.size() == 32;
+        for (int i = 0; i < rows.size(); i++) {
+            assert rows.get(i).startsWith("bytes=" + largest[largest.length - 1 - i] + " ");
+        }
+    }
+}
