@@ -117,7 +117,7 @@ fn check_page(page: &str) {
 /// Checks that no byte of the heap is attributed to two holders, and that the report of the holders is safe to display.
 fn check_holders(origin: &Origin, heap: &Heap) {
     let mut bundle = evidence::Bundle::default();
-    bundle.heaps.extend(crate::graph::analyze(origin, heap, true, &Progress::default(), &|_| ()));
+    bundle.heaps.extend(crate::graph::analyze(origin, heap, |_| true, &Progress::default(), &|_| ()));
     for holders in bundle.heaps.iter().flat_map(|heap| &heap.holders) {
         assert!(holders.largest.iter().map(|holder| holder.bytes).sum::<u64>() <= holders.live_bytes);
         assert!(holders.largest.iter().all(|holder| holder.retained_bytes <= holder.bytes));

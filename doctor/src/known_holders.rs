@@ -1,15 +1,17 @@
 //! A table of the fields that are known to hold much of a heap in Kafka 3.x and 4.x, with their fixes.
 //!
-//! The first row that matches a field wins. In the texts, `{field}` is the holder, `{eighth}` is an eighth of the heap,
-//! `{fewer}` the number of entries that fit in that, `{fetch}` a fetch size that fits in the heap, and
-//! `{requests}` the settings that bound requests in it.
+//! The first row that matches a field wins. `findings::heap_fixes` sizes the fixes and fills in their placeholders.
 
-use crate::graph::{Holder, short};
+use crate::graph::{Holder, SourceKind, short};
+use crate::heap::naming::is_jdk;
+use crate::pattern::pattern;
 
 /// This many network clients without a consumer, producer or admin client indicate clients that were never closed.
 const MANY_ORPHANS: u64 = 10;
 /// A number of Kafka clients that is higher than a healthy process has.
 const MANY_CLIENTS: u64 = 200;
+/// The most frames of a failed thread that are searched for a method in the table.
+const MAX_CALLERS: usize = 4;
 
 /// The kind of process that a heap dump was taken from. Kafka's network classes have a different meaning in each kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,6 +36,64 @@ impl Process {
     }
 }
 
+/// Things that share a heap, each of which may use as much as a setting allows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Sharers {
+    pub(crate) id: &'static str,
+    /// The classes of Kafka whose live instances are counted.
+    pub(crate) classes: &'static [&'static str],
+    /// A setting that gives the number that they will reach.
+    pub(crate) setting: &'static str,
+    pub(crate) noun: [&'static str; 2],
+}
+
+impl Sharers {
+    pub(crate) const CONSUMERS: Self =
+        Self::new("consumers", &["KafkaConsumer", "KafkaShareConsumer"], ["consumers", "消费者"]);
+    const PRODUCERS: Self = Self::new("producers", &["RecordAccumulator"], ["producers", "生产者"]);
+    const STREAMS: Self =
+        Self::new("streams_instances", &["KafkaStreams"], ["Streams instances", "Streams 实例"]);
+    const SUPPRESSIONS: Self = Self::new(
+        "suppression_buffers",
+        &["InMemoryTimeOrderedKeyValueBuffer", "InMemoryTimeOrderedKeyValueChangeBuffer"],
+        ["buffers", "缓冲区"],
+    );
+    const TASKS: Self = Self::new(
+        "tasks",
+        &["WorkerSinkTask", "WorkerSourceTask", "ExactlyOnceWorkerSourceTask"],
+        ["tasks", "任务"],
+    );
+    const RESPONSES: Self = Self {
+        setting: "remote.log.reader.threads",
+        ..Self::new(
+            "responses",
+            &["RequestChannel$SendResponse", "DelayedRemoteFetch"],
+            ["concurrent responses", "并发响应"],
+        )
+    };
+    const COORDINATORS: Self = Self {
+        setting: "offsets.topic.num.partitions",
+        ..Self::new(
+            "coordinator_partitions",
+            &["CoordinatorRuntime$CoordinatorContext"],
+            ["partitions", "分区"],
+        )
+    };
+    pub(crate) const ALL: [Self; 7] = [
+        Self::CONSUMERS,
+        Self::PRODUCERS,
+        Self::STREAMS,
+        Self::SUPPRESSIONS,
+        Self::TASKS,
+        Self::RESPONSES,
+        Self::COORDINATORS,
+    ];
+
+    const fn new(id: &'static str, classes: &'static [&'static str], noun: [&'static str; 2]) -> Self {
+        Self { id, classes, setting: "", noun }
+    }
+}
+
 #[derive(Debug)]
 pub(crate) struct KnownHolder {
     /// The holder's identifier in JSON.
@@ -41,6 +101,8 @@ pub(crate) struct KnownHolder {
     /// The Java fields by which this known heap holder is recognized. Each is `Class.field`, `Class.*`, or a package with
     /// its final dot; class names omit the package, which differs between releases.
     fields: &'static [&'static str],
+    /// The methods that allocate this holder's memory, as `Class.method`. Their local variables belong to the holder.
+    methods: &'static [&'static str],
     process: Option<Process>,
     /// If this list is not empty, the known holder matches a field only if a class name on the reference path to that field
     /// contains one of these strings.
@@ -48,6 +110,13 @@ pub(crate) struct KnownHolder {
     /// The class whose instances are counted as this heap holder's entries, for when its collections do not show what an
     /// entry is.
     pub(crate) counts: &'static str,
+    pub(crate) shared_by: Option<Sharers>,
+    /// The holder has its size from startup on, so it does not explain why the rest of the heap filled.
+    pub(crate) is_fixed: bool,
+    /// The holder's objects refer to unrelated parts of the process, so only the listed fields belong to it.
+    pub(crate) leads_anywhere: bool,
+    /// The only release that gets the fixes with `{release}`.
+    pub(crate) defective_release: &'static str,
     /// The explanation of why this field holds so much of the heap, as one sentence in English and one in Chinese.
     pub(crate) cause: [&'static str; 2],
     /// The fixes, best first, each with whether it needs a restart.
@@ -57,6 +126,28 @@ pub(crate) struct KnownHolder {
 /// Whether a class is Kafka's own.
 pub(crate) fn is_kafka(class: &str) -> bool {
     class.starts_with("kafka.") || class.contains("org.apache.kafka.")
+}
+
+/// Whether a field is one of the tables that the JDK keeps for the application's classes and jars.
+pub(crate) fn is_jvm_table(field: &str) -> bool {
+    pattern!(
+        r"^(?:JVM roots|java\.lang\.(?:System\.|Module|ClassLoader\.|Class[.$]|invoke\.|module\.)|java\.util\.(?:zip\.ZipFile|jar\.)",
+        r"|java\.net\.URLClassLoader|java\.time\.zone\.|jdk\.internal\.(?:loader|module)\.|sun\.(?:util\.|misc\.URLClassPath))",
+    )
+    .is_match(field)
+}
+
+/// Matches a setting in the text of a fix, with the value that the fix gives it.
+pub(crate) fn settings_in_text() -> &'static regex::Regex {
+    pattern!(r"\b([a-z]+(?:\.[a-z]+)+)\b(?:=(\d+))?")
+}
+
+/// Whether a fix sizes the setting `name`, so that its present value matters.
+pub(crate) fn is_named_in_fix(name: &str) -> bool {
+    let fixes = KNOWN_HOLDERS.iter().chain([&SINK, &CONNECTIONS_OF_ONE]).flat_map(|row| row.fixes);
+    let mut fixes = fixes
+        .filter(|([fix, _], _)| (fix.starts_with("set ") || fix.starts_with("lower ")) && fix.contains(name));
+    fixes.any(|([fix, _], _)| settings_in_text().captures_iter(fix).any(|found| &found[1] == name))
 }
 
 impl KnownHolder {
@@ -76,44 +167,84 @@ impl KnownHolder {
                 None => pattern.ends_with('.') && class.contains(pattern),
             };
         self.process.is_none_or(|only| only == process)
-            && self.fields.iter().any(is_field)
+            && self.fields.iter().chain(self.methods).any(is_field)
             && (self.under.is_empty()
                 || above.any(|class| self.under.iter().any(|part| class.contains(part))))
     }
 
-    /// Finds the known holder whose memory is allocated in `method`, which is given as `Class.method`.
-    pub(crate) fn allocated_in(method: &str) -> Option<&'static Self> {
-        KNOWN_HOLDERS.iter().find(|row| row.fields.contains(&method))
+    fn has_method(&self, class: &str, method: &str) -> bool {
+        is_kafka(class)
+            && self.methods.iter().any(|listed| listed.split_once('.') == Some((short(class), method)))
+    }
+
+    /// Whether a method allocates the memory of any known holder.
+    pub(crate) fn is_allocator(class: &str, method: &str) -> bool {
+        KNOWN_HOLDERS.iter().any(|row| row.has_method(class, method))
+    }
+
+    /// The known holder for which a thread was allocating. `callers` has its methods, innermost first.
+    pub(crate) fn allocated_by(process: Process, callers: &[&str]) -> Option<&'static Self> {
+        callers.iter().take(MAX_CALLERS).filter_map(|frame| frame.rsplit_once('.')).find_map(
+            |(class, method)| {
+                let above = || callers.iter().map(|frame| (*frame).to_owned());
+                KNOWN_HOLDERS
+                    .iter()
+                    .find(|row| row.has_method(class, method) && row.matches(process, class, method, above()))
+            },
+        )
     }
 
     /// The row of the known-holders table that describes a holder. For an unlisted field, the row is chosen by its reference
     /// path and the class of its entries.
     pub(crate) fn of(holder: &Holder) -> &'static Self {
         let entries = holder.entries.as_ref().map_or("", |(class, _)| short(class));
+        let sources = holder.sources.as_ref();
+        let varies = |kind| sources.is_some_and(|sources| sources.kind == kind && sources.is_varied);
+        let is_of_one = sources
+            .is_some_and(|sources| sources.largest.iter().any(|one| one.entries > sources.examined / 2));
+        let has = |end: &str| {
+            entries.ends_with(end) || holder.classes.iter().any(|class| class.name.ends_with(end))
+        };
+        let field = holder.application_field.as_ref().unwrap_or(&holder.field);
         match holder.known {
+            Some(known) if known.id == "metrics" && varies(SourceKind::ClientId) => &CLIENT_METRICS,
+            Some(known) if known.id == "metrics" && varies(SourceKind::Topic) => &TOPIC_METRICS,
+            Some(known) if known.id == "connections" && is_of_one => &CONNECTIONS_OF_ONE,
             Some(known) => known,
             None if holder.field.ends_with("ThreadPoolExecutor.workQueue") => &EXECUTOR,
             None if holder.field == "jdk.internal.vm.Continuation.tail" => &VIRTUAL_THREADS,
-            None if entries.ends_with("SinkRecord")
-                || holder.path.iter().any(|step| step.ends_with(".WorkerSinkTask.task")) =>
-            {
-                &SINK
-            }
+            None if is_jvm_table(&holder.field) => &JVM_TABLE,
+            None if has("SinkRecord") => &SINK,
+            None if holder.path.iter().any(|step| step.ends_with(".WorkerSinkTask.task")) => &SINK_STATE,
             None if matches!(entries, "ConsumerRecord" | "ConsumerRecords") => &POLLED,
-            None if holder.field.split(' ').any(is_kafka) => &IN_KAFKA,
+            None if field.split(' ').any(is_kafka) || field.starts_with("com.yammer.metrics.") => &IN_KAFKA,
+            None if field.split(' ').any(is_jdk) || !field.contains('.') => &IN_JDK,
             None => &UNKNOWN,
         }
     }
 }
 
-const ROW: KnownHolder =
-    KnownHolder { id: "", fields: &[], process: None, under: &[], counts: "", cause: ["", ""], fixes: &[] };
+const ROW: KnownHolder = KnownHolder {
+    id: "",
+    fields: &[],
+    methods: &[],
+    process: None,
+    under: &[],
+    counts: "",
+    shared_by: None,
+    is_fixed: false,
+    leads_anywhere: false,
+    defective_release: "",
+    cause: ["", ""],
+    fixes: &[],
+};
 const IN_BROKER: KnownHolder = KnownHolder { process: Some(Process::Broker), ..ROW };
 const RECEIVED: &[&str] = &["KafkaChannel.receive", "Selector.completedReceives", "NetworkReceive.buffer"];
-const RAISE_HEAP: ([&str; 2], bool) =
+const RECEIVING: &[&str] = &["NetworkReceive.readFrom"];
+pub(crate) const RAISE_HEAP: ([&str; 2], bool) =
     (["if it is all needed, raise -Xmx", "若确实都需要，则提高 -Xmx"], true);
 
-pub(crate) static KNOWN_HOLDERS: [KnownHolder; 21] = [
+pub(crate) static KNOWN_HOLDERS: [KnownHolder; 28] = [
     KnownHolder {
         id: "leaked-clients",
         fields: &[
@@ -216,6 +347,7 @@ pub(crate) static KNOWN_HOLDERS: [KnownHolder; 21] = [
     },
     KnownHolder {
         id: "replica-fetches",
+        methods: RECEIVING,
         fields: RECEIVED,
         under: &["Fetcher", "BlockingSender", "LeaderEndPoint"],
         cause: ["Every replica fetcher holds a whole response.", "每个副本拉取线程都持有一个完整的响应。"],
@@ -230,6 +362,7 @@ pub(crate) static KNOWN_HOLDERS: [KnownHolder; 21] = [
     },
     KnownHolder {
         id: "requests",
+        methods: RECEIVING,
         fields: &[
             "KafkaChannel.receive",
             "Selector.completedReceives",
@@ -253,7 +386,9 @@ pub(crate) static KNOWN_HOLDERS: [KnownHolder; 21] = [
     },
     KnownHolder {
         id: "remote-reads",
-        fields: &["DelayedRemoteFetch.*", "RemoteLogReadResult.*", "RemoteLogManager.read"],
+        shared_by: Some(Sharers::RESPONSES),
+        fields: &["DelayedRemoteFetch.*", "RemoteLogReadResult.*"],
+        methods: &["RemoteLogManager.read"],
         cause: [
             "Every remote read allocates a whole fetch, which stays on the heap until it is sent.",
             "每次远程读取都按整次拉取分配，发出之前一直留在堆上。",
@@ -269,6 +404,7 @@ pub(crate) static KNOWN_HOLDERS: [KnownHolder; 21] = [
     },
     KnownHolder {
         id: "responses",
+        shared_by: Some(Sharers::RESPONSES),
         fields: &["KafkaChannel.send", "Processor.responseQueue", "Processor.inflightResponses"],
         cause: [
             "Responses wait for slow clients. Records are on the heap if they were read from remote storage or down-converted.",
@@ -359,17 +495,16 @@ pub(crate) static KNOWN_HOLDERS: [KnownHolder; 21] = [
     },
     KnownHolder {
         id: "cleaner",
-        fields: &["SkimpyOffsetMap.bytes", "SkimpyOffsetMap.<init>"],
+        fields: &["SkimpyOffsetMap.bytes"],
+        methods: &["SkimpyOffsetMap.<init>"],
+        is_fixed: true,
         cause: [
             "The log cleaner allocates its whole dedupe buffer at startup, even if no topic is compacted.",
             "日志清理器在启动时一次性分配整个去重缓冲区，即使没有任何主题需要压缩。",
         ],
         fixes: &[
             (
-                [
-                    "set log.cleaner.dedupe.buffer.size={eighth}",
-                    "设置 log.cleaner.dedupe.buffer.size={eighth}",
-                ],
+                ["set log.cleaner.dedupe.buffer.size={each}", "设置 log.cleaner.dedupe.buffer.size={each}"],
                 true,
             ),
             RAISE_HEAP,
@@ -378,6 +513,8 @@ pub(crate) static KNOWN_HOLDERS: [KnownHolder; 21] = [
     },
     KnownHolder {
         id: "consumer-fetches",
+        methods: RECEIVING,
+        shared_by: Some(Sharers::CONSUMERS),
         fields: &[
             "KafkaChannel.receive",
             "Selector.completedReceives",
@@ -395,14 +532,21 @@ pub(crate) static KNOWN_HOLDERS: [KnownHolder; 21] = [
             "A consumer buffers a whole fetch from every broker.",
             "消费者为每个 Broker 缓冲一整次拉取的数据。",
         ],
-        fixes: &[(
-            ["set fetch.max.bytes={fetch} in the consumer", "在消费者中设置 fetch.max.bytes={fetch}"],
-            true,
-        )],
+        fixes: &[
+            (["set fetch.max.bytes={fetch} in the consumer", "在消费者中设置 fetch.max.bytes={fetch}"], true),
+            (
+                [
+                    "run fewer consumers in this JVM, or make the producers send smaller batches, because a batch is fetched whole",
+                    "减少该 JVM 中的消费者，或让生产者发送更小的批次，因为批次总是整批拉取",
+                ],
+                true,
+            ),
+        ],
         ..ROW
     },
     KnownHolder {
         id: "producer-buffer",
+        shared_by: Some(Sharers::PRODUCERS),
         fields: &["RecordAccumulator.*", "BufferPool.free", "Sender.inFlightBatches", "ProducerBatch.*"],
         counts: "ProducerBatch",
         cause: [
@@ -420,6 +564,7 @@ pub(crate) static KNOWN_HOLDERS: [KnownHolder; 21] = [
     },
     KnownHolder {
         id: "sink-batch",
+        shared_by: Some(Sharers::TASKS),
         fields: &["WorkerSinkTask.messageBatch"],
         cause: [
             "A sink task converts all records of a poll before it delivers them.",
@@ -436,13 +581,14 @@ pub(crate) static KNOWN_HOLDERS: [KnownHolder; 21] = [
     },
     KnownHolder {
         id: "streams-cache",
+        shared_by: Some(Sharers::STREAMS),
         fields: &["ThreadCache.caches", "NamedCache.*"],
         counts: "LRUCacheEntry",
         cause: ["The record cache of Kafka Streams is on the heap.", "Kafka Streams 的记录缓存位于堆上。"],
         fixes: &[(
             [
-                "set statestore.cache.max.bytes={eighth} (cache.max.bytes.buffering before 3.4)",
-                "设置 statestore.cache.max.bytes={eighth}（3.4 之前为 cache.max.bytes.buffering）",
+                "set statestore.cache.max.bytes={each} (cache.max.bytes.buffering before 3.4)",
+                "设置 statestore.cache.max.bytes={each}（3.4 之前为 cache.max.bytes.buffering）",
             ],
             true,
         )],
@@ -471,6 +617,7 @@ pub(crate) static KNOWN_HOLDERS: [KnownHolder; 21] = [
     },
     KnownHolder {
         id: "streams-suppression",
+        shared_by: Some(Sharers::SUPPRESSIONS),
         fields: &[
             "InMemoryTimeOrderedKeyValueBuffer.index",
             "InMemoryTimeOrderedKeyValueBuffer.sortedMap",
@@ -483,8 +630,8 @@ pub(crate) static KNOWN_HOLDERS: [KnownHolder; 21] = [
         ],
         fixes: &[(
             [
-                "bound the buffer with BufferConfig.maxBytes({eighth}), or shorten the window",
-                "用 BufferConfig.maxBytes({eighth}) 限制缓冲区，或缩短窗口",
+                "bound the buffer with BufferConfig.maxBytes({each}), or shorten the window",
+                "用 BufferConfig.maxBytes({each}) 限制缓冲区，或缩短窗口",
             ],
             true,
         )],
@@ -504,6 +651,187 @@ pub(crate) static KNOWN_HOLDERS: [KnownHolder; 21] = [
             ],
             true,
         )],
+        ..ROW
+    },
+    KnownHolder {
+        id: "streams-iterators",
+        fields: &[
+            "InMemoryWindowStore.openIterators",
+            "InMemorySessionStore.openIterators",
+            "RocksDBStore.openIterators",
+            "LogicalKeyValueSegment.openIterators",
+            "MeteredKeyValueStore.openIterators",
+            "MeteredWindowStore.openIterators",
+            "MeteredSessionStore.openIterators",
+            "OpenIterators.openIterators",
+        ],
+        cause: [
+            "A state store keeps every iterator until the application closes it.",
+            "状态存储保留每个迭代器，直到应用将其关闭。",
+        ],
+        fixes: &[(
+            [
+                "close every iterator that the store returns, for example with try-with-resources",
+                "关闭存储返回的每个迭代器，例如使用 try-with-resources",
+            ],
+            true,
+        )],
+        ..ROW
+    },
+    KnownHolder {
+        id: "source-offsets",
+        fields: &["SubmittedRecords.records"],
+        shared_by: Some(Sharers::TASKS),
+        defective_release: "3.2.0",
+        cause: [
+            "A source task commits offsets in order, so one unacknowledged record keeps the offsets of all later ones.",
+            "Source 任务按顺序提交位移，一条未确认的记录会使其后所有记录的位移都被保留。",
+        ],
+        fixes: &[
+            (
+                [
+                    "upgrade Connect from {release} to 3.2.1 or later: with errors.tolerance=all, it never acknowledges a rejected record (KAFKA-14079)",
+                    "把 Connect 从 {release} 升级到 3.2.1 或更高：errors.tolerance=all 时，它从不确认被拒绝的记录（KAFKA-14079）",
+                ],
+                true,
+            ),
+            (
+                [
+                    "find in the worker's log why a record is not acknowledged, such as an offline partition, and restart the task",
+                    "在 Worker 日志中查明记录未被确认的原因（如分区离线），然后重启任务",
+                ],
+                false,
+            ),
+        ],
+        ..ROW
+    },
+    KnownHolder {
+        id: "coordinator-buffers",
+        fields: &[
+            "CoordinatorRuntime$CoordinatorContext.bufferSupplier",
+            "CoordinatorRuntime$CoordinatorBatch.buffer",
+        ],
+        methods: &["CoordinatorRuntime$CoordinatorContext.maybeAllocateNewBatch"],
+        counts: "CoordinatorRuntime$CoordinatorContext",
+        shared_by: Some(Sharers::COORDINATORS),
+        defective_release: "4.0.0",
+        cause: [
+            "The coordinator keeps a buffer of up to the largest batch size for each partition of __consumer_offsets.",
+            "协调器为 __consumer_offsets 的每个分区保留一个缓冲区，最大可达批次大小的上限。",
+        ],
+        fixes: &[
+            (
+                [
+                    "set message.max.bytes={each}; a topic with larger batches then needs its own max.message.bytes",
+                    "设置 message.max.bytes={each}；批次更大的主题须单独设置 max.message.bytes",
+                ],
+                true,
+            ),
+            (
+                [
+                    "upgrade from Kafka {release}, which always allocates the whole buffer (KAFKA-19427)",
+                    "升级 Kafka：{release} 总是分配整个缓冲区（KAFKA-19427）",
+                ],
+                true,
+            ),
+            (
+                [
+                    "lower max.message.bytes of the topic __consumer_offsets",
+                    "降低主题 __consumer_offsets 的 max.message.bytes",
+                ],
+                true,
+            ),
+        ],
+        ..ROW
+    },
+    KnownHolder {
+        id: "new-partitions",
+        methods: &[
+            "StripedReplicaPlacer.place",
+            "ReplicationControlManager.createPartitions",
+            "ReplicationControlManager.createTopic",
+        ],
+        cause: [
+            "The controller builds all new partitions of a request in memory before it checks their number.",
+            "控制器先在内存中构建请求的全部新分区，然后才检查其数量。",
+        ],
+        fixes: &[(
+            [
+                "correct the number of partitions in the request that creates or extends the topic",
+                "更正创建或扩容主题的请求中的分区数",
+            ],
+            false,
+        )],
+        ..ROW
+    },
+    KnownHolder {
+        id: "large-record",
+        methods: &["DefaultRecord.readFrom"],
+        cause: [
+            "A compressed record is allocated at its decompressed size, which no fetch or batch setting limits.",
+            "压缩的记录按解压后的大小分配，拉取和批次的配置都限制不了它。",
+        ],
+        fixes: &[(
+            [
+                "make the producer send smaller records; to read this one, raise -Xmx",
+                "让生产者发送更小的记录；若要读取这条记录，则提高 -Xmx",
+            ],
+            true,
+        )],
+        ..ROW
+    },
+    KnownHolder {
+        id: "connections",
+        fields: &[
+            "Selector.channels",
+            "KafkaChannel.*",
+            "SslTransportLayer.*",
+            "PlaintextTransportLayer.*",
+            "SaslServerAuthenticator.*",
+        ],
+        counts: "KafkaChannel",
+        leads_anywhere: true,
+        cause: [
+            "Every open connection keeps buffers on the heap, about 50 KiB with TLS.",
+            "每个打开的连接都在堆上保留缓冲区，使用 TLS 时约 50 KiB。",
+        ],
+        fixes: &[
+            (
+                [
+                    "set max.connections={fewer}; further clients then wait for a connection",
+                    "设置 max.connections={fewer}；更多的客户端须等待连接",
+                ],
+                false,
+            ),
+            (
+                [
+                    "make the clients close or reuse their connections, or lower connections.max.idle.ms",
+                    "让客户端关闭或复用连接，或降低 connections.max.idle.ms",
+                ],
+                true,
+            ),
+        ],
+        ..IN_BROKER
+    },
+    KnownHolder {
+        id: "metrics",
+        fields: &["kafka.common.metrics.", "MetricName.*"],
+        counts: "KafkaMetric",
+        leads_anywhere: true,
+        cause: [
+            "Kafka keeps every metric until its owner removes it or it expires.",
+            "Kafka 保留每个指标，直到其所有者将其移除或指标过期。",
+        ],
+        fixes: &[
+            (
+                [
+                    "reduce the number of clients, users, topics or tasks that have metrics",
+                    "减少拥有指标的客户端、用户、主题或任务的数量",
+                ],
+                true,
+            ),
+            RAISE_HEAP,
+        ],
         ..ROW
     },
 ];
@@ -545,6 +873,7 @@ static VIRTUAL_THREADS: KnownHolder = KnownHolder {
 
 static SINK: KnownHolder = KnownHolder {
     id: "sink-buffer",
+    shared_by: Some(Sharers::TASKS),
     cause: [
         "A Connect sink task keeps its records until it flushes.",
         "Connect 的 Sink 任务在刷写之前一直保留记录。",
@@ -559,11 +888,140 @@ static SINK: KnownHolder = KnownHolder {
         ),
         (
             [
+                "make the task remove the records from {field} when it flushes",
+                "让任务在刷写时移除 {field} 中的记录",
+            ],
+            true,
+        ),
+        (
+            [
                 "lower the connector's batch, flush or part size, or run fewer tasks on each worker",
                 "降低连接器的批次、刷写或分片大小，或减少每个 Worker 上的任务数",
             ],
             false,
         ),
+    ],
+    ..ROW
+};
+
+static CONNECTIONS_OF_ONE: KnownHolder = KnownHolder {
+    id: "connections",
+    cause: [
+        "Every open connection keeps buffers on the heap, about 50 KiB with TLS.",
+        "每个打开的连接都在堆上保留缓冲区，使用 TLS 时约 50 KiB。",
+    ],
+    fixes: &[
+        (
+            [
+                "set max.connections.per.ip={fewer}; further connections from an address are then refused",
+                "设置 max.connections.per.ip={fewer}；同一地址更多的连接将被拒绝",
+            ],
+            false,
+        ),
+        (
+            [
+                "make the clients close or reuse their connections, or lower connections.max.idle.ms",
+                "让客户端关闭或复用连接，或降低 connections.max.idle.ms",
+            ],
+            true,
+        ),
+    ],
+    ..ROW
+};
+
+static CLIENT_METRICS: KnownHolder = KnownHolder {
+    id: "metrics",
+    cause: [
+        "Every client id has its own metrics. A broker with quotas keeps them for an hour after the last request.",
+        "每个客户端 ID 都有自己的指标。设有配额的 Broker 在最后一次请求之后仍保留一小时。",
+    ],
+    fixes: &[(
+        [
+            "reuse clients, and give each application a stable client.id",
+            "复用客户端，并让每个应用使用固定的 client.id",
+        ],
+        false,
+    )],
+    ..ROW
+};
+
+static TOPIC_METRICS: KnownHolder = KnownHolder {
+    id: "metrics",
+    cause: [
+        "A client has metrics for each topic that it uses, and may keep them until it is closed.",
+        "客户端为用到的每个主题保存指标，且可能一直保留到关闭。",
+    ],
+    fixes: &[
+        (
+            [
+                "use fewer topics, or regularly close and replace the producer or consumer",
+                "减少主题数量，或定期关闭并替换生产者或消费者",
+            ],
+            true,
+        ),
+        RAISE_HEAP,
+    ],
+    ..ROW
+};
+
+static SINK_STATE: KnownHolder = KnownHolder {
+    id: "sink-state",
+    shared_by: Some(Sharers::TASKS),
+    cause: [
+        "This is a sink task's own state and not Connect's records, so it may be a leak in the connector.",
+        "这是 Sink 任务自己的状态，而非 Connect 的记录，可能是连接器的泄漏。",
+    ],
+    fixes: &[
+        (
+            [
+                "make the connector bound {field}, or remove its entries when they are no longer needed",
+                "让连接器限制 {field} 的大小，或及时移除不再需要的条目",
+            ],
+            true,
+        ),
+        (
+            [
+                "if it buffers output, lower the connector's batch, flush or part size",
+                "若它缓冲的是输出，则降低连接器的批次、刷写或分片大小",
+            ],
+            false,
+        ),
+    ],
+    ..ROW
+};
+
+static JVM_TABLE: KnownHolder = KnownHolder {
+    id: "jvm-table",
+    is_fixed: true,
+    cause: [
+        "The JDK keeps this table for the application's classes and jars.",
+        "这是 JDK 为应用的类和 jar 保存的表。",
+    ],
+    fixes: &[(
+        [
+            "raise -Xmx; if the table keeps growing, look for a class loader leak",
+            "提高 -Xmx；若该表持续增长，则查找类加载器泄漏",
+        ],
+        true,
+    )],
+    ..ROW
+};
+
+static IN_JDK: KnownHolder = KnownHolder {
+    id: "unknown",
+    cause: [
+        "The dump does not show which field of the application it belongs to.",
+        "转储看不出它属于应用的哪个字段。",
+    ],
+    fixes: &[
+        (
+            [
+                "find the code that adds to {field}; the stack and the largest classes may show it",
+                "找出向 {field} 添加内容的代码；堆栈和最大的类可作线索",
+            ],
+            true,
+        ),
+        RAISE_HEAP,
     ],
     ..ROW
 };
@@ -592,8 +1050,8 @@ static IN_KAFKA: KnownHolder = KnownHolder {
     ],
     fixes: &[(
         [
-            "reduce the load that fills {field}; if it is all needed, raise -Xmx",
-            "减少填充 {field} 的负载；若确实都需要，则提高 -Xmx",
+            "reduce the load that fills {field}, and search Kafka's issues for a leak in it; if it is all needed, raise -Xmx",
+            "减少填充 {field} 的负载，并在 Kafka 的问题列表中查找其泄漏；若确实都需要，则提高 -Xmx",
         ],
         true,
     )],

@@ -171,7 +171,7 @@ fn system_properties(side: &Side<'_>) -> Option<Values> {
 }
 
 fn server(side: &Side<'_>) -> Option<Values> {
-    let found = side.facts.settings()?;
+    let found = side.facts.written_settings()?;
     let all = found.value.settings.iter();
     Some(all.map(|(name, setting)| (name.to_owned(), setting.value.clone())).collect())
 }

@@ -41,6 +41,11 @@ impl Diagnosis {
         out
     }
 
+    /// Renders the native memory of a dump as [`report::text`] does, but in one sentence if only the heap failed.
+    pub fn dump_text(&self, dump: &Dump<'_>, layout: Layout) -> String {
+        report::dump_text(dump.heap, dump.account, self.failed_heap().is_some(), layout)
+    }
+
     /// What holds the heap in each dump that [`crate::graph::read_dump`] analyzed, as a JSON array.
     pub fn heaps_json(&self, language: Language) -> Value {
         self.heaps.iter().map(|heap| holders::json(heap, language)).collect()

@@ -8,13 +8,14 @@
 //! called current, proposed or conflicting. Thread names give the listeners if no setting does. Failures are
 //! counted for each date. Failures under different limits are different runs, and the latest is diagnosed.
 //!
-//! **Precedence of settings.** From highest to lowest: `kafka-configs.sh`, `--override`, `KAFKA_*`, a
+//! **Precedence of settings.** From highest to lowest: a heap dump, `kafka-configs.sh`, `--override`, `KAFKA_*`, a
 //! properties file, values logged at startup, a sentence. Between sources of equal rank, the larger value
 //! wins. If there are several complete properties files, the one on the broker's command line is used,
 //! otherwise `server.properties`. Proposed settings are detected by English and Chinese keywords in headings,
 //! introductions and table headers ("Proposed fix", "we plan to set", "建议").
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
 use weir_metadata::properties::{Origin, Scope, lookup};
 
@@ -43,6 +44,38 @@ pub(super) fn resolve(bundle: &mut Bundle) {
     }
 }
 
+impl Bundle {
+    /// Puts the broker settings from the heap dump `file` in force.
+    pub(crate) fn adopt_settings(&mut self, file: usize, settings: &BTreeMap<String, String>) {
+        if settings.is_empty() {
+            return;
+        }
+        let earlier = self.evidence.server_properties.first();
+        let mut value = ServerProperties::default();
+        for (name, setting) in earlier.iter().flat_map(|found| found.value.settings.iter()) {
+            if !affects_memory(name) {
+                value.settings.insert(name, &setting.value, Origin::Override);
+            }
+        }
+        for (name, now) in settings {
+            value.settings.insert(name, now, Origin::Override);
+            let written =
+                earlier.and_then(|found| Some((found.file, found.value.text(name)?.parse::<i64>().ok()?)));
+            if let Some((other, written)) =
+                written.filter(|(_, written)| now.parse().is_ok_and(|now: i64| now != *written))
+            {
+                let (here, there) = (self.evidence.path(file).display(), self.evidence.path(other).display());
+                let conflict = text!(
+                    "{name} is {now} in {here} and {written} in {there}; {now} was used",
+                    "{name} 在 {here} 为 {now}，在 {there} 为 {written}；采用 {now}"
+                );
+                push_bounded(&mut self.details.conflicts, conflict);
+            }
+        }
+        self.evidence.server_properties.insert(0, Found { file, process_id: None, value });
+    }
+}
+
 fn main_class(found: &Found<VmCommandLine>) -> Option<&str> {
     found.value.java_command.as_ref().map(|(command, _)| command.as_str())
 }
@@ -58,7 +91,7 @@ fn drop_prose(bundle: &mut Bundle, name: &str) {
     });
     let stated = details.unset.get(name).map(|at| (at.file, at.line));
     let Some(denial) = stated.or(whole) else { return };
-    let mut mentions = std::collections::BTreeMap::new();
+    let mut mentions = BTreeMap::new();
     let mut keeps = |option: &str, file: usize, line: u64| {
         if !option.contains(name) || option.starts_with("-XX:-") {
             return true;

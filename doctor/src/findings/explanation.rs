@@ -46,6 +46,11 @@ impl Explanation {
         Self { cause, remedies, evidence: Vec::new() }
     }
 
+    /// A sentence without a fix.
+    pub(super) fn says(cause: Text) -> Self {
+        Self::new(cause, Vec::new())
+    }
+
     /// Appends the cause, fixes and evidence of another explanation to this one.
     pub(super) fn and(mut self, other: Option<Self>) -> Self {
         if let Some(other) = other {

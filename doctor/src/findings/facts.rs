@@ -6,7 +6,7 @@ use std::path::Path;
 
 use crate::account::Account;
 use crate::evidence::{
-    BrokerLog, ClassRow, Evidence, Found, Kernel, MemoryKind, Metric, NativeMemory, OutOfMemory,
+    BrokerLog, ClassRow, Evidence, FileKind, Found, Kernel, MemoryKind, Metric, NativeMemory, OutOfMemory,
     ServerProperties, as_bytes,
 };
 use crate::heap::Heap;
@@ -270,13 +270,26 @@ impl<'e> Facts<'e> {
         u64::try_from(number).ok()
     }
 
-    /// The broker's settings from its properties file or, if the evidence has no such file, from the broker's log.
+    /// The broker's settings from a heap dump, or else from its properties file, or else from its log.
     pub fn settings(&self) -> Option<&'e Found<ServerProperties>> {
+        self.evidence
+            .server_properties
+            .first()
+            .filter(|found| self.is_dump(found.file))
+            .or_else(|| self.written_settings())
+    }
+
+    fn is_dump(&self, file: usize) -> bool {
+        self.evidence.files.get(file).is_some_and(|note| note.kinds == [FileKind::HeapDump])
+    }
+
+    /// The broker's settings without those from a heap dump, which lists the defaults too.
+    pub(crate) fn written_settings(&self) -> Option<&'e Found<ServerProperties>> {
         let from_log = |found: &&Found<ServerProperties>| {
             self.evidence.broker_logs.iter().any(|log| log.file == found.file)
         };
-        let all = &self.evidence.server_properties;
-        all.iter().find(|found| !from_log(found)).or(all.first())
+        let mut all = self.evidence.server_properties.iter().filter(|found| !self.is_dump(found.file));
+        all.clone().find(|found| !from_log(found)).or(all.next())
     }
 
     /// Whether the broker's settings are an excerpt without `listeners`. Every sum over its threads then rests on an

@@ -42,24 +42,25 @@ pub(super) fn find(model: &Model<'_>) -> Option<(Finding, Blame)> {
     if logged.is_none() && dumped.is_none() {
         return None;
     }
-    let (found, blame) = match (heap_holders::explain(model), heap_holders::without_holder(model), logged) {
-        (Some(found), ..) => (found, Blame::Measured),
-        (None, Some(of_dump), Some(failure)) => {
-            let (found, blame) = by_text(model, &failures, failure, is_named);
-            (Explanation::new(of_dump.cause, Vec::new()).and(Some(found)), blame)
-        }
-        (None, None, Some(failure)) => by_text(model, &failures, failure, is_named),
-        (None, of_dump, None) => (of_dump?, Blame::Other),
-    };
+    let (found, blame) =
+        match (heap_holders::explain(model, logged), heap_holders::without_holder(model), logged) {
+            (Some(found), ..) => (found, Blame::Measured),
+            (None, Some(of_dump), Some(failure)) => {
+                let (found, blame) = by_text(model, &failures, failure, is_named);
+                (Explanation::new(of_dump.cause, Vec::new()).and(Some(found)), blame)
+            }
+            (None, None, Some(failure)) => by_text(model, &failures, failure, is_named),
+            (None, of_dump, None) => (of_dump?, Blame::Other),
+        };
     let mut evidence: Vec<_> =
         failures.iter().map(|(file, failure)| facts.failure_proof(*file, failure)).chain(dumped).collect();
     let max_heap = model.max_heap();
     evidence.extend(max_heap.iter().flat_map(|heap| heap.proofs.clone()).chain(found.evidence));
     let size = max_heap.map_or(String::new(), |heap| format!(" ({})", human(heap.value)));
     let failed = match heap_holders::failed_in(model) {
+        Some(failed) if failures.iter().all(|(_, failure)| failure.role == ThreadRole::Other) => failed,
         _ if logged.is_some() => owner::failed_in(model, &failures),
-        Some(method) => text!("an allocation failed in {method}", "{method} 中的分配失败"),
-        None => text!("an allocation failed", "分配失败"),
+        _ => text!("an allocation failed", "分配失败"),
     };
     let title = text!("The heap{size} is exhausted: {failed}", "堆{size}耗尽：{failed}"; failed);
     let Explanation { cause, remedies, .. } = found;
@@ -104,12 +105,16 @@ fn requests(model: &Model<'_>, receives: bool) -> (Explanation, Blame) {
         "socket.request.max.bytes={request} is so high that a TLS handshake on a plaintext port allocates 352 MiB.",
         "socket.request.max.bytes={request} 过大：明文端口上的一次 TLS 握手就会分配 352 MiB。"
     );
+    let found = Explanation::new(cause, vec![refuse_handshakes()]);
+    (model.weigh(MemoryKind::Heap, found, Share::Unknown), Blame::Other)
+}
+
+pub(super) fn refuse_handshakes() -> Remedy {
     let action = text!(
         "set socket.request.max.bytes=104857600, and check the clients' security.protocol",
         "设置 socket.request.max.bytes=104857600，并检查客户端的 security.protocol"
     );
-    let found = Explanation::new(cause, vec![Remedy::new(action, true)]);
-    (model.weigh(MemoryKind::Heap, found, Share::Unknown), Blame::Other)
+    Remedy::new(action, true)
 }
 
 #[cfg(test)]

@@ -1,39 +1,100 @@
-//! Explains a full heap by the holders that a dump shows. These are measured, so they outrank every other explanation.
+//! Decides what explains a heap failure in a dump: a holder, or the allocation that failed.
+//!
+//! | the dump shows | the cause |
+//! |---|---|
+//! | a requested size that is another protocol's first bytes | that protocol |
+//! | a request for a quarter of the heap, and for more than the suspect holds | the allocation |
+//! | a quarter of the heap free, unless the allocation was for the suspect | the allocation; the suspect is a candidate |
+//! | anything else | the suspect |
+//!
+//! The suspect is the largest holder that can grow. What has its size from startup on, such as the cleaner's buffer, is the
+//! suspect only if nothing else stands out.
 
+use super::client_response::{Response, response};
 use super::explanation::Explanation;
 use super::model::Model;
-use super::owner::is_tiered_plugin;
-use super::{Finding, Proof, Remedy, Severity, Text, exact, fixes, human, known_owner, text};
-use crate::graph::{HeapUse, Holder, Holders, short_step};
-use crate::heap::naming::is_jdk;
+use super::{Finding, Proof, Remedy, Severity, Text, exact, fixes, heap_allocation, heap_fixes, human, text};
+use crate::evidence::OutOfMemory;
+use crate::graph::{FailedThread, HeapUse, Holder, Holders, short_step};
 use crate::known_holders::{KnownHolder, is_kafka};
-use crate::pattern::pattern;
-use crate::report::holders::{describe, percent, sources};
+use crate::report::holders::{describe, named, path, percent, sources};
 
 /// A holder is not reported as the cause of a full heap if it has less than a tenth of the live bytes.
 const LEAST_SHARE: u64 = 10;
-const MIB: u64 = 1 << 20;
-/// A heap holder may be internal to a library if at least this many fields at the end of its reference path belong to the
-/// same root Java package.
-const LIBRARY_STEPS: usize = 3;
+/// A collector can fail with this much free, because it needs a few regions and a dump omits the classes' own objects.
+const RESERVE_BYTES: u64 = 6 << 20;
 
 /// The heap dump that is most relevant to the failure, with what holds its heap and the maximum heap size.
-struct Measured<'a> {
+pub(super) struct Measured<'a> {
+    pub(super) model: &'a Model<'a>,
     heap: &'a HeapUse,
-    holders: &'a Holders,
-    max_bytes: Option<u64>,
+    pub(super) holders: &'a Holders,
+    pub(super) max_bytes: Option<u64>,
+    /// Whether `max_bytes` is only a lower bound.
+    is_least: bool,
 }
 
 impl<'a> Measured<'a> {
-    fn of(model: &Model<'a>) -> Option<Self> {
+    fn of(model: &'a Model<'a>) -> Option<Self> {
         let heap = model.heap?;
         let holders = heap.holders.as_ref().ok()?;
-        Some(Self { heap, holders, max_bytes: model.sizes.heap.or(holders.max_heap_bytes) })
+        let known = model.max_heap().map(|max| max.value);
+        let least = holders.least_heap_bytes.filter(|_| heap.is_of_failure);
+        Some(Self { model, heap, holders, max_bytes: known.or(least), is_least: known.is_none() })
     }
 
-    /// Whether the live objects take at least `percent` percent of the heap; `None` if its size is unknown.
+    fn fixed_bytes(&self) -> u64 {
+        self.holders
+            .largest
+            .iter()
+            .filter(|holder| KnownHolder::of(holder).is_fixed)
+            .map(|holder| holder.bytes)
+            .sum()
+    }
+
+    /// Whether objects that the collector cannot free take `percent` percent of the heap that the cleaner leaves; `None` if
+    /// the heap's size is unknown.
     fn fills(&self, percent: u64) -> Option<bool> {
-        self.max_bytes.map(|max| self.holders.live_bytes >= max / 100 * percent)
+        let fixed = self.holders.sizes.get("cleaner").copied().unwrap_or(0);
+        let held = self.holders.live_bytes.saturating_sub(self.holders.soft_bytes).saturating_sub(fixed);
+        self.max_bytes.map(|max| held >= max.saturating_sub(fixed) / 100 * percent)
+    }
+
+    fn free_bytes(&self) -> Option<u64> {
+        Some(
+            self.max_bytes?.saturating_sub(self.holders.live_bytes).saturating_sub(self.holders.wasted_bytes),
+        )
+    }
+
+    /// States the free heap, or why it is unknown.
+    fn space(&self) -> Explanation {
+        let sentence = match self.free_bytes().map(human).zip(self.max_bytes.map(human)) {
+            _ if self.holders.has_orphans => text!(
+                "Part of the dump is missing, so objects without a referrer count as roots, and a larger holder may be absent.",
+                "转储不完整，因此把没有引用者的对象当作根，且可能缺少更大的持有者。"
+            ),
+            _ if !self.heap.is_complete => text!(
+                "Part of the dump is missing, so a larger holder may be absent.",
+                "转储不完整，可能缺少更大的持有者。"
+            ),
+            Some((free, _)) if self.is_least => {
+                text!("At least {free} of the heap were free.", "堆中至少有 {free} 空闲。")
+            }
+            Some((free, max)) => text!("{free} of {max} were free.", "{max} 中有 {free} 空闲。"),
+            None => text!(
+                "The evidence lacks the heap's size: if -Xmx is far above {live}, the failed allocation is the cause.",
+                "证据中没有堆的大小：若 -Xmx 远大于 {live}，则原因是那次失败的分配。",
+                live = human(self.holders.live_bytes)
+            ),
+        };
+        let waste = (self.holders.wasted_bytes > self.holders.live_bytes / LEAST_SHARE).then(|| {
+            text!(
+                "Another {size} were unusable, because the collector gives whole regions to each large array (G1's humongous objects).",
+                "另有 {size} 无法使用，因为收集器为每个大数组分配整数个区域（G1 的巨型对象）。",
+                size = human(self.holders.wasted_bytes)
+            )
+        });
+        Explanation::says(sentence).and(waste.map(Explanation::says))
     }
 
     fn proof(&self, says: Text) -> Proof {
@@ -61,19 +122,84 @@ impl<'a> Measured<'a> {
         Some(Explanation::new(cause, vec![Remedy::new(action, false)]))
     }
 
-    fn explain(&self, model: &Model<'_>) -> Explanation {
+    fn suspect(&self) -> Option<&'a Holder> {
         let Holders { largest, live_bytes, .. } = self.holders;
-        // In an incomplete dump, a holder's share is measured against the whole dump's size, because the missing part may
-        // contain larger holders or the only references to other objects.
-        let least =
-            if self.heap.is_complete { live_bytes / LEAST_SHARE } else { self.heap.size_bytes / LEAST_SHARE };
-        let Some(first) = largest.first().filter(|first| first.bytes >= least) else {
+        let fixed = self.fixed_bytes();
+        let rest = live_bytes.saturating_sub(fixed);
+        let mut growing = largest.iter().filter(|holder| !KnownHolder::of(holder).is_fixed);
+        let first = growing.clone().next().filter(|first| first.bytes >= (rest / 4).max(fixed / 24));
+        // Among holders of similar size, the one that the failed thread was enlarging comes first.
+        let first = first.map(|first| {
+            growing.find(|other| other.was_growing && other.bytes >= first.bytes / 2).unwrap_or(first)
+        });
+        // The missing part of a dump may contain larger holders.
+        let all = if self.heap.is_complete { *live_bytes } else { self.heap.size_bytes };
+        first.or(largest.first().filter(|first| first.bytes >= all / LEAST_SHARE))
+    }
+
+    /// Whether the failed allocation explains the failure better than any holder does.
+    fn blames_allocation(&self, thread: &FailedThread) -> bool {
+        let suspect = self.suspect();
+        let Some((free, max)) = self.free_bytes().zip(self.max_bytes) else {
+            return suspect.is_none_or(|holder| KnownHolder::of(holder).id == "jvm-table")
+                && self.heap.is_complete;
+        };
+        let suspect = suspect.filter(|holder| !KnownHolder::of(holder).is_fixed);
+        let held = suspect.map_or(0, |holder| holder.bytes);
+        let much = (max.saturating_sub(self.fixed_bytes()) / 4).max(max / 8).max(RESERVE_BYTES);
+        let row = heap_allocation::row(self, thread);
+        let is_for_suspect = suspect.is_some_and(|holder| {
+            // An array that doubles needs three times its size within one generation.
+            let was_doubling = holder.was_growing && held >= free / 6;
+            // The free heap may have had no place for another of the holder's arrays.
+            let largest = holder.largest_object_bytes;
+            let has_large_entries =
+                largest >= free / 4 && held / 2 >= largest && thread.requested_bytes.is_none();
+            was_doubling
+                || has_large_entries
+                || (row.is_some_and(|row| row.id == holder.key()) && held >= free / 2)
+        });
+        match thread.requested_bytes {
+            Some(requested) if requested >= much.max(held) => true,
+            // A small request fails only in a full heap. Another thread may have freed memory before the dump.
+            Some(requested) if requested < free / 8 => false,
+            _ => self.heap.is_complete && free >= much && !is_for_suspect,
+        }
+    }
+
+    fn by_allocation(&self, thread: &FailedThread) -> Explanation {
+        let cause = text!(
+            "Only {live} were in use at the failure, so one allocation was too large.",
+            "故障时只用了 {live}，说明是某一次分配过大。",
+            live = human(self.holders.live_bytes)
+        );
+        let row = heap_allocation::row(self, thread);
+        let candidate = self.suspect().filter(|holder| {
+            !KnownHolder::of(holder).is_fixed
+                && row.is_none_or(|row| row.id != holder.key())
+                && self.max_bytes.is_some_and(|max| holder.bytes >= max / 4)
+        });
+        let candidate = candidate.map(|holder| {
+            let holds = describe(holder, self.holders.live_bytes);
+            let mut fixes = heap_fixes::of(self, KnownHolder::of(holder), Some(holder)).remedies;
+            fixes.truncate(1);
+            for fix in &mut fixes {
+                let action = &fix.action;
+                fix.action = text!("only if the candidate keeps growing: {action}", "仅当候选持有者持续增长时：{action}"; action);
+            }
+            Explanation::new(text!("The largest holder is only a candidate: {holds}", "最大的持有者只是候选原因：{holds}"; holds), fixes)
+        });
+        Explanation::says(cause).and(Some(heap_allocation::too_large(self, thread))).and(candidate)
+    }
+
+    fn by_holder(&self) -> Explanation {
+        let Holders { largest, live_bytes, configuration, .. } = self.holders;
+        let Some(first) = self.suspect() else {
             if !self.heap.is_complete {
-                let cause = text!(
-                    "Part of the dump is missing, and the rest shows no holder.",
-                    "转储不完整，其余部分看不出持有者。"
+                return Explanation::new(
+                    text!("The dump shows no holder.", "转储中看不出持有者。"),
+                    vec![fixes::inspect_heap()],
                 );
-                return Explanation::new(cause, vec![fixes::inspect_heap()]);
             }
             let cause = text!(
                 "No holder has a tenth of the {live} of live objects, so the heap is too small for the whole.",
@@ -82,96 +208,47 @@ impl<'a> Measured<'a> {
             );
             return Explanation::new(cause, vec![Remedy::new(text!("raise -Xmx", "提高 -Xmx"), true)]);
         };
-        let main: Vec<_> = largest.iter().take(3).filter(|holder| holder.bytes >= first.bytes / 2).collect();
-        let mut sentences =
-            vec![describe(first, *live_bytes), self.fill(model, Some(first), KnownHolder::of(first).cause)];
-        sentences.extend(first.sources.as_ref().map(sources));
-        sentences.extend(main.iter().skip(1).map(|holder| {
-            let (field, share) = (short_step(&holder.field), percent(holder.bytes, *live_bytes));
-            text!("{field} holds another {share} %.", "{field} 另占 {share} %。")
-        }));
-        let mut found = Explanation::new(Text::join(&sentences, " ", ""), Vec::new());
-        if first.known.is_none() {
-            let plugin = || is_tiered_plugin(&first.field).then(|| vec![fixes::shrink_plugin()]);
-            found
-                .remedies
-                .extend(known_owner::by_field(model, &first.field).or_else(plugin).unwrap_or_default());
+        let owner = first
+            .owner
+            .as_ref()
+            .map(named)
+            .map(|name| text!("It belongs to the {name}.", "它属于{name}。"; name));
+        let release = configuration.release.as_ref().filter(|_| first.path.iter().any(|step| is_kafka(step)));
+        let release =
+            release.map(|release| text!("Kafka's release is {release}.", "Kafka 版本为 {release}。"));
+        let mut found = Explanation::says(describe(first, *live_bytes))
+            .and(owner.map(Explanation::says))
+            .and(Some(heap_fixes::of(self, KnownHolder::of(first), Some(first))))
+            .and(first.sources.as_ref().map(sources).map(Explanation::says))
+            .and(release.map(Explanation::says));
+        let others = largest
+            .iter()
+            .take(3)
+            .filter(|other| !std::ptr::eq(*other, first) && other.bytes >= first.bytes / 2);
+        for other in others.clone() {
+            let (field, share) = (short_step(&other.field), percent(other.bytes, *live_bytes));
+            // A further holder contributes only its best fix, and only if it is in the table of known holders.
+            let mut fixes = heap_fixes::of(self, KnownHolder::of(other), Some(other)).remedies;
+            fixes.truncate(usize::from(other.known.is_some()));
+            found = found.and(Some(Explanation::new(
+                text!("{field} holds another {share} %.", "{field} 另占 {share} %。"),
+                fixes,
+            )));
         }
-        for (rank, holder) in main.into_iter().enumerate() {
-            // Each holder after the largest contributes only its best fix, and only if it is in the table of known holders.
-            let count = if rank == 0 { usize::MAX } else { usize::from(holder.known.is_some()) };
-            for (place, (fix, needs_restart)) in KnownHolder::of(holder).fixes.iter().take(count).enumerate()
-            {
-                let action = self.fill(model, Some(holder), *fix);
-                let action = match library_fix(holder).filter(|_| place == 0) {
-                    Some(library) => {
-                        text!("{library}; otherwise {action}", "{library}；否则{action}"; library, action)
-                    }
-                    None => action,
-                };
-                found.remedies.push(Remedy::new(action, *needs_restart));
-            }
-            let path: Vec<_> = holder.path.iter().map(|step| short_step(step)).collect();
-            let (path, bytes) = (path.join(" → "), exact(holder.bytes));
+        for holder in [first].into_iter().chain(others) {
+            let (path, bytes) = (path(holder), exact(holder.bytes));
             found.evidence.push(self.proof(text!("{path}: {bytes} bytes", "{path}：{bytes} 字节")));
         }
-        found
+        let fixed = if KnownHolder::of(first).is_fixed { 0 } else { self.fixed_bytes() };
+        if first.bytes >= live_bytes.saturating_sub(fixed) / 3 {
+            return found;
+        }
+        let caveat = text!(
+            "Unconfirmed: no holder dominates, so the heap may just be too small. A candidate:",
+            "未经证实：没有哪个持有者占主导，也可能只是堆偏小。候选原因："
+        );
+        Explanation::says(caveat).and(Some(found))
     }
-
-    /// Fills in the placeholders of a text from the table of known holders.
-    fn fill(&self, model: &Model<'_>, holder: Option<&Holder>, words: [&str; 2]) -> Text {
-        let heap = self.max_bytes.unwrap_or(self.holders.live_bytes);
-        let part = |parts: u64| (heap / parts / MIB).max(1) * MIB;
-        // Kafka refuses a `queued.max.request.bytes` below the maximum size of one request, and may exceed that limit by one
-        // request.
-        let requests = match model.facts.setting("socket.request.max.bytes") {
-            request if request <= heap / 2 => format!("queued.max.request.bytes={request}"),
-            _ => format!("queued.max.request.bytes={0} and socket.request.max.bytes={0}", part(4)),
-        };
-        let field =
-            holder.map(|holder| short_step(holder.application_field.as_ref().unwrap_or(&holder.field)));
-        let each = holder.and_then(|holder| holder.bytes.checked_div(holder.entries.as_ref()?.1));
-        let [en, zh] = words.map(|text| {
-            text.replace("{requests}", &requests)
-                .replace("{eighth}", &part(8).to_string())
-                .replace("{fetch}", &part(24).min(16 * MIB).to_string())
-                .replace("{fewer}", &(heap / 8 / each.unwrap_or(MIB).max(1)).max(1).to_string())
-                .replace("{field}", field.as_deref().unwrap_or_default())
-        });
-        Text { en, zh }
-    }
-}
-
-/// The part of a field's package that names its project, such as `org.h2` or `reactor`. `None` in the default package.
-fn package_root(field: &str) -> Option<&str> {
-    let package = field.rsplitn(3, '.').nth(2)?;
-    let root = pattern!(r"^(?:(?:org\.apache|(?:com|io)\.github|com|org|net|dev|[a-z]{2})\.)?[^.]+");
-    root.find(package).map(|root| root.as_str())
-}
-
-/// Returns the advice for an unrecognized holder of heap memory that lies deep inside one library, which the user may be
-/// unable to change. The advice is worded conditionally, because a dump does not show which packages are the user's own.
-fn library_fix(holder: &Holder) -> Option<Text> {
-    let is_other = |step: &str| !step.contains(' ') && !is_jdk(step) && !is_kafka(step);
-    if KnownHolder::of(holder).id != "unknown" || !is_other(&holder.field) {
-        return None;
-    }
-    let root = package_root(&holder.field)?;
-    let mut steps = holder.path.iter().rev();
-    if steps.clone().take_while(|step| package_root(step) == Some(root)).count() < LIBRARY_STEPS {
-        return None;
-    }
-    let user = steps.find(|step| is_other(step) && package_root(step) != Some(root));
-    Some(match user.map(|step| short_step(step)) {
-        Some(field) => text!(
-            "if {root} is a library, limit the data that it keeps for {field}",
-            "若 {root} 是第三方库，限制它为 {field} 保留的数据量"
-        ),
-        None => text!(
-            "if {root} is a library, limit the data that the application keeps in it",
-            "若 {root} 是第三方库，限制应用存放在其中的数据量"
-        ),
-    })
 }
 
 /// Cites the heap dump as evidence that the heap ran out, if the JVM wrote it on an OutOfMemoryError that was not about
@@ -185,71 +262,59 @@ pub(super) fn failure(model: &Model<'_>) -> Option<Proof> {
 
 /// Whether the heap dump was written because Metaspace ran out, rather than the heap. The JVM writes a dump in both cases.
 fn is_of_metaspace(model: &Model<'_>) -> bool {
-    Measured::of(model).is_some_and(|found| found.holders.is_loading_class && found.fills(75) == Some(false))
+    Measured::of(model).is_some_and(|found| {
+        let top = found.holders.failed_thread.as_ref().and_then(|thread| thread.stack.first());
+        top.is_some_and(|method| method.contains(".defineClass")) && found.fills(75) == Some(false)
+    })
 }
 
-/// The method that was running when the failure recorded in the heap dump occurred.
-pub(super) fn failed_in(model: &Model<'_>) -> Option<String> {
-    Measured::of(model)?.holders.failed_in.as_deref().map(short_step)
+/// Says where the allocation that a dump records failed.
+pub(super) fn failed_in(model: &Model<'_>) -> Option<Text> {
+    let thread = Measured::of(model)?.holders.failed_thread.as_ref()?;
+    let method = short_step(thread.callers().next().or(thread.stack.first().map(String::as_str))?);
+    let name = thread
+        .name
+        .as_ref()
+        .map_or(Text::verbatim(""), |name| text!(" (thread \"{name}\")", "（线程 \"{name}\"）"));
+    Some(match thread.requested_bytes.map(human) {
+        Some(size) => {
+            text!("an allocation of {size} failed in {method}{name}", "{method} 中 {size} 的分配失败{name}"; name)
+        }
+        None => text!("an allocation failed in {method}{name}", "{method} 中的分配失败{name}"; name),
+    })
 }
 
-/// Explains a heap failure by the holders in a dump of the full heap. A dump from after a restart, or of a single huge
-/// allocation, shows only unrelated holders.
-pub(super) fn explain(model: &Model<'_>) -> Option<Explanation> {
+/// Explains a heap failure by a dump. A dump from another time explains the `logged` failure only if its heap is filling up.
+pub(super) fn explain(model: &Model<'_>, logged: Option<&OutOfMemory>) -> Option<Explanation> {
     let found = Measured::of(model)?;
-    // An array that doubles needs three times its size within one GC generation, so growing it can fail even in a mostly
-    // empty heap.
-    let is_growing =
-        found.holders.largest.first().is_some_and(|first| {
-            first.known.is_none() && percent(first.bytes, found.holders.live_bytes) >= 70
-        });
-    // If the heap is half empty and the failing method is known to allocate one large buffer, that buffer explains the
-    // failure better than the live objects do.
-    let is_one_buffer = failed_in(model).is_some_and(|method| KnownHolder::allocated_in(&method).is_some())
-        && found.fills(50) == Some(false);
-    let is_full = match found.heap.is_of_failure {
-        true if is_one_buffer => false,
-        true => !found.heap.is_complete || found.fills(if is_growing { 15 } else { 25 }) != Some(false),
-        false => found.fills(50) == Some(true),
+    let Some(thread) = &found.holders.failed_thread else {
+        let is_explained =
+            logged.is_some_and(|failure| response(model, failure) == Some(Response::WrongProtocol));
+        let caveat = text!("The dump was not written at the failure.", "该转储不是在故障时写出的。");
+        return found
+            .fills(if is_explained { 90 } else { 50 })?
+            .then(|| found.by_holder().and(Some(Explanation::says(caveat))).and(Some(found.space())));
     };
-    is_full.then(|| found.explain(model).and(found.unreached()))
+    let explanation = match (heap_allocation::foreign(&found, thread), found.unreached()) {
+        (Some(foreign), _) => foreign,
+        (None, unreached @ Some(_)) if found.fills(25) == Some(false) => return unreached,
+        (None, unreached @ Some(_)) => return Some(found.by_holder().and(unreached)),
+        (None, None) if found.blames_allocation(thread) => found.by_allocation(thread),
+        (None, None) => found.by_holder(),
+    };
+    Some(explanation.and(Some(found.space())))
 }
 
-/// Explains why the heap dump of a failure reveals no holder of the memory.
+/// Says why the graph of the heap dump could not be built.
 pub(super) fn without_holder(model: &Model<'_>) -> Option<Explanation> {
-    if let Err(why) = &model.heap?.holders {
-        let cause = text!("The doctor {why}.", "{why}。"; why);
-        return Some(Explanation::new(cause, Vec::new()));
-    }
-    let found = Measured::of(model).filter(|found| found.heap.is_of_failure)?;
-    if let Some(unreached) = found.unreached() {
-        return Some(unreached);
-    }
-    let (live, max) = (human(found.holders.live_bytes), human(found.max_bytes?));
-    let cause = text!(
-        "Only {live} of {max} were in use at the failure, so one allocation was too large.",
-        "故障时 {max} 中只用了 {live}，说明是某一次分配过大。"
-    );
-    if let Some(row) = failed_in(model).and_then(|method| KnownHolder::allocated_in(&method)) {
-        let fixes =
-            row.fixes.iter().map(|(fix, restart)| Remedy::new(found.fill(model, None, *fix), *restart));
-        let known = Explanation::new(found.fill(model, None, row.cause), fixes.collect());
-        return Some(Explanation::new(cause, Vec::new()).and(Some(known)));
-    }
-    let check = failed_in(model).map(|method| {
-        let action = text!(
-            "check the size that {method} allocates; if it is right, raise -Xmx",
-            "检查 {method} 申请的大小；若无误，则提高 -Xmx"
-        );
-        Remedy::new(action, true)
-    });
-    Some(Explanation::new(cause, vec![check.unwrap_or_else(fixes::inspect_heap)]))
+    let why = model.heap?.holders.as_ref().err()?;
+    Some(Explanation::says(text!("The doctor {why}.", "{why}。"; why)))
 }
 
 /// Reports a dump of a heap that has not run out yet, but is nearly full.
 pub(super) fn nearly_full(model: &Model<'_>) -> Option<Finding> {
     let found = Measured::of(model).filter(|found| found.fills(75) == Some(true))?;
-    let Explanation { cause, remedies, evidence } = found.explain(model);
+    let Explanation { cause, remedies, evidence } = found.by_holder().and(Some(found.space()));
     let (live, max) = (human(found.holders.live_bytes), human(found.max_bytes?));
     let title = text!(
         "The heap is nearly full: {live} of {max} are live",

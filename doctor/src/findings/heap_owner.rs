@@ -137,6 +137,13 @@ fn allocates_transfer(failure: &OutOfMemory) -> bool {
         || matches!(Owner::of(failure), Owner::Code(frame) if pattern!(r"kafka\.(?:common\.)?network\.").is_match(frame))
 }
 
+pub(super) fn agree_on_protocols() -> Text {
+    text!(
+        "make listener.security.protocol.map and advertised.listeners agree on all nodes",
+        "使所有节点的 listener.security.protocol.map 与 advertised.listeners 保持一致"
+    )
+}
+
 fn by_stack(model: &Model<'_>, failure: &OutOfMemory) -> Option<Explanation> {
     let Model { facts, details, .. } = *model;
     let owner = Owner::of(failure);
@@ -200,10 +207,7 @@ fn by_stack(model: &Model<'_>, failure: &OutOfMemory) -> Option<Explanation> {
                 "The broker failed while allocating another node's response; usually it sent plaintext to a TLS listener.",
                 "Broker 在为另一节点的响应分配内存时失败；通常是用明文连接了 TLS 监听器。"
             ),
-            text!(
-                "make listener.security.protocol.map and advertised.listeners agree on all nodes",
-                "使所有节点的 listener.security.protocol.map 与 advertised.listeners 保持一致"
-            ),
+            agree_on_protocols(),
         )
     } else {
         return None;

@@ -196,14 +196,15 @@ impl<'a> Model<'a> {
         self
     }
 
-    /// The size of the heap by the JVM's flags, or else by a dump.
+    /// The size of the heap by a dump, or else by the JVM's flags, which may be from another run.
     pub(crate) fn max_heap(&self) -> Option<Cited<u64>> {
-        self.facts.max_heap.clone().or_else(|| {
+        let dumped = || {
             let heap = self.heap?;
             let value = heap.holders.as_ref().ok()?.max_heap_bytes?;
             let says = text!("maximum heap: {bytes} bytes", "堆上限：{bytes} 字节", bytes = exact(value));
             Some(Cited { value, proofs: vec![Proof { file: heap.path.clone(), line: 0, says }] })
-        })
+        };
+        dumped().or_else(|| self.facts.max_heap.clone())
     }
 
     /// Checks whether a cause can hold enough of the exhausted heap or direct memory to be stated, and words its explanation

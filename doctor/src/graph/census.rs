@@ -36,12 +36,13 @@ pub(super) const BUILT_IN_CLASSES: [&str; 12] = [
 ];
 
 /// The first entries in the table of reference labels. They stand for GC roots that no field names.
-pub(super) const BUILT_IN_LABELS: [&str; 4] =
-    ["threads", "local variables", "JVM roots", "small static fields"];
+pub(super) const BUILT_IN_LABELS: [&str; 5] =
+    ["threads", "local variables", "JVM roots", "small static fields", "objects without a referrer"];
 pub(super) const THREADS: u32 = 0;
 pub(super) const LOCALS: u32 = 1;
 pub(super) const JVM_ROOTS: u32 = 2;
 pub(super) const SMALL_STATICS: u32 = 3;
+pub(super) const ORPHANS: u32 = 4;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum LabelKind {
@@ -91,8 +92,9 @@ pub(super) struct Census {
     pub(super) is_over_limit: bool,
     /// The JVM's direct memory limit. It is read from a class that, unlike `java.nio.Bits`, is loaded in every JVM.
     pub(super) direct_limit_bytes: Option<u64>,
-    /// The symbols of the class and the field that hold the direct memory limit.
-    direct_limit_symbols: (u64, u64),
+    /// The symbols of the class, which has another name in JDK 8, and of the field that hold the direct memory limit.
+    vm_symbols: [u64; 2],
+    direct_limit_symbol: u64,
     class_by_serial: IdMap,
     methods: HashMap<(u32, u64), u32>,
     method_by_frame: IdMap,
@@ -107,6 +109,12 @@ pub(super) struct Census {
     /// Whether an object starts inside the space that the preceding array would need with 8-byte references, which proves
     /// that references are compressed.
     has_overlap: bool,
+    /// The address and the bytes of the elements of the previous object, if it was a primitive array.
+    last_elements: Option<(u64, u64)>,
+    /// The number of primitive arrays that have no space for the default header.
+    tight_arrays: u64,
+    /// Whether an array has no space for any header, which shows that the ids are not addresses.
+    has_false_addresses: bool,
 }
 
 /// Whether a primitive array may be the text of a name, so that the graph keeps its offset in the dump.
@@ -144,6 +152,12 @@ impl Census {
         if self.id_bytes == 8 && self.samples >= MIN_SAMPLES && !self.has_overlap { 8 } else { 4 }
     }
 
+    /// The size of an instance's header in the JVM. An array's has 4 bytes more.
+    pub(super) fn header_bytes(&self) -> u32 {
+        let is_compact = self.tight_arrays >= MIN_SAMPLES && !self.has_false_addresses;
+        if self.id_bytes == 8 && !is_compact { 12 } else { 8 }
+    }
+
     /// Returns the index of the class `id`, and assigns one if needed, because a dump may refer to a class before its
     /// record.
     #[inline]
@@ -171,6 +185,12 @@ impl Census {
     #[inline]
     fn object(&mut self, id: u64) {
         self.objects += 1;
+        if let Some((array, bytes)) = self.last_elements.take()
+            && id > array
+        {
+            self.tight_arrays += u64::from(id - array < bytes + 16);
+            self.has_false_addresses |= id - array < bytes + 12;
+        }
         if let Some((array, count)) = self.last_array.take()
             && id > array
         {
@@ -183,8 +203,10 @@ impl Census {
 impl Visitor for Census {
     fn utf8(&mut self, id: u64, bytes: &[u8]) {
         match bytes {
-            b"jdk/internal/misc/VM" => self.direct_limit_symbols.0 = id,
-            b"directMemory" => self.direct_limit_symbols.1 = id,
+            b"jdk/internal/misc/VM" | b"sun/misc/VM" => {
+                self.vm_symbols[usize::from(bytes.starts_with(b"sun"))] = id
+            }
+            b"directMemory" => self.direct_limit_symbol = id,
             _ => {}
         }
         self.symbols_end = self.at;
@@ -235,7 +257,10 @@ impl Visitor for Census {
         self.classes[index].fields = first..self.labels.len() as u32;
         self.classes[index].super_id = dump.super_id;
         for (name, kind, value) in dump.statics() {
-            if (self.classes[index].symbol, name) == self.direct_limit_symbols && value > 0 {
+            if name == self.direct_limit_symbol
+                && self.vm_symbols.contains(&self.classes[index].symbol)
+                && value > 0
+            {
                 self.direct_limit_bytes = Some(value);
             }
             if kind == FieldType::Object && value != 0 && !self.is_over_limit {
@@ -268,6 +293,7 @@ impl Visitor for Census {
 
     fn primitive_array(&mut self, _at: u64, id: u64, kind: FieldType, count: u32) -> Reading {
         self.object(id);
+        self.last_elements = Some((id, u64::from(count) * kind.size_bytes(0) as u64));
         self.array_words += if may_be_text(kind, count) { 2 } else { 0 };
         Reading::Skip
     }

@@ -9,7 +9,7 @@ use super::classes::Classes;
 use super::groups::Groups;
 use crate::known_holders::{KNOWN_HOLDERS, Process, is_kafka};
 
-const MAX_HOLDERS: usize = 12;
+pub(super) const MAX_HOLDERS: usize = 12;
 /// A field is reported as a holder only if it holds at least 1 % of the heap.
 const LEAST_SHARE: u64 = 100;
 /// Memory counts as accumulating in a field if the field's largest value is at least this many times the size of its own
@@ -34,6 +34,10 @@ pub(super) struct Choice {
     pub(super) sizes: BTreeMap<Key, u64>,
     /// For each object group, the index of the heap holder that it belongs to, if any.
     pub(super) holder_of: Vec<Option<u8>>,
+    /// For each holder that was merged into another, the key of that other holder and its own key.
+    pub(super) merged: Vec<(Key, Key)>,
+    /// For each object group, the key that it had before any merge.
+    keys: Vec<Option<Key>>,
 }
 
 impl Choice {
@@ -67,15 +71,43 @@ impl Choice {
             sizes.iter().map(|(key, bytes)| (*key, *bytes)).filter(|(_, bytes)| *bytes >= least).collect();
         holders.sort_by_key(|(_, bytes)| Reverse(*bytes));
         holders.truncate(MAX_HOLDERS);
-        let index_of =
-            |key: &Option<Key>| holders.iter().position(|(of, _)| Some(*of) == *key).map(|index| index as u8);
-        Self { holder_of: keys.iter().map(index_of).collect(), holders, sizes }
+        let mut choice = Self { holder_of: Vec::new(), holders, sizes, merged: Vec::new(), keys };
+        choice.number();
+        choice
     }
 
-    /// The holder whose topmost object group is `group`, if any.
+    fn number(&mut self) {
+        let index_of = |key: &Option<Key>| {
+            let key = self.owner((*key)?);
+            self.holders.iter().position(|(of, _)| *of == key).map(|index| index as u8)
+        };
+        self.holder_of = self.keys.iter().map(index_of).collect();
+    }
+
+    /// The key of the holder that `key` was merged into, or else `key` itself.
+    pub(super) fn owner(&self, key: Key) -> Key {
+        self.merged.iter().find(|(_, part)| *part == key).map_or(key, |(owner, _)| *owner)
+    }
+
+    /// Makes the holder `part` a part of the holder `owner`.
+    pub(super) fn merge(&mut self, owner: Key, part: Key) {
+        let bytes = self.sizes.remove(&part).unwrap_or(0);
+        self.holders.retain(|(key, _)| *key != part);
+        if let Some((_, sum)) = self.holders.iter_mut().find(|(key, _)| *key == owner) {
+            *sum = sum.saturating_add(bytes);
+            self.sizes.insert(owner, *sum);
+        }
+        self.holders.sort_by_key(|(_, bytes)| Reverse(*bytes));
+        self.merged.iter_mut().filter(|(of, _)| *of == part).for_each(|(of, _)| *of = owner);
+        self.merged.push((owner, part));
+        self.number();
+    }
+
+    /// The holder whose topmost object group is `group`, if any. The parts that were merged into a holder do not count.
     pub(super) fn begins_at(&self, groups: &Groups, group: u32) -> Option<u8> {
-        let holder = self.holder_of[group as usize];
-        holder.filter(|_| self.holder_of[groups.0[group as usize].parent as usize] != holder)
+        let (key, above) = (self.keys[group as usize], self.keys[groups.0[group as usize].parent as usize]);
+        self.holder_of[group as usize]
+            .filter(|holder| key != above && key == Some(self.holders[usize::from(*holder)].0))
     }
 }
 
@@ -87,13 +119,18 @@ fn known_keys(classes: &Classes, groups: &Groups, process: Process) -> Vec<Optio
     for (index, group) in groups.0.iter().enumerate().skip(1) {
         let (class, field) = (classes.declaring(group.label), classes.member(group.label));
         let above = || groups.labels_up(group.parent).map(|label| classes.declaring(label));
+        let inherited = keys[group.parent as usize].filter(|key| {
+            !matches!(key, Key::Known(row) if KNOWN_HOLDERS[usize::from(*row)].leads_anywhere && classes.is_outside_jdk(group.label))
+        });
         keys[index] = match is_kafka(&class) {
+            // A gauge is a closure, which can refer to any collection.
+            true if field == "metricValueProvider" && is_large(group.largest.0) => None,
             true => {
                 let row = KNOWN_HOLDERS.iter().position(|row| row.matches(process, &class, field, above()));
-                row.map(|row| Key::Known(row as u8)).or(keys[group.parent as usize])
+                row.map(|row| Key::Known(row as u8)).or(inherited)
             }
             false if is_large(group.largest.0) && classes.is_outside_jdk(group.label) => None,
-            false => keys[group.parent as usize],
+            false => inherited,
         };
     }
     keys

@@ -47,6 +47,25 @@ pub(super) enum Extra {
     Coder(u32),
     /// The machine words of a virtual thread's stack, which follow the fields in the JVM but not in the dump.
     StackWords(u32),
+    /// The offset of the instance's record in the dump, from which its numbers are read on demand.
+    Place,
+}
+
+impl Extra {
+    pub(super) fn words(self) -> usize {
+        match self {
+            Self::None => 0,
+            Self::Place => 2,
+            _ => 1,
+        }
+    }
+}
+
+/// Whether instances of a class may have the value of a setting, or the size of a failed allocation.
+fn has_numbers(name: &str) -> bool {
+    matches!(name, "java.lang.Integer" | "java.lang.Long" | "java.lang.Boolean")
+        || (is_kafka(name)
+            && matches!(short(name), "NetworkReceive" | "FetchConfig" | "ShareFetchConfig" | "Fetcher"))
 }
 
 #[derive(Debug, Clone, Default)]
@@ -62,6 +81,7 @@ pub(super) struct Layout {
     pub(super) is_transparent: bool,
     /// Whether the class only wraps other objects, so that its instances are not counted as entries of a collection.
     pub(super) is_container: bool,
+    pub(super) is_soft_reference: bool,
 }
 
 pub(super) struct Classes {
@@ -171,13 +191,16 @@ impl Classes {
 
     fn place_fields(&self, index: u32, layout: &mut Layout, slots: &mut Vec<Slot>) {
         let first = slots.len() as u32;
-        let mut bytes = if self.census.id_bytes == 8 { 12 } else { 8 };
+        let mut bytes = self.census.header_bytes();
+        if has_numbers(&self.name(index)) {
+            layout.extra = Extra::Place;
+        }
         let mut keeps_referent = false;
         let is_thread_local = self.name(index) == "java.lang.ThreadLocal$ThreadLocalMap$Entry";
         for class in self.lineage(index) {
             let name = self.name(class);
-            keeps_referent |=
-                matches!(name.as_str(), "java.lang.ref.SoftReference" | "java.lang.ref.FinalReference");
+            layout.is_soft_reference |= name == "java.lang.ref.SoftReference";
+            keeps_referent |= layout.is_soft_reference || name == "java.lang.ref.FinalReference";
             for label in self.census.classes[class as usize].fields.clone() {
                 let LabelKind::Field(kind) = self.census.labels[label as usize].kind else { continue };
                 let offset = layout.dumped_bytes;
@@ -210,6 +233,29 @@ impl Classes {
         layout.slots = first..slots.len() as u32;
     }
 
+    /// The offset and the size of a primitive field that `class` itself declares, within an instance's dumped fields.
+    pub(super) fn primitive(&self, class: u32, name: &str) -> Option<(usize, usize)> {
+        let mut offset = 0;
+        for label in self.census.classes[class as usize].fields.clone() {
+            let LabelKind::Field(kind) = self.kind(label) else { continue };
+            let size = kind.size_bytes(self.census.id_bytes);
+            if kind != FieldType::Object && self.member(label) == name {
+                return Some((offset, size));
+            }
+            offset += size;
+        }
+        None
+    }
+
+    /// For each class, what `find` returns for the nearest class of Kafka in its lineage. `find` gets that class and its
+    /// name without the package.
+    pub(super) fn by_kafka_class<T: Copy>(&self, find: impl Fn(u32, &str) -> Option<T>) -> Vec<Option<T>> {
+        let all = 0..self.layouts.len() as u32;
+        let own = |class| find(class, short(&Some(self.name(class)).filter(|name| is_kafka(name))?));
+        let declared: Vec<_> = all.clone().map(own).collect();
+        all.map(|class| self.lineage(class).find_map(|class| declared[class as usize])).collect()
+    }
+
     /// Iterates over `class` and then its superclasses.
     pub(super) fn lineage(&self, class: u32) -> impl Iterator<Item = u32> {
         let parent = |class: &u32| self.census.class_by_id.get(self.census.classes[*class as usize].super_id);
@@ -224,7 +270,7 @@ impl Classes {
     /// An upper bound on the size of all objects' data in the object graph, counted in 32-bit words.
     pub(super) fn words(&self) -> u64 {
         let of_classes = self.census.classes.iter().zip(&self.layouts).map(|(class, layout)| {
-            let each = layout.slots.len() as u64 + u64::from(!matches!(layout.extra, Extra::None));
+            let each = layout.slots.len() as u64 + layout.extra.words() as u64;
             // An instance record that is shorter than its class's layout takes no space in the graph.
             each * class.instances.min(class.dumped_bytes / u64::from(layout.dumped_bytes.max(1)))
         });
@@ -270,10 +316,7 @@ impl Classes {
     pub(super) fn known_allocators(&self) -> Vec<u32> {
         let methods =
             (0..self.census.labels.len() as u32).filter(|label| self.kind(*label) == LabelKind::Method);
-        let is_listed = |label: &u32| {
-            KnownHolder::allocated_in(&format!("{}.{}", short(&self.declaring(*label)), self.member(*label)))
-                .is_some()
-        };
+        let is_listed = |label: &u32| KnownHolder::is_allocator(&self.declaring(*label), self.member(*label));
         methods.filter(is_listed).take(MAX_ALLOCATORS).collect()
     }
 

@@ -1,10 +1,88 @@
-//! Recognizes a dump that the JVM wrote on an OutOfMemoryError: the top frame of one thread is that error's constructor.
+//! Finds the thread that ran out of memory, and what it was allocating. In a dump that the JVM wrote on an OutOfMemoryError,
+//! that thread's top frame is the error's constructor.
 
 use std::io;
 
+use super::census::LabelKind;
+use super::objects::Graph;
+use super::sources::{Named, SourceKind, thread_names};
+use super::tree::Tree;
 use crate::heap::Progress;
+use crate::heap::naming::is_jdk;
 use crate::heap::pass::walk_whole;
 use crate::hprof::{ClassDump, Header, Origin, Visitor, number};
+
+const MAX_FRAMES: usize = 64;
+/// The most unfinished receives whose sizes are read.
+const MAX_RECEIVES: usize = 1_000;
+
+#[derive(Debug, Clone)]
+pub(crate) struct FailedThread {
+    pub(crate) name: Option<String>,
+    /// The methods as `package.Class.method`, innermost first.
+    pub(crate) stack: Vec<String>,
+    /// A dump has no primitive local variables, so the size is known only for a request or response of Kafka.
+    pub(crate) requested_bytes: Option<u64>,
+    /// The topic, client or address that the thread was working on.
+    pub(crate) subject: Option<(SourceKind, String)>,
+}
+
+impl FailedThread {
+    pub(super) fn read(
+        origin: &Origin,
+        graph: &Graph<'_>,
+        tree: &Tree<'_>,
+        named: &Named,
+    ) -> io::Result<Option<Self>> {
+        let classes = graph.classes;
+        if graph.failed.serial.is_none() {
+            return Ok(None);
+        }
+        let methods = frames(graph).iter().skip(1).filter(|label| classes.kind(**label) == LabelKind::Method);
+        let locals = || graph.failed.locals.iter().map(|(_, object)| *object);
+        let mut thread = Self {
+            name: thread_names(origin, graph, &[graph.failed.thread])?.pop().flatten(),
+            stack: methods
+                .take(MAX_FRAMES)
+                .map(|label| format!("{}.{}", classes.declaring(*label), classes.member(*label)))
+                .collect(),
+            requested_bytes: None,
+            subject: named.first(origin, graph, locals(), |_| true)?,
+        };
+        if thread.callers().next().is_some_and(|method| method.contains(".NetworkReceive.read")) {
+            let receives = classes.by_kafka_class(|_, name| (name == "NetworkReceive").then_some(()));
+            let is_waiting = |object: &u32| {
+                receives[graph.class(*object) as usize].is_some() && graph.field(*object, "buffer").is_none()
+            };
+            // A truncated dump has no local variables, so any receive without a buffer may be the one that failed.
+            let all = tree.objects().take_while(|_| graph.failed.locals.is_empty());
+            let waiting = locals().chain(all).filter(is_waiting).take(MAX_RECEIVES);
+            let fields: Vec<_> = waiting.map(|object| (object, "requestedBufferSize")).collect();
+            let largest = graph.numbers(origin, &fields)?.into_iter().flatten().max();
+            thread.requested_bytes = largest.filter(|bytes| *bytes > 0).map(i64::unsigned_abs);
+        }
+        Ok(Some(thread))
+    }
+
+    /// The methods that wanted the memory, without those of the JDK and of Kafka's pools, which only allocate it.
+    pub(crate) fn callers(&self) -> impl Iterator<Item = &str> {
+        self.stack
+            .iter()
+            .map(String::as_str)
+            .filter(|method| !is_jdk(method) && !method.ends_with(".tryAllocate"))
+    }
+}
+
+fn frames<'a>(graph: &Graph<'a>) -> &'a [u32] {
+    graph.failed.serial.and_then(|serial| graph.classes.census.stacks.get(&serial)).map_or(&[], |stack| stack)
+}
+
+/// The collections and buffers that the failed thread was enlarging: the local variables of the JDK's methods at the top of
+/// its stack.
+pub(super) fn enlarged(graph: &Graph<'_>) -> Vec<u32> {
+    let depth = frames(graph).iter().take_while(|label| !graph.classes.is_outside_jdk(**label)).count();
+    graph.failed.locals.iter().filter(|(frame, _)| *frame < depth).map(|(_, object)| *object).collect()
+}
 
 #[derive(Default)]
 struct Search {
@@ -15,19 +93,22 @@ struct Search {
     frame: Option<u64>,
     thread: Option<u32>,
     has_seen_heap: bool,
+    is_broker: bool,
 }
 
-/// Finds the serial number of the thread that ran out of memory. It reads only the beginning of the heap dump.
-pub(super) fn failed_thread(origin: &Origin, header: &Header) -> io::Result<Option<u32>> {
+/// Finds the serial number of the thread that ran out of memory, and whether the JVM has a broker's classes. It reads only
+/// the beginning of the heap dump.
+pub(super) fn glance(origin: &Origin, header: &Header) -> io::Result<(Option<u32>, bool)> {
     let mut search = Search { id_bytes: header.id_bytes, ..Search::default() };
     walk_whole(origin, header, &Progress::default(), &mut search)?;
-    Ok(search.thread)
+    Ok((search.thread, search.is_broker))
 }
 
 impl Visitor for Search {
     fn utf8(&mut self, id: u64, bytes: &[u8]) {
         match bytes {
             b"java/lang/OutOfMemoryError" => self.class_name = Some(id),
+            b"kafka/server/KafkaConfig" => self.is_broker = true,
             b"<init>" => self.method_name = Some(id),
             _ => {}
         }

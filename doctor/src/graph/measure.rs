@@ -1,6 +1,9 @@
 //! Measures each chosen heap holder in the object graph: its entries, the bytes that it retains, and the application field
 //! that it belongs to.
 
+use std::cmp::Reverse;
+
+use super::ClassUse;
 use super::census::{LabelKind, key};
 use super::choice::Choice;
 use super::classes::TRANSPARENT;
@@ -16,43 +19,80 @@ const MAX_ENTRY_CLASSES: usize = 1 << 16;
 /// The most closures and collection nodes that are searched to find which application field a heap holder belongs to.
 const MAX_WRAPPERS: usize = 8;
 
-/// For each holder, the class of the collection entries that reach the most bytes, and the number of those entries.
-pub(super) fn entries(
+/// How many of a holder's classes are reported.
+const MAX_CLASSES: usize = 5;
+
+/// The objects of one class in one holder.
+#[derive(Default)]
+struct Tally {
+    holder: u8,
+    class: u32,
+    objects: u64,
+    bytes: u64,
+    /// The objects that are directly in the holder's collections, and the bytes that they reach.
+    entries: u64,
+    entry_bytes: u64,
+}
+
+#[derive(Clone, Default)]
+pub(super) struct Contents {
+    /// The class of the collection entries that reach the most bytes, and the number of those entries.
+    pub(super) entries: Option<(String, u64)>,
+    pub(super) classes: Vec<ClassUse>,
+    pub(super) largest_object_bytes: u64,
+}
+
+/// What each holder consists of.
+pub(super) fn contents(
     graph: &Graph<'_>,
     tree: &Tree<'_>,
     groups: &Groups,
     choice: &Choice,
-) -> Vec<Option<(u32, u64)>> {
+) -> Vec<Contents> {
     let begins: Vec<_> = (0..groups.0.len() as u32).map(|group| choice.begins_at(groups, group)).collect();
-    // Tally the objects by heap holder and Java class. Each tuple has the bytes, the holder, the class and the number of
-    // objects.
-    let mut tallies: Vec<(u64, u8, u32, u64)> = Vec::new();
-    let mut places = IdMap::default();
+    let mut found = vec![Contents::default(); choice.holders.len()];
+    let (mut tallies, mut places) = (Vec::<Tally>::new(), IdMap::default());
     for object in tree.objects() {
-        let Some(holder) = begins[tree.mark[object as usize] as usize] else { continue };
+        let group = tree.mark[object as usize] as usize;
+        let Some(holder) = choice.holder_of[group] else { continue };
         let (class, parent) = (graph.class(object), tree.parent[object as usize]);
-        if graph.layout(object).is_container {
-            continue;
-        }
+        let largest = &mut found[usize::from(holder)].largest_object_bytes;
+        *largest = graph.bytes(object).max(*largest);
         let place = match places.get(key(holder.into(), class)) {
             Some(place) => place as usize,
             None if tallies.len() == MAX_ENTRY_CLASSES => continue,
             None => {
                 places.insert(key(holder.into(), class), tallies.len() as u32);
-                tallies.push((0, holder, class, 0));
+                tallies.push(Tally { holder, class, ..Tally::default() });
                 tallies.len() - 1
             }
         };
-        let (bytes, .., count) = &mut tallies[place];
-        *count += 1;
-        if parent == ROOT || graph.class(parent) != class {
-            *bytes = bytes.saturating_add(tree.below[object as usize]);
+        let tally = &mut tallies[place];
+        tally.objects += 1;
+        tally.bytes = tally.bytes.saturating_add(graph.bytes(object));
+        if begins[group].is_some() && !graph.layout(object).is_container {
+            tally.entries += 1;
+            if parent == ROOT || graph.class(parent) != class {
+                tally.entry_bytes = tally.entry_bytes.saturating_add(tree.below[object as usize]);
+            }
         }
     }
-    let largest = |holder: usize| tallies.iter().filter(|tally| usize::from(tally.1) == holder).max();
-    (0..choice.holders.len())
-        .map(|holder| largest(holder).map(|(.., class, count)| (*class, *count)))
-        .collect()
+    tallies.sort_unstable_by_key(|tally| (tally.holder, Reverse(tally.bytes), tally.class));
+    for same in tallies.chunk_by(|one, other| one.holder == other.holder) {
+        let contents = &mut found[usize::from(same[0].holder)];
+        let entries = same
+            .iter()
+            .filter(|tally| tally.entries > 0)
+            .max_by_key(|tally| (tally.entry_bytes, tally.class));
+        contents.entries = entries.map(|tally| (graph.classes.name(tally.class), tally.entries));
+        let named = |tally: &Tally| ClassUse {
+            name: graph.classes.name(tally.class),
+            objects: tally.objects,
+            bytes: tally.bytes,
+        };
+        contents.classes = same.iter().take(MAX_CLASSES).map(named).collect();
+    }
+    found
 }
 
 /// For each holder, the bytes that become garbage if its fields are cleared. Local variables that point into it are ignored,

@@ -5,15 +5,19 @@
 //! memory follows the classes, not the objects. Input is untrusted.
 //!
 //! The graph is not built for `--verify`, nor for a direct memory failure: when the log has only that error, or the dump's
-//! direct pool is more than half full. `--holders` builds it for such a failure too.
+//! direct pool is more than half full. `--holders` builds it for such a failure too, and so does a broker's dump whose
+//! settings no other evidence gives.
 
+mod addresses;
 mod census;
 mod choice;
 mod classes;
+mod configuration;
 mod failure;
 mod groups;
 mod icicle;
 mod measure;
+mod merge;
 mod objects;
 mod scratch;
 mod sources;
@@ -28,13 +32,15 @@ use crate::evidence::{Bundle, MemoryKind};
 use crate::heap::pass::walk_whole;
 use crate::heap::{Heap, Options, Progress};
 use crate::hprof::{Header, Origin};
-use crate::known_holders::KnownHolder;
+use crate::known_holders::{KnownHolder, Process};
 use crate::language::{Text, text};
 use crate::report::{bytes, plain, size};
 use crate::temporary;
 
 use census::Census;
 use classes::Classes;
+pub(crate) use configuration::Configuration;
+pub(crate) use failure::FailedThread;
 pub(crate) use icicle::Icicle;
 use objects::{Graph, Lengths};
 use scratch::Scratch;
@@ -66,18 +72,32 @@ pub(crate) struct HeapUse {
     pub(crate) holders: Result<Holders, Text>,
 }
 
+impl HeapUse {
+    fn rank(&self) -> (bool, bool, u64) {
+        (self.is_of_failure, self.holders.is_ok(), self.time_ms)
+    }
+}
+
 #[derive(Debug, Clone)]
 pub(crate) struct Holders {
-    /// The bytes of all objects reachable from GC roots, with the sizes of HotSpot's default object layout.
+    /// The bytes of all objects reachable from GC roots, with the sizes of HotSpot's object layout.
     pub(crate) live_bytes: u64,
     pub(crate) live_objects: u64,
     /// The bytes of all other objects: garbage, or objects behind a reference that the dump omits.
     pub(crate) unreached_bytes: u64,
+    /// The live bytes that only soft references keep.
+    pub(crate) soft_bytes: u64,
+    /// The unusable rest of the regions of large arrays, at a failure.
+    pub(crate) wasted_bytes: u64,
+    /// Whether objects without a referrer count as live, because part of the dump is missing.
+    pub(crate) has_orphans: bool,
     pub(crate) max_heap_bytes: Option<u64>,
-    /// The first method outside the JDK on the stack of the thread that ran out of memory.
-    pub(crate) failed_in: Option<String>,
-    /// Whether the thread that ran out of memory was defining a class.
-    pub(crate) is_loading_class: bool,
+    /// A lower bound of the heap's size, for a dump that lacks the size itself.
+    pub(crate) least_heap_bytes: Option<u64>,
+    pub(crate) failed_thread: Option<FailedThread>,
+    pub(crate) configuration: Configuration,
+    /// How many clients, connections and tasks share the heap, by [`crate::known_holders::Sharers::id`].
+    pub(crate) sharers: BTreeMap<&'static str, u64>,
     /// The holders of heap memory, largest first. No byte is attributed to more than one holder.
     pub(crate) largest: Vec<Holder>,
     pub(crate) icicles: Vec<Icicle>,
@@ -90,19 +110,37 @@ pub(crate) struct Holder {
     pub(crate) known: Option<&'static KnownHolder>,
     /// The Java field that holds the heap memory, as `package.Class.field`.
     pub(crate) field: String,
+    /// The other fields that hold the same entries.
+    pub(crate) merged_fields: Vec<String>,
     /// The application's field that refers to the JDK object with `field`, or to the value of `field`. It is set only if
     /// `field` belongs to a JDK class.
     pub(crate) application_field: Option<String>,
     /// The reference path from a GC root to the holding field. If there are several paths, this is the one with the most
     /// bytes.
     pub(crate) path: Vec<String>,
+    /// The name of the thread at which the path begins.
+    pub(crate) thread: Option<String>,
+    /// The connector or state store that the largest value of the field belongs to.
+    pub(crate) owner: Option<(SourceKind, String)>,
     /// The heap bytes that are reached through the holding field.
     pub(crate) bytes: u64,
     /// The heap bytes that this holding field keeps alive and no other field does.
     pub(crate) retained_bytes: u64,
     /// The Java class of the entries that this heap holder contains, and the number of those entries.
     pub(crate) entries: Option<(String, u64)>,
+    /// The classes with the most bytes in the holder.
+    pub(crate) classes: Vec<ClassUse>,
+    pub(crate) largest_object_bytes: u64,
+    /// Whether the failed thread was enlarging one of the holder's collections or buffers.
+    pub(crate) was_growing: bool,
     pub(crate) sources: Option<Sources>,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct ClassUse {
+    pub(crate) name: String,
+    pub(crate) objects: u64,
+    pub(crate) bytes: u64,
 }
 
 impl Holder {
@@ -118,6 +156,10 @@ pub(crate) struct Sources {
     pub(crate) kind: SourceKind,
     /// The number of the holder's entries that were examined for a client, address, topic or group.
     pub(crate) examined: u64,
+    /// Whether the examined entries are a sample, and not the largest ones.
+    pub(crate) is_sample: bool,
+    /// Whether they have many different names.
+    pub(crate) is_varied: bool,
     pub(crate) largest: Vec<Source>,
 }
 
@@ -143,7 +185,7 @@ pub(crate) fn short_step(step: &str) -> String {
 
 /// The dump that says most about a failure: the last one that was written on an error, or else the last one.
 pub(crate) fn most_telling(heaps: &[HeapUse]) -> Option<&HeapUse> {
-    heaps.iter().max_by_key(|heap| (heap.is_of_failure, heap.holders.is_ok(), heap.time_ms))
+    heaps.iter().max_by_key(|heap| heap.rank())
 }
 
 /// As [`Bundle::read_dump`], and also finds what holds the heap, for [`crate::diagnosis::Diagnosis`] and
@@ -162,7 +204,21 @@ pub fn read_dump(
 ) -> Option<Heap> {
     let (heap, origin) = bundle.open_dump(file, options, progress)?;
     let is_wanted = scope == Scope::All || !is_direct_failure(bundle, &heap);
-    bundle.heaps.extend(analyze(&origin, &heap, is_wanted, progress, tell));
+    let lacks_settings =
+        !bundle.evidence.server_properties.iter().any(|found| found.value.has_all_listeners());
+    if let Some(found) =
+        analyze(&origin, &heap, |is_broker| is_wanted || (is_broker && lacks_settings), progress, tell)
+    {
+        if let Ok(Holders { configuration, .. }) = &found.holders
+            && configuration.process == Process::Broker
+            && most_telling(&bundle.heaps).is_none_or(|other| other.rank() <= found.rank())
+        {
+            bundle.adopt_settings(file, &configuration.settings);
+        }
+        if is_wanted || found.is_of_failure {
+            bundle.heaps.push(found);
+        }
+    }
     Some(heap)
 }
 
@@ -177,33 +233,35 @@ fn is_direct_failure(bundle: &Bundle, heap: &Heap) -> bool {
 }
 
 /// Finds the holders of a dump's heap. A dump that was written on an OutOfMemoryError is analyzed even if the caller did not
-/// ask for it.
+/// ask for it. `is_wanted` is told whether the dump is a broker's.
 pub(crate) fn analyze(
     origin: &Origin,
     heap: &Heap,
-    is_wanted: bool,
+    is_wanted: impl Fn(bool) -> bool,
     progress: &Progress,
     tell: &dyn Fn(&Text),
 ) -> Option<HeapUse> {
     let header = Header::read(origin).ok()?;
-    let failed_thread = failure::failed_thread(origin, &header).ok()?;
-    if !is_wanted && failed_thread.is_none() {
+    let (failed_thread, is_broker) = failure::glance(origin, &header).ok()?;
+    if !is_wanted(is_broker) && failed_thread.is_none() {
         return None;
     }
     let path = plain(&origin.path().display().to_string());
-    let found = find((origin, &header), failed_thread, progress, tell)
+    let condition = &heap.condition;
+    let is_complete =
+        condition.truncated.is_none() && !condition.end_missing && condition.problems.is_empty();
+    let found = find((origin, &header), failed_thread, is_complete, progress, tell)
         .unwrap_or_else(|error| Err(error.to_string().into()));
     let holders = found.map_err(|why| text!("cannot find what holds the heap in {path}: {why}", "无法确定 {path} 中是谁占用堆：{why}"; why));
     if let Err(why) = &holders {
         tell(why);
     }
-    let condition = &heap.condition;
     Some(HeapUse {
         path: origin.path().to_path_buf(),
         time_ms: header.time_ms,
         size_bytes: condition.size_bytes,
         is_of_failure: failed_thread.is_some(),
-        is_complete: condition.truncated.is_none() && !condition.end_missing && condition.problems.is_empty(),
+        is_complete,
         holders,
     })
 }
@@ -211,6 +269,7 @@ pub(crate) fn analyze(
 fn find(
     dump: (&Origin, &Header),
     failed_thread: Option<u32>,
+    is_complete: bool,
     progress: &Progress,
     tell: &dyn Fn(&Text),
 ) -> io::Result<Result<Holders, Text>> {
@@ -250,7 +309,11 @@ fn find(
     };
     let (wide, numbers) = scratch.split(lengths.objects);
     let (of_tree, of_graph) = numbers.split_at_mut(of_tree);
-    let graph = Graph::read(dump, &classes, lengths, (&mut *wide, of_graph), progress)?;
-    let tree = Tree::grow(&graph, wide, of_tree, progress);
-    summary::of(origin, &graph, tree, failed_thread).map(Ok)
+    let graph = Graph::read(dump, &classes, lengths, (&mut *wide, of_graph), failed_thread, progress)?;
+    let least_heap_bytes = addresses::least_heap_bytes(wide).filter(|_| header.id_bytes == 8);
+    let wasted_bytes = failed_thread.map_or(0, |_| addresses::wasted_bytes(&graph, wide));
+    // A collection precedes a failure, so its dump has no garbage that could pass for a lost root.
+    let lacks_roots = !is_complete && (failed_thread.is_some() || classes.census.roots == 0);
+    let tree = Tree::grow(&graph, wide, of_tree, lacks_roots, progress);
+    summary::of(origin, &graph, tree, least_heap_bytes, wasted_bytes).map(Ok)
 }

@@ -2,10 +2,11 @@
 //!
 //! Object 0 is null, and also stands for anything that the dump lacks.
 
+use std::collections::HashSet;
 use std::io;
 
 use super::census::{JVM_ROOTS, LOCALS, THREADS, may_be_text};
-use super::classes::{Classes, Extra, Layout};
+use super::classes::{Classes, Extra, Layout, TRANSPARENT};
 use crate::heap::Progress;
 use crate::heap::naming::is_jdk;
 use crate::heap::pass::walk_whole;
@@ -14,8 +15,10 @@ use crate::hprof::{FieldType, Header, Origin, Reading, Root, Visitor, number};
 
 /// The mean number of objects per bucket in the index that finds objects by their address.
 const OBJECTS_PER_BUCKET: usize = 8;
-/// The maximum number of bytes that are read of a Java string in the heap dump.
-const MAX_TEXT_BYTES: usize = 200;
+/// The maximum number of bytes that are read of a name in the heap dump.
+pub(super) const MAX_NAME_BYTES: usize = 200;
+/// The most local variables of the failed thread that are kept.
+const MAX_LOCALS: usize = 1_000;
 /// The maximum number of stack frames that are searched for a method known to allocate a heap holder's memory.
 const MAX_CALLERS: usize = 4;
 
@@ -69,16 +72,27 @@ pub(super) struct Graph<'a> {
     /// number of its non-null elements, then those elements. A short byte or char array has its offset in the dump.
     words: &'a [u32],
     pub(super) roots: &'a [RankedRoot],
+    pub(super) failed: FailedRoots,
+}
+
+/// The GC roots of the thread that ran out of memory.
+#[derive(Debug, Default)]
+pub(super) struct FailedRoots {
+    pub(super) serial: Option<u32>,
+    pub(super) thread: u32,
+    /// The local variables as the depth of their frame and their object, innermost first.
+    pub(super) locals: Vec<(usize, u32)>,
 }
 
 impl<'a> Graph<'a> {
-    /// Reads the object graph from the dump. `addresses` is scratch space with one element for each object, and is free
-    /// again afterwards.
+    /// Reads the object graph from the dump. `addresses` is scratch space with one element for each object, and has
+    /// their addresses afterwards.
     pub(super) fn read(
         (origin, header): (&Origin, &Header),
         classes: &'a Classes,
         lengths: Lengths,
         (addresses, numbers): (&mut [u64], &'a mut [u32]),
+        failed_thread: Option<u32>,
         progress: &Progress,
     ) -> io::Result<Self> {
         let (class, rest) = numbers.split_at_mut(lengths.objects);
@@ -99,6 +113,7 @@ impl<'a> Graph<'a> {
             start,
             words,
             roots,
+            failed: FailedRoots { serial: failed_thread, ..FailedRoots::default() },
             used: 0,
             rooted: 0,
             last: 0,
@@ -108,7 +123,8 @@ impl<'a> Graph<'a> {
         for (label, id) in &classes.census.statics {
             linker.add_root(1, *id, *label);
         }
-        let Linker { class, size, start, words, roots, rooted, .. } = linker;
+        let Linker { class, size, start, words, roots, rooted, mut failed, .. } = linker;
+        failed.locals.sort_unstable();
         let roots = &mut roots[..rooted];
         let of_jdk: Vec<bool> = (0..classes.layouts.len() as u32)
             .map(|class| classes.layouts[class as usize].is_container || is_jdk(&classes.name(class)))
@@ -119,7 +135,7 @@ impl<'a> Graph<'a> {
             }
         }
         roots.sort_unstable();
-        Ok(Self { classes, class, size, start, words, roots })
+        Ok(Self { classes, class, size, start, words, roots, failed })
     }
 
     /// The number of objects in the graph, including object 0, which stands for null.
@@ -176,6 +192,79 @@ impl<'a> Graph<'a> {
         Some(self.references(object)[slot]).filter(|value| *value != 0)
     }
 
+    /// The value of a static field. `class` has no package.
+    pub(super) fn static_field(&self, class: &str, name: &str) -> Option<u32> {
+        let is_field = |label| {
+            self.classes.member(label) == name && super::short(&self.classes.declaring(label)) == class
+        };
+        self.roots.iter().find(|[.., label]| is_field(*label)).map(|[_, object, _]| *object)
+    }
+
+    /// A collection, its nodes and its elements: at most `limit` objects.
+    pub(super) fn contents(&self, collection: u32, limit: usize) -> Vec<u32> {
+        let (mut objects, mut seen, mut next) = (vec![collection], HashSet::from([0, collection]), 0);
+        while let Some(&object) = objects.get(next).filter(|_| objects.len() < limit) {
+            let slots = self.classes.slots(self.layout(object));
+            if next == 0 || self.layout(object).is_container {
+                for (slot, &target) in self.references(object).iter().enumerate().take(limit - objects.len())
+                {
+                    let is_inside =
+                        slots.get(slot).is_none_or(|slot| self.classes.shown(slot.label) == TRANSPARENT);
+                    if is_inside && seen.insert(target) {
+                        objects.push(target);
+                    }
+                }
+            }
+            next += 1;
+        }
+        objects
+    }
+
+    /// The keys and values among the first `limit` objects of a map of Java or Scala.
+    pub(super) fn map_entries(&self, map: u32, limit: usize) -> Vec<(u32, u32)> {
+        const PAIRS: [(&str, &str); 7] = [
+            ("key", "value"),
+            ("key", "val"),
+            ("k", "v"),
+            ("k0", "v0"),
+            ("key1", "value1"),
+            ("key2", "value2"),
+            ("key3", "value3"),
+        ];
+        let nodes = self.contents(map, limit).into_iter().filter(|node| self.layout(*node).is_container);
+        nodes
+            .flat_map(|node| {
+                PAIRS
+                    .iter()
+                    .filter_map(move |(key, value)| Some((self.field(node, key)?, self.field(node, value)?)))
+            })
+            .collect()
+    }
+
+    /// The value of each integer or boolean field, if its object has an [`Extra::Place`]. The dump is read in order.
+    pub(super) fn numbers(&self, origin: &Origin, fields: &[(u32, &str)]) -> io::Result<Vec<Option<i64>>> {
+        let place = |(index, &(object, name)): (usize, &(u32, &str))| {
+            matches!(self.layout(object).extra, Extra::Place).then_some(())?;
+            let (offset, size) = self.classes.primitive(self.class(object), name)?;
+            let extra = self.start[object as usize] as usize + self.references(object).len();
+            let [high, low] = *self.words.get(extra..)?.first_chunk()?;
+            // A record has a tag, two ids and two numbers before its fields.
+            let before = 9 + 2 * self.classes.census.id_bytes + offset;
+            Some(((u64::from(high) << 32 | u64::from(low)) + before as u64, size, index))
+        };
+        let mut places: Vec<_> = fields.iter().enumerate().filter_map(place).collect();
+        places.sort_unstable();
+        let (mut numbers, mut reader) = (vec![None; fields.len()], origin.reader());
+        for same in places.chunk_by(|one, other| one.0 == other.0) {
+            let ((at, size, _), mut bytes) = (same[0], [0; 8]);
+            if reader.fill(at, &mut bytes[..size])? == size {
+                let value = i64::from_be_bytes(bytes) >> (64 - 8 * size);
+                same.iter().for_each(|(.., index)| numbers[*index] = Some(value));
+            }
+        }
+        Ok(numbers)
+    }
+
     /// The offset in the dump of a short `String`'s characters, and its `coder` field (Latin-1 or UTF-16).
     fn text_place(&self, object: u32) -> Option<(u64, Option<i64>)> {
         let array = self
@@ -192,7 +281,12 @@ impl<'a> Graph<'a> {
     }
 
     /// The text of each object that is a short `String`. The dump is read in order, so gzip is decompressed at most once.
-    pub(super) fn texts(&self, origin: &Origin, objects: &[u32]) -> io::Result<Vec<Option<String>>> {
+    pub(super) fn texts(
+        &self,
+        origin: &Origin,
+        objects: &[u32],
+        max_bytes: usize,
+    ) -> io::Result<Vec<Option<String>>> {
         let places =
             objects.iter().enumerate().filter_map(|(index, object)| Some((self.text_place(*object)?, index)));
         let mut places: Vec<_> = places.collect();
@@ -204,7 +298,7 @@ impl<'a> Graph<'a> {
             let at = at + self.classes.census.id_bytes as u64 + 5;
             reader.fill(at, &mut header)?;
             let Some(kind) = FieldType::from_number(header[4]) else { continue };
-            let mut bytes = vec![0; (number(&header[..4]) as usize * kind.size_bytes(0)).min(MAX_TEXT_BYTES)];
+            let mut bytes = vec![0; (number(&header[..4]) as usize * kind.size_bytes(0)).min(max_bytes)];
             reader.fill(at + 5, &mut bytes)?;
             let text = decode(kind, &bytes, coder);
             same.iter().for_each(|(_, index)| texts[*index] = Some(text.clone()));
@@ -289,6 +383,7 @@ struct Linker<'a, 'i> {
     start: &'a mut [u32],
     words: &'a mut [u32],
     roots: &'a mut [RankedRoot],
+    failed: FailedRoots,
     used: usize,
     rooted: usize,
     /// The index of the object that was read last. The next one usually follows it in memory.
@@ -320,7 +415,7 @@ impl Linker<'_, '_> {
     }
 
     fn array_bytes(&self, count: u32, element_bytes: u64) -> u64 {
-        u64::from(count) * element_bytes + if self.classes.census.id_bytes == 8 { 16 } else { 12 }
+        u64::from(count) * element_bytes + u64::from(self.classes.census.header_bytes()) + 4
     }
 
     fn add_root(&mut self, rank: u32, id: u64, label: u32) {
@@ -334,6 +429,19 @@ impl Linker<'_, '_> {
 
 impl Visitor for Linker<'_, '_> {
     fn root(&mut self, _at: u64, id: u64, root: Root) {
+        match root {
+            Root::Thread { thread, .. } if Some(thread) == self.failed.serial => {
+                self.failed.thread = self.index.find(id)
+            }
+            Root::JavaFrame { thread, frame }
+                if Some(thread) == self.failed.serial && self.failed.locals.len() < MAX_LOCALS =>
+            {
+                self.failed
+                    .locals
+                    .extend(usize::try_from(frame).ok().map(|frame| (frame, self.index.find(id))));
+            }
+            _ => {}
+        }
         let (rank, label) = match root {
             Root::Thread { .. } => (0, THREADS),
             Root::JniGlobal | Root::StickyClass | Root::Unknown => (2, JVM_ROOTS),
@@ -358,12 +466,12 @@ impl Visitor for Linker<'_, '_> {
     }
 
     #[inline]
-    fn instance(&mut self, _at: u64, id: u64, class: u64, fields: &[u8]) {
+    fn instance(&mut self, at: u64, id: u64, class: u64, fields: &[u8]) {
         let classes = self.classes;
         let class = classes.census.class_by_id.get(class).unwrap_or(0);
         let layout = &classes.layouts[class as usize];
         let slots = classes.slots(layout);
-        let words = slots.len() + usize::from(!matches!(layout.extra, Extra::None));
+        let words = slots.len() + layout.extra.words();
         if layout.is_array || fields.len() < layout.dumped_bytes as usize {
             return;
         }
@@ -389,6 +497,10 @@ impl Visitor for Linker<'_, '_> {
             }
             Extra::Coder(offset) => self.push(fields[offset as usize].into()),
             Extra::StackWords(_) => self.push(stack_words),
+            Extra::Place => {
+                self.push((at >> 32) as u32);
+                self.push(at as u32);
+            }
         }
     }
 

@@ -1,25 +1,31 @@
 //! Says who is behind a holder's largest entries: client ids, addresses, topics or group ids.
 //!
-//! Only the fields in [`NAMED`] are read, so no record and no credential can reach a report.
+//! Only the fields in [`NAMED`] and the tags in [`TAGS`] are read, so no record and no credential can reach a report.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BinaryHeap};
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::io;
 
 use super::choice::Choice;
-use super::objects::Graph;
-use super::tree::{ROOT, Tree};
-use super::{Source, Sources, short};
+use super::classes::Classes;
+use super::objects::{Graph, MAX_NAME_BYTES};
+use super::tree::Tree;
+use super::{Source, Sources};
 use crate::hprof::Origin;
-use crate::known_holders::is_kafka;
 use crate::pattern::pattern;
 use crate::secrets::redact;
 
 /// How many of the largest entries of a collection in a heap dump are examined for a client id, address, topic or group id.
 const SAMPLE: usize = 1_000;
 const MAX_SOURCES: usize = 3;
+/// Objects that have few of a holder's bytes describe it only if there are this many of them.
+const MIN_COUNT: u64 = 100;
 /// How many ancestors of an entry are searched for an entry of the same class, such as that of an outer map.
 const MAX_NESTING: usize = 12;
+/// The most objects that are searched in the tags of one metric.
+const MAX_TAG_OBJECTS: usize = 24;
+/// Topics and stores are grouped by prefix only if there are more than this many.
+const MAX_EXACT_NAMES: usize = 20;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum SourceKind {
@@ -29,11 +35,13 @@ pub(crate) enum SourceKind {
     ClientId,
     Address,
     Store,
+    Connector,
+    User,
 }
 
 /// Where to find names in a heap dump. Each row has a Kafka class, the path of fields from it to a name, and the kind of
-/// that name.
-const NAMED: [(&str, &[&str], SourceKind); 20] = [
+/// that name. A row without a class applies to any other class of Kafka that has its field.
+const NAMED: [(&str, &[&str], SourceKind); 33] = [
     ("ProducerStateManager", &["topicPartition", "topic"], SourceKind::Topic),
     ("GroupMetadata", &["groupId"], SourceKind::GroupId),
     ("ClassicGroup", &["groupId"], SourceKind::GroupId),
@@ -54,10 +62,95 @@ const NAMED: [(&str, &[&str], SourceKind); 20] = [
     ("InMemoryWindowStore", &["name"], SourceKind::Store),
     ("InMemorySessionStore", &["name"], SourceKind::Store),
     ("MemoryLRUCache", &["name"], SourceKind::Store),
+    ("KafkaChannel", &["id"], SourceKind::Address),
+    ("WorkerTask", &["id", "connector"], SourceKind::Connector),
+    ("CreatePartitionsRequestData$CreatePartitionsTopic", &["name"], SourceKind::Topic),
+    ("CreateTopicsRequestData$CreatableTopic", &["name"], SourceKind::Topic),
+    ("TopicImage", &["name"], SourceKind::Topic),
+    ("MetricName", &["tags"], SourceKind::ClientId),
+    ("", &["transactionalId"], SourceKind::TransactionalId),
+    ("", &["groupId"], SourceKind::GroupId),
+    ("", &["topicPartition", "topic"], SourceKind::Topic),
+    ("", &["topic"], SourceKind::Topic),
+    ("", &["topicName"], SourceKind::Topic),
+    ("", &["clientId"], SourceKind::ClientId),
+    ("", &["connectionId"], SourceKind::Address),
 ];
+
+/// The tags of a metric that say whose it is.
+const TAGS: [(&str, SourceKind); 5] = [
+    ("connector", SourceKind::Connector),
+    ("ip", SourceKind::Address),
+    ("user", SourceKind::User),
+    ("topic", SourceKind::Topic),
+    ("client-id", SourceKind::ClientId),
+];
+
+/// For each class, its row in [`NAMED`].
+pub(super) struct Named(Vec<Option<u8>>);
+
+impl Named {
+    pub(super) fn of(classes: &Classes) -> Self {
+        let listed =
+            classes.by_kafka_class(|_, name| NAMED.iter().position(|row| row.0 == name).map(|row| row as u8));
+        let others = classes.by_kafka_class(|class, _| {
+            let has = |field| {
+                classes.census.classes[class as usize]
+                    .fields
+                    .clone()
+                    .any(|label| classes.member(label) == field)
+            };
+            NAMED.iter().position(|(name, fields, _)| name.is_empty() && has(fields[0])).map(|row| row as u8)
+        });
+        Self(listed.into_iter().zip(others).map(|(listed, other)| listed.or(other)).collect())
+    }
+
+    fn row(&self, graph: &Graph<'_>, object: u32) -> Option<usize> {
+        self.0[graph.class(object) as usize].map(usize::from)
+    }
+
+    /// The name of the first of `objects` that has one of a wanted kind.
+    pub(super) fn first(
+        &self,
+        origin: &Origin,
+        graph: &Graph<'_>,
+        objects: impl Iterator<Item = u32>,
+        is_wanted: impl Fn(SourceKind) -> bool,
+    ) -> io::Result<Option<(SourceKind, String)>> {
+        let rows = objects.filter_map(|object| Some((object, NAMED[self.row(graph, object)?])));
+        let rows = rows.filter(|(_, (_, fields, kind))| *fields != ["key"] && is_wanted(*kind)).take(SAMPLE);
+        let (kinds, names): (Vec<_>, Vec<_>) =
+            rows.map(|(object, (_, fields, kind))| (kind, follow(graph, object, fields))).unzip();
+        let mut names = kinds.into_iter().zip(graph.texts(origin, &names, MAX_NAME_BYTES)?);
+        Ok(names.find_map(|(kind, name)| Some((kind, shown(kind, &name?)?))))
+    }
+}
+
+fn follow(graph: &Graph<'_>, object: u32, fields: &[&str]) -> u32 {
+    fields.iter().try_fold(object, |object, field| graph.field(object, field)).unwrap_or(0)
+}
+
+pub(super) fn thread_names(
+    origin: &Origin,
+    graph: &Graph<'_>,
+    threads: &[u32],
+) -> io::Result<Vec<Option<String>>> {
+    // A subclass of `Thread` may have a field `name` too, and its fields come first.
+    let name = |thread: &u32| {
+        let slot = graph
+            .classes
+            .slots(graph.layout(*thread))
+            .iter()
+            .rposition(|slot| graph.classes.member(slot.label) == "name");
+        slot.map_or(0, |slot| graph.references(*thread)[slot])
+    };
+    let names = graph.texts(origin, &threads.iter().map(name).collect::<Vec<_>>(), MAX_NAME_BYTES)?;
+    Ok(names.into_iter().map(|name| readable(&name?)).collect())
+}
 
 #[derive(Clone, Default)]
 struct Sample {
+    count: u64,
     bytes: u64,
     largest: BinaryHeap<Reverse<(u64, u32)>>,
 }
@@ -69,20 +162,13 @@ pub(super) fn of(
     graph: &Graph<'_>,
     tree: &Tree<'_>,
     choice: &Choice,
+    named: &Named,
     has_groups: &[bool],
 ) -> io::Result<Vec<Option<Sources>>> {
-    let classes = graph.classes;
-    let row_of = |class: u32| {
-        let name = Some(classes.name(class)).filter(|name| is_kafka(name))?;
-        NAMED.iter().position(|(named, ..)| *named == short(&name)).map(|row| row as u8)
-    };
-    let declared: Vec<_> = (0..classes.layouts.len() as u32).map(row_of).collect();
-    let inherited = |class: u32| classes.lineage(class).find_map(|class| declared[class as usize]);
-    let rows: Vec<_> = (0..classes.layouts.len() as u32).map(inherited).collect();
     let holder_of = |object: u32| choice.holder_of[tree.mark[object as usize] as usize];
     let mut samples = vec![vec![Sample::default(); NAMED.len()]; choice.holders.len()];
     for object in tree.objects() {
-        let Some(row) = rows[graph.class(object) as usize].map(usize::from) else { continue };
+        let Some(row) = named.row(graph, object) else { continue };
         let children =
             graph.references(object).iter().filter(|child| tree.parent[**child as usize] == object);
         let main = children.max_by_key(|child| tree.below[**child as usize]);
@@ -91,8 +177,7 @@ pub(super) fn of(
             continue;
         };
         if NAMED[row].1 == ["key"] {
-            let parent = |object: &u32| Some(tree.parent[*object as usize]).filter(|parent| *parent != ROOT);
-            let mut above = std::iter::successors(parent(&object), parent).take(MAX_NESTING);
+            let mut above = tree.ancestors(object).skip(1).take(MAX_NESTING);
             let is_nested = above.any(|outer| {
                 graph.class(outer) == graph.class(object) && holder_of(outer) == holder_of(object)
             });
@@ -109,56 +194,82 @@ pub(super) fn of(
         let bytes = tree.below[object as usize].saturating_add(id.map_or(0, |id| tree.below[id as usize]));
         let sample = &mut samples[holder][row];
         sample.bytes = sample.bytes.saturating_add(bytes);
+        sample.count += 1;
+        // Metrics have about the same size, so a hash of the index picks a sample from all of them.
+        let rank = if NAMED[row].1 == ["tags"] { object.wrapping_mul(0x9e37_79b1).into() } else { bytes };
         if sample.largest.len() < SAMPLE {
-            sample.largest.push(Reverse((bytes, object)));
-        } else if let Some(mut least) = sample.largest.peek_mut().filter(|least| least.0.0 < bytes) {
-            *least = Reverse((bytes, object));
+            sample.largest.push(Reverse((rank, object)));
+        } else if let Some(mut least) = sample.largest.peek_mut().filter(|least| least.0.0 < rank) {
+            *least = Reverse((rank, object));
         }
     }
-    // For each collection entry whose name will be read from the dump, collect its holder, its kind and its size.
-    let (mut entries, mut names) = (Vec::new(), Vec::new());
-    for (holder, samples) in samples.iter().enumerate() {
-        let best = samples.iter().zip(NAMED).max_by_key(|(sample, _)| sample.bytes);
+    let mut found = Vec::new();
+    for (samples, &(_, all_bytes)) in samples.iter().zip(&choice.holders) {
+        // Objects that have much of the holder's bytes say most about it. Otherwise the most frequent ones do.
+        let best = samples.iter().zip(NAMED).max_by_key(|(sample, (class, ..))| {
+            ((sample.bytes >= all_bytes / 4).then_some((!class.is_empty(), sample.bytes)), sample.count)
+        });
         let Some((sample, (_, fields, kind))) =
-            best.filter(|(sample, _)| sample.bytes >= choice.holders[holder].1 / 4)
+            best.filter(|(sample, _)| sample.bytes >= all_bytes / 4 || sample.count >= MIN_COUNT)
         else {
+            found.push(None);
             continue;
         };
-        for &Reverse((bytes, object)) in &sample.largest {
-            entries.push((holder, kind, bytes));
-            names.push(
-                fields.iter().try_fold(object, |object, field| graph.field(object, field)).unwrap_or(0),
-            );
-        }
-    }
-    let named: Vec<_> = entries.into_iter().zip(graph.texts(origin, &names)?).collect();
-    let mut found = vec![None; choice.holders.len()];
-    for same in named.chunk_by(|one, other| one.0.0 == other.0.0) {
-        let (holder, kind, _) = same[0].0;
-        found[holder] = summarize(kind, same.iter().map(|((.., bytes), name)| (name.as_deref(), *bytes)));
+        let (names, sizes): (Vec<_>, Vec<_>) = sample
+            .largest
+            .iter()
+            .map(|&Reverse((bytes, object))| (follow(graph, object, fields), bytes))
+            .unzip();
+        found.push(match fields {
+            ["tags"] => by_tag(origin, graph, &names, all_bytes / sample.count.max(1))?,
+            _ => summarize(kind, &graph.texts(origin, &names, MAX_NAME_BYTES)?, sizes.into_iter()),
+        });
     }
     Ok(found)
 }
 
-fn summarize<'a>(
+/// Groups metrics by the tag that has the most values. `maps` has the tags of each metric.
+fn by_tag(origin: &Origin, graph: &Graph<'_>, maps: &[u32], each_bytes: u64) -> io::Result<Option<Sources>> {
+    let entries = maps
+        .iter()
+        .flat_map(|map| graph.map_entries(*map, MAX_TAG_OBJECTS).into_iter().take(MAX_TAG_OBJECTS / 3));
+    let (keys, values): (Vec<_>, Vec<_>) = entries.unzip();
+    let keys = graph.texts(origin, &keys, MAX_NAME_BYTES)?;
+    let mut best = (0, None);
+    for (tag, kind) in TAGS {
+        let of_tag = keys.iter().zip(&values).filter(|(key, _)| key.as_deref() == Some(tag));
+        let names =
+            graph.texts(origin, &of_tag.map(|(_, value)| *value).collect::<Vec<_>>(), MAX_NAME_BYTES)?;
+        let distinct = names.iter().collect::<BTreeSet<_>>().len();
+        if distinct >= best.0 {
+            best = (distinct, summarize(kind, &names, std::iter::repeat(each_bytes)));
+        }
+    }
+    Ok(best.1.map(|sources| Sources { examined: maps.len() as u64, is_sample: true, ..sources }))
+}
+
+fn summarize(
     kind: SourceKind,
-    entries: impl ExactSizeIterator<Item = (Option<&'a str>, u64)>,
+    names: &[Option<String>],
+    sizes: impl Iterator<Item = u64>,
 ) -> Option<Sources> {
-    let examined = entries.len() as u64;
+    let distinct = names.iter().collect::<BTreeSet<_>>().len();
+    let is_exact = kind == SourceKind::Address
+        || (matches!(kind, SourceKind::Topic | SourceKind::Store) && distinct <= MAX_EXACT_NAMES);
     let mut sources: BTreeMap<String, Source> = BTreeMap::new();
-    for (name, bytes) in entries {
-        // Skip names without a readable character, because a redacted heap dump replaces every character with zero.
-        let Some(name) = name.filter(|name| name.chars().any(|c| c != '\u{fffd}')) else { continue };
-        let Some(shared) = shared_part(kind, name) else { continue };
-        let exact = if kind == SourceKind::Address { &shared } else { name };
-        let exact = redact(exact).into_owned();
-        let source = sources.entry(shared.clone()).or_insert_with(|| Source {
-            name: exact.clone(),
+    for (name, bytes) in names.iter().zip(sizes) {
+        let Some(name) = name.as_ref().and_then(|name| shown(kind, name)) else { continue };
+        // Entries from the same source have the same name before its generated suffix.
+        let suffix =
+            pattern!(r"[0-9a-f]{8}-[0-9a-f]{4}-|[0-9a-f]{12}|\d{3}|\d+$").find(&name).filter(|_| !is_exact);
+        let shared = &name[..suffix.map_or(name.len(), |suffix| suffix.start())];
+        let source = sources.entry(shared.to_owned()).or_insert_with(|| Source {
+            name: name.clone(),
             entries: 0,
             bytes: 0,
         });
-        if source.name != exact {
-            source.name = redact(&format!("{shared}*")).into_owned();
+        if source.name != name {
+            source.name = format!("{shared}*");
         }
         source.entries += 1;
         source.bytes = source.bytes.saturating_add(bytes);
@@ -166,21 +277,25 @@ fn summarize<'a>(
     let mut largest: Vec<_> = sources.into_values().collect();
     largest.sort_by_key(|source| Reverse(source.bytes));
     largest.truncate(MAX_SOURCES);
-    (!largest.is_empty()).then_some(Sources { kind, examined, largest })
+    (!largest.is_empty()).then_some(Sources {
+        kind,
+        examined: names.len() as u64,
+        is_sample: false,
+        is_varied: distinct > MAX_EXACT_NAMES,
+        largest,
+    })
 }
 
-/// Returns the part of a name by which entries from the same source are grouped: the remote host of a connection id, or the
-/// part of another id before its generated suffix.
-fn shared_part(kind: SourceKind, name: &str) -> Option<String> {
-    let part = match kind {
-        // A broker's connection id is `local:port-remote:port-number`. A client's is a node id, which is no address.
-        SourceKind::Address => pattern!(r"^.+:\d+-(.+):\d+(?:-\d+)+$").captures(name)?.get(1)?.as_str(),
-        SourceKind::Topic | SourceKind::Store => name,
-        _ => {
-            &name[..pattern!(r"[0-9a-f]{8}-[0-9a-f]{4}-|[0-9a-f]{12}|\d{3}|\d+$")
-                .find(name)
-                .map_or(name.len(), |suffix| suffix.start())]
-        }
-    };
-    Some(part.to_owned())
+/// A name as a report shows it. Of a connection id, that is the remote host.
+fn shown(kind: SourceKind, name: &str) -> Option<String> {
+    if kind != SourceKind::Address || name.parse::<std::net::IpAddr>().is_ok() {
+        return readable(name);
+    }
+    // A broker's connection id is `local:port-remote:port-number`. A client's is a node id, which is no address.
+    readable(pattern!(r"^.+:\d+-(.+):\d+(?:-\d+)+$").captures(name)?.get(1)?.as_str())
+}
+
+/// A name without secrets; `None` in a redacted heap dump, which replaces every character with zero.
+fn readable(name: &str) -> Option<String> {
+    name.chars().any(|c| c != '\u{fffd}').then(|| redact(name).into_owned())
 }

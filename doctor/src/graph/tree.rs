@@ -2,6 +2,7 @@
 //!
 //! Weak references hold nothing. Soft references and local variables hold only what no field does.
 
+use super::census::ORPHANS;
 use super::classes::TRANSPARENT;
 use super::objects::{Graph, LOCAL_RANK};
 use crate::heap::Progress;
@@ -23,6 +24,8 @@ pub(super) struct Tree<'a> {
     pub(super) live: usize,
     pub(super) live_bytes: u64,
     pub(super) unreached_bytes: u64,
+    /// The live bytes that only soft references keep.
+    pub(super) soft_bytes: u64,
     /// How many objects of the search queue (`order`) have had their collection-internal references followed.
     unpacked: usize,
     /// How many objects of the search queue (`order`) have had all their fields followed.
@@ -39,6 +42,7 @@ impl<'a> Tree<'a> {
         graph: &Graph<'_>,
         below: &'a mut [u64],
         numbers: &'a mut [u32],
+        lacks_roots: bool,
         progress: &Progress,
     ) -> Self {
         let (parent, rest) = numbers.split_at_mut(below.len());
@@ -53,6 +57,7 @@ impl<'a> Tree<'a> {
             live: 0,
             live_bytes: 0,
             unreached_bytes: 0,
+            soft_bytes: 0,
             unpacked: 0,
             followed: 0,
         };
@@ -69,13 +74,56 @@ impl<'a> Tree<'a> {
         while next < tree.live {
             let object = tree.order[next];
             if let Some(referent) = graph.referent(object) {
+                let first = tree.live;
                 tree.reach(referent, object, TRANSPARENT);
                 tree.follow(graph, progress);
+                if graph.layout(object).is_soft_reference {
+                    let sizes = tree.order[first..tree.live].iter().map(|object| graph.bytes(*object));
+                    tree.soft_bytes = sizes.fold(tree.soft_bytes, u64::saturating_add);
+                }
             }
             next += 1;
         }
+        if lacks_roots {
+            tree.adopt_orphans(graph, progress);
+        }
         tree.sum(graph);
         tree
+    }
+
+    /// Makes roots of the objects that nothing refers to, and then of one object in each remaining cycle. Owners come before
+    /// collections, because their fields name the holder.
+    fn adopt_orphans(&mut self, graph: &Graph<'_>, progress: &Progress) {
+        // Until an object is reached, its mark is free to count its referrers.
+        for object in 1..graph.count() {
+            for &target in graph.references(object) {
+                if self.parent[target as usize] == 0 {
+                    self.mark[target as usize] += 1;
+                }
+            }
+        }
+        let owns_collection = |object| {
+            !graph.layout(object).is_container
+                && graph.references(object).iter().any(|target| graph.layout(*target).is_container)
+        };
+        for (allows_referrer, allows_any) in [(false, false), (false, true), (true, false), (true, true)] {
+            for object in 1..graph.count() {
+                if self.parent[object as usize] == 0
+                    && (allows_referrer || self.mark[object as usize] == 0)
+                    && (allows_any || owns_collection(object))
+                {
+                    self.reach(object, ROOT, ORPHANS);
+                    self.follow(graph, progress);
+                }
+            }
+        }
+    }
+
+    /// A live object, then its ancestors up to its GC root.
+    pub(super) fn ancestors(&self, object: u32) -> impl Iterator<Item = u32> {
+        std::iter::successors(Some(object), |object| {
+            Some(self.parent[*object as usize]).filter(|parent| *parent != ROOT)
+        })
     }
 
     #[inline]

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::format::{bytes, size};
 use super::model::{Block, Cell, Chart, Kind, Note, Section, Table, Tone};
-use crate::graph::{HeapUse, Holder, SourceKind, Sources, short, short_step};
+use crate::graph::{FailedThread, HeapUse, Holder, SourceKind, Sources, short, short_step};
 use crate::known_holders::KnownHolder;
 use crate::language::{Language, Text, text};
 
@@ -12,6 +12,8 @@ use crate::language::{Language, Text, text};
 const ROWS: usize = 5;
 /// The number of heap holders for which a report shows the reference path.
 const PATHS: usize = 3;
+/// The number of frames of the failed thread that a report shows.
+const FRAMES: usize = 16;
 
 pub(crate) fn percent(part: u64, whole: u64) -> u128 {
     u128::from(part) * 100 / u128::from(whole.max(1))
@@ -27,6 +29,14 @@ pub(crate) fn describe(holder: &Holder, live_bytes: u64) -> Text {
         (Some(owner), _) => text!("{field} of {owner}", "{owner} 的 {field}"),
         (None, Some(known)) if known.id == "leaked-clients" => {
             text!("The state of Kafka clients", "Kafka 客户端的状态")
+        }
+        (None, Some(known)) if known.id == "metrics" => {
+            text!("The registry of Kafka's metrics", "Kafka 的指标注册表")
+        }
+        (None, None) if !holder.merged_fields.is_empty() => {
+            let others =
+                holder.merged_fields.iter().map(|field| short_step(field)).collect::<Vec<_>>().join(", ");
+            text!("{field} (with the same entries in {others})", "{field}（与 {others} 共用条目）")
         }
         (None, _) => field.into(),
     };
@@ -50,7 +60,30 @@ fn source_kind(kind: SourceKind) -> (&'static str, Text) {
         SourceKind::ClientId => ("client_id", text!("client id", "客户端 ID")),
         SourceKind::Address => ("address", text!("client address", "客户端地址")),
         SourceKind::Store => ("store", text!("store", "状态存储")),
+        SourceKind::Connector => ("connector", text!("connector", "连接器")),
+        SourceKind::User => ("user", text!("user", "用户")),
     }
+}
+
+/// A name with its kind, as in `topic "orders"`.
+pub(crate) fn named((kind, name): &(SourceKind, String)) -> Text {
+    let kind = source_kind(*kind).1;
+    text!("{kind} \"{name}\"", "{kind} \"{name}\""; kind)
+}
+
+/// The path from a GC root to a holder.
+pub(crate) fn path(holder: &Holder) -> String {
+    let thread = holder.thread.iter().map(|name| format!("thread \"{name}\""));
+    let steps = holder.path.iter().skip(thread.len()).map(|step| short_step(step));
+    thread.chain(steps).collect::<Vec<_>>().join(" → ")
+}
+
+fn stack(thread: &FailedThread) -> Text {
+    let frames = thread.stack.iter().take(FRAMES).map(|frame| short_step(frame));
+    let frames =
+        frames.chain((thread.stack.len() > FRAMES).then(|| "…".to_owned())).collect::<Vec<_>>().join(" ← ");
+    let name = thread.name.as_ref().map_or(String::new(), |name| format!(" \"{name}\""));
+    text!("failed thread{name}: {frames}", "失败的线程{name}：{frames}")
 }
 
 /// Describes the sources of a holder's entries, as in "The 1,000 largest entries by topic: "orders" (990, 30 MiB)."
@@ -60,11 +93,20 @@ pub(crate) fn sources(sources: &Sources) -> Text {
         .map(|source| format!("\"{}\" ({}, {})", source.name, bytes(source.entries), size(source.bytes)))
         .collect();
     let (kind, count, list) = (source_kind(sources.kind).1, bytes(sources.examined), list.join(", "));
+    if sources.is_sample {
+        return text!("A sample of {count} entries by {kind}: {list}.", "{count} 个条目的样本按{kind}划分：{list}。"; kind);
+    }
     text!("The {count} largest entries by {kind}: {list}.", "最大的 {count} 个条目按{kind}划分：{list}。"; kind)
 }
 
 fn note(tone: Tone, text: Text) -> Block {
     Block::Note(Note { tone, text })
+}
+
+/// The free heap, if the dump itself shows it.
+fn free_bytes(heap: &HeapUse) -> Option<u64> {
+    let holders = heap.holders.as_ref().ok().filter(|_| heap.is_complete)?;
+    Some(holders.max_heap_bytes?.saturating_sub(holders.live_bytes).saturating_sub(holders.wasted_bytes))
 }
 
 pub(crate) fn section(heap: &HeapUse) -> Section {
@@ -90,7 +132,11 @@ pub(crate) fn section(heap: &HeapUse) -> Section {
         (Kind::Count, text!("entries", "条目")),
     ];
     let mut blocks = vec![
-        Block::Chart(Chart::Icicle { icicles: holders.icicles.clone(), live_bytes: holders.live_bytes }),
+        Block::Chart(Chart::Icicle {
+            icicles: holders.icicles.clone(),
+            live_bytes: holders.live_bytes,
+            free_bytes: free_bytes(heap).unwrap_or(0),
+        }),
         Block::Table(Table {
             heads,
             rows: rows.collect(),
@@ -98,12 +144,22 @@ pub(crate) fn section(heap: &HeapUse) -> Section {
         }),
     ];
     for (holder, rank) in holders.largest.iter().take(PATHS).zip(1..) {
-        let path: Vec<_> = holder.path.iter().map(|step| short_step(step)).collect();
         blocks.push(note(
             Tone::Plain,
-            text!("path {rank}: {path}", "路径 {rank}：{path}", path = path.join(" → ")),
+            text!("path {rank}: {path}", "路径 {rank}：{path}", path = path(holder)),
         ));
+        if holder.bytes >= holders.live_bytes / 10 {
+            let classes = holder.classes.iter().map(|class| {
+                format!("{} × {} ({})", bytes(class.objects), short(&class.name), size(class.bytes))
+            });
+            let classes = classes.collect::<Vec<_>>().join(", ");
+            blocks.push(note(
+                Tone::Plain,
+                text!("largest classes in holder {rank}: {classes}", "持有者 {rank} 中最大的类：{classes}"),
+            ));
+        }
     }
+    blocks.extend(holders.failed_thread.iter().map(|thread| note(Tone::Plain, stack(thread))));
     blocks.push(note(
         Tone::Plain,
         text!(
@@ -128,6 +184,10 @@ fn holder_json(holder: &Holder, live_bytes: u64) -> Value {
         let largest = sources.largest.iter().map(|source| json!({ "name": source.name, "entries": source.entries, "bytes": source.bytes }));
         json!({ "kind": source_kind(sources.kind).0, "entries_examined": sources.examined, "largest": largest.collect::<Vec<_>>() })
     });
+    let classes = holder
+        .classes
+        .iter()
+        .map(|class| json!({ "name": class.name, "objects": class.objects, "bytes": class.bytes }));
     json!({
         "field": holder.field,
         "kind": KnownHolder::of(holder).id,
@@ -139,6 +199,8 @@ fn holder_json(holder: &Holder, live_bytes: u64) -> Value {
         "entry_class": holder.entries.as_ref().map(|(class, _)| class),
         "entries": holder.entries.as_ref().map(|(_, count)| count),
         "sources": sources,
+        "merged_fields": holder.merged_fields,
+        "classes": classes.collect::<Vec<_>>(),
     })
 }
 
@@ -147,6 +209,7 @@ pub(crate) fn json(heap: &HeapUse, language: Language) -> Value {
     let holders = found
         .iter()
         .flat_map(|found| found.largest.iter().map(|holder| holder_json(holder, found.live_bytes)));
+    let thread = found.and_then(|found| found.failed_thread.as_ref()).map(|thread| json!({ "name": thread.name, "stack": thread.stack, "requested_bytes": thread.requested_bytes }));
     json!({
         "path": heap.path.to_string_lossy(),
         "written_on_out_of_memory": heap.is_of_failure,
@@ -154,6 +217,9 @@ pub(crate) fn json(heap: &HeapUse, language: Language) -> Value {
         "live_bytes": found.map(|found| found.live_bytes),
         "live_objects": found.map(|found| found.live_objects),
         "max_heap_bytes": found.and_then(|found| found.max_heap_bytes),
+        "free_bytes": free_bytes(heap),
+        "failed_thread": thread,
+        "kafka_release": found.and_then(|found| found.configuration.release.as_ref()),
         "holders": holders.collect::<Vec<_>>(),
     })
 }

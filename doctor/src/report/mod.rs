@@ -18,7 +18,7 @@ pub use text::text;
 
 pub(crate) use html::{Summary, html_with_summary, sections_html};
 pub(crate) use terminal::title;
-pub(crate) use text::section;
+pub(crate) use text::{dump_text, section};
 
 pub(crate) use format::signed;
 pub(crate) use json::books;

@@ -104,7 +104,7 @@ pub(crate) enum Chart {
     /// A chart of byte counts before and after, side by side.
     Pairs(Vec<(Text, u64, u64)>),
     /// The paths from the GC roots to the holders of a heap.
-    Icicle { icicles: Vec<Icicle>, live_bytes: u64 },
+    Icicle { icicles: Vec<Icicle>, live_bytes: u64, free_bytes: u64 },
 }
 
 /// One element of a report section, such as a note, a table or a chart.
@@ -210,6 +210,15 @@ fn thread_name(heap: &Heap, index: Option<usize>) -> Text {
 }
 
 impl Sections {
+    /// Replaces the sections with one sentence if native memory is nearly unused, for the report of a heap failure.
+    pub(crate) fn shorten(&mut self, account: &Account) {
+        let used = account.direct.found.bytes.max(account.whole_bytes);
+        if used <= account.limit_bytes.map_or(1 << 20, |limit| limit / 10) {
+            self.sections.clear();
+            self.head.push(plain(super::headline::standing(account)));
+        }
+    }
+
     /// Builds the sections of a heap dump's report. `rows` limits the length of the lists that could be arbitrarily long.
     pub(crate) fn of(heap: &Heap, account: &Account, rows: usize) -> Self {
         let sections = [

@@ -17,7 +17,15 @@ const ROWS: usize = 10;
 /// Renders the native memory breakdown of one heap dump as terminal text. Strings from the dump cannot inject control
 /// sequences.
 pub fn text(heap: &Heap, account: &Account, layout: Layout) -> String {
-    let model = Sections::of(heap, account, ROWS);
+    dump_text(heap, account, false, layout)
+}
+
+/// As [`text`], but brief if the heap failed and native memory did not matter.
+pub(crate) fn dump_text(heap: &Heap, account: &Account, has_heap_failed: bool, layout: Layout) -> String {
+    let mut model = Sections::of(heap, account, ROWS);
+    if has_heap_failed {
+        model.shorten(account);
+    }
     let mut out = String::new();
     title(&mut out, layout, &plain(&model.path));
     model.head.iter().for_each(|each| note(&mut out, each, layout));
@@ -54,7 +62,9 @@ pub(crate) fn section(out: &mut String, section: &Section, layout: Layout) {
             }
             Block::Judged(_, all) => judged(out, all, layout),
             Block::Differ(_, all) => all.iter().for_each(|each| differ(out, each, layout)),
-            Block::Chart(Chart::Icicle { icicles, live_bytes }) => icicle(out, icicles, *live_bytes, layout),
+            Block::Chart(Chart::Icicle { icicles, live_bytes, free_bytes }) => {
+                icicle(out, icicles, *live_bytes, *free_bytes, layout)
+            }
             Block::Details(_) | Block::Chart(_) => {}
         }
     }
@@ -73,7 +83,7 @@ fn note(out: &mut String, note: &Note, layout: Layout) {
 
 /// Draws the heap's icicle chart as text. Each box is in brackets and as wide as its share, and a holder's boxes are filled
 /// with `=`.
-fn icicle(out: &mut String, icicles: &[Icicle], live_bytes: u64, layout: Layout) {
+fn icicle(out: &mut String, icicles: &[Icicle], live_bytes: u64, free_bytes: u64, layout: Layout) {
     let width = layout.width.saturating_sub(2).max(20);
     let column = |bytes: u64| {
         (u128::from(bytes.min(live_bytes)) * width as u128 / u128::from(live_bytes.max(1))) as usize
@@ -82,6 +92,15 @@ fn icicle(out: &mut String, icicles: &[Icicle], live_bytes: u64, layout: Layout)
         let label = if columns >= 12 { fit(&plain(label), columns - 2) } else { String::new() };
         format!("[{label}{}]", fill.repeat(columns - 2 - text_columns(&label).min(columns - 2)))
     };
+    if free_bytes > 0 {
+        // This row has its own scale, so that the paths stay readable in a nearly empty heap.
+        let used = (u128::from(live_bytes) * width as u128
+            / (u128::from(live_bytes) + u128::from(free_bytes))) as usize;
+        let (used, free) =
+            (used.clamp(2, width - 2), text!("free, {size}", "空闲，{size}", size = size(free_bytes)));
+        let heap = boxed(&layout.say(&text!("heap in use ", "已用的堆 ")), used, "#");
+        let _ = writeln!(out, "  {heap}{}", boxed(&layout.say(&free), width - used, " "));
+    }
     let whole = text!("live objects, {size} ", "存活对象，{size} ", size = size(live_bytes));
     let _ = writeln!(out, "  {}", boxed(&layout.say(&whole), width, "-"));
     for row in icicles.chunk_by(|one, other| one.row == other.row) {

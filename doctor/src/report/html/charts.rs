@@ -23,7 +23,10 @@ pub(super) fn chart(page: &mut Page, chart: &Chart, id: &str, asked: Option<&Ask
         Chart::Limit { bars, limit } => limit_chart(page, bars, *limit, id, asked),
         Chart::Groups(groups) => group_charts(page, groups, id),
         Chart::Pairs(pairs) => pair_chart(page, pairs, id),
-        Chart::Icicle { icicles, live_bytes } => icicle_chart(page, icicles, *live_bytes, id),
+        Chart::Icicle { icicles, live_bytes, free_bytes } => {
+            free_chart(page, *live_bytes, *free_bytes, id);
+            icicle_chart(page, icicles, *live_bytes, id);
+        }
     }
 }
 
@@ -158,6 +161,32 @@ fn limit_chart(page: &mut Page, bars: &[Bar], limit: Option<u64>, id: &str, aske
     page.raw("</figure>");
 }
 
+/// Draws the live and the free part of the heap. The icicle chart has its own scale, to stay readable in an empty heap.
+fn free_chart(page: &mut Page, live_bytes: u64, free_bytes: u64, id: &str) {
+    if free_bytes == 0 {
+        return;
+    }
+    let (live, free, all) =
+        (text!("heap in use", "已用的堆"), text!("free", "空闲"), live_bytes.saturating_add(free_bytes));
+    page.raw("<figure>");
+    open(page, &format!("{id}-free"), 36, &text!("Heap usage", "堆的占用"), &sized(&free, free_bytes));
+    for (class, name, offset, value, x, anchor) in [
+        ("k k-holder", live, 0, live_bytes, "0", "start"),
+        ("k k-left", free, live_bytes, free_bytes, "100%", "end"),
+    ] {
+        label(page, x, 13, anchor, &format!("{} · {}", name.get(page.language), size(value)));
+        part(
+            page,
+            class,
+            (&percent(offset, all), &percent(value, all)),
+            (20, 14),
+            &sized(&name, value),
+            value,
+        );
+    }
+    page.raw("</svg></figure>");
+}
+
 /// Draws the heap's icicle chart: all live objects on top, and below each box the fields that hold its bytes.
 fn icicle_chart(page: &mut Page, icicles: &[Icicle], live_bytes: u64, id: &str) {
     let (row, language) = (26, page.language);
@@ -177,7 +206,8 @@ fn icicle_chart(page: &mut Page, icicles: &[Icicle], live_bytes: u64, id: &str) 
             page.attribute("width", &width);
             page.attribute("height", &row.to_string());
             page.raw(">");
-            label(page, "6", 17, "start", &format!("{name} · {}", size(value)));
+            // The label ends at the right edge, so a narrow box hides its size and its class before its field.
+            label(page, "98%", 17, "end", &format!("{} · {name}", size(value)));
             page.raw("</svg>");
         }
     };

@@ -74,7 +74,10 @@ pub(crate) fn html_with_summary(
     language: Language,
 ) -> String {
     let mut page = Page::new(language);
-    let models: Vec<_> = dumps.iter().map(|dump| Sections::of(dump.heap, dump.account, ROWS)).collect();
+    let mut models: Vec<_> = dumps.iter().map(|dump| Sections::of(dump.heap, dump.account, ROWS)).collect();
+    if summary.failed_heap.is_some() {
+        models.iter_mut().zip(dumps).for_each(|(model, dump)| model.shorten(dump.account));
+    }
     begin(&mut page, &summary.headline.what);
     why_and_fixes(&mut page, summary);
     let of_severity = |(severity, count): (Severity, usize)| {

@@ -10,7 +10,7 @@ use weir_doctor::findings::{Language, Text, evidence_text};
 use weir_doctor::report;
 
 use super::output::{Format, Output};
-use super::read::{Input, ReadDump};
+use super::read::Input;
 
 /// Diagnoses the evidence and writes the report. An unreadable heap dump does not prevent the other evidence from being
 /// reported.
@@ -30,8 +30,8 @@ pub(super) fn run(input: &Input, output: &Output) -> Result<ExitCode, String> {
 fn text_of(input: &Input, diagnosis: &Diagnosis, output: &Output) -> String {
     let layout = output.layout();
     let mut text = format!("{}\n{}", diagnosis.summary_text(layout), diagnosis.findings_text(layout));
-    for ReadDump { heap, account } in &input.dumps {
-        text.push_str(&report::text(heap, account, layout));
+    for dump in &input.dumps() {
+        text.push_str(&diagnosis.dump_text(dump, layout));
         text.push('\n');
     }
     let title = Text { en: "Files\n".into(), zh: "文件\n".into() };

@@ -1,0 +1,181 @@
+//! Reads Kafka's release, the settings in force and the numbers of clients from the objects of a dump.
+//!
+//! The value of a setting is read only if a finding uses that setting, so no secret leaves the dump. Input is untrusted.
+
+use std::collections::BTreeMap;
+use std::io;
+
+use super::objects::{Graph, MAX_NAME_BYTES};
+use super::tree::Tree;
+use crate::evidence::affects_memory;
+use crate::hprof::Origin;
+use crate::known_holders::{Process, is_named_in_fix};
+use crate::pattern::pattern;
+
+/// The most objects of one class that are read.
+const MAX_CONFIGS: usize = 64;
+/// The most nodes, keys and values that are searched in one map.
+const MAX_MAP_OBJECTS: usize = 2_000;
+const MAX_SETTINGS: usize = 256;
+const MAX_LIST_OBJECTS: usize = 32;
+const MAX_VALUE_BYTES: usize = 1_024;
+
+#[derive(Debug, Clone)]
+pub(crate) struct Configuration {
+    pub(crate) process: Process,
+    pub(crate) release: Option<String>,
+    /// A broker's settings, or those of the clients and the framework in any other process. If clients differ, the largest
+    /// value counts.
+    pub(crate) settings: BTreeMap<String, String>,
+    /// The brokers in the largest cluster that a client knows.
+    pub(crate) brokers: u64,
+}
+
+impl Configuration {
+    pub(super) fn read(
+        origin: &Origin,
+        graph: &Graph<'_>,
+        tree: &Tree<'_>,
+        process: Process,
+    ) -> io::Result<Self> {
+        let names = [
+            "SocketServer",
+            "Cluster",
+            "FetchConfig",
+            "ShareFetchConfig",
+            "Fetcher",
+            "ProducerConfig",
+            "WorkerConfig",
+            "StreamsConfig",
+        ];
+        let [servers, clusters, fetches, share_fetches, fetchers, frameworks @ ..] =
+            instances(graph, tree, names);
+        let mut found = Self { process, release: None, settings: BTreeMap::new(), brokers: 1 };
+        if process == Process::Broker {
+            // A dynamic update replaces `currentConfig`.
+            let config = servers.iter().find_map(|server| graph.field(*server, "config"));
+            let current = config.map(|config| graph.field(config, "currentConfig").unwrap_or(config));
+            found.read_configs(origin, graph, current.as_slice())?;
+        } else {
+            for configs in frameworks {
+                found.read_configs(origin, graph, &configs)?;
+            }
+            // A consumer does not keep its `ConsumerConfig`.
+            let fields: Vec<_> = [fetches, share_fetches, fetchers]
+                .iter()
+                .flatten()
+                .map(|object| (*object, "maxBytes"))
+                .collect();
+            for value in graph.numbers(origin, &fields)?.into_iter().flatten() {
+                found.insert("fetch.max.bytes", value.to_string());
+            }
+        }
+        for nodes in clusters.iter().filter_map(|cluster| graph.field(*cluster, "nodes")) {
+            found.brokers = found.brokers.max(elements(graph, nodes, MAX_MAP_OBJECTS).len() as u64);
+        }
+        let version = graph.static_field("AppInfoParser", "VERSION");
+        let version = graph.texts(origin, version.as_slice(), MAX_NAME_BYTES)?.pop().flatten();
+        found.release = version.filter(|version| pattern!(r"^\d+\.\d+[\w.-]*$").is_match(version));
+        Ok(found)
+    }
+
+    pub(crate) fn number(&self, name: &str) -> Option<i64> {
+        self.settings.get(name)?.parse().ok()
+    }
+
+    fn insert(&mut self, name: &str, value: String) {
+        if self.settings.len() < MAX_SETTINGS && value.parse().ok() >= self.number(name) {
+            self.settings.insert(name.to_owned(), value);
+        }
+    }
+
+    fn is_used(&self, name: &str) -> bool {
+        let of_layout = [
+            "process.roles",
+            "listener.security.protocol.map",
+            "controller.listener.names",
+            "control.plane.listener.name",
+            "offsets.topic.num.partitions",
+        ];
+        is_named_in_fix(name)
+            || (self.process == Process::Broker && (affects_memory(name) || of_layout.contains(&name)))
+    }
+
+    /// Reads instances of `AbstractConfig`. Their `values` are parsed and include the defaults, but only their `originals`
+    /// have the settings of a single listener.
+    fn read_configs(&mut self, origin: &Origin, graph: &Graph<'_>, configs: &[u32]) -> io::Result<()> {
+        let mut used = Vec::new();
+        for (field, prefix) in [("values", ""), ("originals", "listener.name.")] {
+            let maps = configs.iter().filter_map(|config| graph.field(*config, field));
+            let mut entries: Vec<_> = maps.flat_map(|map| graph.map_entries(map, MAX_MAP_OBJECTS)).collect();
+            entries.sort_unstable();
+            entries.dedup();
+            let by_key: Vec<_> =
+                entries.chunk_by(|one, other| one.0 == other.0).take(MAX_MAP_OBJECTS).collect();
+            let keys: Vec<_> = by_key.iter().map(|same| same[0].0).collect();
+            for (name, same) in graph.texts(origin, &keys, MAX_NAME_BYTES)?.into_iter().zip(by_key) {
+                if let Some(name) = name.filter(|name| name.starts_with(prefix) && self.is_used(name)) {
+                    let values = same.iter().take(MAX_SETTINGS - used.len());
+                    used.extend(values.map(|(_, value)| (name.clone(), *value)));
+                }
+            }
+        }
+        let fields: Vec<_> = used.iter().map(|(_, value)| (*value, "value")).collect();
+        for ((name, object), number) in used.iter().zip(graph.numbers(origin, &fields)?) {
+            let value = match number {
+                Some(number) if graph.classes.name(graph.class(*object)) == "java.lang.Boolean" => {
+                    (number != 0).to_string()
+                }
+                Some(number) => number.to_string(),
+                None => {
+                    let parts =
+                        graph.texts(origin, &elements(graph, *object, MAX_LIST_OBJECTS), MAX_VALUE_BYTES)?;
+                    parts.into_iter().flatten().collect::<Vec<_>>().join(",")
+                }
+            };
+            // A value that may have been cut would be wrong.
+            if (1..MAX_VALUE_BYTES).contains(&value.len()) {
+                self.insert(name, value);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The elements of a collection, or else the object itself.
+fn elements(graph: &Graph<'_>, object: u32, limit: usize) -> Vec<u32> {
+    let mut all = graph.contents(object, if graph.layout(object).is_container { limit } else { 1 });
+    all.retain(|object| !graph.layout(*object).is_container);
+    all
+}
+
+/// The first live instances of each of these classes of Kafka, including those of subclasses.
+fn instances<const N: usize>(graph: &Graph<'_>, tree: &Tree<'_>, names: [&str; N]) -> [Vec<u32>; N] {
+    let places = graph
+        .classes
+        .by_kafka_class(|_, class| names.iter().position(|name| *name == class).map(|place| place as u8));
+    let mut found = [const { Vec::new() }; N];
+    for object in tree.objects() {
+        if let Some(place) = places[graph.class(object) as usize].map(usize::from)
+            && found[place].len() < MAX_CONFIGS
+        {
+            found[place].push(object);
+        }
+    }
+    found
+}
+
+/// Whether the JVM ran without `-XX:MaxDirectMemorySize`. Its limit of direct memory is then the size of its heap.
+pub(super) fn has_default_direct_limit(origin: &Origin, graph: &Graph<'_>) -> io::Result<bool> {
+    let Some(saved) = graph.static_field("VM", "savedProps") else { return Ok(false) };
+    if graph.contents(saved, MAX_MAP_OBJECTS).len() == MAX_MAP_OBJECTS {
+        return Ok(false);
+    }
+    let (keys, values): (Vec<_>, Vec<_>) = graph.map_entries(saved, MAX_MAP_OBJECTS).into_iter().unzip();
+    let keys = graph.texts(origin, &keys, MAX_NAME_BYTES)?;
+    let value =
+        |name: &str| keys.iter().position(|key| key.as_deref() == Some(name)).map(|place| values[place]);
+    // Older JDKs store -1 for the default.
+    let limit = graph.texts(origin, value("sun.nio.MaxDirectMemorySize").as_slice(), MAX_NAME_BYTES)?;
+    Ok(value("java.home").is_some() && limit.iter().all(|limit| limit.as_deref() == Some("-1")))
+}
