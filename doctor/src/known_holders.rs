@@ -58,7 +58,7 @@ impl Sharers {
         &["InMemoryTimeOrderedKeyValueBuffer", "InMemoryTimeOrderedKeyValueChangeBuffer"],
         ["buffers", "缓冲区"],
     );
-    const TASKS: Self = Self::new(
+    pub(crate) const TASKS: Self = Self::new(
         "tasks",
         &["WorkerSinkTask", "WorkerSourceTask", "ExactlyOnceWorkerSourceTask"],
         ["tasks", "任务"],
@@ -131,7 +131,7 @@ pub(crate) fn is_kafka(class: &str) -> bool {
 /// Whether a field is one of the tables that the JDK keeps for the application's classes and jars.
 pub(crate) fn is_jvm_table(field: &str) -> bool {
     pattern!(
-        r"^(?:JVM roots|java\.lang\.(?:System\.|Module|ClassLoader\.|Class[.$]|invoke\.|module\.)|java\.util\.(?:zip\.ZipFile|jar\.)",
+        r"^(?:JVM roots|java\.lang\.(?:System\.bootLayer|Module|ClassLoader\.|Class[.$]|invoke\.|module\.)|java\.util\.(?:zip\.ZipFile|jar\.)",
         r"|java\.net\.URLClassLoader|java\.time\.zone\.|jdk\.internal\.(?:loader|module)\.|sun\.(?:util\.|misc\.URLClassPath))",
     )
     .is_match(field)
@@ -244,7 +244,7 @@ const RECEIVING: &[&str] = &["NetworkReceive.readFrom"];
 pub(crate) const RAISE_HEAP: ([&str; 2], bool) =
     (["if it is all needed, raise -Xmx", "若确实都需要，则提高 -Xmx"], true);
 
-pub(crate) static KNOWN_HOLDERS: [KnownHolder; 28] = [
+pub(crate) static KNOWN_HOLDERS: [KnownHolder; 29] = [
     KnownHolder {
         id: "leaked-clients",
         fields: &[
@@ -555,8 +555,8 @@ pub(crate) static KNOWN_HOLDERS: [KnownHolder; 28] = [
         ],
         fixes: &[(
             [
-                "set buffer.memory={fetch} in the producer, and share one producer per JVM",
-                "在生产者中设置 buffer.memory={fetch}，每个 JVM 共用一个生产者",
+                "set buffer.memory={fetch} in the producer, and share one producer per JVM; every record must fit in that buffer",
+                "在生产者中设置 buffer.memory={fetch}，每个 JVM 共用一个生产者；每条记录都必须放得进该缓冲区",
             ],
             true,
         )],
@@ -742,6 +742,27 @@ pub(crate) static KNOWN_HOLDERS: [KnownHolder; 28] = [
                 true,
             ),
         ],
+        ..ROW
+    },
+    KnownHolder {
+        id: "metadata-batches",
+        fields: &[
+            "BatchMemoryPool.free",
+            "BatchBuilder.initialBuffer",
+            "BatchAccumulator$CompletedBatch.initialBuffer",
+        ],
+        is_fixed: true,
+        cause: [
+            "The controller takes 8 MiB for each batch of metadata until it is committed.",
+            "控制器为每批元数据占用 8 MiB，直到其被提交。",
+        ],
+        fixes: &[(
+            [
+                "raise -Xmx, and check that the other controllers keep up",
+                "提高 -Xmx，并检查其他控制器是否跟得上",
+            ],
+            true,
+        )],
         ..ROW
     },
     KnownHolder {

@@ -1,6 +1,6 @@
 //! The broker fails at its start because the log cleaner's map does not fit into a small heap.
 
-use super::{Facts, Finding, Proof, Remedy, Severity, exact, text};
+use super::{Facts, Finding, Model, Proof, Remedy, Severity, exact, text};
 use crate::evidence::{MemoryKind, OutOfMemory};
 
 const SIZE: &str = "log.cleaner.dedupe.buffer.size";
@@ -15,6 +15,12 @@ pub(super) fn explains(facts: &Facts<'_>, failure: &OutOfMemory) -> bool {
             .any(|frame| frame.ends_with("SkimpyOffsetMap.<init>") || frame.ends_with("SkimpyOffsetMap."))
         && (exceeds_array(failure)
             || facts.max_heap.as_ref().is_none_or(|heap| facts.setting(SIZE) >= heap.value / 4))
+}
+
+/// Whether a dump of the failure explains it instead, with the free heap and the buffer's real size.
+pub(super) fn yields_to_dump(model: &Model<'_>) -> bool {
+    model.heap.is_some_and(|heap| heap.is_of_failure && heap.is_complete && heap.holders.is_ok())
+        && !model.facts.failures(MemoryKind::Heap).any(|(_, failure)| exceeds_array(failure))
 }
 
 /// Whether the JVM refused an array of about 2 GiB, which no heap allows.
@@ -46,10 +52,11 @@ fn above_array_limit(facts: &Facts<'_>, evidence: Vec<Proof>) -> Finding {
     }
 }
 
-pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
+pub(super) fn find(model: &Model<'_>) -> Vec<Finding> {
+    let facts = model.facts;
     let failures: Vec<_> =
         facts.failures(MemoryKind::Heap).filter(|(_, failure)| explains(facts, failure)).collect();
-    if failures.is_empty() {
+    if failures.is_empty() || yields_to_dump(model) {
         return Vec::new();
     }
     let settings = facts.settings();

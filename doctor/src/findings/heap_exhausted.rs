@@ -20,9 +20,11 @@ pub(super) fn find(model: &Model<'_>) -> Option<(Finding, Blame)> {
     // An error that the JVM could not print is only a consequence, if another error says which memory ran out.
     let mut all = facts.evidence.broker_logs.iter().flat_map(|log| &log.value.out_of_memory);
     let is_named = all.any(|failure| !is_unprinted(failure));
+    let is_cleaner =
+        |failure: &OutOfMemory| cleaner_map::explains(facts, failure) && !cleaner_map::yields_to_dump(model);
     let failures: Vec<_> = facts
         .failures(MemoryKind::Heap)
-        .filter(|(_, failure)| !(cleaner_map::explains(facts, failure) || is_named && is_unprinted(failure)))
+        .filter(|(_, failure)| !(is_cleaner(failure) || is_named && is_unprinted(failure)))
         .collect();
     // A heap dump does not say which kind of memory its OutOfMemoryError was about, so a failure in the log decides that.
     let is_other = failures.is_empty()

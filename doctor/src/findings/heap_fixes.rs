@@ -91,6 +91,9 @@ pub(super) fn of(found: &Measured<'_>, row: &KnownHolder, holder: Option<&Holder
             en: finish(&en, [" (now ", ")"], &fields.en),
             zh: finish(&zh, ["（现为 ", "）"], &fields.zh),
         };
+        if found.holders.sharers.get(Sharers::TASKS.id).is_some_and(|tasks| *tasks > 0) {
+            action = in_worker(action);
+        }
         if let Some(library) = library.take() {
             action = text!("{library}; otherwise {action}", "{library}；否则{action}"; library, action);
         }
@@ -100,6 +103,20 @@ pub(super) fn of(found: &Measured<'_>, row: &KnownHolder, holder: Option<&Holder
         remedies.push(Remedy::new(text_of(RAISE_HEAP.0), RAISE_HEAP.1));
     }
     Explanation::new(Text::join(&sentences, " ", ""), remedies)
+}
+
+/// Rewords a fix for a Connect worker, which passes only prefixed settings to the clients of its tasks.
+fn in_worker(mut fix: Text) -> Text {
+    for (client, zh) in [("consumer", "消费者"), ("producer", "生产者")] {
+        let parts =
+            fix.en.strip_prefix("set ").and_then(|rest| rest.split_once(&format!(" in the {client}")));
+        if let Some((setting, _)) = parts {
+            fix.en = format!("set {client}.{setting} in the worker");
+            let first = fix.zh.split('，').next().unwrap_or_default();
+            fix.zh = first.replace(&format!("在{zh}中设置 "), &format!("在 Worker 中设置 {client}."));
+        }
+    }
+    fix
 }
 
 /// How many times the limit of a setting applies in this heap, with a sentence that says so if it is more than once.

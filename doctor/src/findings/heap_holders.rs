@@ -23,6 +23,12 @@ use crate::report::holders::{describe, named, path, percent, sources};
 const LEAST_SHARE: u64 = 10;
 /// A collector can fail with this much free, because it needs a few regions and a dump omits the classes' own objects.
 const RESERVE_BYTES: u64 = 6 << 20;
+/// Apart from the cleaner's buffer, a holder of more than this has grown since startup.
+const MAX_FIXED_BYTES: u64 = 32 << 20;
+
+fn is_fixed(holder: &Holder) -> bool {
+    KnownHolder::of(holder).is_fixed && (holder.key() == "cleaner" || holder.bytes <= MAX_FIXED_BYTES)
+}
 
 /// The heap dump that is most relevant to the failure, with what holds its heap and the maximum heap size.
 pub(super) struct Measured<'a> {
@@ -44,12 +50,7 @@ impl<'a> Measured<'a> {
     }
 
     fn fixed_bytes(&self) -> u64 {
-        self.holders
-            .largest
-            .iter()
-            .filter(|holder| KnownHolder::of(holder).is_fixed)
-            .map(|holder| holder.bytes)
-            .sum()
+        self.holders.largest.iter().filter(|holder| is_fixed(holder)).map(|holder| holder.bytes).sum()
     }
 
     /// Whether objects that the collector cannot free take `percent` percent of the heap that the cleaner leaves; `None` if
@@ -124,9 +125,16 @@ impl<'a> Measured<'a> {
 
     fn suspect(&self) -> Option<&'a Holder> {
         let Holders { largest, live_bytes, .. } = self.holders;
+        let allocated =
+            self.holders.failed_thread.as_ref().and_then(|thread| heap_allocation::row(self, thread));
+        if let Some(first) =
+            largest.first().filter(|first| allocated.is_some_and(|row| row.id == first.key()))
+        {
+            return Some(first);
+        }
         let fixed = self.fixed_bytes();
         let rest = live_bytes.saturating_sub(fixed);
-        let mut growing = largest.iter().filter(|holder| !KnownHolder::of(holder).is_fixed);
+        let mut growing = largest.iter().filter(|holder| !is_fixed(holder));
         let first = growing.clone().next().filter(|first| first.bytes >= (rest / 4).max(fixed / 24));
         // Among holders of similar size, the one that the failed thread was enlarging comes first.
         let first = first.map(|first| {
@@ -144,7 +152,7 @@ impl<'a> Measured<'a> {
             return suspect.is_none_or(|holder| KnownHolder::of(holder).id == "jvm-table")
                 && self.heap.is_complete;
         };
-        let suspect = suspect.filter(|holder| !KnownHolder::of(holder).is_fixed);
+        let suspect = suspect.filter(|holder| !is_fixed(holder));
         let held = suspect.map_or(0, |holder| holder.bytes);
         let much = (max.saturating_sub(self.fixed_bytes()) / 4).max(max / 8).max(RESERVE_BYTES);
         let row = heap_allocation::row(self, thread);
@@ -175,7 +183,7 @@ impl<'a> Measured<'a> {
         );
         let row = heap_allocation::row(self, thread);
         let candidate = self.suspect().filter(|holder| {
-            !KnownHolder::of(holder).is_fixed
+            !is_fixed(holder)
                 && row.is_none_or(|row| row.id != holder.key())
                 && self.max_bytes.is_some_and(|max| holder.bytes >= max / 4)
         });
@@ -183,11 +191,10 @@ impl<'a> Measured<'a> {
             let holds = describe(holder, self.holders.live_bytes);
             let mut fixes = heap_fixes::of(self, KnownHolder::of(holder), Some(holder)).remedies;
             fixes.truncate(1);
-            for fix in &mut fixes {
-                let action = &fix.action;
-                fix.action = text!("only if the candidate keeps growing: {action}", "仅当候选持有者持续增长时：{action}"; action);
-            }
-            Explanation::new(text!("The largest holder is only a candidate: {holds}", "最大的持有者只是候选原因：{holds}"; holds), fixes)
+            let condition = text!("only if the candidate keeps growing:", "仅当候选持有者持续增长时：");
+            fixes.iter_mut().for_each(|fix| fix.action = Text::join([&condition, &fix.action], " ", ""));
+            let caveat = text!("The largest holder is only a candidate:", "最大的持有者只是候选原因：");
+            Explanation::new(Text::join([&caveat, &holds], " ", ""), fixes)
         });
         Explanation::says(cause).and(Some(heap_allocation::too_large(self, thread))).and(candidate)
     }
@@ -213,7 +220,10 @@ impl<'a> Measured<'a> {
             .as_ref()
             .map(named)
             .map(|name| text!("It belongs to the {name}.", "它属于{name}。"; name));
-        let release = configuration.release.as_ref().filter(|_| first.path.iter().any(|step| is_kafka(step)));
+        let release = configuration
+            .release
+            .as_ref()
+            .filter(|_| first.path.iter().flat_map(|step| step.split(' ')).any(is_kafka));
         let release =
             release.map(|release| text!("Kafka's release is {release}.", "Kafka 版本为 {release}。"));
         let mut found = Explanation::says(describe(first, *live_bytes))
@@ -239,7 +249,7 @@ impl<'a> Measured<'a> {
             let (path, bytes) = (path(holder), exact(holder.bytes));
             found.evidence.push(self.proof(text!("{path}: {bytes} bytes", "{path}：{bytes} 字节")));
         }
-        let fixed = if KnownHolder::of(first).is_fixed { 0 } else { self.fixed_bytes() };
+        let fixed = if is_fixed(first) { 0 } else { self.fixed_bytes() };
         if first.bytes >= live_bytes.saturating_sub(fixed) / 3 {
             return found;
         }

@@ -215,7 +215,7 @@ const HEAP_WORST_CASES: [&str; 2] = ["consumer-fetch-memory", "remote-fetch-resu
 /// A rule derives findings from the facts.
 type Rule = fn(&Facts<'_>) -> Vec<Finding>;
 
-const RULES: [Rule; 20] = [
+const RULES: [Rule; 19] = [
     waiting_threads::find,
     remote_fetches::find,
     thread_buffers::find,
@@ -228,7 +228,6 @@ const RULES: [Rule; 20] = [
     uncounted_buffers::find,
     pool_level::find,
     netty_limit::find,
-    cleaner_map::find,
     map_count::find,
     tls_connections::find,
     heap_not_reserved::find,
@@ -258,6 +257,7 @@ pub(crate) fn apply_rules(model: &Model<'_>) -> Vec<Finding> {
     if findings.iter().all(|finding| finding.id != "metaspace-exhausted") {
         findings.extend(heap_holders::metaspace(model));
     }
+    findings.extend(cleaner_map::find(model));
     findings.extend(kip72_off::find(facts));
     findings.extend(consumer_fetch::find(model, blame));
     findings.extend(unknown_error::find(facts, details));

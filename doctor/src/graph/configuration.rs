@@ -18,7 +18,7 @@ const MAX_CONFIGS: usize = 64;
 const MAX_MAP_OBJECTS: usize = 2_000;
 const MAX_SETTINGS: usize = 256;
 const MAX_LIST_OBJECTS: usize = 32;
-const MAX_VALUE_BYTES: usize = 1_024;
+const MAX_VALUE_CHARS: usize = 1_024;
 
 #[derive(Debug, Clone)]
 pub(crate) struct Configuration {
@@ -128,13 +128,16 @@ impl Configuration {
                 }
                 Some(number) => number.to_string(),
                 None => {
-                    let parts =
-                        graph.texts(origin, &elements(graph, *object, MAX_LIST_OBJECTS), MAX_VALUE_BYTES)?;
+                    let parts = graph.texts(
+                        origin,
+                        &elements(graph, *object, MAX_LIST_OBJECTS),
+                        2 * MAX_VALUE_CHARS,
+                    )?;
                     parts.into_iter().flatten().collect::<Vec<_>>().join(",")
                 }
             };
             // A value that may have been cut would be wrong.
-            if (1..MAX_VALUE_BYTES).contains(&value.len()) {
+            if (1..MAX_VALUE_CHARS).contains(&value.len()) {
                 self.insert(name, value);
             }
         }

@@ -209,7 +209,10 @@ pub(crate) fn json(heap: &HeapUse, language: Language) -> Value {
     let holders = found
         .iter()
         .flat_map(|found| found.largest.iter().map(|holder| holder_json(holder, found.live_bytes)));
-    let thread = found.and_then(|found| found.failed_thread.as_ref()).map(|thread| json!({ "name": thread.name, "stack": thread.stack, "requested_bytes": thread.requested_bytes }));
+    let thread = found.and_then(|found| found.failed_thread.as_ref()).map(|thread| {
+        let FailedThread { name, stack, requested_bytes, .. } = thread;
+        json!({ "name": name, "stack": stack, "requested_bytes": requested_bytes })
+    });
     json!({
         "path": heap.path.to_string_lossy(),
         "written_on_out_of_memory": heap.is_of_failure,

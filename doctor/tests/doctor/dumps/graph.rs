@@ -16,20 +16,20 @@ use weir_doctor::heap::{Options, Progress};
 
 use super::writer::{Shape, Value, Writer, broker, gzip};
 
-const OBJECT: &str = "java/lang/Object";
+pub(super) const OBJECT: &str = "java/lang/Object";
 const ARRAY: &str = "[Ljava/lang/Object;";
 const WEAK: &str = "java/lang/ref/WeakReference";
 
 /// A dump under construction, with the size and the strong references of each object for an independent count.
-struct Jvm {
-    writer: Writer,
+pub(super) struct Jvm {
+    pub(super) writer: Writer,
     objects: HashMap<u64, (u64, Vec<u64>)>,
     declared: HashSet<String>,
     roots: Vec<u64>,
 }
 
 impl Jvm {
-    fn new(id_bytes: usize) -> Self {
+    pub(super) fn new(id_bytes: usize) -> Self {
         let mut writer = Writer::new(id_bytes);
         writer.class(OBJECT, "", &[], &[]);
         writer.class(ARRAY, OBJECT, &[], &[]);
@@ -47,7 +47,7 @@ impl Jvm {
         id
     }
 
-    fn object_at(&mut self, id: u64, class: &str, fields: &[(&str, u64)]) -> u64 {
+    pub(super) fn object_at(&mut self, id: u64, class: &str, fields: &[(&str, u64)]) -> u64 {
         if self.declared.insert(class.to_owned()) {
             let declared: Vec<_> = fields.iter().map(|(name, _)| (*name, 2)).collect();
             self.writer.class(class, OBJECT, &declared, &[]);
@@ -57,12 +57,12 @@ impl Jvm {
         self.record(id, 4 * fields.len(), fields.iter().map(|(_, value)| *value).collect())
     }
 
-    fn object(&mut self, class: &str, fields: &[(&str, u64)]) -> u64 {
+    pub(super) fn object(&mut self, class: &str, fields: &[(&str, u64)]) -> u64 {
         let id = self.writer.new_id();
         self.object_at(id, class, fields)
     }
 
-    fn bytes(&mut self, count: usize) -> u64 {
+    pub(super) fn bytes(&mut self, count: usize) -> u64 {
         let id = self.writer.new_id();
         let header =
             [vec![0x23], self.writer.id(id), vec![0; 4], (count as u32).to_be_bytes().to_vec(), vec![8]];
@@ -72,7 +72,7 @@ impl Jvm {
         self.record(id, 4 + count, Vec::new())
     }
 
-    fn list(&mut self, elements: &[u64]) -> u64 {
+    pub(super) fn list(&mut self, elements: &[u64]) -> u64 {
         let array = self.writer.new_id();
         self.writer.array(array, ARRAY, elements);
         self.record(array, 4 + 4 * elements.len(), elements.to_vec());
@@ -86,7 +86,7 @@ impl Jvm {
     }
 
     /// Writes a list of `count` objects. `make` creates each one from its index and a payload of 1,000 bytes.
-    fn many(&mut self, count: usize, make: impl Fn(&mut Self, usize, u64) -> u64) -> u64 {
+    pub(super) fn many(&mut self, count: usize, make: impl Fn(&mut Self, usize, u64) -> u64) -> u64 {
         let mut elements = Vec::new();
         for number in 0..count {
             let payload = self.bytes(1_000);
@@ -95,13 +95,13 @@ impl Jvm {
         self.list(&elements)
     }
 
-    fn root(&mut self, class: &str, field: &str, object: u64) {
+    pub(super) fn root(&mut self, class: &str, field: &str, object: u64) {
         self.writer.class(class, OBJECT, &[], &[(field, Value::Ref(object))]);
         self.roots.push(object);
     }
 
     /// Turns the dump into one written on an OutOfMemoryError, in which the top method has `local` as a local variable.
-    fn fail(&mut self, local: u64) {
+    pub(super) fn fail(&mut self, local: u64) {
         let thread = self.object("java/lang/Thread", &[]);
         self.roots.push(thread);
         self.writer.stack(thread, 1, &[("java/lang/OutOfMemoryError", "<init>"), ("app/Main", "add")]);
@@ -120,13 +120,13 @@ impl Jvm {
         bytes
     }
 
-    fn dump(&self) -> Vec<u8> {
+    pub(super) fn dump(&self) -> Vec<u8> {
         self.writer.finish(Shape { id_bytes: self.writer.id_bytes, segment: Some(100), ..Shape::JDK_17 })
     }
 }
 
 /// Reads a dump and a log. Returns the evidence with the heap's holders, and the messages that the user was shown meanwhile.
-fn read(dump: &[u8], log: &str, scope: Scope) -> (Bundle, Vec<String>) {
+pub(super) fn read(dump: &[u8], log: &str, scope: Scope) -> (Bundle, Vec<String>) {
     let directory = tempfile::tempdir().unwrap();
     std::fs::write(directory.path().join("heap.hprof"), dump).unwrap();
     if !log.is_empty() {
@@ -142,13 +142,13 @@ fn read(dump: &[u8], log: &str, scope: Scope) -> (Bundle, Vec<String>) {
     (bundle, told.into_inner())
 }
 
-fn diagnose(dump: &[u8], log: &str) -> (Diagnosis, Json) {
+pub(super) fn diagnose(dump: &[u8], log: &str) -> (Diagnosis, Json) {
     let diagnosis = Diagnosis::of(&read(dump, log, Scope::Relevant).0, &[]);
     let heap = diagnosis.heaps_json(Language::English)[0].take();
     (diagnosis, heap)
 }
 
-fn why_and_fix(diagnosis: &Diagnosis) -> (&str, &str) {
+pub(super) fn why_and_fix(diagnosis: &Diagnosis) -> (&str, &str) {
     (&diagnosis.headline.why.as_ref().unwrap().en, &diagnosis.headline.cure.as_ref().unwrap().action.en)
 }
 
@@ -238,7 +238,7 @@ fn held_by(class: &str, field: &str, entry: &str, others: &[&str]) -> Vec<u8> {
 }
 
 /// A log whose stack trace points at a consumer's fetch, although that was only the last code to allocate.
-const VICTIM: &str = "java.lang.OutOfMemoryError: Java heap space\n\
+pub(super) const VICTIM: &str = "java.lang.OutOfMemoryError: Java heap space\n\
     \tat org.apache.kafka.common.network.NetworkReceive.readFrom(NetworkReceive.java:1)\n\
     \tat org.apache.kafka.clients.consumer.KafkaConsumer.poll(KafkaConsumer.java:1)\n\n\
     group.id=a\nfetch.max.bytes=500000000\n";

@@ -1,5 +1,6 @@
 //! Heap dumps of every shape: written by hand, made after a published incident, and made by the JVMs that are at hand.
 
+mod causes;
 mod figures;
 mod graph;
 mod holders;

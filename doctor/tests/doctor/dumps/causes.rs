@@ -1,0 +1,393 @@
+//! Tests that the cause of a heap failure explains it, and that its fix fits the dump. `WEIR_SEED` replays a run.
+
+use weir_doctor::compare::Growth;
+use weir_doctor::diagnosis::Diagnosis;
+use weir_doctor::findings::{Facts, Language, Layout};
+use weir_doctor::graph::Scope;
+
+use super::graph::{Jvm, OBJECT, VICTIM, diagnose, read, why_and_fix};
+use super::writer::{Value, gzip};
+
+const MIB: usize = 1 << 20;
+const TLS_ALERT: u32 = 0x1503_0300;
+const RECEIVE: (&str, &str) = ("org/apache/kafka/NetworkReceive", "readFrom");
+const POLL: (&str, &str) = ("org/apache/kafka/clients/NetworkClient", "poll");
+const MAIN: (&str, &str) = ("app/Main", "main");
+
+impl Jvm {
+    /// A JVM whose dump shows the size of its heap.
+    fn with_heap(bytes: usize) -> Self {
+        let mut jvm = Self::new(8);
+        jvm.writer.class("java/lang/Integer", OBJECT, &[("value", 10)], &[]);
+        let saved = jvm.map(&[("java.home", "/jdk")]);
+        let statics = [("savedProps", Value::Ref(saved)), ("directMemory", Value::Long(bytes as u64))];
+        jvm.writer.class("jdk/internal/misc/VM", OBJECT, &[], &statics);
+        jvm
+    }
+
+    fn kafka(&mut self, class: &str, fields: &[(&str, u64)]) -> u64 {
+        self.object(&format!("org/apache/kafka/{class}"), fields)
+    }
+
+    fn keep(&mut self, class: &str, fields: &[(&str, u64)]) {
+        let object = self.kafka(class, fields);
+        self.root(&format!("app/Root{object}"), "KEPT", object);
+    }
+
+    fn with_number(&mut self, class: &str, field: &str, number: u32) -> u64 {
+        self.writer.class(class, OBJECT, &[("other", 2), (field, 10)], &[]);
+        let id = self.writer.new_id();
+        self.writer.instance(id, class, &[Value::Ref(0), Value::Int(number)])
+    }
+
+    fn map(&mut self, entries: &[(&str, &str)]) -> u64 {
+        let mut nodes = Vec::new();
+        for (key, value) in entries {
+            let (key, id) = (self.writer.text(key), self.writer.new_id());
+            let value = match value.parse() {
+                Ok(number) => self.writer.instance(id, "java/lang/Integer", &[Value::Int(number)]),
+                Err(_) => self.writer.text(value),
+            };
+            nodes.push(self.object("java/util/HashMap$Node", &[("key", key), ("value", value)]));
+        }
+        self.list(&nodes)
+    }
+
+    /// Makes this a broker whose `settings` were updated dynamically.
+    fn broker(&mut self, settings: &[(&str, &str)]) {
+        let maps = [self.map(settings), self.map(&[("num.network.threads", "1")])];
+        let config = maps.into_iter().fold(0, |current, values| {
+            self.object("kafka/server/KafkaConfig", &[("values", values), ("currentConfig", current)])
+        });
+        self.keep("SocketServer", &[("config", config)]);
+    }
+
+    fn release(&mut self, version: &str) {
+        let version = self.writer.text(version);
+        self.root("org/apache/kafka/AppInfoParser", "VERSION", version);
+    }
+
+    /// An array of zeros at the address `id`.
+    fn large_at(&mut self, id: u64, bytes: usize) -> u64 {
+        let count = (bytes as u32).to_be_bytes().to_vec();
+        self.writer
+            .objects
+            .push([vec![0x23], self.writer.id(id), vec![0; 4], count, vec![8], vec![0; bytes]].concat());
+        id
+    }
+
+    /// A list of 100 arrays with `bytes` in all.
+    fn filled(&mut self, bytes: usize) -> u64 {
+        let arrays = [(); 100].map(|()| {
+            let id = self.writer.new_id();
+            self.large_at(id, bytes / 100)
+        });
+        self.list(&arrays)
+    }
+
+    /// The dump of a failure in `frames`, of which the first has the variable `local`.
+    fn failed(&mut self, frames: &[(&str, &str)], local: u64) -> Vec<u8> {
+        let name = self.writer.text("jdbc:db?password=canary");
+        let thread = self.object("java/lang/Thread", &[("name", name)]);
+        self.writer.stack(thread, 1, &[&[("java/lang/OutOfMemoryError", "<init>")], frames].concat());
+        self.writer.java_frame(local, 1, 1);
+        self.dump()
+    }
+}
+
+/// Checks phrases of the cause and of fix 1, with and without a misleading log. A phrase after `!` must be absent.
+#[track_caller]
+fn expect(dump: &[u8], phrases: &[&str]) {
+    for log in ["", VICTIM] {
+        let (diagnosis, heap) = diagnose(dump, log);
+        let (why, fix) = why_and_fix(&diagnosis);
+        let text = format!("{} why {why} fix {fix}", diagnosis.headline.what);
+        for phrase in phrases {
+            assert_ne!(
+                text.contains(phrase.trim_start_matches('!')),
+                phrase.starts_with('!'),
+                "{phrase}: {text}"
+            );
+        }
+        assert!(!format!("{diagnosis:?}{heap}").contains("canary"), "{diagnosis:?}");
+    }
+}
+
+fn shop(catalog_mib: usize) -> (Jvm, u64) {
+    let mut jvm = Jvm::with_heap(12 * MIB);
+    let catalog = jvm.filled(catalog_mib * MIB);
+    jvm.root("app/Shop", "catalog", catalog);
+    (jvm, catalog)
+}
+
+#[test]
+fn the_requested_size_decides_between_the_allocation_and_the_holder() {
+    for (catalog_mib, size, phrases) in [
+        (4, TLS_ALERT, ["336.19 MiB failed", "a TLS alert", "fix make the client's security.protocol"]),
+        (11, TLS_ALERT, ["!Shop.catalog", "a TLS alert", "fix make the client's security.protocol"]),
+        (4, u32::from_be_bytes(*b"HTTP"), ["!Shop.catalog", "an HTTP response", "fix correct the port"]),
+        (4, 50 << 20, ["too large", "only a candidate: Shop.catalog", "fix set fetch.max.bytes=1048576"]),
+        (11, 1 << 20, ["!too large", "of 12.00 MiB were free", "fix bound Shop.catalog"]),
+    ] {
+        let (mut jvm, _) = shop(catalog_mib);
+        let receive = jvm.with_number(RECEIVE.0, "requestedBufferSize", size);
+        expect(&jvm.failed(&[RECEIVE, POLL], receive), &phrases);
+    }
+}
+
+#[test]
+fn with_much_free_heap_a_holder_is_the_cause_only_if_it_was_being_enlarged() {
+    let (mut jvm, catalog) = shop(4);
+    expect(&jvm.failed(&[MAIN], catalog), &["only a candidate", "fix check the size that Main.main"]);
+    let (mut jvm, catalog) = shop(4);
+    expect(&jvm.failed(&[("java/util/ArrayList", "grow"), MAIN], catalog), &["fix bound Shop.catalog"]);
+}
+
+#[test]
+fn what_is_allocated_at_startup_is_the_cause_only_if_nothing_else_is() {
+    for (heap_mib, leak, frame, fix) in [
+        (12, 0, ("org/apache/kafka/StripedReplicaPlacer", "place"), "fix correct the number of partitions"),
+        (5, MIB, MAIN, "fix make the clients reuse producers"),
+        (4, 0, MAIN, "fix set log.cleaner.dedupe.buffer.size="),
+    ] {
+        let mut jvm = Jvm::with_heap(heap_mib * MIB);
+        let (buffer, producers) = (jvm.filled(4 * MIB), jvm.filled(leak));
+        jvm.keep("SkimpyOffsetMap", &[("bytes", buffer)]);
+        jvm.keep("ProducerStateManager", &[("producers", producers)]);
+        expect(&jvm.failed(&[frame], 0), &[fix]);
+    }
+    let mut jvm = Jvm::new(8);
+    let modules = jvm.filled(10_000);
+    jvm.root("java/lang/System", "bootLayer", modules);
+    expect(
+        &jvm.failed(&[MAIN], 0),
+        &["!bound", "lacks the heap's size", "fix check the size that Main.main"],
+    );
+}
+
+#[test]
+fn the_fetches_of_all_consumers_from_all_brokers_fit_in_the_heap() {
+    let mut random = weir_testkit::rng();
+    for _ in 0..5 {
+        let (consumers, brokers, now) =
+            (random.usize(2..12), random.usize(1..6), random.u32(1 << 20..1 << 30));
+        let mut jvm = Jvm::with_heap(4 * MIB);
+        let (fetches, config) =
+            (jvm.filled(4 * MIB), jvm.with_number("org/apache/kafka/FetchConfig", "maxBytes", now));
+        let nodes = jvm.many(brokers, |jvm, _, _| jvm.kafka("Node", &[]));
+        jvm.keep("Cluster", &[("nodes", nodes)]);
+        jvm.keep("FetchBuffer", &[("completedFetches", fetches)]);
+        (0..consumers).for_each(|_| jvm.keep("KafkaConsumer", &[("config", config)]));
+        let (diagnosis, _) = diagnose(&jvm.failed(&[MAIN], 0), "");
+        let (why, fix) = why_and_fix(&diagnosis);
+        let size: usize = fix.split(['=', ' ']).nth(2).unwrap().parse().unwrap();
+        assert!((MIB / 2..=MIB).contains(&(size * consumers * brokers)), "{fix}");
+        assert!(
+            why.contains(&format!("{consumers} consumers")) && fix.contains(&format!("(now {now})")),
+            "{why} {fix}"
+        );
+    }
+}
+
+fn sink(entry: &str, interval: &str) -> Vec<u8> {
+    let mut jvm = Jvm::with_heap(MIB / 8);
+    let entries = jvm.many(20, |jvm, _, payload| jvm.object(entry, &[("payload", payload)]));
+    let (task, name) = (jvm.object("app/Writer", &[("pending", entries)]), jvm.writer.text("files"));
+    let (task, id) =
+        (jvm.kafka("WorkerSinkTask", &[("task", task)]), jvm.kafka("TaskId", &[("connector", name)]));
+    jvm.keep("WorkerTask", &[("id", id), ("sink", task)]);
+    let values = jvm.map(&[("offset.flush.interval.ms", interval), ("ssl.key.password", "canary")]);
+    jvm.keep("WorkerConfig", &[("values", values)]);
+    jvm.failed(&[MAIN], 0)
+}
+
+#[test]
+fn a_value_that_is_in_force_is_not_proposed() {
+    expect(
+        &gzip(&sink("app/SinkRecord", "60000"), 5_000),
+        &["fix set offset.flush.interval.ms=1000 (now 60000)"],
+    );
+    expect(&sink("app/SinkRecord", "500"), &["is already 500", "!=1000", "records from Writer.pending"]);
+    expect(
+        &sink("app/Offset", "60000"),
+        &["may be a leak", "connector \"files\"", "bound Writer.pending", "!flush"],
+    );
+}
+
+#[test]
+fn a_fix_depends_on_the_release_and_on_the_brokers_settings() {
+    for (holder, release, fix) in [
+        ("SubmittedRecords.records", "3.2.0", "fix upgrade Connect from 3.2.0"),
+        ("SubmittedRecords.records", "3.9.2", "fix find in the worker's log"),
+        ("InMemoryWindowStore.openIterators", "3.9.2", "fix close every iterator"),
+        (
+            "CoordinatorRuntime$CoordinatorContext.bufferSupplier",
+            "4.0.0",
+            "fix set message.max.bytes=131072 (now 999999)",
+        ),
+    ] {
+        let mut jvm = Jvm::with_heap(MIB);
+        let ((class, field), value) = (holder.split_once('.').unwrap(), jvm.filled(MIB));
+        jvm.keep(class, &[(field, value)]);
+        jvm.release(release);
+        jvm.broker(&[("message.max.bytes", "999999"), ("offsets.topic.num.partitions", "8")]);
+        expect(&jvm.failed(&[MAIN], 0), &[fix, &format!("release is {release}")]);
+    }
+}
+
+#[test]
+fn any_holder_in_kafka_gets_the_names_below_it() {
+    for (holder, entry, name, phrases) in [
+        (
+            "Selector.channels",
+            "KafkaChannel.id",
+            "10.0.0.1:1-10.0.0.7:#-0",
+            ["\"10.0.0.7\" (200", "set max.connections.per.ip="],
+        ),
+        (
+            "Selector.channels",
+            "KafkaChannel.id",
+            "10.0.0.1:1-10.0.1.#:5-0",
+            ["\"10.0.1.", "set max.connections="],
+        ),
+        ("NewCache.all", "NewEntry.clientId", "job-#", ["client id: \"job-*\" (200", "fills NewCache.all"]),
+        ("NewCache.all", "NewEntry.topic", "orders", ["topic: \"orders\" (200", "fills NewCache.all"]),
+    ] {
+        let [holder, entry] = [holder, entry].map(|field| field.split_once('.').unwrap());
+        let mut jvm = Jvm::with_heap(MIB / 4);
+        let entries = jvm.many(200, |jvm, number, payload| {
+            let name = jvm.writer.text(&name.replace('#', &number.to_string()));
+            jvm.kafka(entry.0, &[(entry.1, name), ("payload", payload)])
+        });
+        jvm.keep(holder.0, &[(holder.1, entries)]);
+        jvm.broker(&[]);
+        expect(&jvm.failed(&[MAIN], 0), &phrases);
+    }
+}
+
+fn metrics(count: usize, varied: &str, constant: &str) -> Vec<u8> {
+    let mut jvm = Jvm::with_heap(MIB / 4);
+    let [metrics, sensors] = [(); 2].map(|()| {
+        jvm.many(count, |jvm, number, _| {
+            let tags =
+                jvm.map(&[(varied, &format!("tenant-{number}")), (constant, "same"), ("token", "canary")]);
+            jvm.kafka("MetricName", &[("tags", tags)])
+        })
+    });
+    let (registry, buffer) = (
+        jvm.kafka("common/metrics/Metrics", &[("metrics", metrics), ("sensors", sensors)]),
+        jvm.bytes(5_000),
+    );
+    let tasks = jvm.list(&[registry, buffer]);
+    jvm.root("app/Main", "TASKS", tasks);
+    jvm.failed(&[MAIN], 0)
+}
+
+#[test]
+fn metrics_are_one_holder_with_the_tag_that_has_the_most_values() {
+    let many = metrics(600, "client-id", "topic");
+    expect(&many, &["(98 % of", "A sample of 1,000 entries by client id: \"tenant-*\"", "stable client.id"]);
+    expect(&metrics(50, "topic", "client-id"), &["by topic: \"tenant-*\"", "fix use fewer topics"]);
+    let [before, after] = [metrics(1, "client-id", "topic"), many].map(|dump| read(&dump, "", Scope::All).0);
+    let growth = Growth::of(&before, &after).unwrap().to_json();
+    assert!(growth["holders"][0]["field"].as_str().unwrap().contains(".Metrics."), "{growth:#}");
+    assert_eq!(growth["holders"][1]["reached_bytes"]["change"], 0, "{growth:#}");
+}
+
+#[test]
+fn maps_that_share_their_entries_are_one_holder() {
+    let mut jvm = Jvm::with_heap(MIB / 2);
+    let orders = [(); 100].map(|()| jvm.bytes(1_200));
+    let index =
+        jvm.many(100, |jvm, number, key| jvm.object("app/Key", &[("key", key), ("order", orders[number])]));
+    let (all, catalog) = (jvm.list(&orders), jvm.filled(150_000));
+    for (class, value) in [("app/Orders", all), ("app/Index", index), ("app/Catalog", catalog)] {
+        jvm.root(class, "ALL", value);
+    }
+    expect(&jvm.failed(&[MAIN], 0), &["fix bound Orders.ALL and Index.ALL", "Catalog.ALL holds another"]);
+}
+
+#[test]
+fn without_its_roots_a_dump_still_names_what_only_a_stack_holds() {
+    for is_cycle in [false, true] {
+        let mut jvm = Jvm::with_heap(MIB);
+        let (templates, rows, job) = (jvm.filled(MIB / 5), jvm.filled(MIB / 2), jvm.writer.new_id());
+        jvm.object_at(job, "app/Import", &[("rows", rows), ("parent", if is_cycle { job } else { 0 })]);
+        jvm.root("app/Templates", "ALL", templates);
+        let dump = jvm.failed(&[MAIN], job);
+        expect(&dump[..dump.len() - 35], &["fix bound Import.rows", "without a referrer count as roots"]);
+    }
+}
+
+#[test]
+fn a_direct_memory_failure_gets_the_settings_from_the_dump_within_their_limits() {
+    let (mut jvm, long) = (Jvm::with_heap(MIB), "A".repeat(1_024));
+    let listeners: Vec<_> =
+        (0..300).map(|number| format!("listener.name.l{number}.num.network.threads")).collect();
+    let mut settings = vec![
+        ("listeners", "A://:1,B://:2"),
+        ("num.network.threads", "40"),
+        ("ssl.key.password", "canary"),
+        ("controller.listener.names", &long),
+    ];
+    settings.extend(listeners.iter().map(|name| (name.as_str(), "2")));
+    jvm.broker(&settings);
+    let log = "num.network.threads=8\njava.lang.OutOfMemoryError: Direct buffer memory\n";
+    let (bundle, _) = read(&jvm.dump(), log, Scope::Relevant);
+    let found = &Facts::of(bundle.evidence(), &[]).settings().unwrap().value;
+    assert_eq!((found.listeners().len(), found.number("num.network.threads").value), (2, 40));
+    assert_eq!((found.text("ssl.key.password"), found.text("controller.listener.names")), (None, None));
+    assert_eq!(found.settings.iter().count(), 255);
+    assert!(bundle.remarks_on_settings()[0].en.ends_with("40 was used"));
+}
+
+#[test]
+fn the_report_shows_the_failed_thread_the_classes_and_the_free_heap() {
+    let (bundle, _) =
+        read(&shop(4).0.failed(&[MAIN; 100], 0), "java.lang.OutOfMemoryError: Java heap space\n", Scope::All);
+    let diagnosis = Diagnosis::of(&bundle, &[]);
+    for report in
+        [diagnosis.summary_text(Layout::default()), diagnosis.html(bundle.evidence(), &[], Language::English)]
+    {
+        for part in ["jdbc:db?password=", "Main.main ← Main.main", "100 × byte[]", "heap in use"] {
+            assert!(
+                report.contains(part) && !report.contains("thread unknown") && !report.contains("canary"),
+                "{part}: {report}"
+            );
+        }
+    }
+    assert_eq!(
+        diagnosis.heaps_json(Language::English)[0]["failed_thread"]["stack"].as_array().unwrap().len(),
+        64
+    );
+}
+
+#[test]
+fn soft_references_do_not_fill_a_heap() {
+    for (class, is_full) in [("java/lang/ref/SoftReference", false), ("java/lang/ref/FinalReference", true)] {
+        let mut jvm = Jvm::with_heap(MIB);
+        jvm.writer.class(class, "java/lang/ref/Reference", &[], &[]);
+        let (pages, reference) = (jvm.filled(MIB), jvm.writer.new_id());
+        jvm.writer.instance(reference, class, &[Value::Ref(pages)]);
+        jvm.root("app/Cache", "PAGES", reference);
+        assert_eq!(diagnose(&jvm.dump(), "").0.headline.what.en.contains("nearly full"), is_full);
+    }
+}
+
+#[test]
+fn the_regions_of_large_arrays_are_not_free() {
+    let mut jvm = Jvm::with_heap(16 * MIB);
+    let arrays: Vec<_> = (1..=7).map(|number| jvm.large_at((1 << 31) + (number << 21), MIB)).collect();
+    let arrays = jvm.list(&arrays);
+    jvm.root("app/Main", "PAGES", arrays);
+    expect(&jvm.failed(&[MAIN], 0), &["6.00 MiB were unusable", "fix bound Main.PAGES"]);
+}
+
+#[test]
+fn corrupt_settings_tags_and_sizes_cause_no_panic() {
+    let mut jvm = Jvm::with_heap(MIB);
+    jvm.broker(&[("listeners", "A://:1"), ("message.max.bytes", "5")]);
+    let receive = jvm.with_number(RECEIVE.0, "requestedBufferSize", TLS_ALERT);
+    let corpus = [jvm.failed(&[RECEIVE], receive), metrics(2, "topic", "user"), sink("app/SinkRecord", "5")];
+    weir_testkit::fuzz(&corpus, 100, weir_doctor::fuzz::fuzz_heap_dump);
+}
