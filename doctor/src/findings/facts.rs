@@ -292,10 +292,14 @@ impl<'e> Facts<'e> {
         all.clone().find(|found| !from_log(found)).or(all.next())
     }
 
-    /// Whether the broker's settings are an excerpt without `listeners`. Every sum over its threads then rests on an
-    /// assumption, and stays out of the headline and the fixes.
+    /// Whether the broker's settings are an excerpt without `listeners` or their threads. Every sum over its threads then
+    /// rests on an assumption, and stays out of the headline and the fixes.
     pub(crate) fn assumes_listeners(&self) -> bool {
-        self.settings().is_some_and(|found| !found.value.has_all_listeners())
+        self.settings().is_some_and(|found| {
+            // A whole file, unlike an excerpt, shows that a setting has its default.
+            let names = ["num.network.threads", "log.dirs", "process.roles"];
+            !found.value.has_all_listeners() || names.iter().all(|name| found.value.text(name).is_none())
+        })
     }
 
     /// A numeric broker setting, or its default.
