@@ -250,6 +250,8 @@ pub(crate) static KNOWN_HOLDERS: [KnownHolder; 29] = [
         fields: &[
             "kafka.common.metrics.",
             "kafka.common.network.",
+            "kafka.common.telemetry.",
+            "MetricName.*",
             "kafka.clients.consumer.internals.",
             "kafka.clients.producer.internals.",
             "NetworkClient.*",
@@ -836,7 +838,7 @@ pub(crate) static KNOWN_HOLDERS: [KnownHolder; 29] = [
     },
     KnownHolder {
         id: "metrics",
-        fields: &["kafka.common.metrics.", "MetricName.*"],
+        fields: &["kafka.common.metrics.", "kafka.common.telemetry.", "MetricName.*"],
         counts: "KafkaMetric",
         leads_anywhere: true,
         cause: [

@@ -36,7 +36,7 @@ pub(super) struct Measured<'a> {
     heap: &'a HeapUse,
     pub(super) holders: &'a Holders,
     pub(super) max_bytes: Option<u64>,
-    /// Whether `max_bytes` is only a lower bound.
+    /// Whether `max_bytes` is only a low estimate.
     is_least: bool,
 }
 
@@ -79,7 +79,10 @@ impl<'a> Measured<'a> {
                 "转储不完整，可能缺少更大的持有者。"
             ),
             Some((free, _)) if self.is_least => {
-                text!("At least {free} of the heap were free.", "堆中至少有 {free} 空闲。")
+                text!(
+                    "The objects' addresses suggest that {free} or more were free.",
+                    "从对象的地址推断，至少有 {free} 空闲。"
+                )
             }
             Some((free, max)) => text!("{free} of {max} were free.", "{max} 中有 {free} 空闲。"),
             None => text!(
@@ -90,8 +93,8 @@ impl<'a> Measured<'a> {
         };
         let waste = (self.holders.wasted_bytes > self.holders.live_bytes / LEAST_SHARE).then(|| {
             text!(
-                "Another {size} were unusable, because the collector gives whole regions to each large array (G1's humongous objects).",
-                "另有 {size} 无法使用，因为收集器为每个大数组分配整数个区域（G1 的巨型对象）。",
+                "Another {size} were unusable, because large arrays leave the rest of their regions empty (as with G1's humongous objects).",
+                "另有 {size} 无法使用，因为大数组所在区域的其余部分被闲置（如 G1 的巨型对象）。",
                 size = human(self.holders.wasted_bytes)
             )
         });
@@ -161,8 +164,10 @@ impl<'a> Measured<'a> {
             let was_doubling = holder.was_growing && held >= free / 6;
             // The free heap may have had no place for another of the holder's arrays.
             let largest = holder.largest_object_bytes;
-            let has_large_entries =
-                largest >= free / 4 && held / 2 >= largest && thread.requested_bytes.is_none();
+            let has_large_entries = largest >= free / 4
+                && held / 2 >= largest
+                && held >= free
+                && thread.requested_bytes.is_none();
             was_doubling
                 || has_large_entries
                 || (row.is_some_and(|row| row.id == holder.key()) && held >= free / 2)
@@ -173,6 +178,20 @@ impl<'a> Measured<'a> {
             Some(requested) if requested < free / 8 => false,
             _ => self.heap.is_complete && free >= much && !is_for_suspect,
         }
+    }
+
+    /// The caveat for blaming a holder although an eighth of the heap was free and the allocation's size is unknown.
+    fn doubt(&self, thread: &FailedThread) -> Option<Explanation> {
+        let is_open = self.heap.is_complete
+            && thread.requested_bytes.is_none()
+            && self.free_bytes()?
+                >= (self.max_bytes? / if self.is_least { 16 } else { 8 }).max(RESERVE_BYTES)
+            && !self.suspect()?.was_growing;
+        let method = short_step(thread.callers().next().filter(|_| is_open)?);
+        Some(Explanation::says(text!(
+            "Another candidate is one large allocation in {method}, whose size the dump does not show.",
+            "另一个候选原因是 {method} 中的某一次大分配，转储中没有它的大小。"
+        )))
     }
 
     fn by_allocation(&self, thread: &FailedThread) -> Explanation {
@@ -229,7 +248,14 @@ impl<'a> Measured<'a> {
         let mut found = Explanation::says(describe(first, *live_bytes))
             .and(owner.map(Explanation::says))
             .and(Some(heap_fixes::of(self, KnownHolder::of(first), Some(first))))
-            .and(first.sources.as_ref().map(sources).map(Explanation::says))
+            .and(
+                first
+                    .sources
+                    .as_ref()
+                    .filter(|all| all.examined > 1 || first.owner.is_none())
+                    .map(sources)
+                    .map(Explanation::says),
+            )
             .and(release.map(Explanation::says));
         let others = largest
             .iter()
@@ -310,7 +336,7 @@ pub(super) fn explain(model: &Model<'_>, logged: Option<&OutOfMemory>) -> Option
         (None, unreached @ Some(_)) if found.fills(25) == Some(false) => return unreached,
         (None, unreached @ Some(_)) => return Some(found.by_holder().and(unreached)),
         (None, None) if found.blames_allocation(thread) => found.by_allocation(thread),
-        (None, None) => found.by_holder(),
+        (None, None) => found.by_holder().and(found.doubt(thread)),
     };
     Some(explanation.and(Some(found.space())))
 }

@@ -92,7 +92,7 @@ pub(crate) struct Holders {
     /// Whether objects without a referrer count as live, because part of the dump is missing.
     pub(crate) has_orphans: bool,
     pub(crate) max_heap_bytes: Option<u64>,
-    /// A lower bound of the heap's size, for a dump that lacks the size itself.
+    /// A low estimate of the heap's size, for a dump that lacks the size itself.
     pub(crate) least_heap_bytes: Option<u64>,
     pub(crate) failed_thread: Option<FailedThread>,
     pub(crate) configuration: Configuration,

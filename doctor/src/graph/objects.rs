@@ -455,6 +455,14 @@ impl Visitor for Linker<'_, '_> {
                         // method that is known to allocate it, if there is one.
                         let mut callers = stack[frame..].iter().take(MAX_CALLERS);
                         let owner = callers.find(|label| self.allocators.contains(label));
+                        // The buffer that the JDK was enlarging belongs to its caller.
+                        let owner = owner.or_else(|| {
+                            let depth = if Some(thread) == self.failed.serial { 4 * MAX_CALLERS } else { 0 };
+                            stack[frame..]
+                                .iter()
+                                .take(depth)
+                                .find(|label| self.classes.is_outside_jdk(**label))
+                        });
                         (LOCAL_RANK + (stack.len() - frame) as u32, *owner.unwrap_or(&stack[frame]))
                     }
                     None => (JDK_RANK - 1, LOCALS),

@@ -141,6 +141,20 @@ fn with_much_free_heap_a_holder_is_the_cause_only_if_it_was_being_enlarged() {
     expect(&jvm.failed(&[MAIN], catalog), &["only a candidate", "fix check the size that Main.main"]);
     let (mut jvm, catalog) = shop(4);
     expect(&jvm.failed(&[("java/util/ArrayList", "grow"), MAIN], catalog), &["fix bound Shop.catalog"]);
+    let mut jvm = Jvm::with_heap(12 * MIB);
+    let buffer = jvm.large_at(1 << 30, 4 * MIB);
+    expect(
+        &jvm.failed(&[("java/util/Arrays", "copyOf"), MAIN], buffer),
+        &["fix bound local variable in Main.main"],
+    );
+}
+
+#[test]
+fn a_holder_in_a_heap_with_some_space_gets_a_caveat() {
+    let mut jvm = Jvm::with_heap(32 * MIB);
+    let catalog = jvm.filled(25 * MIB);
+    jvm.root("app/Shop", "catalog", catalog);
+    expect(&jvm.failed(&[MAIN], 0), &["Another candidate is one large allocation in Main.main"]);
 }
 
 #[test]
@@ -266,7 +280,7 @@ fn any_holder_in_kafka_gets_the_names_below_it() {
 }
 
 fn metrics(count: usize, varied: &str, constant: &str) -> Vec<u8> {
-    let mut jvm = Jvm::with_heap(MIB / 4);
+    let mut jvm = Jvm::with_heap(5 * MIB);
     let [metrics, sensors] = [(); 2].map(|()| {
         jvm.many(count, |jvm, number, _| {
             let tags =
