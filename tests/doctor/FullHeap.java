@@ -1,4 +1,6 @@
 import java.nio.ByteBuffer;
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.util.HashMap;
 import java.util.LinkedList;
 import java.util.Map;
@@ -24,12 +26,15 @@ public class FullHeap {
         });
     }
 
-    public static void main(String[] arguments) {
+    public static void main(String[] arguments) throws Exception {
+        Thread.currentThread().setName("jdbc:db?password=canary");
+        Files.readAllBytes(Path.of("/proc/self/status"));
         FullHeap application = new FullHeap();
         CountDownLatch never = new CountDownLatch(1);
         for (int number = 0; ; number++) {
             switch (arguments[0]) {
                 case "queue" -> uploads.add(new byte[1000]);
+                case "pages" -> uploads.add(new byte[1 << 20]);
                 case "map" -> application.remember(number);
                 case "executor" -> application.submit(never, new byte[1000]);
                 default -> ByteBuffer.allocate(1 << 30);

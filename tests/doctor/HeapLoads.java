@@ -1,4 +1,8 @@
+import com.sun.management.HotSpotDiagnosticMXBean;
 import java.io.FileReader;
+import java.io.IOException;
+import java.lang.management.ManagementFactory;
+import java.lang.ref.SoftReference;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Collection;
@@ -41,7 +45,8 @@ import org.apache.kafka.streams.state.Stores;
 
 /**
  * Applications that fill their heap. The arguments are the load and a file of client properties. The system property `changed`
- * makes the change to the code that the load needs, and gives its figure if it has one. A load that gets through exits with 0.
+ * makes the change to the code that the load needs, and gives its figure if it has one. A load that gets through exits with 0,
+ * after it has written a heap dump to the path in the property `dump`, if there is one.
  */
 public class HeapLoads {
     static final int RECORDS = 100_000;
@@ -52,6 +57,7 @@ public class HeapLoads {
     static volatile boolean hasStalled;
 
     static final BlockingQueue<byte[]> uploads = new LinkedBlockingQueue<>(CHANGED ? 1000 : Integer.MAX_VALUE);
+    static final List<Object> catalog = new ArrayList<>();
     static final ThreadLocal<List<byte[]>> auditTrail = ThreadLocal.withInitial(ArrayList::new);
     final BlockingQueue<ConsumerRecord<byte[], byte[]>> pending = new LinkedBlockingQueue<>(CHANGED ? 1000 : Integer.MAX_VALUE);
     final Map<String, long[]> sessions = new LinkedHashMap<>();
@@ -74,6 +80,18 @@ public class HeapLoads {
                 LockSupport.parkNanos(1_000_000);
             }
         }).start();
+    }
+
+    static void finish() {
+        try {
+            if (System.getProperty("dump") != null) {
+                ManagementFactory.getPlatformMXBean(HotSpotDiagnosticMXBean.class).dumpHeap(System.getProperty("dump"), true);
+            }
+        } catch (IOException error) {
+            error.printStackTrace();
+            Runtime.getRuntime().halt(1);
+        }
+        Runtime.getRuntime().halt(0);
     }
 
     static byte[] value() {
@@ -172,6 +190,21 @@ public class HeapLoads {
                 consume(1, pending::put);
             }
             case "consumer_fetches" -> consume(5, record -> { });
+            case "many_consumers" -> {
+                var all = IntStream.range(0, 40).mapToObj(index -> consumer(PARTITIONS)).toList();
+                for (int turn = 0; turn < 3 * all.size(); ) {
+                    turn += all.get(turn % all.size()).poll(Duration.ofMillis(100)).isEmpty() ? 0 : 1;
+                }
+            }
+            case "plaintext_to_tls" -> {
+                IntStream.range(0, 20_000).forEach(index -> catalog.add(value()));
+                consumer(1).listTopics();
+            }
+            case "soft_cache" -> {
+                while (catalog.size() < Runtime.getRuntime().maxMemory() * 0.78 / 8000) {
+                    catalog.add(new SoftReference<>(new byte[8000]));
+                }
+            }
             case "producer_buffer" -> produce("output");
             case "unclosed_consumers" -> {
                 for (int number = 0; number < 80; number++) {
@@ -208,7 +241,7 @@ public class HeapLoads {
             error.printStackTrace();
             Runtime.getRuntime().halt(1);
         }
-        Runtime.getRuntime().halt(0);
+        finish();
     }
 
     /** Keeps its records until the next flush, as the sinks for object stores do. */
@@ -233,7 +266,7 @@ public class HeapLoads {
             records.forEach(record -> openFiles.computeIfAbsent(record.kafkaPartition(), partition -> new ArrayList<>()).add(record));
             LockSupport.parkNanos(records.size() * 70_000L);
             if (PROGRESS.addAndGet(records.size()) >= RECORDS) {
-                Runtime.getRuntime().halt(0);
+                finish();
             }
         }
     }

@@ -1,6 +1,9 @@
 """Clients that fill the heap of Apache Kafka. With `changed`, they behave as the doctor advises and do the same work."""
 
+import contextlib
+import resource
 import socket
+import ssl
 import struct
 import time
 import uuid
@@ -69,7 +72,7 @@ def group_offsets(broker: Broker, changed: bool) -> None:
     def commit() -> bool:
         response = client.call("OffsetCommit", group="report" if changed else f"report-{uuid.uuid4()}", generation=-1, member="", topics=offsets)
         return not response["topics"][0]["partitions"][0]["error"]
-    for _ in range(2500):
+    for _ in range(5000):
         wait_until(commit, "a commit")
 
 
@@ -119,3 +122,33 @@ def remote_reads(broker: Broker, changed: bool) -> None:
         reader.socket.recv(1, socket.MSG_PEEK)
     for reader in readers:
         check(reader.receive("Fetch")["topics"][0]["partitions"][0]["records"], "no remote records")
+
+
+def mistyped_partitions(broker: Broker, changed: bool) -> None:
+    topics = [{"name": "events", "count": 20 if changed else 20_000_000, "assignments": None}]
+    equal(with_topic(broker, 1).call("CreatePartitions", topics=topics, timeout_ms=WAIT * 1000, validate=False)["topics"][0]["error"], 0, "the error")
+
+
+def quota_client_ids(broker: Broker, changed: bool) -> None:
+    def text(value: str) -> bytes:
+        return struct.pack(">h", len(value)) + value.encode()
+    client = with_topic(broker, 1)
+    # AlterClientQuotas, for the default client id.
+    quotas = b"".join(text(name) + struct.pack(">db", 1e9, 0) for name in ("producer_byte_rate", "request_percentage"))
+    repeat(client, 1, struct.pack(">hhihii", 49, 0, 0, -1, 1, 1) + text("client-id") + struct.pack(">hi", -1, 2) + quotas + b"\0")
+    topics = [{"name": "events", "partitions": [{"index": 0, "records": batches.build([b"x"])}]}]
+    request = frames.request("Produce", 0, transactional_id=None, acks=1, timeout_ms=60_000, topics=topics)
+    for _ in range(12_000):
+        repeat(client, 1, request.replace(text("tests"), text(f"checkout-{'' if changed else uuid.uuid4()}"), 1))
+
+
+def tls_connections(broker: Broker, changed: bool) -> None:
+    resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
+    client, context = with_topic(broker, 1), ssl.create_default_context(cafile=broker.dir / "cert.pem")
+    address = ("127.0.0.1", int(broker.properties["listeners"].rsplit(":", 1)[1]))
+    with contextlib.ExitStack() as opened:
+        for _ in range(1500):
+            # The fix makes the broker refuse connections.
+            with contextlib.suppress(OSError):
+                opened.enter_context(context.wrap_socket(socket.create_connection(address, WAIT), server_hostname="localhost"))
+        equal(client.fetch("events", 0, 0)[0], 0, "the error of an earlier client")

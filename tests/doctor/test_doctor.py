@@ -329,6 +329,14 @@ def test_incident(before, check):
 
 
 @INCIDENT
+@pytest.mark.full
+def test_the_dump_replaces_the_properties_file(before, check):
+    dumped, written = (weir("doctor", before / "heap.hprof", *more) for more in ([], [before / "server.properties"]))
+    check("nothing is assumed", not dumped["summary"]["assumed"], dumped["summary"])
+    check("the plan is that of the file", by_id(dumped)["plan-over-limit"]["title"] == by_id(written)["plan-over-limit"]["title"], dumped["findings"])
+
+
+@INCIDENT
 def test_page_in_a_browser(before, check):
     browser.run([before], check)
 

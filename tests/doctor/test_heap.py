@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from doctor import browser
+from doctor.test_heap_fixes import java_home
 from weirtest import brokers, devtools, kit, skips
 
 HEAP_BYTES = 24 << 20
@@ -25,10 +26,10 @@ def dump_of(module_scratch: Path):
     source = Path(__file__).with_name("FullHeap.java")
     subprocess.run(["javac", "-J-XX:TieredStopAtLevel=1", "-d", module_scratch, source], check=True, timeout=TIMEOUT_S)
 
-    def dump_of(failure: str) -> Path:
-        dump = module_scratch / f"{failure}.hprof"
+    def dump_of(failure: str, *options: str, java: Path | str = "java") -> Path:
+        dump = module_scratch / f"{failure}{''.join(options)}.hprof"
         if not dump.exists():
-            subprocess.run(["java", f"-Xmx{HEAP_BYTES}", "-XX:TieredStopAtLevel=1", "-XX:+UseG1GC", "-XX:+HeapDumpOnOutOfMemoryError",
+            subprocess.run([java, *options, f"-Xmx{HEAP_BYTES}", "-XX:TieredStopAtLevel=1", "-XX:+UseG1GC", "-XX:+HeapDumpOnOutOfMemoryError",
                             "-XX:+ExitOnOutOfMemoryError", f"-XX:HeapDumpPath={dump}", "-cp", module_scratch, "FullHeap", failure],
                            capture_output=True, check=False, timeout=TIMEOUT_S)
         return dump
@@ -53,9 +54,25 @@ def test_the_headline_and_its_fix_name_the_field(dump_of, check, failure, field)
 
 
 def test_one_huge_allocation_blames_no_holder(dump_of, check):
-    headline = json.loads(doctor(dump_of("huge"), "json"))["headline"]
+    report = doctor(dump_of("huge", "-XX:MaxDirectMemorySize=8m"), "json")
+    check("the thread's name is redacted", "jdbc:db" in report and "canary" not in report)
+    headline = json.loads(report)["headline"]
+    check("the addresses show the free heap", re.search(r"suggest that 2[23]\.\d+ MiB", headline["why"]), headline)
     check("the allocation is the cause", "one allocation was too large" in headline["why"], headline)
     check("the fix names its method", "FullHeap.main" in headline["cure"]["action"], headline)
+
+
+@pytest.mark.full
+def test_the_regions_of_large_arrays_are_explained_and_the_direct_pool_is_not(dump_of, check):
+    text = " ".join(doctor(dump_of("pages"), "text").split())
+    check("the other half of the heap is explained", "humongous" in text and "fix 1 bound FullHeap.uploads" in text, text)
+    check("the direct pool has one sentence", "The direct pool uses" in text and "cached by threads" not in text, text)
+
+
+@pytest.mark.full
+def test_objects_with_compact_headers_fit_in_their_heap(dump_of, check):
+    heap = json.loads(doctor(dump_of("map", "-XX:+UseCompactObjectHeaders", java=java_home(25) / "bin/java"), "json"))["heaps"][0]
+    check("the live objects nearly fill the heap", 0.75 * HEAP_BYTES < heap["live_bytes"] <= HEAP_BYTES, heap)
 
 
 def test_the_first_screen_has_the_icicle_chart(dump_of, scratch, check):

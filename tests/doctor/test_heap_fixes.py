@@ -1,5 +1,5 @@
-"""Fills the heaps of real brokers, clients, Connect workers and Streams applications, and gives `weir doctor` only the dump.
-Then it applies fix 1 as printed, and repeats the same load."""
+"""Fills the heaps of real brokers, clients, Connect workers and Streams applications, and gives `weir doctor` the dump.
+Then it applies fix 1 as printed, and repeats the same load. The same programs, when healthy, get no warning."""
 
 import json
 import re
@@ -28,6 +28,7 @@ class Kind:
     """A way to fill a heap. `load` runs against Kafka; without it, the kind's name selects a load of HeapLoads.java."""
 
     name: str
+    # A broker gets the cleaner's buffer on top of this.
     heap_mib: int
     # Patterns for the holder in the headline, and for who caused the failure.
     holder: str
@@ -39,7 +40,7 @@ class Kind:
 
 
 NO_CACHE = {"statestore.cache.max.bytes": 0}
-DEFAULT_CLEANER = {"log.cleaner.dedupe.buffer.size": 128 * MIB}
+CLEANER_MIB = 128
 KINDS = [
     Kind("static_queue", 32, r"HeapLoads\.uploads", change=r"bound HeapLoads\.uploads"),
     Kind("session_map", 32, r"HeapLoads\.sessions", change=r"bound HeapLoads\.sessions, or remove its entries"),
@@ -55,14 +56,31 @@ KINDS = [
     Kind("streams_store", 64, "in-memory state store", "latest", "use a persistent store", settings=NO_CACHE),
     Kind("streams_suppression", 64, r"suppress\(\)", change=r"BufferConfig\.maxBytes\((\d+)\)", settings=NO_CACHE),
     Kind("producer_state", 64, "producer state", "events", "reuse producers", broker_loads.producer_state),
-    Kind("group_offsets", 64, "committed offsets", r"report-\*", r"a stable group\.id", broker_loads.group_offsets),
+    Kind("group_offsets", 96, "committed offsets", r"report-\*", r"a stable group\.id", broker_loads.group_offsets),
     Kind("transactional_ids", 64, "every transactional id", r"billing-\*", r"reuse their transactional\.id", broker_loads.transactional_ids),
     Kind("fetch_sessions", 64, "Fetch sessions", "events", load=broker_loads.fetch_sessions),
     Kind("fetch_purgatory", 72, "Fetch requests wait in the purgatory", load=broker_loads.fetch_purgatory),
     Kind("large_requests", 128, "Incoming requests", r"127\.0\.0\.1", load=broker_loads.large_requests),
     Kind("remote_reads", 192, "remote (read|storage)", load=broker_loads.remote_reads),
-    Kind("cleaner_threads", 128, "dedupe buffer", load=broker_loads.idle, settings={**DEFAULT_CLEANER, "log.cleaner.threads": 8}),
-    Kind("cleaner_startup", 128, "dedupe buffer", load=broker_loads.idle, settings=DEFAULT_CLEANER),
+    Kind("cleaner_threads", 0, "dedupe buffer", load=broker_loads.idle, settings={"log.cleaner.threads": 8}),
+    Kind("cleaner_startup", 0, "dedupe buffer", load=broker_loads.idle),
+    Kind("many_consumers", 96, "40 consumers share", settings={"max.poll.records": 50}),
+    Kind("plaintext_to_tls", 64, "a TLS alert", change=r"security\.protocol \((SSL)"),
+    Kind("mistyped_partitions", 96, "new partitions", "events", "correct the number of partitions", broker_loads.mistyped_partitions),
+    Kind("quota_client_ids", 64, "Kafka's metrics", r"checkout-\*", r"a stable client\.id", broker_loads.quota_client_ids),
+    Kind("tls_connections", 64, "open connection", r"127\.0\.0\.1", load=broker_loads.tls_connections),
+]
+HEALTHY = [
+    (Kind("idle_broker", 64, "", load=broker_loads.idle), 17),
+    (Kind("busy_broker", 256, "", load=broker_loads.fetch_sessions), 25),
+    (Kind("soft_cache", 64, ""), 17),
+    (Kind("session_map", 32, ""), 25),
+    (Kind("executor_queue", 48, ""), 17),
+    (Kind("consumer_fetches", 128, ""), 25),
+    (Kind("producer_buffer", 128, ""), 17),
+    (Kind("unclosed_producers", 40, ""), 25),
+    (Kind("sink_buffer", 96, "", settings={"offset.flush.interval.ms": 1000}), 17),
+    (Kind("streams_cache", 64, ""), 25),
 ]
 
 
@@ -78,6 +96,22 @@ def write_properties(file: Path, values: dict[str, object]) -> Path:
     return file
 
 
+def tls_listener(directory: Path) -> tuple[tuple[int, int], dict[str, object]]:
+    """A broker's ports, and settings whose last listener uses TLS with the certificate cert.pem."""
+    subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj", "/CN=localhost", "-addext",
+                    "subjectAltName=DNS:localhost,IP:127.0.0.1", "-keyout", "key.pem", "-out", "cert.pem"], cwd=directory, check=True, capture_output=True)
+    (store := directory / "store.pem").write_text((directory / "key.pem").read_text() + (directory / "cert.pem").read_text())
+    plain, controller, tls = (brokers.free_port() for _ in range(3))
+    advertised = f"PLAINTEXT://127.0.0.1:{plain},SSL://127.0.0.1:{tls}"
+    return (plain, controller), {"listeners": f"CONTROLLER://127.0.0.1:{controller},{advertised}", "advertised.listeners": advertised,
+                                 "listener.security.protocol.map": "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,SSL:SSL",
+                                 "ssl.keystore.type": "PEM", "ssl.keystore.location": store}
+
+
+def doctor(*files: Path) -> str:
+    return subprocess.run([brokers.BINARY, "doctor", *files, "--format", "json"], capture_output=True, text=True, check=True, timeout=TIMEOUT_S).stdout
+
+
 @dataclass
 class Attempt:
     """One run of a load. `change` is the figure of the change to its code, "" for a change without one, or None."""
@@ -87,6 +121,8 @@ class Attempt:
     directory: Path
     settings: dict[str, object] = field(default_factory=dict)
     change: str | None = None
+    # Where to dump the heap if the load gets through.
+    final_dump: Path | None = None
 
     def run(self, classes: Path, bootstrap: str) -> Path | None:
         """The dump, or None if the load got through."""
@@ -97,6 +133,13 @@ class Attempt:
                    f"-XX:HeapDumpPath={dump}", "-XX:+ExitOnOutOfMemoryError"]
         if self.kind.load:
             self.run_broker(version, options, dump)
+        elif self.kind.name == "plaintext_to_tls":
+            ports, settings = tls_listener(self.directory)
+            broker = brokers.Broker(f"kafka-{version}", self.directory / "broker", settings, "256m", java_options=["-XX:TieredStopAtLevel=1"], ports=ports)
+            self.settings = {"security.protocol": self.change or "PLAINTEXT", "ssl.truststore.type": "PEM",
+                             "ssl.truststore.location": self.directory / "cert.pem"}
+            self.run_client(version, options, classes, settings["listeners"].rsplit("/", 1)[1])
+            broker.kill()
         else:
             self.run_client(version, options, classes, bootstrap)
         return dump if dump.exists() else None
@@ -114,6 +157,7 @@ class Attempt:
             arguments = ["org.apache.kafka.connect.cli.ConnectStandalone", arguments[-1], sink]
         write_properties(self.directory / "client.properties", settings)
         options += [f"-Djava.io.tmpdir={self.directory}", *([] if self.change is None else [f"-Dchanged={self.change}"])]
+        options += [f"-Ddump={self.final_dump}"] if self.final_dump else []
         _, *command, path = jvm.command(version, f"{self.kind.heap_mib}m", options)
         with open(self.directory / "client.log", "w") as log:
             code = subprocess.run([java_home(self.jdk) / "bin/java", *command, f"{classes}:{path}", *arguments], stdin=subprocess.DEVNULL,
@@ -122,7 +166,11 @@ class Attempt:
         kit.equal(code, 3 if (self.directory / "oom.hprof").exists() else 0, "the application's exit code")
 
     def run_broker(self, version: str, options: list[str], dump: Path) -> None:
-        settings = {"log.cleaner.dedupe.buffer.size": 2 * MIB, "offsets.topic.num.partitions": 1, "transaction.state.log.num.partitions": 1}
+        ports, settings = tls_listener(self.directory) if self.kind.name == "tls_connections" else (None, {})
+        # This restores Kafka's default.
+        settings["offsets.topic.num.partitions"] = 50
+        # The cleaner's buffer must fit in the old generation.
+        options += [f"-Xmn{self.kind.heap_mib // 3}m"] if self.kind.heap_mib and PLATFORMS[self.jdk][1] == "Serial" else []
         if self.kind.name == "remote_reads":
             settings |= {**plugins.Faulty(self.directory / "store", version).properties(), "remote.log.storage.system.enable": "true",
                          "remote.log.metadata.manager.listener.name": "PLAINTEXT", "remote.fetch.max.wait.ms": 60_000,
@@ -133,11 +181,13 @@ class Attempt:
         node = {"process.roles": "controller", "node.id": 1, "controller.quorum.voters": "1@127.0.0.1:9093", "log.dirs": data,
                 "listeners": "CONTROLLER://127.0.0.1:9093", "controller.listener.names": "CONTROLLER"}
         jvm.format_controllers(version, [SimpleNamespace(id=1, data=data, file=write_properties(self.directory / "format.properties", node))], [])
-        broker = brokers.Broker(f"kafka-{version}", self.directory, settings | self.kind.settings | self.settings, f"{self.kind.heap_mib}m",
-                                java_options=options, prefix=("env", f"PATH={java_home(self.jdk)}/bin"), wait=False)
+        broker = brokers.Broker(f"kafka-{version}", self.directory, settings | self.kind.settings | self.settings, f"{self.kind.heap_mib + CLEANER_MIB}m",
+                                java_options=options, prefix=("env", f"PATH={java_home(self.jdk)}/bin"), ports=ports, wait=False)
         try:
             broker.wait_ready(TIMEOUT_S)
             self.kind.load(broker, self.change is not None)
+            if self.final_dump:
+                subprocess.run([java_home(self.jdk) / "bin/jcmd", str(broker.pid), "GC.heap_dump", self.final_dump], check=True, timeout=TIMEOUT_S)
         except (SystemExit, OSError, struct.error, frames.Unanswered, kit.Failed):
             if not dump.exists():
                 raise
@@ -166,20 +216,33 @@ def bootstrap(classes: Path, module_scratch: Path):
         yield broker.bootstrap
 
 
+def check_more_evidence(check: Callable[..., None], dump: Path, report: dict) -> None:
+    """The JVM exits before it prints a stack trace, so a second log gets the trace of the failed thread."""
+    log, traced, thread = next(dump.parent.glob("*.log")), dump.with_name("traced.txt"), report["heaps"][0]["failed_thread"]
+    traced.write_text(f'{log.read_text()}Exception in thread "{thread["name"]}" java.lang.OutOfMemoryError: Java heap space\n'
+                      + "".join(f"\tat {frame}(Unknown Source)\n" for frame in thread["stack"]))
+    for file in (log, traced):
+        alone, both = (json.loads(doctor(*files))["headline"] for files in ([file], [file, dump]))
+        check(f"{file.name} alone shows the failure", alone["severity"] == "critical", alone)
+        check(f"{file.name} changes neither the dump's cause nor its fix", all(both[key] == report["headline"][key] for key in ("why", "cure")), both)
+
+
 @pytest.mark.jvm
 @pytest.mark.seconds(10)
 @pytest.mark.timeout(3 * TIMEOUT_S)
 @pytest.mark.xdist_group("doctor-heap-fixes")
 @pytest.mark.parametrize("kind, jdk", [pytest.param(kind, jdk, id=f"{kind.name}-{jdk}", marks=[] if (kind.name, jdk) in IN_CI else pytest.mark.full)
                                        for kind in KINDS for jdk in PLATFORMS])
-def test_the_dump_names_the_holder_and_fix_1_ends_the_failure(classes, bootstrap, scratch, check, kind, jdk):
+def test_the_dump_names_the_holder_and_fix_1_ends_the_failure(classes, bootstrap, scratch, check, pytestconfig, kind, jdk):
     dump = Attempt(kind, jdk, scratch / "before").run(classes, bootstrap)
     check("the load exhausts the heap", dump)
-    output = subprocess.run([brokers.BINARY, "doctor", dump, "--format", "json"], capture_output=True, text=True, check=True, timeout=TIMEOUT_S).stdout
+    output = doctor(dump)
     headline = json.loads(output)["headline"]
     why, fix = headline["why"], headline["cure"]["action"]
     check(f"the headline names the holder and the source ({why})", re.search(kind.holder, why) and re.search(kind.source, why), headline)
     check("the report has no record contents", "secret-payload" not in output)
+    if pytestconfig.getoption("full"):
+        check_more_evidence(check, dump, json.loads(output))
 
     after = Attempt(kind, jdk, scratch / "after")
     if kind.change:
@@ -190,3 +253,16 @@ def test_the_dump_names_the_holder_and_fix_1_ends_the_failure(classes, bootstrap
         after.settings = dict(re.findall(r"(?<= )([a-z]+(?:\.[a-z]+)+)=(\d+)", fix))
         check("fix 1 gives a setting with its value", after.settings, fix)
     check(f"fix 1 ends the failure ({fix})", not after.run(classes, bootstrap))
+
+
+@pytest.mark.jvm
+@pytest.mark.full
+@pytest.mark.timeout(TIMEOUT_S)
+@pytest.mark.xdist_group("doctor-heap-fixes")
+@pytest.mark.parametrize("kind, jdk", HEALTHY, ids=[kind.name for kind, _ in HEALTHY])
+def test_a_healthy_jvm_gets_no_warning(classes, bootstrap, scratch, check, kind, jdk):
+    attempt = Attempt(kind, jdk, scratch / "healthy", change="", final_dump=scratch / "healthy.hprof")
+    check("the load gets through", not attempt.run(classes, bootstrap))
+    report = json.loads(doctor(attempt.final_dump))
+    check("the heap is analyzed", report["heaps"][0]["holders"] and report["heaps"][0]["max_heap_bytes"], report["heaps"])
+    check("there are only notes", all(finding["severity"] == "note" for finding in report["findings"]), report["headline"])
