@@ -4,6 +4,7 @@
 //! Evidence is only read. Everything here is synchronous; nothing prints.
 
 pub mod account;
+pub mod agent;
 pub mod alerts;
 pub mod compare;
 pub mod diagnosis;

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from weirtest import brokers
+from weirtest import agent, brokers
 
 HERE = Path(__file__).resolve().parent
 WEIR = brokers.BINARY
@@ -31,6 +31,9 @@ class Setup:
     def apply(self, fix: str) -> None:
         self.options += re.findall(r"-XX:\w+=\w+|-D[\w.]+=\d+", fix)
         self.settings.update(re.findall(r"(?<= )([a-z]+(?:\.[a-z]+)+)=(\d+)", fix))
+        if "weir-agent.jar attach" in fix:
+            # Each load starts a new JVM. bench/replay.py attaches to the one that has failed.
+            self.options.append(agent.flag())
         if bound := re.search(r"rocksdb\.config\.setter .* of (\d+) bytes", fix):
             self.options.append(f"-Dbound={bound[1]}")
             self.settings["rocksdb.config.setter"] = "Workload$Bounded"

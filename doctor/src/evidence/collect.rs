@@ -122,6 +122,8 @@ impl Bundle {
                 let head = lines.peek();
                 if is_heap_dump(head) {
                     note.kinds.push(FileKind::HeapDump);
+                } else if head.starts_with(crate::agent::STATUS_HEADER.as_bytes()) {
+                    note.kinds.push(FileKind::SystemProperties);
                 } else if head.starts_with(CAPTURE_FAILED.as_bytes()) {
                     let mut texts = Vec::new();
                     while let Some(line) = lines.next(&mut problems)

@@ -204,6 +204,7 @@ fn too_large(model: &Model<'_>, failure: &OutOfMemory, shortage: Shortage) -> Ex
     if is_consumer(failure) {
         remedies.extend(Fetches::of(model).lower(model, Some(shortage.requested)));
     }
+    remedies.extend(window_for(facts, failure));
     remedies.push(fixes::raise_direct_limit(model, needed(facts, failure, shortage)));
     let each = shortage.limit / 2 / facts.setting("num.network.threads").max(1);
     let smaller = match failure.role {
@@ -236,6 +237,12 @@ fn below_one_fetch(model: &Model<'_>, failure: &OutOfMemory) -> Option<Explanati
     let bytes = needed(model.facts, failure, Shortage { requested: fetches.fetch, held: 0, limit });
     let remedies = fetches.lower(model, None).into_iter().chain([fixes::raise_direct_limit(model, bytes)]);
     Some(Explanation::new(cause, remedies.map(|remedy| remedy.frees(None)).collect()))
+}
+
+/// The agent, if the allocation that failed was the temporary buffer of a large transfer.
+fn window_for(facts: &Facts<'_>, failure: &OutOfMemory) -> Option<Remedy> {
+    crate::agent::fix(facts)
+        .filter(|_| Owner::of(failure) == Owner::ThreadCache && failure.requested > Some(CAP_BYTES))
 }
 
 fn lower(setting: &str) -> Remedy {
@@ -365,6 +372,11 @@ fn thread_cache(
                 .iter_mut()
                 .for_each(|fix| fix.frees_bytes = fix.frees_bytes.filter(|bytes| Some(*bytes) == measured));
         }
+    }
+    // Without an effective cap, `trial` puts the agent before the cap.
+    let is_capped = facts.max_cached_buffer().is_some_and(|cap| cap <= CAP_BYTES);
+    if let Some(fix) = window_for(facts, failure).filter(|_| is_capped) {
+        remedies.insert(0, fix);
     }
     let cache = match facts.max_cached_buffer().map(human) {
         None => text!(

@@ -155,8 +155,8 @@ mod tests {
         let why = headline.why.unwrap();
         assert!(why.en.contains("Threads cache") && why.en.contains("2,145,527,280 bytes"), "{why:?}");
         let cure = headline.cure.unwrap();
-        assert!(cure.action.en.contains("maxCachedBufferSize=1048576"), "{cure:?}");
-        assert_eq!((cure.frees_bytes, cure.needs_restart), (Some(26 * 82_520_280), true));
+        assert!(cure.action.en.contains("weir-agent.jar attach"), "{cure:?}");
+        assert_eq!((cure.frees_bytes, cure.needs_restart), (Some(26 * 82_520_280), false));
     }
 
     #[test]
@@ -165,7 +165,7 @@ mod tests {
         let headline = Headline::of(&found);
         assert_eq!(headline.severity, Some(Severity::Critical));
         assert!(headline.why.unwrap().en.contains("network threads"));
-        assert!(headline.cure.unwrap().action.en.contains("maxCachedBufferSize"));
+        assert!(headline.cure.unwrap().action.en.contains("weir-agent.jar attach"));
     }
 
     #[test]

@@ -5,11 +5,13 @@ use super::direct_exhausted::describe_term;
 use super::fixes;
 use super::owner::Owner;
 use super::{Facts, Finding, Severity, Text, exact, human, text};
+use crate::agent;
 use crate::evidence::MemoryKind;
 
 pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
     let (Some(settings), Some(limit)) = (facts.settings(), &facts.limit) else { return Vec::new() };
     let Some(plan) = facts.plan(facts.max_cached_buffer()) else { return Vec::new() };
+    let plan = agent::windowed(plan, agent::window(facts).map(|window| window.value));
     let is_over = plan.excess_bytes() > 0;
     if plan.has_margin() {
         return Vec::new();

@@ -8,17 +8,38 @@
 //!   use.
 //! - The cap on cached buffers is not offered for a transfer that exceeds the limit by itself, nor a smaller
 //!   `fetch.max.bytes` for a single large batch.
+//! - The agent precedes that cap, which helps only with transfers that it also makes expensive.
 
 use super::model::{Model, Sizes};
-use super::{Finding, Remedy, text};
+use super::{Finding, Remedy, fixes, human, text};
+use crate::agent;
 use crate::evidence::{MemoryKind, jvm_size};
 use crate::pattern::{groups, pattern};
 
 pub(super) fn test_fixes(model: &Model<'_>, finding: &mut Finding) {
     finding.remedies.retain(|fix| !is_in_force(model, &fix.action.en) && !starves(model, &fix.action.en));
+    prefer_agent(model, finding);
     finding.remedies.iter_mut().for_each(|fix| name_container(model, fix));
     if model.details.describes_change {
         finding.remedies.iter_mut().for_each(omit_present_value);
+    }
+}
+
+/// Puts the agent before the cap on cached buffers. If the window is already on, neither is needed.
+fn prefer_agent(model: &Model<'_>, finding: &mut Finding) {
+    let cap = fixes::cap_thread_cache().action;
+    let Some(place) = finding.remedies.iter().position(|fix| fix.action == cap) else { return };
+    if let Some(window) = agent::window(model.facts) {
+        finding.remedies.remove(place);
+        let (cause, size) = (&finding.cause, human(window.value));
+        finding.cause = text!(
+            "{cause} The agent's window of {size} is now on, so each thread frees its large buffers at its next I/O.",
+            "{cause}agent 的窗口（{size}）现已启用，每个线程会在下一次 I/O 时释放其大缓冲区。"; cause
+        );
+        finding.evidence.extend(window.proofs);
+    } else if let Some(fix) = agent::fix(model.facts) {
+        let frees_bytes = finding.remedies.get(place).and_then(|cap| cap.frees_bytes);
+        finding.remedies.insert(place, fix.frees(frees_bytes));
     }
 }
 

@@ -3,6 +3,7 @@
 
 use super::Check;
 use super::pool::Limit;
+use crate::agent;
 use crate::evidence::excerpt;
 use crate::findings::{Facts, cached_buffer_traps, exact, text};
 use crate::jvm_plan::{JvmInputs, KEPT_PERCENT, invalid_settings, jvm_plan};
@@ -11,6 +12,14 @@ const NAME: &str = "jdk.nio.maxCachedBufferSize";
 
 pub(super) fn cached_buffer(facts: &Facts<'_>) -> Check {
     let id = "cached-buffer-setting";
+    if let Some(window) = agent::window(facts) {
+        let (size, heap) = (exact(window.value), agent::heap_caution());
+        let criterion = text!("the agent's window or {NAME} is in effect", "agent 的窗口或 {NAME} 生效");
+        let says = text!("the window has {size} bytes; {heap}", "窗口为 {size} 字节；{heap}"; heap);
+        return Check::judged(id, criterion, true, says)
+            .number("window_bytes", window.value)
+            .cite(&window.proofs);
+    }
     let criterion =
         text!("{NAME} is in effect: correct name, plain digits", "{NAME} 生效：名称正确、纯十进制数字");
     let traps = cached_buffer_traps(facts);
@@ -73,6 +82,7 @@ pub(super) fn kept(facts: &Facts<'_>, limit: Option<&Limit>) -> Check {
         peers: 0,
         max_cached_buffer_bytes: facts.max_cached_buffer(),
     });
+    let plan = agent::windowed(plan, agent::window(facts).map(|window| window.value));
     if let Some(setting) = invalid_settings(&settings.value).first().filter(|_| plan.has_margin()) {
         return Check::not_judged(id, criterion, text!("cannot read {setting}", "无法读取 {setting}"));
     }

@@ -4,6 +4,7 @@
 use super::Check;
 use super::pool::Limit;
 use crate::account::{Class, Holds};
+use crate::agent;
 use crate::findings::{Dump, Facts, exact, text};
 use crate::heap::Held;
 
@@ -20,14 +21,21 @@ fn latest<'f>(facts: &'f Facts<'_>) -> Option<&'f Dump<'f>> {
 
 pub(super) fn largest(facts: &Facts<'_>) -> Check {
     let id = "thread-buffer-size";
-    let criterion = text!(
-        "no thread caches a buffer larger than jdk.nio.maxCachedBufferSize",
-        "没有线程保留大于 jdk.nio.maxCachedBufferSize 的缓冲区"
-    );
+    let windows = agent::window(facts).map(|window| window.value * agent::WINDOWS_PER_THREAD);
+    let criterion = match windows {
+        Some(_) => text!(
+            "no thread caches a buffer larger than two of the agent's windows",
+            "没有线程保留大于 agent 两个窗口的缓冲区"
+        ),
+        None => text!(
+            "no thread caches a buffer larger than jdk.nio.maxCachedBufferSize",
+            "没有线程保留大于 jdk.nio.maxCachedBufferSize 的缓冲区"
+        ),
+    };
     let Some(dump) = latest(facts) else {
         return Check::not_judged(id, criterion, text!("no heap dump", "没有堆转储"));
     };
-    let Some(cap) = facts.max_cached_buffer() else {
+    let Some(cap) = windows.or_else(|| facts.max_cached_buffer()) else {
         let lacks = text!(
             "jdk.nio.maxCachedBufferSize is not in effect, so there is no cap to check",
             "jdk.nio.maxCachedBufferSize 未生效，没有可供对照的上限"

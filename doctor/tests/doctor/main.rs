@@ -1,5 +1,6 @@
 //! Tests of the doctor on evidence in the forms in which people send it: pasted, mixed, quoted and archived.
 
+mod agent;
 mod agreement;
 mod archives;
 mod corrupt_files;
@@ -84,8 +85,9 @@ fn the_reference_incident_is_diagnosed_from_a_written_report() {
             "1 allocation failed in network threads",
             "(1) 200 remote-log readers × 55 MiB = 10.74 GiB; (2) the uncapped JDK cache",
             "(3) 40 network threads × 100 MiB requests",
+            "fix 1 run java -jar weir-agent.jar attach PID",
             "-Djdk.nio.maxCachedBufferSize=1048576",
-            "fix 2 set remote.log.reader.threads=37",
+            "fix 3 set remote.log.reader.threads=37",
             "not counted as in effect",
         ] {
             assert_eq!(text.matches(part).count(), 1, "{part}: {text}");

@@ -9,10 +9,12 @@
 //! - `server.properties`: from the file named on the broker's command line. JVM pause: none.
 //! - `VM.version.txt`, `VM.flags.txt`, `VM.flags-all.txt`, `VM.command_line.txt`, `VM.system_properties.txt`,
 //!   `GC.heap_info.txt`, `VM.native_memory.txt`: from `jcmd`. JVM pause: negligible.
+//! - `weir-agent.txt`: the status of `weir-agent.jar`, if it is loaded. JVM pause: none.
 //! - `Thread.print.txt`: from `jcmd`. JVM pause: milliseconds.
 //! - `GC.class_histogram.txt`: from `jcmd N GC.class_histogram -all`. JVM pause: about 1 s per GiB of heap.
 //! - `heap.hprof`: from `jcmd N GC.heap_dump -all`, written by the JVM itself. JVM pause: about 1 s per 125 MiB of heap.
 
+mod agent;
 mod folder;
 mod jcmd;
 mod kernel;
@@ -103,6 +105,7 @@ pub(crate) struct Capture<'t> {
     timeout: Duration,
     live: bool,
     heap_bytes: Option<u64>,
+    has_agent: bool,
 }
 
 impl<'t> Capture<'t> {
@@ -118,7 +121,7 @@ impl<'t> Capture<'t> {
         live: bool,
     ) -> Result<Self, String> {
         let jcmd = jcmd::find(jcmd, target)?;
-        Ok(Self { target, place, jcmd, timeout, live, heap_bytes: None })
+        Ok(Self { target, place, jcmd, timeout, live, heap_bytes: None, has_agent: false })
     }
 
     /// The path of the `jcmd` executable that this capture runs.
@@ -146,6 +149,9 @@ impl<'t> Capture<'t> {
                 before(&question.words.join(" "), Duration::from_secs(seconds));
             }
             taken(self.ask(&question));
+            if std::mem::take(&mut self.has_agent) {
+                taken(self.text("weir-agent.txt", agent::status(self.target, self.timeout)));
+            }
         }
     }
 
@@ -196,6 +202,8 @@ impl<'t> Capture<'t> {
                 self.heap_bytes =
                     evidence.heap_infos.first().and_then(|info| info.value.used).map(|(bytes, _)| bytes);
             }
+            self.has_agent = question.file == "VM.system_properties.txt"
+                && output.contains(weir_doctor::agent::WINDOW_PROPERTY);
             self.write(question.file, &secrets::jvm(question.words[0], &output)?)
         });
         self.note(question.file, question.words, began, outcome)

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use clap::Args;
+use weir_doctor::agent;
 use weir_doctor::evidence::{Bundle, Problem};
 use weir_doctor::findings::{Facts, LimitReason, exact};
 use weir_doctor::jvm_plan::{
@@ -26,6 +27,9 @@ pub(crate) struct JvmArguments {
     /// The JVM's -XX:MaxDirectMemorySize [default: the one in the file, else the value of --heap]
     #[arg(long, requires = "jvm", value_name = "SIZE", value_parser = limit)]
     direct: Option<u64>,
+    /// The I/O window of weir-agent.jar, such as 256KiB [default: the one in a capture, else none]
+    #[arg(long, requires = "jvm", value_name = "SIZE", value_parser = window)]
+    window: Option<u64>,
     /// Number of brokers that this broker replicates from
     #[arg(long, requires = "jvm", default_value_t = 0, value_name = "N")]
     peers: u32,
@@ -63,6 +67,12 @@ pub(crate) fn limit(text: &str) -> Result<u64, String> {
     Ok(bytes)
 }
 
+fn window(text: &str) -> Result<u64, String> {
+    Some(size(text)?)
+        .filter(|bytes| agent::WINDOW_BYTES.contains(bytes))
+        .ok_or_else(|| format!("the agent accepts no window of {text}; use 64KiB to 64MiB"))
+}
+
 /// The exit code for a plan that exceeds its limit. It is the same as for a failed check of `weir doctor
 /// --verify`.
 const DOES_NOT_FIT: u8 = 3;
@@ -76,6 +86,7 @@ struct FileSettings {
     settings: WhatIf,
     heap_bytes: Option<u64>,
     direct_bytes: Option<u64>,
+    window_bytes: Option<u64>,
     problems: Vec<Problem>,
     /// The name of the input file if it was not read to its end.
     truncated: Option<String>,
@@ -108,6 +119,7 @@ fn read(path: &Path) -> Result<FileSettings, String> {
         },
         heap_bytes: facts.max_heap.as_ref().map(|heap| heap.value),
         direct_bytes: limit.filter(|(_, reason)| *reason != LimitReason::Heap).map(|(bytes, _)| bytes),
+        window_bytes: agent::window(&facts).map(|window| window.value),
         problems: problems.chain(remarks).collect(),
         truncated: (!bundle.is_complete()).then(|| format!("all of {}", path.display())),
     })
@@ -119,8 +131,14 @@ pub(crate) fn run(
     properties: &PropertyArguments,
     as_json: bool,
 ) -> Result<ExitCode, String> {
-    let FileSettings { settings: mut what_if, heap_bytes, direct_bytes, problems, truncated } =
-        properties.file().map(read).transpose()?.unwrap_or_default();
+    let FileSettings {
+        settings: mut what_if,
+        heap_bytes,
+        direct_bytes,
+        window_bytes,
+        mut problems,
+        truncated,
+    } = properties.file().map(read).transpose()?.unwrap_or_default();
     for setting in properties.overrides() {
         what_if.set(setting).map_err(|error| format!("--override {setting}: {error}"))?;
     }
@@ -132,6 +150,8 @@ pub(crate) fn run(
         peers,
         max_cached_buffer_bytes: what_if.max_cached_buffer_bytes,
     });
+    let window_bytes = arguments.window.or(window_bytes);
+    let plan = agent::windowed(plan, window_bytes);
     let language = arguments.lang.language();
     let unreadable: Vec<_> = invalid_settings(&what_if.properties).into_iter().chain(truncated).collect();
     if plan.excess_bytes() == 0 && !unreadable.is_empty() {
@@ -144,8 +164,10 @@ pub(crate) fn run(
     if as_json {
         let mut report = json(&plan, &problems, language);
         report["assumed"] = assumed.iter().map(|text| text.get(language)).collect();
+        report["window_bytes"] = window_bytes.into();
         print(&format!("{report:#}\n"))?;
     } else {
+        problems.extend(window_bytes.map(|_| Problem { line: 0, text: agent::heap_caution() }));
         print(&plan_text_assuming(
             &plan,
             &problems,

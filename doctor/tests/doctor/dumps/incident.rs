@@ -249,7 +249,7 @@ fn the_report_comes_to_the_conclusions_of_the_incident() {
     assert_eq!((&headline.what, headline.why.as_ref()), (&exhausted.title, Some(&kept.title)));
     assert!(kept.title.en.contains("99 % of the memory held. Neither a GC nor a higher limit"), "{kept:?}");
     let cure = headline.cure.unwrap();
-    assert!(cure.action.en.contains("-Djdk.nio.maxCachedBufferSize=1048576"), "{cure:?}");
+    assert!(cure.action.en.contains("weir-agent.jar attach"), "{cure:?}");
     assert_eq!(cure.frees_bytes, Some(frees[0]));
     let plan = find(&findings, "plan-over-limit");
     assert!(plan.cause.en.contains("remote-log readers: 200 × 57,671,680 = 11,534,336,000"), "{plan:?}");

@@ -21,7 +21,7 @@ public final class WindowPart extends Part {
     static final Map<String, Integer> HOOKS_BY_CLASS = new HashMap<>();
     /** Raise this after reading that release's IOUtil, Util and channels: a wrong assumption about them can corrupt memory. */
     private static final int NEWEST_RELEASE = 25;
-    /** Tells the doctor that the window is on. */
+    /** Tells the doctor that the agent is loaded, and the size of its window. */
     private static final String PROPERTY = "weir.agent.window.bytes";
 
     static {
@@ -94,10 +94,10 @@ public final class WindowPart extends Part {
 
     @Override
     protected void stop() throws Exception {
+        System.setProperty(PROPERTY, "0");
         if (patcher != null) {
             sizeBytes = 0;
             size.setInt(null, 0);
-            System.setProperty(PROPERTY, "0");
             patcher.remove();
         }
     }

@@ -1,0 +1,58 @@
+//! What the doctor knows about `weir-agent.jar`: whether its I/O window is on, what it bounds, and how to recommend it.
+
+use std::ops::RangeInclusive;
+
+use crate::findings::{Cited, Facts, Remedy};
+use crate::jvm_plan::JvmPlan;
+use crate::language::{Text, text};
+
+/// The system property in which a loaded agent states its window in bytes, or 0 after a detach.
+pub const WINDOW_PROPERTY: &str = "weir.agent.window.bytes";
+/// The sizes of a window that the agent accepts.
+pub const WINDOW_BYTES: RangeInclusive<u64> = (64 << 10)..=(64 << 20);
+/// The first line of a captured status. The rest has clients' strings, so the doctor does not take it as evidence.
+pub const STATUS_HEADER: &str = "weir doctor capture: status of weir-agent.jar\n";
+/// The agent keeps a thread's temporary buffers within so many windows.
+pub(crate) const WINDOWS_PER_THREAD: u64 = 2;
+
+/// The window in bytes, if it is on. `-javaagent` does not prove that, because the agent may not recognize the JDK.
+pub fn window(facts: &Facts<'_>) -> Option<Cited<u64>> {
+    let (_, value, proof) = facts.system_properties(|name| name == WINDOW_PROPERTY).pop()?;
+    let value = value.parse().ok().filter(|bytes| WINDOW_BYTES.contains(bytes))?;
+    Some(Cited { value, proofs: vec![proof] })
+}
+
+/// The plan of the same broker with a window of `window_bytes`, or the unchanged plan without one.
+pub fn windowed(mut plan: JvmPlan, window_bytes: Option<u64>) -> JvmPlan {
+    let Some(window) = window_bytes else { return plan };
+    let most = window.saturating_mul(WINDOWS_PER_THREAD);
+    for term in plan.terms.iter_mut().filter(|term| term.each_bytes > most) {
+        term.each_bytes = most;
+        term.kept_each_bytes = term.kept_each_bytes.min(most);
+        term.size_from = text!("two of the agent's windows", "agent 的两个窗口");
+        term.least_request_bytes = None;
+    }
+    plan.terms.sort_by_key(|term| std::cmp::Reverse(term.peak_bytes()));
+    plan
+}
+
+/// Says that the window does not bound the heap, and which settings do.
+pub fn heap_caution() -> Text {
+    text!(
+        "the window does not bound the heap; on a broker, queued.max.request.bytes, fetch.max.bytes and \
+         remote.log.reader.threads limit its buffers",
+        "窗口不限制堆内存；在 Broker 上，堆中的缓冲区由 queued.max.request.bytes、fetch.max.bytes 和 remote.log.reader.threads 限制"
+    )
+}
+
+/// The fix for transfers that are too large to cache, unless the window is already on.
+pub(crate) fn fix(facts: &Facts<'_>) -> Option<Remedy> {
+    let heap = heap_caution();
+    let action = text!("run java -jar weir-agent.jar attach PID", "运行 java -jar weir-agent.jar attach PID");
+    let caution = text!(
+        "each thread then frees its large buffers at its next I/O, and uses a small window; add \
+         -javaagent:weir-agent.jar for the next startup; {heap}",
+        "此后每个线程在下一次 I/O 时释放其大缓冲区，改用一个小窗口；下次启动时请加上 -javaagent:weir-agent.jar；{heap}"; heap
+    );
+    window(facts).is_none().then(|| Remedy::new(action, false).caution(caution))
+}
