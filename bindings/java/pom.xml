@@ -19,8 +19,14 @@
     <weir.prebuilt>true</weir.prebuilt>
   </properties>
 
-  <!-- The application brings both. Releases.java has what differs in older releases of Kafka. -->
   <dependencies>
+    <!-- agent/pom.xml has the same version. -->
+    <dependency>
+      <groupId>org.ow2.asm</groupId>
+      <artifactId>asm-commons</artifactId>
+      <version>9.9.1</version>
+    </dependency>
+    <!-- The application brings both. Releases.java has what differs in older releases of Kafka. -->
     <dependency>
       <groupId>org.apache.kafka</groupId>
       <artifactId>kafka-clients</artifactId>
@@ -38,6 +44,10 @@
   <build>
     <directory>${weir.output}</directory>
     <finalName>weir-consumer</finalName>
+    <resources>
+      <!-- ASM's license -->
+      <resource><directory>../../agent/src/main/resources</directory></resource>
+    </resources>
     <plugins>
       <plugin>
         <artifactId>maven-compiler-plugin</artifactId>
@@ -86,6 +96,8 @@
         <artifactId>maven-jar-plugin</artifactId>
         <version>3.4.2</version>
         <configuration>
+          <!-- Otherwise a second build would shade the shaded jar. -->
+          <forceCreation>true</forceCreation>
           <archive>
             <manifestEntries>
               <Premain-Class>weir.hook.Agent</Premain-Class>
@@ -93,6 +105,26 @@
             </manifestEntries>
           </archive>
         </configuration>
+      </plugin>
+      <plugin>
+        <artifactId>maven-shade-plugin</artifactId>
+        <version>3.6.0</version>
+        <executions>
+          <execution>
+            <id>asm</id>
+            <goals><goal>shade</goal></goals>
+            <configuration>
+              <createDependencyReducedPom>false</createDependencyReducedPom>
+              <minimizeJar>true</minimizeJar>
+              <relocations>
+                <relocation><pattern>org.objectweb.asm</pattern><shadedPattern>weir.hook.asm</shadedPattern></relocation>
+              </relocations>
+              <filters>
+                <filter><artifact>org.ow2.asm:*</artifact><excludes><exclude>module-info.class</exclude><exclude>META-INF/**</exclude></excludes></filter>
+              </filters>
+            </configuration>
+          </execution>
+        </executions>
       </plugin>
     </plugins>
   </build>

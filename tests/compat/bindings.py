@@ -49,7 +49,7 @@ def python_facts(test):
 def java_facts():
     jar = java_package.assemble()
     with zipfile.ZipFile(jar) as archive:
-        classes = [name.removesuffix(".class") for name in archive.namelist() if name.endswith(".class")]
+        classes = [name.removesuffix(".class") for name in archive.namelist() if name.endswith(".class") and "/asm/" not in name]
         yield from (f"java: manifest {line}" for line in archive.read("META-INF/MANIFEST.MF").decode().splitlines() if line.startswith("Premain"))
     for name, members in re.findall(r"^public [\w ]*?(?:class|interface) (\S+).*?\{\n(.*?)^\}", output("javap", "-public", "-cp", jar, *classes),
                                     re.MULTILINE | re.DOTALL):

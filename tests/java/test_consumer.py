@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from weirtest import logins
+from weirtest.agent import flag as window_flag
 from weirtest.brokers import INTEROP, QUICK
 from weirtest.certificates import Authority
 from weirtest.kit import check, equal
@@ -174,6 +175,11 @@ def test_the_fallback_keeps_private_fields_and_ignores_a_producers_memory(test, 
     out = test.run(*arguments, "produce,records,privateFields,producersMemory", broker(test), timeout=500)
     check(out.count("proved: ") == 4 and "Using Kafka's own consumer" in out, out)
     test.prove("Kafka's own consumer of release 3.4.0 works behind the changed KafkaConsumer, also with a producer's buffer.memory")
+
+
+def test_both_agents_in_one_jvm(test, weir_jar, classes):
+    test.driver(*java(window_flag("window=64KiB"), f"-javaagent:{weir_jar}", "-cp", class_path(classes, "4.4.0"), "Checks"),
+                "produce,listenerFailure", broker(test), timeout=500)
 
 
 def test_a_release_that_is_too_old(test, weir_jar, classes):

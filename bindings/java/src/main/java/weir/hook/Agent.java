@@ -4,6 +4,7 @@ import java.io.IOException;
 import java.lang.instrument.ClassFileTransformer;
 import java.lang.instrument.Instrumentation;
 import java.security.ProtectionDomain;
+import java.util.Set;
 
 /** The entry point of {@code -javaagent}: makes the KafkaConsumer of every class loader and package call the {@link Hook}. */
 public final class Agent implements ClassFileTransformer {
@@ -43,27 +44,28 @@ public final class Agent implements ClassFileTransformer {
      */
     private static byte[] transformConsumer(ClassLoader loader, ClassFile consumer, String kafka) throws IOException {
         String config = kafka + Relocation.CONFIG;
-        if (!consumer.hasText(config)) {
+        Set<String> texts = consumer.texts();
+        if (!texts.contains(config)) {
             // This is an unrelated class with a similar name.
             return null;
         }
-        int create = consumer.findMethod(kafka + Creators.SUFFIX, "create", "(L" + config + ";");
+        boolean hasCreator = texts.contains(kafka + Creators.SUFFIX);
         // Releases 3.4 and 3.5 call the first, and 3.6 calls the second. None has a creator.
-        if (create == 0 && (consumer.hasText("metricsReporters") || consumer.hasText(kafka + UTILS))) {
-            return Forwarder.apply(consumer, kafka);
+        if (!hasCreator && (texts.contains("metricsReporters") || texts.contains(kafka + UTILS))) {
+            return consumer.rewrite(next -> new Forwarder(next, kafka));
         }
         if (!seesHook(loader)) {
-            if (create == 0) {
+            if (!hasCreator) {
                 throw new IOException("its release is older than 3.4");
             }
             return null;
         }
-        if (create > 0) {
-            return consumer.redirect(ClassFile.ALOAD_3, create, HOOK, "create", "(" + OBJECT.repeat(4) + ")" + OBJECT);
+        if (hasCreator) {
+            String create = kafka + Creators.SUFFIX + ".create(L" + config + ";";
+            return consumer.redirect(create, HOOK, "create", "(" + OBJECT.repeat(4) + ")" + OBJECT);
         }
         // In earlier releases, which are not supported, the constructor ends with this call.
-        int logUnused = consumer.findMethod(config, "logUnused", "()V");
-        return consumer.redirect(ClassFile.ALOAD_1, logUnused, HOOK, "checkOldRelease", "(" + OBJECT + ")V");
+        return consumer.redirect(config + ".logUnused()V", HOOK, "checkOldRelease", "(" + OBJECT + ")V");
     }
 
     private static boolean seesHook(ClassLoader loader) {

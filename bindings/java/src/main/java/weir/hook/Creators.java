@@ -70,7 +70,7 @@ final class Creators {
             try (InputStream in = url.openStream()) {
                 byte[] bytes = in.readAllBytes();
                 boolean isBetter = found == null || url.toString().equals(sibling.replace("Delegate.class", "DelegateCreator.class"));
-                if (isBetter && new ClassFile(bytes).hasText(Hook.class.getName()) == isOwn) {
+                if (isBetter && new ClassFile(bytes).texts().contains(Hook.class.getName()) == isOwn) {
                     found = bytes;
                 }
             }
