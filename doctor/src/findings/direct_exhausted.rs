@@ -388,7 +388,7 @@ fn thread_cache(
             "JDK 的临时 I/O 缓冲区：缓存上限为 {cap}，但并发传输不受限制"
         ),
     };
-    let mut causes = plan.as_ref().map(largest_terms).unwrap_or_default();
+    let mut causes = plan.as_ref().map(|plan| largest_terms(facts, plan)).unwrap_or_default();
     let why = if let Some(dump) = dump {
         text!(
             "The cause, as the heap dump shows, is {cache}. These buffers are {share} % of the memory held. A GC does not free \
@@ -424,10 +424,17 @@ fn thread_cache(
 
 /// Describes up to three thread pools that can each hold at least 1 % of the direct memory limit, largest first and one per
 /// thread role. If there is no limit, the estimated peak is used instead.
-fn largest_terms(plan: &JvmPlan) -> Vec<Text> {
+fn largest_terms(facts: &Facts<'_>, plan: &JvmPlan) -> Vec<Text> {
     let least = if plan.limit_bytes > 0 { plan.limit_bytes } else { plan.peak_bytes() } / 100;
     let mut seen = std::collections::BTreeSet::new();
-    let terms = plan.terms.iter().filter(|term| term.peak_bytes() >= least && seen.insert(&term.role));
+    let is_assumed = |source: &Text| {
+        let setting = facts.settings().zip(source.en.split_once('='));
+        facts.assumes_listeners()
+            && setting.is_some_and(|(found, (name, _))| found.value.text(name).is_none())
+    };
+    let shown =
+        plan.terms.iter().filter(|term| !is_assumed(&term.threads_from) || !is_assumed(&term.size_from));
+    let terms = shown.filter(|term| term.peak_bytes() >= least && seen.insert(&term.role));
     terms.take(3).map(describe_term).collect()
 }
 
