@@ -51,6 +51,7 @@ STEPS = {
     "attack-tuned": Step(16, f"bench/attack.py --start {TUNED_KAFKA}", "the same for a tuned Kafka"),
     "run-tuned": Step(2, f"bench/run.py --contenders {TUNED_KAFKA} --quick --only producer --pieces 1 --warm-seconds 0", "its memory under produce loads"),
     "buffer-cache": Step(2, "bench/buffer_cache.py", "Kafka's CPU time with jdk.nio.maxCachedBufferSize"),
+    "io-window": Step(8, "bench/io_window.py --check", "Kafka alone, with that flag, and with the agent's windows"),
     "start": Step(4, "bench/start.py --kafka-partitions 1000 --budget 1GiB --check", "startup with 10,000 partitions, and both Kafkas' with 1,000"),
     "start-100k": Step(3, "bench/start.py --only weir --partitions 100000 --budget 1GiB --check", "startup with 100,000 partitions"),
     "overload": Step(25, "bench/overload.py --check --turns 12 --max-seconds 850", "overload, and the loss of a follower"),

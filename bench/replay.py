@@ -8,6 +8,7 @@
 5. Kafka takes the cluster back, and reads what either has tiered.
 
 With --tuned, a Kafka 3.9.2 that is tuned for memory gets the load of step 3 instead, and no other step runs.
+With --agent, step 1 is followed by its own load again, on the same Kafka with weir-agent.jar: after a restart, or attached without one.
 
 Prints a table, writes docs/images/replay.svg, and exits with 1 if a step does not hold. bench/replay.md describes the method.
 Needs tests/setup.sh and tests/tier/setup.sh, 10 GiB of memory and 24 GB in TMPDIR. WEIR_BIN names the binary."""
@@ -41,7 +42,7 @@ from incident.clients import TIMEOUT_S, Client, Load, is_remote_only, write_hist
 from incident.data import History, Values, verify_consumed
 from incident.deployment import BATCH_BYTES, BUDGET_MIB, CHILD_MIB, CLIENT_LISTENER, FETCH_BYTES, HISTORY, LARGE, LATER, MIB, Form
 from incident.sampler import Samples, sampling, status_bytes
-from weirtest import plugins, stores
+from weirtest import agent, jvm, plugins, stores
 from weirtest.cluster import JVM, WEIR, Cluster
 from weirtest.kit import Failed, Test, check, equal, wait_until
 from weirtest.node import Node
@@ -52,7 +53,7 @@ CHART = ROOT / "docs" / "images" / "replay.svg"
 # The incident's failure: the error, with a network thread among its frames.
 FAILURE = re.compile(r"OutOfMemoryError: (Cannot reserve (\d+) bytes of direct buffer memory.*)\n(?:\tat .*\n)*?\tat kafka\.network\.Processor\.poll")
 THREAD_GROUPS = ("remote-log readers", f"network {CLIENT_LISTENER}", "request handlers", "replica fetchers")
-FIX = "jdk.nio.maxCachedBufferSize"
+FIX = "java -jar weir-agent.jar attach PID"
 COUNTERS = ("bytesin", "replicationbytesin", "replicationbytesout", "remotefetchbytes")
 # The most that the median batch may take of the slowest one's time.
 MEDIAN_GATE = 0.6
@@ -140,6 +141,39 @@ class Replay:
             self.report("client errors", "; ".join([f"{len(errors)} in {samples[-1][0]:.0f} s", *errors[:3]]))
             self.report("peak RssAnon", f"{', '.join(measure.mib(max(it)) for it in zip(*(sizes for _, sizes in samples), strict=True))} MiB")
 
+    def run_with_agent(self, attaches: bool) -> None:
+        self.begin("1 Kafka 3.9.2")
+        with self.deployed() as (cluster, _):
+            nodes = list(cluster.brokers.values())
+            self.exhaust(cluster, Load(cluster, self.form, self.history, 0))
+            self.begin("the agent, attached" if attaches else "the agent, after a restart")
+            if attaches:
+                statuses = [agent.run("attach", node.pid) for node in nodes]
+                self.report("cached at the attach", size_text(int(agent.rows(statuses[0], "cached")[0]["bytes"])))
+            else:
+                for node in nodes:
+                    node.java_options = [*(node.java_options or jvm.quick(cluster.version)), agent.flag()]
+                self.roll(cluster, JVM, nodes)
+            leaderships(cluster)
+            errors = [node.log.read_bytes().count(b"OutOfMemoryError") for node in nodes]
+            load = Load(cluster, self.form, self.history, 1)
+            load.enough.set()
+            with ThreadPoolExecutor(self.form.kafka_clients_at_once) as pool:
+                list(pool.map(Client.run, load.interleaved()))
+            equal([it.error for it in load.clients if it.error], [], "the errors of the clients")
+            equal([node.log.read_bytes().count(b"OutOfMemoryError") for node in nodes], errors, "the brokers' OutOfMemoryErrors")
+            cluster.compare_replicas(LARGE)
+            self.report("the same load", f"{len(load.producers)} batches acknowledged and {size_text(load.read_bytes())} read, without an error")
+            status = agent.run("status", nodes[0].pid)
+            if not attaches:
+                agent.check_two_windows(status)
+            [cached] = agent.rows(status, "cached")
+            self.report("cached", f"{size_text(int(cached['bytes']))} in {cached['threads']} threads; "
+                                  f"at most {max(agent.threads(status).values()):,} bytes in one")
+            senders = {(it["api"], it["principal"], it["topics"]) for it in agent.rows(status, "request")}
+            check({("PRODUCE", f"User:{deployment.USER}", LARGE), ("REMOTE_READ", f"User:{deployment.USER}", HISTORY)} <= senders, status)
+            self.say(status)
+
     def run(self) -> tuple[Samples, Samples, Samples]:
         """Returns the memory of Kafka, of weir, and of weir's children."""
         self.begin("1 Kafka 3.9.2")
@@ -224,7 +258,7 @@ class Replay:
         for name in THREAD_GROUPS:
             check(groups[name]["max_bytes"] >= FETCH_BYTES - MIB and name in text, f"the report lacks the large buffers of {name}:\n{text}")
             self.report(name, f"{groups[name]['sum_bytes']:,} bytes in {groups[name]['threads_with_bytes']} of {groups[name]['threads']} threads")
-        fix = re.search(rf"^ *fix 1 .*?(-D{FIX}=\d+)", text, re.MULTILINE)
+        fix = re.search(rf"^ *fix 1 +run ({FIX})", text, re.MULTILINE)
         check(fix, f"the first fix is not {FIX}:\n{text}")
         assert fix
         self.report("first fix", fix[1])
@@ -347,7 +381,10 @@ def main() -> int:
     parser.add_argument("--check", action="store_true", help=f"also fail if an ISR shrinks, or the median batch takes over {MEDIAN_GATE} of the slowest one's time")
     parser.add_argument("--copies", action="store_true", help="first time plain copies of the same bytes beside the same readers")
     parser.add_argument("--tuned", action="store_true", help="only run the load of step 3 on a Kafka that is tuned for memory; writes no chart")
+    parser.add_argument("--agent", choices=["restart", "attach"], help="after step 1, only repeat its load with the agent; writes no chart")
     options = parser.parse_args()
+    if options.agent and (options.tuned or options.check or options.copies):
+        parser.error("--agent does not run weir: omit --tuned, --check and --copies")
     if options.tuned and (options.check or options.copies):
         parser.error("--tuned does not run weir: omit --check and --copies")
     scratch = Path(tempfile.mkdtemp(prefix="weir-replay-"))
@@ -355,6 +392,9 @@ def main() -> int:
     try:
         if options.tuned:
             replay.run_tuned()
+            return 0
+        if options.agent:
+            replay.run_with_agent(options.agent == "attach")
             return 0
         samples = replay.run()
     except Failed as failure:

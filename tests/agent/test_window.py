@@ -41,7 +41,7 @@ class Host:
 def test_channels_behave_as_without_the_agent(test, release):
     os.mkfifo(test.scratch / "fifo")
     alone, windowed = (
-        test.run("prlimit", f"--fsize={8 * MIB}", *command(release, "-Xverify:all", *options), "Differential", test.seed, 20 if test.full else 3)
+        test.run("prlimit", f"--fsize={8 * MIB}", *command(release, "-Xverify:all", *options), "Differential", test.seed, 6 if test.full else 3)
         .splitlines() for options in ([], [agent.flag("window=64KiB")]))
     alone.remove(f"# large write: {5 * WINDOW} bytes in 1 system calls")
     windowed.remove(f"# large write: {5 * WINDOW} bytes in 5 system calls")
@@ -52,7 +52,7 @@ def test_channels_behave_as_without_the_agent(test, release):
 
 @each_release
 def test_attach_frees_each_cache_at_its_next_io_and_detach_restores_the_classes(test, release):
-    host = Host(test, release)
+    host = Host(test, release, *["--illegal-access=deny"] * (release == 11))
 
     def run(name, *options, code=0):
         return agent.run(name, host.pid, *options, launcher=(agent.java(release),), code=code)

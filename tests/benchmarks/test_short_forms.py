@@ -56,6 +56,15 @@ def test_incident_replay(pytestconfig):
 
 
 @pytest.mark.jvm
+@pytest.mark.full
+@pytest.mark.timeout(3600)
+@pytest.mark.parametrize("how", ["restart", "attach"])
+@one_at_a_time
+def test_the_agent_ends_the_incident(how):
+    run("replay.py", "--short", "--agent", how)
+
+
+@pytest.mark.jvm
 @pytest.mark.seconds(15)
 def test_every_group_of_the_end_to_end_load_gets_every_record():
     run("end_to_end.py", "--only", "tailing", "--without-kafka", "--warm-up", "4", "--seconds", "0.5", "--rounds", "1")
