@@ -26,6 +26,11 @@ stage_common() {
     install -Dm644 -t "$share/doc/weir/docs/$part" "$root/docs/$part"/*
   done
   cp -r --no-preserve=mode "$root/packaging/monitoring" "$share/weir/"
+  if [ -z "$agent" ]; then
+    mvn --quiet --batch-mode --file "$root/agent" -Dweir.output="$stage/agent" package >&2
+    agent=$stage/agent/weir-agent.jar
+  fi
+  install -m644 "$agent" "$share/weir/weir-agent.jar"
 }
 
 # stage_tree ARCH DIRECTORY: the files of a package, relative to its prefix.
@@ -91,7 +96,7 @@ make_jar() {
   done
   install -Dm644 -t "$classes/META-INF" "$root/LICENSE" "$notices"
   # The phase `package` would add a library for this machine.
-  mvn --quiet --batch-mode --file "$root/bindings/java" -Dweir.output="$stage/jar" compile jar:jar
+  mvn --quiet --batch-mode --file "$root/bindings/java" -Dweir.output="$stage/jar" compile jar:jar shade:shade@asm
   mv "$stage/jar/weir-consumer.jar" "$dist/"
 }
 

@@ -14,6 +14,7 @@ usage="usage: $0 [OPTION]...
   --profile NAME          the Cargo profile (default: release)
   --native                compile for this machine and its glibc, without zig (default artifacts: tarball,deb)
   --pgo                   optimize this machine's weir with the profile of a training load; needs llvm-profdata
+  --agent FILE            package this weir-agent.jar, so that the tarball, .deb and .rpm need no Maven
 These package existing files and compile nothing. Each may be given once for each architecture:
   --binary FILE           weir (default artifacts: tarball,deb)
   --java-library FILE     libweir_java.so (default artifact: jar)
@@ -39,7 +40,7 @@ check_portable() {
   [ -z "$unknown" ] || die "$1 needs symbols that glibc 2.17 does not have:$unknown"
 }
 
-host=$(uname -m) out=$target/dist only='' arches='' profile=release native=false pgo=false with_deb=true
+host=$(uname -m) out=$target/dist agent='' only='' arches='' profile=release native=false pgo=false with_deb=true
 # The file that Cargo makes of each package, and the artifacts that hold it.
 declare -A file_of=([weir]=weir [weir-java]=libweir_java.so [weir-python]=libweir_python.so)
 declare -A package_of=([tarball]=weir [deb]=weir [rpm]=weir [jar]=weir-java [wheel]=weir-python)
@@ -63,11 +64,12 @@ while [ $# -gt 0 ]; do
     --no-deb) with_deb=false; shift; continue ;;
     --native) native=true; shift; continue ;;
     --pgo) pgo=true; shift; continue ;;
-    --out | --only | --arch | --profile | --binary | --java-library | --python-library) [ -n "${2-}" ] || die "$1 needs a value" 2 ;;
+    --out | --agent | --only | --arch | --profile | --binary | --java-library | --python-library) [ -n "${2-}" ] || die "$1 needs a value" 2 ;;
     *) die "$usage" 2 ;;
   esac
   case $1 in
     --out) out=$(realpath -m "$2") ;;
+    --agent) [ -f "$2" ] || die "$2 is not a file"; agent=$2 ;;
     --only) only=$2 ;;
     --arch) arches=$2 ;;
     --profile) profile=$2 ;;
@@ -133,6 +135,7 @@ for arch in "${arches[@]}"; do
     need "qemu-$arch" "install qemu-user and the C library for $arch, or build for $host too, so that weir can generate its man pages"
   fi
 done
+[[ -z ${packages[weir]-} || -n $agent ]] || need mvn "install Maven and a JDK, which build the agent, or pass --agent"
 
 umask 022
 mkdir -p "$out"

@@ -60,7 +60,8 @@ def check_rpm(test, rpm):
     check(set(re.findall(r"rpmlib\((\w+)\)", requires)) <= OLD_RPM, requires)
     files = test.run("rpm", "--query", "--queryformat", "[%{FILENAMES} %{FILEMODES:perms} %{FILEUSERNAME} %{FILEFLAGS:fflags}\n]", "--package", rpm)
     contains(files, "/usr/bin/weir -rwxr-xr-x root \n", "/etc/weir/server.properties -rw-r--r-- root cn\n", f"/{NOTICES} -rw-r--r-- root l\n",
-             "/usr/lib/systemd/system/weir.service -rw-r--r--", "/usr/share/man/man1/weir-server.1.gz", "/usr/share/weir/monitoring/alerts.yml")
+             "/usr/lib/systemd/system/weir.service -rw-r--r--", "/usr/share/man/man1/weir-server.1.gz", "/usr/share/weir/monitoring/alerts.yml",
+             "/usr/share/weir/weir-agent.jar -rw-r--r--")
     return requires
 
 
@@ -138,6 +139,7 @@ def test_existing_files_become_an_rpm_a_jar_a_wheel_and_a_chart(test):
     test.prove("the notices cover the bundled C libraries, and are in the jar and the wheel")
 
     contains((in_jar / "META-INF/MANIFEST.MF").read_text(), "Premain-Class: weir.hook.Agent")
+    check(all((in_jar / it).exists() for it in ("weir/hook/asm/ClassReader.class", "META-INF/LICENSE-ASM.txt")), "the jar lacks ASM")
     equal([str(path.relative_to(in_jar)) for path in in_jar.rglob("*.so")], [f"weir/jni/Linux-{ARCHES[HOST][1]}/libweir_java.so"], "the libraries")
     needed = newest_glibc(test.run("readelf", "--version-info", in_wheel / "weir/_native.abi3.so"))
     contains(wheel.name, f"weir-{VERSION}-cp310-abi3-", f"manylinux_2_{needed}_{HOST}")
