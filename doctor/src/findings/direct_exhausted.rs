@@ -204,6 +204,7 @@ fn too_large(model: &Model<'_>, failure: &OutOfMemory, shortage: Shortage) -> Ex
     if is_consumer(failure) {
         remedies.extend(Fetches::of(model).lower(model, Some(shortage.requested)));
     }
+    remedies.extend(window_for(facts, failure));
     remedies.push(fixes::raise_direct_limit(model, needed(facts, failure, shortage)));
     let each = shortage.limit / 2 / facts.setting("num.network.threads").max(1);
     let smaller = match failure.role {
@@ -236,6 +237,12 @@ fn below_one_fetch(model: &Model<'_>, failure: &OutOfMemory) -> Option<Explanati
     let bytes = needed(model.facts, failure, Shortage { requested: fetches.fetch, held: 0, limit });
     let remedies = fetches.lower(model, None).into_iter().chain([fixes::raise_direct_limit(model, bytes)]);
     Some(Explanation::new(cause, remedies.map(|remedy| remedy.frees(None)).collect()))
+}
+
+/// The agent, if the allocation that failed was the temporary buffer of a large transfer.
+fn window_for(facts: &Facts<'_>, failure: &OutOfMemory) -> Option<Remedy> {
+    crate::agent::fix(facts)
+        .filter(|_| Owner::of(failure) == Owner::ThreadCache && failure.requested > Some(CAP_BYTES))
 }
 
 fn lower(setting: &str) -> Remedy {
@@ -358,6 +365,18 @@ fn thread_cache(
             }),
         );
         remedies.sort_by_key(|remedy| Reverse(remedy.frees_bytes));
+        if facts.assumes_listeners() {
+            // The estimates still order the fixes. Only what a dump has measured is stated.
+            let measured = dump.map(|dump| above(dump.heap, CAP_BYTES));
+            remedies
+                .iter_mut()
+                .for_each(|fix| fix.frees_bytes = fix.frees_bytes.filter(|bytes| Some(*bytes) == measured));
+        }
+    }
+    // Without an effective cap, `trial` puts the agent before the cap.
+    let is_capped = facts.max_cached_buffer().is_some_and(|cap| cap <= CAP_BYTES);
+    if let Some(fix) = window_for(facts, failure).filter(|_| is_capped) {
+        remedies.insert(0, fix);
     }
     let cache = match facts.max_cached_buffer().map(human) {
         None => text!(
@@ -369,7 +388,7 @@ fn thread_cache(
             "JDK 的临时 I/O 缓冲区：缓存上限为 {cap}，但并发传输不受限制"
         ),
     };
-    let mut causes = plan.as_ref().map(largest_terms).unwrap_or_default();
+    let mut causes = plan.as_ref().map(|plan| largest_terms(facts, plan)).unwrap_or_default();
     let why = if let Some(dump) = dump {
         text!(
             "The cause, as the heap dump shows, is {cache}. These buffers are {share} % of the memory held. A GC does not free \
@@ -395,7 +414,7 @@ fn thread_cache(
     if dump.is_some() || is_tight || facts.max_cached_buffer().is_some() {
         return Explanation::new(why, remedies);
     }
-    let share = plan.zip(usage).map(|(plan, (used, _))| {
+    let share = plan.zip(usage).filter(|_| !facts.assumes_listeners()).map(|(plan, (used, _))| {
         let share = percent(plan.peak_bytes().min(used), used);
         text!("These threads can hold {share} % of the pool.", "这些线程最多可占内存池的 {share} %。")
     });
@@ -405,10 +424,17 @@ fn thread_cache(
 
 /// Describes up to three thread pools that can each hold at least 1 % of the direct memory limit, largest first and one per
 /// thread role. If there is no limit, the estimated peak is used instead.
-fn largest_terms(plan: &JvmPlan) -> Vec<Text> {
+fn largest_terms(facts: &Facts<'_>, plan: &JvmPlan) -> Vec<Text> {
     let least = if plan.limit_bytes > 0 { plan.limit_bytes } else { plan.peak_bytes() } / 100;
     let mut seen = std::collections::BTreeSet::new();
-    let terms = plan.terms.iter().filter(|term| term.peak_bytes() >= least && seen.insert(&term.role));
+    let is_assumed = |source: &Text| {
+        let setting = facts.settings().zip(source.en.split_once('='));
+        facts.assumes_listeners()
+            && setting.is_some_and(|(found, (name, _))| found.value.text(name).is_none())
+    };
+    let shown =
+        plan.terms.iter().filter(|term| !is_assumed(&term.threads_from) || !is_assumed(&term.size_from));
+    let terms = shown.filter(|term| term.peak_bytes() >= least && seen.insert(&term.role));
     terms.take(3).map(describe_term).collect()
 }
 
@@ -457,7 +483,8 @@ mod tests {
 
     #[test]
     fn a_failed_reservation_names_bytes_threads_and_cure() {
-        let found = one("direct-memory-exhausted", &[FAILURE, "num.network.threads=80\n"]).unwrap();
+        let settings = "listeners=PLAINTEXT://:9092\nnum.network.threads=80\n";
+        let found = one("direct-memory-exhausted", &[FAILURE, settings]).unwrap();
         assert!(
             found.title.en.contains("82,520,280 bytes requested, 851.96 KiB free of 2.00 GiB (872,403 bytes"),
             "{found:?}"
