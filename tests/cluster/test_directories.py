@@ -179,7 +179,8 @@ def test_a_full_follower_leaves_the_isrs_that_can_spare_it(test):
         if not small.allowed:
             raise Skipped("cannot mount a tmpfs")
         overrides = {node_id: {"log.dirs": str(small.path / str(node_id))} for node_id in (2, 3)}
-        with Cluster(test, [WEIR] * 3, KAFKA_3, properties={"replica.lag.time.max.ms": 3_600_000}, overrides=overrides) as cluster:
+        properties = {"replica.lag.time.max.ms": 3_600_000, "log.initial.task.delay.ms": None}
+        with Cluster(test, [WEIR] * 3, KAFKA_3, properties=properties, overrides=overrides) as cluster:
             busy, quiet, needed = (cluster.create_topic([[1, 2, 3]], {"min.insync.replicas": count}) for count in (1, 1, 2))
             client, batch = cluster[1].wire(), batches.build([bytes(1_000_000)])
             equal({client.produce(topic, 0, batch)[0] for topic in [quiet] * 20 + [busy] * 12}, {0}, "acks=all while both followers fill")
