@@ -6,6 +6,10 @@ WORKDIR /src
 COPY . .
 RUN cargo build --release --locked --package weir && strip target/release/weir
 
+FROM maven:3.9-eclipse-temurin-17 AS agent
+COPY agent /agent
+RUN mvn --quiet --batch-mode --file /agent package
+
 # The stages that install packages do not hold weir, so a new version of weir reuses their layers.
 FROM debian:bookworm-slim AS system
 # Root certificates for remote stores and OAuth; MIT Kerberos is loaded only for GSSAPI. The user's id is that of the
@@ -38,6 +42,8 @@ RUN mkdir -p /usr/share/man/man1 \
 
 FROM system AS base
 COPY --from=build /src/target/release/weir /src/packaging/entrypoint.sh /src/packaging/healthcheck.sh /usr/local/bin/
+# Images with a JVM, such as the one for Strimzi, copy the agent from here.
+COPY --from=agent /agent/target/weir-agent.jar /usr/share/weir/
 USER 1000
 VOLUME /var/lib/weir
 EXPOSE 9092 9404
@@ -55,6 +61,7 @@ COPY --from=kafka /opt/kafka/bin /opt/kafka/bin
 COPY --from=kafka --chown=1000:0 /opt/kafka/config /opt/kafka/config
 COPY --from=build /src/target/release/weir /src/packaging/entrypoint.sh /src/packaging/healthcheck.sh /usr/local/bin/
 COPY --from=build /src/packaging/kafka-image /etc/kafka/docker
+COPY --from=agent /agent/target/weir-agent.jar /usr/share/weir/
 # Commands that were written for Bitnami's image name the tools without their directory.
 ENV KAFKA_HOME=/opt/kafka PATH=$PATH:/opt/kafka/bin
 USER 1000

@@ -38,3 +38,6 @@ if ! done_with testcontainers "$home/pom.xml"; then
     >"$home/mvn.log" 2>&1 || { tail -30 "$home/mvn.log" >&2; die "mvn failed for Testcontainers"; }
   mark_done testcontainers "$home/pom.xml"
 fi
+
+# The images include the agent, and a test may build them where Maven has no network.
+"$root/tests/agent/setup.sh" >/dev/null

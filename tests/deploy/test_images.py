@@ -55,3 +55,12 @@ def test_commands_run_as_given_and_a_waiting_broker_is_not_healthy(test, target)
         wait_until(reports_startup, "the health check's reason", pause=0.5)
         equal("RUNNING" in podman.logs(node), False, "whether the log has the line that wait strategies look for")
     test.prove("programs and weir's commands keep their arguments, and a broker without a controller is neither healthy nor announced")
+
+
+def test_the_agent_of_the_jvm_image_attaches_with_its_jre(test):
+    script = """sleep 600 | keytool -J-Xlog:class+load:file=/tmp/classes -printcert &
+                until grep -qs keytool.Main /tmp/classes; do sleep 0.1; done
+                ! command -v jcmd && java -jar /usr/share/weir/weir-agent.jar attach $!"""
+    with Podman(test) as podman:
+        contains(podman("run", "--rm", image("jvm"), "bash", "-c", script), " attached\n", "cached bytes=")
+    test.prove("the image has the agent, which attaches without a JDK and without root")

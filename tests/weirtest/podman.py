@@ -19,7 +19,7 @@ import subprocess
 import tempfile
 from pathlib import Path
 
-from weirtest import brokers, jvm, namespaces, server_log
+from weirtest import agent, brokers, jvm, namespaces, server_log
 from weirtest.kit import WAIT, Failed, check, wait_until
 from weirtest.wire import Wire
 
@@ -58,11 +58,11 @@ additionalimagestores = {shared}
 
 
 def image(target=None, dockerfile=brokers.ROOT / "Dockerfile", arguments=None):
-    """The name of an image of one of the project's Dockerfiles. WEIR_BIN, stripped, replaces the stage `build`.
+    """The name of an image of one of the project's Dockerfiles. WEIR_BIN, stripped, replaces the stage `build`, and the tests' jar `agent`.
 
     The context has the directory `packaging`. `arguments` are build arguments; KAFKA_IMAGE is `kafka_image()` by default."""
     files = {"context/packaging": brokers.ROOT / "packaging", "build/src/packaging": brokers.ROOT / "packaging",
-             "build/src/target/release/weir": Path(brokers.BINARY)}
+             "build/src/target/release/weir": Path(brokers.BINARY), "agent/agent/target/weir-agent.jar": agent.jar()}
     return _build(f"weir-{target or 'default'}", Path(dockerfile), files, target, {"KAFKA_IMAGE": kafka_image(), **(arguments or {})})
 
 
@@ -132,7 +132,8 @@ def _build_now(tag, dockerfile, files, target, arguments):
         (STORE / "has-base").touch()
     # The OCI format has no HEALTHCHECK.
     _buildah("bud", "--layers", "--pull-never", "--format", "docker", "--isolation", "chroot", "--file", dockerfile, "--tag", f"localhost/{tag}",
-             *(["--target", target] if target else []), *(["--build-context", f"build={work}/build"] if (work / "build").exists() else []),
+             *(["--target", target] if target else []),
+             *(f"--build-context={stage}={work / stage}" for stage in ("build", "agent") if (work / stage).exists()),
              *(f"--build-arg={name}={value}" for name, value in arguments.items()), work / "context")
     (USES / tag).touch()
     _use(tag)
