@@ -72,7 +72,7 @@ def group_offsets(broker: Broker, changed: bool) -> None:
     def commit() -> bool:
         response = client.call("OffsetCommit", group="report" if changed else f"report-{uuid.uuid4()}", generation=-1, member="", topics=offsets)
         return not response["topics"][0]["partitions"][0]["error"]
-    for _ in range(5000):
+    for _ in range(2500):
         wait_until(commit, "a commit")
 
 

@@ -63,8 +63,9 @@ def test_one_huge_allocation_blames_no_holder(dump_of, check):
 
 
 @pytest.mark.full
-def test_the_regions_of_large_arrays_are_explained_and_the_direct_pool_is_not(dump_of, check):
-    text = " ".join(doctor(dump_of("pages"), "text").split())
+@pytest.mark.parametrize("jdk", [17, 25])
+def test_the_regions_of_large_arrays_are_explained_and_the_direct_pool_is_not(dump_of, check, jdk):
+    text = " ".join(doctor(dump_of("pages", f"-Djdk={jdk}", java=java_home(jdk) / "bin/java"), "text").split())
     check("the other half of the heap is explained", "humongous" in text and "fix 1 bound FullHeap.uploads" in text, text)
     check("the direct pool has one sentence", "The direct pool uses" in text and "cached by threads" not in text, text)
 

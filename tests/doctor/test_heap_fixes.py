@@ -56,7 +56,8 @@ KINDS = [
     Kind("streams_store", 64, "in-memory state store", "latest", "use a persistent store", settings=NO_CACHE),
     Kind("streams_suppression", 64, r"suppress\(\)", change=r"BufferConfig\.maxBytes\((\d+)\)", settings=NO_CACHE),
     Kind("producer_state", 64, "producer state", "events", "reuse producers", broker_loads.producer_state),
-    Kind("group_offsets", 96, "committed offsets", r"report-\*", r"a stable group\.id", broker_loads.group_offsets),
+    # The coordinator's buffers for 50 partitions would fill this heap before the groups do.
+    Kind("group_offsets", 64, "committed offsets", r"report-\*", r"a stable group\.id", broker_loads.group_offsets, {"offsets.topic.num.partitions": 1}),
     Kind("transactional_ids", 64, "every transactional id", r"billing-\*", r"reuse their transactional\.id", broker_loads.transactional_ids),
     Kind("fetch_sessions", 64, "Fetch sessions", "events", load=broker_loads.fetch_sessions),
     Kind("fetch_purgatory", 72, "Fetch requests wait in the purgatory", load=broker_loads.fetch_purgatory),

@@ -1,6 +1,7 @@
 //! What the addresses of a dump's objects say about the heap: its least size, and the space that large arrays waste.
 
 use super::objects::Graph;
+use crate::hprof::FieldType;
 
 const MIB: u64 = 1 << 20;
 const GIB: u64 = 1 << 30;
@@ -23,15 +24,24 @@ pub(super) fn least_heap_bytes(addresses: &[u64]) -> Option<u64> {
     Some((end - lowest + young).next_multiple_of(MIB))
 }
 
-/// The unusable rest of the regions of G1 or ZGC that end with a large array.
-pub(super) fn wasted_bytes(graph: &Graph<'_>, addresses: &[u64]) -> u64 {
-    let objects =
-        (0..).zip(addresses.windows(2)).map(|(object, pair)| (pair[0], pair[1], graph.bytes(object)));
-    let large = objects.filter(|(_, next, bytes)| *bytes > MIN_ARRAY_BYTES && next.is_multiple_of(MIB));
+/// The unusable rest of the regions of G1 or ZGC that end with a large array, and how much of that rest the dump shows as
+/// objects: newer JDKs write the collector's filler as an `int[]`.
+pub(super) fn wasted_bytes(graph: &Graph<'_>, addresses: &[u64]) -> (u64, u64) {
+    let rest = |object: u32| {
+        let bytes = Some(graph.bytes(object)).filter(|bytes| *bytes > MIN_ARRAY_BYTES)?;
+        let [at, next] = *addresses[object as usize..].first_chunk()?;
+        let is_filler = at.is_multiple_of(MIB)
+            && !next.is_multiple_of(MIB)
+            && graph.class(object + 1) == FieldType::Int as u32;
+        let filler = if is_filler { graph.bytes(object + 1) } else { 0 };
+        let end = next.checked_add(filler).filter(|end| end.is_multiple_of(MIB))?;
+        Some((end, (end - at).saturating_sub(bytes), filler))
+    };
+    let rests = (1..graph.count()).filter_map(rest);
     let (count, bits) =
-        large.clone().fold((0, MAX_REGION_BYTES), |(count, bits), (_, next, _)| (count + 1, bits | next));
+        rests.clone().fold((0, MAX_REGION_BYTES), |(count, bits), (end, ..)| (count + 1, bits | end));
     let region = if count < MIN_ARRAYS { MIB } else { 1 << bits.trailing_zeros() };
-    large.map(|(at, next, bytes)| (next - at).saturating_sub(bytes) % region).sum()
+    rests.fold((0, 0), |(all, fillers), (_, rest, filler)| (all + rest % region, fillers + filler % region))
 }
 
 #[cfg(test)]

@@ -16,8 +16,12 @@ pub(super) fn shared(graph: &Graph<'_>, tree: &mut Tree<'_>, choice: &mut Choice
     let (holders, referred) = (choice.holders.clone(), referred_bytes(graph, tree, choice));
     let classes = graph.classes;
     let is_application = |key| matches!(key, Key::Label(label) if classes.is_outside_jdk(label) && !is_kafka(&classes.declaring(label)));
-    for (&(from, _), referred) in holders.iter().zip(referred) {
-        for (&(to, _), _) in holders.iter().zip(referred).filter(|((_, all), bytes)| *bytes > all / 3) {
+    for (&(from, from_bytes), referred) in holders.iter().zip(referred) {
+        // A field that shares only a few of another field's entries is not an index of them.
+        let least = if matches!(from, Key::Known(_)) { 0 } else { from_bytes / 4 };
+        for (&(to, _), _) in
+            holders.iter().zip(referred).filter(|((_, all), bytes)| *bytes > least.max(all / 3))
+        {
             let mut pair = [choice.owner(from), choice.owner(to)];
             // The merged holder keeps the most useful name.
             pair.sort_by_key(|key| match *key {

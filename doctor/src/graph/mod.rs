@@ -311,9 +311,11 @@ fn find(
     let (of_tree, of_graph) = numbers.split_at_mut(of_tree);
     let graph = Graph::read(dump, &classes, lengths, (&mut *wide, of_graph), failed_thread, progress)?;
     let least_heap_bytes = addresses::least_heap_bytes(wide).filter(|_| header.id_bytes == 8);
-    let wasted_bytes = failed_thread.map_or(0, |_| addresses::wasted_bytes(&graph, wide));
+    let (wasted_bytes, filler_bytes) =
+        failed_thread.map_or((0, 0), |_| addresses::wasted_bytes(&graph, wide));
     // A collection precedes a failure, so its dump has no garbage that could pass for a lost root.
     let lacks_roots = !is_complete && (failed_thread.is_some() || classes.census.roots == 0);
-    let tree = Tree::grow(&graph, wide, of_tree, lacks_roots, progress);
+    let mut tree = Tree::grow(&graph, wide, of_tree, lacks_roots, progress);
+    tree.unreached_bytes = tree.unreached_bytes.saturating_sub(filler_bytes);
     summary::of(origin, &graph, tree, least_heap_bytes, wasted_bytes).map(Ok)
 }
