@@ -114,7 +114,8 @@ def main() -> int:
     paired.add_flags(parser, "--turns")
     options = parser.parse_args()
     limits = paired.limits_of(options)
-    loads = {"large batch": functools.partial(large_batch, LargeBatches("", 1)), "remote read": remote_read, "small request": small_requests}
+    loads: dict[str, Callable[[Any], int]] = {
+        "large batch": functools.partial(large_batch, LargeBatches("", 1)), "remote read": remote_read, "small request": small_requests}
     with contextlib.ExitStack() as stack:
         running = {name: start(stack, name, options.socket_bytes) for name in dict.fromkeys([ALONE, *options.only, DEFAULT])}
         results, verdicts = {}, []
