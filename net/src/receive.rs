@@ -483,7 +483,7 @@ pub(super) mod tests {
             granted_kib.push(total.granted() >> 10);
         }
         granted_kib.dedup();
-        assert_eq!(granted_kib, [0, 128 - 16, 256 - 16, 512 - 16, 1024 - 16]);
+        assert_eq!(granted_kib, [0, 256 - 16, 512 - 16, 1024 - 16]);
     }
 
     #[tokio::test]

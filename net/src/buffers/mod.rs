@@ -143,7 +143,10 @@ impl Buffers {
     pub(crate) fn received(&self, socket: &TcpStream, bytes: usize, whole_bytes: usize) {
         let buffer = &mut self.lock()[Direction::Receive as usize];
         buffer.count(bytes);
-        self.grow(socket, Direction::Receive, buffer, buffer.moved(), whole_bytes);
+        // While memory is plentiful, the first step is to about Kafka's default size, which holds a client's pipelined requests.
+        let is_first_step = buffer.wanted() <= MIN_BYTES && self.total.is_mostly_free();
+        let least = if is_first_step { MEDIUM_BYTES / DEMAND_FACTOR } else { 0 };
+        self.grow(socket, Direction::Receive, buffer, buffer.moved().max(least), whole_bytes);
     }
 
     /// Prepares for a send of `bytes`, and returns whether that must be shortened to the buffer's free space. Call
@@ -163,7 +166,7 @@ impl Buffers {
         // Unless most of the memory is free, only what the peer has acknowledged counts, so that dead peers get no shares.
         if !was_drained
             && self.demand(Direction::Send, moved, bytes) > buffer.wanted()
-            && self.total.granted() > self.total.limit() / 8
+            && !self.total.is_mostly_free()
         {
             moved = buffer.moved().saturating_sub(sockopt::queued_bytes(socket)[Direction::Send as usize]);
         }

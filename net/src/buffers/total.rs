@@ -102,6 +102,11 @@ impl SocketBuffers {
         }
     }
 
+    /// Whether buffers may grow before their traffic has shown the need.
+    pub(super) fn is_mostly_free(&self) -> bool {
+        self.granted() <= self.limit / 8
+    }
+
     /// Whether one more socket may send unmetered. Such sockets hold at most a quarter of the limit beyond their shares.
     pub(super) fn admits_unmetered(&self, usage: &Usage) -> bool {
         (usage.unmetered + 1) * UNMETERED_BYTES <= self.limit / 4 && self.headroom(usage) >= UNMETERED_BYTES
