@@ -40,14 +40,14 @@ def under_faults(kind: str, options: argparse.Namespace) -> Generator[tuple[str,
         bystanders = Bystanders(stack, site.hosts, site.bootstrap)
         bystanders.await_progress()
         time.sleep(options.warm_seconds if kind == JVM else 0)
-        for name in options.only or FAULTS:
-            with contextlib.ExitStack() as fault:
-                FAULTS[name](site, fault)
-                yield name, site, bystanders
+        for name in (it for it in FAULTS if it in (options.only or FAULTS)):
             site.cluster.wait_in_sync(timeout=4 * kit.WAIT)
             site.cluster.elect()
             if not options.short:
                 kit.wait_until(lambda: max(it.p99_ms for it in bystanders.mark().values()) < 1000, "the clients recover", 4 * kit.WAIT, 3)
+            with contextlib.ExitStack() as fault:
+                FAULTS[name](site, fault)
+                yield name, site, bystanders
 
 
 def measured(kind: str, options: argparse.Namespace) -> dict[tuple[str, str], Figures]:

@@ -149,8 +149,9 @@ FAULTS: dict[str, Callable[[Site, ExitStack], object]] = {
     "slow-consumers": consumers,
     "silent-consumers": functools.partial(silenced, consumers),
     "silent-store": silent_store,
-    "silent-controller": functools.partial(link, CONTROLLER, 0),
     "overload": overload,
+    # This fault comes last, because the brokers' metadata does not show when they have recovered from it.
+    "silent-controller": functools.partial(link, CONTROLLER, 0),
 }
 # The faults after which the follower must leave the ISR.
 REMOVING = ("slow-follower", "silent-follower", "dead-follower", "full-disk")
