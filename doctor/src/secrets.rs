@@ -39,6 +39,11 @@ pub fn is_harmless(name: &str, value: &str) -> bool {
     known && redact(value) == value
 }
 
+/// A name without secrets; `None` in a redacted heap dump, which replaces every character with zero.
+pub(crate) fn readable_name(name: &str) -> Option<String> {
+    name.chars().any(|c| c != '\u{fffd}').then(|| redact(name).into_owned())
+}
+
 /// Free text up to the first possible secret. Where a secret ends cannot be known, so the rest is dropped.
 pub fn redact(text: &str) -> Cow<'_, str> {
     let assigned = pattern!(

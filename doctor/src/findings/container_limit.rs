@@ -146,9 +146,9 @@ fn explain_kill(model: &Model<'_>) -> Explanation {
                 "That assumes that these options were in effect and that no other process shares the container.",
                 "前提是这些参数确已生效，且容器中没有其他进程。"
             );
-            Explanation::new(cause, Vec::new())
+            Explanation::says(cause)
         });
-        let found = Explanation::new(cause, Vec::new()).and(doubt);
+        let found = Explanation::says(cause).and(doubt);
         return match owner {
             Some(_) => found.and(owner).and(caches),
             None => found.and(caches).and(Some(unknown_owner(model))),

@@ -49,7 +49,7 @@ pub(super) fn find(model: &Model<'_>) -> Option<(Finding, Blame)> {
             (Some(found), ..) => (found, Blame::Measured),
             (None, Some(of_dump), Some(failure)) => {
                 let (found, blame) = by_text(model, &failures, failure, is_named);
-                (Explanation::new(of_dump.cause, Vec::new()).and(Some(found)), blame)
+                (Explanation::says(of_dump.cause).and(Some(found)), blame)
             }
             (None, None, Some(failure)) => by_text(model, &failures, failure, is_named),
             (None, of_dump, None) => (of_dump?, Blame::Other),
@@ -91,7 +91,7 @@ fn by_text(
         "The JVM could not even print the error, which almost always means a full heap.",
         "JVM 连错误都无法打印，这几乎总是意味着堆已满。"
     );
-    (Explanation::new(cause, Vec::new()).and(Some(found)), blame)
+    (Explanation::says(cause).and(Some(found)), blame)
 }
 
 /// Blames a full heap on incoming requests only if `socket.request.max.bytes` is high enough to accept a TLS handshake as a

@@ -62,9 +62,7 @@ impl<'a> Measured<'a> {
     }
 
     fn free_bytes(&self) -> Option<u64> {
-        Some(
-            self.max_bytes?.saturating_sub(self.holders.live_bytes).saturating_sub(self.holders.wasted_bytes),
-        )
+        Some(self.holders.free_bytes(self.max_bytes?))
     }
 
     /// States the free heap, or why it is unknown.

@@ -69,7 +69,7 @@ fn with_fetches(model: &Model<'_>, cause: Text) -> Explanation {
     // Fetch responses are byte arrays, so the class histogram's total for byte arrays is an upper bound of their memory.
     let arrays = known_owner::byte_arrays(model).map(|row| row.bytes);
     if !fetches.are_candidate(model) {
-        return Explanation::new(cause, Vec::new());
+        return Explanation::says(cause);
     }
     let lower = fetches.lower(model, None).map(|remedy| remedy.frees(None));
     let found = Explanation::new(cause, lower.into_iter().chain(fetches.bound(None)).collect());
@@ -194,7 +194,7 @@ fn by_stack(model: &Model<'_>, failure: &OutOfMemory) -> Option<Explanation> {
              not show what fills the heap.",
             "Broker 在处理 Fetch 时失败；为旧客户端做向下转换时，记录会占用堆。这并不能说明是什么占满了堆。"
         );
-        return Some(Explanation::new(cause, Vec::new()));
+        return Some(Explanation::says(cause));
     } else if let (Owner::Code(frame), false) = (owner, allocates_transfer(failure)) {
         let cause = text!(
             "The last allocation was in {frame}; that does not show what fills the heap.",

@@ -105,6 +105,13 @@ pub(crate) struct Holders {
     pub(crate) sizes: BTreeMap<String, u64>,
 }
 
+impl Holders {
+    /// The free part of a heap of `max_bytes`.
+    pub(crate) fn free_bytes(&self, max_bytes: u64) -> u64 {
+        max_bytes.saturating_sub(self.live_bytes).saturating_sub(self.wasted_bytes)
+    }
+}
+
 #[derive(Debug, Clone)]
 pub(crate) struct Holder {
     pub(crate) known: Option<&'static KnownHolder>,

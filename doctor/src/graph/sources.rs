@@ -13,7 +13,7 @@ use super::tree::Tree;
 use super::{Source, Sources};
 use crate::hprof::Origin;
 use crate::pattern::pattern;
-use crate::secrets::redact;
+use crate::secrets::readable_name;
 
 /// How many of the largest entries of a collection in a heap dump are examined for a client id, address, topic or group id.
 const SAMPLE: usize = 1_000;
@@ -145,7 +145,7 @@ pub(super) fn thread_names(
         slot.map_or(0, |slot| graph.references(*thread)[slot])
     };
     let names = graph.texts(origin, &threads.iter().map(name).collect::<Vec<_>>(), MAX_NAME_BYTES)?;
-    Ok(names.into_iter().map(|name| readable(&name?)).collect())
+    Ok(names.into_iter().map(|name| readable_name(&name?)).collect())
 }
 
 #[derive(Clone, Default)]
@@ -289,13 +289,8 @@ fn summarize(
 /// A name as a report shows it. Of a connection id, that is the remote host.
 fn shown(kind: SourceKind, name: &str) -> Option<String> {
     if kind != SourceKind::Address || name.parse::<std::net::IpAddr>().is_ok() {
-        return readable(name);
+        return readable_name(name);
     }
     // A broker's connection id is `local:port-remote:port-number`. A client's is a node id, which is no address.
-    readable(pattern!(r"^.+:\d+-(.+):\d+(?:-\d+)+$").captures(name)?.get(1)?.as_str())
-}
-
-/// A name without secrets; `None` in a redacted heap dump, which replaces every character with zero.
-fn readable(name: &str) -> Option<String> {
-    name.chars().any(|c| c != '\u{fffd}').then(|| redact(name).into_owned())
+    readable_name(pattern!(r"^.+:\d+-(.+):\d+(?:-\d+)+$").captures(name)?.get(1)?.as_str())
 }

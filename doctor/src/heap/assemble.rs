@@ -72,9 +72,7 @@ impl Found {
     /// The threads' names; `None` for a redacted name, which is empty or all zeros.
     fn names(&self) -> Vec<Option<String>> {
         let name = |id: u64| match self.texts.text(&self.first.classes, id) {
-            TextLookup::Known(text) => {
-                text.chars().any(|c| c != '\u{fffd}').then(|| crate::secrets::redact(&text).into_owned())
-            }
+            TextLookup::Known(text) => crate::secrets::readable_name(&text),
             _ => None,
         };
         self.natives.threads.iter().map(|thread| name(thread.name)).collect()

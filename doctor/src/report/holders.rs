@@ -106,7 +106,7 @@ fn note(tone: Tone, text: Text) -> Block {
 /// The free heap, if the dump itself shows it.
 fn free_bytes(heap: &HeapUse) -> Option<u64> {
     let holders = heap.holders.as_ref().ok().filter(|_| heap.is_complete)?;
-    Some(holders.max_heap_bytes?.saturating_sub(holders.live_bytes).saturating_sub(holders.wasted_bytes))
+    Some(holders.free_bytes(holders.max_heap_bytes?))
 }
 
 pub(crate) fn section(heap: &HeapUse) -> Section {
