@@ -38,7 +38,7 @@ pub(super) fn lacks_space(partition: &Partition) -> bool {
     partition.disk.is_full.load(Relaxed) && partition.name().topic() != METADATA_TOPIC
 }
 
-/// Whether this broker is an in-sync follower that cannot append, `acks=all` can succeed without it, and its turn has come.
+/// Whether this broker is an in-sync follower, `acks=all` can succeed without it, and its turn has come.
 fn leaves_isr(node_id: i32, topic: &Topic, state: &PartitionState, now_ms: i64) -> bool {
     let mut followers = state.replicas.iter().filter(|id| **id != state.leader);
     let turn = (now_ms / TURN_MS) as usize % followers.clone().count().max(1);

@@ -90,10 +90,15 @@ impl<'a> PendingBatch<'a> {
         Some(waiting.await)
     }
 
+    /// The memory that the batch needs apart from the compression codecs.
+    fn required_bytes(&self) -> u64 {
+        ChunkChain::lease_bytes(self.header.body_size_bytes()) + FUTURE_BYTES
+    }
+
     /// Leases memory for a batch whose bytes may take long to arrive, if that leaves three quarters of it to other batches.
     pub(super) fn try_lease_ahead(&self, holder: Holder) -> Option<Lease> {
         let budget = &self.appender.receive;
-        let bytes = ChunkChain::lease_bytes(self.header.body_size_bytes()) + FUTURE_BYTES;
+        let bytes = self.required_bytes();
         let is_spare = 3 * budget.used() + 4 * bytes <= budget.available();
         is_spare.then(|| budget.try_lease(bytes, holder).ok())?
     }
@@ -102,7 +107,7 @@ impl<'a> PendingBatch<'a> {
     /// seldom has to grow.
     pub(super) fn lease_bytes(&self) -> u64 {
         let body_bytes = self.header.body_size_bytes();
-        let required = ChunkChain::lease_bytes(body_bytes) + FUTURE_BYTES;
+        let required = self.required_bytes();
         let records_bytes = body_bytes * if self.codec() == Codec::None { 1 } else { TYPICAL_RATIO };
         let scratch = match self.codec() {
             Codec::Zstd | Codec::Snappy => records_bytes.min(2 << 20) + (512 << 10),

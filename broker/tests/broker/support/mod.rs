@@ -223,7 +223,6 @@ impl Running {
         weir_testkit::wait_until_or(condition, || format!("{otherwise}: {:?}", self.budgets()));
     }
 
-    /// Every budget of the memory plan, parents first.
     /// Leases all memory for batches.
     pub(crate) fn exhaust_receive(&self) -> weir_budget::Lease {
         let budget = self.server.as_ref().unwrap().receive_budget_for_tests();
@@ -232,6 +231,7 @@ impl Running {
         lease
     }
 
+    /// Every budget of the memory plan, parents first.
     pub(crate) fn budgets(&self) -> Vec<weir_budget::BudgetReport> {
         self.server.as_ref().unwrap().budgets()
     }
