@@ -231,6 +231,16 @@ def test_a_broken_copy_is_replaced_although_it_cannot_be_deleted(test):
         test.prove("a partition is tiered while every deletion fails")
 
 
+def test_a_failed_upload_leaves_nothing_if_the_store_recovers_after_its_deletion_has_failed(test):
+    with hosting(test) as server:
+        server.store.set_fault("throw until a deletion")
+        client = with_history(server, "t", 33)
+        check_history(client, "t", 0, 33)
+        equal(server.store.base_offsets("t"), [0], "the stored segments")
+        equal(total(server, "copyrequests_total"), 3, "the uploads")
+        test.prove("the upload that followed the failed deletion is deleted with the partial one, and made again")
+
+
 @pytest.mark.seconds(10)
 @pytest.mark.parametrize("heap", [None, 64 * MIB])
 def test_four_partitions_are_copied_through_upload_buffers_of_25_mib(test, heap):

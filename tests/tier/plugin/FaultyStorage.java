@@ -128,7 +128,7 @@ public final class FaultyStorage extends OneFileStorage {
                     leaked.add(new Deflater());
                     LockSupport.parkNanos(leaked.size() < 5000 ? 0 : Long.MAX_VALUE);
                 }
-                case "throw" -> {
+                case "throw", "throw until a deletion" -> {
                     System.out.println("logging in with " + password);
                     throw new IOException("the password " + password + " was refused");
                 }
@@ -172,7 +172,11 @@ public final class FaultyStorage extends OneFileStorage {
 
     @Override
     void delete(String name) throws IOException {
-        if (!List.of("", "buffers", "unreadable").contains(Files.readString(faults))) {
+        String fault = Files.readString(faults);
+        if (fault.equals("throw until a deletion")) {
+            Files.writeString(faults, "");
+        }
+        if (!List.of("", "buffers", "unreadable").contains(fault)) {
             throw new IOException("deletions fail during a fault");
         }
         Files.deleteIfExists(root.resolve(name));

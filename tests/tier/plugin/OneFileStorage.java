@@ -11,6 +11,7 @@ import java.io.OutputStream;
 import java.nio.file.Files;
 import java.util.Optional;
 import java.util.concurrent.ThreadLocalRandom;
+import java.util.concurrent.atomic.AtomicInteger;
 import org.apache.kafka.common.utils.Utils;
 import org.apache.kafka.server.log.remote.storage.LogSegmentData;
 import org.apache.kafka.server.log.remote.storage.RemoteLogSegmentMetadata;
@@ -25,6 +26,8 @@ import org.apache.kafka.server.log.remote.storage.RemoteStorageManager;
  */
 public abstract class OneFileStorage implements RemoteStorageManager {
     private static final int BUCKETS = 4;
+
+    private final AtomicInteger copies = new AtomicInteger(ThreadLocalRandom.current().nextInt(BUCKETS));
 
     /** Fails if the file exists. */
     abstract OutputStream create(String name) throws IOException;
@@ -55,7 +58,7 @@ public abstract class OneFileStorage implements RemoteStorageManager {
 
     @Override
     public Optional<CustomMetadata> copyLogSegmentData(RemoteLogSegmentMetadata segment, LogSegmentData data) throws RemoteStorageException {
-        int bucket = ThreadLocalRandom.current().nextInt(BUCKETS);
+        int bucket = copies.incrementAndGet() % BUCKETS;
         try (DataOutputStream out = new DataOutputStream(create(name(segment, bucket)))) {
             for (IndexType type : IndexType.values()) {
                 byte[] index = index(data, type);

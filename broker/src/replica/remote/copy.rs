@@ -8,7 +8,7 @@ use weir_storage::leader_epoch::EpochEntry;
 use weir_storage::{SealedSegment, Tiering};
 use weir_tier::metadata::record::Change;
 use weir_tier::metadata::{Annotation, Described, RemoteSegment, SegmentState};
-use weir_tier::store::{ErrorKind, UploadSlot};
+use weir_tier::store::{ErrorKind, StoreError, UploadSlot};
 
 use super::{LedPartition, RemoteLog, RemoteLogManager, TaskError, blocking};
 use crate::replica::remote_log::UncheckedCopy;
@@ -179,18 +179,29 @@ impl RemoteLogManager {
             let is_own = |it: &RemoteSegment| owns_all || state.own_copy == Some(it.id);
             let segment = state.table.unfinished_copy(&new, epochs).filter(is_own).unwrap_or(new);
             (state.uploading, state.own_copy) = (Some(segment.id), Some(segment.id));
+            state.has_completed_own_copy &= segment.id != new.id;
             segment
         };
-        if segment.id == new.id {
+        let discarded = if segment.id == new.id {
             self.in_turn(self.metadata.write(remote, &[Change::Added(segment, epochs.to_vec())])).await?;
+            Ok(())
         } else {
-            self.discard_copy(&remote.describe(&segment)).await;
-        }
+            self.discard_copy(&remote.describe(&segment)).await
+        };
         let mut described = remote.describe(&segment);
         let uploaded = self.upload(remote, lead, &mut described, sealed, slot).await;
         if !lead.is_deposed() {
             uploaded?;
             if self.has_plugin() {
+                let is_first = !std::mem::replace(&mut remote.state.lock().has_completed_own_copy, true);
+                if is_first && let Err(error) = discarded {
+                    // What a failed upload has left can be deleted only without custom metadata, which would delete this
+                    // copy too. The store works again, so start over. That happens once, as a plug-in may never delete.
+                    if self.discard_copy(&described).await.is_ok() {
+                        self.annotate(remote, &mut described, None)?;
+                    }
+                    return Err(error.into());
+                }
                 let (place, mut state) = ((lead.epoch, segment.start_offset), remote.state.lock());
                 let earlier = state.unchecked_copy.take().map(|it| *it).filter(|it| it.place == place);
                 state.unchecked_copy =
@@ -199,7 +210,8 @@ impl RemoteLogManager {
             self.verify_copy(remote, &segment).await?;
             return self.finish_copy(remote, &described).await;
         }
-        self.discard_copy(&described).await;
+        // The next leader deletes the copy too.
+        let _ = self.discard_copy(&described).await;
         self.metadata.refresh(remote).await?;
         self.conclude_copy(remote, &described).await
     }
@@ -251,23 +263,30 @@ impl RemoteLogManager {
         sealed: SealedSegment,
         slot: Option<&UploadSlot>,
     ) -> Result<(), TaskError> {
-        let annotate = |described: &mut Described, custom_metadata| {
-            described.annotation = Annotation::new(self.node_id, now_ms(), custom_metadata);
-            remote.state.lock().table.annotate(described.segment.id, described.annotation.clone())
-        };
-        annotate(described, None)?;
+        self.annotate(remote, described, None)?;
         let custom_metadata =
             self.store.copy_segment(slot, described, sealed, lead.partition.log().dir()).await?;
-        Ok(annotate(described, custom_metadata)?)
+        self.annotate(remote, described, custom_metadata)
+    }
+
+    fn annotate(
+        &self,
+        remote: &RemoteLog,
+        described: &mut Described,
+        custom_metadata: Option<Box<[u8]>>,
+    ) -> Result<(), TaskError> {
+        described.annotation = Annotation::new(self.node_id, now_ms(), custom_metadata);
+        Ok(remote.state.lock().table.annotate(described.segment.id, described.annotation.clone())?)
     }
 
     /// Deletes an unfinished remote copy that a storage plug-in made. The plug-in may be unable to overwrite it, and no
     /// other broker knows its custom metadata.
-    async fn discard_copy(&self, described: &Described) {
-        if self.has_plugin()
-            && let Err(error) = self.store.delete_segment(described).await
-        {
-            tracing::debug!(partition = %described.partition, "cannot delete an unfinished copy: {error}");
+    async fn discard_copy(&self, described: &Described) -> Result<(), StoreError> {
+        if !self.has_plugin() {
+            return Ok(());
         }
+        self.store.delete_segment(described).await.inspect_err(|error| {
+            tracing::debug!(partition = %described.partition, "cannot delete an unfinished copy: {error}");
+        })
     }
 }

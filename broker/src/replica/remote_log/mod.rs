@@ -59,6 +59,8 @@ pub(super) struct State {
     pub(super) uploading: Option<Uuid>,
     /// The id of the last segment upload that this process started, for as long as a retry may reuse that id.
     pub(super) own_copy: Option<Uuid>,
+    /// Whether a storage plug-in has completed an upload with that id.
+    pub(super) has_completed_own_copy: bool,
     pub(super) unchecked_copy: Option<Box<UncheckedCopy>>,
     /// Why no further segment is copied to remote storage in this leader epoch.
     pub(super) copy_refusal: Option<Box<(i32, StoreError)>>,
@@ -93,6 +95,7 @@ impl RemoteLog {
                 table,
                 uploading: None,
                 own_copy: None,
+                has_completed_own_copy: false,
                 unchecked_copy: None,
                 copy_refusal: None,
                 replay: Replay::default(),
