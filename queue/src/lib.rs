@@ -30,6 +30,11 @@ impl Queue {
             return permit;
         }
         let _waiter = self.name.begin();
+        self.acquire_uncounted(count).await
+    }
+
+    /// Like [`Queue::acquire`], for a caller that waits in another queue too and is counted there.
+    pub async fn acquire_uncounted(&self, count: u32) -> Permit<'_> {
         self.permits.acquire_many(count).await.expect("it is never closed")
     }
 
@@ -44,6 +49,11 @@ impl Queue {
             return permit;
         }
         let _waiter = self.name.begin();
+        self.acquire_owned_uncounted().await
+    }
+
+    /// Like [`Queue::acquire_owned`], for a caller that waits in another queue too and is counted there.
+    pub async fn acquire_owned_uncounted(&self) -> OwnedPermit {
         Arc::clone(&self.permits).acquire_owned().await.expect("it is never closed")
     }
 
@@ -90,6 +100,8 @@ mod tests {
         assert_eq!(counts(), (1, 1, 1));
         assert!(timeout(second, queue.acquire_owned()).await.is_err(), "it does not pass the first waiter");
         assert_eq!(counts(), (1, 2, 3));
+        assert!(timeout(Duration::ZERO, queue.acquire_uncounted(1)).await.is_err());
+        assert!(timeout(Duration::ZERO, queue.acquire_owned_uncounted()).await.is_err());
         drop(held);
         drop(large.await);
         tokio::time::sleep(second).await;

@@ -160,7 +160,7 @@ impl Peers {
         let lane = connections.lane(lane);
         let slot = tokio::select! {
             biased;
-            slot = lane.acquire_owned() => slot,
+            slot = lane.acquire_owned_uncounted() => slot,
             slot = connections.slots.acquire_owned() => slot,
             () = tokio::time::sleep(timeout) => return Err(PeerError::Timeout(timeout)),
         };

@@ -3,6 +3,7 @@
 
 use std::io::IoSlice;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use weir_budget::{Holder, Lease};
@@ -50,6 +51,8 @@ pub(crate) struct PendingBatch<'a> {
     awaits_replicas: bool,
     /// The timeout of the batch's request.
     timeout_ms: i32,
+    /// A spooled batch can wait for followers twice, but counts as one delayed batch.
+    was_delayed: AtomicBool,
 }
 
 impl<'a> PendingBatch<'a> {
@@ -68,6 +71,7 @@ impl<'a> PendingBatch<'a> {
             guard,
             awaits_replicas,
             timeout_ms: 0,
+            was_delayed: AtomicBool::new(false),
             received_ms: now_ms(),
             settings: topic.settings.load_full(),
         }
@@ -152,7 +156,9 @@ impl<'a> PendingBatch<'a> {
         let holder = Holder::new("delayed batch", state.id);
         let Ok(_lease) = self.appender.streams.try_lease(FUTURE_BYTES, holder) else { return };
         let _waiting = state.waits_for_memory();
-        self.appender.telemetry.metrics.replication.delayed_batches.inc();
+        if !self.was_delayed.swap(true, Ordering::Relaxed) {
+            self.appender.telemetry.metrics.replication.delayed_batches.inc();
+        }
         let began = Instant::now() - Duration::from_micros(state.take_waited_us().into());
         let deadline = began + Duration::from_millis((self.timeout_ms / 2).max(SHORTEST_WAIT_MS) as u64);
         self.partition

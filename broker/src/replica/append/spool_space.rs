@@ -119,7 +119,7 @@ impl Claim<'_> {
             Some(more) => more,
             None => tokio::select! {
                 biased;
-                more = arriving.free.acquire(count) => more,
+                more = arriving.free.acquire_uncounted(count) => more,
                 rest = self.space.acquire(&finishing.free, finishing.permits(left_bytes)) => {
                     self.rest = Some(rest);
                     return;
