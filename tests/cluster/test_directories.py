@@ -191,6 +191,7 @@ def test_a_full_follower_leaves_the_isrs_that_can_spare_it(test):
             cluster[left].said_soon("stay out of their ISRs")
             equal(client.produce(quiet, 0, batch)[0], 0, "acks=all after the restart")
             equal(len(cluster.wait_partition(needed)["isr"]), 2, "the size of the ISR that needs one of them")
+            equal(client.delete_records(busy, 0, 1), (0, 1), "DeleteRecords that frees nothing")
             equal(client.delete_records(quiet, 0, 21), (0, 21), "DeleteRecords, which frees the disk")
             cluster.wait_in_sync()
             cluster.compare_replicas(busy)

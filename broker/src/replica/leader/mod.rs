@@ -32,7 +32,7 @@ use parking_lot::{Mutex, MutexGuard};
 use weir_metadata::image::{MetadataImage, Partition as PartitionImage};
 use weir_protocol::messages::ErrorCode;
 use weir_replication::leader::{
-    Committed, Leader, Moment, PartitionState, Position, Proposal, effective_min_isr,
+    Committed, Follower, Leader, Moment, PartitionState, Position, Proposal, effective_min_isr,
 };
 
 pub(crate) use self::backpressure::Backpressure;
@@ -311,12 +311,20 @@ impl Partition {
         self.state().is_none_or(|state| state.is_in_isr)
     }
 
-    /// The lowest log start offset of all unfenced replicas; -1 until each has fetched. When a follower's log start offset
+    /// The lowest log start offset of all live replicas; -1 until each has fetched. When a follower's log start offset
     /// moves, a [`super::Watch`] is woken.
+    ///
+    /// A follower with a full disk leaves the ISR and stops fetching, where Kafka's would exit. It does not count as live.
     pub(crate) fn low_watermark(&self, image: &MetadataImage) -> i64 {
-        let log_start = self.log_start_offset().get();
-        let is_alive = |id| image.cluster().broker(id).is_some_and(|broker| !broker.fenced);
-        self.look_at_leader(|leader| leader.low_watermark(log_start, is_alive)).unwrap_or(log_start)
+        const STOPPED_MS: i64 = 3000;
+        let (log_start, now_ms) = (self.log_start_offset().get(), clock_ms());
+        let is_unfenced = |id| image.cluster().broker(id).is_some_and(|broker| !broker.fenced);
+        let follows =
+            |it: &Follower| it.is_in_isr() || now_ms.saturating_sub(it.last_fetch_ms()) < STOPPED_MS;
+        self.look_at_leader(|leader| {
+            leader.low_watermark(log_start, |id| is_unfenced(id) && leader.follower(id).is_some_and(follows))
+        })
+        .unwrap_or(log_start)
     }
 
     /// False while a new leader's high watermark may be below its predecessor's.
