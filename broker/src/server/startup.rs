@@ -267,7 +267,9 @@ impl Planned {
             config.get(keys::SOCKET_RECEIVE_BUFFER_BYTES),
             config.get(keys::SOCKET_SEND_BUFFER_BYTES),
         );
-        if let Some(settings) = socket_buffers.missing_sysctls() {
+        // Kafka's default send buffer is below any usual cap, so only those who have set it to -1 can lose.
+        let is_tuned = config.is_set(keys::SOCKET_SEND_BUFFER_BYTES.name);
+        if let Some(settings) = socket_buffers.missing_sysctls(is_tuned) {
             tracing::warn!(
                 "the kernel's limits on socket buffers slow distant clients; run: sysctl -w {settings}"
             );

@@ -65,13 +65,14 @@ fn grow_receive_buffer(socket: &TcpStream, low_water: usize) -> io::Result<()> {
     set_mark(low_water).and(set_mark(1)).and(sockopt::lock_buffers(socket, locks))
 }
 
-/// The settings without which buffers that may have `bytes` stay smaller than the kernel's own tuning would make them.
-pub(super) fn missing_sysctls(bytes: u32) -> Option<String> {
+/// The settings without which buffers that may have `bytes` stay smaller than the kernel's own tuning would make them. With
+/// `for_many`, that includes the send buffers whose share is too small to hand them back.
+pub(super) fn missing_sysctls(bytes: u32, for_many: bool) -> Option<String> {
     let (socket, option) = (Socket::new(Domain::IPV4, Type::STREAM, None).ok()?, bytes as usize / 2);
     socket.set_recv_buffer_size(option).and_then(|()| socket.set_send_buffer_size(option)).ok()?;
     let can_tune = sockopt::buffer_locks(&socket).is_ok();
     let can_receive = can_tune || socket.recv_buffer_size().ok()? >= option;
-    let can_send =
-        (can_tune && *MAX_TUNED_SEND_BYTES <= bytes as usize) || socket.send_buffer_size().ok()? >= option;
+    let can_send = (can_tune && !for_many && *MAX_TUNED_SEND_BYTES <= bytes as usize)
+        || socket.send_buffer_size().ok()? >= option;
     (!can_receive || !can_send).then(|| format!("net.core.rmem_max={option} net.core.wmem_max={option}"))
 }

@@ -86,10 +86,11 @@ impl SocketBuffers {
         self.granted() + connections as u64 * u64::from(2 * (MIN_BYTES + SEGMENT_BYTES)) > self.limit
     }
 
-    /// The kernel settings to raise, if they keep a single busy connection from getting its buffers.
-    pub fn missing_sysctls(&self) -> Option<String> {
+    /// The kernel settings to raise, if they keep a single busy connection from getting its buffers or, with `for_many`, each
+    /// of many from getting its share.
+    pub fn missing_sysctls(&self, for_many: bool) -> Option<String> {
         // As in Kafka, the kernel's limits apply to a size that the operator has chosen.
-        (self.max_bytes == [MAX_BYTES; 2]).then(|| kernel::missing_sysctls(MAX_BYTES))?
+        (self.max_bytes == [MAX_BYTES; 2]).then(|| kernel::missing_sysctls(MAX_BYTES, for_many))?
     }
 
     /// The bytes that stalled connections should free, because a busy one has lacked a send buffer since the last call.
