@@ -358,8 +358,22 @@ mod tests {
         }
     }
 
-    fn size((buffers, _): &(Buffers, TcpStream)) -> u32 {
-        buffers.lock()[Direction::Send as usize].size
+    /// The size of the send buffer, after checking that the kernel has it too, up to `net.core.wmem_max`.
+    fn size((buffers, socket): &(Buffers, TcpStream)) -> u32 {
+        let (buffer, probe) = (buffers.lock()[Direction::Send as usize], TcpSocket::new_v4().unwrap());
+        probe.set_send_buffer_size(1 << 29).unwrap();
+        let withheld = if buffer.sends == Sends::Metered { MIN_BYTES - METERED_MIN_BYTES } else { 0 };
+        let expected = (buffer.size - withheld).min(probe.send_buffer_size().unwrap()) / 2 * 2;
+        assert_eq!(SockRef::from(socket).send_buffer_size().unwrap(), expected as usize);
+        buffer.size
+    }
+
+    /// What the kernel can queue for a socket: its receive buffer, its send buffer and, unless sends are metered, a segment.
+    fn worst_case_bytes((buffers, socket): &(Buffers, TcpStream)) -> u64 {
+        let (options, [receive, send]) = (SockRef::from(socket), *buffers.lock());
+        let excess = if send.sends == Sends::Metered { 0 } else { SEGMENT_BYTES };
+        // These sockets are not from a prepared listener, whose receive buffers start at the minimum.
+        u64::from(MIN_BYTES + receive.granted + excess) + options.send_buffer_size().unwrap() as u64
     }
 
     fn assert_is_unused(total: &SocketBuffers) {
@@ -379,6 +393,7 @@ mod tests {
             }
             let expected = if busy == 1 { (656, 16, 1) } else { (144, 144, 16) };
             assert_eq!((size(&all[0]) / KIB, size(&all[19]) / KIB, total.usage().unmetered), expected);
+            assert!(all[1..].iter().all(|it| size(it) == size(&all[19])));
         }
         drop(all);
         assert_is_unused(&total);
@@ -387,12 +402,13 @@ mod tests {
     #[tokio::test]
     async fn a_preferred_socket_grows_although_the_others_never_give_their_shares_back() {
         let total = SocketBuffers::new(10 << 20, -1, -1);
-        let (_listener, all) = sockets(&total, 40).await;
+        // Enough sockets to use up the headroom as well as the shares.
+        let (_listener, all) = sockets(&total, 80).await;
         all[0].0.prefer();
         all.iter().rev().for_each(send);
-        assert!(size(&all[0]) >= MEDIUM_BYTES && size(&all[1]) < MEDIUM_BYTES, "{all:?}");
-        all[39].0.prefer();
-        assert!(total.granted() + total.usage().unmetered * 80 * 1024 <= total.limit());
+        assert!(size(&all[0]) >= MEDIUM_BYTES && size(&all[1]) < 2 * MIN_BYTES, "{all:?}");
+        all[79].0.prefer();
+        assert!(all.iter().map(worst_case_bytes).sum::<u64>() <= total.limit());
         drop(all);
         assert_is_unused(&total);
     }
