@@ -21,7 +21,7 @@ import sys
 import tempfile
 import threading
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -108,14 +108,11 @@ class Contender:
                 self.polled_shrinks += bool(self.isrs.get(key, set()) - set(it["isr"]))
                 self.isrs[key] = set(it["isr"])
 
-    def counted(self, metric: str, node_ids: Iterable[int]) -> int:
-        """The sum of one of weir's counters over these brokers, or 0 on Kafka."""
-        return sum(int(self.cluster[it].metric(metric)) for it in node_ids) if self.name == WEIR else 0
-
     def shrinks(self) -> int:
         """Polling can miss a short shrink, which weir's metric counts. The metric misses those by the controller."""
         self.poll_isrs()
-        return max(self.polled_shrinks, self.counted("kafka_server_replicamanager_isrshrinks_total", self.cluster.brokers))
+        nodes = self.cluster.brokers.values() if self.name == WEIR else ()
+        return max(self.polled_shrinks, sum(int(it.metric("kafka_server_replicamanager_isrshrinks_total")) for it in nodes))
 
     def evict_backlog(self) -> None:
         for node in self.cluster.brokers.values():
@@ -140,11 +137,6 @@ class Contender:
                 done.set()
             watching.result()
 
-    def start_producers(self, topic: str, acks: str, rate_mib: float) -> None:
-        size = self.options.record_bytes
-        self.load.ask("produce", self.cluster.bootstrap, topic, acks, self.options.producers, size, rate_mib * MIB / size)
-        time.sleep(self.options.ramp)
-
     def mark(self, clients: Clients) -> Figures:
         figures = clients.ask("mark")
         self.errors += int(figures["errors"])
@@ -153,10 +145,12 @@ class Contender:
     def offer(self, rate_mib: float, seconds: float) -> Figures:
         """One turn. Rates are in MiB per second, and 0 offers as much as the cluster takes."""
         with self.watched(), page_supply.supplied(0 if self.options.short else SUPPLIED_BYTES):
-            self.small.ask("produce", self.cluster.bootstrap, SMALL, "all", 1, SMALL_BYTES, SMALL_RATE)
+            self.small.ask("produce", self.cluster.bootstrap, SMALL, 1, SMALL_BYTES, SMALL_RATE)
             for topic in (BACKLOG, REMOTE):
                 self.load.ask("read", self.cluster.bootstrap, topic, 3)
-            self.start_producers(LOAD, "all", rate_mib)
+            size = self.options.record_bytes
+            self.load.ask("produce", self.cluster.bootstrap, LOAD, self.options.producers, size, rate_mib * MIB / size)
+            time.sleep(self.options.ramp)
             self.mark(self.load)
             self.mark(self.small)
             with measure.CpuTime(*(node.pid for node in self.cluster.brokers.values())) as cpu, measure.CpuTime(self.load.process.pid) as clients:

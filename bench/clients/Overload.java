@@ -24,10 +24,10 @@ import org.apache.kafka.common.serialization.ByteBufferDeserializer;
  * The loads of overload.py, from Kafka's own clients with default settings. It prints one JSON object for each line of input:
  *
  * <pre>
- * read BOOTSTRAP TOPIC PARTITIONS                     starts a consumer for each partition, which reads it again and again
- * produce BOOTSTRAP TOPIC ACKS PRODUCERS BYTES RATE   starts producers that share RATE records per second; 0 is as fast as possible
- * mark                                                reports the figures since the last mark
- * stop                                                closes all clients, and drops the records that they have buffered
+ * read BOOTSTRAP TOPIC PARTITIONS                starts a consumer for each partition, which reads it again and again
+ * produce BOOTSTRAP TOPIC PRODUCERS BYTES RATE   starts producers that share RATE records per second; 0 is as fast as possible
+ * mark                                           reports the figures since the last mark
+ * stop                                           closes all clients, and drops the records that they have buffered
  * </pre>
  */
 public final class Overload {
@@ -55,7 +55,7 @@ public final class Overload {
             switch (words[0]) {
                 case "read" -> load.startReaders(words[1], words[2], Integer.parseInt(words[3]));
                 case "produce" -> load.startProducers(
-                    words[1], words[2], words[3], Integer.parseInt(words[4]), Integer.parseInt(words[5]), Double.parseDouble(words[6]));
+                    words[1], words[2], Integer.parseInt(words[3]), Integer.parseInt(words[4]), Double.parseDouble(words[5]));
                 case "mark" -> { }
                 case "stop" -> {
                     load.stop();
@@ -114,11 +114,11 @@ public final class Overload {
     }
 
     /** The load begins when every producer has written to every partition, so that connecting is no part of it. */
-    private void startProducers(String bootstrap, String topic, String acks, int count, int size, double rate) throws Exception {
+    private void startProducers(String bootstrap, String topic, int count, int size, double rate) throws Exception {
         var producers = new ArrayList<KafkaProducer<byte[], byte[]>>();
         var first = new ArrayList<Future<?>>();
         for (int number = 0; number < count; number++) {
-            var settings = Map.<String, Object>of("bootstrap.servers", bootstrap, "acks", acks);
+            var settings = Map.<String, Object>of("bootstrap.servers", bootstrap);
             producers.add(new KafkaProducer<>(settings, new ByteArraySerializer(), new ByteArraySerializer()));
         }
         for (var producer : producers) {
@@ -168,8 +168,7 @@ public final class Overload {
         for (var own : pending) for (long due : own) latencies.add(now - due);
         if (latencies.isEmpty()) latencies.add(0L);
         latencies.sort(null);
-        var json = new StringBuilder("{\"errors\": " + errors + ", \"p99_ms\": " + latencies.get((int) (latencies.size() * 0.99)) / 1e6
-            + ", \"max_ms\": " + latencies.get(latencies.size() - 1) / 1e6);
+        var json = new StringBuilder("{\"errors\": " + errors + ", \"p99_ms\": " + latencies.get((int) (latencies.size() * 0.99)) / 1e6);
         bytes.forEach((name, size) -> json.append(", \"" + name + "\": " + size / 1048576.0 / ((now - markedNs) / 1e9)));
         latencies.clear();
         bytes.clear();
