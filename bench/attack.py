@@ -6,11 +6,11 @@
     attack.py --bootstrap HOST:PORT --pid PID    on one that runs
     --only NAME      burst, burst-held, held-few, prefix, slow, idle, questions, greedy, hostile, large-batch (may be given several times)
     --short          smaller and shorter variants, for every check
-    --check          one process through all attacks, and weir's contract: peak within the budget, no errors, answers as they must be; exit code 1 if not
+    --check          one process through all attacks, and weir's contract: peak and sockets each within the budget, no errors, answers as they must be; exit code 1 if not
     --cgroup DIR     run the broker of --start in this cgroup
     --report FILE    everything as JSON
 
-For each attack: peak anonymous memory (RssAnon, every 20 ms), what the attacker saw, errors and progress of the
+For each attack: peak anonymous memory (RssAnon, every 20 ms), the peak of the broker's socket queues, what the attacker saw, errors and progress of the
 well-behaved during it (session timeout: 6 s), and how long after it the memory was back at its base."""
 
 import argparse
@@ -29,7 +29,7 @@ from weirtest import measure
 import progress
 from weirtest import cgroups, server_log
 from weirtest.kit import wait_until
-from weirtest.measure import MIB, Peak, mib, program, rss_anon
+from weirtest.measure import MIB, Peak, SocketPeak, mib, program, rss_anon
 
 # What the well-behaved wait for before they call it an error: far more than they need on a starved machine.
 PATIENCE = {"api.version.request.timeout.ms": 120000, "socket.timeout.ms": 120000, "socket.connection.setup.timeout.ms": 120000}
@@ -310,8 +310,8 @@ def back_at_base(pid, base, seconds=30):
 
 def run(name, what, attack, bootstrap, pid, budget, base, broker):
     before, afterwards = rss_anon(pid), []
-    result = {"attack": name, "what": what, "before": before, "wrong": []}
-    with Peak(pid) as peak:
+    result = {"attack": name, "what": what, "before": before, "wrong": [], "socket_peak": 0}
+    with Peak(pid) as peak, SocketPeak(bootstrap) as sockets:
         try:
             good = WellBehaved(bootstrap)
         except Exception as e:
@@ -329,7 +329,7 @@ def run(name, what, attack, bootstrap, pid, budget, base, broker):
             result["wrong"].append(result["seen"])
         result["seconds"] = round(time.monotonic() - began, 1)
         result["well_behaved"] = good.finish()
-    result["peak"] = peak.peak
+    result["peak"], result["socket_peak"] = peak.peak, sockets.peak
     if result["well_behaved"]["errors"]:
         result["wrong"].append(f"the well-behaved had {result['well_behaved']['errors']} errors: {result['well_behaved']['first_errors']}")
     result["back_after_s"] = back_at_base(pid, base)
@@ -340,6 +340,9 @@ def run(name, what, attack, bootstrap, pid, budget, base, broker):
         step(result, broker)
     if budget and result["peak"] > budget:
         result["wrong"].append(f"peak of {mib(result['peak'])} MiB is above the budget of {mib(budget)} MiB")
+    # socket.buffers.max.bytes is as large as the budget by default.
+    if budget and result["socket_peak"] > budget:
+        result["wrong"].append(f"the sockets held {mib(result['socket_peak'])} MiB, and their total is {mib(budget)} MiB")
     if broker and (problems := server_log.check(broker)):
         result["wrong"].append(problems)
     return result
@@ -390,7 +393,7 @@ def main():
             r = run(name, what, attack, options.bootstrap, options.pid, budget, base, broker)
             results.append(r)
             good = r["well_behaved"]
-            print(f"{'ok    ' if not r['wrong'] else 'FAILED' if options.check else 'hurt  '} {name}: peak {mib(r['peak'])} MiB; {r['seen']}; "
+            print(f"{'ok    ' if not r['wrong'] else 'FAILED' if options.check else 'hurt  '} {name}: peak {mib(r['peak'])} MiB, sockets {mib(r['socket_peak'])} MiB; {r['seen']}; "
                   + (f"well-behaved: {good['delivered']} of {good['sent']} delivered, {good['errors']} errors, slowest {good['slowest_delivery_s']} s; " if good else "")
                   + "".join(f"{it['count']} {kind} meanwhile, longest gap {it['longest_gap_s']} s; " for kind, it in r.get("during", {}).items())
                   + (f"back at base after {r['back_after_s']} s" if r["back_after_s"] is not None else "not back at base"), flush=True)

@@ -67,3 +67,11 @@ def test_socket_buffers_under_the_limits_of_a_stock_kernel(test):
         queued = sum(socket_figures("w", port))
         check(queued <= total, f"the send queues hold {queued} bytes")
         test.prove(f"a busy socket passes rmem_max, and {len(consumers)} silent consumers hold {queued / MIB:.1f} of {total // MIB} MiB")
+
+
+@pytest.mark.root
+@pytest.mark.external
+def test_startup_names_the_sysctl_that_tuned_send_buffers_need(test):
+    with Server(test, 64, {"socket.send.buffer.bytes": -1}, prefix=Router(test.scratch).prefix) as server:
+        check(server.said("sysctl -w", "net.core.wmem_max=4194304"), "no warning names the sysctl")
+        test.prove("a broker with Kafka's tuning of -1 warns under the limits of a stock kernel")

@@ -5,6 +5,7 @@ import contextlib
 import ctypes
 import json
 import os
+import re
 import subprocess
 import sys
 import threading
@@ -100,6 +101,23 @@ class Peak:
     def __exit__(self, *_):
         self._stop.set()
         self._thread.join()
+
+
+def socket_memory(address, state="connected"):
+    """Bytes in the receive and send queues of each socket that a server has accepted on `address`, with the kernel's overhead."""
+    listing = subprocess.check_output(["ss", "-tmnH", "state", state, "src", address], text=True)
+    return [int(received) + int(queued) for received, queued in re.findall(r"skmem:\(r(\d+),.*?,w(\d+)", listing)]
+
+
+class SocketPeak(Peak):
+    """Samples the sum of `socket_memory` every 250 ms while it is open."""
+
+    def __init__(self, address):
+        self.address, self.peak, self._stop = address, 0, threading.Event()
+
+    def _run(self):
+        while not self._stop.wait(0.25):
+            self.peak = max(self.peak, sum(socket_memory(self.address)))
 
 
 def program(name, *args, timeout=600):

@@ -2,7 +2,6 @@
 
 import contextlib
 import json
-import re
 import select
 import socket
 import subprocess
@@ -13,6 +12,7 @@ import pytest
 from weirtest.batches import MIB, build, now_ms, produce_prefix
 from weirtest.budgeted import Server, await_coordinator, check_committed, commit, create, each_partition, partitions_of, produce_to_all, tmpfs
 from weirtest.kit import check, equal, wait_until
+from weirtest.measure import socket_memory
 
 
 @pytest.mark.seconds(60)
@@ -48,12 +48,6 @@ def test_everything_at_once_on_defaults(test):
                    "producer entries, before and after kill -9")
 
 
-def socket_memory(server):
-    """Bytes in the receive and send queues of each of the server's sockets, with the kernel's overhead."""
-    listing = subprocess.check_output(["ss", "-tmnH", "state", "established", "src", server.bootstrap], text=True)
-    return [int(received) + int(queued) for received, queued in re.findall(r"skmem:\(r(\d+),.*?,w(\d+)", listing)]
-
-
 @pytest.mark.parametrize("properties, total", [
     pytest.param({}, 64 * MIB, id="socket_buffers_default_total", marks=pytest.mark.seconds(10)),
     pytest.param({"socket.buffers.max.bytes": "32MiB"}, 32 * MIB, id="socket_buffers_total_of_32_mib", marks=pytest.mark.seconds(10)),
@@ -85,7 +79,7 @@ def test_socket_buffers(test, properties, total):
             for s in writable:
                 with contextlib.suppress(BlockingIOError):
                     unsent[s] = unsent[s][s.send(unsent[s]):]
-        used = socket_memory(server)
+        used = socket_memory(server.bootstrap, "established")
         equal(len(used), 200, "open connections")
         figure = f"200 blocked connections hold {sum(used) / MIB:.1f} of {total // MIB} MiB in the kernel"
         check(0 < sum(used) <= total, figure)
