@@ -1,7 +1,7 @@
 //! The records of `__share_group_state`: snapshots, and the updates between them.
 
 use weir_protocol::messages::share_state_records::{ShareSnapshotKey, ShareSnapshotValue, ShareUpdateValue};
-use weir_protocol::wire::{Reader, put_i32, put_uuid};
+use weir_protocol::wire::{RawTag, Reader, put_i32, put_uuid};
 
 use super::{ShareKey, ShareState};
 use crate::command::CoordinatorRecord;
@@ -11,10 +11,13 @@ use crate::records::{decode_budget, malformed};
 
 const SNAPSHOT: i16 = 0;
 const UPDATE: i16 = 1;
+/// The tagged field of a snapshot that has the start offset of the last initialization, unless that is -1.
+/// Kafka ignores the field, and numbers its own from 0.
+const INITIAL_OFFSET_TAG: u32 = 10_000;
 
 pub(super) enum Change {
-    /// A snapshot of a share partition's state, with its snapshot epoch.
-    Snapshot(ShareState, i32),
+    /// A snapshot of a share partition's state, with its snapshot epoch and its initial offset.
+    Snapshot(ShareState, i32, Option<i64>),
     Update(ShareState),
     Delete,
 }
@@ -28,9 +31,11 @@ pub(super) fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Option<(ShareKe
                 state_epoch, leader_epoch, start_offset, delivery_complete_count, ..
             } = it;
             let batches = it.state_batches.iter().map(Into::into).collect();
+            let initial_offset = it.unknown_tags.as_slice().iter().find(|it| it.tag == INITIAL_OFFSET_TAG);
             Change::Snapshot(
                 ShareState { state_epoch, leader_epoch, start_offset, delivery_complete_count, batches },
                 it.snapshot_epoch,
+                initial_offset.and_then(|it| it.data.first_chunk().copied()).map(i64::from_be_bytes),
             )
         }),
         UPDATE if value.is_some() => grouped::read(value, ShareUpdateValue::NAME, ShareUpdateValue::decode)?
@@ -68,8 +73,12 @@ pub(super) fn snapshot(
     key: &ShareKey,
     state: &ShareState,
     snapshot_epoch: i32,
+    initial_offset: Option<i64>,
     wall_ms: i64,
 ) -> CoordinatorRecord {
+    let initial_offset = initial_offset
+        .filter(|it| *it != -1)
+        .map(|it| RawTag { tag: INITIAL_OFFSET_TAG, data: it.to_be_bytes().to_vec() });
     let value = ShareSnapshotValue {
         snapshot_epoch,
         state_epoch: state.state_epoch,
@@ -79,7 +88,7 @@ pub(super) fn snapshot(
         create_timestamp: wall_ms,
         write_timestamp: wall_ms,
         state_batches: state.batches.iter().map(Into::into).collect(),
-        ..Default::default()
+        unknown_tags: initial_offset.into_iter().collect(),
     };
     with_partition(grouped::record(SNAPSHOT, &[&key.group_id], |sink| value.encode(sink, 0)), key)
 }

@@ -61,8 +61,8 @@ struct Entry {
     snapshot_offset: i64,
     updates: u32,
     needs_snapshot: bool,
-    /// The start offset with which this share partition was last initialized. It is not stored in the log, so it is `None`
-    /// after a replay.
+    /// The start offset with which this share partition was last initialized. It is `None` after the replay of a snapshot
+    /// that does not have it.
     initial_offset: Option<i64>,
 }
 
@@ -85,7 +85,7 @@ fn entry_bytes(key: &ShareKey, state: &ShareState) -> usize {
 /// any other record.
 pub(crate) fn snapshot_charge_bytes(key: &[u8], value: Option<&[u8]>) -> Option<usize> {
     match records::decode(key, value).ok()?? {
-        (key, Change::Snapshot(state, _)) => Some(entry_bytes(&key, &state)),
+        (key, Change::Snapshot(state, ..)) => Some(entry_bytes(&key, &state)),
         (_, Change::Delete) => Some(0),
         (_, Change::Update(_)) => None,
     }
@@ -143,8 +143,9 @@ impl ShareShard {
         let Some((key, change)) = records::decode(key, value)? else { return Ok(false) };
         self.last_offset = offset;
         match change {
-            Change::Snapshot(state, epoch) => {
+            Change::Snapshot(state, epoch, initial_offset) => {
                 let entry = self.put(&key, state);
+                entry.initial_offset = initial_offset;
                 (entry.snapshot_epoch, entry.snapshot_offset, entry.updates) = (epoch, offset, 0);
             }
             Change::Update(update) => {
@@ -405,7 +406,7 @@ impl Entry {
     fn snapshot(&mut self, key: &ShareKey, wall_ms: i64) -> CoordinatorRecord {
         (self.snapshot_epoch, self.updates, self.needs_snapshot) =
             (self.snapshot_epoch.wrapping_add(1), 0, false);
-        records::snapshot(key, &self.state, self.snapshot_epoch, wall_ms)
+        records::snapshot(key, &self.state, self.snapshot_epoch, self.initial_offset, wall_ms)
     }
 }
 

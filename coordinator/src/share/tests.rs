@@ -245,6 +245,24 @@ fn the_leader_of_a_deleted_group_cannot_write_into_its_successor() {
 }
 
 #[test]
+fn a_repeated_initialization_keeps_progress_that_only_a_snapshot_has() {
+    // The coordinator writes a snapshot in the place of every sixth update.
+    for updates in 1..14 {
+        let (mut coordinator, initialize) =
+            (Coordinator::new(Usage::default()), StateCommand::Initialize(3, 0));
+        coordinator.call(0, initialize.clone(), false).unwrap();
+        for start_offset in 1..=updates {
+            coordinator.prune_and_restart();
+            let progress = ShareState { state_epoch: 3, start_offset, ..Default::default() };
+            coordinator.call(0, StateCommand::Write(progress), false).unwrap();
+        }
+        coordinator.prune_and_restart();
+        coordinator.call(0, initialize, false).unwrap();
+        assert_eq!(coordinator.call(0, StateCommand::Summarize, false).unwrap().start_offset, updates);
+    }
+}
+
+#[test]
 fn a_repeated_initialization_keeps_the_progress_and_a_reset_does_not() {
     let start_offset =
         |it: &mut Coordinator| it.call(0, StateCommand::Summarize, false).unwrap().start_offset;
