@@ -40,6 +40,6 @@ def test_each_implementation_completes_the_move_of_the_other(test, version):
             equal(len(list(target.glob("*-future"))), 1, "future replicas")
             cluster.alter(1, {log_dirs.THROTTLE: None}, kind=4)
             node.swap(successor)
-            wait_until(lambda it=target: log_dirs.places(node).get((topic, 0)) == it, f"{node} completes the move")
+            wait_until(lambda it=target: log_dirs.places(node)[topic, 0] == it, f"{node} completes the move")
             equal(read_all(cluster, topic), written, "the records")
         test.prove(f"Kafka {version} completes a move that weir began, and weir one that Kafka began")

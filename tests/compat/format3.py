@@ -116,7 +116,7 @@ def resume(server, known):
 
     target = log_dirs.places(server, future=True)["moving", 0]
     equal(client.alter("", {log_dirs.THROTTLE: 1 << 30}, BROKER_RESOURCE)[0], 0, "raising the throttle")
-    wait_until(lambda: log_dirs.places(server).get(("moving", 0)) == target, "the end of the move")
+    wait_until(lambda: log_dirs.places(server)["moving", 0] == target, "the end of the move")
     equal(stored.partition_state(client, "moving", 0), known["state"]["moving-0"], "the moved records")
 
 

@@ -50,7 +50,7 @@ def test_a_single_node(test, kind):
     cordon(second, [second])
     equal(homes(server, "dynamic", 8), {first}, "the used directories")
     equal(log_dirs.alter(server, first, "static"), 0, "a move out of the cordoned directory")
-    wait_until(lambda: log_dirs.places(server).get(("static", 0)) == first, "the move")
+    wait_until(lambda: log_dirs.places(server)["static", 0] == first, "the move")
     for resource, value in ((1, "/elsewhere"), (1, f"*,{first}"), (1, f"{first}/"), ("", "*")):
         equal(alter(Connection(server.bootstrap), BROKER, resource, {NAME: value})[0], INVALID_REQUEST, f"the error of {value}")
     cordon("*", [first, second])

@@ -178,9 +178,12 @@ impl MovingLog<'_> {
         // Remove the old log from the manager. Until then, the checkpoints of the move's source directory still list it.
         manager.logs.write().remove(name);
         manager.note_deleted(if switched.is_ok() { log.log_dir() } else { &planned.target }, name);
-        manager.forget_move(&planned);
+        planned.end();
         drop(turn);
-        let opened = manager.get_or_create(name, log.topic_id(), None, log.config(), now_ms)?;
+        let opened = manager.get_or_create(name, log.topic_id(), None, log.config(), now_ms);
+        // Until now, the move's entry has stood for the replica in listings.
+        manager.forget_move(&planned);
+        let opened = opened?;
         if let Some(offset) = log.cleaner_checkpoint() {
             opened.restore_cleaner_checkpoint(offset);
         }

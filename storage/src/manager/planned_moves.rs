@@ -56,11 +56,18 @@ impl PlannedMove {
         self.is_over.load(Ordering::Acquire)
     }
 
+    pub(super) fn end(&self) {
+        self.is_over.store(true, Ordering::Release);
+    }
+
     fn record(&self) -> Result<PathBuf, MoveError> {
         let name = self.log.topic_partition().future_dir_name(&self.unique);
         name.map(|name| self.target.path().join(name)).ok_or(MoveError::NameTooLong)
     }
 }
+
+/// A partition's log, and its move if it has one.
+type ListedReplica = (Arc<Log>, Option<Arc<PlannedMove>>);
 
 /// Why a replica could not be moved.
 #[derive(Debug, thiserror::Error)]
@@ -143,12 +150,33 @@ impl LogManager {
 
     /// The planned move of a partition, if there is one.
     pub fn planned_move(&self, name: &TopicPartition) -> Option<Arc<PlannedMove>> {
-        self.moves.lock().get(name).cloned()
+        self.moves.lock().get(name).filter(|it| !it.is_over()).cloned()
+    }
+
+    /// The log of a partition and its move, for a listing. While a move switches to its copy, this is the closed original.
+    pub fn replica(&self, name: &TopicPartition) -> Option<ListedReplica> {
+        let (logs, moves) = (self.logs.read(), self.moves.lock());
+        let planned = moves.get(name);
+        Some(with_move(logs.get(name).or(planned.map(|it| &it.log))?, planned))
+    }
+
+    /// [`LogManager::replica`] for all partitions, or `None` if there are more than `most`.
+    pub fn replicas_at_most(&self, most: usize) -> Option<Vec<ListedReplica>> {
+        let (logs, moves) = (self.logs.read(), self.moves.lock());
+        let closed = || moves.iter().filter(|(name, _)| !logs.contains_key(*name)).map(|(_, it)| &it.log);
+        let count = logs.len() + closed().count();
+        (count <= most).then(|| {
+            let mut all = Vec::with_capacity(count);
+            all.extend(
+                logs.values().chain(closed()).map(|log| with_move(log, moves.get(log.topic_partition()))),
+            );
+            all
+        })
     }
 
     /// The first move, in order of partition name, for which `is_ready` holds. `is_ready` must not block.
     pub fn next_move(&self, is_ready: impl Fn(&PlannedMove) -> bool) -> Option<Arc<PlannedMove>> {
-        self.moves.lock().values().find(|planned| is_ready(planned)).cloned()
+        self.moves.lock().values().find(|planned| !planned.is_over() && is_ready(planned)).cloned()
     }
 
     /// Cancels a move, unless it has already ended.
@@ -173,8 +201,11 @@ impl LogManager {
     }
 
     pub(super) fn forget_move(&self, planned: &PlannedMove) {
-        planned.is_over.store(true, Ordering::Release);
-        self.moves.lock().remove(planned.log.topic_partition());
+        planned.end();
+        let (mut moves, name) = (self.moves.lock(), planned.log.topic_partition());
+        if moves.get(name).is_some_and(|it| std::ptr::eq(&**it, planned)) {
+            moves.remove(name);
+        }
     }
 
     pub(super) fn remove_record(&self, planned: &PlannedMove) -> Result<(), MoveError> {
@@ -241,6 +272,10 @@ impl LogManager {
         // is small compared with the memory charged for its log.
         resumed.map_or(Ok(()), |log| self.record_move(&log, dir, None))
     }
+}
+
+fn with_move(log: &Arc<Log>, planned: Option<&Arc<PlannedMove>>) -> ListedReplica {
+    (Arc::clone(log), planned.filter(|it| Arc::ptr_eq(&it.log, log)).cloned())
 }
 
 impl Future {

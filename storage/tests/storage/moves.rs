@@ -1,12 +1,12 @@
 //! A move between log directories keeps the log, whatever happens to it meanwhile and wherever the process dies.
 
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::Instant;
 
 use weir_budget::{Budget, Lease};
 use weir_protocol::wire::Uuid;
-use weir_storage::disk::{Disk, Op};
+use weir_storage::disk::{Attempt, Disk, FaultHook, Op, Verdict};
 use weir_storage::faults::Faults;
 use weir_storage::{
     Claim, Log, LogConfig, LogManager, LogManagerConfig, LogTopics, MetaProperties, MoveError, TopicPartition,
@@ -113,6 +113,35 @@ fn appends_truncations_and_deletions_during_a_move_are_followed() {
         assert_eq!(log_of(&manager).dir(), root.path().join("b/t-0"));
         assert!(state(&log_of(&manager)) == expected, "seed {seed}");
     }
+}
+
+#[test]
+fn a_moving_replica_is_listed_once_at_every_step() {
+    /// At each disk call, notes whether the replica has an open log, and whether it is listed with its move.
+    #[derive(Default)]
+    struct Listings(OnceLock<Weak<LogManager>>, Mutex<Vec<(bool, bool)>>);
+    impl FaultHook for Listings {
+        fn before(&self, _: &Attempt<'_>) -> Verdict {
+            if let Some(manager) = self.0.get().and_then(Weak::upgrade) {
+                let name = TopicPartition::new("t", 0);
+                assert_eq!(manager.replicas_at_most(1).unwrap().len(), 1);
+                let has_move = manager.replica(&name).unwrap().1.is_some();
+                self.1.lock().unwrap().push((manager.get(&name).is_some(), has_move));
+            }
+            Verdict::Proceed
+        }
+    }
+
+    let (root, listings) = (tempfile::tempdir().unwrap(), Arc::new(Listings::default()));
+    let (manager, log) = open(root.path(), &Disk::with_hook(listings.clone()), 0);
+    let manager = Arc::new(manager);
+    listings.0.set(Arc::downgrade(&manager)).unwrap();
+    move_log(&manager, &log, 1 << 20, || ()).unwrap();
+    assert!(
+        listings.1.lock().unwrap().contains(&(false, true)),
+        "the copy is opened while the move is listed"
+    );
+    assert!(manager.replica(log.topic_partition()).is_some_and(|(_, planned)| planned.is_none()));
 }
 
 #[test]

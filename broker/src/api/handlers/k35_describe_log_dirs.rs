@@ -30,7 +30,8 @@ const FIRST_WITH_SPACE: i16 = 4;
 const FIRST_WITH_CORDONED: i16 = 5;
 /// The memory for describing one partition: list entries for its log and its future log, in the worst case each under a
 /// topic of its own, and its name in the set of requested partitions.
-const LOG_BYTES: usize = 2 * (size_of::<Arc<Log>>() + size_of::<Replica>() + size_of::<Piece>())
+const LOG_BYTES: usize = size_of::<Listed>()
+    + 2 * (size_of::<Replica>() + size_of::<Piece>())
     + 3 * size_of::<(&str, i32)>()
     + size_of::<usize>();
 
@@ -40,7 +41,8 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
     let mut leases = Vec::new();
     let logs = loop {
         let count = match &asked.topics {
-            None => request.broker.replicas.logs.log_count(),
+            // A replica whose move is switching to its copy has no open log.
+            None => request.broker.replicas.logs.log_count() + 1,
             Some(topics) => topics.iter().map(|topic| topic.partitions.len()).sum(),
         };
         leases.push(request.lease_work_unless_small(count.saturating_mul(LOG_BYTES)).await?);
@@ -59,16 +61,19 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
     Ok(Some(request.respond_in_parts(pieces, 0, encode).await?))
 }
 
+/// A log, and its move if it has one.
+type Listed = (Arc<Log>, Option<Arc<PlannedMove>>);
+
 /// Lists the logs that DescribeLogDirs asks for. Returns `None` if their number exceeds `most`.
-fn list(broker: &Broker, asked: Option<&[DescribableLogDirTopic]>, most: usize) -> Option<Vec<Arc<Log>>> {
-    let Some(topics) = asked else { return broker.replicas.logs.logs_at_most(most) };
+fn list(broker: &Broker, asked: Option<&[DescribableLogDirTopic]>, most: usize) -> Option<Vec<Listed>> {
+    let Some(topics) = asked else { return broker.replicas.logs.replicas_at_most(most) };
     let names: BTreeSet<(&str, i32)> = topics
         .iter()
         .flat_map(|topic| topic.partitions.iter().map(|index| (topic.topic.as_str(), *index)))
         .collect();
     let logs = names
         .into_iter()
-        .filter_map(|(topic, index)| broker.replicas.logs.get(&TopicPartition::new(topic, index)));
+        .filter_map(|(topic, index)| broker.replicas.logs.replica(&TopicPartition::new(topic, index)));
     Some(logs.collect())
 }
 
@@ -130,11 +135,11 @@ struct Described {
 }
 
 impl Described {
-    fn of(broker: &Broker, current: Vec<Arc<Log>>, version: i16) -> Self {
+    fn of(broker: &Broker, current: Vec<Listed>, version: i16) -> Self {
         let places: Vec<&Arc<LogDir>> = broker.replicas.logs.partition_dirs().collect();
         let mut logs = Vec::with_capacity(current.len());
-        for log in current {
-            if let future @ Some(_) = broker.replicas.logs.planned_move(log.topic_partition()) {
+        for (log, future) in current {
+            if future.is_some() {
                 logs.push(Replica { log: Arc::clone(&log), future });
             }
             logs.push(Replica { log, future: None });
