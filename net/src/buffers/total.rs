@@ -110,7 +110,8 @@ impl SocketBuffers {
 
     /// Whether one more socket may send unmetered. Such sockets hold at most a quarter of the limit beyond their shares.
     pub(super) fn admits_unmetered(&self, usage: &Usage) -> bool {
-        (usage.unmetered + 1) * UNMETERED_BYTES <= self.limit / 4 && self.headroom(usage) >= UNMETERED_BYTES
+        (usage.unmetered + 1) * UNMETERED_BYTES <= self.limit / 4
+            && self.ordinary_headroom(usage) >= UNMETERED_BYTES
     }
 
     /// What no socket can hold now, apart from an eighth of the limit for the minimum receive buffers.
@@ -119,10 +120,20 @@ impl SocketBuffers {
         (self.limit / 8 * 7).saturating_sub(usage.granted.iter().sum::<u64>() + sends)
     }
 
+    /// What preferred sockets can still get although the others have used up the headroom.
+    fn guaranteed(&self, usage: &Usage) -> u64 {
+        if usage.preferred_sockets > 0 { (self.limit / 16).saturating_sub(usage.granted[1]) } else { 0 }
+    }
+
+    fn ordinary_headroom(&self, usage: &Usage) -> u64 {
+        self.headroom(usage).saturating_sub(self.guaranteed(usage))
+    }
+
     /// Grants up to `bytes` beyond the shares' total, which stalled peers can hold for long.
     pub(super) fn grant_from_headroom(&self, is_preferred: bool, bytes: u32) -> u32 {
         let mut usage = self.usage();
-        let bytes = u64::from(bytes).min(self.headroom(&usage) / if is_preferred { 2 } else { 32 });
+        let most = if is_preferred { self.headroom(&usage) / 2 } else { self.ordinary_headroom(&usage) / 32 };
+        let bytes = u64::from(bytes).min(most);
         usage.granted[usize::from(is_preferred)] += bytes;
         bytes as u32
     }
@@ -163,7 +174,11 @@ impl SocketBuffers {
         let held = ordinary + if is_preferred { preferred } else { preferred.max(self.reserve(&usage)) };
         // Ordinary sockets may hold what was granted while there were fewer sockets, which must not cost the reserve.
         let grantable = if is_preferred { self.limit / 4 * 3 } else { self.grantable(&usage) };
-        let bytes = u64::from(bytes).min(grantable.saturating_sub(held) / 2);
+        let mut bytes = u64::from(bytes).min(grantable.saturating_sub(held) / 2);
+        if is_preferred {
+            // Ordinary sockets may hold a part of the reserve as grants from the headroom.
+            bytes = bytes.min(self.headroom(&usage).max(self.guaranteed(&usage)));
+        }
         usage.granted[usize::from(is_preferred)] += bytes;
         bytes as u32
     }
