@@ -275,6 +275,11 @@ impl Session {
         self.start = position + 1;
     }
 
+    fn last_served(&self) -> Option<(TopicKey, i32)> {
+        let Cached { wanted, .. } = self.partitions.get(self.start.checked_sub(1)?)?;
+        Some((wanted.topic.clone(), wanted.partition))
+    }
+
     /// Records in the fetch session which offsets were sent to the client for a partition. With `None`, the next response
     /// includes the partition again.
     pub(crate) fn note_sent(&mut self, topic: &TopicKey, partition: i32, sent_offsets: Option<(i64, i64)>) {
@@ -508,9 +513,15 @@ impl FetchSessions {
             return Err(if is_over { SessionError::Full } else { SessionError::NotFound });
         }
         session.own_names = own_names;
-        _outdated = session.subscription.take_if(|_| added > 0 || !request.forgotten.is_empty());
+        let moves_positions = added > 0 || !request.forgotten.is_empty();
+        _outdated = session.subscription.take_if(|_| moves_positions);
+        // Java's consumer removes a partition while it has records of it. The next partition must still come first.
+        let last_served = moves_positions.then(|| session.last_served()).flatten();
         session.put(request.wanted);
         session.forget(request.forgotten);
+        if let Some((topic, partition)) = last_served {
+            session.start = session.find(&topic, partition).map_or_else(|next| next, |at| at + 1);
+        }
         session.next_epoch = if session.next_epoch == i32::MAX { 1 } else { session.next_epoch + 1 };
         let (partitions, units) = (session.len(), session.units());
         if partitions == 0 {
@@ -780,6 +791,30 @@ mod tests {
         assert_eq!(positions(&context).iter().map(|(p, _)| *p).collect::<Vec<_>>(), [1, 2, 0]);
         context.session().lock().rotate_after(2);
         assert_eq!(positions(&context).iter().map(|(p, _)| *p).collect::<Vec<_>>(), [0, 1, 2]);
+    }
+
+    #[test]
+    fn all_partitions_take_turns_although_the_client_removes_those_that_it_has_records_of() {
+        for buffered in 1..4 {
+            let (sessions, now) = (sessions_of(2, 50), Instant::now());
+            let (context, _) =
+                sessions.begin(request(0, 0, (0..8).map(|p| wanted(p, 0)).collect()), now, || 1).unwrap();
+            let mut served = Vec::new();
+            for epoch in 1..=24 {
+                let (position, partition) = {
+                    let mut session = context.session().lock();
+                    let (partitions, [first, _], _) = session.visit();
+                    (first.start, partitions[first.start].wanted.partition)
+                };
+                context.session().lock().rotate_after(position);
+                served.push(partition);
+                let drained = served.iter().rev().nth(buffered).map(|it| wanted(*it, 0));
+                let forgotten = vec![(wanted(partition, 0).topic, partition)];
+                let next = SessionRequest { forgotten, ..request(1, epoch, drained.into_iter().collect()) };
+                sessions.begin(next, now, || 2).unwrap();
+            }
+            assert_eq!(served, Vec::from_iter((0..24).map(|turn| turn % 8)), "{buffered}");
+        }
     }
 
     #[test]
