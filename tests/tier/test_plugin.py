@@ -241,6 +241,19 @@ def test_a_failed_upload_leaves_nothing_if_the_store_recovers_after_its_deletion
         test.prove("the upload that followed the failed deletion is deleted with the partial one, and made again")
 
 
+def test_a_failed_upload_is_replaced_while_every_deletion_fails(test):
+    with hosting(test) as server:
+        server.store.set_fault("throw")
+        client = server.wire()
+        small_topic(client, "t")
+        write(client, "t", 0, 33)
+        wait_until(lambda: total(server, "copyerrors_total") > 0, "a failed upload")
+        server.store.set_fault("undeletable")
+        await_offloaded(server, "t")
+        check_history(client, "t", 0, 33)
+        test.prove("a partition is tiered although neither the partial upload nor the next one can be deleted")
+
+
 @pytest.mark.seconds(10)
 @pytest.mark.parametrize("heap", [None, 64 * MIB])
 def test_four_partitions_are_copied_through_upload_buffers_of_25_mib(test, heap):

@@ -197,8 +197,10 @@ impl RemoteLogManager {
                 if is_first && let Err(error) = discarded {
                     // What a failed upload has left can be deleted only without custom metadata, which would delete this
                     // copy too. The store works again, so start over. That happens once, as a plug-in may never delete.
-                    if self.discard_copy(&described).await.is_ok() {
-                        self.annotate(remote, &mut described, None)?;
+                    match self.discard_copy(&described).await {
+                        Ok(()) => self.annotate(remote, &mut described, None)?,
+                        // The copy may be half deleted, and the plug-in unable to overwrite it. Take another id.
+                        Err(_) => remote.state.lock().own_copy = None,
                     }
                     return Err(error.into());
                 }
