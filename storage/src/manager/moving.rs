@@ -175,10 +175,10 @@ impl MovingLog<'_> {
             place_in(log.log_dir());
             planned.target.set_log_start(name, None);
         }
+        planned.end();
         // Remove the old log from the manager. Until then, the checkpoints of the move's source directory still list it.
         manager.logs.write().remove(name);
         manager.note_deleted(if switched.is_ok() { log.log_dir() } else { &planned.target }, name);
-        planned.end();
         drop(turn);
         let opened = manager.get_or_create(name, log.topic_id(), None, log.config(), now_ms);
         // Until now, the move's entry has stood for the replica in listings.

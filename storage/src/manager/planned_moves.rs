@@ -157,13 +157,15 @@ impl LogManager {
     pub fn replica(&self, name: &TopicPartition) -> Option<ListedReplica> {
         let (logs, moves) = (self.logs.read(), self.moves.lock());
         let planned = moves.get(name);
-        Some(with_move(logs.get(name).or(planned.map(|it| &it.log))?, planned))
+        Some(with_move(logs.get(name).or(planned.filter(|it| it.is_over()).map(|it| &it.log))?, planned))
     }
 
     /// [`LogManager::replica`] for all partitions, or `None` if there are more than `most`.
     pub fn replicas_at_most(&self, most: usize) -> Option<Vec<ListedReplica>> {
         let (logs, moves) = (self.logs.read(), self.moves.lock());
-        let closed = || moves.iter().filter(|(name, _)| !logs.contains_key(*name)).map(|(_, it)| &it.log);
+        let closed = || {
+            moves.iter().filter(|(name, it)| it.is_over() && !logs.contains_key(*name)).map(|(_, it)| &it.log)
+        };
         let count = logs.len() + closed().count();
         (count <= most).then(|| {
             let mut all = Vec::with_capacity(count);

@@ -41,7 +41,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
     let mut leases = Vec::new();
     let logs = loop {
         let count = match &asked.topics {
-            // A replica whose move is switching to its copy has no open log.
+            // One replica at a time can be switching to its copy, and has no open log then.
             None => request.broker.replicas.logs.log_count() + 1,
             Some(topics) => topics.iter().map(|topic| topic.partitions.len()).sum(),
         };
