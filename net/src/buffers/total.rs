@@ -177,7 +177,7 @@ impl SocketBuffers {
         let mut bytes = u64::from(bytes).min(grantable.saturating_sub(held) / 2);
         if is_preferred {
             // Ordinary sockets may hold a part of the reserve as grants from the headroom.
-            bytes = bytes.min(self.headroom(&usage).max(self.guaranteed(&usage)));
+            bytes = bytes.min(self.headroom(&usage).max(self.guaranteed(&usage)) / 2);
         }
         usage.granted[usize::from(is_preferred)] += bytes;
         bytes as u32
