@@ -28,7 +28,8 @@ class Site:
         test.expect_errors("os error 28", "remote storage", "log directory", "cluster membership has failed", "unclean shutdown")
         self.cluster = cluster = stack.enter_context(Cluster(
             test, [kind] * 3, KAFKA_3, heap="1g", prepare=self._prepare,
-            properties={**PROPERTIES, **timeouts, "rsm.config.dir": self.store.path, "message.max.bytes": MAX_BATCH_BYTES},
+            properties={**PROPERTIES, **timeouts, "rsm.config.dir": self.store.path, "message.max.bytes": MAX_BATCH_BYTES,
+                        "offsets.topic.num.partitions": len(REPLICAS)},
             controller_properties={"remote.log.storage.system.enable": "true", **timeouts}))
         self.hosts = {name: Host(self.router) for name in CLIENTS}
         self.bootstrap = cluster[1].bootstrap
