@@ -319,6 +319,26 @@ mod tests {
     }
 
     #[test]
+    fn a_restarted_follower_is_awaited_while_it_holds_back_the_high_watermark() {
+        let state = |partition_epoch, isr| PartitionState {
+            leader_epoch: 0,
+            partition_epoch,
+            replicas: &[1, 2],
+            isr,
+            is_recovering: false,
+        };
+        let mut leader = Leader::new(1, state(0, &[1, 2]), 1, 0, 0, 0);
+        fetch(&mut leader, 0, at(0, 0));
+        leader.update(state(1, &[1]), 0);
+        assert_eq!((leader.advance(100), leader.is_awaited(2, 120)), (Some(100), false));
+        fetch(&mut leader, 0, at(100, 10_000));
+        assert!(!leader.is_awaited(2, 100), "nobody has written since");
+        assert_eq!((leader.advance(120), leader.is_awaited(2, 120)), (None, true));
+        leader.check_lag(at(120, 31_000), |_| Some(0));
+        assert_eq!((leader.advance(120), leader.is_awaited(2, 140)), (Some(120), false));
+    }
+
+    #[test]
     fn nobody_waits_for_a_follower_that_asks_for_the_same_records_again() {
         let mut leader = elected();
         let admits_after = |leader: &mut Leader, offset| {

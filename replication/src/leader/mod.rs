@@ -330,6 +330,13 @@ impl Leader {
         })
     }
 
+    /// Whether clients wait for this follower's records. Outside the ISR, they do if it was caught up lately, as after a short
+    /// restart, and so holds back the high watermark.
+    pub fn is_awaited(&self, replica_id: i32, log_end: i64) -> bool {
+        let is_held_back = self.high_watermark < log_end && self.has_min_isr();
+        self.follower(replica_id).is_some_and(|it| it.is_in_isr || (is_held_back && self.waits_for(it)))
+    }
+
     fn waits_for(&self, follower: &Follower) -> bool {
         let is_proposed = || self.pending.as_ref().is_some_and(|pending| pending.includes(follower.id));
         #[cfg(test)]

@@ -54,41 +54,47 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
     let mut response = request.block(move || delete(&broker, &access, &caller, &asked)).await?;
     drop(permit);
     let waiting_lease;
-    if request.broker.role.is_member() && !is_replicated(&request.broker, &mut response, false) {
+    let began = Instant::now();
+    if request.broker.role.is_member() && !is_replicated(&request.broker, &mut response, began, false) {
         // If there is no memory for waiting on the followers, DeleteRecords times out at once.
         let holder = Holder::new(request.api.name(), request.connection.id);
         waiting_lease =
             request.broker.memory.budgets.waiting.try_lease(bytes as u64 + WAITING_BYTES, holder).ok();
         if waiting_lease.is_some() {
             request.park();
-            let began = Instant::now();
             let _counted = request.broker.telemetry.metrics.replication.waiting_deletes.enter();
-            while began.elapsed() < timeout && !is_replicated(&request.broker, &mut response, false) {
+            while began.elapsed() < timeout && !is_replicated(&request.broker, &mut response, began, false) {
                 tokio::time::sleep(CHECK_EVERY).await;
             }
             request.connection.waited(began);
         }
-        is_replicated(&request.broker, &mut response, true);
+        is_replicated(&request.broker, &mut response, began, true);
     }
     Ok(Some(request.respond(|w| response.encode(w, request.version)).await?))
 }
 
 /// Whether all live replicas have reached the log start offsets in `response`. It sets an error for each partition that this
 /// broker no longer leads and, if `is_timed_out`, for each whose replicas still lag.
-fn is_replicated(broker: &Broker, response: &mut DeleteRecordsResponse, is_timed_out: bool) -> bool {
+fn is_replicated(
+    broker: &Broker,
+    response: &mut DeleteRecordsResponse,
+    began: Instant,
+    is_timed_out: bool,
+) -> bool {
     let (image, mut all) = (broker.image(), true);
     for topic in &mut response.topics {
         for result in topic.partitions.iter_mut().filter(|result| result.error_code == ErrorCode::NONE) {
             let partition = broker.replicas.topics.led_partition(&topic.name, result.partition_index, -1);
-            result.error_code = match partition.map(|partition| partition.low_watermark(&image)) {
-                Ok(low_watermark) if low_watermark >= result.low_watermark => continue,
-                Ok(_) if !is_timed_out => {
-                    all = false;
-                    continue;
-                }
-                Ok(_) => ErrorCode::REQUEST_TIMED_OUT,
-                Err(code) => code,
-            };
+            result.error_code =
+                match partition.map(|partition| partition.low_watermark(&image, began.elapsed())) {
+                    Ok(low_watermark) if low_watermark >= result.low_watermark => continue,
+                    Ok(_) if !is_timed_out => {
+                        all = false;
+                        continue;
+                    }
+                    Ok(_) => ErrorCode::REQUEST_TIMED_OUT,
+                    Err(code) => code,
+                };
             result.low_watermark = NO_LOW_WATERMARK;
         }
     }

@@ -97,11 +97,11 @@ impl Partition {
         }
     }
 
-    /// Notes that records are being sent to a follower, and returns whether it is in the ISR.
+    /// Notes that records are being sent to a follower, and returns whether clients wait for them.
     pub(super) fn note_served(&self, replica_id: i32) -> bool {
         let mut state = self.state();
         let Some(leader) = state.as_mut().and_then(|state| state.leader.as_mut()) else { return false };
         leader.note_served(replica_id);
-        leader.follower(replica_id).is_some_and(Follower::is_in_isr)
+        leader.is_awaited(replica_id, self.log_end_offset().get())
     }
 }

@@ -4,9 +4,10 @@
 //! the size of the session. About once a second a fetch looks at all of them: that keeps idle followers caught up, and
 //! adds those to the ISR that have become eligible.
 //!
-//! Partitions in whose ISR the follower is come first, so that a reassignment or a restart does not make it late for them. If
-//! they leave no room for the next of the others, those come first in the next one. Only about as many bytes of the others
-//! follow them, because `acks=all` waits until the follower has the whole response.
+//! Partitions whose high watermark waits for the follower come first, so that a reassignment or a restart does not delay their
+//! clients. These are the ones in whose ISR it is, and after a short restart also those that have new records. If they leave
+//! no room for the next of the others, those come first in the next response. Only about as many bytes of the others follow
+//! them, because `acks=all` waits until the follower has the whole response.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -94,7 +95,7 @@ impl FollowerFetch<'_> {
         let mut plan = FetchPlan::new(if is_incremental { FIRST_RESULTS } else { partitions.len() }, lease);
         plan.is_urgent = partitions.is_empty();
         let (inbox, now_ms) = (Arc::clone(&worklist.inbox), arrived.map(|_| clock_ms()));
-        // The number of partitions outside the ISR that may still follow the records of those inside.
+        // The number of other partitions that may still follow the records of the awaited ones.
         let mut catch_ups = u64::MAX;
         // Returns whether the partition stays in the queue.
         let mut serve = |plan: &mut FetchPlan, cached: &mut Cached, slot: u32| {
@@ -106,19 +107,19 @@ impl FollowerFetch<'_> {
             let (result, has_more) = match found {
                 Ok(partition) => {
                     let has_more = cached.wanted.fetch_offset < partition.log_end_offset().get();
-                    let is_postponed = has_more && catch_ups == 0 && !partition.has_in_sync(self.replica_id);
+                    let is_postponed = has_more && catch_ups == 0 && !partition.awaits(self.replica_id);
                     // Waiting for `min_bytes` would not add a postponed partition's records.
                     plan.is_urgent |= is_postponed;
                     let result =
                         self.read(plan, &cached.wanted, &partition, params, has_more && !is_postponed);
                     if result.has_records() {
                         // A deferred read may yet find no records that fit.
-                        let is_in_sync = match result.records {
+                        let is_awaited = match result.records {
                             Some(_) => partition.note_served(self.replica_id),
-                            None => partition.has_in_sync(self.replica_id),
+                            None => partition.awaits(self.replica_id),
                         };
-                        cached.is_catching_up = is_incremental && !is_in_sync;
-                        catch_ups = if is_in_sync {
+                        cached.is_catching_up = is_incremental && !is_awaited;
+                        catch_ups = if is_awaited {
                             1 + (plan.record_bytes >> 20)
                         } else {
                             catch_ups.saturating_sub(is_incremental.into())

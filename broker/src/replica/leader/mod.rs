@@ -26,7 +26,7 @@ mod succession;
 mod tests;
 
 use std::sync::{Arc, LazyLock, Weak};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, MutexGuard};
 use weir_metadata::image::{MetadataImage, Partition as PartitionImage};
@@ -314,13 +314,15 @@ impl Partition {
     /// The lowest log start offset of all live replicas; -1 until each has fetched. When a follower's log start offset
     /// moves, a [`super::Watch`] is woken.
     ///
-    /// A follower with a full disk leaves the ISR and stops fetching, where Kafka's would exit. It does not count as live.
-    pub(crate) fn low_watermark(&self, image: &MetadataImage) -> i64 {
+    /// A follower with a full disk leaves the ISR and stops fetching, where Kafka's would exit. Such a follower no longer counts
+    /// as live once the request has `waited` for 3 s.
+    pub(crate) fn low_watermark(&self, image: &MetadataImage, waited: Duration) -> i64 {
         const STOPPED_MS: i64 = 3000;
         let (log_start, now_ms) = (self.log_start_offset().get(), clock_ms());
         let is_unfenced = |id| image.cluster().broker(id).is_some_and(|broker| !broker.fenced);
-        let follows =
-            |it: &Follower| it.is_in_isr() || now_ms.saturating_sub(it.last_fetch_ms()) < STOPPED_MS;
+        let silent_ms =
+            |it: &Follower| now_ms.saturating_sub(it.last_fetch_ms()).min(waited.as_millis() as i64);
+        let follows = |it: &Follower| it.is_in_isr() || silent_ms(it) < STOPPED_MS;
         self.look_at_leader(|leader| {
             leader.low_watermark(log_start, |id| is_unfenced(id) && leader.follower(id).is_some_and(follows))
         })
@@ -363,6 +365,11 @@ impl Partition {
             self.watchers.wake();
         }
         Ok(has_proposed)
+    }
+
+    /// See [`Leader::is_awaited`].
+    fn awaits(&self, replica_id: i32) -> bool {
+        self.look_at_leader(|leader| leader.is_awaited(replica_id, self.log_end_offset().get())) == Some(true)
     }
 
     fn has_in_sync(&self, replica_id: i32) -> bool {
