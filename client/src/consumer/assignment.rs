@@ -37,6 +37,9 @@ pub(super) struct Assignment {
     pub(super) decoder: Decoder,
     pub(super) returned: Returned,
     pub(super) consumed: Consumed,
+    /// The partitions whose position the current poll has advanced past offsets without a record to deliver: transaction
+    /// markers, aborted records and what compaction has removed. It stays empty unless the consumer follows Java's.
+    pub(super) skipped: BTreeSet<TopicPartition>,
     /// The errors that the next polls return.
     pub(super) errors: VecDeque<Error>,
     /// Whether any paused partition may still have prefetched data.
@@ -48,8 +51,8 @@ pub(super) struct Assignment {
     /// that poll's records.
     pub(super) sought: BTreeSet<TopicPartition>,
     pub(super) lookups: Lookups,
-    /// Whether the consumer behaves as Java's: it reports each failed attempt of a request, and validates a committed offset
-    /// against the leader's log whatever its leader epoch.
+    /// Whether the consumer behaves as Java's: it reports each failed attempt of a request, validates a committed offset
+    /// against the leader's log whatever its leader epoch, and ends a poll as soon as a position has advanced.
     pub(super) follows_java: bool,
     pub(super) is_metadata_stale: bool,
     /// Whether a partition was added since the last metadata refresh began.
@@ -72,6 +75,7 @@ impl Assignment {
             decoder: Decoder::default(),
             returned: Returned::default(),
             consumed: Consumed::default(),
+            skipped: BTreeSet::new(),
             errors: VecDeque::new(),
             has_paused_data: false,
             paused_when_revoked: BTreeSet::new(),

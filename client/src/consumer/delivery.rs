@@ -47,8 +47,15 @@ impl Assignment {
             if partition.before_poll.is_none_or(|(number, _)| number != poll) {
                 partition.before_poll = Some((poll, *position));
             }
-            let count = sink.records.len();
+            let (count, start_offset) = (sink.records.len(), position.offset);
+            let decoded = self.follows_java.then(|| id.clone());
             let outcome = self.decoder.read(position, sink, account);
+            if let Some(id) = decoded {
+                let last = sink.records[count..].last();
+                if position.offset > last.map_or(start_offset, |record| record.offset().saturating_add(1)) {
+                    self.skipped.insert(id);
+                }
+            }
             if sink.records.len() > count {
                 for consumed in [&mut partition.consumed, &mut self.consumed] {
                     consumed.records += (sink.records.len() - count) as u64;
@@ -112,8 +119,8 @@ impl Assignment {
                 self.ready.push_front(id.clone());
                 self.decoder.begin(id, chunk);
                 return true;
-            } else if !sink.records.is_empty() {
-                // Return the collected records first. The error stays with its partition until a poll returns it, so that a
+            } else if !sink.records.is_empty() || !self.skipped.is_empty() {
+                // Return the poll's result first. The error stays with its partition until a poll returns it, so that a
                 // seek or a revocation withdraws it.
                 self.ready.push_front(id);
                 effects.must_return = true;

@@ -369,6 +369,18 @@ impl Control {
         self.shared.state.lock().assignment.partitions.get(id).map(|found| PartitionState::new(id, found))
     }
 
+    /// The partitions whose position the last poll has advanced past offsets without a record, such as transaction markers.
+    /// With [`Hosting::follows_java`] that ends a poll, even if it has no records (KAFKA-12980). Otherwise there are none.
+    pub fn skipped(&self) -> Vec<PartitionState> {
+        let state = self.shared.state.lock();
+        let advanced = |id| {
+            let partition = state.assignment.partitions.get(id)?;
+            let (_, before) = partition.before_poll?;
+            (partition.position?.offset > before.offset).then(|| PartitionState::new(id, partition))
+        };
+        state.assignment.skipped.iter().filter_map(advanced).collect()
+    }
+
     /// The states of all assigned partitions.
     pub fn partition_states(&self) -> Vec<PartitionState> {
         let state = self.shared.state.lock();

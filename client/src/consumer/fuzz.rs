@@ -49,8 +49,13 @@ pub fn fuzz_batch(bytes: &[u8]) {
     let mut position = START;
     for _ in 0..100 {
         let mut records = Vec::new();
-        let mut sink =
-            Sink { records: &mut records, max_records: 7, work_bytes: LIMIT_BYTES / 4, parsed_bytes: 0 };
+        let mut sink = Sink {
+            records: &mut records,
+            max_records: 7,
+            work_bytes: LIMIT_BYTES / 4,
+            parsed_bytes: 0,
+            stops_at_last_record: false,
+        };
         let outcome = decoder.read(&mut position, &mut sink, &shared.account);
         for record in records {
             let cursor = cursor.as_mut().expect("a readable batch");

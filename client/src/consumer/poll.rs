@@ -48,6 +48,7 @@ impl<'a> Polling<'a> {
         state.polls += 1;
         state.idle_since = None;
         state.assignment.sought.clear();
+        state.assignment.skipped.clear();
         if std::mem::take(&mut state.is_dormant) {
             shared.account.set_active(true);
         }
@@ -268,7 +269,9 @@ impl Poller {
             return Attempt::Rebalancing;
         }
         let work_bytes = MAX_WORK_BYTES.min(shared.account.pool.limit() / 4).min(limits.bytes);
-        let mut sink = Sink { records, max_records: limits.records, work_bytes, parsed_bytes: 0 };
+        let stops_at_last_record = assignment.follows_java;
+        let mut sink =
+            Sink { records, max_records: limits.records, work_bytes, parsed_bytes: 0, stops_at_last_record };
         self.next = Next::Return;
         let may_deliver = assignment.errors.is_empty() && !*is_suspended;
         let announces_ends = may_deliver && limits.announces_ends;
@@ -292,14 +295,14 @@ impl Poller {
                 shared.changed.notify_waiters();
             }
         }
-        let result =
-            match (sink.records.is_empty() && self.end.is_none()).then(|| assignment.errors.pop_front()) {
-                None => Ok(()),
-                Some(Some(error)) => Err(error),
-                Some(None) if sink.is_full() => return Attempt::Busy,
-                Some(None) if self.starved_since.is_some() && !*is_suspended => return Attempt::Starved,
-                Some(None) => return Attempt::Empty,
-            };
+        let is_empty = sink.records.is_empty() && self.end.is_none() && assignment.skipped.is_empty();
+        let result = match is_empty.then(|| assignment.errors.pop_front()) {
+            None => Ok(()),
+            Some(Some(error)) => Err(error),
+            Some(None) if sink.is_full() => return Attempt::Busy,
+            Some(None) if self.starved_since.is_some() && !*is_suspended => return Attempt::Starved,
+            Some(None) => return Attempt::Empty,
+        };
         polling.end(&mut state, now);
         Attempt::Done(result)
     }

@@ -143,6 +143,12 @@ impl Consumer {
         self.control.positions()
     }
 
+    /// The partitions whose position the last poll has advanced past transaction markers, aborted records or offsets that
+    /// compaction has removed. Only [`Dialect::Java`] reports them.
+    pub fn skipped(&self) -> Vec<PartitionState> {
+        self.control.skipped()
+    }
+
     /// The offsets that the consumer commits when the application calls commit without arguments.
     pub fn committable(&self) -> Offsets {
         self.control.committable()

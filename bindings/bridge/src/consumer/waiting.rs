@@ -40,6 +40,8 @@ pub enum Step<T> {
 impl Consumer {
     /// Waits up to `slice` for at least one record, and replaces the contents of `records` with the result. The records
     /// count toward `buffer.memory` until they are dropped. The call marks the records of earlier polls as processed.
+    ///
+    /// With [`Dialect::Java`], it is also done without a record if a position has advanced; see [`skipped`](Self::skipped).
     pub fn poll(&self, records: &mut Vec<Record>, limits: Limits, slice: Duration) -> Result<Step<()>> {
         let deadline = deadline(slice);
         loop {
@@ -207,7 +209,7 @@ impl Consumer {
     fn polled(&self, records: &[Record], end: weir_client::Result<End>) -> Result<Step<()>> {
         match end.inspect_err(|_| self.may_be_stopped.store(true, Ordering::Relaxed))? {
             Some((partition, offset)) => Ok(Step::Event(Event::EndOfPartition { partition, offset })),
-            None if records.is_empty() => Ok(Step::Pending),
+            None if records.is_empty() && self.skipped().is_empty() => Ok(Step::Pending),
             None => Ok(Step::Done(())),
         }
     }

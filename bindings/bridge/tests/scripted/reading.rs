@@ -6,9 +6,9 @@ use weir_bridge::*;
 use weir_protocol::messages::{
     ApiKey, MetadataResponse, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeResponse,
 };
-use weir_protocol::records::Codec;
+use weir_protocol::records::{Codec, HEADER_SIZE_BYTES};
 
-use crate::broker::{Action, Cluster, TIMEOUT, batch};
+use crate::broker::{Action, Cluster, TIMEOUT, batch, builder, reseal};
 use crate::support::*;
 
 fn assigned(options: Options, partitions: &[i32]) -> Consumer {
@@ -57,6 +57,37 @@ fn polls_that_never_wait_read_everything_and_then_the_ends() {
             }
         });
     assert_eq!((seen, end), (vec![(0, 1), (1, 2)], Event::EndOfPartition { partition: t(1), offset: 2 }));
+}
+
+#[test]
+fn only_a_poll_of_java_ends_when_a_position_advances_without_a_record() {
+    let cluster = Cluster::start(1);
+    cluster.create_topic("t", 3);
+    cluster.append("t", 0, builder(Codec::None, [b"a"]).producer(1, 0, 0).transactional().build().unwrap());
+    cluster.partition("t", 0, |log| log.end_transaction(1, false));
+    // Compaction has removed all records of one batch, and the last record of another.
+    let header = batch(Codec::None, [b"a", b"b"])[..HEADER_SIZE_BYTES].to_vec();
+    cluster.append("t", 1, reseal(header, |header| header.record_count = 0));
+    cluster.append("t", 2, reseal(batch(Codec::Lz4, [b"a"]), |header| header.last_offset_delta = 1));
+    for (isolation, partition, start) in
+        [("committed", 0, 0), ("uncommitted", 0, 1), ("uncommitted", 1, 0), ("committed", 2, 1)]
+    {
+        let isolation = format!("isolation.level=read_{isolation}");
+        let [java, librdkafka] = [Dialect::Java, Dialect::Librdkafka].map(|dialect| {
+            let consumer = assigned(options(&cluster, dialect, &[&isolation]), &[]);
+            consumer.assign(&[(t(partition), at(start))]).unwrap();
+            consumer
+        });
+        let mut records = Vec::new();
+        assert_eq!(java.poll(&mut records, ALL, TIMEOUT), Ok(Step::Done(())));
+        let skipped = Vec::from_iter(java.skipped().into_iter().map(|it| (it.partition, it.position)));
+        assert_eq!((records.len(), skipped), (0, vec![(t(partition), Some(2))]));
+        assert_eq!((java.poll(&mut records, ALL, SLICE), java.skipped()), (Ok(Step::Pending), vec![]));
+        until(|| {
+            assert_eq!(librdkafka.poll(&mut records, ALL, SLICE), Ok(Step::Pending));
+            (librdkafka.positions()[&t(partition)].offset == 2).then_some(())
+        });
+    }
 }
 
 #[test]

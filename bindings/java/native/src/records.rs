@@ -1,6 +1,7 @@
 //! Copies the records of a poll into one Java array, for Java's `RecordReader`. Consecutive records of one partition form
 //! runs; the array lists the runs first, then each run's records. Records that are neighbours in one buffer form a piece, which
-//! is copied whole and is followed by the position of each record's fields in it.
+//! is copied whole and is followed by the position of each record's fields in it. Before the runs come the partitions whose
+//! position has advanced past offsets without a record.
 
 use jni::JNIEnv;
 use jni::objects::JByteArray;
@@ -39,6 +40,9 @@ pub(crate) fn copy<'a>(
     // A response that carries records carries none of the client's log lines. Those go with a later call, so that a failing
     // Java log appender cannot cause the records to be lost.
     let mut stage = responses::step(&[], Ok(Step::Done(Writer::default())));
+    stage.list(&consumer.skipped(), |out, state| {
+        responses::partition_state(out, state).i32(state.leader_epoch.unwrap_or(-1))
+    });
     stage.i32(runs.len() as i32);
     let (mut size_bytes, mut pieces) = (0, Vec::with_capacity(runs.len()));
     for run in &runs {

@@ -73,11 +73,19 @@ pub(super) struct Sink<'a> {
     pub(super) work_bytes: usize,
     /// The total size of the records that were added to the poll's result since this counter was last reset.
     pub(super) parsed_bytes: usize,
+    /// Whether a poll that reaches `max_records` leaves the position right after its last record, as Java's consumer does.
+    /// The next poll then skips the transaction markers that follow.
+    pub(super) stops_at_last_record: bool,
 }
 
 impl Sink<'_> {
     pub(super) fn is_full(&self) -> bool {
         self.records.len() >= self.max_records || self.work_bytes == 0
+    }
+
+    /// Whether the poll has to end before it advances `position` to `offset` without delivering a record.
+    fn ends_before(&self, position: &Position, offset: i64) -> bool {
+        self.stops_at_last_record && self.records.len() >= self.max_records && offset > position.offset
     }
 
     pub(super) fn spend(&mut self, bytes: usize) {
@@ -211,6 +219,9 @@ impl Cursor {
         loop {
             let Some(batch) = &mut self.batch else {
                 if self.chunk.spans.is_empty() {
+                    if sink.ends_before(position, self.chunk.end.offset) {
+                        return Ok(Outcome::Full);
+                    }
                     advance(position, self.chunk.end);
                     return Ok(Outcome::Finished);
                 }
@@ -225,6 +236,9 @@ impl Cursor {
                     return Err(Failure::Corrupt(
                         "the batch has more records than its header says".to_owned(),
                     ));
+                }
+                if sink.ends_before(position, batch.header.next_offset()) {
+                    return Ok(Outcome::Full);
                 }
                 self.chunk
                     .advance(batch.decompression.as_ref().map_or(0, |decompression| decompression.unread));

@@ -231,7 +231,11 @@ impl<'a, 'g> BatchReader<'a, 'g> {
 
     /// Waits for memory for a batch. It first queues the batches received so far, so that it holds no memory while it waits.
     async fn admit(&mut self, cost: usize, header: &BatchHeader) -> Result<Charge, Halt> {
-        self.flush()?;
+        // Batches that were only skipped hold no memory. They are queued with the records that follow, so that a poll does
+        // not end between the two.
+        if self.open.is_some() {
+            self.flush()?;
+        }
         let Self { shared, id, version, .. } = *self;
         if cost > shared.account.pool.limit() {
             return Err(Halt::TooLarge { header: *header });

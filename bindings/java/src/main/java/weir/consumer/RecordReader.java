@@ -79,27 +79,33 @@ final class RecordReader<K, V> {
         }
     }
 
-    /** As in Kafka, a deserializer's failure ends the poll, is thrown if no record precedes it, and the next poll tries again. */
+    /** As in Kafka, a deserializer's failure ends the poll, is thrown if no position has advanced, and the next poll tries again. */
     @SuppressWarnings("removal")
     ConsumerRecords<K, V> read(Input in) {
         int delivered = 0;
         try {
             Map<TopicPartition, List<ConsumerRecord<K, V>>> records = new HashMap<>();
             Map<TopicPartition, OffsetAndMetadata> nextOffsets = new HashMap<>();
+            Map<TopicPartition, OffsetAndMetadata> skipped = readSkipped(in);
+            List<Run> runs = in.list(() -> new Run(in));
+            int finished = 0;
             try {
-                for (Run run : in.list(() -> new Run(in))) {
+                for (Run run : runs) {
                     List<ConsumerRecord<K, V>> list = records.computeIfAbsent(run.state.partition, unused -> new ArrayList<>(run.count));
                     readRun(in, run, list);
                     metrics.recordRecords(run.state, run.count, run.sizeBytes);
                     nextOffsets.put(run.state.partition, after(list, run.state.position));
+                    finished++;
                 }
             } catch (RecordDeserializationException e) {
                 records.values().removeIf(List::isEmpty);
-                if (records.isEmpty()) {
+                runs.subList(finished, runs.size()).forEach(run -> skipped.remove(run.state.partition));
+                if (records.isEmpty() && skipped.isEmpty()) {
                     throw e;
                 }
                 records.forEach((partition, list) -> nextOffsets.put(partition, after(list, 0)));
             }
+            nextOffsets.putAll(skipped);
             ConsumerRecords<K, V> result =
                 Releases.isAtLeast(4, 0) ? new ConsumerRecords<>(records, nextOffsets) : new ConsumerRecords<>(records);
             delivered = result.count();
@@ -107,6 +113,21 @@ final class RecordReader<K, V> {
         } finally {
             session.settle(delivered);
         }
+    }
+
+    /** The positions that have advanced past transaction markers, aborted records or offsets that compaction has removed. */
+    private Map<TopicPartition, OffsetAndMetadata> readSkipped(Input in) {
+        Map<TopicPartition, OffsetAndMetadata> positions = new HashMap<>();
+        for (int left = in.int32(); left > 0; left--) {
+            PartitionState state = new PartitionState(in);
+            Optional<Integer> epoch = in.epoch();
+            // A position that is being validated after a leader change is unknown.
+            if (state.position >= 0) {
+                positions.put(state.partition, new OffsetAndMetadata(state.position, epoch, ""));
+                metrics.recordRecords(state, 0, 0);
+            }
+        }
+        return positions;
     }
 
     /** The {@code position} may be further, past control records. */

@@ -57,7 +57,7 @@ final class Session {
         call(new Output("forget").int64(request));
     }
 
-    /** Records, which {@link #settle} must follow, or null after an event or a part of the timeout. */
+    /** Records or advanced positions, which {@link #settle} must follow, or null after an event or a part of the timeout. */
     Input poll(int maxRecords, int maxBytes, long timeoutNs, Consumer<Input> events) {
         byte[] kept = pollBuffer.get();
         byte[] buffer = kept == null ? NO_BUFFER : kept;

@@ -1,0 +1,57 @@
+"""Runs the programs of `differential/` with the stock consumer and with weir's, which must print the same."""
+
+from pathlib import Path
+
+import pytest
+from confluent_kafka import Producer
+
+from java.launcher import Launcher
+from weirtest import brokers
+from weirtest.kit import WAIT, check, wait_until
+from weirtest.weir import Weir, topic_of
+
+pytestmark = pytest.mark.jvm
+
+SOURCES = Path(__file__).with_name("differential")
+JARS = brokers.INTEROP / "java/clients"
+BROKER = {"group.initial.rebalance.delay.ms": 0, "offsets.topic.num.partitions": 1, "transaction.state.log.num.partitions": 1}
+
+
+def outcomes(test, jar, version, program, *arguments):
+    """{case: outcome} from the program's lines. `jar` is None for the stock consumer."""
+    if not (test.scratch / f"{program}.class").exists():
+        test.run("javac", *(f"-J{it}" for it in brokers.QUICK), "-nowarn", "-d", test.scratch, "-cp", JARS / "kafka-clients-4.4.0.jar",
+                 SOURCES / f"{program}.java")
+    launcher = Launcher(test, jar)
+    *command, _ = launcher.command(version, heap="512m")
+    path = f"{test.scratch}:{JARS}/kafka-clients-{version}.jar:{JARS}/slf4j-api-1.7.36.jar"
+    out = test.run(*command, path, program, *arguments, timeout=900)
+    launcher.check_consumer()
+    return dict(line.split("\t") for line in out.splitlines() if "\t" in line)
+
+
+def agree(stock, weir):
+    check(stock and stock.keys() == weir.keys(), "the cases differ:", stock.keys() ^ weir.keys())
+    differences = [f"\n{case}\n  stock: {stock[case]}\n  weir:  {weir[case]}" for case in stock if stock[case] != weir[case]]
+    check(not differences, f"{len(differences)} of {len(stock)} cases differ:", *differences)
+
+
+@pytest.mark.parametrize("version", ["4.4.0", pytest.param("3.9.2", marks=pytest.mark.full)])
+def test_a_poll_returns_once_a_position_has_advanced(test, weir_jar, version):
+    server = Weir(test, overrides=BROKER)
+    commits = [[False], [True], [False, True, True, False]]
+    topic = topic_of(test, server, partitions=len(commits))
+    producer = Producer({"bootstrap.servers": server.bootstrap, "transactional.id": topic})
+    producer.init_transactions(WAIT)
+    for partition, transactions in enumerate(commits):
+        for is_committed in transactions:
+            producer.begin_transaction()
+            for value in (b"a", b"b"):
+                producer.produce(topic, value, partition=partition)
+            check(producer.flush(WAIT) == 0, "records were not sent")
+            (producer.commit_transaction if is_committed else producer.abort_transaction)(WAIT)
+    ends = [3 * len(transactions) for transactions in commits]
+    wait_until(lambda: [server.wire().fetch(topic, index, 0, committed=True)[2] for index in range(len(ends))] == ends, "the markers")
+    stock, weir = (outcomes(test, jar, version, "Polls", "transactions", server.bootstrap, topic) for jar in (None, weir_jar))
+    agree(stock, weir)
+    test.prove(f"{len(stock)} reads of transactions have the same polls, positions and next offsets, and no poll waits for its timeout")
