@@ -7,6 +7,7 @@ use std::time::Duration;
 use weir_protocol::messages::ErrorCode;
 
 use crate::TopicPartition;
+use crate::handling::Handling;
 
 /// The result of a client operation.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -98,6 +99,9 @@ pub enum Error {
         message: Option<String>,
         /// The topic that a consumer's request failed for.
         topic: Option<Arc<str>>,
+        /// Set only for the Java binding. Not part of the stable API.
+        #[doc(hidden)]
+        handling: Option<Handling>,
     },
     /// The operation did not finish in time.
     #[error("{operation} timed out after {} ms{}", after.as_millis(), last.as_ref().map(|error| format!(": {error}")).unwrap_or_default())]
@@ -254,6 +258,8 @@ impl Error {
     /// Kafka's error code, if a broker sent one.
     pub fn code(&self) -> Option<ErrorCode> {
         match self {
+            // A code that Java's consumer does not expect in a response has none of its usual consequences.
+            Self::Broker { handling: Some(Handling::Unexpected | Handling::IllegalState), .. } => None,
             Self::Broker { code, .. } => Some(*code),
             Self::CommitFailed { code, .. } => *code,
             Self::Timeout { last, .. } => last.as_ref()?.code(),
@@ -268,6 +274,7 @@ impl Error {
     pub fn is_retriable(&self) -> bool {
         match self {
             Self::Connection { .. } | Self::Timeout { .. } | Self::BudgetHeld { .. } => true,
+            Self::Broker { handling: Some(handling), .. } => *handling == Handling::Retry,
             Self::Broker { code, .. } => code.is_retriable(),
             _ => false,
         }
@@ -279,7 +286,7 @@ impl Error {
 
     pub(crate) fn broker(context: impl Into<String>, code: ErrorCode, message: Option<String>) -> Self {
         let message = message.filter(|text| !text.is_empty());
-        Self::Broker { context: context.into(), code, message, topic: None }
+        Self::Broker { context: context.into(), code, message, topic: None, handling: None }
     }
 
     /// Adds the name of the affected topic to a broker's error.

@@ -10,6 +10,7 @@ pub mod fuzz;
 mod group;
 #[cfg(any(test, doctest))]
 mod guide;
+mod handling;
 #[doc(hidden)]
 pub mod origin;
 mod partition;

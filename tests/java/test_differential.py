@@ -7,14 +7,18 @@ from confluent_kafka import Producer
 
 from java.launcher import Launcher
 from weirtest import brokers
-from weirtest.kit import WAIT, check, wait_until
-from weirtest.weir import Weir, topic_of
+from weirtest.error_codes import ErrorInjector
+from weirtest.kit import WAIT, check, equal, wait_until
+from weirtest.weir import Weir, fill, topic_of
 
 pytestmark = pytest.mark.jvm
 
 SOURCES = Path(__file__).with_name("differential")
 JARS = brokers.INTEROP / "java/clients"
-BROKER = {"group.initial.rebalance.delay.ms": 0, "offsets.topic.num.partitions": 1, "transaction.state.log.num.partitions": 1}
+BROKER = {"offsets.topic.num.partitions": 1, "transaction.state.log.num.partitions": 1,
+          "group.consumer.min.heartbeat.interval.ms": 100, "group.consumer.heartbeat.interval.ms": 100}
+SOME_CODES = ["UNKNOWN_SERVER_ERROR", "CORRUPT_MESSAGE", "UNKNOWN_TOPIC_OR_PARTITION", "NOT_COORDINATOR", "ILLEGAL_GENERATION",
+              "UNKNOWN_MEMBER_ID", "TOPIC_AUTHORIZATION_FAILED", "STALE_MEMBER_EPOCH"]
 
 
 def outcomes(test, jar, version, program, *arguments):
@@ -55,3 +59,25 @@ def test_a_poll_returns_once_a_position_has_advanced(test, weir_jar, version):
     stock, weir = (outcomes(test, jar, version, "Polls", "transactions", server.bootstrap, topic) for jar in (None, weir_jar))
     agree(stock, weir)
     test.prove(f"{len(stock)} reads of transactions have the same polls, positions and next offsets, and no poll waits for its timeout")
+
+
+@pytest.mark.timeout(1800)
+@pytest.mark.parametrize("codes", [pytest.param(SOME_CODES, id="some", marks=pytest.mark.seconds(20)),
+                                   pytest.param([], id="all", marks=[pytest.mark.full, pytest.mark.seconds(120)])])
+@pytest.mark.parametrize("protocol", ["classic", "consumer"])
+def test_each_error_code_has_the_same_outcome(test, weir_jar, protocol, codes):
+    server = Weir(test, overrides=BROKER, budget="256MiB")
+    topic = topic_of(test, server)
+    fill(server, topic, 1)
+    wait_until(lambda: server.wire().find_coordinator("any") == 0, "the coordinator")
+    results = []
+    for jar in (None, weir_jar):
+        with ErrorInjector(server.port) as injector:
+            results.append(outcomes(test, jar, "4.4.0", "ErrorCodes", injector.address, topic, protocol, *codes))
+        equal(len(injector.injected), len(results[-1]), "the cases that got their error code")
+    if protocol == "consumer" and not codes:
+        # A bug of this stock consumer, which weir does not repeat. The classic one leaves the partition out.
+        case = "ListOffsets partitions endOffsets UNSUPPORTED_FOR_MESSAGE_FORMAT"
+        equal([result.pop(case) for result in results], ["java.lang.NullPointerException", "{}"], case)
+    agree(*results)
+    test.prove(f"{len(results[0])} combinations of a call, a response and an error code succeed or throw as with the stock consumer")

@@ -68,10 +68,10 @@ fn have_same_partitions(entries: &[Entry]) -> bool {
     entries.windows(2).all(|pair| pair[0].offsets.keys().eq(pair[1].offsets.keys()))
 }
 
-/// Whether a commit failed because the coordinator could not be found or reached.
+/// Whether a commit failed because the coordinator could not be found or reached. The coordinator's own refusal names a topic.
 fn lacks_coordinator(error: &Error) -> bool {
     matches!(error.kind, Kind::Connection | Kind::Timeout)
-        || error.code == Some(ErrorCode::COORDINATOR_NOT_AVAILABLE)
+        || error.code == Some(ErrorCode::COORDINATOR_NOT_AVAILABLE) && error.topic.is_none()
 }
 
 impl Commits {

@@ -5,6 +5,8 @@ use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
+use weir_client::embed::Handling;
+
 use crate::{ErrorCode, TopicPartition};
 
 /// The result of a call into the bridge.
@@ -37,7 +39,7 @@ pub enum Kind {
     Tls,
     /// The SASL credentials were refused.
     Authentication,
-    /// A response is not valid.
+    /// A response is not valid, or has an error code that Java's consumer does not expect in it.
     Protocol,
     /// The broker lacks a feature.
     Unsupported,
@@ -137,6 +139,10 @@ impl From<weir_client::Error> for Error {
             Client::Protocol { .. } => of(Kind::Protocol),
             Client::Unsupported(_) => of(Kind::Unsupported),
             Client::ResponseTooLarge { .. } | Client::BudgetHeld { .. } => of(Kind::OutOfMemory),
+            Client::Broker { handling: Some(Handling::Unexpected), topic, .. } => {
+                Self { topic: topic.clone(), ..of(Kind::Protocol) }
+            }
+            Client::Broker { handling: Some(Handling::IllegalState), .. } => of(Kind::IllegalState),
             // Keep the broker's message unchanged. It lists the supported assignors, and applications match its text.
             Client::Broker { code: ErrorCode::UNSUPPORTED_ASSIGNOR, message: Some(message), .. } => {
                 Self { message: message.clone(), ..of(Kind::Broker) }

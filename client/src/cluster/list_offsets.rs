@@ -7,6 +7,7 @@ use weir_protocol::messages::{ErrorCode, ListOffsetsPartition, ListOffsetsReques
 
 use super::{Address, Cluster, retry};
 use crate::error::check;
+use crate::handling::Response;
 use crate::partition::by_topic;
 use crate::{Error, IsolationLevel, ListedOffset, OffsetSpec, Result, TopicPartition};
 
@@ -31,7 +32,9 @@ impl Cluster {
             let metadata = self.refresh(&topics, false).await?;
             let mut by_leader: BTreeMap<&Address, Vec<Lookup>> = BTreeMap::new();
             for (partition, spec) in &wanted {
-                let (leadership, address) = metadata.leader(partition)?;
+                let (leadership, address) = metadata
+                    .leader(partition)
+                    .map_err(|error| self.interpret(Response::MetadataTopic, error))?;
                 by_leader.entry(address).or_default().push((partition.clone(), leadership.epoch, *spec));
             }
             let calls =
@@ -89,7 +92,11 @@ impl Cluster {
             let context = || format!("listing the offset of {partition}");
             let entry = (found.get(&(&*partition.topic, partition.partition)))
                 .ok_or_else(|| Error::broker(context(), ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, None))?;
-            check(entry.error_code, context).map_err(|error| error.about(&partition.topic))?;
+            if entry.error_code == ErrorCode::UNSUPPORTED_FOR_MESSAGE_FORMAT && self.follows_java() {
+                return Ok(None);
+            }
+            check(entry.error_code, context)
+                .map_err(|error| self.interpret(Response::ListOffsets, error).about(&partition.topic))?;
             Ok((entry.offset >= 0).then_some(ListedOffset {
                 offset: entry.offset,
                 timestamp_ms: (entry.timestamp >= 0).then_some(entry.timestamp),

@@ -16,7 +16,7 @@ use std::collections::HashMap;
 use std::future::poll_fn;
 use std::io;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -31,7 +31,8 @@ use self::identity::ClusterId;
 pub use self::info::{BrokerInfo, ClusterInfo, PartitionInfo, TopicInfo};
 pub(crate) use self::metadata::{Leadership, Metadata};
 pub(crate) use self::retry::{Backoff, deadline, retry, throttle};
-use crate::{ClientConfig, Error, Result};
+use crate::handling::Response;
+use crate::{ClientConfig, Error, GroupProtocol, Result};
 
 const MAX_IDLE_CONNECTIONS_PER_BROKER: usize = 2;
 /// The least time between two warnings about one address.
@@ -60,6 +61,8 @@ struct Inner {
     preferred: Mutex<Option<Address>>,
     /// The broker addresses for which a warning was logged within the last [`WARNING_INTERVAL`].
     warned: Mutex<HashMap<Address, Instant>>,
+    /// The group protocol of the Java consumer that this client replaces, if it replaces one.
+    java_protocol: OnceLock<GroupProtocol>,
 }
 
 impl Cluster {
@@ -85,6 +88,7 @@ impl Cluster {
             idle: Mutex::default(),
             preferred: Mutex::default(),
             warned: Mutex::default(),
+            java_protocol: OnceLock::new(),
         })))
     }
 
@@ -97,6 +101,23 @@ impl Cluster {
 
     pub(crate) fn config(&self) -> &ClientConfig {
         &self.0.config
+    }
+
+    /// Makes [`Self::interpret`] follow Java's consumer, whose two group protocols handle some error codes differently.
+    pub(crate) fn follow_java(&self, protocol: GroupProtocol) {
+        self.0.java_protocol.get_or_init(|| protocol);
+    }
+
+    /// Applies this client's rules for the error codes of `response` to `error`.
+    pub(crate) fn interpret(&self, response: Response, error: Error) -> Error {
+        match self.0.java_protocol.get() {
+            Some(protocol) => error.handled_as_in_java(response, *protocol),
+            None => error,
+        }
+    }
+
+    pub(crate) fn follows_java(&self) -> bool {
+        self.0.java_protocol.get().is_some()
     }
 
     pub(crate) fn activity(&self) -> &Activity {

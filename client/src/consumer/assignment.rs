@@ -11,7 +11,8 @@ use super::config::OffsetReset;
 use super::decode::{Decoder, Position};
 use super::partition::{Consumed, Partition, Phase, Stop};
 use super::returned::Returned;
-use crate::cluster::{Backoff, Leadership, Metadata};
+use crate::cluster::{Backoff, Cluster, Leadership, Metadata};
+use crate::handling::Response;
 use crate::{Error, OffsetSpec, Result, TopicPartition};
 
 /// The most errors that are queued for the application's next polls. Further ones are only logged.
@@ -402,7 +403,12 @@ impl Assignment {
     }
 
     /// Updates the assigned partitions of `topics` from the cluster metadata that was requested for those topics.
-    pub(super) fn apply_metadata(&mut self, metadata: &Metadata, topics: &BTreeSet<Arc<str>>) {
+    pub(super) fn apply_metadata(
+        &mut self,
+        cluster: &Cluster,
+        metadata: &Metadata,
+        topics: &BTreeSet<Arc<str>>,
+    ) {
         self.metadata_failure = None;
         let ids: Vec<_> = self.partitions.keys().filter(|id| topics.contains(&id.topic)).cloned().collect();
         for id in &ids {
@@ -421,7 +427,7 @@ impl Assignment {
                         partition.version = version;
                     }
                     let version = partition.version;
-                    self.fail(id, version, &error);
+                    self.fail(id, version, &cluster.interpret(Response::MetadataTopic, error));
                     continue;
                 }
             };

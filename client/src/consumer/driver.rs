@@ -145,7 +145,7 @@ impl Driver {
             shared.cluster.retain_topics(|topic| topics.contains(topic));
             let result = shared.cluster.refresh(&topics, shared.config.allow_auto_create_topics).await;
             shared.update(|assignment| match result {
-                Ok(metadata) => assignment.apply_metadata(&metadata, &topics),
+                Ok(metadata) => assignment.apply_metadata(&shared.cluster, &metadata, &topics),
                 Err(error) => {
                     tracing::warn!(%error, "cannot refresh metadata; retrying");
                     assignment.is_metadata_stale = true;

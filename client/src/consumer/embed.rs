@@ -24,6 +24,7 @@ pub use crate::cluster::{BrokerInfo, ClusterInfo, PartitionInfo, TopicInfo};
 use crate::cluster::{Cluster, retry};
 use crate::group::Subscription;
 pub use crate::group::{Assignments, GroupMember, Host, Hosting, Leave};
+pub use crate::handling::Handling;
 use crate::{ClientConfig, Error, OffsetSpec, Offsets, Result, TopicPartition};
 
 /// Where reading continues in a partition that is assigned or sought.

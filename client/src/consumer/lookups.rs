@@ -17,6 +17,7 @@ use super::shared::Shared;
 use crate::cluster::Address;
 use crate::error::check;
 use crate::group::Group;
+use crate::handling::Response;
 use crate::partition::by_topic;
 use crate::{Error, OffsetSpec, Result, TopicPartition};
 
@@ -135,7 +136,7 @@ pub(super) async fn confirm_topics(shared: Arc<Shared>) {
     }
     let confirm = async {
         let Ok(metadata) = shared.cluster.refresh(&topics, false).await else { return };
-        shared.update(|assignment| assignment.apply_metadata(&metadata, &topics));
+        shared.update(|assignment| assignment.apply_metadata(&shared.cluster, &metadata, &topics));
         let is_resetting = |it: &Partition| it.is_recreated && matches!(it.phase, Phase::Resetting(_));
         loop {
             let changed = shared.changed.notified();
@@ -176,7 +177,8 @@ async fn end_offsets(
         let context = || format!("validating the position of {id}");
         let entry = (found.get(&(&*id.topic, id.partition)))
             .ok_or_else(|| Error::broker(context(), ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, None))?;
-        check(entry.error_code, context)?;
+        check(entry.error_code, context)
+            .map_err(|error| shared.cluster.interpret(Response::OffsetForLeaderEpoch, error))?;
         let is_known = entry.end_offset >= 0 && entry.leader_epoch >= 0;
         Ok(is_known.then_some(Position { offset: entry.end_offset, epoch: entry.leader_epoch }))
     };

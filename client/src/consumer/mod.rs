@@ -126,6 +126,9 @@ impl Consumer {
 
     fn start(config: ConsumerConfig, cluster: Cluster, pool: MemoryPool, hosting: Option<Hosting>) -> Self {
         let follows_java = hosting.as_ref().is_some_and(|hosting| hosting.follows_java);
+        if follows_java {
+            cluster.follow_java(config.group_protocol);
+        }
         let settings = config.group_settings(hosting);
         let shared = Shared::new(config, cluster.clone(), pool);
         shared.state.lock().assignment.follows_java = follows_java;

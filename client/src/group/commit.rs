@@ -208,6 +208,10 @@ async fn attempts(shared: &Shared, offsets: &Offsets, kind: Kind, last: &mut Opt
             continue;
         }
         match (kind, code) {
+            // A group that has members refuses the commits of other consumers.
+            (_, Some(refusal)) if shared.follows_java() && is_about_membership(refusal) => {
+                return Err(failed(code));
+            }
             // An auto commit ignores a topic that was deleted. The offsets of the other partitions are committed.
             (Kind::Final | Kind::Periodic, Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)) => return Ok(()),
             // Retry the commit once after a connection error, because other clients notice a closed connection before they

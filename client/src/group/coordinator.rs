@@ -6,6 +6,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::cluster::{Address, Cluster, CoordinatorKind, Request};
+use crate::handling::Response;
 use crate::{Error, ErrorCode, Result};
 
 #[derive(Debug)]
@@ -95,6 +96,17 @@ impl Coordinator {
         }
         let message = message.or_else(|| hint(code).map(str::to_owned));
         Err(Error::broker(format!("{action} group {:?}", self.group_id), code, message))
+    }
+
+    /// Like [`Self::check`], for a response whose error codes Java's consumer handles in its own way.
+    pub(super) fn check_in(
+        &self,
+        response: Response,
+        code: ErrorCode,
+        action: &str,
+        message: Option<String>,
+    ) -> Result<()> {
+        self.check(code, action, message).map_err(|error| self.cluster.interpret(response, error))
     }
 }
 

@@ -24,6 +24,7 @@ use super::topics::TopicWatch;
 use super::{commit, rebalance};
 use crate::cluster::{Backoff, deadline};
 use crate::config::millis;
+use crate::handling::Response;
 use crate::{Error, ErrorCode, Result, TopicPartition};
 
 const JOIN_EPOCH: i32 = 0;
@@ -227,7 +228,8 @@ async fn send(
     request: ConsumerGroupHeartbeatRequest,
 ) -> Result<ConsumerGroupHeartbeatResponse> {
     let mut response = shared.coordinator.call_within(shared.heartbeat_timeout(), |_| request).await?;
-    shared.coordinator.check(response.error_code, "sending a heartbeat to", response.error_message.take())?;
+    let (code, message) = (response.error_code, response.error_message.take());
+    shared.coordinator.check_in(Response::ConsumerGroupHeartbeat, code, "sending a heartbeat to", message)?;
     Ok(response)
 }
 
@@ -249,6 +251,10 @@ fn verdict(shared: &Shared, error: Error) -> End {
             | ErrorCode::GROUP_ID_NOT_FOUND),
         ) if is_member => {
             tracing::warn!(group = ?shared.settings.group_id, %code, "the coordinator removed this member");
+            End::Lost
+        }
+        // Java's consumer also joins again without an error if it was not a member yet.
+        Some(ErrorCode::FENCED_MEMBER_EPOCH | ErrorCode::UNKNOWN_MEMBER_ID) if shared.follows_java() => {
             End::Lost
         }
         code if code == Some(ErrorCode::UNSUPPORTED_VERSION) || matches!(error, Error::Unsupported(_)) => {

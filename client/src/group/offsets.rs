@@ -10,6 +10,7 @@ use weir_protocol::messages::{
 use super::GroupMetadata;
 use super::coordinator::Coordinator;
 use crate::cluster::{Cluster, retry};
+use crate::handling::Response;
 use crate::partition::by_topic;
 use crate::{Error, ErrorCode, OffsetAndMetadata, Offsets, Result, TopicPartition};
 
@@ -77,17 +78,22 @@ async fn fetch_once(
     };
     let response = coordinator.call(request).await?;
     let mut offsets = Offsets::new();
-    if response.error_code == ErrorCode::GROUP_ID_NOT_FOUND {
+    if response.error_code == ErrorCode::GROUP_ID_NOT_FOUND && !coordinator.cluster.follows_java() {
         return Ok(offsets);
     }
-    coordinator.check(response.error_code, "fetching the offsets of", None)?;
+    coordinator.check_in(Response::OffsetFetch, response.error_code, "fetching the offsets of", None)?;
     for topic in response.topics {
         let name: Arc<str> = topic.name.into();
         for entry in topic.partitions {
             let partition = TopicPartition::new(name.clone(), entry.partition_index);
             if !entry.error_code.is_ok() {
                 coordinator
-                    .check(entry.error_code, &format!("fetching the offset of {partition} in"), None)
+                    .check_in(
+                        Response::OffsetFetchPartition,
+                        entry.error_code,
+                        &format!("fetching the offset of {partition} in"),
+                        None,
+                    )
                     .map_err(|error| error.about(&name))?;
             }
             if entry.committed_offset >= 0 {
@@ -142,6 +148,11 @@ pub(super) async fn commit_once(
     let Some((topic, entry)) = failure else { return Ok(()) };
     let partition = TopicPartition::new(topic.name.as_str(), entry.partition_index);
     coordinator
-        .check(entry.error_code, &format!("committing the offset of {partition} in"), None)
+        .check_in(
+            Response::OffsetCommit,
+            entry.error_code,
+            &format!("committing the offset of {partition} in"),
+            None,
+        )
         .map_err(|error| error.about(&partition.topic))
 }

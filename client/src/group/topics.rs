@@ -9,6 +9,7 @@ use weir_protocol::wire::Uuid;
 use super::shared::Shared;
 use super::subscription::{Selector, Topics};
 use crate::cluster::{Backoff, Metadata, deadline};
+use crate::handling::Response;
 use crate::{Error, ErrorCode, Result};
 
 /// The number of partitions of each topic that exists.
@@ -155,15 +156,15 @@ impl TopicWatch {
             let code = metadata.topics.get(name).map(|topic| topic.error);
             let Some(code) = code.filter(|code| !code.is_ok()) else { continue };
             self.reported.insert(name.clone(), code);
-            if reported.get(name) == Some(&code) && (code.is_retriable() || !self.shared.follows_java()) {
+            let error = Error::broker(format!("subscribing to {name:?}"), code, None).about(name);
+            let error = self.shared.cluster.interpret(Response::MetadataTopic, error);
+            if reported.get(name) == Some(&code) && (error.is_retriable() || !self.shared.follows_java()) {
                 continue;
             }
-            if code.is_retriable() {
+            if error.is_retriable() {
                 tracing::warn!(topic = ?name, %code, "waiting for a subscribed topic to become available");
             } else {
-                self.shared
-                    .member
-                    .report(Error::broker(format!("subscribing to {name:?}"), code, None).about(name));
+                self.shared.member.report(error);
             }
         }
     }

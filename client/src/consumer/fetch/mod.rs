@@ -38,6 +38,7 @@ use super::shared::Shared;
 use crate::cluster::{Address, Backoff, Connection, deadline};
 use crate::config::millis;
 use crate::error::check;
+use crate::handling::Response;
 use crate::{Error, Result, TopicPartition};
 
 /// After this many immediate responses without data, the fetcher backs off instead of spinning.
@@ -235,7 +236,8 @@ impl Fetcher<'_> {
         };
         self.connection = Some(connection);
         let code = self.session.epoch.advance(summary.error, summary.session_id);
-        check(code, || format!("fetching from {}", self.address))?;
+        check(code, || format!("fetching from {}", self.address))
+            .map_err(|error| shared.cluster.interpret(Response::Fetch, error))?;
         Ok(summary)
     }
 

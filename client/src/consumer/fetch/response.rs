@@ -15,6 +15,7 @@ use crate::cluster::Measure;
 use crate::consumer::memory::Grant;
 use crate::consumer::partition::Stop;
 use crate::consumer::shared::Shared;
+use crate::handling::Response;
 use crate::{Error, IsolationLevel, TopicPartition};
 
 #[derive(Debug, Default)]
@@ -141,10 +142,11 @@ impl ResponseParser<'_, '_> {
                     ErrorCode::NONE | ErrorCode::OFFSET_OUT_OF_RANGE => ErrorCode::REPLICA_NOT_AVAILABLE,
                     code => code,
                 };
+                let error = Error::broker(format!("fetching {id} at offset {}", wanted.offset), code, None);
                 assignment.fail(
                     id,
                     wanted.version,
-                    &Error::broker(format!("fetching {id} at offset {}", wanted.offset), code, None),
+                    &shared.cluster.interpret(Response::FetchPartition, error),
                 );
             }
         });

@@ -14,6 +14,7 @@ use crate::group::assignor::Subscriber;
 use crate::group::shared::{Partitions, Shared};
 use crate::group::subscription::Topics;
 use crate::group::topics::{PartitionCounts, TopicWatch};
+use crate::handling::Response;
 use crate::{Error, ErrorCode, Result};
 
 const PROTOCOL_TYPE: &str = "consumer";
@@ -44,7 +45,7 @@ pub(super) async fn attempt(shared: &Shared, topics: &mut TopicWatch) -> Result<
         shared.set_member_id(joined.member_id);
         joined = join_group(shared, protocols).await?;
     }
-    coordinator.check(joined.error_code, "joining", None)?;
+    coordinator.check_in(Response::JoinGroup, joined.error_code, "joining", None)?;
     shared.admit(joined.member_id.clone(), joined.generation_id);
 
     let is_leader = joined.leader == joined.member_id;
@@ -64,7 +65,7 @@ pub(super) async fn attempt(shared: &Shared, topics: &mut TopicWatch) -> Result<
     let is_ok = synced.as_ref().is_ok_and(|synced| synced.error_code.is_ok());
     shared.cluster.activity().record_outcome(is_ok, began, Measure::Sync, Measure::FailedRebalance);
     let synced = synced?;
-    coordinator.check(synced.error_code, "getting the assignment of", None)?;
+    coordinator.check_in(Response::SyncGroup, synced.error_code, "getting the assignment of", None)?;
     let assignment = match wire::decode_assignment(&synced.assignment) {
         Ok(assignment) => assignment,
         Err(error) => {

@@ -10,6 +10,7 @@ import org.apache.kafka.clients.consumer.OffsetCommitCallback;
 import org.apache.kafka.clients.consumer.RetriableCommitFailedException;
 import org.apache.kafka.clients.consumer.internals.ConsumerInterceptors;
 import org.apache.kafka.common.TopicPartition;
+import org.apache.kafka.common.errors.FencedInstanceIdException;
 
 /** Asynchronous and automatic commits: runs their callbacks and the interceptors, in the order of the commits. */
 final class Commits {
@@ -21,6 +22,7 @@ final class Commits {
     /** The callbacks of commits that found the queue full, or that must follow the rebalance listener. */
     private final Queue<Runnable> postponed = new ArrayDeque<>();
     private boolean isCompletingPostponed;
+    private boolean isFenced;
     private long nextId;
 
     Commits(Session session, ConsumerInterceptors<?, ?> interceptors, String groupId, Log log) {
@@ -35,6 +37,7 @@ final class Commits {
             event.string();
             handle(event);
         }
+        checkFenced();
         completePostponed();
         long id = nextId++;
         try {
@@ -66,6 +69,13 @@ final class Commits {
         postponed.add(() -> handle(event));
     }
 
+    /** Once an asynchronous commit is fenced, Kafka's classic consumer runs no callback for it, and fails every poll and commit. */
+    void checkFenced() {
+        if (isFenced) {
+            throw new FencedInstanceIdException("An asynchronous commit was fenced: another consumer has the same group.instance.id");
+        }
+    }
+
     boolean isIdle() {
         return waiting.isEmpty();
     }
@@ -75,7 +85,9 @@ final class Commits {
         Consumer<Exception> callback = waiting.remove(event.int64());
         Map<TopicPartition, OffsetAndMetadata> offsets = event.offsets();
         Exception failure = event.flag() ? new Failure(event).commitException(groupId) : null;
-        if (callback != null) {
+        if (callback != null && failure instanceof FencedInstanceIdException) {
+            isFenced = true;
+        } else if (callback != null) {
             callback.accept(failure);
         } else if (failure == null) {
             complete(offsets, null, null);

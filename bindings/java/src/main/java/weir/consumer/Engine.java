@@ -142,6 +142,7 @@ final class Engine<K, V> {
         membership.retryAssignment();
         while (true) {
             Session.checkInterrupt();
+            commits.checkFenced();
             membership.rejoinAfterFailedLogin();
             boolean isJoining = awaitsJoin && !membership.hasJoined();
             long waitNs = isJoining ? Long.MAX_VALUE : Math.max(deadline.remainingNs(), membership.assigningNs());

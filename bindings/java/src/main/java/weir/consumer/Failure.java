@@ -141,6 +141,10 @@ final class Failure {
 
     /** What an OffsetCommitCallback gets. */
     RuntimeException commitException(String groupId) {
+        // Only commitSync turns this code into a CommitFailedException. Releases before 3.5 have no constant for it.
+        if (code.name().equals("STALE_MEMBER_EPOCH")) {
+            return code.exception(message);
+        }
         return isRetriable ? new RetriableCommitFailedException(exception(groupId)) : exception(groupId);
     }
 

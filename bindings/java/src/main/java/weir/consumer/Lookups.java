@@ -8,6 +8,7 @@ import java.util.Map;
 import java.util.Set;
 import org.apache.kafka.clients.consumer.OffsetAndTimestamp;
 import org.apache.kafka.common.Cluster;
+import org.apache.kafka.common.KafkaException;
 import org.apache.kafka.common.PartitionInfo;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.errors.DisconnectException;
@@ -38,7 +39,9 @@ final class Lookups {
                 return metadata.cluster.partitionsForTopic(topic);
             }
             if (!(error.exception() instanceof RetriableException)) {
-                throw Failure.ofBroker(error, topic, "Unexpected error fetching metadata for topic " + topic);
+                String message = "Unexpected error fetching metadata for topic " + topic;
+                boolean isExpected = error == Errors.TOPIC_AUTHORIZATION_FAILED || error == Errors.INVALID_TOPIC_EXCEPTION;
+                throw isExpected ? Failure.ofBroker(error, topic, message) : new KafkaException(message, error.exception());
             }
             Time.SYSTEM.sleep(Math.min(engine.settings.retryBackoffMs, deadline.remaining().toMillis()));
         } while (deadline.remainingNs() > 0);

@@ -252,6 +252,7 @@ public class WeirConsumer<K, V> implements ConsumerDelegate<K, V> {
     public void commitSync(Map<TopicPartition, OffsetAndMetadata> offsets, Duration timeout) {
         run(() -> {
             checkGroup();
+            engine.commits.checkFenced();
             engine.commits.completePostponed();
             if (offsets.isEmpty() && engine.commits.isIdle()) {
                 return;

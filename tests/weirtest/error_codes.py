@@ -1,0 +1,84 @@
+"""A proxy in front of one broker, which puts an error code into one response of each client."""
+
+import contextlib
+import socket
+import struct
+import threading
+
+from weirtest import frames, messages
+from weirtest.brokers import free_port
+
+# The responses that name the broker, which must name the proxy instead.
+ADDRESSED = {3: "Metadata", 10: "FindCoordinator"}
+
+
+class ErrorInjector:
+    """A client chooses its error with the client id `API.LEVEL.CODE.ANYTHING`. LEVEL is `top`, `topics` or `partitions`, and CODE a
+    number. The first response of that API which has such a level gets the code. `injected` has the ids of the clients that got theirs."""
+
+    def __init__(self, target_port):
+        self.target, self.port, self.injected, self.lock = ("127.0.0.1", target_port), free_port(), set(), threading.Lock()
+        self.address = f"127.0.0.1:{self.port}"
+        self.listener = socket.create_server(("127.0.0.1", self.port))
+
+    def __enter__(self):
+        threading.Thread(target=self._accept, daemon=True).start()
+        return self
+
+    def __exit__(self, *_):
+        self.listener.shutdown(socket.SHUT_RDWR)
+        self.listener.close()
+
+    def _accept(self):
+        with contextlib.suppress(OSError):
+            while True:
+                threading.Thread(target=self._serve, args=(self.listener.accept()[0],), daemon=True).start()
+
+    def _serve(self, client):
+        with contextlib.suppress(OSError), client, socket.create_connection(self.target) as server:
+            while True:
+                request = _receive(client)
+                _send(server, request)
+                _send(client, self._edit(request, _receive(server)))
+
+    def _edit(self, request, response):
+        key, version, _, length = struct.unpack_from(">hhih", request)
+        client_id = request[10:10 + length].decode()
+        api, level, code, _ = client_id.split(".", 3)
+        is_wanted = key == messages.definition(f"{api}Request")["apiKey"]
+        if not is_wanted and key not in ADDRESSED:
+            return response
+        _, _, flexible, _, kind = frames.APIS[messages.kafka(api if is_wanted else ADDRESSED[key], version)]
+        reader = frames.Reader(response)
+        header, body = reader.take(4 + flexible), reader.value(kind, flexible)
+        if key in ADDRESSED:
+            for node in body.get("brokers") or body.get("coordinators") or [body]:
+                node["port"] = self.port
+        with self.lock:
+            if is_wanted and client_id not in self.injected:
+                for entry in _entries(body, level):
+                    self.injected.add(client_id)
+                    # As from a broker, an entry with an error has no results.
+                    entry |= {name: type(entry[name])() for name in ("records", "responses", "partitions", "topics") if entry.get(name)}
+                    entry["error_code"] = int(code)
+        return header + frames.encode(body, kind, flexible)
+
+
+def _entries(body, level):
+    """The structures of one level. Since a version that batches groups, the top level is that of the group."""
+    tops = body.get("groups") or body.get("coordinators") or [body]
+    topics = [topic for top in tops for topic in top.get("topics") or top.get("responses") or ()]
+    return {"top": tops, "topics": topics, "partitions": [partition for topic in topics for partition in topic["partitions"]]}[level]
+
+
+def _receive(source):
+    def exactly(size):
+        data = source.recv(size, socket.MSG_WAITALL)
+        if len(data) < size:
+            raise ConnectionError("closed")
+        return data
+    return exactly(struct.unpack(">i", exactly(4))[0])
+
+
+def _send(sink, frame):
+    sink.sendall(struct.pack(">i", len(frame)) + frame)
