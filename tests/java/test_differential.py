@@ -61,6 +61,16 @@ def test_a_poll_returns_once_a_position_has_advanced(test, weir_jar, version):
     test.prove(f"{len(stock)} reads of transactions have the same polls, positions and next offsets, and no poll waits for its timeout")
 
 
+def test_polls_are_as_large_as_the_stock_ones(test, weir_jar):
+    server = Weir(test, overrides=BROKER)
+    topic = topic_of(test, server, partitions=8)
+    for partition in range(8):
+        fill(server, topic, 1500, size=1000, partition=partition, **{"compression.type": "gzip"})
+    stock, weir = (outcomes(test, jar, "4.4.0", "Polls", "backlog", server.bootstrap, topic) for jar in (None, weir_jar))
+    agree(stock, weir)
+    test.prove(f"a compressed backlog in eight partitions arrives in polls of {weir['sizes']} records")
+
+
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("codes", [pytest.param(SOME_CODES, id="some", marks=pytest.mark.seconds(20)),
                                    pytest.param([], id="all", marks=[pytest.mark.full, pytest.mark.seconds(120)])])

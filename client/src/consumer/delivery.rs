@@ -4,6 +4,7 @@ use super::assignment::Assignment;
 use super::decode::{Outcome, Sink};
 use super::memory::{Account, Shortage};
 use super::partition::{Partition, Phase, Stop};
+use super::quota::FetchQuota;
 use crate::{Error, TopicPartition};
 
 /// The bytes, as received, that a partition may deliver in each round of the round robin. Only batches that expand greatly
@@ -24,12 +25,22 @@ pub(super) struct Effects {
 
 impl Assignment {
     /// Moves prefetched records into `sink`, the result of poll number `poll`.
-    pub(super) fn deliver(&mut self, sink: &mut Sink<'_>, poll: u64, account: &Account) -> Effects {
-        let mut effects = Effects::default();
+    pub(super) fn deliver(
+        &mut self,
+        sink: &mut Sink<'_>,
+        mut quota: Option<FetchQuota>,
+        poll: u64,
+        account: &Account,
+    ) -> Effects {
+        let (mut effects, mut postponed) = (Effects::default(), Vec::new());
         self.deliver_returned(sink, poll);
         while !sink.is_full() {
             let Some((id, _)) = self.decoder.current() else {
-                if self.begin_next_chunk(sink, &mut effects) { continue } else { break }
+                if self.begin_next_chunk(sink, quota.as_ref(), &mut postponed, &mut effects) {
+                    continue;
+                } else {
+                    break;
+                }
             };
             let Some(partition) = self.partitions.get_mut(id) else { break };
             let (Some(position), None) = (&mut partition.position, partition.paused_since) else {
@@ -48,12 +59,19 @@ impl Assignment {
                 partition.before_poll = Some((poll, *position));
             }
             let (count, start_offset) = (sink.records.len(), position.offset);
-            let decoded = self.follows_java.then(|| id.clone());
+            let decoded = self.follows_java.then(|| (id.clone(), self.decoder.unread_bytes()));
             let outcome = self.decoder.read(position, sink, account);
-            if let Some(id) = decoded {
+            if let Some((id, unread_bytes)) = decoded {
                 let last = sink.records[count..].last();
                 if position.offset > last.map_or(start_offset, |record| record.offset().saturating_add(1)) {
-                    self.skipped.insert(id);
+                    self.skipped.insert(id.clone());
+                }
+                if let Some(quota) = &mut quota {
+                    quota.spend(
+                        id,
+                        partition.source(),
+                        unread_bytes.saturating_sub(self.decoder.unread_bytes()),
+                    );
                 }
             }
             if sink.records.len() > count {
@@ -93,16 +111,29 @@ impl Assignment {
                 }
             }
         }
+        self.ready.extend(postponed);
         effects
     }
 
     /// Starts decoding the received batches of the next partition in the round-robin queue. Returns false if there is
-    /// nothing to deliver now.
-    fn begin_next_chunk(&mut self, sink: &Sink<'_>, effects: &mut Effects) -> bool {
+    /// nothing to deliver now. Partitions that have used their `quota` move from that queue to `postponed`.
+    fn begin_next_chunk(
+        &mut self,
+        sink: &Sink<'_>,
+        quota: Option<&FetchQuota>,
+        postponed: &mut Vec<TopicPartition>,
+        effects: &mut Effects,
+    ) -> bool {
+        // A poll without a record ignores the quota, because nothing would wake it for the batches that it has left.
+        let quota = quota.filter(|_| !sink.records.is_empty());
         while let Some(id) = self.ready.pop_front() {
             let Some(partition) = self.partitions.get_mut(&id) else { continue };
             if !partition.has_deliverable() {
                 (partition.is_ready, partition.credit) = (false, partition.credit.min(0));
+            } else if let Some((quota, chunk)) = quota.zip(partition.queue.front())
+                && !quota.allows(&id, partition.source(), chunk.unread_bytes())
+            {
+                postponed.push(id);
             } else if partition.credit <= 0 {
                 partition.credit += QUANTUM_BYTES;
                 self.ready.push_back(id);

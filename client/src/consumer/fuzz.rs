@@ -52,6 +52,7 @@ pub fn fuzz_batch(bytes: &[u8]) {
         let mut sink = Sink {
             records: &mut records,
             max_records: 7,
+            free_bytes: usize::MAX,
             work_bytes: LIMIT_BYTES / 4,
             parsed_bytes: 0,
             stops_at_last_record: false,

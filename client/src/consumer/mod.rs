@@ -24,6 +24,7 @@ mod member;
 mod memory;
 mod partition;
 mod poll;
+mod quota;
 mod record;
 mod returned;
 mod shared;

@@ -8,11 +8,13 @@ use super::Record;
 use super::changes::MAX_INTERRUPTION;
 use super::config::HeldPolicy;
 use super::decode::Sink;
+use super::quota::FetchQuota;
 use super::shared::{Shared, State};
 use crate::cluster::deadline;
 use crate::{Result, TopicPartition};
 
-/// The most bytes that a poll decompresses or parses before it releases the lock on the consumer's state.
+/// The most bytes that a poll decompresses or parses before it releases the lock on the consumer's state. A poll of
+/// the Java binding may also work through the records that it returns.
 const MAX_WORK_BYTES: usize = 4 << 20;
 /// A poll lets other tasks run at least this often, so that heartbeats and prefetch continue on a single thread.
 const YIELD_INTERVAL: Duration = Duration::from_millis(2);
@@ -268,16 +270,25 @@ impl Poller {
         if *is_suspended && records.is_empty() && shared.step.is_filled() {
             return Attempt::Rebalancing;
         }
-        let work_bytes = MAX_WORK_BYTES.min(shared.account.pool.limit() / 4).min(limits.bytes);
-        let stops_at_last_record = assignment.follows_java;
-        let mut sink =
-            Sink { records, max_records: limits.records, work_bytes, parsed_bytes: 0, stops_at_last_record };
+        let (follows_java, max_bytes) = (assignment.follows_java, shared.account.pool.limit() / 4);
+        let free_bytes = limits.bytes.min(max_bytes);
+        // A poll of Java's consumer returns all that has been fetched, so it may decompress and then parse that much.
+        let work_bytes = MAX_WORK_BYTES.min(max_bytes) + if follows_java { 2 * free_bytes } else { 0 };
+        let mut sink = Sink {
+            records,
+            max_records: limits.records,
+            free_bytes,
+            work_bytes,
+            parsed_bytes: 0,
+            stops_at_last_record: follows_java,
+        };
         self.next = Next::Return;
         let may_deliver = assignment.errors.is_empty() && !*is_suspended;
         let announces_ends = may_deliver && limits.announces_ends;
         self.end = announces_ends.then(|| assignment.next_end()).flatten();
         if may_deliver && self.end.is_none() {
-            let effects = assignment.deliver(&mut sink, *polls, &shared.account);
+            let quota = follows_java.then(|| FetchQuota::new(&shared.config));
+            let effects = assignment.deliver(&mut sink, quota, *polls, &shared.account);
             if !sink.records.is_empty() {
                 shared.account.progressed();
             }

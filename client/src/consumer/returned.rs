@@ -69,8 +69,9 @@ impl Assignment {
                 let epoch = record.leader_epoch().unwrap_or(-1);
                 partition.position = Some(Position { offset: record.offset().saturating_add(1), epoch });
             }
-            sink.spend(record.key().map_or(0, <[u8]>::len) + record.value().map_or(0, <[u8]>::len));
-            sink.records.push(record);
+            let size_bytes = record.size_bytes();
+            sink.spend(size_bytes);
+            sink.push(record, size_bytes);
         }
     }
 }

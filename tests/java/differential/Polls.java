@@ -46,6 +46,31 @@ public final class Polls {
         }
     }
 
+    /** Polls a backlog that one fetch brings. */
+    static void backlog() throws InterruptedException {
+        try (KafkaConsumer<byte[], byte[]> consumer = open(Map.of("max.poll.records", 5000))) {
+            List<TopicPartition> partitions = partitions(consumer);
+            long left = consumer.endOffsets(partitions).values().stream().mapToLong(end -> end).sum();
+            consumer.assign(partitions);
+            partitions.forEach(partition -> consumer.seek(partition, 0));
+            // weir's consumer fetches without a poll, and a poll would return the part of the response that has arrived.
+            while (metric(consumer, "buffer-total-bytes") > 0 && !(metric(consumer, "fetch-size-max") > 0)) {
+                Thread.sleep(10);
+            }
+            List<Integer> sizes = new ArrayList<>();
+            for (; left > 0; left -= sizes.get(sizes.size() - 1)) {
+                sizes.add(consumer.poll(TIMEOUT).count());
+            }
+            System.out.println("sizes\t" + sizes);
+        }
+    }
+
+    /** The value of a metric of the whole consumer, or 0 if there is no such metric. */
+    private static double metric(KafkaConsumer<?, ?> consumer, String name) {
+        return consumer.metrics().values().stream().filter(metric -> metric.metricName().name().equals(name))
+            .mapToDouble(metric -> (double) metric.metricValue()).max().orElse(0);
+    }
+
     private static String poll(KafkaConsumer<byte[], byte[]> consumer) {
         long startNs = System.nanoTime();
         ConsumerRecords<byte[], byte[]> records = consumer.poll(TIMEOUT);

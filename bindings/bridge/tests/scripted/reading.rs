@@ -41,6 +41,39 @@ fn a_poll_ends_with_the_record_that_reaches_its_bytes() {
 }
 
 #[test]
+fn a_compressed_byte_counts_once_toward_the_size_of_a_poll() {
+    let cluster = Cluster::start(1);
+    cluster.create_topic("t", 1);
+    cluster.append("t", 0, batch(Codec::Lz4, vec![vec![0; 10_000]; 900]));
+    let consumer = assigned(options(&cluster, Dialect::Java, &[]), &[0]);
+    let mut records = Vec::new();
+    for (bytes, count) in [(1_000_000, 100), (usize::MAX, 800)] {
+        poll(&consumer, &mut records, Limits { records: 1000, bytes }).unwrap();
+        assert_eq!(records.len(), count);
+    }
+}
+
+#[test]
+fn a_poll_of_java_returns_one_fetch_of_each_partition() {
+    let (cluster, one) = (Cluster::start(1), batch(Codec::None, [[0; 1000]]));
+    cluster.create_topic("t", 2);
+    for index in 0..12 {
+        cluster.append("t", index % 2, one.clone());
+    }
+    for (property, count) in [("max.partition.fetch.bytes", 4), ("fetch.max.bytes", 2)] {
+        let size = format!("{property}={}", 2 * one.len());
+        let consumer = assigned(options(&cluster, Dialect::Java, &[&size]), &[]);
+        consumer.assign(&[(t(0), at(0)), (t(1), at(0))]).unwrap();
+        until(|| (consumer.metrics().fetches >= 6).then_some(()));
+        let mut records = Vec::new();
+        for _ in 0..12 / count {
+            poll(&consumer, &mut records, ALL).unwrap();
+            assert_eq!(records.len(), count, "{property}");
+        }
+    }
+}
+
+#[test]
 fn polls_that_never_wait_read_everything_and_then_the_ends() {
     let cluster = cluster();
     let consumer =

@@ -28,6 +28,11 @@ impl Chunk {
         self.spans.iter().map(|span| span.buffer.block.charged_bytes()).sum()
     }
 
+    /// The size of the batches as received, less what the decoder has taken.
+    pub(in crate::consumer) fn unread_bytes(&self) -> usize {
+        self.spans.iter().map(|span| span.range.len()).sum()
+    }
+
     pub(super) fn advance(&mut self, mut count: usize) {
         while count > 0
             && let Some(span) = self.spans.front_mut()

@@ -69,6 +69,8 @@ pub(super) enum Outcome {
 pub(super) struct Sink<'a> {
     pub(super) records: &'a mut Vec<Record>,
     pub(super) max_records: usize,
+    /// The uncompressed bytes of records that may still be added. The record that uses them up is the last one.
+    pub(super) free_bytes: usize,
     /// Bytes that may still be decompressed or parsed. It bounds how long the consumer's state stays locked.
     pub(super) work_bytes: usize,
     /// The total size of the records that were added to the poll's result since this counter was last reset.
@@ -80,12 +82,17 @@ pub(super) struct Sink<'a> {
 
 impl Sink<'_> {
     pub(super) fn is_full(&self) -> bool {
-        self.records.len() >= self.max_records || self.work_bytes == 0
+        self.records.len() >= self.max_records || self.free_bytes == 0 || self.work_bytes == 0
     }
 
     /// Whether the poll has to end before it advances `position` to `offset` without delivering a record.
     fn ends_before(&self, position: &Position, offset: i64) -> bool {
         self.stops_at_last_record && self.records.len() >= self.max_records && offset > position.offset
+    }
+
+    pub(super) fn push(&mut self, record: Record, size_bytes: usize) {
+        self.free_bytes = self.free_bytes.saturating_sub(size_bytes);
+        self.records.push(record);
     }
 
     pub(super) fn spend(&mut self, bytes: usize) {
@@ -148,6 +155,13 @@ impl Decoder {
     /// no batches or has no codec state allocated.
     pub(super) fn decompressed_bytes(&self) -> Option<usize> {
         self.workspace.as_ref().and(self.cursor.as_ref()).map(|cursor| cursor.decompressed_bytes)
+    }
+
+    /// The bytes of received batches that the decoder holds and has neither parsed nor decompressed.
+    pub(super) fn unread_bytes(&self) -> usize {
+        let Some(Cursor { chunk, batch, records, .. }) = &self.cursor else { return 0 };
+        let is_uncompressed = batch.as_ref().is_some_and(|batch| batch.decompression.is_none());
+        chunk.unread_bytes() + records.as_ref().filter(|_| is_uncompressed).map_or(0, |span| span.range.len())
     }
 
     /// Frees the codec's state unless a batch is using it.
@@ -326,7 +340,7 @@ impl Batch {
                     offset: parsed.offset.saturating_add(1),
                     epoch: self.header.partition_leader_epoch,
                 };
-                sink.records.push(Record::new(span, &self.header, parsed));
+                sink.push(Record::new(span, &self.header, parsed), size_bytes);
                 sink.parsed_bytes += size_bytes;
             }
             span.range.start += size_bytes;

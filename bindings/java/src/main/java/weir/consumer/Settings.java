@@ -21,7 +21,8 @@ final class Settings {
     static final int MIN_BUFFER_BYTES = 1 << 20;
 
     private static final String MAX_POLL_BYTES = "max.poll.bytes";
-    private static final int DEFAULT_POLL_BYTES = 4 << 20;
+    private static final int SMALL_POLL_BYTES = 4 << 20;
+    private static final int POLLS_PER_HEAP = 32;
     private static final int MOST_POLL_BYTES = 1 << 30;
     /** Properties that mean the same in weir-client. */
     private static final List<String> SHARED = List.of(
@@ -133,11 +134,13 @@ final class Settings {
         return Math.max(1, config.getInt(name));
     }
 
-    /** Kafka's consumer returns no more than one fetch of a partition, and applications size their work by that. */
+    /** The native library ends a poll after one fetch, as Kafka does. The default only protects the heap from what that expands to. */
     private static int pollBytes(ConsumerConfig config) {
         String text = own(config, MAX_POLL_BYTES);
         if (text == null) {
-            return FETCH_SIZES.stream().mapToInt(name -> fetchSize(config, name)).reduce(DEFAULT_POLL_BYTES, Math::min);
+            boolean isBounded = own(config, BUFFER_MEMORY) != null && !isForProducer(config);
+            long heapShare = Math.min(Runtime.getRuntime().maxMemory() / POLLS_PER_HEAP, MOST_POLL_BYTES);
+            return isBounded ? SMALL_POLL_BYTES : (int) Math.max(SMALL_POLL_BYTES, heapShare);
         }
         long bytes = text.trim().matches("\\d{1,10}") ? Long.parseLong(text.trim()) : 0;
         if (bytes < 1 || bytes > MOST_POLL_BYTES) {
