@@ -6,7 +6,7 @@ import pytest
 from confluent_kafka import Producer
 
 from java.launcher import Launcher
-from weirtest import brokers
+from weirtest import brokers, logins
 from weirtest.error_codes import ErrorInjector
 from weirtest.kit import WAIT, check, equal, wait_until
 from weirtest.weir import Weir, fill, topic_of
@@ -69,6 +69,17 @@ def test_polls_are_as_large_as_the_stock_ones(test, weir_jar):
     stock, weir = (outcomes(test, jar, "4.4.0", "Polls", "backlog", server.bootstrap, topic) for jar in (None, weir_jar))
     agree(stock, weir)
     test.prove(f"a compressed backlog in eight partitions arrives in polls of {weir['sizes']} records")
+
+
+def test_each_authentication_asks_the_client_callback_handler(test, weir_jar):
+    setup = logins.Secured(test)
+    server = setup.weir({"listener.name.sasl.sasl.enabled.mechanisms": "OAUTHBEARER",
+                         "listener.name.sasl.oauthbearer.sasl.jaas.config": logins.jaas("OAUTHBEARER", unsecuredLoginStringClaim_sub="broker")})
+    topic = topic_of(test, server)
+    stock, weir = (outcomes(test, jar, "4.4.0", "Logins", setup.address, topic) for jar in (None, weir_jar))
+    agree(stock, weir)
+    equal([outcome.split()[0] for outcome in weir.values()], ["[0]", *["SaslAuthenticationException"] * 2], "the outcomes")
+    test.prove("connections log in with the handler's current token, and the handler's failure is an authentication error")
 
 
 @pytest.mark.timeout(1800)

@@ -14,6 +14,7 @@ mod consumer;
 mod error;
 mod events;
 mod host;
+mod logins;
 mod logs;
 mod options;
 mod process;

@@ -1,12 +1,13 @@
 //! Keeps the application's OAUTHBEARER token, so that connections can log in while the application is busy.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
 use crate::events::Events;
+use crate::logins::Logins;
 use crate::request::deadline;
 use crate::{Event, OAuthToken};
 
@@ -19,7 +20,11 @@ const RETRY_PAUSE: Duration = Duration::from_secs(10);
 const MIN_LIFETIME: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
-pub(crate) struct Tokens(watch::Sender<State>);
+pub(crate) struct Tokens {
+    state: watch::Sender<State>,
+    /// Set if each login asks for a token of its own. No token is kept then.
+    pub(crate) logins: OnceLock<Logins>,
+}
 
 #[derive(Default)]
 struct State {
@@ -34,7 +39,7 @@ struct State {
 
 impl Tokens {
     pub(crate) fn set(&self, token: Result<(OAuthToken, Duration), String>) {
-        self.0.send_modify(|state| match token {
+        self.state.send_modify(|state| match token {
             Ok((token, lifetime)) => {
                 let lifetime = lifetime.clamp(MIN_LIFETIME, Duration::from_secs(u32::MAX.into()));
                 state.refresh_at = Some(deadline(lifetime.mul_f64(REFRESH_FACTOR)));
@@ -46,7 +51,10 @@ impl Tokens {
 
     /// Returns the current OAUTHBEARER token. If there is none, it waits until the application provides one.
     pub(crate) async fn get(self: Arc<Self>) -> Result<OAuthToken, String> {
-        let mut changes = self.0.subscribe();
+        if let Some(logins) = self.logins.get() {
+            return logins.token().await;
+        }
+        let mut changes = self.state.subscribe();
         loop {
             match &*changes.borrow_and_update() {
                 State { token: Some((token, expiry)), .. } if Instant::now() < *expiry => {
@@ -61,7 +69,7 @@ impl Tokens {
 
     /// Asks the application for a new token whenever a refresh is due. It does not ask for the first token.
     pub(crate) async fn refresh(self: Arc<Self>, events: Arc<Events>) {
-        let mut changes = self.0.subscribe();
+        let mut changes = self.state.subscribe();
         loop {
             let refresh_at = changes.borrow_and_update().refresh_at;
             if let Some(refresh_at) = refresh_at {

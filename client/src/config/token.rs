@@ -13,12 +13,18 @@ use super::ClientConfig;
 pub struct OAuthToken {
     value: String,
     extensions: Vec<(String, String)>,
+    /// Why a language binding has no token. The authentication then fails with this reason.
+    failure: Option<String>,
 }
 
 impl OAuthToken {
     /// The token as its issuer gave it, without "Bearer".
     pub fn new(value: impl Into<String>) -> Self {
-        Self { value: value.into(), extensions: Vec::new() }
+        Self { value: value.into(), extensions: Vec::new(), failure: None }
+    }
+
+    pub(crate) fn failed(reason: String) -> Self {
+        Self { failure: Some(reason), ..Self::new("") }
     }
 
     /// Adds an extension, such as Confluent Cloud's `logicalCluster`.
@@ -30,6 +36,9 @@ impl OAuthToken {
 
     /// Builds the client's first SASL/OAUTHBEARER message (RFC 7628), which carries the token.
     pub(crate) fn message(&self) -> Result<Vec<u8>, String> {
+        if let Some(reason) = &self.failure {
+            return Err(reason.clone());
+        }
         if self.value.is_empty() || !self.value.bytes().all(|byte| byte.is_ascii_graphic()) {
             return Err(
                 "the callback's token is empty, or has a space or a character that is not printable ASCII"

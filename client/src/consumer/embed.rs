@@ -25,7 +25,7 @@ use crate::cluster::{Cluster, retry};
 use crate::group::Subscription;
 pub use crate::group::{Assignments, GroupMember, Host, Hosting, Leave};
 pub use crate::handling::Handling;
-use crate::{ClientConfig, Error, OffsetSpec, Offsets, Result, TopicPartition};
+use crate::{ClientConfig, Error, OAuthToken, OffsetSpec, Offsets, Result, TopicPartition};
 
 /// Where reading continues in a partition that is assigned or sought.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -152,6 +152,11 @@ pub fn with_client(
 ) -> ConsumerConfig {
     config.client = change(config.client);
     config
+}
+
+/// What a token callback returns to fail the authentication with `reason`. An error of the callback would be retried instead.
+pub fn failed_token(reason: String) -> OAuthToken {
+    OAuthToken::failed(reason)
 }
 
 /// Gives the consumer a pool of its `buffer.memory` that borrows from `limit`.

@@ -10,11 +10,12 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
-use weir_client::embed::{Control, Hosting, Reader, with_client};
+use weir_client::embed::{Control, Hosting, Reader, failed_token, with_client};
 
 use self::partitions::Subscribed;
 pub use self::waiting::{Limits, Step};
 use crate::host::Relay;
+use crate::logins::Logins;
 use crate::logs::Logs;
 use crate::process::Seat;
 use crate::runtime::Tasks;
@@ -138,6 +139,26 @@ impl Consumer {
     pub fn set_token(&self, token: Result<(OAuthToken, Duration), String>) {
         self.relay.events.take_if(|event| matches!(event, Event::Token));
         self.tokens.set(token);
+    }
+
+    /// Makes each OAUTHBEARER login wait for a token from [`answer_login`](Self::answer_login), in place of those from
+    /// [`set_token`](Self::set_token). Call it before the consumer's first request.
+    pub fn ask_for_each_login(&self) {
+        self.relay.events.take_if(|event| matches!(event, Event::Token));
+        self.tokens.logins.get_or_init(Logins::default);
+    }
+
+    /// Blocks for up to `slice`, and returns whether a login waits for its token. Call it on a thread of its own, because
+    /// connections also log in while the application is busy.
+    pub fn wait_for_login(&self, slice: Duration) -> bool {
+        self.tokens.logins.get().is_some_and(|logins| logins.wait(slice))
+    }
+
+    /// Gives the oldest waiting login its token, or the reason for which its authentication fails.
+    pub fn answer_login(&self, token: Result<OAuthToken, String>) {
+        if let Some(logins) = self.tokens.logins.get() {
+            logins.answer(token.unwrap_or_else(failed_token));
+        }
     }
 
     /// Replaces `sasl.username` and `sasl.password` for later logins.

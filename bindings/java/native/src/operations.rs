@@ -27,6 +27,9 @@ pub(crate) fn run(handle: i64, request: &[u8]) -> Result<Step<Writer>> {
         "wakeup" => sessions::get(handle).iter().for_each(|session| session.consumer.wakeup()),
         "forget" => sessions::get(handle)?.forget(args.i64()),
         "wait" => return sessions::get(handle)?.wait(args.i64(), args.timeout()),
+        "wait_for_login" => {
+            out.flag(sessions::get(handle)?.consumer.wait_for_login(args.timeout()));
+        }
         name => {
             let session = sessions::get(handle)?;
             if let Some(number) = start(&session, name, args) {
@@ -147,10 +150,15 @@ fn change(consumer: &Consumer, name: &str, args: &mut Reader<'_>) -> Result<()> 
         }
         "answer" => consumer.answer(args.i64() as u64, answer(args)),
         "token" => {
-            let (token, lifetime) = (OAuthToken::new(args.str()), Duration::from_millis(args.i64() as u64));
-            let extensions = args.list(|args| (args.str(), args.str())).into_iter();
-            let token = extensions.fold(token, |token, (name, value)| token.extension(name, value));
-            consumer.set_token(Ok((token, lifetime)));
+            consumer.set_token(Ok((token(args), Duration::from_millis(args.i64() as u64))));
+            Ok(())
+        }
+        "ask_for_each_login" => {
+            consumer.ask_for_each_login();
+            Ok(())
+        }
+        "answer_login" => {
+            consumer.answer_login(if args.flag() { Ok(token(args)) } else { Err(args.string()) });
             Ok(())
         }
         "no_token" => {
@@ -159,6 +167,12 @@ fn change(consumer: &Consumer, name: &str, args: &mut Reader<'_>) -> Result<()> 
         }
         _ => panic!("unknown operation {name:?}"),
     }
+}
+
+fn token(args: &mut Reader<'_>) -> OAuthToken {
+    let token = OAuthToken::new(args.str());
+    let extensions = args.list(|args| (args.str(), args.str())).into_iter();
+    extensions.fold(token, |token, (name, value)| token.extension(name, value))
 }
 
 fn answer(args: &mut Reader<'_>) -> Answer {

@@ -20,6 +20,9 @@ final class Sasl implements AutoCloseable {
 
     private final Map<String, Object> values = new HashMap<>();
     private final boolean usesTokens;
+    /** The application's sasl.client.callback.handler.class, or null if the tokens are those of the login. */
+    private Class<?> handlerClass;
+    private ClientCallbacks callbacks;
     private LoginManager login;
     private Thread relay;
     private OAuthBearerToken sent;
@@ -35,8 +38,8 @@ final class Sasl implements AutoCloseable {
         usesTokens = usesSasl && "OAUTHBEARER".equals(config.getString("sasl.mechanism"));
         if (usesTokens) {
             Object handler = values.get("sasl.client.callback.handler.class");
-            if (handler != null && handler != OAuthBearerSaslClientCallbackHandler.class
-                    && handler != values.get("sasl.login.callback.handler.class")) {
+            handlerClass = handler == OAuthBearerSaslClientCallbackHandler.class ? null : (Class<?>) handler;
+            if (handlerClass != null && handler != values.get("sasl.login.callback.handler.class")) {
                 throw new UnsupportedException("sasl.client.callback.handler.class is " + handler + ", which weir cannot run");
             }
         } else if (usesSasl) {
@@ -53,16 +56,28 @@ final class Sasl implements AutoCloseable {
         return usesTokens;
     }
 
-    /** Kafka's thread refreshes the token. Another passes it on, because heartbeats need it while the application is busy. */
+    /** Kafka's thread refreshes the token. Another passes tokens on, because heartbeats need them while the application is busy. */
     void logIn(Session session, String clientId) throws LoginException {
         JaasContext context = JaasContext.loadClientContext(values);
+        if (handlerClass != null) {
+            callbacks = new ClientCallbacks(handlerClass);
+            callbacks.configure(values, context);
+        }
         login = LoginManager.acquireLoginManager(context, "OAUTHBEARER", OAuthBearerRefreshingLogin.class, values);
-        sendToken(session);
+        if (callbacks == null) {
+            sendToken(session);
+        } else {
+            session.call("ask_for_each_login");
+        }
         relay = new Thread(() -> {
             try {
-                while (true) {
-                    Thread.sleep(RELAY_INTERVAL_MS);
-                    sendNewToken(session);
+                while (!Thread.interrupted()) {
+                    if (callbacks == null) {
+                        Thread.sleep(RELAY_INTERVAL_MS);
+                        sendNewToken(session);
+                    } else {
+                        callbacks.serve(session, login.subject());
+                    }
                 }
             } catch (InterruptedException | IllegalStateException closed) {
                 return;
@@ -80,8 +95,13 @@ final class Sasl implements AutoCloseable {
         }
         Map<String, String> extensions = new HashMap<>();
         login.subject().getPublicCredentials(SaslExtensions.class).forEach(found -> extensions.putAll(found.map()));
-        Output out = new Output("token").string(sent.value()).int64(Math.max(1000, sent.lifetimeMs() - System.currentTimeMillis()));
-        session.call(out.list(extensions.entrySet(), extension -> out.string(extension.getKey()).string(extension.getValue())));
+        long lifetimeMs = Math.max(1000, sent.lifetimeMs() - System.currentTimeMillis());
+        session.call(writeToken(new Output("token"), sent, extensions).int64(lifetimeMs));
+    }
+
+    static Output writeToken(Output out, OAuthBearerToken token, Map<String, String> extensions) {
+        out.string(token.value());
+        return out.list(extensions.entrySet(), extension -> out.string(extension.getKey()).string(extension.getValue()));
     }
 
     @Override
@@ -91,6 +111,9 @@ final class Sasl implements AutoCloseable {
         }
         if (login != null) {
             login.release();
+        }
+        if (callbacks != null) {
+            callbacks.close();
         }
     }
 
