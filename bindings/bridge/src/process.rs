@@ -96,8 +96,16 @@ impl Process {
         self.limit.as_ref().map_or(usize::MAX, |limit| limit.bytes / 4 / consumers)
     }
 
+    /// Like [`copy_share_bytes`](Self::copy_share_bytes), but consumers with nothing to read take no share. They may get
+    /// records at any time, so the copies must be charged with [`charge_copies`](Self::charge_copies).
+    pub fn charged_copy_share_bytes(&self) -> usize {
+        self.limit
+            .as_ref()
+            .map_or(usize::MAX, |limit| limit.bytes / 4 / limit.pools.metrics().reading_pools.max(1))
+    }
+
     /// Charges memory for the records that one poll copies into the host language's heap. It waits only when an oversized
-    /// record makes some consumer exceed its share of the memory for such copies. A copy larger than all shares together
+    /// record, or a share that has since shrunk, makes the copies exceed their memory. A copy larger than all shares together
     /// runs alone.
     pub fn charge_copies(self: &Arc<Self>, bytes: usize) -> Option<Copies> {
         let limit = self.limit.as_ref()?;

@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep_until};
 use super::assignment::Lookups;
 use super::fetch;
 use super::lookups::{self, Target};
-use super::partition::Phase;
+use super::partition::{Partition, Phase};
 use super::shared::Shared;
 use crate::cluster::{Address, Backoff, deadline};
 use crate::group::Group;
@@ -102,6 +102,7 @@ impl Driver {
         if is_idle || assignment.ready.is_empty() {
             assignment.decoder.release_unused();
         }
+        self.shared.account.set_caught_up(assignment.partitions.values().all(Partition::is_caught_up));
         let has_paused_data = assignment.has_paused_data;
         drop(state);
         if has_paused_data {

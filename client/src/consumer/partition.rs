@@ -161,6 +161,11 @@ impl Partition {
         )
     }
 
+    /// Whether the position has reached the end offset of the last fetch.
+    pub(super) fn is_caught_up(&self) -> bool {
+        self.position.zip(self.end_offset).is_some_and(|(position, end_offset)| position.offset >= end_offset)
+    }
+
     pub(super) fn has_deliverable(&self) -> bool {
         self.paused_since.is_none() && (!self.queue.is_empty() || self.stop.is_some())
     }

@@ -183,6 +183,7 @@ impl Account {
         grant: &mut Grant<'_>,
         is_wanted: impl Fn(bool) -> bool,
     ) -> Option<Charge> {
+        self.set_caught_up(false);
         let _turn = self.admission_turn.acquire().await;
         let mut waiter: Option<(Waiter<'_>, Instant)> = None;
         loop {
@@ -269,6 +270,15 @@ impl Account {
         ledger.report();
         drop(ledger);
         self.pool.wake();
+    }
+
+    /// Records whether the consumer has nothing to read, so that it takes no share of a shared memory limit.
+    pub(in crate::consumer) fn set_caught_up(&self, is_caught_up: bool) {
+        let mut ledger = self.ledger();
+        if self.balance(&ledger).is_caught_up != is_caught_up {
+            self.update(&mut ledger, |balance| balance.is_caught_up = is_caught_up);
+            ledger.report();
+        }
     }
 
     pub(in crate::consumer) fn is_decoder_waiting(&self) -> bool {

@@ -58,6 +58,8 @@ pub(super) struct Balance {
     /// Whether the application is polling this consumer. Only then do other consumers leave free the memory that it waits
     /// for.
     pub(super) is_active: bool,
+    /// Whether this consumer has read all its partitions to their ends, and has received no batch since.
+    pub(super) is_caught_up: bool,
 }
 
 impl Ledger {
@@ -94,8 +96,8 @@ impl Ledger {
 
     /// The most bytes that one consumer of this memory pool may prefetch.
     pub(super) fn allowance(&self) -> usize {
-        let reserve = self.loan.as_ref().map_or(usize::MAX, |loan| loan.reserve());
-        (((self.free() + self.prefetched) / 2).min(reserve) / self.accounts.len().max(1))
+        let share = self.loan.as_ref().map_or(usize::MAX, |loan| loan.prefetch_share());
+        (((self.free() + self.prefetched) / 2).min(share) / self.accounts.len().max(1))
             .min(self.max_allowance)
     }
 
@@ -124,6 +126,7 @@ impl Ledger {
                 prefetched: self.prefetched,
                 held: self.held_bytes,
                 is_open: !self.accounts.is_empty(),
+                is_reading: self.accounts.values().any(|balance| !balance.is_caught_up),
                 is_active: self.accounts.values().any(|balance| balance.is_active),
             });
         }

@@ -11,6 +11,7 @@
 //! Lock order: a consumer's state, its pool's `Ledger`, then the limit's `Book`.
 //!
 //! A quarter of the limit is divided into equal reserves, and consumers take turns at the rest, the longest waiting first.
+//! Consumers that have nothing to read keep their reserves, but do not count when prefetch is divided.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -60,6 +61,9 @@ pub struct LimitMetrics {
     pub peak_bytes: usize,
     /// The number of memory pools under this limit that have an open consumer.
     pub pools: usize,
+    /// The number of those pools whose consumers have something to read. One that has reached the end of all its partitions
+    /// stops counting within a second.
+    pub reading_pools: usize,
     /// The number of memory pools that wait for memory which other pools are using.
     pub waiters: usize,
 }
@@ -88,6 +92,8 @@ pub(super) struct Usage {
     pub(super) prefetched: usize,
     pub(super) held: usize,
     pub(super) is_open: bool,
+    /// Whether a consumer of this memory pool has something to read.
+    pub(super) is_reading: bool,
     /// Whether the application has recently polled a consumer of this memory pool.
     pub(super) is_active: bool,
 }
@@ -100,6 +106,7 @@ struct Book {
     prefetched: usize,
     held: usize,
     open: usize,
+    reading: usize,
     next_number: u64,
     members: BTreeMap<u64, Member>,
     /// The memory requests of the consumer pools that are waiting, keyed by their position in the wait queue.
@@ -159,6 +166,7 @@ impl MemoryLimit {
             prefetched: 0,
             held: 0,
             open: 0,
+            reading: 0,
             next_number: 0,
             members: BTreeMap::new(),
             queue: BTreeMap::new(),
@@ -191,6 +199,7 @@ impl MemoryLimit {
             used_bytes: book.used,
             peak_bytes: book.peak,
             pools: book.open,
+            reading_pools: book.reading,
             waiters: book.queue.len(),
         }
     }
@@ -287,6 +296,7 @@ impl Book {
         self.prefetched = self.prefetched - old.prefetched + usage.prefetched;
         self.held = self.held - old.held + usage.held;
         self.open = self.open - usize::from(old.is_open) + usize::from(usage.is_open);
+        self.reading = self.reading - usize::from(old.is_reading) + usize::from(usage.is_reading);
         debug_assert!(self.used <= self.limit);
         self.peak = self.peak.max(self.used);
         if usage.bytes < old.bytes || usage.prefetched < old.prefetched {
@@ -339,6 +349,14 @@ impl Loan {
 
     pub(super) fn reserve(&self) -> usize {
         self.limit.0.lock().reserve()
+    }
+
+    /// The most that this pool may prefetch: a quarter of the limit, divided among it and the others that have something to
+    /// read. What exceeds its reserve is lent only if it is free.
+    pub(super) fn prefetch_share(&self) -> usize {
+        let book = self.limit.0.lock();
+        let is_counted = book.members.get(&self.id).is_some_and(|member| member.usage.is_reading);
+        book.limit / 4 / (book.reading + usize::from(!is_counted))
     }
 
     pub(super) fn is_contended(&self) -> bool {

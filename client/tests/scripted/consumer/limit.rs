@@ -101,6 +101,32 @@ async fn a_consumer_that_keeps_its_records_leaves_memory_to_the_others() {
 }
 
 #[tokio::test]
+async fn consumers_with_nothing_to_read_do_not_shrink_the_fetches_of_another() {
+    let (quiet, backlog) = (cluster(1, 1), cluster(1, 1));
+    Data::new(10, 10_000).fill(&backlog, 30);
+    let limit = MemoryLimit::new(8 * MIB).unwrap();
+    let mut idle = Vec::new();
+    for _ in 0..16 {
+        idle.push(member(&quiet, &limit, 500).await);
+    }
+    let has_fetched = |consumer: &Consumer| consumer.lag(&tp(0)) == Some(0);
+    wait_until("all are idle", || idle.iter().all(has_fetched) && limit.metrics().reading_pools == 0).await;
+    let mut busy = member(&backlog, &limit, 500).await;
+    Progress::default().read_to_end(&mut busy, &backlog).await;
+    assert_eq!(backlog.requests(ApiKey::Fetch)[0].decode::<FetchRequest>().max_bytes as usize, MIB);
+
+    // All of them wake up at once, while their fetches in flight are sized for one reader.
+    Data::new(10, 10_000).fill(&quiet, 20);
+    wait_until("all have a backlog", || limit.metrics().reading_pools >= idle.len()).await;
+    for mut consumer in idle {
+        Progress::default().read_to_end(&mut consumer, &quiet).await;
+        finish(consumer).await;
+    }
+    finish(busy).await;
+    assert_returned(&limit).await;
+}
+
+#[tokio::test]
 async fn the_lower_of_the_two_limits_applies() {
     let cluster = cluster(1, 1);
     Data::new(10, 10_000).fill(&cluster, 30);
