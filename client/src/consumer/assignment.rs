@@ -9,6 +9,7 @@ use weir_protocol::wire::Uuid;
 
 use super::config::OffsetReset;
 use super::decode::{Decoder, Position};
+use super::memory::MemoryPool;
 use super::partition::{Consumed, Partition, Phase, Stop};
 use super::returned::Returned;
 use crate::cluster::{Backoff, Cluster, Leadership, Metadata};
@@ -65,11 +66,13 @@ pub(super) struct Assignment {
     pub(super) may_have_end: bool,
     reset: OffsetReset,
     backoff: Backoff,
+    /// Counts the bytes that are discarded.
+    pub(super) pool: MemoryPool,
     version: u64,
 }
 
 impl Assignment {
-    pub(super) fn new(reset: OffsetReset, backoff: Backoff) -> Self {
+    pub(super) fn new(reset: OffsetReset, backoff: Backoff, pool: MemoryPool) -> Self {
         Self {
             partitions: BTreeMap::new(),
             ready: VecDeque::new(),
@@ -89,6 +92,7 @@ impl Assignment {
             may_have_end: false,
             reset,
             backoff,
+            pool,
             version: 0,
         }
     }
@@ -145,7 +149,8 @@ impl Assignment {
     pub(super) fn remove(&mut self, ids: &[TopicPartition]) {
         for id in ids {
             self.stop_decoding(id);
-            self.partitions.remove(id);
+            self.pool
+                .count_discarded(self.partitions.remove(id).map_or(0, |partition| partition.unread_bytes()));
             self.sought.remove(id);
         }
         self.ready.retain(|id| self.partitions.contains_key(id));
@@ -201,6 +206,7 @@ impl Assignment {
         self.stop_decoding(id);
         let version = self.next_version();
         if let Some(partition) = self.partitions.get_mut(id) {
+            self.pool.count_discarded(partition.unread_bytes());
             partition.rewind(partition.position.map_or(-1, |position| position.offset), version);
         }
     }
@@ -213,6 +219,7 @@ impl Assignment {
     fn stop_decoding(&mut self, id: &TopicPartition) {
         self.returned.remove(id);
         if self.decoder.current().is_some_and(|(current, _)| current == id) {
+            self.pool.count_discarded(self.decoder.unread_bytes());
             self.decoder.interrupt();
         }
     }
@@ -302,6 +309,7 @@ impl Assignment {
             return false;
         };
         let decoding = self.decoder.current().filter(|(current, _)| *current == id).map(|(_, end)| end);
+        self.pool.count_discarded(partition.unread_bytes());
         partition.rewind(decoding.or(partition.position).map_or(-1, |position| position.offset), version);
         true
     }

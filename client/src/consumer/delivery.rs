@@ -184,12 +184,16 @@ impl Assignment {
     /// Returns the batches that are being decoded to their partition's queue, so that the decoder can serve other
     /// partitions.
     pub(super) fn put_back(&mut self, id: &TopicPartition) {
+        let unread_bytes = self.decoder.unread_bytes();
         match (self.decoder.interrupt(), self.partitions.get_mut(id)) {
             (Some(chunk), Some(partition)) => {
                 partition.queued_bytes += chunk.charged_bytes();
                 partition.queue.push_front(chunk);
             }
-            _ => self.discard(id),
+            _ => {
+                self.pool.count_discarded(unread_bytes);
+                self.discard(id);
+            }
         }
         self.mark_ready(id);
     }

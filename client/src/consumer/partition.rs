@@ -214,6 +214,11 @@ impl Partition {
         }
     }
 
+    /// The size of the queued batches as received.
+    pub(super) fn unread_bytes(&self) -> usize {
+        self.queue.iter().map(Chunk::unread_bytes).sum()
+    }
+
     /// Drops the partition's prefetched batches, so that it is fetched again from `offset`.
     pub(super) fn rewind(&mut self, offset: i64, version: u64) {
         self.version = version;

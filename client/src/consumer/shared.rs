@@ -62,7 +62,8 @@ pub(super) struct State {
 
 impl Shared {
     pub(super) fn new(config: ConsumerConfig, cluster: Cluster, pool: MemoryPool) -> Arc<Self> {
-        let assignment = Assignment::new(config.auto_offset_reset, Backoff::new(&config.client));
+        let assignment =
+            Assignment::new(config.auto_offset_reset, Backoff::new(&config.client), pool.clone());
         let idle_since = Some(Instant::now());
         let state = State {
             assignment,

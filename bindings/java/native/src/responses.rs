@@ -92,5 +92,5 @@ pub(crate) fn pool<'a>(out: &'a mut Writer, pool: &PoolMetrics) -> &'a mut Write
     {
         out.i64(number as i64);
     }
-    out.i64(pool.depleted.as_millis() as i64)
+    out.i64(pool.depleted.as_millis() as i64).i64(pool.discarded_bytes as i64)
 }

@@ -112,7 +112,10 @@ impl<'a, 'g> BatchReader<'a, 'g> {
                     format!("the batch is corrupt: its length exceeds the {size} bytes that the broker has"),
                 );
             }
-            Ok(()) | Err(Halt::Unwanted) => {}
+            Err(Halt::Unwanted) => {
+                self.shared.account.pool.count_discarded(frame.remaining() - (remaining - size))
+            }
+            Ok(()) => {}
         }
         Ok(is_wanted && self.end.offset > start)
     }
@@ -295,8 +298,12 @@ impl<'a, 'g> BatchReader<'a, 'g> {
         self.queued_offset = self.end.offset;
         let mut state = self.shared.state.lock();
         let served = state.assignment.next_version();
-        let partition = state.assignment.current(self.id, self.version).ok_or(Halt::Unwanted)?;
-        partition.push(Chunk { spans, end: self.end });
+        let chunk = Chunk { spans, end: self.end };
+        let Some(partition) = state.assignment.current(self.id, self.version) else {
+            self.shared.account.pool.count_discarded(chunk.unread_bytes());
+            return Err(Halt::Unwanted);
+        };
+        partition.push(chunk);
         partition.served = served;
         state.assignment.mark_ready(self.id);
         drop(state);

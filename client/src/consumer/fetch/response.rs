@@ -80,6 +80,9 @@ impl ResponseParser<'_, '_> {
         fetched: &mut (u64, u64),
     ) -> Result<bool, FrameError> {
         if !self.accept(id, wanted, &header) || header.records_bytes == 0 {
+            if header.records_bytes > 0 {
+                self.shared.account.pool.count_discarded(header.records_bytes);
+            }
             return Ok(false);
         }
         let aborted = if self.is_committed() { header.aborted } else { Some(Vec::new()) };

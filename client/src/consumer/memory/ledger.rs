@@ -46,6 +46,7 @@ pub(super) struct Ledger {
     waiters: usize,
     depleted_since: Instant,
     depleted: Duration,
+    pub(super) discarded_bytes: u64,
 }
 
 /// The counters of one consumer's use of a memory pool.
@@ -82,6 +83,7 @@ impl Ledger {
             waiters: 0,
             depleted_since: Instant::now(),
             depleted: Duration::ZERO,
+            discarded_bytes: 0,
         }
     }
 
@@ -232,6 +234,7 @@ impl Ledger {
             idle_bytes: self.idle_bytes,
             detached_bytes: self.detached,
             waiters: self.waiters,
+            discarded_bytes: self.discarded_bytes,
             depleted: self.depleted
                 + if self.waiters > 0 { self.depleted_since.elapsed() } else { Duration::ZERO },
         }

@@ -77,6 +77,9 @@ pub struct PoolMetrics {
     /// The total time during which a fetch or a decompression waited for memory (KIP-81's
     /// `memory-pool-depleted-time-total`).
     pub depleted: Duration,
+    /// The total bytes of batches that were received and then dropped unread: to free memory, or after a seek, a revocation or
+    /// a leader change. If it grows steadily, the same batches are fetched repeatedly and the limit is too low.
+    pub discarded_bytes: u64,
 }
 
 impl MemoryPool {
@@ -126,6 +129,10 @@ impl MemoryPool {
     /// Wakes all tasks that wait for this memory pool, so that they check again whether they can proceed.
     pub(super) fn wake(&self) {
         self.0.changed.notify_waiters();
+    }
+
+    pub(super) fn count_discarded(&self, bytes: usize) {
+        self.0.ledger.lock().discarded_bytes += bytes as u64;
     }
 
     /// Frees the buffers that have been idle for `age`.

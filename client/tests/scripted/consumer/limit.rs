@@ -127,6 +127,20 @@ async fn consumers_with_nothing_to_read_do_not_shrink_the_fetches_of_another() {
 }
 
 #[tokio::test]
+async fn a_batch_that_is_evicted_counts_as_discarded() {
+    let cluster = cluster(1, 1);
+    Data::new(1, 3 * MIB).fill(&cluster, 1);
+    let batch_bytes = cluster.partition(TOPIC, 0, |log| log.headers()[0].size_bytes()) as u64;
+    let limit = MemoryLimit::new(4 * MIB).unwrap();
+    let paused = member(&cluster, &limit, 500).await;
+    wait_until("the batch has arrived", || paused.status().last_fetch.is_some()).await;
+    paused.pause(&[tp(0)]).unwrap();
+    let mut busy = member(&cluster, &limit, 500).await;
+    Progress::default().read_to_end(&mut busy, &cluster).await;
+    assert_eq!([&paused, &busy].map(|it| it.memory_pool().metrics().discarded_bytes), [batch_bytes, 0]);
+}
+
+#[tokio::test]
 async fn the_lower_of_the_two_limits_applies() {
     let cluster = cluster(1, 1);
     Data::new(10, 10_000).fill(&cluster, 30);

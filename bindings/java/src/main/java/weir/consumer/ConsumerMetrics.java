@@ -44,6 +44,7 @@ final class ConsumerMetrics {
         {"memory-pool-prefetched", "Bytes of batches of which no record has been returned."},
         {"memory-pool-waiters", "Fetches and decompressions that wait for memory."},
         {"memory-pool-depleted-time-total", "The milliseconds during which there was a waiter."},
+        {"memory-pool-discarded-total", "Bytes of batches that were received and dropped unread, for example to free memory."},
     };
 
     private final Metrics metrics;
