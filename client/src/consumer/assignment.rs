@@ -9,9 +9,11 @@ use weir_protocol::wire::Uuid;
 
 use super::config::OffsetReset;
 use super::decode::{Decoder, Position};
+use super::memory::MemoryPool;
 use super::partition::{Consumed, Partition, Phase, Stop};
 use super::returned::Returned;
-use crate::cluster::{Backoff, Leadership, Metadata};
+use crate::cluster::{Backoff, Cluster, Leadership, Metadata};
+use crate::handling::Response;
 use crate::{Error, OffsetSpec, Result, TopicPartition};
 
 /// The most errors that are queued for the application's next polls. Further ones are only logged.
@@ -37,6 +39,9 @@ pub(super) struct Assignment {
     pub(super) decoder: Decoder,
     pub(super) returned: Returned,
     pub(super) consumed: Consumed,
+    /// The partitions whose position the current poll has advanced past offsets without a record to deliver: transaction
+    /// markers, aborted records and what compaction has removed. It stays empty unless the consumer follows Java's.
+    pub(super) skipped: BTreeSet<TopicPartition>,
     /// The errors that the next polls return.
     pub(super) errors: VecDeque<Error>,
     /// Whether any paused partition may still have prefetched data.
@@ -48,8 +53,8 @@ pub(super) struct Assignment {
     /// that poll's records.
     pub(super) sought: BTreeSet<TopicPartition>,
     pub(super) lookups: Lookups,
-    /// Whether the consumer behaves as Java's: it reports each failed attempt of a request, and validates a committed offset
-    /// against the leader's log whatever its leader epoch.
+    /// Whether the consumer behaves as Java's: it reports each failed attempt of a request, validates a committed offset
+    /// against the leader's log whatever its leader epoch, and ends a poll as soon as a position has advanced.
     pub(super) follows_java: bool,
     pub(super) is_metadata_stale: bool,
     /// Whether a partition was added since the last metadata refresh began.
@@ -61,17 +66,20 @@ pub(super) struct Assignment {
     pub(super) may_have_end: bool,
     reset: OffsetReset,
     backoff: Backoff,
+    /// Counts the bytes that are discarded.
+    pub(super) pool: MemoryPool,
     version: u64,
 }
 
 impl Assignment {
-    pub(super) fn new(reset: OffsetReset, backoff: Backoff) -> Self {
+    pub(super) fn new(reset: OffsetReset, backoff: Backoff, pool: MemoryPool) -> Self {
         Self {
             partitions: BTreeMap::new(),
             ready: VecDeque::new(),
             decoder: Decoder::default(),
             returned: Returned::default(),
             consumed: Consumed::default(),
+            skipped: BTreeSet::new(),
             errors: VecDeque::new(),
             has_paused_data: false,
             paused_when_revoked: BTreeSet::new(),
@@ -84,6 +92,7 @@ impl Assignment {
             may_have_end: false,
             reset,
             backoff,
+            pool,
             version: 0,
         }
     }
@@ -140,7 +149,8 @@ impl Assignment {
     pub(super) fn remove(&mut self, ids: &[TopicPartition]) {
         for id in ids {
             self.stop_decoding(id);
-            self.partitions.remove(id);
+            self.pool
+                .count_discarded(self.partitions.remove(id).map_or(0, |partition| partition.unread_bytes()));
             self.sought.remove(id);
         }
         self.ready.retain(|id| self.partitions.contains_key(id));
@@ -196,6 +206,7 @@ impl Assignment {
         self.stop_decoding(id);
         let version = self.next_version();
         if let Some(partition) = self.partitions.get_mut(id) {
+            self.pool.count_discarded(partition.unread_bytes());
             partition.rewind(partition.position.map_or(-1, |position| position.offset), version);
         }
     }
@@ -208,6 +219,7 @@ impl Assignment {
     fn stop_decoding(&mut self, id: &TopicPartition) {
         self.returned.remove(id);
         if self.decoder.current().is_some_and(|(current, _)| current == id) {
+            self.pool.count_discarded(self.decoder.unread_bytes());
             self.decoder.interrupt();
         }
     }
@@ -297,6 +309,7 @@ impl Assignment {
             return false;
         };
         let decoding = self.decoder.current().filter(|(current, _)| *current == id).map(|(_, end)| end);
+        self.pool.count_discarded(partition.unread_bytes());
         partition.rewind(decoding.or(partition.position).map_or(-1, |position| position.offset), version);
         true
     }
@@ -398,7 +411,12 @@ impl Assignment {
     }
 
     /// Updates the assigned partitions of `topics` from the cluster metadata that was requested for those topics.
-    pub(super) fn apply_metadata(&mut self, metadata: &Metadata, topics: &BTreeSet<Arc<str>>) {
+    pub(super) fn apply_metadata(
+        &mut self,
+        cluster: &Cluster,
+        metadata: &Metadata,
+        topics: &BTreeSet<Arc<str>>,
+    ) {
         self.metadata_failure = None;
         let ids: Vec<_> = self.partitions.keys().filter(|id| topics.contains(&id.topic)).cloned().collect();
         for id in &ids {
@@ -417,7 +435,7 @@ impl Assignment {
                         partition.version = version;
                     }
                     let version = partition.version;
-                    self.fail(id, version, &error);
+                    self.fail(id, version, &cluster.interpret(Response::MetadataTopic, error));
                     continue;
                 }
             };

@@ -24,7 +24,8 @@ pub use crate::cluster::{BrokerInfo, ClusterInfo, PartitionInfo, TopicInfo};
 use crate::cluster::{Cluster, retry};
 use crate::group::Subscription;
 pub use crate::group::{Assignments, GroupMember, Host, Hosting, Leave};
-use crate::{ClientConfig, Error, OffsetSpec, Offsets, Result, TopicPartition};
+pub use crate::handling::Handling;
+use crate::{ClientConfig, Error, OAuthToken, OffsetSpec, Offsets, Result, TopicPartition};
 
 /// Where reading continues in a partition that is assigned or sought.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -151,6 +152,11 @@ pub fn with_client(
 ) -> ConsumerConfig {
     config.client = change(config.client);
     config
+}
+
+/// What a token callback returns to fail the authentication with `reason`. An error of the callback would be retried instead.
+pub fn failed_token(reason: String) -> OAuthToken {
+    OAuthToken::failed(reason)
 }
 
 /// Gives the consumer a pool of its `buffer.memory` that borrows from `limit`.
@@ -367,6 +373,18 @@ impl Control {
     /// The state of the partition `id`, if it is assigned.
     pub fn partition_state(&self, id: &TopicPartition) -> Option<PartitionState> {
         self.shared.state.lock().assignment.partitions.get(id).map(|found| PartitionState::new(id, found))
+    }
+
+    /// The partitions whose position the last poll has advanced past offsets without a record, such as transaction markers.
+    /// With [`Hosting::follows_java`] that ends a poll, even if it has no records (KAFKA-12980). Otherwise there are none.
+    pub fn skipped(&self) -> Vec<PartitionState> {
+        let state = self.shared.state.lock();
+        let advanced = |id| {
+            let partition = state.assignment.partitions.get(id)?;
+            let (_, before) = partition.before_poll?;
+            (partition.position?.offset > before.offset).then(|| PartitionState::new(id, partition))
+        };
+        state.assignment.skipped.iter().filter_map(advanced).collect()
     }
 
     /// The states of all assigned partitions.

@@ -24,6 +24,7 @@ mod member;
 mod memory;
 mod partition;
 mod poll;
+mod quota;
 mod record;
 mod returned;
 mod shared;
@@ -126,6 +127,9 @@ impl Consumer {
 
     fn start(config: ConsumerConfig, cluster: Cluster, pool: MemoryPool, hosting: Option<Hosting>) -> Self {
         let follows_java = hosting.as_ref().is_some_and(|hosting| hosting.follows_java);
+        if follows_java {
+            cluster.follow_java(config.group_protocol);
+        }
         let settings = config.group_settings(hosting);
         let shared = Shared::new(config, cluster.clone(), pool);
         shared.state.lock().assignment.follows_java = follows_java;

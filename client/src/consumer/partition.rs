@@ -161,6 +161,11 @@ impl Partition {
         )
     }
 
+    /// Whether the position has reached the end offset of the last fetch.
+    pub(super) fn is_caught_up(&self) -> bool {
+        self.position.zip(self.end_offset).is_some_and(|(position, end_offset)| position.offset >= end_offset)
+    }
+
     pub(super) fn has_deliverable(&self) -> bool {
         self.paused_since.is_none() && (!self.queue.is_empty() || self.stop.is_some())
     }
@@ -207,6 +212,11 @@ impl Partition {
             Some(last) if chunk.spans.is_empty() => last.end = chunk.end,
             _ => self.queue.push_back(chunk),
         }
+    }
+
+    /// The size of the queued batches as received.
+    pub(super) fn unread_bytes(&self) -> usize {
+        self.queue.iter().map(Chunk::unread_bytes).sum()
     }
 
     /// Drops the partition's prefetched batches, so that it is fetched again from `offset`.

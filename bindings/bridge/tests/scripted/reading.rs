@@ -6,9 +6,9 @@ use weir_bridge::*;
 use weir_protocol::messages::{
     ApiKey, MetadataResponse, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeResponse,
 };
-use weir_protocol::records::Codec;
+use weir_protocol::records::{Codec, HEADER_SIZE_BYTES};
 
-use crate::broker::{Action, Cluster, TIMEOUT, batch};
+use crate::broker::{Action, Cluster, TIMEOUT, batch, builder, reseal};
 use crate::support::*;
 
 fn assigned(options: Options, partitions: &[i32]) -> Consumer {
@@ -41,6 +41,39 @@ fn a_poll_ends_with_the_record_that_reaches_its_bytes() {
 }
 
 #[test]
+fn a_compressed_byte_counts_once_toward_the_size_of_a_poll() {
+    let cluster = Cluster::start(1);
+    cluster.create_topic("t", 1);
+    cluster.append("t", 0, batch(Codec::Lz4, vec![vec![0; 10_000]; 900]));
+    let consumer = assigned(options(&cluster, Dialect::Java, &[]), &[0]);
+    let mut records = Vec::new();
+    for (bytes, count) in [(1_000_000, 100), (usize::MAX, 800)] {
+        poll(&consumer, &mut records, Limits { records: 1000, bytes }).unwrap();
+        assert_eq!(records.len(), count);
+    }
+}
+
+#[test]
+fn a_poll_of_java_returns_one_fetch_of_each_partition() {
+    let (cluster, one) = (Cluster::start(1), batch(Codec::None, [[0; 1000]]));
+    cluster.create_topic("t", 2);
+    for index in 0..12 {
+        cluster.append("t", index % 2, one.clone());
+    }
+    for (property, count) in [("max.partition.fetch.bytes", 4), ("fetch.max.bytes", 2)] {
+        let size = format!("{property}={}", 2 * one.len());
+        let consumer = assigned(options(&cluster, Dialect::Java, &[&size]), &[]);
+        consumer.assign(&[(t(0), at(0)), (t(1), at(0))]).unwrap();
+        until(|| (consumer.metrics().fetches >= 6).then_some(()));
+        let mut records = Vec::new();
+        for _ in 0..12 / count {
+            poll(&consumer, &mut records, ALL).unwrap();
+            assert_eq!(records.len(), count, "{property}");
+        }
+    }
+}
+
+#[test]
 fn polls_that_never_wait_read_everything_and_then_the_ends() {
     let cluster = cluster();
     let consumer =
@@ -57,6 +90,37 @@ fn polls_that_never_wait_read_everything_and_then_the_ends() {
             }
         });
     assert_eq!((seen, end), (vec![(0, 1), (1, 2)], Event::EndOfPartition { partition: t(1), offset: 2 }));
+}
+
+#[test]
+fn only_a_poll_of_java_ends_when_a_position_advances_without_a_record() {
+    let cluster = Cluster::start(1);
+    cluster.create_topic("t", 3);
+    cluster.append("t", 0, builder(Codec::None, [b"a"]).producer(1, 0, 0).transactional().build().unwrap());
+    cluster.partition("t", 0, |log| log.end_transaction(1, false));
+    // Compaction has removed all records of one batch, and the last record of another.
+    let header = batch(Codec::None, [b"a", b"b"])[..HEADER_SIZE_BYTES].to_vec();
+    cluster.append("t", 1, reseal(header, |header| header.record_count = 0));
+    cluster.append("t", 2, reseal(batch(Codec::Lz4, [b"a"]), |header| header.last_offset_delta = 1));
+    for (isolation, partition, start) in
+        [("committed", 0, 0), ("uncommitted", 0, 1), ("uncommitted", 1, 0), ("committed", 2, 1)]
+    {
+        let isolation = format!("isolation.level=read_{isolation}");
+        let [java, librdkafka] = [Dialect::Java, Dialect::Librdkafka].map(|dialect| {
+            let consumer = assigned(options(&cluster, dialect, &[&isolation]), &[]);
+            consumer.assign(&[(t(partition), at(start))]).unwrap();
+            consumer
+        });
+        let mut records = Vec::new();
+        assert_eq!(java.poll(&mut records, ALL, TIMEOUT), Ok(Step::Done(())));
+        let skipped = Vec::from_iter(java.skipped().into_iter().map(|it| (it.partition, it.position)));
+        assert_eq!((records.len(), skipped), (0, vec![(t(partition), Some(2))]));
+        assert_eq!((java.poll(&mut records, ALL, SLICE), java.skipped()), (Ok(Step::Pending), vec![]));
+        until(|| {
+            assert_eq!(librdkafka.poll(&mut records, ALL, SLICE), Ok(Step::Pending));
+            (librdkafka.positions()[&t(partition)].offset == 2).then_some(())
+        });
+    }
 }
 
 #[test]

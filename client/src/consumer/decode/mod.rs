@@ -69,15 +69,30 @@ pub(super) enum Outcome {
 pub(super) struct Sink<'a> {
     pub(super) records: &'a mut Vec<Record>,
     pub(super) max_records: usize,
+    /// The uncompressed bytes of records that may still be added. The record that uses them up is the last one.
+    pub(super) free_bytes: usize,
     /// Bytes that may still be decompressed or parsed. It bounds how long the consumer's state stays locked.
     pub(super) work_bytes: usize,
     /// The total size of the records that were added to the poll's result since this counter was last reset.
     pub(super) parsed_bytes: usize,
+    /// Whether a poll that reaches `max_records` leaves the position right after its last record, as Java's consumer does.
+    /// The next poll then skips the transaction markers that follow.
+    pub(super) stops_at_last_record: bool,
 }
 
 impl Sink<'_> {
     pub(super) fn is_full(&self) -> bool {
-        self.records.len() >= self.max_records || self.work_bytes == 0
+        self.records.len() >= self.max_records || self.free_bytes == 0 || self.work_bytes == 0
+    }
+
+    /// Whether the poll has to end before it advances `position` to `offset` without delivering a record.
+    fn ends_before(&self, position: &Position, offset: i64) -> bool {
+        self.stops_at_last_record && self.records.len() >= self.max_records && offset > position.offset
+    }
+
+    pub(super) fn push(&mut self, record: Record, size_bytes: usize) {
+        self.free_bytes = self.free_bytes.saturating_sub(size_bytes);
+        self.records.push(record);
     }
 
     pub(super) fn spend(&mut self, bytes: usize) {
@@ -140,6 +155,13 @@ impl Decoder {
     /// no batches or has no codec state allocated.
     pub(super) fn decompressed_bytes(&self) -> Option<usize> {
         self.workspace.as_ref().and(self.cursor.as_ref()).map(|cursor| cursor.decompressed_bytes)
+    }
+
+    /// The bytes of received batches that the decoder holds and has neither parsed nor decompressed.
+    pub(super) fn unread_bytes(&self) -> usize {
+        let Some(Cursor { chunk, batch, records, .. }) = &self.cursor else { return 0 };
+        let is_uncompressed = batch.as_ref().is_some_and(|batch| batch.decompression.is_none());
+        chunk.unread_bytes() + records.as_ref().filter(|_| is_uncompressed).map_or(0, |span| span.range.len())
     }
 
     /// Frees the codec's state unless a batch is using it.
@@ -211,6 +233,9 @@ impl Cursor {
         loop {
             let Some(batch) = &mut self.batch else {
                 if self.chunk.spans.is_empty() {
+                    if sink.ends_before(position, self.chunk.end.offset) {
+                        return Ok(Outcome::Full);
+                    }
                     advance(position, self.chunk.end);
                     return Ok(Outcome::Finished);
                 }
@@ -225,6 +250,9 @@ impl Cursor {
                     return Err(Failure::Corrupt(
                         "the batch has more records than its header says".to_owned(),
                     ));
+                }
+                if sink.ends_before(position, batch.header.next_offset()) {
+                    return Ok(Outcome::Full);
                 }
                 self.chunk
                     .advance(batch.decompression.as_ref().map_or(0, |decompression| decompression.unread));
@@ -312,7 +340,7 @@ impl Batch {
                     offset: parsed.offset.saturating_add(1),
                     epoch: self.header.partition_leader_epoch,
                 };
-                sink.records.push(Record::new(span, &self.header, parsed));
+                sink.push(Record::new(span, &self.header, parsed), size_bytes);
                 sink.parsed_bytes += size_bytes;
             }
             span.range.start += size_bytes;

@@ -112,7 +112,10 @@ impl<'a, 'g> BatchReader<'a, 'g> {
                     format!("the batch is corrupt: its length exceeds the {size} bytes that the broker has"),
                 );
             }
-            Ok(()) | Err(Halt::Unwanted) => {}
+            Err(Halt::Unwanted) => {
+                self.shared.account.pool.count_discarded(frame.remaining() - (remaining - size))
+            }
+            Ok(()) => {}
         }
         Ok(is_wanted && self.end.offset > start)
     }
@@ -231,7 +234,11 @@ impl<'a, 'g> BatchReader<'a, 'g> {
 
     /// Waits for memory for a batch. It first queues the batches received so far, so that it holds no memory while it waits.
     async fn admit(&mut self, cost: usize, header: &BatchHeader) -> Result<Charge, Halt> {
-        self.flush()?;
+        // Batches that were only skipped hold no memory. They are queued with the records that follow, so that a poll does
+        // not end between the two.
+        if self.open.is_some() {
+            self.flush()?;
+        }
         let Self { shared, id, version, .. } = *self;
         if cost > shared.account.pool.limit() {
             return Err(Halt::TooLarge { header: *header });
@@ -291,8 +298,12 @@ impl<'a, 'g> BatchReader<'a, 'g> {
         self.queued_offset = self.end.offset;
         let mut state = self.shared.state.lock();
         let served = state.assignment.next_version();
-        let partition = state.assignment.current(self.id, self.version).ok_or(Halt::Unwanted)?;
-        partition.push(Chunk { spans, end: self.end });
+        let chunk = Chunk { spans, end: self.end };
+        let Some(partition) = state.assignment.current(self.id, self.version) else {
+            self.shared.account.pool.count_discarded(chunk.unread_bytes());
+            return Err(Halt::Unwanted);
+        };
+        partition.push(chunk);
         partition.served = served;
         state.assignment.mark_ready(self.id);
         drop(state);

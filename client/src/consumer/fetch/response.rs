@@ -15,6 +15,7 @@ use crate::cluster::Measure;
 use crate::consumer::memory::Grant;
 use crate::consumer::partition::Stop;
 use crate::consumer::shared::Shared;
+use crate::handling::Response;
 use crate::{Error, IsolationLevel, TopicPartition};
 
 #[derive(Debug, Default)]
@@ -79,6 +80,9 @@ impl ResponseParser<'_, '_> {
         fetched: &mut (u64, u64),
     ) -> Result<bool, FrameError> {
         if !self.accept(id, wanted, &header) || header.records_bytes == 0 {
+            if header.records_bytes > 0 {
+                self.shared.account.pool.count_discarded(header.records_bytes);
+            }
             return Ok(false);
         }
         let aborted = if self.is_committed() { header.aborted } else { Some(Vec::new()) };
@@ -141,10 +145,11 @@ impl ResponseParser<'_, '_> {
                     ErrorCode::NONE | ErrorCode::OFFSET_OUT_OF_RANGE => ErrorCode::REPLICA_NOT_AVAILABLE,
                     code => code,
                 };
+                let error = Error::broker(format!("fetching {id} at offset {}", wanted.offset), code, None);
                 assignment.fail(
                     id,
                     wanted.version,
-                    &Error::broker(format!("fetching {id} at offset {}", wanted.offset), code, None),
+                    &shared.cluster.interpret(Response::FetchPartition, error),
                 );
             }
         });

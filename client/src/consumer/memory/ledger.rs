@@ -46,6 +46,7 @@ pub(super) struct Ledger {
     waiters: usize,
     depleted_since: Instant,
     depleted: Duration,
+    pub(super) discarded_bytes: u64,
 }
 
 /// The counters of one consumer's use of a memory pool.
@@ -58,6 +59,8 @@ pub(super) struct Balance {
     /// Whether the application is polling this consumer. Only then do other consumers leave free the memory that it waits
     /// for.
     pub(super) is_active: bool,
+    /// Whether this consumer has read all its partitions to their ends, and has received no batch since.
+    pub(super) is_caught_up: bool,
 }
 
 impl Ledger {
@@ -80,6 +83,7 @@ impl Ledger {
             waiters: 0,
             depleted_since: Instant::now(),
             depleted: Duration::ZERO,
+            discarded_bytes: 0,
         }
     }
 
@@ -94,8 +98,8 @@ impl Ledger {
 
     /// The most bytes that one consumer of this memory pool may prefetch.
     pub(super) fn allowance(&self) -> usize {
-        let reserve = self.loan.as_ref().map_or(usize::MAX, |loan| loan.reserve());
-        (((self.free() + self.prefetched) / 2).min(reserve) / self.accounts.len().max(1))
+        let share = self.loan.as_ref().map_or(usize::MAX, |loan| loan.prefetch_share());
+        (((self.free() + self.prefetched) / 2).min(share) / self.accounts.len().max(1))
             .min(self.max_allowance)
     }
 
@@ -124,6 +128,7 @@ impl Ledger {
                 prefetched: self.prefetched,
                 held: self.held_bytes,
                 is_open: !self.accounts.is_empty(),
+                is_reading: self.accounts.values().any(|balance| !balance.is_caught_up),
                 is_active: self.accounts.values().any(|balance| balance.is_active),
             });
         }
@@ -229,6 +234,7 @@ impl Ledger {
             idle_bytes: self.idle_bytes,
             detached_bytes: self.detached,
             waiters: self.waiters,
+            discarded_bytes: self.discarded_bytes,
             depleted: self.depleted
                 + if self.waiters > 0 { self.depleted_since.elapsed() } else { Duration::ZERO },
         }
