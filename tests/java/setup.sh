@@ -9,14 +9,15 @@ debian default-jdk-headless javac maven mvn
 home=$dir/java
 mkdir -p "$home"
 
-if ! done_with java-clients "$root/tests/java/clients/pom.xml"; then
+for name in clients soft; do
+  ! done_with "java-$name" "$root/tests/java/$name/pom.xml" || continue
   say "fetching releases of kafka-clients"
-  cp "$root/tests/java/clients/pom.xml" "$home/"
+  cp "$root/tests/java/$name/pom.xml" "$home/"
   again mvn -q -B -f "$home/pom.xml" dependency:copy >"$home/mvn.log" 2>&1 || { cat "$home/mvn.log" >&2; die "mvn failed"; }
-  mark_done java-clients "$root/tests/java/clients/pom.xml"
-fi
+  mark_done "java-$name" "$root/tests/java/$name/pom.xml"
+done
 
-mapfile -t sources < <(find "$root"/bindings/java/{src,pom.xml,checkstyle.xml} -type f | sort)
+mapfile -t sources < <(find "$root"/bindings/java/{src,pom.xml,checkstyle.xml} "$root/agent/src" -type f | sort)
 build=$home/build-$(stamp_of "${sources[@]}" | cut -c1-12)
 if [ ! -e "$build/done" ]; then
   say "building the Java consumer"

@@ -5,7 +5,7 @@ import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
 
-/** Runs Checks once for each class path, each in a loader of its own: `system|platform PATH[,PATH...] ARGUMENTS`. */
+/** Runs Checks, or -Dchecks=CLASS, once for each class path, each in a loader of its own: `system|platform PATH[,PATH...] ARGUMENTS`. */
 public final class InChildLoader {
     public static void main(String[] args) throws Exception {
         ClassLoader parent = args[0].equals("system") ? ClassLoader.getSystemClassLoader() : ClassLoader.getPlatformClassLoader();
@@ -16,7 +16,7 @@ public final class InChildLoader {
             }
             ClassLoader loader = new URLClassLoader(urls.toArray(new URL[0]), parent);
             Thread.currentThread().setContextClassLoader(loader);
-            loader.loadClass("Checks").getMethod("main", String[].class).invoke(null, (Object) Arrays.copyOfRange(args, 2, args.length));
+            loader.loadClass(System.getProperty("checks", "Checks")).getMethod("main", String[].class).invoke(null, (Object) Arrays.copyOfRange(args, 2, args.length));
         }
     }
 }

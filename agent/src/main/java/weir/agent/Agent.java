@@ -37,6 +37,9 @@ public final class Agent {
 
         @Override
         protected Class<?> findClass(String name) throws ClassNotFoundException {
+            if (name.equals(FetchProbe.class.getName())) {
+                return FetchProbe.class;
+            }
             return name.equals(Probe.class.getName()) ? Probe.class : super.findClass(name);
         }
     }

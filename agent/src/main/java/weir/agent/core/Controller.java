@@ -6,6 +6,7 @@ import java.util.Arrays;
 import java.util.List;
 import java.util.function.Consumer;
 import javax.management.MBeanServerFactory;
+import weir.agent.consumers.SoftLimitPart;
 import weir.agent.requests.RequestsPart;
 import weir.agent.window.WindowPart;
 
@@ -23,7 +24,7 @@ public final class Controller implements Consumer<String> {
     public Controller(Instrumentation jvm) {
         window = new WindowPart(jvm);
         requests = new RequestsPart(jvm);
-        parts = Arrays.asList(window, requests);
+        parts = Arrays.asList(window, requests, new SoftLimitPart(jvm));
         try {
             StatusProperty.publish(jvm, this::status);
         } catch (Exception | LinkageError e) {

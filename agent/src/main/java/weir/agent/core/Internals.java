@@ -34,13 +34,14 @@ public final class Internals {
             .invoke(jvm, module.invoke(Object.class), none, Collections.emptyMap(), opens, none, Collections.emptyMap());
     }
 
-    /** Defines a class in the opened package of a JDK class. Unlike a longer boot class path, this keeps class data sharing on. */
+    /** Defines a class in the opened package of another class. Unlike a longer boot class path, this keeps class data sharing on. */
     public static Class<?> define(Class<?> neighbour, byte[] bytes) throws ReflectiveOperationException {
         if (release() == 8) {
             Class<?> unsafe = Class.forName("sun.misc.Unsafe");
             Method define = method(unsafe, "defineClass", String.class, byte[].class, int.class, int.class, ClassLoader.class,
                 ProtectionDomain.class);
-            return (Class<?>) define.invoke(field(unsafe, "theUnsafe").get(null), null, bytes, 0, bytes.length, null, null);
+            return (Class<?>) define.invoke(field(unsafe, "theUnsafe").get(null), null, bytes, 0, bytes.length,
+                neighbour.getClassLoader(), neighbour.getClassLoader() == null ? null : neighbour.getProtectionDomain());
         }
         Object lookup = MethodHandles.class.getMethod("privateLookupIn", Class.class, MethodHandles.Lookup.class)
             .invoke(null, neighbour, MethodHandles.lookup());

@@ -8,7 +8,7 @@ import java.util.regex.Pattern;
 public final class Options {
     /** Two such windows hold the 128 KiB that java.net.Socket transfers at a time. */
     public static final int MIN_WINDOW_BYTES = 64 << 10;
-    private static final Pattern SIZE = Pattern.compile("([0-9]{1,10})(?:([kmg])(?:ib)?)?", Pattern.CASE_INSENSITIVE);
+    private static final Pattern SIZE = Pattern.compile("\\+?([0-9]{1,18})\\s*(?:b|([kmg]|t(?=ib))(?:ib)?)?", Pattern.CASE_INSENSITIVE);
     private int windowBytes = 256 << 10;
     private int requestBytes = 1 << 20;
 
@@ -35,18 +35,25 @@ public final class Options {
         return requestBytes;
     }
 
+    /** The bytes of a size such as 32MiB, in the forms that weir's native consumer accepts, or -1. */
+    public static long parseSize(String text) {
+        Matcher size = SIZE.matcher(text);
+        if (!size.matches()) {
+            return -1;
+        }
+        int shift = size.group(2) == null ? 0 : 10 * (1 + "kmgt".indexOf(size.group(2).toLowerCase(Locale.ROOT)));
+        long number = Long.parseLong(size.group(1));
+        return number <= Long.MAX_VALUE >> shift ? number << shift : -1;
+    }
+
     private static int size(String option, int minBytes, int maxBytes) {
         String value = option.substring(option.indexOf('=') + 1);
         if (value.equals("off")) {
             return 0;
         }
-        Matcher size = SIZE.matcher(value);
-        if (size.matches()) {
-            int shift = size.group(2) == null ? 0 : 10 * (1 + "kmg".indexOf(size.group(2).toLowerCase(Locale.ROOT)));
-            long number = Long.parseLong(size.group(1));
-            if (number <= maxBytes >> shift && number << shift >= minBytes) {
-                return (int) (number << shift);
-            }
+        long bytes = parseSize(value);
+        if (bytes >= minBytes && bytes <= maxBytes) {
+            return (int) bytes;
         }
         throw new IllegalArgumentException(
             "invalid option '" + Text.escape(option) + "': use " + (minBytes >> 10) + "KiB to " + (maxBytes >> 20) + "MiB, or off");

@@ -23,9 +23,14 @@ public abstract class Part {
     /** Adds the lines that follow the part's state in the status. */
     protected abstract void describe(List<String> lines) throws Exception;
 
-    final void turnOn(Options options) {
+    /** Never throws. It is public for weir-consumer.jar, which runs one part without a Controller. */
+    public final void turnOn(Options options) {
         try {
-            state = start(options);
+            state = "off";
+            String started = start(options);
+            if (!hasFailed()) {
+                state = started;
+            }
         } catch (Throwable e) {
             fail(e);
         }
@@ -65,8 +70,13 @@ public abstract class Part {
 
     private void fail(Throwable cause) {
         turnOff();
+        reportFailure(Text.reason(cause));
+    }
+
+    /** Sets the state and prints it. A part that calls this itself has made its patches do nothing. */
+    protected final void reportFailure(String reason) {
         if (!hasFailed()) {
-            state = "failed, and changes nothing: " + Text.reason(cause);
+            state = "failed, and changes nothing: " + reason;
         }
         System.err.println("weir-agent: " + name + ": " + state);
     }

@@ -5,11 +5,12 @@ import java.lang.instrument.Instrumentation;
 import java.lang.instrument.UnmodifiableClassException;
 import java.security.ProtectionDomain;
 import java.util.ArrayList;
-import java.util.HashSet;
 import java.util.List;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.function.BiFunction;
+import java.util.function.Consumer;
+import java.util.function.Predicate;
 import org.objectweb.asm.ClassReader;
 import org.objectweb.asm.ClassVisitor;
 import org.objectweb.asm.ClassWriter;
@@ -17,21 +18,38 @@ import org.objectweb.asm.ClassWriter;
 /** Patches classes by name, whether they are loaded now or later, and restores them. */
 public final class Patcher implements ClassFileTransformer {
     private final Instrumentation jvm;
-    private final List<String> names;
+    private final Predicate<String> names;
     private final BiFunction<ClassLoader, ClassVisitor, ClassVisitor> patch;
     private final Set<String> patched = ConcurrentHashMap.newKeySet();
+    private final Consumer<String> onFailure;
     private volatile String failure;
 
     /** The names have slashes. A patch throws if it does not recognize a class, and computes its own stack map frames. */
     public Patcher(Instrumentation jvm, List<String> names, BiFunction<ClassLoader, ClassVisitor, ClassVisitor> patch) {
+        this(jvm, names::contains, patch, null);
+    }
+
+    /** Unless {@code onFailure} is null, it takes the place of {@link #check}. It runs while the unrecognized class is being loaded. */
+    public Patcher(Instrumentation jvm, Predicate<String> names, BiFunction<ClassLoader, ClassVisitor, ClassVisitor> patch,
+            Consumer<String> onFailure) {
         this.jvm = jvm;
         this.names = names;
         this.patch = patch;
+        this.onFailure = onFailure != null ? onFailure : reason -> failure = reason;
+    }
+
+    /** Whether the classes of {@code loader} can refer to {@code type} by name. */
+    public static boolean sees(ClassLoader loader, Class<?> type) {
+        try {
+            return Class.forName(type.getName(), false, loader) == type;
+        } catch (ClassNotFoundException e) {
+            return false;
+        }
     }
 
     public void install() throws UnmodifiableClassException {
         jvm.addTransformer(this, true);
-        retransform(new HashSet<>(names));
+        retransform(names);
         check();
     }
 
@@ -39,7 +57,7 @@ public final class Patcher implements ClassFileTransformer {
         jvm.removeTransformer(this);
         failure = null;
         if (hasPatched()) {
-            retransform(patched);
+            retransform(patched::contains);
             patched.clear();
         }
     }
@@ -57,7 +75,7 @@ public final class Patcher implements ClassFileTransformer {
 
     @Override
     public byte[] transform(ClassLoader loader, String name, Class<?> loaded, ProtectionDomain domain, byte[] bytes) {
-        if (!names.contains(name)) {
+        if (name == null || !names.test(name)) {
             return null;
         }
         try {
@@ -67,15 +85,15 @@ public final class Patcher implements ClassFileTransformer {
             patched.add(name);
             return writer.toByteArray();
         } catch (Throwable e) {
-            failure = "unrecognized class " + name.replace('/', '.') + ": " + Text.reason(e);
+            onFailure.accept("unrecognized class " + name.replace('/', '.') + ": " + Text.reason(e));
             return null;
         }
     }
 
-    private void retransform(Set<String> wanted) throws UnmodifiableClassException {
+    private void retransform(Predicate<String> wanted) throws UnmodifiableClassException {
         List<Class<?>> classes = new ArrayList<>();
         for (Class<?> type : jvm.getAllLoadedClasses()) {
-            if (wanted.contains(type.getName().replace('.', '/'))) {
+            if (!type.isArray() && wanted.test(type.getName().replace('.', '/'))) {
                 classes.add(type);
             }
         }

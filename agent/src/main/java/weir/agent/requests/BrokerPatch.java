@@ -8,6 +8,7 @@ import org.objectweb.asm.MethodVisitor;
 import org.objectweb.asm.Opcodes;
 import org.objectweb.asm.Type;
 import weir.agent.Probe;
+import weir.agent.core.Patcher;
 
 /** Makes KafkaApis.handle and RemoteLogManager.asyncRead call the Probe first. */
 final class BrokerPatch extends ClassVisitor {
@@ -20,16 +21,8 @@ final class BrokerPatch extends ClassVisitor {
 
     BrokerPatch(ClassLoader loader, ClassVisitor next) {
         super(Opcodes.ASM9, next);
-        if (!seesProbe(loader)) {
+        if (!Patcher.sees(loader, Probe.class)) {
             throw new UnsupportedOperationException("its class loader does not see the agent");
-        }
-    }
-
-    private static boolean seesProbe(ClassLoader loader) {
-        try {
-            return Class.forName(Probe.class.getName(), false, loader) == Probe.class;
-        } catch (ClassNotFoundException e) {
-            return false;
         }
     }
 

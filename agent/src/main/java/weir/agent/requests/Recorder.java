@@ -8,6 +8,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.function.Consumer;
+import weir.agent.core.Members;
 import weir.agent.core.Text;
 
 /** Turns Kafka's requests and remote reads into rows of the table. It runs on Kafka's threads, so it never throws or logs. */

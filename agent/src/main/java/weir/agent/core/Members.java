@@ -1,4 +1,4 @@
-package weir.agent.requests;
+package weir.agent.core;
 
 import java.lang.reflect.AccessibleObject;
 import java.lang.reflect.Field;
@@ -6,10 +6,9 @@ import java.lang.reflect.Method;
 import java.util.Map;
 import java.util.Optional;
 import java.util.concurrent.ConcurrentHashMap;
-import weir.agent.core.Internals;
 
 /** Reads Kafka's objects by the names of their members, which are fields in some releases and methods in others. */
-final class Members {
+public final class Members {
     private static final ClassValue<Map<String, Optional<AccessibleObject>>> KNOWN =
         new ClassValue<Map<String, Optional<AccessibleObject>>>() {
             @Override
@@ -20,7 +19,7 @@ final class Members {
 
     private Members() {}
 
-    static Object get(Object owner, String name) throws ReflectiveOperationException {
+    public static Object get(Object owner, String name) throws ReflectiveOperationException {
         AccessibleObject member = member(owner.getClass(), name);
         if (member == null) {
             throw new UnsupportedOperationException(owner.getClass().getName() + " has no member " + name);
@@ -29,7 +28,7 @@ final class Members {
     }
 
     /** The first of these members that exists. Null if none does, or if the owner is null. */
-    static Object first(Object owner, String... names) throws ReflectiveOperationException {
+    public static Object first(Object owner, String... names) throws ReflectiveOperationException {
         for (String name : names) {
             if (owner != null && member(owner.getClass(), name) != null) {
                 return get(owner, name);

@@ -1,0 +1,15 @@
+package weir.agent.consumers;
+
+/** The MBean {@code weir:type=SoftLimit}: the limit that {@code -Dweir.memory} sets for Kafka's own consumers. */
+public interface SoftLimitMXBean {
+    /** Always "soft": the consumers can exceed the limit. */
+    String getKind();
+
+    long getLimitBytes();
+
+    /** The fetch responses that the consumers refer to, as of the last poll or response of each. */
+    long getUsedBytes();
+
+    /** The consumers that have fetched, and have been neither closed nor collected. */
+    long getConsumers();
+}

@@ -1,0 +1,151 @@
+"""The soft limit of Kafka's own consumer: in weir-agent.jar, and as the fallback of weir-consumer.jar."""
+
+import fcntl
+import hashlib
+import subprocess
+import zipfile
+from pathlib import Path
+
+import pytest
+
+from java.test_consumer import JARS
+from java.test_frameworks import relocated_jar
+from weirtest import agent, batches, brokers, jvm
+from weirtest.cluster import Cluster
+from weirtest.kit import WAIT, check, equal, wait_until
+from weirtest.weir import Weir
+from weirtest.wire import Wire
+
+pytestmark = pytest.mark.jvm
+
+SOURCES = [Path(__file__).parent / "soft/SoftChecks.java", Path(__file__).parent / "clients/InChildLoader.java"]
+LIMIT = "-Dweir.memory=32MiB"
+LOG_LINE = "a share of weir.memory=33554432, a soft limit"
+SOFT = "weir: -Dweir.memory is a soft limit for the consumer "
+PARTITIONS, BATCHES = 16, 32
+
+
+def full(*values):
+    return pytest.param(*values, marks=pytest.mark.full)
+
+
+@pytest.fixture(scope="session")
+def classes(weir_jar):
+    """The directories of SoftChecks, for Java 8 and release 2.8, and of InChildLoader."""
+    home = JARS.with_name("soft-" + hashlib.sha256(b"".join(it.read_bytes() for it in SOURCES)).hexdigest()[:12])
+    with open(home.with_suffix(".lock"), "w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        for source, release, name in zip(SOURCES, ("8", "11"), ("checks", "launcher")):
+            if not (home / name / f"{source.stem}.class").exists():
+                subprocess.run(["javac", *(f"-J{it}" for it in agent.QUICK), "--release", release, "-Xlint:-options", "-d", home / name,
+                                "-cp", JARS / "kafka-clients-2.8.2.jar", source], check=True)
+    return home
+
+
+class Application:
+    """One broker, or the `nodes`, with the topics of SoftChecks."""
+
+    def __init__(self, test, classes, nodes=None):
+        self.test, self.classes = test, classes
+        self.nodes = nodes or [Weir(test, overrides={"group.initial.rebalance.delay.ms": 0})]
+        batch, clients = batches.build([bytes(16 << 10)] * 4), [Wire(it.bootstrap) for it in self.nodes]
+        equal([clients[0].create_topic("empty"), clients[0].create_topic("backlog", PARTITIONS)], [0, 0], "the errors of CreateTopics")
+        for partition in range(PARTITIONS):
+            [leader] = wait_until(lambda number=partition: [it for it in clients if it.offset_for("backlog", number, -1)[0] == 0], "a leader")
+            equal({leader.produce("backlog", partition, batch)[0] for _ in range(BATCHES)}, {0}, "the errors of Produce")
+        for client in clients:
+            client.close()
+
+    def jars(self, version):
+        return [self.classes / "checks", JARS / f"kafka-clients-{version}.jar", *JARS.glob("slf4j-*.jar")]
+
+    def command(self, release, options, jars, checks, *properties, parent=None):
+        """With `parent`, Kafka is in a child of that class loader."""
+        path = ":".join(map(str, jars))
+        main = ["-Dchecks=SoftChecks", "-cp", self.classes / "launcher", "InChildLoader", parent, path] if parent else ["-cp", path, "SoftChecks"]
+        return [*brokers.DIE_WITH_PARENT, agent.java(release), *agent.QUICK, "-XX:MarkSweepDeadRatio=0", "-Xmx1g",
+                *options, *main, checks, f"bootstrap.servers={self.nodes[0].bootstrap}", *properties]
+
+    def run(self, *arguments, **options):
+        """Takes the arguments of `command`. Returns the log, and the lines that weir prints itself."""
+        done = subprocess.run(self.command(*arguments, **options), stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=4 * WAIT,
+                              check=False)
+        check(done.returncode == 0, done.stdout, done.stderr[-2000:])
+        for line in done.stdout.splitlines():
+            self.test.prove(line.removeprefix("proved: "))
+        return done.stderr, [line for line in done.stderr.splitlines() if line.startswith("weir")]
+
+
+def test_the_policy(test):
+    test.driver(agent.java(17), *agent.QUICK, "-ea", "-cp", f"{agent.jar().parent}/tests:{agent.jar()}", "weir.agent.consumers.Simulation",
+                test.seed, 30 if test.full else 4, timeout=500)
+
+
+@pytest.mark.seconds(10)
+@pytest.mark.parametrize(("release", "version", "protocol"), [
+    (8, "2.8.2", None), (17, "4.4.0", "consumer"), full(8, "3.9.2", "classic"), full(25, "4.4.0", "classic"),
+    *(full(17, version, None) for version in ("3.1.2", "3.3.2", "3.4.0", "3.5.2", "3.6.2", "3.7.0", "3.8.1", "4.0.0", "4.1.0", "4.2.0", "4.3.1"))])
+def test_the_limit_is_divided_by_demand(test, classes, release, version, protocol):
+    app = Application(test, classes)
+    log, lines = app.run(release, [agent.flag(), LIMIT], app.jars(version), "limited,backlog,minBytes,neighbours",
+                         *[f"group.protocol={protocol}"] * bool(protocol))
+    check(LOG_LINE in log and not lines, lines, log[-2000:])
+
+
+@pytest.mark.full
+def test_with_apache_kafkas_broker(test, classes):
+    with brokers.shared("kafka-4.4.0", {}, test.scratch / "broker", heap="512m", java_options=jvm.quick("4.4.0")) as broker:
+        app = Application(test, classes, [broker])
+        for version in ("2.8.2", "3.9.2", "4.4.0"):
+            app.run(17, [agent.flag(), LIMIT], app.jars(version), "limited,backlog,minBytes,neighbours")
+
+
+@pytest.mark.full
+def test_each_broker_counts(test, classes):
+    with Cluster(test) as cluster:
+        app = Application(test, classes, list(cluster.brokers.values()))
+        for version in ("2.8.2", "4.4.0"):
+            app.run(17, [agent.flag(), LIMIT], app.jars(version), "backlog")
+
+
+@pytest.mark.full
+def test_the_backlog_needs_a_limit(test, classes):
+    app = Application(test, classes)
+    app.run(17, [agent.flag()], app.jars("3.9.2"), "unchanged,unlimited")
+
+
+def test_a_relocated_kafka_in_a_loader_that_does_not_see_the_agent(test, classes):
+    app = Application(test, classes)
+    checks, kafka, *logging = app.jars("3.5.2")
+    app.run(17, [agent.flag(), LIMIT], [relocated_jar(test, [checks, kafka], "app/"), *logging], "limited", parent="platform")
+
+
+@pytest.mark.parametrize(("old", "new", "limit", "expected"), [
+    (b"createFetchRequest", b"createFetchRequesT", LIMIT, "unrecognized class"),
+    full(b"nextInLineFetch", b"nextInLineFetcH", LIMIT, "unrecognized Kafka release"),
+    full(b"", b"", "-Dweir.memory=32MB", "invalid -Dweir.memory=32MB")], ids=["method", "field", "size"])
+def test_an_unrecognized_release_gets_one_line_and_no_change(test, classes, old, new, limit, expected):
+    app, fork = Application(test, classes), test.scratch / "fork.jar"
+    with zipfile.ZipFile(JARS / "kafka-clients-3.9.2.jar") as source, zipfile.ZipFile(fork, "w") as target:
+        for name in source.namelist():
+            if "/consumer/internals/" in name:
+                target.writestr(name, source.read(name).replace(old, new))
+    _, lines = app.run(17, [agent.flag(), limit], [fork, *app.jars("3.9.2")], "unchanged")
+    check(len(lines) == 1 and "consumers: failed, and changes nothing: " + expected in lines[0], lines)
+
+
+def test_attach_limits_a_running_consumer_and_detach_ends_that(test, classes):
+    app = Application(test, classes)
+    with subprocess.Popen(app.command(17, [LIMIT], app.jars("3.9.2"), "onDemand", "fetch.max.wait.ms=10"), text=True, stdin=subprocess.PIPE,
+                          stdout=subprocess.PIPE, stderr=(test.scratch / "errors").open("w")) as process:
+        def first_poll():
+            print(file=process.stdin, flush=True)
+            return int(process.stdout.readline())
+        alone = int(process.stdout.readline())
+        check("consumers: soft limit of 33554432 bytes" in agent.run("attach", process.pid))
+        check(first_poll() < alone / 8)
+        equal(agent.rows(agent.run("status", process.pid), "fetched")[0]["consumers"], "1", "the consumers")
+        check("consumers: off" in agent.run("detach", process.pid))
+        equal(first_poll(), alone, "the records of a fetch")
+        process.communicate()
+    test.prove("attach lowers the fetches of a running consumer, the status says that the limit is soft, and detach restores them")
