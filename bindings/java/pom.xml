@@ -58,8 +58,53 @@
             <arg>-Xlint:all</arg>
             <!-- Code that is compiled to plain calls starts faster. -->
             <arg>-XDstringConcat=inline</arg>
+            <!-- Each execution reads the other's classes, and writes only its own. -->
+            <arg>-implicit:none</arg>
           </compilerArgs>
+          <compileSourceRoots>
+            <root>${project.basedir}/src/main/java</root>
+            <root>${project.basedir}/../../agent/src/main/java</root>
+          </compileSourceRoots>
         </configuration>
+        <executions>
+          <execution>
+            <id>default-compile</id>
+            <configuration>
+              <includes><include>weir/consumer/**</include><include>weir/jni/**</include></includes>
+              <excludes>
+                <exclude>weir/consumer/Consumers.java</exclude>
+                <exclude>weir/consumer/Log.java</exclude>
+                <exclude>weir/consumer/UnsupportedException.java</exclude>
+              </excludes>
+            </configuration>
+          </execution>
+          <!-- All that runs before weir's consumer is chosen, and the agent's soft limit for the fallback. -->
+          <execution>
+            <id>java-8</id>
+            <phase>compile</phase>
+            <goals><goal>compile</goal></goals>
+            <configuration>
+              <release>8</release>
+              <!-- ASM has an annotation attribute that Java 8 lacks. -->
+              <compilerArgs combine.children="append"><arg>-Xlint:-options,-classfile</arg></compilerArgs>
+              <includes>
+                <include>weir/consumer/Consumers.java</include>
+                <include>weir/consumer/Log.java</include>
+                <include>weir/consumer/UnsupportedException.java</include>
+                <include>weir/hook/**</include>
+                <include>org/**</include>
+                <include>weir/agent/FetchProbe.java</include>
+                <include>weir/agent/consumers/**</include>
+                <include>weir/agent/core/Internals.java</include>
+                <include>weir/agent/core/Members.java</include>
+                <include>weir/agent/core/Options.java</include>
+                <include>weir/agent/core/Part.java</include>
+                <include>weir/agent/core/Patcher.java</include>
+                <include>weir/agent/core/Text.java</include>
+              </includes>
+            </configuration>
+          </execution>
+        </executions>
       </plugin>
       <plugin>
         <artifactId>maven-antrun-plugin</artifactId>
@@ -101,6 +146,7 @@
           <archive>
             <manifestEntries>
               <Premain-Class>weir.hook.Agent</Premain-Class>
+              <Can-Retransform-Classes>true</Can-Retransform-Classes>
               <Implementation-Version>${project.version}</Implementation-Version>
             </manifestEntries>
           </archive>
@@ -118,6 +164,8 @@
               <minimizeJar>true</minimizeJar>
               <relocations>
                 <relocation><pattern>org.objectweb.asm</pattern><shadedPattern>weir.hook.asm</shadedPattern></relocation>
+                <!-- weir-agent.jar may be in the same JVM. -->
+                <relocation><pattern>weir.agent</pattern><shadedPattern>weir.hook.agent</shadedPattern></relocation>
               </relocations>
               <filters>
                 <filter><artifact>org.ow2.asm:*</artifact><excludes><exclude>module-info.class</exclude><exclude>META-INF/**</exclude></excludes></filter>

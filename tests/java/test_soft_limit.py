@@ -2,6 +2,7 @@
 
 import fcntl
 import hashlib
+import shutil
 import subprocess
 import zipfile
 from pathlib import Path
@@ -149,3 +150,41 @@ def test_attach_limits_a_running_consumer_and_detach_ends_that(test, classes):
         equal(first_poll(), alone, "the records of a fetch")
         process.communicate()
     test.prove("attach lowers the fetches of a running consumer, the status says that the limit is soft, and detach restores them")
+
+
+@pytest.mark.parametrize(("release", "version", "options", "reason"), [
+    (8, "3.9.2", [], "Java before 11"), (17, "3.1.2", [], "kafka-clients 3.1.2 is not supported"),
+    (17, "3.4.0", ["-Dweir.tmpdir=/proc"], "-Dweir.tmpdir must name a writable directory"),
+    full(8, "2.8.2", [], "Java before 11"), full(8, "3.5.2", [], "Java before 11"),
+    full(17, "4.4.0", ["-Dos.name=FreeBSD"], "no native library for FreeBSD")], ids=str)
+def test_the_consumers_jar_falls_back_to_the_soft_limit(test, weir_jar, classes, release, version, options, reason):
+    app = Application(test, classes)
+    log, lines = app.run(release, [f"-javaagent:{weir_jar}", LIMIT, *options], app.jars(version), "limited,refused")
+    check(LOG_LINE in log and lines and all(line.startswith(SOFT) and reason in line for line in lines), lines)
+
+
+def test_the_advice_for_musl_and_a_limit_that_the_application_sets(test, weir_jar, classes):
+    """The build's own jar has an empty library, which no loader accepts. The JVM maps a file with the name of musl's loader."""
+    app = Application(test, classes)
+    musl = shutil.copy(next(Path("/usr/lib").glob("*/libdl.so.2")), test.scratch / "ld-musl-any.so.1")
+    command = app.command(17, [f"-javaagent:{weir_jar.parent.with_name(weir_jar.name)}", "-Dorg.slf4j.simpleLogger.logFile=System.out"],
+                          app.jars("4.4.0"), "setLate,limited")
+    out = test.run(*command, env={"LD_PRELOAD": str(musl)})
+    check("is a soft limit: cannot load the native library" in out and "uses musl" in out and "weir.tmpdir" not in out, out[-3000:])
+    test.prove("on musl the warning recommends glibc, and the soft limit starts with the first consumer that needs it")
+
+
+def test_the_advice_for_msk_iam(test, weir_jar, classes):
+    app = Application(test, classes)
+    login = 'sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required username="a" password="b";'
+    _, lines = app.run(17, [f"-javaagent:{weir_jar}", LIMIT], app.jars("3.9.2"), "refused", "security.protocol=SASL_PLAINTEXT",
+                       "sasl.mechanism=AWS_MSK_IAM", login)
+    check(len(lines) == 1 and lines[0].startswith(SOFT) and "IAMOAuthBearerLoginCallbackHandler" in lines[0], lines)
+
+
+@pytest.mark.parametrize("first", ["consumer", full("agent")])
+def test_both_jars_apply_the_limit_once(test, weir_jar, classes, first):
+    app, flags = Application(test, classes), [f"-javaagent:{weir_jar}", agent.flag()]
+    log, lines = app.run(17, [*(flags if first == "consumer" else flags[::-1]), LIMIT, "-Dweir.tmpdir=/proc"], app.jars("3.9.2"), "limited",
+                         parent="system")
+    check(log.count(LOG_LINE) == 1 and len(lines) == 1 and lines[0].startswith(SOFT), lines, log[-2000:])

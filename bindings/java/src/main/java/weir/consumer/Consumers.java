@@ -1,22 +1,29 @@
 package weir.consumer;
 
 import java.io.IOException;
+import java.util.Map;
 import java.util.function.Supplier;
 import org.apache.kafka.clients.consumer.ConsumerConfig;
 import org.apache.kafka.common.KafkaException;
 import org.apache.kafka.common.config.ConfigException;
 import org.apache.kafka.common.serialization.Deserializer;
+import weir.hook.Jdk;
+import weir.hook.SoftFallback;
 import weir.jni.Native;
 
-/** Chooses between weir's consumer and Kafka's. It must link with any release of Kafka. */
+/** Chooses between weir's consumer and Kafka's. It must link with any release of Kafka, and on Java 8, where little else here loads. */
 public final class Consumers {
+    private static final String OLD_JAVA = "Java before 11 is not supported; use 11 or newer";
+
     private Consumers() {
     }
 
     /** The delegate of a KafkaConsumer. */
     public static Object create(Object config, Object keys, Object values, Supplier<Object> stock) {
         try {
+            checkJava();
             Releases.check();
+            checkMechanism((ConsumerConfig) config);
             Native.load();
             return WeirConsumer.create((ConsumerConfig) config, (Deserializer<?>) keys, (Deserializer<?>) values);
         } catch (UnsupportedException e) {
@@ -30,7 +37,7 @@ public final class Consumers {
     /** For a release whose consumer cannot be replaced. */
     public static void checkOldRelease(Object config) {
         try {
-            refuseOrWarn((ConsumerConfig) config, Releases.unsupported());
+            refuseOrWarn((ConsumerConfig) config, Jdk.runsNativeConsumer() ? Releases.unsupported() : OLD_JAVA);
         } catch (KafkaException e) {
             // The constructor wraps it.
             throw (ConfigException) e.getCause();
@@ -38,17 +45,46 @@ public final class Consumers {
         ((ConsumerConfig) config).logUnused();
     }
 
+    private static void checkJava() throws UnsupportedException {
+        if (!Jdk.runsNativeConsumer()) {
+            throw new UnsupportedException(OLD_JAVA);
+        }
+    }
+
+    private static void checkMechanism(ConsumerConfig config) throws UnsupportedException {
+        boolean usesSasl = config.getString("security.protocol").regionMatches(true, 0, "SASL_", 0, 5);
+        if (usesSasl && "AWS_MSK_IAM".equals(config.getString("sasl.mechanism"))) {
+            throw new UnsupportedException("the mechanism AWS_MSK_IAM is not supported; use OAUTHBEARER with Kafka's "
+                + "OAuthBearerLoginModule, and set sasl.login.callback.handler.class and sasl.client.callback.handler.class to "
+                + "software.amazon.msk.auth.iam.IAMOAuthBearerLoginCallbackHandler");
+        }
+    }
+
     private static void refuseOrWarn(ConsumerConfig config, String reason) {
-        String byDefault = System.getProperty("weir." + Settings.BUFFER_MEMORY);
-        if ((Settings.isForProducer(config) ? byDefault : Settings.own(config, Settings.BUFFER_MEMORY)) != null) {
+        if (demandsHardLimit(config)) {
             String message = "buffer.memory is set, but weir's consumer cannot be used: " + reason;
             throw new KafkaException(Settings.CONSTRUCTION_FAILED, new ConfigException(message));
         }
+        // The application may have set the property after the JVM's startup.
+        SoftFallback.start();
+        boolean isSoft = SoftFallback.isOn();
         if (System.getProperty("weir.memory") != null) {
             // The application's logging may hide a warning.
-            System.err.println("weir: -Dweir.memory does not apply to the consumer " + config.getString("client.id")
-                + ", so its memory is not bounded: " + reason);
+            String consumer = "the consumer " + config.getString("client.id");
+            System.err.println("weir: -Dweir.memory " + (isSoft ? "is a soft limit for " + consumer + ": "
+                : "does not apply to " + consumer + ", so its memory is not bounded: ") + reason);
         }
-        new Log(config).warn("Using Kafka's own consumer, whose memory is not bounded: " + reason, null);
+        String limit = isSoft ? "for which weir.memory is a soft limit" : "whose memory is not bounded";
+        new Log(config).warn("Using Kafka's own consumer, " + limit + ": " + reason, null);
+    }
+
+    /** Whether buffer.memory is set, and not for a producer that shares the properties. Java 8 cannot load Settings to ask it. */
+    private static boolean demandsHardLimit(ConsumerConfig config) {
+        Map<String, Object> given = config.originals();
+        Object size = given.get(Settings.BUFFER_MEMORY);
+        String text = String.valueOf(size).trim();
+        boolean isForProducer = given.containsKey("key.serializer") || given.containsKey("value.serializer")
+            || text.matches("\\d{1,7}") && Integer.parseInt(text) < Settings.MIN_BUFFER_BYTES;
+        return size != null && !isForProducer || System.getProperty("weir." + Settings.BUFFER_MEMORY) != null;
     }
 }

@@ -16,7 +16,13 @@ public final class Agent implements ClassFileTransformer {
     }
 
     public static void premain(String arguments, Instrumentation instrumentation) {
-        instrumentation.addTransformer(new Agent());
+        try {
+            instrumentation.addTransformer(new Agent());
+            SoftFallback.install(instrumentation);
+        } catch (Throwable e) {
+            // An exception from premain would abort the JVM.
+            System.err.println("weir: the agent has not started: " + e);
+        }
     }
 
     @Override
@@ -33,7 +39,8 @@ public final class Agent implements ClassFileTransformer {
             }
         } catch (IOException | RuntimeException e) {
             // The JVM would drop the exception, and the application's logging may not be loaded yet.
-            System.err.println("weir: cannot change " + name + ", so no memory limit applies to its consumers: " + e);
+            String limit = SoftFallback.isOn() ? "only a soft limit" : "no memory limit";
+            System.err.println("weir: cannot change " + name + ", so " + limit + " applies to its consumers: " + e);
         }
         return null;
     }
@@ -62,7 +69,7 @@ public final class Agent implements ClassFileTransformer {
         }
         if (hasCreator) {
             String create = kafka + Creators.SUFFIX + ".create(L" + config + ";";
-            return consumer.redirect(create, HOOK, "create", "(" + OBJECT.repeat(4) + ")" + OBJECT);
+            return consumer.redirect(create, HOOK, "create", "(" + OBJECT + OBJECT + OBJECT + OBJECT + ")" + OBJECT);
         }
         // In earlier releases, which are not supported, the constructor ends with this call.
         return consumer.redirect(config + ".logUnused()V", HOOK, "checkOldRelease", "(" + OBJECT + ")V");

@@ -11,13 +11,13 @@ final class BindingLoader extends ClassLoader {
     private final Relocation relocation;
 
     BindingLoader(ClassLoader kafka, Relocation relocation) {
-        super("weir", kafka);
+        super(kafka);
         this.relocation = relocation;
     }
 
     @Override
     protected Class<?> loadClass(String name, boolean resolve) throws ClassNotFoundException {
-        if (name.startsWith("weir.jni.")) {
+        if (name.startsWith("weir.jni.") || name.startsWith("weir.hook.")) {
             return Class.forName(name);
         }
         if (!name.startsWith(PACKAGE)) {
@@ -40,7 +40,7 @@ final class BindingLoader extends ClassLoader {
             if (in == null) {
                 throw new ClassNotFoundException(name);
             }
-            byte[] bytes = relocation.apply(in.readAllBytes());
+            byte[] bytes = relocation.apply(Jdk.readAll(in));
             return defineClass(name, bytes, 0, bytes.length, Hook.class.getProtectionDomain());
         } catch (IOException e) {
             throw new ClassNotFoundException(name, e);

@@ -5,9 +5,10 @@ import java.io.IOException;
 import java.io.InputStream;
 import java.lang.invoke.MethodHandle;
 import java.lang.invoke.MethodHandles;
-import java.lang.invoke.MethodType;
+import java.lang.reflect.Method;
 import java.net.URL;
 import java.util.Collections;
+import weir.agent.core.Internals;
 
 /** The two classes that are named ConsumerDelegateCreator: this jar's, and Kafka's, which it hides. */
 final class Creators {
@@ -28,10 +29,10 @@ final class Creators {
             String root = Relocation.of(configClass).kafka.replace('/', '.');
             Class<?> delegate = Class.forName(root + ".clients.consumer.internals.ConsumerDelegate", false, kafka);
             Class<?> deserializer = Class.forName(root + ".common.serialization.Deserializer", false, kafka);
-            MethodHandles.Lookup inKafka = MethodHandles.privateLookupIn(delegate, MethodHandles.lookup());
-            Class<?> stock = defineStock(inKafka);
-            MethodType type = MethodType.methodType(delegate, configClass, deserializer, deserializer);
-            MethodHandle create = inKafka.findVirtual(stock, "create", type);
+            Class<?> stock = defineStock(delegate);
+            Method method = stock.getMethod("create", configClass, deserializer, deserializer);
+            method.setAccessible(true);
+            MethodHandle create = MethodHandles.lookup().unreflect(method);
             return create.invokeWithArguments(stock.getConstructor().newInstance(), config, keys, values);
         } catch (RuntimeException | Error e) {
             throw e;
@@ -41,15 +42,15 @@ final class Creators {
     }
 
     /** Defines Kafka's creator under another name, in its own package, where it may call the consumers' constructors. */
-    private static synchronized Class<?> defineStock(MethodHandles.Lookup inKafka) throws IOException, IllegalAccessException {
-        ClassLoader kafka = inKafka.lookupClass().getClassLoader();
-        String name = inKafka.lookupClass().getName().replace('.', '/') + "Creator";
+    private static synchronized Class<?> defineStock(Class<?> delegate) throws IOException, ReflectiveOperationException {
+        ClassLoader kafka = delegate.getClassLoader();
+        String name = delegate.getName().replace('.', '/') + "Creator";
         String stockName = name.replace("ConsumerDelegateCreator", "StockKafkaDelegateMaker");
         Class<?> defined = findDefined(stockName.replace('/', '.'), kafka);
         if (defined != null) {
             return defined;
         }
-        return inKafka.defineClass(new ClassFile(find(kafka, name, false)).rename(text -> text.replace(name, stockName)));
+        return Internals.define(delegate, new ClassFile(find(kafka, name, false)).rename(text -> text.replace(name, stockName)));
     }
 
     /** The class that {@code loader} itself has defined under this name, or null. */
@@ -68,7 +69,7 @@ final class Creators {
         byte[] found = null;
         for (URL url : Collections.list(loader.getResources(name + ".class"))) {
             try (InputStream in = url.openStream()) {
-                byte[] bytes = in.readAllBytes();
+                byte[] bytes = Jdk.readAll(in);
                 boolean isBetter = found == null || url.toString().equals(sibling.replace("Delegate.class", "DelegateCreator.class"));
                 if (isBetter && new ClassFile(bytes).texts().contains(Hook.class.getName()) == isOwn) {
                     found = bytes;

@@ -32,8 +32,10 @@ final class Escapes {
         }
         if (outermost >= 0) {
             String caller = outermost + 1 < stack.length ? ", created by " + stack[outermost + 1].getClassName() : "";
-            System.err.println("weir: -D" + limit + " does not apply to " + stack[outermost].getClassName() + caller
-                + ": weir cannot replace this consumer, so its memory is not bounded");
+            boolean isSoft = name.endsWith(COLLECTOR) && SoftFallback.isOn();
+            System.err.println("weir: -D" + limit + (isSoft ? " is a soft limit for " : " does not apply to ")
+                + stack[outermost].getClassName() + caller + ": weir cannot replace this consumer"
+                + (isSoft ? "" : ", so its memory is not bounded"));
         }
     }
 }

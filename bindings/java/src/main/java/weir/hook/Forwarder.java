@@ -28,7 +28,8 @@ final class Forwarder extends ClassVisitor implements Opcodes {
         super(ASM9, next);
         owner = kafka + Relocation.CONSUMER;
         consumer = kafka + "/clients/consumer/Consumer";
-        constructor = "(L" + kafka + Relocation.CONFIG + ";" + ("L" + kafka + "/common/serialization/Deserializer;").repeat(2) + ")V";
+        String deserializer = "L" + kafka + "/common/serialization/Deserializer;";
+        constructor = "(L" + kafka + Relocation.CONFIG + ";" + deserializer + deserializer + ")V";
     }
 
     @Override

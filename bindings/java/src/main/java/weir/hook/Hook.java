@@ -9,7 +9,7 @@ import java.util.function.Supplier;
  */
 public final class Hook {
     /** The class weir.consumer.Consumers that is linked with a ConsumerConfig class. */
-    private static final ClassValue<Class<?>> CONSUMERS = new ClassValue<>() {
+    private static final ClassValue<Class<?>> CONSUMERS = new ClassValue<Class<?>>() {
         @Override
         protected Class<?> computeValue(Class<?> config) {
             ClassLoader kafka = config.getClassLoader();

@@ -4,11 +4,12 @@ import java.io.FileNotFoundException;
 import java.io.IOException;
 import java.io.InputStream;
 import java.lang.invoke.MethodHandles;
-import java.lang.invoke.MethodType;
+import java.lang.reflect.Constructor;
 import java.lang.reflect.Field;
 import java.lang.reflect.InvocationHandler;
 import java.lang.reflect.Method;
 import java.lang.reflect.Modifier;
+import weir.agent.core.Internals;
 
 /** Not for applications. It completes a KafkaConsumer of a release before 3.7, whose constructor the {@link Forwarder} has replaced. */
 public final class OldConsumers implements InvocationHandler {
@@ -30,9 +31,9 @@ public final class OldConsumers implements InvocationHandler {
             Class<?> configClass = Hook.configClass(config);
             Class<?> stock = defineStock(kafkaClass(config, Relocation.CONSUMER));
             Class<?> deserializer = kafkaClass(config, "/common/serialization/Deserializer");
-            MethodType type = MethodType.methodType(void.class, configClass, deserializer, deserializer);
-            MethodHandles.Lookup inKafka = MethodHandles.privateLookupIn(stock, MethodHandles.lookup());
-            return inKafka.findConstructor(stock, type).invokeWithArguments(config, keys, values);
+            Constructor<?> constructor = stock.getDeclaredConstructor(configClass, deserializer, deserializer);
+            constructor.setAccessible(true);
+            return MethodHandles.lookup().unreflectConstructor(constructor).invokeWithArguments(config, keys, values);
         } catch (RuntimeException | Error e) {
             throw e;
         } catch (Throwable e) {
@@ -58,8 +59,8 @@ public final class OldConsumers implements InvocationHandler {
         return Class.forName((Relocation.of(configClass).kafka + suffix).replace('/', '.'), false, configClass.getClassLoader());
     }
 
-    private static synchronized Class<?> defineStock(Class<?> consumer) throws IOException, IllegalAccessException {
-        String stockName = consumer.getPackageName() + ".StockKafkaConsumer";
+    private static synchronized Class<?> defineStock(Class<?> consumer) throws IOException, ReflectiveOperationException {
+        String stockName = Jdk.packageOf(consumer) + ".StockKafkaConsumer";
         Class<?> defined = Creators.findDefined(stockName, consumer.getClassLoader());
         if (defined != null) {
             return defined;
@@ -69,8 +70,8 @@ public final class OldConsumers implements InvocationHandler {
                 throw new FileNotFoundException(consumer.getName());
             }
             String name = consumer.getName().replace('.', '/');
-            byte[] renamed = new ClassFile(in.readAllBytes()).rename(text -> text.replace(name, stockName.replace('.', '/')));
-            return MethodHandles.privateLookupIn(consumer, MethodHandles.lookup()).defineClass(renamed);
+            byte[] renamed = new ClassFile(Jdk.readAll(in)).rename(text -> text.replace(name, stockName.replace('.', '/')));
+            return Internals.define(consumer, renamed);
         }
     }
 }

@@ -35,7 +35,7 @@ final class Relocation {
         boolean hasDelegate = Creators.findDefined((kafka + DELEGATE).replace('/', '.'), config.getClassLoader()) != null;
         for (Field field : config.getSuperclass().getDeclaredFields()) {
             if (field.getType().getName().endsWith(".Logger")) {
-                return new Relocation(kafka, field.getType().getPackageName().replace('.', '/'), hasDelegate);
+                return new Relocation(kafka, Jdk.packageOf(field.getType()).replace('.', '/'), hasDelegate);
             }
         }
         return new Relocation(kafka, NONE.slf4j, hasDelegate);

@@ -3,6 +3,7 @@ package weir.jni;
 import java.io.FileNotFoundException;
 import java.io.IOException;
 import java.io.InputStream;
+import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.StandardCopyOption;
@@ -10,6 +11,8 @@ import java.nio.file.StandardCopyOption;
 /** The native library. It names no class of Kafka, so one copy serves all class loaders. native/src/wire.rs has the encoding. */
 public final class Native {
     private static final String FILE = "libweir_java.so";
+    private static final String DIRECTORY_ADVICE = "-Dweir.tmpdir must name a writable directory that allows execution";
+    private static final String MUSL_ADVICE = "this JVM uses musl, as on Alpine; use an image with glibc";
 
     private static boolean isLoaded;
 
@@ -27,13 +30,13 @@ public final class Native {
                 throw new FileNotFoundException("the jar has no native library for " + platform);
             }
             Path parent = Path.of(System.getProperty("weir.tmpdir", System.getProperty("java.io.tmpdir")));
-            Path directory = Files.createTempDirectory(parent, "weir").toAbsolutePath();
+            Path directory = createDirectory(parent);
             Path file = directory.resolve(FILE);
             try {
                 Files.copy(in, file, StandardCopyOption.REPLACE_EXISTING);
                 System.load(file.toString());
             } catch (UnsatisfiedLinkError e) {
-                throw new IOException(e.getMessage() + "; -Dweir.tmpdir must name a directory that allows execution", e);
+                throw new IOException(e.getMessage() + "; " + (usesMusl() ? MUSL_ADVICE : DIRECTORY_ADVICE), e);
             } catch (IllegalCallerException e) {
                 throw new IOException(e.getMessage() + "; add --enable-native-access=ALL-UNNAMED", e);
             } finally {
@@ -42,6 +45,22 @@ public final class Native {
             }
         }
         isLoaded = true;
+    }
+
+    private static Path createDirectory(Path parent) throws IOException {
+        try {
+            return Files.createTempDirectory(parent, "weir").toAbsolutePath();
+        } catch (IOException e) {
+            throw new IOException("cannot write to " + parent + " (" + e + "); " + DIRECTORY_ADVICE, e);
+        }
+    }
+
+    private static boolean usesMusl() {
+        try {
+            return Files.readString(Path.of("/proc/self/maps"), StandardCharsets.ISO_8859_1).contains("/ld-musl-");
+        } catch (IOException e) {
+            return false;
+        }
     }
 
     /** Runs the operation that {@code request} names, and returns its response. */
