@@ -61,7 +61,8 @@ public final class SoftChecks {
         for (int total = 0, measured = 0; total < readers.size() * PARTITIONS * RECORDS;) {
             for (Reader reader : readers) {
                 total += reader.poll(1);
-                if (reader.count >= PARTITIONS * RECORDS * 7 / 8) {
+                // One turn of each partition is less than half of the records.
+                if (reader.count >= PARTITIONS * RECORDS * 5 / 8) {
                     check(Arrays.stream(reader.offsets).allMatch(it -> it > 0), "a partition starves: " + Arrays.toString(reader.offsets));
                 }
             }

@@ -7,7 +7,7 @@ import java.util.List;
 import java.util.Random;
 import java.util.stream.IntStream;
 
-/** Drives the soft limit's policy with models of Kafka's consumer before 4.0, which fetches the most. Arguments: SEED ROUNDS. */
+/** Drives the soft limit's policy with models of consumers that fetch whenever it allows. Arguments: SEED ROUNDS. */
 public final class Simulation {
     private static final int MIB = 1 << 20;
     private static final int LIMIT = 32 * MIB;

@@ -3,6 +3,7 @@ package weir.agent.consumers;
 import java.lang.reflect.Method;
 import java.nio.ByteBuffer;
 import java.util.ArrayList;
+import java.util.Arrays;
 import java.util.Collection;
 import java.util.HashSet;
 import java.util.List;
@@ -12,7 +13,19 @@ import weir.agent.core.Members;
 
 /** Reads the fetchers and the responses of kafka-clients 2.8 to 4.4. Each method throws if it does not recognize the release. */
 final class Fetchers {
+    private static final ClassValue<Boolean> READS_FIRST = new ClassValue<Boolean>() {
+        @Override
+        protected Boolean computeValue(Class<?> type) {
+            return Arrays.stream(type.getSuperclass().getDeclaredMethods()).anyMatch(method -> method.getName().equals("bufferedNodes"));
+        }
+    };
+
     private Fetchers() {}
+
+    /** Whether the release itself reads a broker's buffered records before it fetches from that broker again, as 4.x does. */
+    static boolean readsFirst(Object fetcher) {
+        return READS_FIRST.get(fetcher.getClass());
+    }
 
     /** Before 3.5, a response is handled by an inner class. */
     static Object of(Object caller) throws ReflectiveOperationException {

@@ -58,10 +58,14 @@ final class SoftLimit implements SoftLimitMXBean {
         }
     }
 
-    /** Before 4.0, a consumer fetches until each partition has a response. Only one that has records to return is delayed. */
+    /**
+     * Only a consumer that has records to return is delayed. An older release always is. It would fetch until each partition has a
+     * response, and drop the buffered ones from the fetch session, whose order gives each partition its turn at a small fetch.
+     */
     private boolean mustReadFirst(Object fetcher) throws ReflectiveOperationException {
         List<Object> fetches = Fetchers.buffered(fetcher);
-        return hold(fetcher, Fetchers.heldBytes(fetches)) && Fetchers.canRead(fetcher, fetches);
+        boolean holdsShare = hold(fetcher, Fetchers.heldBytes(fetches));
+        return (holdsShare || !Fetchers.readsFirst(fetcher)) && Fetchers.canRead(fetcher, fetches);
     }
 
     /** Sizes a request, and returns its min_bytes. */
