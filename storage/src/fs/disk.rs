@@ -6,6 +6,7 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufWriter, IoSlice, Read, Write};
+use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -81,10 +82,37 @@ pub enum Verdict {
     Torn(usize, i32),
 }
 
+/// What a disk operation has changed, as [`FaultHook::after`] learns it.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum Change<'a> {
+    /// The file or directory exists now. It may have existed before.
+    Created(&'a Path),
+    /// The file or directory no longer exists.
+    Removed(&'a Path),
+    /// The first path was renamed to the second.
+    Renamed(&'a Path, &'a Path),
+    /// This range of the file was written.
+    Written(&'a File, Range<u64>),
+    /// The file was given this length.
+    Resized(&'a File, u64),
+    /// The file's content was synced. That says nothing about its name.
+    Synced(&'a File),
+    /// A sync of the file has failed.
+    SyncFailed(&'a File),
+    /// The directory's entries were synced. That says nothing about the content of its files.
+    SyncedDir(&'a Path),
+    /// The whole file system was synced.
+    SyncedFileSystem,
+}
+
 /// A test hook that decides for each disk access whether it succeeds or fails.
 pub trait FaultHook: Send + Sync {
     /// Decides the outcome of a disk access before it is made.
     fn before(&self, attempt: &Attempt<'_>) -> Verdict;
+
+    /// Learns what a disk access has changed.
+    fn after(&self, _change: &Change<'_>) {}
 }
 
 /// The interface to the file system, with optional fault injection.
@@ -130,6 +158,12 @@ impl Disk {
         }
     }
 
+    fn report(&self, change: Change<'_>) {
+        if let Some(hook) = &self.hook {
+            hook.after(&change);
+        }
+    }
+
     /// Opens an existing file for reading.
     pub fn open_read(&self, path: &Path) -> io::Result<File> {
         self.check(Op::OpenRead, path, 0)?;
@@ -145,6 +179,7 @@ impl Disk {
         with_space(|| {
             open_without_atime(OpenOptions::new().read(true).write(true).create(true).truncate(false), path)
         })
+        .inspect(|_| self.report(Change::Created(path)))
     }
 
     /// Fills `buffer` from `position`, stopping at the end of the file. Returns the bytes read.
@@ -193,6 +228,7 @@ impl Disk {
                 let bytes: Vec<u8> =
                     slices.iter().flat_map(|slice| slice.iter().copied()).take(part).collect();
                 file.write_all_at(&bytes, position)?;
+                self.report(Change::Written(file, position..position + part as u64));
                 return errno.map_or(Ok(part), |errno| Err(io::Error::from_raw_os_error(errno)));
             }
             if let Some(errno) = errno {
@@ -202,7 +238,11 @@ impl Disk {
         loop {
             match with_space(|| Ok(rustix::io::pwritev(file, slices, position)?)) {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                outcome => return outcome,
+                Err(error) => return Err(error),
+                Ok(count) => {
+                    self.report(Change::Written(file, position..position + count as u64));
+                    return Ok(count);
+                }
             }
         }
     }
@@ -276,7 +316,7 @@ impl Disk {
 
     pub(crate) fn set_length(&self, file: &File, path: &Path, length: u64) -> io::Result<()> {
         self.check(Op::SetLength, path, length)?;
-        file.set_len(length)
+        file.set_len(length).map(|()| self.report(Change::Resized(file, length)))
     }
 
     /// Allocates blocks for `length` bytes from `position`, without changing the file's length.
@@ -286,8 +326,9 @@ impl Disk {
     }
 
     pub(crate) fn sync_data(&self, file: &File, path: &Path) -> io::Result<()> {
-        self.check(Op::Sync, path, 0)?;
-        file.sync_data()
+        let synced = self.check(Op::Sync, path, 0).and_then(|()| file.sync_data());
+        self.report(if synced.is_ok() { Change::Synced(file) } else { Change::SyncFailed(file) });
+        synced
     }
 
     /// Syncs the file at `path`. A missing file is not an error.
@@ -322,43 +363,44 @@ impl Disk {
 
     pub(crate) fn sync_dir(&self, path: &Path) -> io::Result<()> {
         self.check(Op::SyncDir, path, 0)?;
-        File::open(path)?.sync_all()
+        File::open(path)?.sync_all().map(|()| self.report(Change::SyncedDir(path)))
     }
 
     /// Syncs the whole file system that holds `path`.
     pub(crate) fn sync_file_system(&self, path: &Path) -> io::Result<()> {
         self.check(Op::SyncDir, path, 0)?;
         rustix::fs::syncfs(File::open(path)?)?;
+        self.report(Change::SyncedFileSystem);
         Ok(())
     }
 
     pub(crate) fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         self.check(Op::Rename, from, 0)?;
-        with_space(|| fs::rename(from, to))
+        with_space(|| fs::rename(from, to)).map(|()| self.report(Change::Renamed(from, to)))
     }
 
     /// Removes a file. A missing file is not an error.
     pub fn remove_file(&self, path: &Path) -> io::Result<()> {
         self.check(Op::Remove, path, 0)?;
-        ignore_missing(fs::remove_file(path))
+        ignore_missing(fs::remove_file(path).map(|()| self.report(Change::Removed(path))))
     }
 
     /// Removes a directory recursively. A missing directory is not an error.
     pub(crate) fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
         self.check(Op::Remove, path, 0)?;
-        ignore_missing(fs::remove_dir_all(path))
+        ignore_missing(fs::remove_dir_all(path).map(|()| self.report(Change::Removed(path))))
     }
 
     /// Creates one directory. Its parent must exist.
     pub(crate) fn create_dir(&self, path: &Path) -> io::Result<()> {
         self.check(Op::CreateDir, path, 0)?;
-        with_space(|| fs::create_dir(path))
+        with_space(|| fs::create_dir(path)).map(|()| self.report(Change::Created(path)))
     }
 
     /// Creates a directory and its missing parents.
     pub fn create_dir_all(&self, path: &Path) -> io::Result<()> {
         self.check(Op::CreateDir, path, 0)?;
-        fs::create_dir_all(path)
+        fs::create_dir_all(path).map(|()| self.report(Change::Created(path)))
     }
 
     /// Lists a directory as unordered pairs of name and whether the entry is a directory. Skips names that are not UTF-8, which
@@ -494,11 +536,11 @@ impl Disk {
         source: (&File, &Path),
         target: (&File, &Path),
         position: u64,
-        range: std::ops::Range<u64>,
+        range: Range<u64>,
     ) -> io::Result<()> {
         let (mut from, mut to) = (range.start, position + range.start);
         while from < range.end {
-            let step = (range.end - from).min(COPY_STEP_BYTES);
+            let (start, step) = (to, (range.end - from).min(COPY_STEP_BYTES));
             let allowed = self.hook.as_ref().is_none_or(|hook| {
                 [(Op::Read, source.1), (Op::Write, target.1)]
                     .into_iter()
@@ -520,6 +562,7 @@ impl Disk {
             {
                 return self.copy_through_window(source, target, position, from..range.end);
             }
+            self.report(Change::Written(target.0, start..to));
         }
         Ok(())
     }
@@ -532,7 +575,7 @@ impl Disk {
         source: (&File, &Path),
         target: (&File, &Path),
         position: u64,
-        range: std::ops::Range<u64>,
+        range: Range<u64>,
     ) -> io::Result<()> {
         let mut window = [0; COPY_WINDOW_BYTES];
         for from in range.clone().step_by(COPY_WINDOW_BYTES) {

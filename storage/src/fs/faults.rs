@@ -2,9 +2,8 @@
 //!
 //! Injects: a chosen `errno` for chosen operations on chosen files, until lifted (full disk, read-only file system,
 //! file-size limit, bad sector, no descriptors); short writes; a crash at the n-th change of the disk, with the write
-//! under way torn at any byte and everything after it failing; and, for a power failure, which bytes of which files were
-//! never synced. Does not inject: lost or reordered directory entries, wrong bytes in the page cache, writes that claim
-//! success and do nothing.
+//! under way torn at any byte and everything after it failing. Does not inject: wrong bytes in the page cache, writes that
+//! claim success and do nothing. For a power failure, use [`SimulatedDisk`].
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -12,7 +11,8 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use crate::fs::disk::{Attempt, FaultHook, Op, Verdict};
+use crate::fs::disk::{Attempt, Change, FaultHook, Op, Verdict};
+pub use crate::fs::simulated::SimulatedDisk;
 
 /// No space left on the device.
 pub const ENOSPC: i32 = 28;
@@ -130,15 +130,6 @@ impl Faults {
                 let now = length(attempt.path);
                 state.lengths.insert(attempt.path.to_path_buf(), (now, now));
             }
-            Op::SyncDir => {
-                for (path, lengths) in &mut state.lengths {
-                    // A `syncfs` of a log directory makes the files in its partition directories durable.
-                    if path.parent().and_then(Path::parent) == Some(attempt.path) {
-                        let now = length(path);
-                        *lengths = (now, now);
-                    }
-                }
-            }
             _ => {}
         }
     }
@@ -179,6 +170,18 @@ impl FaultHook for Faults {
         match state.short_writes {
             Some(most) if attempt.op == Op::Write => Verdict::Short(most.max(1)),
             _ => Verdict::Proceed,
+        }
+    }
+
+    fn after(&self, change: &Change<'_>) {
+        let lengths = &mut self.state.lock().lengths;
+        match change {
+            Change::SyncedFileSystem => lengths.clear(),
+            Change::Renamed(from, to) => match lengths.remove(*from) {
+                Some(moved) => _ = lengths.insert(to.to_path_buf(), moved),
+                None => _ = lengths.remove(*to),
+            },
+            _ => {}
         }
     }
 }

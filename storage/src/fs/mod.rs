@@ -9,4 +9,5 @@ pub(crate) mod page_cache;
 pub(crate) mod preallocation;
 pub(crate) mod probe;
 pub(crate) mod reserve;
+mod simulated;
 pub(crate) mod spool;
