@@ -65,7 +65,7 @@ impl LogManager {
         // Retry the rename of a deleted partition of the same name only in this log directory. One in another log directory,
         // which may have failed, does not block the creation.
         self.retry_renames(Instant::now(), Some(&new.dir))?;
-        let is_in_checkpoints = unopened.is_some();
+        let checkpointed = unopened.as_ref().map(|it| it.options.recovery_point.max(it.high_watermark));
         let opened = match unopened {
             Some(it) => {
                 let options = LogOptions { config, topic_id, now_ms, ..it.options };
@@ -91,9 +91,17 @@ impl LogManager {
         self.forget_predecessor(log.log_dir(), name)?;
         // Block checkpoints while the log moves from the unopened logs to the open ones, because a checkpoint must find it
         // in one of the two.
-        let _no_checkpoint = is_in_checkpoints.then(|| dir.checkpointing.lock());
+        let no_checkpoint = checkpointed.map(|_| dir.checkpointing.lock());
         self.unopened.lock().remove(name);
         self.logs.write().insert(name.clone(), Arc::clone(&log));
+        drop(no_checkpoint);
+        // After a crash, checkpoints beyond the log end would vouch for the records that are appended next.
+        if checkpointed > Some(log.log_end_offset().get()) {
+            let _reserve = dir.use_reserve();
+            if let Err(error) = self.checkpoint_one(&dir) {
+                tracing::warn!(dir = %dir.path().display(), %error, "cannot write a checkpoint");
+            }
+        }
         Ok(log)
     }
 

@@ -797,3 +797,25 @@ fn a_log_that_grows_faster_than_the_scrub_reads_does_not_keep_it_and_has_no_inde
         assert_eq!((is_finished, unread), (true, 0), "rolls: {rolls}");
     }
 }
+
+#[test]
+fn a_log_that_is_opened_late_lowers_checkpoints_beyond_its_end() {
+    struct Deferring;
+    impl LogTopics for Deferring {
+        fn claim(&self, _: &TopicPartition) -> Claim {
+            Claim::Open { config: Arc::default(), topic_id: Some(TOPIC_ID) }
+        }
+
+        fn is_deferred(&self, _: &TopicPartition) -> bool {
+            true
+        }
+    }
+    let root = tempfile::tempdir().unwrap();
+    Batch::new(1, 20, NOW).append(&create(&open(root.path(), 1), &name("t", 0))).unwrap();
+    let checkpoint = root.path().join("d0/recovery-point-offset-checkpoint");
+    std::fs::write(&checkpoint, "0\n1\nt 0 9\n").unwrap();
+    let manager = LogManager::lock(&Disk::new(), &paths(root.path(), 1), &config()).unwrap();
+    manager.load(&Deferring, NOW, &|_, _| {}).unwrap();
+    create(&manager, &name("t", 0));
+    assert_eq!(std::fs::read_to_string(&checkpoint).unwrap(), "0\n1\nt 0 1\n");
+}

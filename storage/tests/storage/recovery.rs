@@ -676,3 +676,30 @@ fn retention_keeps_fresh_records_after_a_power_cut_shortened_the_time_index() {
         }
     }
 }
+
+#[test]
+fn aborts_beyond_the_end_of_a_restored_segment_hide_no_later_commit() {
+    // The recovery point is from before or after the segment was copied, and the directory may count as cleanly shut down.
+    for (clean, recovery_point) in [(false, 0), (false, 4), (true, 0), (true, 2), (true, 4)] {
+        let home = Home::default();
+        let log = home.open(false);
+        let mut copies = Vec::new();
+        for sequence in 0..2 {
+            Batch::transactional(1, 7, 0, sequence).append(&log).unwrap();
+            Batch::marker(7, 0, false, 0).append(&log).unwrap();
+            copies.push(std::fs::read(home.file(0, ".log")).unwrap());
+        }
+        log.close(NOW, true).unwrap();
+        drop(log);
+        home.write_segment(0, &copies[0]);
+
+        let home = Home { recovery_point, ..home };
+        let log = home.open(clean);
+        assert_eq!(log.shared.counters.gaps_found.load(Ordering::Relaxed), u64::from(recovery_point > 2));
+        Batch::transactional(1, 7, 0, 1).append(&log).unwrap();
+        Batch::marker(7, 0, true, 0).append(&log).unwrap();
+        let aborted = log.read(0, 1000, true, Isolation::Committed).unwrap().aborted;
+        let markers: Vec<_> = aborted.iter().map(|it| it.last_offset).collect();
+        assert_eq!(markers, [1], "clean: {clean}, recovery point: {recovery_point}");
+    }
+}

@@ -6,6 +6,9 @@
 //! proportional to the unflushed tail. Whatever else is corrupt (indexes, snapshots, epochs) is rebuilt with a warning.
 //! None of this is needed for a log that has not changed since it was summarized (`summarized.rs`).
 //!
+//! However a log is opened, no index, snapshot or checkpoint refers to an offset beyond its end afterwards. Files that were
+//! copied one by one can do so even below the recovery point, or beside a clean-shutdown marker.
+//!
 //! Recovery points advance at each recovery, so repeated crashes do not make it longer.
 
 mod epochs;

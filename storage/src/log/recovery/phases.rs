@@ -12,7 +12,7 @@ use crate::log::Damage;
 use crate::log::leader_epoch::LeaderEpochs;
 use crate::producer::state::ProducerState;
 use crate::segment::scan::LOOKUP_WINDOW_BYTES;
-use crate::segment::{FindError, IndexBuilder, LOG_SUFFIX, Segment, scan_window_bytes};
+use crate::segment::{FindError, IndexBuilder, LOG_SUFFIX, Segment, scan_window_bytes, transaction_index};
 
 /// The state of one log that the phases of log recovery have built so far.
 struct Recovery {
@@ -38,7 +38,7 @@ impl Loader<'_> {
         // Creating a new log must not use the reserved disk space, because it would keep that space and free none.
         let _no_reserve = is_new.then(ReserveGuard::none);
         let topic_id_unsynced = self.ensure_topic_id(is_new)?;
-        let mut log = self.recover_segments(&files.segments)?;
+        let mut log = self.recover_segments(&files)?;
 
         let start_floor = self.apply_checkpointed_start(&mut log)?;
         self.ensure_active_segment(&mut log, start_floor)?;
@@ -49,8 +49,12 @@ impl Loader<'_> {
         }
         let first_base = segments.first().map_or(0, |segment| segment.base_offset);
         let log_start = self.log_start(start_floor, first_base, log_end);
+        let has_later_epoch = epochs.latest().is_some_and(|latest| latest.start_offset > log_end);
         epochs.truncate_from_end(log_end);
         epochs.truncate_from_start(log_start);
+        if has_later_epoch {
+            epochs.write_if_behind(disk, dir, log_end)?;
+        }
         epochs.write_if_missing(disk, dir)?;
 
         let mut snapshots = files.snapshots;
@@ -110,8 +114,8 @@ impl Loader<'_> {
     }
 
     /// Opens the segments and the leader epochs, and finds the end of the log. After a crash it checks the unflushed tail.
-    fn recover_segments(&self, base_offsets: &[i64]) -> Result<Recovery, StorageError> {
-        let disk = self.shared.handles.disk();
+    fn recover_segments(&self, files: &Files) -> Result<Recovery, StorageError> {
+        let (disk, base_offsets) = (self.shared.handles.disk(), &files.segments);
         let mut segments = Vec::with_capacity(base_offsets.len().max(1));
         for base_offset in base_offsets {
             let path = self.place(*base_offset).path(LOG_SUFFIX);
@@ -131,7 +135,7 @@ impl Loader<'_> {
             touched: base_offsets.is_empty(),
         };
         if log.is_clean {
-            self.verify_clean_end(&mut log, &mut window)?;
+            self.verify_clean_end(&mut log, files.has_transactions, &mut window)?;
         }
         let flushed = if log.is_clean {
             log.segments.len().saturating_sub(1)
@@ -148,21 +152,47 @@ impl Loader<'_> {
         Ok(log)
     }
 
-    /// Finds the log end after a clean shutdown. If the active segment's index does not lead to it, the shutdown counts as unclean.
-    fn verify_clean_end(&self, log: &mut Recovery, window: &mut [u8]) -> Result<(), StorageError> {
+    /// Whether the transaction index of `segment` has an abort marker at `offset` or later. A corrupt index is rebuilt when it
+    /// is used.
+    fn has_abort_from(&self, segment: &Segment, offset: i64) -> Result<bool, StorageError> {
+        let mut is_found = false;
+        let scanned = transaction_index::scan(self.place(segment.base_offset), |entry| {
+            is_found = entry.last_offset >= offset;
+            !is_found
+        });
+        match scanned {
+            Ok(()) | Err(StorageError::CorruptFile { .. }) => Ok(is_found),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Finds the log end after a clean shutdown. If the active segment's indexes or the recovery point contradict it, as in a
+    /// partition that was restored from a copy, the shutdown counts as unclean.
+    fn verify_clean_end(
+        &self,
+        log: &mut Recovery,
+        has_transactions: bool,
+        window: &mut [u8],
+    ) -> Result<(), StorageError> {
         let Some(active) = log.segments.last() else { return Ok(()) };
         match self.find_end(active, window) {
+            Ok(found) if log.recovery_point > found.next_offset => {
+                tracing::error!(
+                    partition = %self.name(),
+                    expected_end = log.recovery_point,
+                    found_end = found.next_offset,
+                    "records at the end of the log are missing"
+                );
+                log.is_clean = false;
+            }
             Ok(found) => {
-                if log.recovery_point > found.next_offset {
-                    count(&self.shared.counters.gaps_found, 1);
-                    tracing::error!(
-                        partition = %self.name(),
-                        expected_end = log.recovery_point,
-                        found_end = found.next_offset,
-                        "records at the end of the log are missing"
-                    );
+                let (end, index) = (found.next_offset, self.resume_index(active, found)?);
+                if index.largest.offset < end && !(has_transactions && self.has_abort_from(active, end)?) {
+                    log.end = Some((end, index));
+                } else {
+                    tracing::warn!(partition = %self.name(), end, "an index is ahead of the active segment, recovering it");
+                    (log.is_clean, log.recovery_point) = (false, active.base_offset);
                 }
-                log.end = Some((found.next_offset, self.resume_index(active, found)?));
             }
             Err(FindError::Io(error)) => return Err(self.io("read", active.base_offset, error)),
             Err(error) => {
@@ -187,16 +217,29 @@ impl Loader<'_> {
         window: &mut [u8],
     ) -> Result<(), StorageError> {
         count(&self.shared.counters.logs_recovered, 1);
-        log.checked_from =
-            log.segments.get(flushed).map_or(0, |segment| segment.base_offset).max(log.recovery_point);
-        log.end = Some(self.check_tail(
+        let flushed_base = log.segments.get(flushed).map_or(0, |segment| segment.base_offset);
+        let (end, index) = self.check_tail(
             &mut log.segments,
             flushed,
             log.recovery_point,
             &mut log.epochs,
             &mut log.damages,
             window,
-        )?);
+        )?;
+        log.checked_from = flushed_base.max(log.recovery_point);
+        if end < log.recovery_point {
+            count(&self.shared.counters.gaps_found, 1);
+            tracing::warn!(
+                partition = %self.name(),
+                recovery_point = log.recovery_point,
+                end,
+                "the log ends below its recovery point; rebuilding the indexes of its last segment"
+            );
+            // The segment and its transaction index may be from different times, so the index is rebuilt. If the segment has
+            // corrupt batches, only the index knows the aborts among them.
+            log.checked_from = if log.damages.is_empty() { flushed_base } else { end };
+        }
+        log.end = Some((end, index));
         log.touched = true;
         if let Some(active) = log.segments.last() {
             self.release_preallocation(active);
