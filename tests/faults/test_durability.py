@@ -75,6 +75,7 @@ def test_log_flush_interval_messages_1(test):
                         topics=[{"name": topic, "partitions": [{"index": 0, "records": wire.batch([b"x"])}]}])
         wait_until(lambda: len(wire.batches(server.segments(topic)[0].read_bytes())) == len(bases) + producers, "all batches are appended")
         equal(select.select([client.socket for client in clients], [], [], delay_ms / 1000)[0], [], "responses before the sync")
+        equal(server.wire().offsets([(topic, 0)], -1)[topic, 0], len(bases), "the high watermark before the sync")
         syncs.set(0)
         bases += [client.receive("Produce")["topics"][0]["partitions"][0]["base_offset"] for client in clients]
     equal(sorted(bases), list(range(producers * each)), "offsets")

@@ -272,14 +272,15 @@ impl Partition {
             .unwrap_or(Err(ErrorCode::REQUEST_TIMED_OUT))
     }
 
-    /// Syncs an append if `flush.messages` requires it; call it before acknowledging. Concurrent callers share one sync.
+    /// Syncs an append if `flush.messages` requires it; call it before acknowledging. The high watermark passes the append only
+    /// then. Concurrent callers share one sync.
     pub(crate) async fn sync_if_needed(
         &self,
         appended: &AppendInfo,
         now_ms: i64,
     ) -> Result<(), StorageError> {
         if appended.needs_flush {
-            self.disk.syncs.run(|| self.log.flush_to(appended.last_offset + 1, now_ms)).await?;
+            self.disk.syncs.run(|| self.flush_to(appended.last_offset + 1, now_ms)).await?;
         }
         Ok(())
     }
@@ -295,6 +296,7 @@ impl Partition {
         let _turn = self.disk.unless_hung(self.syncing.lock()).await?;
         if self.log.recovery_point().get() > appended.last_offset {
             counters.flushes_joined.fetch_add(1, Ordering::Relaxed);
+            self.publish_sync();
             return Ok(());
         }
         self.sync_if_needed(appended, now_ms).await
@@ -376,7 +378,12 @@ impl Partition {
     }
 
     pub(crate) fn flush(&self, now_ms: i64) -> Result<(), StorageError> {
-        self.log.flush(now_ms).map(drop)
+        self.flush_to(self.log_end_offset().get(), now_ms)
+    }
+
+    /// Syncs the records below `offset`, and wakes the requests that have waited for that. Blocks for the sync.
+    pub(super) fn flush_to(&self, offset: i64, now_ms: i64) -> Result<(), StorageError> {
+        self.log.flush_to(offset, now_ms).map(|_| self.publish_sync())
     }
 
     pub(crate) fn persist_log_start(&self, moved: MovedLogStart) -> Result<LogStartOffset, StorageError> {

@@ -265,6 +265,9 @@ impl Log {
             (header.base_offset, header.last_offset(), header.next_offset());
         let segment = &*writer.active;
         let position = segment.size_bytes();
+        if self.reaches_flush_messages(next_offset, config) {
+            self.unsynced.await_sync(first_offset..next_offset);
+        }
         self.offsets.begin_append(next_offset);
         segment.set_size_bytes(position + size_bytes);
         writer.touched = true;
@@ -305,9 +308,14 @@ impl Log {
         }
     }
 
-    /// Whether at least `flush.messages` records are not synced yet.
+    /// Whether the log must be synced before its last batch is acknowledged.
     pub(super) fn is_flush_needed(&self, config: &LogConfig) -> bool {
-        let unflushed = self.unsynced.records(self.offsets.log_end_relaxed());
+        self.awaits_sync() || self.reaches_flush_messages(self.offsets.log_end_relaxed(), config)
+    }
+
+    /// Whether at least `flush.messages` records below `end` are not synced yet.
+    pub(super) fn reaches_flush_messages(&self, end: i64, config: &LogConfig) -> bool {
+        let unflushed = self.unsynced.records(end);
         unflushed > 0 && unflushed >= config.flush_messages
     }
 

@@ -20,6 +20,8 @@ use crate::segment::{Find, LOG_SUFFIX, Segment};
 /// A flush takes a snapshot of the producers when more than this was appended since the last one, so that a recovery need
 /// not replay the whole segment to rebuild the producer state.
 const SNAPSHOT_DISTANCE_BYTES: u64 = 16 << 20;
+/// How long after an append the sync that `flush.messages` requires is left to the appender.
+const ABANDONED_AFTER_MS: i64 = 2000;
 
 impl Log {
     /// Makes everything that is in the log durable.
@@ -50,7 +52,7 @@ impl Log {
     }
 
     /// Writes all buffered data and syncs everything above the recovery point. With `wait` false the syncs are left to the
-    /// caller, who syncs the whole file system and then calls `Unsynced::mark_flushed`.
+    /// caller, who syncs the whole file system and then calls `publish_flush`.
     fn sync(&self, now_ms: i64, wait: bool) -> Result<RecoveryPoint, StorageError> {
         let (target, segments) = {
             let mut writer = self.writer.lock();
@@ -93,8 +95,9 @@ impl Log {
             Ok(()) => {
                 count(&self.shared.counters.flushes, 1);
                 self.shared.counters.flush_times.note(began.elapsed());
-                let writer = self.writer.lock();
-                self.unsynced.mark_flushed(writer.syncing_to, now_ms);
+                let mut writer = self.writer.lock();
+                let synced_end = writer.syncing_to;
+                self.publish_flush(&mut writer, synced_end, now_ms);
                 Ok(self.recovery_point())
             }
             Err(error) => {
@@ -181,9 +184,32 @@ impl Log {
         Ok(())
     }
 
-    /// True when `flush.ms` has passed with something to flush, or a segment was rolled.
+    /// Syncs the records that recovery has found if `flush.messages` requires that, because the process may have ended between
+    /// their append and their sync.
+    pub(super) fn flush_recovered(&self, now_ms: i64) {
+        let unflushed = self.recovery_point().get()..self.log_end_offset().get();
+        if self.reaches_flush_messages(unflushed.end, &self.config()) {
+            self.unsynced.await_sync(unflushed);
+            if let Err(error) = self.flush(now_ms) {
+                tracing::warn!(partition = %self.topic_partition, %error, "cannot flush the recovered log");
+            }
+        }
+    }
+
+    /// Whether records await a sync that their appender has given up, for example because its connection was closed. A
+    /// read-only log is left to [`Self::probe`].
+    fn is_sync_abandoned(&self, now_ms: i64) -> bool {
+        let idle_ms = now_ms.saturating_sub(self.last_append_ms.load(Ordering::Relaxed));
+        self.awaits_sync()
+            && idle_ms.saturating_abs() >= ABANDONED_AFTER_MS
+            && !self.is_read_only()
+            && !self.unsynced.is_syncing()
+    }
+
+    /// True when `flush.ms` has passed with something to flush, a segment was rolled, or nobody makes the sync that
+    /// `flush.messages` requires.
     pub fn is_flush_due(&self, now_ms: i64) -> bool {
-        if self.unsynced.is_flush_requested() {
+        if self.unsynced.is_flush_requested() || self.is_sync_abandoned(now_ms) {
             return true;
         }
         let unflushed = self.log_end_offset().get() > self.recovery_point().get();
@@ -261,7 +287,7 @@ impl Log {
         // Write the leader epoch checkpoint before the recovery point moves past batches whose epoch that file lacks.
         self.checkpoint_epochs(writer, self.log_end_offset().get())?;
         self.sync_files(segments)?;
-        self.unsynced.mark_flushed(self.offsets.log_end(), self.unsynced.last_flush_ms());
+        self.publish_flush(writer, self.offsets.log_end(), self.unsynced.last_flush_ms());
         if let Some(read_only) = &mut writer.read_only {
             read_only.rewrite_unflushed = false;
         }
@@ -360,7 +386,7 @@ impl Log {
                     active.time_index.0.sync(place).map_err(failed)?;
                 }
             } else {
-                self.unsynced.mark_flushed(target.get(), now_ms);
+                self.publish_flush(&mut self.writer.lock(), target.get(), now_ms);
             }
         }
         {

@@ -116,6 +116,11 @@ impl Log {
     /// [`StorageError::Io`]; a file that cannot be removed is tried again by the next call.
     pub fn apply_retention(&self, now_ms: i64) -> Result<Retained, StorageError> {
         let _reserve = self.log_dir.use_reserve();
+        if self.log_dir.is_nearly_full() && self.awaits_sync() {
+            // Retention stops at the high watermark, which waits for a flush that may lack space without the reserve. If it
+            // fails here too, the segments below the high watermark are still deleted.
+            let _ = self.flush(now_ms);
+        }
         let config = self.config();
         self.load_segment_ages(&self.local_retention(Arc::clone(&config)), now_ms);
         let is_active_due = self.take_due_segments(&config, now_ms, false)?;

@@ -2,6 +2,8 @@
 //!
 //! An open transaction is published before any offset that covers its first batch, and readers load the high
 //! watermark first. So the last stable offset never passes an open transaction.
+//!
+//! The high watermark passes a batch for which `flush.messages` requires a sync only once that sync has succeeded.
 
 use std::time::Duration;
 
@@ -17,10 +19,23 @@ impl Log {
         self.offsets.set_high_watermark_manual(manual);
     }
 
-    /// Raises the high watermark to `offset`, at most to the log end, and returns whether it moved. Waits briefly for
-    /// an append in progress only while a transaction is unstable.
+    /// The log end offset, or the first offset that still needs the sync that `flush.messages` requires. No replica may
+    /// acknowledge a record from there on.
+    pub fn acknowledgeable_end(&self) -> i64 {
+        let log_end = self.offsets.log_end();
+        self.unsynced.first_awaited().map_or(log_end, |first| first.min(log_end))
+    }
+
+    /// Whether the log has records that still need the sync that `flush.messages` requires.
+    pub fn awaits_sync(&self) -> bool {
+        self.unsynced.first_awaited().is_some()
+    }
+
+    /// Raises the high watermark to `offset`, at most to the log end, and returns whether it moved. Beyond
+    /// [`Self::acknowledgeable_end`], it moves with the next flush. Waits briefly for an append in progress only while a
+    /// transaction is unstable.
     pub fn advance_high_watermark(&self, offset: i64) -> bool {
-        let moved = self.offsets.advance_high_watermark(offset);
+        let moved = self.offsets.advance_high_watermark(offset, &self.unsynced);
         if moved && self.offsets.has_unstable() {
             match self.writer.try_lock_for(WRITER_TIMEOUT) {
                 Some(mut writer) => self.publish_first_unstable(&mut writer, self.high_watermark().get()),
@@ -58,9 +73,16 @@ impl Log {
         // A transaction stops holding back the last stable offset only once the high watermark has passed its marker.
         self.publish_first_unstable(writer, self.high_watermark().get());
         self.offsets.finish_append(next_offset);
-        if !manual {
-            self.offsets.set_high_watermark(next_offset);
-            self.publish_first_unstable(writer, next_offset);
+        if !manual && self.offsets.advance_high_watermark(next_offset, &self.unsynced) {
+            self.publish_first_unstable(writer, self.high_watermark().get());
+        }
+    }
+
+    /// Notes that everything below `offset` is on the disk, and moves a high watermark that has waited for that.
+    pub(super) fn publish_flush(&self, writer: &mut Writer, offset: i64, now_ms: i64) {
+        self.unsynced.mark_flushed(offset, now_ms);
+        if self.offsets.advance_high_watermark(0, &self.unsynced) {
+            self.publish_first_unstable(writer, self.high_watermark().get());
         }
     }
 

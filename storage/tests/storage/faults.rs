@@ -738,3 +738,26 @@ fn an_abort_marker_that_cannot_be_indexed_is_not_in_the_log() {
         assert_eq!(Vec::from_iter(aborted.iter().map(|it| (it.first_offset, it.last_offset))), [(0, 2)]);
     }
 }
+
+#[test]
+fn a_batch_that_needs_a_sync_is_invisible_until_somebody_has_synced_it() {
+    let home = Home::new(LogConfig { flush_messages: 2, ..LogConfig::default() });
+    let log = home.open(false);
+    let needs_flush = || Batch::new(1, 10, NOW).append(&log).unwrap().needs_flush;
+    assert_eq!([needs_flush(), needs_flush(), needs_flush()], [false, true, true]);
+    assert!(!log.advance_high_watermark(3));
+    assert!(log.read(1, 1000, true, Isolation::HighWatermark).unwrap().range.is_none());
+    assert!(!log.is_flush_due(NOW) && log.is_flush_due(NOW + 2000), "an abandoned sync is made up for");
+
+    home.faults.fail(&[Op::Sync], ".log", EIO, 0);
+    log.flush(NOW).unwrap_err();
+    assert_eq!((log.high_watermark().get(), log.acknowledgeable_end()), (1, 1));
+    home.faults.lift();
+    assert!(log.probe(NOW));
+    assert_eq!((log.high_watermark().get(), log.acknowledgeable_end()), (3, 3));
+
+    assert_eq!([needs_flush(), needs_flush()], [false, true]);
+    drop(log);
+    let home = Home { recovery_point: 3, ..home };
+    assert_eq!(home.open(false).recovery_point().get(), 5, "a startup syncs what a killed process has not");
+}

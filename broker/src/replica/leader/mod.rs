@@ -231,7 +231,7 @@ impl Partition {
 
     /// Publishes the leader's high watermark, and returns whether it has moved. The caller wakes the watchers.
     fn advance(&self, state: &mut State) -> bool {
-        let moved = state.leader.as_mut().and_then(|leader| leader.advance(self.log_end_offset().get()));
+        let moved = state.leader.as_mut().and_then(|leader| leader.advance(self.log().acknowledgeable_end()));
         if let Some(high_watermark) = moved {
             self.log().advance_high_watermark(high_watermark);
             state.notify_followers(Urgency::Offsets);
@@ -265,6 +265,16 @@ impl Partition {
         };
         state.notify_followers(Urgency::Urgent);
         self.advance(&mut state)
+    }
+
+    /// Publishes the high watermark after a sync, for which it may have waited. On a standalone server, the log has already
+    /// moved it.
+    pub(super) fn publish_sync(&self) {
+        if self.is_replicated() {
+            self.change_leader(|_| ());
+        } else {
+            self.watchers.wake();
+        }
     }
 
     /// Notifies the followers' fetch sessions that this partition has changed.

@@ -72,7 +72,7 @@ impl MetadataLog {
             let body = [IoSlice::new(&bytes[HEADER_SIZE_BYTES..])];
             let appended = partition.append(&header, &body, (AppendOrigin::Coordinator, -1), now_ms())?;
             partition.traffic.appended(header.record_count as u32, bytes.len());
-            partition.log().flush_to(appended.last_offset + 1, now_ms()).map(|_| appended)
+            partition.flush_to(appended.last_offset + 1, now_ms()).map(|()| appended)
         })
         .await;
         let mut state = remote.state.lock();

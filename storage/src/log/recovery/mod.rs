@@ -137,7 +137,7 @@ impl Log {
             truncation: None,
             producers: loaded.producers,
         };
-        Ok(Arc::new(Self {
+        let log = Arc::new(Self {
             shared: Arc::clone(&shared),
             log_dir,
             topic_partition: options.topic_partition,
@@ -160,7 +160,9 @@ impl Log {
             last_append_ms: AtomicI64::new(options.now_ms),
             segment_account,
             origin,
-        }))
+        });
+        log.flush_recovered(options.now_ms);
+        Ok(log)
     }
 }
 

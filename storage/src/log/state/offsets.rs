@@ -4,6 +4,8 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use parking_lot::Mutex;
 
+use super::Unsynced;
+
 /// The value of `first_unstable` when no transaction is open.
 const NONE: i64 = i64::MAX;
 
@@ -13,7 +15,7 @@ const NONE: i64 = i64::MAX;
 /// right to left, and only a truncation lowers them.
 ///
 /// Only the holder of the writer's lock changes the offsets, except that any thread may advance the high watermark.
-/// `watermark_update` orders such an advance with a truncation. No other lock is taken while it is held.
+/// The lock of `wanted_high_watermark` orders such an advance with a truncation. No other lock is taken while it is held.
 #[derive(Debug)]
 pub(in crate::log) struct Offsets {
     log_start: AtomicI64,
@@ -23,7 +25,9 @@ pub(in crate::log) struct Offsets {
     high_watermark: AtomicI64,
     /// If set, appends do not move the high watermark; replication advances it explicitly.
     is_high_watermark_manual: AtomicBool,
-    watermark_update: Mutex<()>,
+    /// The highest offset to which the high watermark was asked to advance. It gets there once the batches below that offset
+    /// have the sync that `flush.messages` requires.
+    wanted_high_watermark: Mutex<i64>,
     /// The first offset of an open transaction.
     first_unstable: AtomicI64,
     /// Set if the high watermark moved while the writer waited for the disk, so the published first unstable offset may be
@@ -39,7 +43,7 @@ impl Offsets {
             written_end: AtomicI64::new(log_end),
             high_watermark: AtomicI64::new(high_watermark),
             is_high_watermark_manual: AtomicBool::new(false),
-            watermark_update: Mutex::default(),
+            wanted_high_watermark: Mutex::new(high_watermark),
             first_unstable: AtomicI64::new(NONE),
             is_first_unstable_stale: AtomicBool::new(false),
         }
@@ -79,8 +83,9 @@ impl Offsets {
 
     /// Sets the log end after a truncation, and lowers the high watermark and the end of the remote copy to it.
     pub(in crate::log) fn truncate(&self, end_offset: i64, copied_end: &AtomicI64) {
-        let _no_advance = self.watermark_update.lock();
-        self.lower_high_watermark(end_offset);
+        let mut wanted = self.wanted_high_watermark.lock();
+        *wanted = end_offset.min(*wanted);
+        self.high_watermark.fetch_min(end_offset, Ordering::AcqRel);
         // Lower the offset up to which the log counts as copied to remote storage, because the records that will replace the
         // truncated ones have not been copied.
         copied_end.fetch_min(end_offset, Ordering::AcqRel);
@@ -92,15 +97,19 @@ impl Offsets {
         self.high_watermark.load(Ordering::Acquire)
     }
 
-    /// Raises the high watermark to `offset`, at most to the log end, and returns whether it moved.
-    pub(in crate::log) fn advance_high_watermark(&self, offset: i64) -> bool {
-        let _no_truncation = self.watermark_update.lock();
-        let target = offset.min(self.log_end());
+    /// Raises the high watermark to `offset`, at most to the log end and to the first batch that awaits a sync. Returns
+    /// whether it moved.
+    pub(in crate::log) fn advance_high_watermark(&self, offset: i64, unsynced: &Unsynced) -> bool {
+        let mut wanted = self.wanted_high_watermark.lock();
+        *wanted = offset.min(self.log_end()).max(*wanted);
+        let target = unsynced.first_awaited().unwrap_or(i64::MAX).min(*wanted);
         self.high_watermark.fetch_max(target, Ordering::AcqRel) < target
     }
 
     /// Lowers the high watermark to `offset`, and returns its previous value.
     pub(in crate::log) fn lower_high_watermark(&self, offset: i64) -> i64 {
+        let mut wanted = self.wanted_high_watermark.lock();
+        *wanted = offset.min(*wanted);
         self.high_watermark.fetch_min(offset, Ordering::AcqRel)
     }
 

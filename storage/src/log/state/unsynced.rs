@@ -1,5 +1,6 @@
 //! Tracks what a log has not yet made durable, and lets one thread at a time sync it.
 
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use parking_lot::{Condvar, Mutex};
@@ -15,6 +16,10 @@ use crate::error::StorageError;
 #[derive(Debug)]
 pub(in crate::log) struct Unsynced {
     recovery_point: AtomicI64,
+    /// The offsets from the first to the last batch for which `flush.messages` requires a sync. They matter only while the
+    /// recovery point is below their end, and change under the writer's lock.
+    awaited_start: AtomicI64,
+    awaited_end: AtomicI64,
     last_flush_ms: AtomicI64,
     /// No entry of a transaction index that may need a sync has its abort marker above this offset.
     last_abort: AtomicI64,
@@ -48,6 +53,8 @@ impl Unsynced {
     ) -> Self {
         Self {
             recovery_point: AtomicI64::new(recovery_point),
+            awaited_start: AtomicI64::new(0),
+            awaited_end: AtomicI64::new(0),
             last_flush_ms: AtomicI64::new(now_ms),
             last_abort: AtomicI64::new(log_end - 1),
             turns: Turns::default(),
@@ -76,6 +83,25 @@ impl Unsynced {
         log_end - self.recovery_point.load(Ordering::Relaxed)
     }
 
+    /// Notes that the records at `offsets` must not be acknowledged before a sync. Call it before they become readable.
+    pub(in crate::log) fn await_sync(&self, offsets: Range<i64>) {
+        if self.first_awaited().is_none() {
+            self.awaited_start.store(offsets.start, Ordering::Release);
+        }
+        self.awaited_end.store(offsets.end, Ordering::Release);
+    }
+
+    /// The first offset that must not be acknowledged before a sync, if there is one. Load the log end before this.
+    pub(in crate::log) fn first_awaited(&self) -> Option<i64> {
+        let (end, recovery_point) = (self.awaited_end.load(Ordering::Acquire), self.recovery_point());
+        (recovery_point < end).then(|| self.awaited_start.load(Ordering::Acquire).max(recovery_point))
+    }
+
+    /// Whether a thread is syncing the log.
+    pub(in crate::log) fn is_syncing(&self) -> bool {
+        *self.turns.taken.lock()
+    }
+
     pub(in crate::log) fn last_flush_ms(&self) -> i64 {
         self.last_flush_ms.load(Ordering::Relaxed)
     }
@@ -88,6 +114,8 @@ impl Unsynced {
 
     /// Lowers the recovery point to `offset`, and returns its previous value.
     pub(in crate::log) fn lower_recovery_point(&self, offset: i64) -> i64 {
+        let is_awaited = self.first_awaited().is_some_and(|first| first < offset);
+        self.awaited_end.fetch_min(if is_awaited { offset } else { 0 }, Ordering::AcqRel);
         self.recovery_point.fetch_min(offset, Ordering::AcqRel)
     }
 
