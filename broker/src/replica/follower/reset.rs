@@ -35,11 +35,14 @@ pub(super) enum Cause {
     OutOfRange,
     /// The leader has the follower's fetch offset only in remote storage.
     Tiered,
+    /// The follower's last records lack the sync that `flush.messages` requires, and a fetch at its log end would acknowledge
+    /// them. The sync has failed, or the connection broke before it.
+    Unsynced,
 }
 
 impl Cause {
-    /// Handles a replica whose leader could not determine whether their logs match. Returns the reason, if any, why it must
-    /// not continue fetching at its log end offset.
+    /// Returns the reason, if any, why a replica must not continue fetching at its log end offset: its leader could not
+    /// determine whether their logs match, or its log needs a sync.
     pub(super) fn before_fetching(assignment: &Assignment) -> Option<Self> {
         let partition = &assignment.partition;
         let log_end = partition.log_end_offset().get();
@@ -47,7 +50,7 @@ impl Cause {
             // A replica that may become the leader must keep all that it has.
             partition.log().forget_unverified_gap();
         }
-        if let Some(gap) = partition.log().unverified_gap() {
+        let mismatch = if let Some(gap) = partition.log().unverified_gap() {
             Some(Self::Gap(gap))
         } else if partition.epoch_for_offset(log_end - 1).is_some() {
             None
@@ -55,7 +58,8 @@ impl Cause {
             Some(Self::NoEpoch)
         } else {
             assignment.is_unverifiable_at(log_end).then_some(Self::Empty)
-        }
+        };
+        mismatch.or_else(|| partition.log().awaits_sync().then_some(Self::Unsynced))
     }
 }
 
@@ -167,7 +171,9 @@ impl Resets {
 impl Reset {
     async fn run(&self, context: &Context) -> Result<(), Failure> {
         let Assignment { partition, leader, leader_epoch, .. } = &self.assignment;
+        let mut target = Target { assignment: &self.assignment, log_end: self.log_end };
         let (offset, why) = match self.cause {
+            Cause::Unsynced => return Ok(target.blocking(|log| log.flush(now_ms()).map(drop)).await?),
             Cause::Empty => (self.log_end, "it is empty"),
             Cause::NoEpoch => (partition.high_watermark().get(), "its last batch has no leader epoch"),
             Cause::Gap(gap) => (gap, "a crash may have lost records between two of its segments"),
@@ -192,7 +198,6 @@ impl Reset {
                 return restored.map(drop).map_err(|error| Failure::Other(error.to_string()));
             }
         };
-        let mut target = Target { assignment: &self.assignment, log_end: self.log_end };
         if self.assignment.is_unverifiable_at(offset) {
             let start = self.list(context, EARLIEST).await?;
             if start < offset {

@@ -56,9 +56,12 @@ impl Replica {
     }
 
     /// Whether the follower's log needs a reset, because the leader would accept `position` without checking for divergence.
-    /// Retention can empty a log, and so drop its leader epoch, at any time.
+    /// Retention can empty a log, and so drop its leader epoch, at any time. A log that awaits a sync needs a reset too, because
+    /// `position` would acknowledge its unsynced records.
     fn needs_reset_at(&self, position: &Position) -> bool {
-        position.last_epoch < 0 && !self.is_checked && Cause::before_fetching(&self.assignment).is_some()
+        let is_unchecked = position.last_epoch < 0 && !self.is_checked;
+        (is_unchecked && Cause::before_fetching(&self.assignment).is_some())
+            || self.assignment.partition.log().awaits_sync()
     }
 
     fn is_held_back(&self, is_throttled: impl Fn(&Assignment) -> bool) -> bool {
@@ -75,7 +78,8 @@ pub(super) struct Session {
     changed: Vec<Key>,
     /// The removed partitions that the leader's session still has.
     forgotten: Vec<Key>,
-    /// The partitions that were left out of a Fetch request because their logs must first be reconciled with the leader's.
+    /// The partitions that were left out of a Fetch request because their logs must first be synced, or reconciled with the
+    /// leader's.
     unchecked: Vec<Key>,
     /// The number of partitions in the fetch session that the leader keeps for this follower.
     sent: usize,

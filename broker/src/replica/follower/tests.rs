@@ -14,7 +14,7 @@ use weir_protocol::records::{BatchBuilder, Codec};
 use weir_protocol::wire::Reader;
 use weir_rpc::fetch::{ResponseStream, SessionEpoch, Watchdog};
 use weir_storage::disk::Disk;
-use weir_storage::{LogManager, LogManagerConfig, TopicPartition};
+use weir_storage::{LogConfig, LogManager, LogManagerConfig, TopicPartition};
 
 use super::fetcher::{Outcome, apply};
 use super::records::{Failure, StopReason, Target};
@@ -281,6 +281,33 @@ fn a_log_that_empties_before_the_leader_has_checked_it_is_not_fetched_without_a_
     session.set_state(key(0), State::Fetching);
     assert_eq!(decoded(session.plan(now, NO_THROTTLE)), (1, vec![0], vec![1]));
     assert_eq!(session.take_unchecked(), [key(1)]);
+}
+
+#[test]
+fn no_fetch_offset_passes_a_batch_that_needs_a_sync() {
+    let follower = Follower::new(0);
+    let (mut session, now) = (session_of(&follower, 2), Instant::now());
+    let assignment = session.get(key(0)).unwrap().assignment.clone();
+    let log = assignment.partition.log();
+    log.set_config(Arc::new(LogConfig { flush_messages: 1, ..LogConfig::default() }));
+    log.append_replicated(&batch(0, 2, 10), EPOCH, 0).unwrap();
+
+    // The connection breaks between the append and its sync.
+    session.epoch.restart();
+    assert_eq!(decoded(session.plan(now, NO_THROTTLE)), (0, vec![1], vec![]));
+    assert_eq!(session.take_unchecked(), [key(0)]);
+    assert!(matches!(Cause::before_fetching(&assignment), Some(Cause::Unsynced)));
+
+    // The pause after a failed sync ends.
+    session.epoch.advance(ErrorCode::NONE, 9);
+    session.set_state(key(0), State::DelayedUntil(now));
+    assert_eq!(decoded(session.plan(now, NO_THROTTLE)), (1, vec![], vec![]));
+    assert_eq!(session.take_unchecked(), [key(0)]);
+
+    log.flush(0).unwrap();
+    session.set_state(key(0), State::Fetching);
+    assert_eq!(decoded(session.plan(now, NO_THROTTLE)), (1, vec![0], vec![]));
+    assert_eq!(session.requested(key(0)).map(|(_, it)| it.offset), Some(1));
 }
 
 #[test]
