@@ -80,12 +80,8 @@ impl Log {
             {
                 self.take_middle_snapshot(&mut writer)?;
             }
-            let segments = self.segments.read();
-            let recovery_point = self.unsynced.recovery_point();
-            let first =
-                segments.partition_point(|segment| segment.base_offset <= recovery_point).saturating_sub(1);
             writer.syncing_to = self.offsets.log_end();
-            (writer.syncing_to, segments.get(first..).unwrap_or_default().to_vec())
+            (writer.syncing_to, self.unflushed_segments())
         };
         if !wait {
             return Ok(RecoveryPoint(target));
@@ -115,6 +111,15 @@ impl Log {
                 Err(error)
             }
         }
+    }
+
+    /// The segments that a flush must sync. They include one that ends at the recovery point, because it may have been sealed
+    /// since, which completes its indexes.
+    fn unflushed_segments(&self) -> Vec<Arc<Segment>> {
+        let (segments, recovery_point) = (self.segments.read(), self.unsynced.recovery_point());
+        let first =
+            segments.partition_point(|segment| segment.base_offset < recovery_point).saturating_sub(1);
+        segments.get(first..).unwrap_or_default().to_vec()
     }
 
     pub(crate) fn ensure_in_service(&self, writer: &Writer) -> Result<(), StorageError> {
@@ -251,11 +256,7 @@ impl Log {
     /// Repairs the log after a failed sync: reads the data above the recovery point, checks it and writes it again.
     pub(crate) fn rewrite_unflushed(&self, writer: &mut Writer) -> Result<(), StorageError> {
         let disk = self.shared.handles.disk();
-        let recovery_point = self.unsynced.recovery_point();
-        let segments = self.all_segments();
-        let first =
-            segments.partition_point(|segment| segment.base_offset <= recovery_point).saturating_sub(1);
-        let segments = segments.get(first..).unwrap_or_default();
+        let segments = &self.unflushed_segments();
         let mut window = vec![0; SCAN_WINDOW_BYTES];
         for segment in segments {
             let place = self.place(segment.base_offset);
@@ -274,6 +275,8 @@ impl Log {
                 disk.write_all_at(handle.file(), handle.path(), bytes, position).map_err(failed)?;
                 position += count as u64;
             }
+            segment.offset_index.0.rewrite(place, &mut window).map_err(failed)?;
+            segment.time_index.0.rewrite(place, &mut window).map_err(failed)?;
             disk.rewrite_if_present(&place.path(TXN_INDEX_SUFFIX), &mut window).map_err(failed)?;
             if self.may_have_unsynced_snapshot(segment.base_offset) {
                 let path = snapshot::path(&self.dir, segment.base_offset);

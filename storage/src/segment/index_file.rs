@@ -227,6 +227,21 @@ impl<const N: usize> IndexFile<N> {
         Ok(())
     }
 
+    /// Makes the next [`Self::sync`] sync the file, which an earlier process may have left unsynced.
+    pub(crate) fn mark_unsynced(&self) {
+        self.state.lock().unsynced = true;
+    }
+
+    /// Writes the file again if a failed sync may have dropped its pages.
+    pub(crate) fn rewrite(&self, place: Place<'_>, window: &mut [u8]) -> io::Result<()> {
+        let state = self.state.lock();
+        if state.unsynced {
+            place.handles.disk().rewrite_if_present(&place.path(self.suffix), window)
+        } else {
+            Ok(())
+        }
+    }
+
     fn write_tail_if_needed(&self, place: Place<'_>, state: &mut State<N>) -> io::Result<()> {
         if state.tail.is_empty() && !state.needs_trim { Ok(()) } else { self.write_tail(place, state) }
     }

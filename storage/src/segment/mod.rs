@@ -489,6 +489,12 @@ impl Segment {
         self.time_index.0.flush_tail(place)
     }
 
+    /// Notes that the process that wrote the offset and time indexes may not have synced them.
+    pub(crate) fn mark_indexes_unsynced(&self) {
+        self.offset_index.0.mark_unsynced();
+        self.time_index.0.mark_unsynced();
+    }
+
     /// The estimated heap memory of this segment, in bytes.
     pub(crate) fn memory_bytes(&self) -> usize {
         std::mem::size_of::<Self>()

@@ -761,3 +761,28 @@ fn a_batch_that_needs_a_sync_is_invisible_until_somebody_has_synced_it() {
     let home = Home { recovery_point: 3, ..home };
     assert_eq!(home.open(false).recovery_point().get(), 5, "a startup syncs what a killed process has not");
 }
+
+#[test]
+fn the_indexes_of_a_segment_that_is_sealed_at_the_recovery_point_are_synced() {
+    for suffix in [".index", ".timeindex"] {
+        let home = Home::small_segments(4000);
+        let log = home.open(false);
+        for n in 0..5 {
+            Batch::new(1, 300, NOW + n).append(&log).unwrap();
+        }
+        log.flush(NOW).unwrap();
+        log.roll(NOW).unwrap();
+        Batch::new(1, 300, NOW).append(&log).unwrap();
+        log.flush(NOW).unwrap();
+        assert!(home.faults.unsynced().iter().all(|(path, ..)| *path != home.file(0, suffix)), "{suffix}");
+
+        // The power fails before that flush.
+        drop(log);
+        let whole = std::fs::read(home.file(0, suffix)).unwrap();
+        std::fs::write(home.file(0, suffix), b"").unwrap();
+        std::fs::write(home.file(0, ".timeindex"), b"").unwrap();
+        let home = Home { recovery_point: 5, ..home };
+        home.open(false);
+        assert_eq!(std::fs::read(home.file(0, suffix)).unwrap(), whole, "{suffix}");
+    }
+}

@@ -36,6 +36,11 @@ impl Loader<'_> {
         window: &mut [u8],
     ) -> Result<(i64, IndexBuilder), StorageError> {
         let mut end = (segments.get(flushed).map_or(0, |segment| segment.base_offset), IndexBuilder::new());
+        if let Some([sealed, next]) = segments.get(flushed.saturating_sub(1)..=flushed)
+            && next.base_offset == recovery_point
+        {
+            self.check_sealed_indexes(sealed)?;
+        }
         let mut index = flushed;
         let mut pending = self.backlog.add_segments(segments.len().saturating_sub(flushed));
         while let Some(segment) = segments.get(index).cloned() {
@@ -102,6 +107,28 @@ impl Loader<'_> {
             files::set_aside(self.shared.handles.disk(), self.place(segment.base_offset))?;
         }
         Ok(end)
+    }
+
+    /// Rebuilds the indexes of a segment that ends at the recovery point if they are incomplete. Its records are synced, but
+    /// it may have been sealed after the last flush.
+    fn check_sealed_indexes(&self, segment: &Segment) -> Result<(), StorageError> {
+        let (place, size) = (self.place(segment.base_offset), segment.size_bytes());
+        let has_largest_timestamp = || -> std::io::Result<bool> {
+            let indexed = segment.time_index.last(place)?.map_or(-1, |entry| entry.timestamp);
+            Ok(self.largest_timestamp_before(segment, size)?.timestamp == indexed)
+        };
+        if !self.indexes_grow(segment, i64::MAX) || !has_largest_timestamp().unwrap_or(false) {
+            count(&self.shared.counters.index_rebuilds, 1);
+            let interval = self.options.config.index_interval_bytes;
+            // A corrupt batch prevents the rebuild. Reads and the scrub report it.
+            if let Err(FindError::Io(error)) =
+                segment.rebuild_indexes(place, size, interval, segment.rebuild_count())
+            {
+                return Err(self.io("index", segment.base_offset, error));
+            }
+        }
+        segment.mark_indexes_unsynced();
+        Ok(())
     }
 
     /// The byte position in the segment of the batch at the recovery point, if the index entries before it can be kept.
@@ -290,6 +317,7 @@ impl Loader<'_> {
         let mut index = IndexBuilder::new();
         let mut expected = base;
         let start = from.unwrap_or(0);
+        segment.mark_indexes_unsynced();
         if start > 0 {
             segment.offset_index.truncate_to_position(place, start).map_err(failed)?;
             let mut small = [0; LOOKUP_WINDOW_BYTES];
