@@ -113,6 +113,11 @@ pub trait FaultHook: Send + Sync {
 
     /// Learns what a disk access has changed.
     fn after(&self, _change: &Change<'_>) {}
+
+    /// The release of Linux to assume instead of the running one, as `uname -r` prints it.
+    fn kernel_release(&self) -> Option<&str> {
+        None
+    }
 }
 
 /// The interface to the file system, with optional fault injection.
@@ -364,6 +369,16 @@ impl Disk {
     pub(crate) fn sync_dir(&self, path: &Path) -> io::Result<()> {
         self.check(Op::SyncDir, path, 0)?;
         File::open(path)?.sync_all().map(|()| self.report(Change::SyncedDir(path)))
+    }
+
+    /// Whether [`Self::sync_file_system`] fails if data could not be written. Before Linux 5.8 it succeeds regardless.
+    pub(crate) fn reports_file_system_errors(&self) -> bool {
+        let running = rustix::system::uname();
+        let assumed = self.hook.as_ref().and_then(|hook| hook.kernel_release());
+        let release = assumed.or(running.release().to_str().ok()).unwrap_or_default();
+        let mut numbers =
+            release.split(|c: char| !c.is_ascii_digit()).map(|it| it.parse::<u32>().unwrap_or(0));
+        (numbers.next(), numbers.next()) >= (Some(5), Some(8))
     }
 
     /// Syncs the whole file system that holds `path`.

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use crate::common::{Batch, NOW, read_all};
 use weir_protocol::wire::Uuid;
-use weir_storage::disk::{Disk, Op};
+use weir_storage::disk::{Attempt, Disk, FaultHook, Op, Verdict};
 use weir_storage::faults::Faults;
 use weir_storage::{
     Claim, LogConfig, LogDir, LogManager, LogManagerConfig, LogTopics, Scrubber, StartSummary, StorageError,
@@ -818,4 +818,31 @@ fn a_log_that_is_opened_late_lowers_checkpoints_beyond_its_end() {
     manager.load(&Deferring, NOW, &|_, _| {}).unwrap();
     create(&manager, &name("t", 0));
     assert_eq!(std::fs::read_to_string(&checkpoint).unwrap(), "0\n1\nt 0 1\n");
+}
+
+#[test]
+fn a_shutdown_syncs_each_of_many_logs_if_syncfs_reports_no_errors() {
+    /// A disk on this release of Linux that cannot write one log back.
+    struct Kernel(&'static str);
+    impl FaultHook for Kernel {
+        fn before(&self, attempt: &Attempt<'_>) -> Verdict {
+            let fails = attempt.op == Op::Sync && attempt.path.ends_with("t-7/00000000000000000000.log");
+            if fails { Verdict::Fail(weir_storage::faults::EIO) } else { Verdict::Proceed }
+        }
+
+        fn kernel_release(&self) -> Option<&str> {
+            Some(self.0)
+        }
+    }
+    for (release, trusts_syncfs) in
+        [("4.18.0-553.el8", false), ("5.7.19", false), ("5.10.0", true), ("6.1-rc1", true)]
+    {
+        let (root, disk) = (tempfile::tempdir().unwrap(), Disk::with_hook(Arc::new(Kernel(release))));
+        let manager = LogManager::lock(&disk, &paths(root.path(), 1), &config()).unwrap();
+        for partition in 0..17 {
+            Batch::new(1, 20, NOW).append(&create(&manager, &name("t", partition))).unwrap();
+        }
+        assert_eq!(manager.close(1, NOW).is_ok(), trusts_syncfs, "{release}");
+        assert_eq!(root.path().join("d0/.kafka_cleanshutdown").exists(), trusts_syncfs, "{release}");
+    }
 }
