@@ -8,7 +8,7 @@ use crate::counters::{StorageCounters, count};
 use crate::error::{IoContext, StorageError};
 use crate::fs::file_handles::{Access, FileHandles};
 use crate::producer::control::{ControlMarker, MARKER_WINDOW_BYTES};
-use crate::producer::snapshot;
+use crate::producer::snapshot::{self, SnapshotEntry};
 use crate::producer::state::ProducerState;
 use crate::segment::index_file::Place;
 use crate::segment::scan::{LOOKUP_WINDOW_BYTES, ScanError, Scanner};
@@ -41,30 +41,65 @@ impl ProducerLoader<'_> {
         latest_snapshot: i64,
         on_aborted: &mut dyn FnMut(i64, AbortedTxn),
     ) -> Result<(), StorageError> {
-        let disk = self.handles.disk();
         let start = self.segments.first().map_or(0, |segment| segment.base_offset);
         let mut from = start;
         state.clear(start);
         while let Some(offset) = snapshots.iter().copied().rfind(|offset| *offset <= end.min(latest_snapshot))
         {
-            match snapshot::read(disk, self.dir, offset, |entry| state.restore(entry, self.now_ms)) {
-                Ok(()) => {
-                    from = offset.max(start);
-                    break;
-                }
-                Err(StorageError::CorruptFile { path, reason }) => {
-                    tracing::warn!(path = %path.display(), reason, "ignoring a producer snapshot");
-                    count(&self.counters.files_rebuilt, 1);
-                    disk.remove_file(&path).context("remove", &path)?;
-                    snapshots.retain(|other| *other != offset);
-                }
-                Err(error) => return Err(error),
+            if self.read_or_remove(snapshots, offset, |entry| state.restore(entry, self.now_ms))? {
+                from = offset.max(start);
+                break;
             }
         }
         if from < end {
             self.replay(state, from, end, on_aborted)?;
         }
         state.set_map_end_offset(end);
+        Ok(())
+    }
+
+    /// Reads the snapshot at `offset`. If it is corrupt, removes it and returns false.
+    fn read_or_remove(
+        &self,
+        snapshots: &mut Vec<i64>,
+        offset: i64,
+        each: impl FnMut(&SnapshotEntry),
+    ) -> Result<bool, StorageError> {
+        let disk = self.handles.disk();
+        match snapshot::read(disk, self.dir, offset, each) {
+            Err(StorageError::CorruptFile { path, reason }) => {
+                tracing::warn!(path = %path.display(), reason, "ignoring a producer snapshot");
+                count(&self.counters.files_rebuilt, 1);
+                disk.remove_file(&path).context("remove", &path)?;
+                snapshots.retain(|other| *other != offset);
+                Ok(false)
+            }
+            read => read.map(|()| true),
+        }
+    }
+
+    /// Writes the snapshots at the segments' base offsets from `from` on again if a power failure has lost or torn them. Once
+    /// retention has deleted the earlier segments, nothing else has their producers. It overwrites `state`.
+    pub(crate) fn restore_snapshots(
+        &self,
+        state: &mut ProducerState,
+        snapshots: &mut Vec<i64>,
+        from: i64,
+    ) -> Result<(), StorageError> {
+        for offset in
+            self.segments.iter().skip(1).map(|segment| segment.base_offset).filter(|base| *base >= from)
+        {
+            if snapshots.binary_search(&offset).is_ok() && self.read_or_remove(snapshots, offset, |_| {})? {
+                continue;
+            }
+            self.load(state, snapshots, offset, offset, &mut |_, _| {})?;
+            match snapshot::write(self.handles.disk(), self.dir, offset, state.snapshot_entries()) {
+                Ok(()) => snapshots.insert(snapshots.partition_point(|other| *other < offset), offset),
+                // A full disk must not prevent the startup, which is the way to free space.
+                Err(error) if error.is_out_of_space() => break,
+                Err(error) => return Err(error),
+            }
+        }
         Ok(())
     }
 

@@ -379,6 +379,7 @@ impl<'a> Loader<'a> {
             now_ms: self.options.now_ms,
             high_watermark: self.high_watermark.min(log_end),
         };
+        loader.restore_snapshots(producers, snapshots, checked_from)?;
         let first_checked =
             segments.partition_point(|segment| segment.base_offset <= checked_from).saturating_sub(1);
         let checked = match segments.get(first_checked) {
