@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering;
 use crate::dir::checkpoint::{
     CLEANER_OFFSET_CHECKPOINT, RECOVERY_POINT_CHECKPOINT, REPLICATION_OFFSET_CHECKPOINT,
 };
-use crate::error::StorageError;
+use crate::error::{IoContext, StorageError};
 use crate::fs::file_handles::Access;
 use crate::log::partial::Excess;
 use crate::log::roll::jitter;
@@ -105,10 +105,14 @@ impl Log {
         self.ensure_in_service(&writer)?;
         (writer.truncation, writer.touched) = (Some(truncation), true);
         let (Truncation::To(end_offset) | Truncation::Full(end_offset)) = truncation;
+        let removes_files = unfinished.is_some() || self.has_files_after(&writer, end_offset);
         let done = self.lower_checkpoints(&mut writer, end_offset, unfinished.is_none().then_some(cleaned));
         let done = done.and_then(|()| match truncation {
             // Retention may have deleted the segment since it was looked up.
             Truncation::To(_) if end_offset >= self.segment_for(end_offset).0.base_offset => {
+                if removes_files {
+                    self.remove_files_after(&mut writer, end_offset)?;
+                }
                 self.cut(&mut writer, end_offset, position, now_ms)?;
                 drop(no_lookups);
                 self.truncate_epochs(&mut writer, end_offset)?;
@@ -161,7 +165,27 @@ impl Log {
         Ok(())
     }
 
-    /// Truncates the log to `end_offset`. `position` is the byte position of that offset in its segment file.
+    fn has_files_after(&self, writer: &Writer, end_offset: i64) -> bool {
+        writer.active.base_offset > end_offset
+            || writer.snapshots.last().is_some_and(|last| *last > end_offset)
+    }
+
+    /// Removes the snapshots and segments after `end_offset`, durably. If a power failure brought one back, recovery would
+    /// join it to the records that are appended next.
+    fn remove_files_after(&self, writer: &mut Writer, end_offset: i64) -> Result<(), StorageError> {
+        while let Some(later) = writer.snapshots.last().copied().filter(|offset| *offset > end_offset) {
+            self.remove_snapshot(writer, later)?;
+        }
+        self.recent.lock().clear();
+        // Delete the newest segment first, so that a crash leaves a prefix of the log.
+        for later in self.all_segments().iter().rev().take_while(|it| it.base_offset > end_offset) {
+            self.delete_segment_files(later)?;
+            self.segments.remove(|segments| segments.pop().into_iter().collect());
+        }
+        self.shared.handles.disk().sync_dir(&self.dir).context("sync", &self.dir)
+    }
+
+    /// Truncates the last segment to `end_offset`. `position` is the byte position of that offset in its segment file.
     fn cut(
         &self,
         writer: &mut Writer,
@@ -169,16 +193,8 @@ impl Log {
         position: u64,
         now_ms: i64,
     ) -> Result<(), StorageError> {
-        while let Some(later) = writer.snapshots.last().copied().filter(|offset| *offset > end_offset) {
-            self.remove_snapshot(writer, later)?;
-        }
         self.recent.lock().clear();
         let segment = self.segment_for(end_offset).0;
-        // Delete the newest segment first, so that a crash leaves a prefix of the log.
-        for later in self.all_segments().iter().rev().take_while(|it| it.base_offset > segment.base_offset) {
-            self.delete_segment_files(later)?;
-            self.segments.remove(|segments| segments.pop().into_iter().collect());
-        }
         writer.active = Arc::clone(&segment);
         let (disk, place) = (self.shared.handles.disk(), self.place(segment.base_offset));
         let failed = |error: io::Error| self.io_error("truncate", segment.base_offset, error);
@@ -275,6 +291,7 @@ impl Log {
             Segment::create(self.place(offset), self.segment_account.add())
                 .map_err(|error| self.io_error("create", offset, error))?,
         );
+        self.shared.handles.disk().sync_dir(&self.dir).context("sync", &self.dir)?;
         self.segments.remove(|segments| std::mem::replace(segments, vec![Arc::clone(&segment)]));
         writer.active = segment;
         writer.index = IndexBuilder::new();

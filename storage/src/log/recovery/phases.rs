@@ -57,8 +57,14 @@ impl Loader<'_> {
         }
         epochs.write_if_missing(disk, dir)?;
 
+        let has_later_files = files.segments.last() > segments.last().map(|it| &it.base_offset)
+            || files.snapshots.last() > Some(&log_end);
         let mut snapshots = files.snapshots;
         files::remove_snapshots_above(disk, dir, &mut snapshots, log_end)?;
+        if has_later_files {
+            // If a power failure brought them back, the next recovery would join them to the records appended meanwhile.
+            disk.sync_dir(dir).context("sync", dir)?;
+        }
         let mut producers = ProducerState::new(Arc::clone(&self.shared.producer_ids));
         let checked = (log.checked_from, files.has_transactions);
         let found_aborted =
