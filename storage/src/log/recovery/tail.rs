@@ -356,6 +356,12 @@ impl Loader<'_> {
                 Some(Ok(batch)) => {
                     let header = &batch.header;
                     let epoch = header.partition_leader_epoch;
+                    // The checkpoint may be from before a truncation, so unflushed batches override it.
+                    let is_contradicted = header.base_offset >= recovery_point
+                        && epochs.epoch_for_offset(header.base_offset).is_some_and(|known| known != epoch);
+                    if is_contradicted && epoch >= 0 {
+                        epochs.truncate_from_end(header.base_offset);
+                    }
                     if epoch >= 0 && epochs.latest().is_none_or(|latest| epoch > latest.epoch) {
                         epochs.assign(epoch, header.base_offset);
                     }
