@@ -3,7 +3,7 @@
 //! A pass maps the keys of the dirty section to their latest offsets until the map is full (`key_map`), then rewrites
 //! the log up to there, a group of segments at a time (`pass`, `filter`, `output`). Each group replaces its originals
 //! through `.cleaned` and `.swap` files (`swap`). `backlog` decides what is cleanable. Only synced records are mapped,
-//! so a power failure cannot take the record that superseded a removed one.
+//! and their transaction markers are synced first, so a power failure cannot take the record that superseded a removed one.
 //!
 //! The parent module lists the order of the locks.
 //!

@@ -60,6 +60,14 @@ impl Log {
         if dirty.is_empty() {
             return Ok(CleanerStats { end_offset: dirty.start, ..CleanerStats::default() });
         }
+        // The markers that decide the dirty section's transactions may be after the recovery point. If a power failure took a
+        // commit marker, the records that its transaction has superseded would be lost.
+        if self.producer_count() > 0 {
+            self.flush(now_ms).map_err(|error| match error {
+                StorageError::Closed { .. } => CleanerError::Interrupted,
+                error => error.into(),
+            })?;
+        }
         let mut lease = memory.try_lease(BUFFER_BYTES as u64, Holder::new("buffers and key map", 0))?;
         let max_map_bytes = config.max_map_bytes.min(memory.available() / 2);
         let keys = (dirty.end - dirty.start) as u64;
