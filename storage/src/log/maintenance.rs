@@ -15,6 +15,7 @@ use crate::producer::snapshot;
 use crate::producer::state::ProducerState;
 use crate::segment::offset_index::INDEX_SUFFIX;
 use crate::segment::quota::RollReason;
+use crate::segment::scan::LOOKUP_WINDOW_BYTES;
 use crate::segment::time_index::TIME_INDEX_SUFFIX;
 use crate::segment::transaction_index::{self, AbortedTxn, TXN_INDEX_SUFFIX};
 use crate::segment::{LOG_SUFFIX, Segment};
@@ -245,7 +246,11 @@ impl Log {
             if synced_base.replace(first_base) != Some(first_base)
                 && let Err(error) = self.sync_first_snapshot(first_base)
             {
-                // Delete the segment anyway, because the sync may have failed for lack of the space that this frees.
+                if !error.is_out_of_space() {
+                    self.segments.requeue_pending_delete(segment);
+                    break Err(error);
+                }
+                // Delete the segment anyway, because that frees the space which the sync lacks.
                 tracing::warn!(partition = %self.topic_partition, %error, "cannot sync the producer snapshot before deleting segments");
             }
             if let Err(error) = self.delete_segment_files(&segment) {
@@ -282,7 +287,17 @@ impl Log {
     /// Makes the producer snapshot at `first_base` durable, because it cannot be rebuilt without the segments before it.
     fn sync_first_snapshot(&self, first_base: i64) -> Result<(), StorageError> {
         let disk = self.shared.handles.disk();
-        if self.may_have_unsynced_snapshot(first_base) && snapshot::sync(disk, &self.dir, first_base)? {
+        if !self.may_have_unsynced_snapshot(first_base) {
+            return Ok(());
+        }
+        // A failed sync drops the file's pages, so that no later sync would store them unless they are written again.
+        let path = snapshot::path(&self.dir, first_base);
+        let rewrite =
+            || disk.rewrite_if_present(&path, &mut [0; LOOKUP_WINDOW_BYTES]).context("rewrite", &path);
+        if self.has_failed_sync() {
+            rewrite()?;
+        }
+        if snapshot::sync(disk, &self.dir, first_base).or_else(|error| rewrite().and(Err(error)))? {
             disk.sync_dir(&self.dir).context("sync", &self.dir)?;
         }
         Ok(())

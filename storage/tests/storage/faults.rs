@@ -306,6 +306,18 @@ fn retention_syncs_the_snapshot_that_replaces_the_segments_and_works_if_that_fai
     }
 }
 
+#[test]
+fn retention_keeps_the_segments_while_their_snapshot_cannot_be_synced() {
+    let home = Home::new(LogConfig { retention_ms: 1000, ..LogConfig::default() });
+    let log = home.open(false);
+    Batch::idempotent(2, 1, 0, 0).append(&log).unwrap();
+    home.faults.fail(&[Op::Sync], ".snapshot", EIO, 0);
+    log.apply_retention(NOW + 5000).unwrap_err();
+    assert!(home.file(0, ".log").exists());
+    home.faults.lift();
+    assert_eq!(log.apply_retention(NOW + 5000).unwrap().deleted_segments, 1);
+}
+
 /// Writes a log with at least three sealed segments and an active one, closes it cleanly, and returns its segments.
 fn sealed(home: &Home) -> Vec<(i64, u64)> {
     let log = home.open(false);
