@@ -241,7 +241,11 @@ impl Log {
                 // directory, or at the next startup.
                 break Ok(());
             }
-            let Some(segment) = self.segments.pop_pending_delete() else { break Ok(()) };
+            let Some(segment) = self.segments.pop_pending_delete() else {
+                // The log start offset leaves the checkpoint below, so a power failure must not bring the files back.
+                let sync = |_| self.shared.handles.disk().sync_dir(&self.dir).context("sync", &self.dir);
+                break synced_base.map_or(Ok(()), sync);
+            };
             let first_base = self.segments.read().first().map_or(0, |first| first.base_offset);
             if synced_base.replace(first_base) != Some(first_base)
                 && let Err(error) = self.sync_first_snapshot(first_base)
