@@ -19,6 +19,7 @@ mod recovery;
 mod replicated;
 mod reserve;
 mod segment_quota;
+mod simulation;
 mod spool;
 mod summary;
 mod tiered;

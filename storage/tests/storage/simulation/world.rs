@@ -1,0 +1,370 @@
+//! Runs steps on one partition in two log directories, and restarts it after each crash.
+
+use std::collections::BTreeSet;
+use std::error::Error;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use weir_budget::Budget;
+use weir_protocol::wire::Uuid;
+use weir_storage::disk::Disk;
+use weir_storage::faults::SimulatedDisk;
+use weir_storage::{
+    Claim, CleanerConfig, Log, LogManager, LogManagerConfig, LogTopics, MetaProperties, TopicPartition,
+};
+use weir_testkit::Rng;
+
+use super::check::{self, require};
+use super::model::{Content, Entry, Model};
+use super::step::{Producer, Settings, Step};
+use crate::common::NOW;
+
+const TOPIC_ID: Option<Uuid> = Some(Uuid([9; 16]));
+const DIRS: [(&str, Uuid); 2] = [("a", Uuid([1; 16])), ("b", Uuid([2; 16]))];
+const YEAR_MS: i64 = 365 * 86_400_000;
+
+/// The outcome of calls into the log, which may fail only after a fault.
+type Outcome<T = ()> = Result<T, Box<dyn Error>>;
+
+/// The cluster metadata of the partition.
+struct Metadata {
+    settings: Settings,
+    /// The partition's position in [`DIRS`].
+    home: usize,
+}
+
+impl LogTopics for Metadata {
+    fn claim(&self, _: &TopicPartition) -> Claim {
+        Claim::Open { config: Arc::new(self.settings.log_config()), topic_id: TOPIC_ID }
+    }
+
+    fn home(&self, _: &TopicPartition) -> Option<Uuid> {
+        Some(DIRS[self.home].1)
+    }
+}
+
+pub(super) struct World {
+    /// The running process.
+    process: Option<(LogManager, Arc<Log>)>,
+    disk: Arc<SimulatedDisk>,
+    metadata: Metadata,
+    model: Model,
+    leader_epoch: i32,
+    highest_epoch: i32,
+    timestamp: i64,
+    /// Whether the planned crash cuts the power, and its seed.
+    crash: (bool, u64),
+    pub(super) power_failures: u64,
+    root: PathBuf,
+    scratch: tempfile::TempDir,
+}
+
+impl World {
+    pub(super) fn new(settings: Settings) -> Result<Self, String> {
+        // The simulated disk decides what is durable, so real syncs would only take time.
+        let scratch = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();
+        let root = scratch.path().join("live");
+        for (name, id) in DIRS {
+            let (cluster_id, other) = Default::default();
+            let properties = MetaProperties { cluster_id, node_id: 1, directory_id: Some(id), other };
+            fs::create_dir_all(root.join(name)).unwrap();
+            fs::write(root.join(name).join("meta.properties"), properties.format()).unwrap();
+        }
+        let mut world = Self {
+            process: None,
+            disk: Arc::new(SimulatedDisk::new(&root).unwrap()),
+            metadata: Metadata { settings, home: 0 },
+            model: Model::default(),
+            leader_epoch: 0,
+            highest_epoch: 0,
+            timestamp: NOW,
+            crash: (false, 0),
+            power_failures: 0,
+            root,
+            scratch,
+        };
+        world.start().map_err(|error| format!("the first startup fails: {error}"))?;
+        Ok(world)
+    }
+
+    fn manager(&self) -> &LogManager {
+        &self.process.as_ref().unwrap().0
+    }
+
+    fn log(&self) -> Arc<Log> {
+        Arc::clone(&self.process.as_ref().unwrap().1)
+    }
+
+    fn start(&mut self) -> Outcome {
+        let config = LogManagerConfig { recovery_threads: 1, probe_interval_ms: 0, ..Default::default() };
+        let paths = DIRS.map(|(name, _)| self.root.join(name));
+        let manager = LogManager::lock(&Disk::with_hook(self.disk.clone()), &paths, &config)?;
+        manager.dirs().iter().try_for_each(|dir| dir.meta_properties().map(drop))?;
+        if let Some((_, error)) = manager.load(&self.metadata, NOW, &|_, _| {})?.failed.pop() {
+            return Err(error.into());
+        }
+        self.attach(manager)?;
+        Ok(self.manager().checkpoint()?)
+    }
+
+    /// Makes `manager` the running process, with the log that it has for the partition now.
+    fn attach(&mut self, manager: LogManager) -> Outcome {
+        let (name, config) = (TopicPartition::new("t", 0), Arc::new(self.metadata.settings.log_config()));
+        let log = manager.get_or_create(&name, TOPIC_ID, self.metadata.home(&name), config, NOW)?;
+        self.metadata.home = usize::from(log.log_dir().id() == Some(DIRS[1].1));
+        self.process = Some((manager, log));
+        Ok(())
+    }
+
+    pub(super) fn run(&mut self, step: Step) -> Result<(), String> {
+        match step {
+            Step::PowerFailure { seed } => return self.restart(true, seed),
+            Step::Restore { seed } => return self.restore(seed),
+            _ => {}
+        }
+        let failed_syncs = self.disk.failed_syncs();
+        let outcome = self.apply(step);
+        if let Some((_, log)) = &self.process {
+            self.model.highest_start = self.model.highest_start.max(log.log_start_offset().get());
+        }
+        if self.disk.is_stopped() {
+            return self.restart(self.crash.0, self.crash.1);
+        }
+        match (outcome, step) {
+            (Err(error), _) if self.disk.failed_syncs() == failed_syncs => {
+                return Err(format!("{step:?} fails without a fault: {error}"));
+            }
+            (_, Step::Shutdown { seed }) => return self.restart(true, seed),
+            (Err(_), Step::Truncate { .. } | Step::TruncateFully | Step::Move) => {
+                return self.restart(true, 0);
+            }
+            _ => {}
+        }
+        let log = self.log();
+        self.model.written_end = log.log_end_offset().get();
+        self.model.history = self.model.history.before(self.model.written_end);
+        self.model.note_synced(log.recovery_point().get());
+        self.check_high_watermark(&log)
+    }
+
+    fn check_high_watermark(&self, log: &Log) -> Result<(), String> {
+        let (visible, synced) = (log.high_watermark().get(), self.model.synced_end);
+        let is_early = visible - synced >= self.metadata.settings.flush_messages;
+        require!(!is_early, "the high watermark {visible} passes a batch that needs a sync, at {synced}");
+        let is_late = visible < log.recovery_point().get();
+        require!(!is_late, "the high watermark {visible} is below the recovery point");
+        Ok(())
+    }
+
+    fn apply(&mut self, step: Step) -> Outcome {
+        let (log, is_compacted) = (self.log(), self.metadata.settings.is_compacted);
+        let (start, end) = (log.log_start_offset().get(), log.log_end_offset().get());
+        let history = &self.model.history;
+        match step {
+            Step::Append { producer, key, records, syncs } => {
+                let content =
+                    Content::Records { key, count: records, sequence: history.next_sequence(producer) };
+                self.append(producer, content, syncs)?;
+            }
+            Step::End { producer, commits } if history.unstable().any(|it| it.producer == producer) => {
+                self.append(producer, Content::Marker { commits }, true)?;
+            }
+            Step::NewEpoch => {
+                self.begin_epoch();
+                log.begin_leader_epoch(self.leader_epoch)?;
+            }
+            Step::Roll => log.roll(NOW)?,
+            Step::Flush => {
+                log.flush(NOW)?;
+                self.model.note_synced(end);
+            }
+            Step::Checkpoint => self.manager().checkpoint()?,
+            Step::Truncate { batches, continues_epoch } => {
+                // A replica never truncates what was compacted, because that is below the high watermark.
+                let floor = self.model.highest_start.max(self.model.compacted_end);
+                if let Some(first) = history.0.iter().rev().take(batches).rfind(|it| it.offset >= floor) {
+                    self.truncate(first.offset)?;
+                    if let Some(last) = self.model.history.0.last().filter(|_| continues_epoch) {
+                        self.leader_epoch = last.leader_epoch;
+                    }
+                }
+            }
+            Step::TruncateFully => self.truncate_fully(end + 3)?,
+            Step::Compact if is_compacted => {
+                let backlog = log.cleaner_backlog(&CleanerConfig::default(), NOW)?;
+                self.model.cleaned_end = self.model.cleaned_end.max(backlog.end_offset);
+                self.model.compacted_end = end;
+                log.clean(&CleanerConfig::default(), &Budget::root("cleaner", 8 << 20), NOW, &mut |_| true)?;
+            }
+            Step::Retain { expires_all } => {
+                log.apply_retention(if expires_all { NOW + YEAR_MS } else { NOW })?;
+            }
+            Step::DeleteRecords { kept_batches } if !is_compacted => {
+                let first_kept = history.0.iter().rev().take(kept_batches).next_back();
+                let offset =
+                    first_kept.map_or(end, |it| it.offset).min(log.high_watermark().get()).max(start);
+                self.model.lowest_start = log.delete_records(offset)?.get();
+            }
+            Step::Move => self.move_log(log)?,
+            Step::FailSync { after_syncs } => self.disk.fail_sync_after(after_syncs),
+            Step::Crash { after_calls, cuts_power, seed } => {
+                self.crash = (cuts_power, seed);
+                self.disk.stop_after(after_calls);
+            }
+            Step::Shutdown { .. } => {
+                self.manager().close(1, NOW)?;
+                self.model.note_synced(end);
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn begin_epoch(&mut self) {
+        self.highest_epoch += 1;
+        self.leader_epoch = self.highest_epoch;
+    }
+
+    fn append(&mut self, producer: Producer, content: Content, syncs: bool) -> Outcome {
+        let log = self.log();
+        self.timestamp += 1;
+        let (offset, leader_epoch, timestamp) =
+            (log.log_end_offset().get(), self.leader_epoch, self.timestamp);
+        let entry = Entry { offset, leader_epoch, timestamp, producer, content };
+        self.model.history.0.push(entry);
+        let appended = entry.batch().append_at(&log, NOW, leader_epoch)?;
+        if appended.duplicate {
+            return Err("a new batch counts as a duplicate".into());
+        }
+        self.model.written_end = entry.next_offset();
+        if appended.needs_flush && syncs {
+            log.flush_to(entry.next_offset(), NOW)?;
+            self.model.note_synced(entry.next_offset());
+        }
+        Ok(())
+    }
+
+    fn truncate(&mut self, offset: i64) -> Outcome {
+        self.model.truncate(offset);
+        self.begin_epoch();
+        Ok(self.log().truncate_to(offset, NOW).map(drop)?)
+    }
+
+    fn truncate_fully(&mut self, start: i64) -> Outcome {
+        self.model.truncate_fully(start);
+        Ok(self.log().truncate_fully_and_start_at(start, NOW)?)
+    }
+
+    fn move_log(&mut self, log: Arc<Log>) -> Outcome {
+        let (manager, _) = self.process.take().unwrap();
+        let lease = || Budget::root("move", 1 << 20).empty_lease(Default::default());
+        manager.plan_move(&log, &manager.dirs()[1 - self.metadata.home], lease())?;
+        let mut moving = manager.begin_move(manager.next_move(|_| true).unwrap(), lease())?;
+        moving.catch_up(|| NOW, |_| true)?;
+        moving.switch(NOW)?;
+        self.attach(manager)
+    }
+
+    /// Ends the process and starts it again. The power may fail during that startup too.
+    fn restart(&mut self, cuts_power: bool, seed: u64) -> Result<(), String> {
+        // No process can learn that an earlier one saw a sync fail, so only a power failure may follow that.
+        let (mut random, mut cuts_power) = (Rng::with_seed(seed), cuts_power || self.disk.failed_syncs() > 0);
+        loop {
+            self.process = None;
+            self.disk.resume();
+            if cuts_power {
+                self.disk.cut_power(|bound| random.usize(..bound)).unwrap();
+                self.model.written_end = self.model.synced_end;
+                self.power_failures += 1;
+            }
+            if random.u8(..3) == 0 {
+                self.disk.stop_after(random.u64(..30));
+            }
+            let started = self.start();
+            if !self.disk.is_stopped() {
+                self.disk.resume();
+                started.map_err(|error| format!("the startup fails: {error}"))?;
+                self.begin_epoch();
+                return self.verify(cuts_power);
+            }
+            cuts_power = true;
+        }
+    }
+
+    /// Copies the partition's files in the order of their names, and the checkpoints before or after them.
+    fn restore(&mut self, seed: u64) -> Result<(), String> {
+        self.disk.resume();
+        let (mut random, log, copy) = (Rng::with_seed(seed), self.log(), self.scratch.path().join("copy"));
+        let files = |dir: &Path| -> BTreeSet<PathBuf> {
+            fs::read_dir(dir).unwrap().map(|it| it.unwrap().path()).filter(|it| it.is_file()).collect()
+        };
+        let mut partition = files(log.dir());
+        partition.insert(log.dir().join(format!("{:020}.txnindex", log.active_base_offset())));
+        let others = DIRS.iter().flat_map(|(name, _)| files(&self.root.join(name))).collect();
+        let order = if random.bool() { [partition, others] } else { [others, partition] };
+        let copied_end = log.log_end_offset().get();
+        drop(log);
+        for path in order.iter().flatten() {
+            (0..random.u8(..3)).try_for_each(|_| self.run(Step::random_write(&mut random)))?;
+            let target = copy.join(path.strip_prefix(&self.root).unwrap());
+            fs::create_dir_all(target.parent().unwrap()).unwrap();
+            if path.exists() {
+                fs::copy(path, target).unwrap();
+            }
+        }
+        self.process = None;
+        fs::remove_dir_all(&self.root).and_then(|()| fs::rename(&copy, &self.root)).unwrap();
+        self.disk = Arc::new(SimulatedDisk::new(&self.root).unwrap());
+        (self.model.synced_end, self.model.restored_end) = (copied_end, self.model.written_end);
+        self.restart(true, seed)
+    }
+
+    /// Checks the log after a startup, and continues the model from what the log has.
+    fn verify(&mut self, was_power_cut: bool) -> Result<(), String> {
+        let log = self.log();
+        let (start, end) = (log.log_start_offset().get(), log.log_end_offset().get());
+        let time_indexes = check::sealed_time_indexes(&log);
+        check::files_end_with_log(&log)?;
+        let Model { written_end, synced_end, lowest_start, highest_start, .. } = self.model;
+        // If all unsynced records were deleted, nothing is left from which to rebuild their producers' state.
+        if self.model.is_emptied || (start == end && start > synced_end && start <= highest_start) {
+            return self.truncate_fully(end.max(highest_start)).map_err(|error| error.to_string());
+        }
+        require!(end >= written_end, "records are lost: the log ends at {end} instead of {written_end}");
+        let is_allowed = (lowest_start..=highest_start).contains(&start);
+        require!(is_allowed, "the log starts at {start}, outside of {lowest_start}..={highest_start}");
+        let stored = check::stored(&log)?;
+        let history = check::history_of(&log, &stored, &self.model)?;
+        let missing = check::first_missing(&log, &stored, &history, &self.model);
+        let before = std::mem::replace(&mut self.model.history, history.clone());
+        self.model.truncated.push(before);
+        if let Some(offset) = missing {
+            // A compacted log cannot tell a lost end of a segment from compaction. It reports the gap, and a follower truncates.
+            let is_reported = log.unverified_gap().is_some_and(|gap| gap <= offset);
+            let is_allowed = self.metadata.settings.is_compacted && offset >= written_end && is_reported;
+            require!(is_allowed, "records are lost: the log lacks offset {offset}");
+            self.truncate(offset).map_err(|error| error.to_string())?;
+            return self.verify(false);
+        }
+        for header in &stored {
+            let (offset, epoch) = (header.base_offset, log.epoch_for_offset(header.base_offset));
+            let is_right = offset < self.model.restored_end || epoch == Some(header.partition_leader_epoch);
+            require!(is_right, "the leader epoch of offset {offset} is wrong: {epoch:?}");
+            // Kafka takes the last entry for the largest timestamp of the segment, and deletes the segment by it.
+            let is_indexed = time_indexes
+                .iter()
+                .all(|(range, last)| !range.contains(&offset) || *last >= Some(header.max_timestamp));
+            require!(is_indexed, "the time index of a sealed segment ends before offset {offset}");
+        }
+        check::read_committed(&log, &stored, &history)?;
+        check::deduplication(&log, &history)?;
+        self.model.written_end = end;
+        self.model.compacted_end = self.model.compacted_end.min(end);
+        if was_power_cut {
+            (self.model.truncated, self.model.synced_end) = (Vec::new(), end);
+        }
+        self.model.note_synced(log.recovery_point().get());
+        self.check_high_watermark(&log)
+    }
+}
