@@ -15,6 +15,7 @@ use crate::producer::snapshot;
 use crate::producer::state::ProducerState;
 use crate::segment::offset_index::INDEX_SUFFIX;
 use crate::segment::quota::RollReason;
+use crate::segment::scan::LOOKUP_WINDOW_BYTES;
 use crate::segment::time_index::TIME_INDEX_SUFFIX;
 use crate::segment::transaction_index::{self, AbortedTxn, TXN_INDEX_SUFFIX};
 use crate::segment::{LOG_SUFFIX, Segment};
@@ -116,6 +117,11 @@ impl Log {
     /// [`StorageError::Io`]; a file that cannot be removed is tried again by the next call.
     pub fn apply_retention(&self, now_ms: i64) -> Result<Retained, StorageError> {
         let _reserve = self.log_dir.use_reserve();
+        if self.log_dir.is_nearly_full() && self.awaits_sync() {
+            // Retention stops at the high watermark, which waits for a flush that may lack space without the reserve. If it
+            // fails here too, the segments below the high watermark are still deleted.
+            let _ = self.flush(now_ms);
+        }
         let config = self.config();
         self.load_segment_ages(&self.local_retention(Arc::clone(&config)), now_ms);
         let is_active_due = self.take_due_segments(&config, now_ms, false)?;
@@ -235,12 +241,20 @@ impl Log {
                 // directory, or at the next startup.
                 break Ok(());
             }
-            let Some(segment) = self.segments.pop_pending_delete() else { break Ok(()) };
+            let Some(segment) = self.segments.pop_pending_delete() else {
+                // The log start offset leaves the checkpoint below, so a power failure must not bring the files back.
+                let sync = |_| self.shared.handles.disk().sync_dir(&self.dir).context("sync", &self.dir);
+                break synced_base.map_or(Ok(()), sync);
+            };
             let first_base = self.segments.read().first().map_or(0, |first| first.base_offset);
             if synced_base.replace(first_base) != Some(first_base)
                 && let Err(error) = self.sync_first_snapshot(first_base)
             {
-                // Delete the segment anyway, because the sync may have failed for lack of the space that this frees.
+                if !error.is_out_of_space() {
+                    self.segments.requeue_pending_delete(segment);
+                    break Err(error);
+                }
+                // Delete the segment anyway, because that frees the space which the sync lacks.
                 tracing::warn!(partition = %self.topic_partition, %error, "cannot sync the producer snapshot before deleting segments");
             }
             if let Err(error) = self.delete_segment_files(&segment) {
@@ -277,7 +291,17 @@ impl Log {
     /// Makes the producer snapshot at `first_base` durable, because it cannot be rebuilt without the segments before it.
     fn sync_first_snapshot(&self, first_base: i64) -> Result<(), StorageError> {
         let disk = self.shared.handles.disk();
-        if self.may_have_unsynced_snapshot(first_base) && snapshot::sync(disk, &self.dir, first_base)? {
+        if !self.may_have_unsynced_snapshot(first_base) {
+            return Ok(());
+        }
+        // A failed sync drops the file's pages, so that no later sync would store them unless they are written again.
+        let path = snapshot::path(&self.dir, first_base);
+        let rewrite =
+            || disk.rewrite_if_present(&path, &mut [0; LOOKUP_WINDOW_BYTES]).context("rewrite", &path);
+        if self.has_failed_sync() {
+            rewrite()?;
+        }
+        if snapshot::sync(disk, &self.dir, first_base).or_else(|error| rewrite().and(Err(error)))? {
             disk.sync_dir(&self.dir).context("sync", &self.dir)?;
         }
         Ok(())

@@ -306,6 +306,18 @@ fn retention_syncs_the_snapshot_that_replaces_the_segments_and_works_if_that_fai
     }
 }
 
+#[test]
+fn retention_keeps_the_segments_while_their_snapshot_cannot_be_synced() {
+    let home = Home::new(LogConfig { retention_ms: 1000, ..LogConfig::default() });
+    let log = home.open(false);
+    Batch::idempotent(2, 1, 0, 0).append(&log).unwrap();
+    home.faults.fail(&[Op::Sync], ".snapshot", EIO, 0);
+    log.apply_retention(NOW + 5000).unwrap_err();
+    assert!(home.file(0, ".log").exists());
+    home.faults.lift();
+    assert_eq!(log.apply_retention(NOW + 5000).unwrap().deleted_segments, 1);
+}
+
 /// Writes a log with at least three sealed segments and an active one, closes it cleanly, and returns its segments.
 fn sealed(home: &Home) -> Vec<(i64, u64)> {
     let log = home.open(false);
@@ -736,5 +748,53 @@ fn an_abort_marker_that_cannot_be_indexed_is_not_in_the_log() {
         abort().unwrap();
         let aborted = log.aborted_transactions(0, 3).unwrap();
         assert_eq!(Vec::from_iter(aborted.iter().map(|it| (it.first_offset, it.last_offset))), [(0, 2)]);
+    }
+}
+
+#[test]
+fn a_batch_that_needs_a_sync_is_invisible_until_somebody_has_synced_it() {
+    let home = Home::new(LogConfig { flush_messages: 2, ..LogConfig::default() });
+    let log = home.open(false);
+    let needs_flush = || Batch::new(1, 10, NOW).append(&log).unwrap().needs_flush;
+    assert_eq!([needs_flush(), needs_flush(), needs_flush()], [false, true, true]);
+    assert!(!log.advance_high_watermark(3));
+    assert!(log.read(1, 1000, true, Isolation::HighWatermark).unwrap().range.is_none());
+    assert!(!log.is_flush_due(NOW) && log.is_flush_due(NOW + 2000), "an abandoned sync is made up for");
+
+    home.faults.fail(&[Op::Sync], ".log", EIO, 0);
+    log.flush(NOW).unwrap_err();
+    assert_eq!((log.high_watermark().get(), log.acknowledgeable_end()), (1, 1));
+    home.faults.lift();
+    assert!(log.probe(NOW));
+    assert_eq!((log.high_watermark().get(), log.acknowledgeable_end()), (3, 3));
+
+    assert_eq!([needs_flush(), needs_flush()], [false, true]);
+    drop(log);
+    let home = Home { recovery_point: 3, ..home };
+    assert_eq!(home.open(false).recovery_point().get(), 5, "a startup syncs what a killed process has not");
+}
+
+#[test]
+fn the_indexes_of_a_segment_that_is_sealed_at_the_recovery_point_are_synced() {
+    for suffix in [".index", ".timeindex"] {
+        let home = Home::small_segments(4000);
+        let log = home.open(false);
+        for n in 0..5 {
+            Batch::new(1, 300, NOW + n).append(&log).unwrap();
+        }
+        log.flush(NOW).unwrap();
+        log.roll(NOW).unwrap();
+        Batch::new(1, 300, NOW).append(&log).unwrap();
+        log.flush(NOW).unwrap();
+        assert!(home.faults.unsynced().iter().all(|(path, ..)| *path != home.file(0, suffix)), "{suffix}");
+
+        // The power fails before that flush.
+        drop(log);
+        let whole = std::fs::read(home.file(0, suffix)).unwrap();
+        std::fs::write(home.file(0, suffix), b"").unwrap();
+        std::fs::write(home.file(0, ".timeindex"), b"").unwrap();
+        let home = Home { recovery_point: 5, ..home };
+        home.open(false);
+        assert_eq!(std::fs::read(home.file(0, suffix)).unwrap(), whole, "{suffix}");
     }
 }

@@ -6,6 +6,9 @@
 //! proportional to the unflushed tail. Whatever else is corrupt (indexes, snapshots, epochs) is rebuilt with a warning.
 //! None of this is needed for a log that has not changed since it was summarized (`summarized.rs`).
 //!
+//! However a log is opened, no index, snapshot or checkpoint refers to an offset beyond its end afterwards. Files that were
+//! copied one by one can do so even below the recovery point, or beside a clean-shutdown marker.
+//!
 //! Recovery points advance at each recovery, so repeated crashes do not make it longer.
 
 mod epochs;
@@ -134,7 +137,7 @@ impl Log {
             truncation: None,
             producers: loaded.producers,
         };
-        Ok(Arc::new(Self {
+        let log = Arc::new(Self {
             shared: Arc::clone(&shared),
             log_dir,
             topic_partition: options.topic_partition,
@@ -157,7 +160,9 @@ impl Log {
             last_append_ms: AtomicI64::new(options.now_ms),
             segment_account,
             origin,
-        }))
+        });
+        log.flush_recovered(options.now_ms);
+        Ok(log)
     }
 }
 
@@ -374,6 +379,7 @@ impl<'a> Loader<'a> {
             now_ms: self.options.now_ms,
             high_watermark: self.high_watermark.min(log_end),
         };
+        loader.restore_snapshots(producers, snapshots, checked_from)?;
         let first_checked =
             segments.partition_point(|segment| segment.base_offset <= checked_from).saturating_sub(1);
         let checked = match segments.get(first_checked) {
