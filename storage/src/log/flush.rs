@@ -101,16 +101,26 @@ impl Log {
                 // The sync also fails if a topic deletion has renamed the partition's directory meanwhile. Check for that
                 // first, because it is not a disk failure.
                 self.ensure_in_service(&writer)?;
-                // A failed sync may have lost the parts of a batch, which are not written again with the rest.
-                self.discard_partial(&mut writer);
-                let error = self.note_failure(&mut writer, "flush", error, now_ms);
-                if let Some(read_only) = &mut writer.read_only {
-                    // After a failed sync the kernel may mark the pages clean although they are not on the disk.
-                    read_only.rewrite_unflushed = true;
-                }
-                Err(error)
+                Err(self.note_failed_sync(&mut writer, error, now_ms))
             }
         }
+    }
+
+    /// Makes the log read-only until its unflushed records are written again.
+    pub(super) fn note_failed_sync(
+        &self,
+        writer: &mut Writer,
+        error: StorageError,
+        now_ms: i64,
+    ) -> StorageError {
+        // A failed sync may have lost the parts of a batch, which are not written again with the rest.
+        self.discard_partial(writer);
+        let error = self.note_failure(writer, "flush", error, now_ms);
+        if let Some(read_only) = &mut writer.read_only {
+            // After a failed sync the kernel may mark the pages clean although they are not on the disk.
+            read_only.rewrite_unflushed = true;
+        }
+        error
     }
 
     /// The segments that a flush must sync. They include one that ends at the recovery point, because it may have been sealed

@@ -115,6 +115,7 @@ impl Log {
                 }
                 self.cut(&mut writer, end_offset, position, now_ms)?;
                 drop(no_lookups);
+                self.sync_cut(&mut writer, now_ms)?;
                 self.truncate_epochs(&mut writer, end_offset)?;
                 self.reload_producers(&mut writer, end_offset, now_ms)
             }
@@ -233,6 +234,16 @@ impl Log {
         writer.first_timestamp = None;
         writer.segment_created_ms = now_ms;
         Ok(())
+    }
+
+    /// Makes the last segment's new length durable. Otherwise a power failure could bring its removed batches back and keep a
+    /// segment that was rolled since, and the leader would see no divergence in that mixture.
+    fn sync_cut(&self, writer: &mut Writer, now_ms: i64) -> Result<(), StorageError> {
+        let (base_offset, disk) = (writer.active.base_offset, self.shared.handles.disk());
+        let handle = writer.active.handle(self.place(base_offset), Access::Write);
+        handle
+            .and_then(|it| disk.sync_data(it.file(), it.path()))
+            .map_err(|error| self.note_failed_sync(writer, self.io_error("sync", base_offset, error), now_ms))
     }
 
     /// Removes the leader epochs that begin at `end_offset` or later. It also updates their checkpoint file, because
