@@ -233,7 +233,7 @@ impl Log {
     /// Deletes the files of the segments that retention has removed from the log. A file that cannot be deleted now is tried
     /// again by the next call.
     fn delete_pending_segments(&self, retained: &mut Retained) -> Result<(), StorageError> {
-        let mut synced_base = None;
+        let mut has_deleted = false;
         let outcome = loop {
             let _removing = self.lifecycle.lock_removal();
             if self.is_out_of_service() {
@@ -243,13 +243,12 @@ impl Log {
             }
             let Some(segment) = self.segments.pop_pending_delete() else {
                 // The log start offset leaves the checkpoint below, so a power failure must not bring the files back.
-                let sync = |_| self.shared.handles.disk().sync_dir(&self.dir).context("sync", &self.dir);
-                break synced_base.map_or(Ok(()), sync);
+                let sync = || self.shared.handles.disk().sync_dir(&self.dir).context("sync", &self.dir);
+                break if has_deleted { sync() } else { Ok(()) };
             };
-            let first_base = self.segments.read().first().map_or(0, |first| first.base_offset);
-            if synced_base.replace(first_base) != Some(first_base)
-                && let Err(error) = self.sync_first_snapshot(first_base)
-            {
+            has_deleted = true;
+            // A crash can leave the next segment as the first one, also if that is about to be deleted too.
+            if let Err(error) = self.sync_first_snapshot(self.segments.first_base_on_disk()) {
                 if !error.is_out_of_space() {
                     self.segments.requeue_pending_delete(segment);
                     break Err(error);

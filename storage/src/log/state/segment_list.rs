@@ -80,6 +80,12 @@ impl SegmentList {
         self.pending_deletes.lock().pop_front()
     }
 
+    /// The base offset of the oldest segment whose files are not being deleted yet.
+    pub(in crate::log) fn first_base_on_disk(&self) -> i64 {
+        let pending = self.pending_deletes.lock().front().map(|segment| segment.base_offset);
+        pending.unwrap_or_else(|| self.read().first().map_or(0, |segment| segment.base_offset))
+    }
+
     /// Puts a segment back at the front of the deletion queue, after its files could not be deleted.
     pub(in crate::log) fn requeue_pending_delete(&self, segment: Arc<Segment>) {
         self.pending_deletes.lock().push_front(segment);
