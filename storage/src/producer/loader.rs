@@ -86,10 +86,15 @@ impl ProducerLoader<'_> {
         snapshots: &mut Vec<i64>,
         from: i64,
     ) -> Result<(), StorageError> {
+        // A torn snapshot at the log end counts too, because the next roll would keep it.
+        let unflushed = snapshots[snapshots.partition_point(|offset| *offset < from)..].to_vec();
+        for offset in unflushed {
+            self.read_or_remove(snapshots, offset, |_| {})?;
+        }
         for offset in
             self.segments.iter().skip(1).map(|segment| segment.base_offset).filter(|base| *base >= from)
         {
-            if snapshots.binary_search(&offset).is_ok() && self.read_or_remove(snapshots, offset, |_| {})? {
+            if snapshots.binary_search(&offset).is_ok() {
                 continue;
             }
             self.load(state, snapshots, offset, offset, &mut |_, _| {})?;

@@ -356,9 +356,10 @@ impl Loader<'_> {
                 Some(Ok(batch)) => {
                     let header = &batch.header;
                     let epoch = header.partition_leader_epoch;
-                    // The checkpoint may be from before a truncation, so unflushed batches override it.
+                    // The checkpoint may be from before a truncation, or begin at a log start offset that was not
+                    // stored, so unflushed batches override it.
                     let is_contradicted = header.base_offset >= recovery_point
-                        && epochs.epoch_for_offset(header.base_offset).is_some_and(|known| known != epoch);
+                        && epochs.epoch_for_offset(header.base_offset) != Some(epoch);
                     if is_contradicted && epoch >= 0 {
                         epochs.truncate_from_end(header.base_offset);
                     }
