@@ -423,7 +423,9 @@ impl Loader<'_> {
             );
             let handle =
                 segment.handle(place, Access::Write).map_err(|error| self.io("open", base, error))?;
+            // No flush covers the new length if the segment is rolled before its next append.
             disk.set_length(handle.file(), handle.path(), valid_end)
+                .and_then(|()| disk.sync_data(handle.file(), handle.path()))
                 .map_err(|error| self.io("truncate", base, error))?;
             segment.set_size_bytes(valid_end);
         }

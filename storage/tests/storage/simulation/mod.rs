@@ -35,9 +35,10 @@ fn shrink(settings: Settings, mut steps: Vec<Step>, mut violation: String) -> (V
     (steps, violation)
 }
 
-fn simulate(runs: u64, has_backups: bool) {
+/// Runs the seeds that have found a fault, and then `runs` others.
+fn simulate(known_seeds: &[u64], runs: u64, has_backups: bool) {
     let mut power_failures = 0;
-    for seed in weir_testkit::seeds(runs) {
+    for seed in known_seeds.iter().copied().chain(weir_testkit::seeds(runs)) {
         let mut random = Rng::with_seed(seed);
         let settings = Settings::random(&mut random);
         let mut steps: Vec<_> = (0..STEPS).map(|_| Step::random(&mut random, has_backups)).collect();
@@ -56,10 +57,10 @@ fn simulate(runs: u64, has_backups: bool) {
 
 #[test]
 fn a_log_keeps_its_promises_through_power_failures() {
-    simulate(60, false);
+    simulate(&[223, 234, 350, 456, 979], 60, false);
 }
 
 #[test]
 fn a_log_that_was_copied_file_by_file_while_in_use_is_consistent() {
-    simulate(40, true);
+    simulate(&[205], 40, true);
 }
