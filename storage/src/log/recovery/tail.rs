@@ -356,9 +356,10 @@ impl Loader<'_> {
                 Some(Ok(batch)) => {
                     let header = &batch.header;
                     let epoch = header.partition_leader_epoch;
-                    // The checkpoint may be from before a truncation, so unflushed batches override it.
+                    // The checkpoint may be from before a truncation, or begin at a log start offset that was not
+                    // stored, so unflushed batches override it.
                     let is_contradicted = header.base_offset >= recovery_point
-                        && epochs.epoch_for_offset(header.base_offset).is_some_and(|known| known != epoch);
+                        && epochs.epoch_for_offset(header.base_offset) != Some(epoch);
                     if is_contradicted && epoch >= 0 {
                         epochs.truncate_from_end(header.base_offset);
                     }
@@ -422,7 +423,9 @@ impl Loader<'_> {
             );
             let handle =
                 segment.handle(place, Access::Write).map_err(|error| self.io("open", base, error))?;
+            // No flush covers the new length if the segment is rolled before its next append.
             disk.set_length(handle.file(), handle.path(), valid_end)
+                .and_then(|()| disk.sync_data(handle.file(), handle.path()))
                 .map_err(|error| self.io("truncate", base, error))?;
             segment.set_size_bytes(valid_end);
         }
