@@ -41,8 +41,8 @@ build() { step 'build' 2400 cargo build --profile checked --workspace --all-targ
 lints() {
   [ -n "$lint" ] || return 0
   # With the tests' profile, whose build scripts (an allocator and a codec in C) have run already.
-  step 'lints' 3600 nice -n 19 cargo clippy --jobs 1 --profile checked --workspace --all-targets -- -D warnings
-  step 'docs' 1800 nice -n 19 env RUSTDOCFLAGS='-D warnings' cargo doc --jobs 1 --profile checked --workspace --no-deps
+  step 'lints' 3600 nice -n 19 cargo clippy --jobs 2 --profile checked --workspace --all-targets -- -D warnings
+  step 'docs' 1800 nice -n 19 env RUSTDOCFLAGS='-D warnings' cargo doc --jobs 2 --profile checked --workspace --no-deps
 }
 set_up() {
   step 'set-up: foreign clients' 1800 tests/setup.sh
@@ -91,7 +91,7 @@ keep_going=1
 unset JAVA_TOOL_OPTIONS _JAVA_OPTIONS JDK_JAVA_OPTIONS CLASSPATH
 step 'quick' 1800 cargo xtask test
 # Without other tests, because a controller fences a broker that waits four seconds for a core or the disk. These tests mostly
-# wait, so one compiler at the lowest priority uses the idle time.
+# wait, so two compilers at the lowest priority use the idle time.
 cluster() { step 'cluster' 14400 tests/pytest.sh "${quiet[@]}" -n 2 --junit-xml "$dir/cluster.xml"; }
 in_parallel cluster lints
 # Not beside the process tests: the scheduler gives each of those, a session of its own, as much time as all Rust tests together.
