@@ -218,6 +218,10 @@ impl Assignment {
         }
     }
 
+    pub(super) fn is_decoding(&self, id: &TopicPartition) -> bool {
+        self.decoder.current().is_some_and(|(current, _)| current == id)
+    }
+
     pub(super) fn is_decoding_unpaused(&self) -> bool {
         let partition = self.decoder.current().and_then(|(id, _)| self.partitions.get(id));
         partition.is_some_and(|partition| partition.paused_since.is_none())
@@ -225,20 +229,10 @@ impl Assignment {
 
     fn stop_decoding(&mut self, id: &TopicPartition) {
         self.returned.remove(id);
-        if self.decoder.current().is_some_and(|(current, _)| current == id) {
+        if self.is_decoding(id) {
             self.pool.count_discarded(self.decoder.unread_bytes());
             self.decoder.interrupt();
         }
-    }
-
-    /// Discards the data of the partitions that `select` picks.
-    pub(super) fn evict(&mut self, select: impl Fn(&Partition) -> bool) -> bool {
-        let ids: Vec<_> = (self.partitions.iter())
-            .filter(|(id, partition)| self.has_data(id, partition) && select(partition))
-            .map(|(id, _)| id.clone())
-            .collect();
-        ids.iter().for_each(|id| self.discard(id));
-        !ids.is_empty()
     }
 
     /// Whether any assigned partition is in the fetching phase and not paused.
@@ -261,21 +255,7 @@ impl Assignment {
     }
 
     pub(super) fn has_data(&self, id: &TopicPartition, partition: &Partition) -> bool {
-        partition.queued_bytes > 0
-            || self.returned.has(id)
-            || self.decoder.current().is_some_and(|(current, _)| current == id)
-    }
-
-    /// Discards the data of the paused partition that has the most prefetched, except partitions that were paused only
-    /// briefly. Returns whether there was one.
-    pub(super) fn evict_longest_paused(&mut self) -> bool {
-        let longest = (self.partitions.iter())
-            .filter(|(id, partition)| partition.is_paused_for_long() && self.has_data(id, partition))
-            .max_by_key(|(_, partition)| partition.queued_bytes)
-            .map(|(id, _)| id.clone());
-        let Some(id) = longest else { return false };
-        self.discard(&id);
-        true
+        partition.queued_bytes > 0 || self.returned.has(id) || self.is_decoding(id)
     }
 
     /// Moves the positions back to where they were before poll number `poll`, so that its records are delivered again.
@@ -305,20 +285,6 @@ impl Assignment {
         });
         self.may_have_end = found.is_some();
         found
-    }
-
-    /// Discards the longest queue of prefetched batches, except for the batches being decoded. Returns whether there was
-    /// such a queue.
-    pub(super) fn evict_longest_queue(&mut self) -> bool {
-        let version = self.next_version();
-        let longest = self.partitions.iter_mut().max_by_key(|(_, partition)| partition.queued_bytes);
-        let Some((id, partition)) = longest.filter(|(_, partition)| partition.queued_bytes > 0) else {
-            return false;
-        };
-        let decoding = self.decoder.current().filter(|(current, _)| *current == id).map(|(_, end)| end);
-        self.pool.count_discarded(partition.unread_bytes());
-        partition.rewind(decoding.or(partition.position).map_or(-1, |position| position.offset), version);
-        true
     }
 
     /// Sets the consumer's position in a partition, and the partition's `phase`. If `position` is `None`, the partition has

@@ -81,7 +81,11 @@ impl Assignment {
             }
             sink.parsed_bytes = 0;
             match outcome {
-                Outcome::Finished => (self.may_have_end, effects.has_finished_chunk) = (true, true),
+                Outcome::Finished => {
+                    (self.may_have_end, effects.has_finished_chunk) = (true, true);
+                    effects.needs_requests |=
+                        partition.queue.is_empty() && std::mem::take(&mut partition.is_halved);
+                }
                 Outcome::Full => {}
                 Outcome::TurnEnded => {
                     partition.credit = -MAX_DEBT_TURNS * QUANTUM_BYTES;
@@ -186,6 +190,7 @@ impl Assignment {
         let unread_bytes = self.decoder.unread_bytes();
         match (self.decoder.interrupt(), self.partitions.get_mut(id)) {
             (Some(chunk), Some(partition)) => {
+                chunk.mark_prefetched();
                 partition.queued_bytes += chunk.charged_bytes();
                 partition.queue.push_front(chunk);
             }

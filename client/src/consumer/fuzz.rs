@@ -98,7 +98,7 @@ pub fn fuzz_fetch_response(bytes: &[u8]) {
                 .map(|(id, partition)| (id.clone(), wanted(partition.version)))
                 .collect()
         });
-        let mut grant = shared.account.grant(1, LIMIT_BYTES, || false).await;
+        let mut grant = shared.account.grant(1, LIMIT_BYTES).await;
         let (watchdog, version) = (Watchdog::default(), 4 + i16::from(version % 10));
         let parser = ResponseParser {
             link: &mut Default::default(),

@@ -14,6 +14,7 @@ mod decode;
 mod delivery;
 mod driver;
 pub mod embed;
+mod eviction;
 pub(crate) mod failures;
 mod fetch;
 pub(crate) mod fuzz;

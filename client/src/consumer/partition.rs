@@ -13,7 +13,7 @@ use crate::{Error, OffsetAndMetadata, OffsetSpec};
 
 /// A partition that has been paused for at most this long is expected to resume soon, so other partitions wait for its
 /// memory instead of evicting its data.
-const SHORT_PAUSE: Duration = Duration::from_secs(1);
+pub(super) const SHORT_PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Phase {
@@ -97,6 +97,8 @@ pub(super) struct Partition {
     /// Set if the partition was left out of a fetch because it had more than its share of prefetched data. It is fetched
     /// again when its queued bytes fall below this value.
     pub(super) rejoin_below: Option<usize>,
+    /// Whether the end of the queue was evicted. The partition is then not fetched until the rest has been read.
+    pub(super) is_halved: bool,
     /// A sequence number for when the partition last received data. Fetches list the least recently served partition first.
     pub(super) served: u64,
     /// Whether the partition is in the round-robin queue of partitions with records to deliver.
@@ -136,6 +138,7 @@ impl Partition {
             queued_bytes: 0,
             stop: None,
             rejoin_below: None,
+            is_halved: false,
             served: 0,
             is_ready: false,
             credit: 0,
@@ -226,6 +229,7 @@ impl Partition {
         self.queue = VecDeque::new();
         self.queued_bytes = 0;
         self.rejoin_below = None;
+        self.is_halved = false;
         if self.stop.take().is_some() {
             self.phase = Phase::Fetching;
         }

@@ -74,7 +74,7 @@ impl<'a> Polling<'a> {
     fn end(&mut self, state: &mut State, now: Instant) {
         state.idle_since = Some(now);
         state.has_progressed = true;
-        state.caller.waiting_since = None;
+        (state.caller.waiting_since, state.caller.waited) = (None, Duration::ZERO);
         self.has_ended = true;
     }
 }
@@ -236,6 +236,7 @@ impl Poller {
             // The future that waits for memory is polled once even after the deadline, so that a poll with a zero timeout
             // reclaims memory too.
             if timeout_at(deadline, wait).await.is_err() || now >= deadline {
+                shared.state.lock().caller.waited += timeout;
                 let error =
                     shared.account.held_error().filter(|_| shared.config.held_policy == HeldPolicy::Error);
                 return error.map_or(Ok(()), Err);

@@ -89,6 +89,12 @@ impl Record {
         }
     }
 
+    /// The record as it is written in an uncompressed batch.
+    pub(super) fn encoded(&self) -> &[u8] {
+        let end = self.headers.end as usize;
+        &self.buffer.block[end - self.size_bytes()..end]
+    }
+
     /// The topic and partition.
     pub fn topic_partition(&self) -> &TopicPartition {
         &self.buffer.partition

@@ -223,6 +223,10 @@ impl Reclaim for Shared {
         self.state.lock().needs_batch()
     }
 
+    fn is_blocked_by_pause(&self) -> bool {
+        self.state.lock().assignment.is_blocked_by_pause()
+    }
+
     fn holding(&self) -> Holding {
         self.describe_holding()
     }
@@ -234,10 +238,10 @@ impl Reclaim for Shared {
     fn reclaim(&self, urgency: Urgency) {
         let mut state = self.state.lock();
         if urgency == Urgency::Paused {
-            let has_evicted =
-                state.assignment.is_blocked_by_pause() && state.assignment.evict_longest_paused();
-            drop(state);
-            if has_evicted {
+            if state.assignment.halve_largest(&self.account, Partition::is_paused_for_long) {
+                let partitions = state.assignment.partitions.values().filter(|it| !it.is_caught_up()).count();
+                drop(state);
+                self.account.report_rotation(partitions);
                 self.update(|_| ());
             }
             return;
@@ -251,8 +255,10 @@ impl Reclaim for Shared {
                 || state.is_suspended
                 || self.account.is_decoder_waiting());
         let assignment = &mut state.assignment;
-        let has_evicted = (std::mem::take(&mut assignment.has_paused_data) || is_all)
-            && assignment.evict(|partition| is_all || partition.paused_since.is_some());
+        let has_evicted = is_all && assignment.evict_all()
+            || assignment.has_paused_data
+                && assignment.halve_largest(&self.account, |it| it.paused_since.is_some());
+        assignment.has_paused_data &= has_evicted;
         assignment.decoder.release_unused();
         drop(state);
         if has_evicted {

@@ -23,6 +23,8 @@ pub(super) struct Caller {
     polls_others: bool,
     /// Since when the thread has polled only this consumer, and without a result.
     pub(super) waiting_since: Option<Instant>,
+    /// How long all polls since the last result have waited. Many short timeouts hold up the thread as one long one does.
+    pub(super) waited: Duration,
 }
 
 impl Caller {
@@ -68,6 +70,7 @@ impl Shared {
         let with_data =
             assignment.partitions.iter().filter(|(id, partition)| assignment.has_data(id, partition));
         let paused_for = with_data.map(|(_, partition)| age(partition.paused_since)).max();
+        let current_wait = age(caller.waiting_since.filter(|_| state.idle_since.is_none()));
         Holding {
             has_batches: paused_for.is_some(),
             has_unused_state: assignment.decoder.has_unused_state(),
@@ -78,9 +81,13 @@ impl Shared {
             paused_for: paused_for.unwrap_or_default(),
             longest_break: assignment.longest_break,
             thread: caller.thread.filter(|_| !caller.has_changed_threads),
-            blocks_thread_for: age(caller
-                .waiting_since
-                .filter(|_| caller.polls_others && state.idle_since.is_none())),
+            blocks_thread_for: if caller.polls_others {
+                current_wait.max(caller.waited)
+            } else {
+                Duration::ZERO
+            },
+            unread_bytes: assignment.decoder.unread_bytes()
+                + assignment.partitions.values().map(|it| it.queued_bytes).sum::<usize>(),
         }
     }
 
@@ -97,9 +104,11 @@ impl Shared {
                 }
                 None => false,
             },
-            Release::Paused(time) => assignment
-                .evict(|partition| partition.paused_since.is_some_and(|since| since.elapsed() >= time)),
-            Release::Batches => assignment.evict(|_| true),
+            Release::Paused(time) => assignment.halve_largest(&self.account, |partition| {
+                partition.paused_since.is_some_and(|since| since.elapsed() >= time)
+            }),
+            Release::Half => assignment.halve_largest(&self.account, |_| true),
+            Release::Batches => assignment.evict_all(),
         };
         state.assignment.decoder.release_unused();
         drop(state);

@@ -2,8 +2,9 @@
 
 use std::collections::VecDeque;
 use std::io::IoSlice;
+use std::sync::Arc;
 
-use weir_protocol::records::Body;
+use weir_protocol::records::{BatchHeader, Body};
 
 use crate::consumer::record::Span;
 
@@ -12,6 +13,12 @@ use crate::consumer::record::Span;
 pub(in crate::consumer) struct Position {
     pub(in crate::consumer) offset: i64,
     pub(in crate::consumer) epoch: i32,
+}
+
+impl Position {
+    pub(in crate::consumer) fn after(batch: &BatchHeader) -> Self {
+        Self { offset: batch.next_offset(), epoch: batch.partition_leader_epoch }
+    }
 }
 
 /// A run of whole, CRC-checked batches of one partition. It normally has one buffer, or none if all its batches were
@@ -31,6 +38,12 @@ impl Chunk {
     /// The size of the batches as received, less what the decoder has taken.
     pub(in crate::consumer) fn unread_bytes(&self) -> usize {
         self.spans.iter().map(|span| span.range.len()).sum()
+    }
+
+    /// Counts the buffers as prefetched again, unless the application still has records of them.
+    pub(in crate::consumer) fn mark_prefetched(&self) {
+        let unshared = self.spans.iter().filter(|span| Arc::strong_count(&span.buffer) == 1);
+        unshared.for_each(|span| span.buffer.block.mark_prefetched());
     }
 
     pub(super) fn advance(&mut self, mut count: usize) {

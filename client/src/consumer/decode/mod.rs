@@ -6,6 +6,7 @@
 
 mod chunk;
 mod decompress;
+mod excerpt;
 
 use weir_protocol::records::{BatchError, BatchHeader, Codec, HEADER_SIZE_BYTES, RecordFault, RecordSpan};
 
@@ -279,13 +280,7 @@ impl Cursor {
                 }
                 self.chunk
                     .advance(batch.decompression.as_ref().map_or(0, |decompression| decompression.unread));
-                advance(
-                    position,
-                    Position {
-                        offset: batch.header.next_offset(),
-                        epoch: batch.header.partition_leader_epoch,
-                    },
-                );
+                advance(position, Position::after(&batch.header));
                 self.batch = None;
             } else if sink.is_full() {
                 return Ok(Outcome::Full);

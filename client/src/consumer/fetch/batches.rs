@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use tokio::time::timeout_at;
+use tokio::time::{Instant, timeout_at};
 use weir_net::{Frame, FrameError, ReceiveError, SMALL_BYTES};
 use weir_protocol::records::{
     BatchHeader, CRC_COVERED_START, Codec, Crc32c, HEADER_SIZE_BYTES, LOG_OVERHEAD_BYTES, MAGIC_POSITION,
@@ -14,7 +14,7 @@ use super::aborted::Aborted;
 use super::session::Wanted;
 use crate::consumer::decode::{Chunk, Position};
 use crate::consumer::memory::{Block, Charge, Grant, Link, MemoryPool, Transfer};
-use crate::consumer::partition::Stop;
+use crate::consumer::partition::{SHORT_PAUSE, Stop};
 use crate::consumer::record::Span;
 use crate::consumer::shared::Shared;
 use crate::{Error, TopicPartition};
@@ -253,6 +253,7 @@ impl<'a, 'g> BatchReader<'a, 'g> {
         if cost > shared.account.pool.limit() {
             return Err(Halt::TooLarge { header: *header });
         }
+        let began = Instant::now();
         // A fetch for a paused partition waits for memory too, unless that delays other partitions for long.
         let is_wanted = |has_demand: bool| {
             let mut state = shared.state.lock();
@@ -265,6 +266,7 @@ impl<'a, 'g> BatchReader<'a, 'g> {
             current.is_some_and(|partition| match partition.paused_since {
                 None => true,
                 Some(_) if has_demand => false,
+                Some(_) if began.elapsed() < SHORT_PAUSE => true,
                 Some(_) => !partition.is_paused_for_long() || !state.assignment.has_active_partition(),
             })
         };
@@ -319,7 +321,7 @@ impl<'a, 'g> BatchReader<'a, 'g> {
             });
         }
         if header.next_offset() > self.end.offset {
-            self.end = Position { offset: header.next_offset(), epoch: header.partition_leader_epoch };
+            self.end = Position::after(header);
         }
         Ok(())
     }

@@ -10,8 +10,8 @@
 //!
 //! - Brokers get memory in turn. Partitions are delivered in turns of about 128 KiB as received, 1 MiB decompressed, or
 //!   one batch. One with more than its share queued is omitted from fetches.
-//! - A paused partition keeps its data, so `resume` needs no fetch. After a second of pause, the data is evicted if
-//!   batches of other partitions have arrived and cannot be admitted otherwise. It is evicted at once if decompression or
+//! - A paused partition keeps its data, so `resume` needs no fetch. After a second of pause, the data is halved if
+//!   batches of other partitions have arrived and cannot be admitted otherwise. It is halved at once if decompression or
 //!   another consumer of the pool cannot progress. A revoked partition frees its data at once.
 //! - A batch is decompressed only as `poll` needs its records, so it may expand far beyond the limit.
 
@@ -88,8 +88,7 @@ pub(super) async fn run(shared: Arc<Shared>, broker: i32, address: Address) {
             let _ = timeout_at(plan.retry_at.unwrap_or_else(|| deadline(Duration::MAX)), changed).await;
             continue;
         }
-        let is_blocked_by_pause = || shared.state.lock().assignment.is_blocked_by_pause();
-        let mut grant = shared.account.grant(plan.brokers, config.fetch_max_bytes, is_blocked_by_pause).await;
+        let mut grant = shared.account.grant(plan.brokers, config.fetch_max_bytes).await;
         let changed = shared.changed.notified();
         let plan = fetcher.plan();
         if plan.wanted.is_empty() {
@@ -166,7 +165,7 @@ impl Fetcher<'_> {
             partition.rejoin_below = (partition.queued_bytes > share).then_some(share + 1);
             if let Some(retry_at) = partition.retry_at.filter(|at| *at > now) {
                 plan.retry_at = Some(plan.retry_at.map_or(retry_at, |other| other.min(retry_at)));
-            } else if partition.rejoin_below.is_some() {
+            } else if partition.rejoin_below.is_some() || partition.is_halved {
                 plan.is_partial = true;
             } else {
                 let (offset, leader_epoch) = (partition.fetch_offset, partition.leadership.epoch);

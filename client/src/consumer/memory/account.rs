@@ -25,10 +25,10 @@ pub(in crate::consumer) struct Shortage(pub(in crate::consumer) usize);
 /// How much memory a consumer is asked to free for others. Each level includes those before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::consumer) enum Urgency {
-    /// Give back one paused partition's data, if it has been paused for a while and keeps the consumer's other partitions
+    /// Give back half of one paused partition's data, if it has been paused for a while and keeps the consumer's other partitions
     /// from receiving any.
     Paused,
-    /// Free the prefetched data of all paused partitions, and decompression state that is not in use.
+    /// Free half of one paused partition's data, however short the pause, and decompression state that is not in use.
     Unused,
     /// Give back all prefetched data, which can be fetched again.
     Prefetched,
@@ -40,6 +40,9 @@ pub(in crate::consumer) trait Reclaim: Send + Sync {
 
     /// Whether the consumer's next poll would have to wait for a fetch.
     fn needs_batch(&self) -> bool;
+
+    /// Whether paused partitions hold all prefetched data while others need some.
+    fn is_blocked_by_pause(&self) -> bool;
 
     fn holding(&self) -> Holding;
 
@@ -154,6 +157,23 @@ impl Account {
         self.consumer.upgrade().is_some_and(|consumer| consumer.needs_batch())
     }
 
+    fn is_blocked_by_pause(&self) -> bool {
+        self.consumer.upgrade().is_some_and(|consumer| consumer.is_blocked_by_pause())
+    }
+
+    /// Withdraws a refused request for memory to decode, unless a poll made it.
+    pub(in crate::consumer) fn withdraw_decoding(&self) {
+        if !self.is_decoder_waiting() {
+            self.pool.0.loan.iter().for_each(|loan| loan.withdraw_decoding());
+        }
+    }
+
+    /// Notes that the consumer has evicted a paused partition's batches for those of another, and has this many partitions
+    /// with a backlog.
+    pub(in crate::consumer) fn report_rotation(&self, partitions: usize) {
+        self.pool.0.loan.iter().for_each(|loan| loan.report_rotation(partitions));
+    }
+
     pub(super) fn count_slow(&self, change: impl FnOnce(&mut usize)) {
         self.update(&mut self.ledger(), |balance| change(&mut balance.slow));
         self.pool.wake();
@@ -170,19 +190,14 @@ impl Account {
     /// Waits until there is memory for a fetch from one broker. Fetches are sized so that the prefetch limit holds two for
     /// each of the `brokers` brokers: one can be received while the other is consumed.
     ///
-    /// It does not wait if paused partitions hold all prefetched data (`is_blocked_by_pause`), because their data is evicted
+    /// It does not wait if paused partitions hold all prefetched data, because their data is evicted
     /// only for batches that have actually arrived.
-    pub(in crate::consumer) async fn grant(
-        &self,
-        brokers: usize,
-        max_bytes: usize,
-        is_blocked_by_pause: impl Fn() -> bool,
-    ) -> Grant<'_> {
+    pub(in crate::consumer) async fn grant(&self, brokers: usize, max_bytes: usize) -> Grant<'_> {
         let _turn = self.grant_turn.acquire().await;
         let mut waiter = None;
         loop {
             let changed = self.pool.changed();
-            let is_blocked = is_blocked_by_pause();
+            let is_blocked = self.is_blocked_by_pause();
             let is_delayed =
                 self.pool.0.loan.as_ref().is_some_and(|loan| loan.delays_fetch()) && !self.needs_batch();
             {
@@ -222,11 +237,14 @@ impl Account {
                 return None;
             }
             let is_needed = self.shares_limit() && self.needs_batch();
+            let is_blocked = self.is_blocked_by_pause();
             let (starved_for, is_refused) = {
                 let mut ledger = self.ledger();
                 let balance = self.balance(&ledger);
                 let promised = self.promised(&ledger);
-                let is_allowed = balance.queued() == 0 || balance.queued() + bytes <= ledger.allowance();
+                let is_allowed = balance.queued() == 0
+                    || balance.queued() + bytes <= ledger.allowance()
+                    || is_blocked && ledger.used + bytes <= ledger.limit / 4 * 3;
                 let fits_pool =
                     !balance.is_decoder_waiting && is_allowed && bytes + promised <= ledger.free();
                 let purpose = if is_needed { Purpose::Batch } else { Purpose::Prefetch };
@@ -256,7 +274,9 @@ impl Account {
             match starved_for {
                 Some(duration) => self.relieve(duration, changed).await,
                 None => {
-                    self.reclaim(Urgency::Paused, None);
+                    if is_blocked && (is_needed || !is_refused) {
+                        self.reclaim(Urgency::Paused, None);
+                    }
                     match is_refused {
                         true if is_needed => self.wait_for_others(changed).await,
                         true => drop(tokio::time::timeout(FAR_RETRY, changed).await),

@@ -5,7 +5,7 @@ use std::ops::{Deref, DerefMut};
 use memmap2::MmapMut;
 use parking_lot::Mutex;
 
-use super::ledger::Use;
+use super::ledger::{Ledger, Use};
 use super::policy::Purpose;
 use super::{MemoryPool, Shortage};
 use crate::storage::{PAGE_BYTES, Storage};
@@ -99,12 +99,21 @@ impl Block {
 
     /// Notes that the application now refers to this buffer.
     pub(in crate::consumer) fn hand_over(&self) {
+        self.change_use(|usage| matches!(usage, Use::Prefetched | Use::Decoding), Ledger::begin_hold);
+    }
+
+    /// Notes that this buffer has batches which wait in a partition's queue.
+    pub(in crate::consumer) fn mark_prefetched(&self) {
+        self.change_use(|usage| matches!(usage, Use::Held(_) | Use::Decoding), |_| Use::Prefetched);
+    }
+
+    fn change_use(&self, from: impl FnOnce(Use) -> bool, to: impl FnOnce(&mut Ledger) -> Use) {
         let Charge { pool, account, usage, bytes, .. } = &self.charge;
         let mut usage = usage.lock();
-        if let Use::Prefetched | Use::Decoding = *usage {
+        if from(*usage) {
             let mut ledger = pool.0.ledger.lock();
             ledger.remove(*account, *usage, *bytes);
-            *usage = ledger.begin_hold();
+            *usage = to(&mut ledger);
             ledger.add(*account, *usage, *bytes);
             drop(ledger);
             pool.wake();

@@ -190,6 +190,15 @@ impl Loan {
         }
     }
 
+    pub(super) fn withdraw_decoding(&self) {
+        self.policy().withdraw_decoding(self.id);
+    }
+
+    pub(super) fn report_rotation(&self, partitions: usize) {
+        self.policy().report_rotation(self.id, partitions);
+        self.warn_if_too_low();
+    }
+
     /// How long to wait before asking for memory again without a wakeup. Other pools' memory becomes reclaimable as time
     /// passes.
     pub(super) fn retry_after(&self) -> Duration {
@@ -202,8 +211,9 @@ impl Loan {
         let (readers, limit_mib) = (book.policy.reading, book.configured_bytes as f64 / f64::from(1 << 20));
         let sufficient_mib = (limit_mib * bytes as f64 / book.policy.limit as f64).ceil();
         drop(book);
+        let who = if readers > 1 { format!("{readers} consumers") } else { "a consumer's partitions".into() };
         tracing::warn!(
-            "{readers} consumers take turns, because their memory limit of {limit_mib:.0} MiB is too low for their \
+            "{who} take turns, because their memory limit of {limit_mib:.0} MiB is too low for their \
              batches; a limit of {sufficient_mib} MiB would suffice"
         );
     }

@@ -4,6 +4,7 @@
 //! - Bytes are charged before they are allocated and released after they are freed. Charged and idle bytes together never
 //!   exceed the limit.
 //! - Prefetch takes at most half of what decompression and the application leave, except for one batch at a time.
+//!   The batches of paused partitions may fill three quarters of the pool.
 //! - Prefetched data can be fetched again, so it is evicted when decompression needs its memory. Only the application can
 //!   block progress.
 //!

@@ -1,5 +1,7 @@
 //! A pause costs neither a second fetch of the same data nor a long poll.
 
+use weir_client::MemoryLimit;
+
 use super::support::*;
 
 #[tokio::test]
@@ -80,4 +82,43 @@ async fn a_loop_that_resumes_and_pauses_before_each_poll_does_not_starve_the_oth
     consumer.resume(&[tp(0)]).unwrap();
     progress.read_to_end(&mut consumer, &cluster).await;
     finish(consumer).await;
+}
+
+/// Reads all records with only one partition resumed for each poll, as a merge by timestamp does. Returns the discarded bytes.
+async fn read_in_rotation(cluster: &Cluster, pool: MemoryPool, records_per_poll: u32) -> u64 {
+    let config = config(cluster, 100 * MIB).memory_pool(pool.clone()).max_poll_records(records_per_poll);
+    let (mut consumer, ends) = (assigned(cluster, config).await, end_offsets(cluster));
+    let (mut progress, all) = (Progress::default(), 0..ends.len() as i32);
+    while let Some(next) =
+        all.clone().filter(|it| progress.of(*it) < ends[0]).min_by_key(|it| progress.of(*it))
+    {
+        consumer.pause(&tps(all.clone())).unwrap();
+        consumer.resume(&[tp(next)]).unwrap();
+        progress.poll(&mut consumer).await;
+    }
+    finish(consumer).await;
+    pool.metrics().discarded_bytes
+}
+
+#[tokio::test]
+async fn paused_partitions_keep_more_than_the_prefetch_share_while_the_limit_is_free() {
+    for codec in [Codec::None, Codec::Lz4] {
+        let cluster = cluster(1, 10);
+        Data::new(50, 10_000).codec(codec).random().fill(&cluster, 1);
+        let pool = MemoryLimit::new(8 * MIB).unwrap().pool(8 * MIB).unwrap();
+        assert_eq!(read_in_rotation(&cluster, pool, 5).await, 0);
+    }
+}
+
+#[tokio::test]
+async fn paused_partitions_that_exceed_the_limit_keep_their_next_records() {
+    let shapes = [(Codec::None, 1), (Codec::None, 25), (Codec::Lz4, 1), (Codec::Gzip, 1), (Codec::Gzip, 25)];
+    futures_util::future::join_all(shapes.map(|(codec, batches)| async move {
+        let cluster = cluster(1, 16);
+        Data::new(50 / batches, 5000).codec(codec).random().fill(&cluster, batches);
+        let pool = MemoryLimit::new(4 * MIB).unwrap().pool(4 * MIB).unwrap();
+        let (discarded, fetched) = (read_in_rotation(&cluster, pool, 1).await, fetched_bytes(&cluster));
+        assert!(discarded > 0 && fetched < 3 * 16 * 250_000, "{codec:?}: {discarded} of {fetched} bytes");
+    }))
+    .await;
 }

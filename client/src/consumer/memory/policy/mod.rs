@@ -107,6 +107,8 @@ struct Member {
     /// The most that the pool has needed for one batch, and for decompression, since it last had nothing to read.
     batch_bytes: usize,
     decoding_bytes: usize,
+    /// The partitions that need a batch each, because the application pauses them in turn.
+    rotating_partitions: usize,
 }
 
 impl Member {
@@ -182,6 +184,7 @@ impl Policy {
             state_since: now,
             batch_bytes: 0,
             decoding_bytes: 0,
+            rotating_partitions: 0,
         };
         self.members.insert(self.next_number, member);
         self.next_number
@@ -281,7 +284,7 @@ impl Policy {
             member.reading_since = now;
         }
         if !usage.is_reading {
-            (member.batch_bytes, member.decoding_bytes) = (0, 0);
+            (member.batch_bytes, member.decoding_bytes, member.rotating_partitions) = (0, 0, 0);
         }
         let total = &mut self.total;
         total.prefetched = total.prefetched - old.prefetched + usage.prefetched;
@@ -310,13 +313,25 @@ impl Policy {
         true
     }
 
+    pub(super) fn withdraw_decoding(&mut self, id: u64) {
+        self.queue.retain(|_, want| want.member != id || want.purpose == Purpose::Batch);
+    }
+
+    /// Records that a pool has evicted a paused partition's batches for those of another. Ten such evictions cause a warning.
+    pub(super) fn report_rotation(&mut self, id: u64, partitions: usize) {
+        self.members.entry(id).and_modify(|member| member.rotating_partitions = partitions);
+        self.contended_for += WARN_AFTER / 10;
+    }
+
     fn want(&self, id: u64) -> Option<Want> {
         self.queue.get(&self.members[&id].ticket?).copied()
     }
 
     /// A limit under which the pools that are reading would not wait for each other: each has two batches, and decompresses.
     pub(super) fn sufficient_bytes(&self) -> usize {
-        self.members.values().map(|member| 2 * member.batch_bytes + member.decoding_bytes / 3 * 4).sum()
+        let bytes =
+            |it: &Member| 2 * it.batch_bytes * it.rotating_partitions.max(1) + it.decoding_bytes / 3 * 4;
+        self.members.values().map(bytes).sum()
     }
 
     /// The limit to recommend, if a warning is due. Another one is due only when the demand has grown by a quarter.

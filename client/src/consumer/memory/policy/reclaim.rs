@@ -2,7 +2,8 @@
 //!
 //! A codec's state changes hands readily, because losing it costs only CPU time. Batches would be fetched again, so they are
 //! discarded only if waiting for them would not help: their consumer is paused, abandoned or rebalancing, it depends on the
-//! waiter, it is slow and has the memory of fast ones, or it has used up [`MAX_TURN`].
+//! waiter, it is slow and has the memory of fast ones, or it has used up [`MAX_TURN`]. A consumer that is paused or shares the
+//! waiter's thread may read again at any moment, so it loses only half of its data at a time.
 
 use std::cmp::Reverse;
 use std::time::{Duration, Instant};
@@ -30,6 +31,8 @@ const MAX_BREAK: Duration = Duration::from_secs(150);
 pub(in crate::consumer) struct Holding {
     /// Whether it has batches, which it could fetch again.
     pub(in crate::consumer) has_batches: bool,
+    /// The bytes of its batches that it has yet to read.
+    pub(in crate::consumer) unread_bytes: usize,
     /// Whether it has a codec's state that no batch is using.
     pub(in crate::consumer) has_unused_state: bool,
     /// The bytes that it would decompress again without its codec's state, if it can do that without a fetch.
@@ -46,7 +49,7 @@ pub(in crate::consumer) struct Holding {
     pub(in crate::consumer) longest_break: Duration,
     /// The thread that makes all its polls, if they block that thread.
     pub(in crate::consumer) thread: Option<usize>,
-    /// How long its poll has kept that thread from other consumers.
+    /// How long its polls have kept that thread from other consumers.
     pub(in crate::consumer) blocks_thread_for: Duration,
 }
 
@@ -63,8 +66,10 @@ pub(in crate::consumer) enum Release {
     Unused,
     /// The codec's state, but not the batch.
     State,
-    /// The batches of the partitions that have been paused for this long.
+    /// Half of the data of a partition that has been paused for this long.
     Paused(Duration),
+    /// Half of one partition's data.
+    Half,
     Batches,
 }
 
@@ -142,7 +147,7 @@ impl Policy {
             } else if holding.has_batches && holding.is_blocked && is_deadlocked && !is_protected {
                 (Reason::Deadlock, Release::Batches)
             } else if holding.has_batches && waited >= MIN_THREAD_WAIT && shares_thread {
-                (Reason::SameThread, Release::Batches)
+                (Reason::SameThread, Release::Half)
             } else if may_discard
                 && may_displace
                 && member.pace(now) == Pace::Slow
@@ -160,7 +165,16 @@ impl Policy {
             // needs its memory latest.
             let is_small = member.usage.working() <= self.reserve();
             let turn = (reason == Reason::BatchTurn).then_some(member.turn_began);
-            Some(((reason, is_small, member.ticket.map(Reverse), turn, holding.idle_for), index, release))
+            // Halving costs nothing once half has been read, and otherwise costs least for the largest holder.
+            let loss = matches!(release, Release::Half | Release::Paused(_)).then(|| {
+                let bytes = member.usage.batches();
+                (member.usage.is_compressed || 2 * holding.unread_bytes > bytes, bytes.leading_zeros())
+            });
+            Some((
+                (reason, is_small, member.ticket.map(Reverse), loss, turn, holding.idle_for),
+                index,
+                release,
+            ))
         });
         let ((reason, ..), index, release) = candidates.min_by_key(|(rank, ..)| *rank)?;
         if reason == Reason::SameThread && ticket >= FIRST_TICKET {

@@ -67,6 +67,8 @@ struct Consumer {
     slow_number: Option<u64>,
     arrival: Option<Arrival>,
     batches: usize,
+    /// The memory and the number of polls that are left of the only batch, if it has been halved.
+    excerpt: Option<(usize, usize)>,
     has_state: bool,
     is_blocked: bool,
     polled_at: Instant,
@@ -84,15 +86,45 @@ impl Consumer {
         self.spec.habit == habit && self.deliveries > 0
     }
 
+    fn first_bytes(&self) -> usize {
+        self.excerpt.map_or(self.spec.batch_bytes, |(bytes, _)| bytes)
+    }
+
+    fn polls_left(&self) -> usize {
+        let polls = self.spec.polls_per_batch;
+        self.excerpt.map_or(polls - self.deliveries % polls, |(_, left)| left)
+    }
+
+    /// Frees half of the batches, or all. A batch that loses any of its records has to be fetched again as a whole.
+    fn evict(&mut self, keeps_half: bool) {
+        let (Spec { batch_bytes, polls_per_batch, state_bytes, .. }, bytes) =
+            (self.spec, self.first_bytes() / 2);
+        let expansion = if state_bytes > 0 { 4 } else { 1 };
+        let polls = self.polls_left().min(polls_per_batch * bytes / batch_bytes / expansion);
+        let before = self.complete_batches();
+        match self.batches {
+            1 if keeps_half && polls > 0 && self.arrival.is_none() => self.excerpt = Some((bytes, polls)),
+            2.. if keeps_half => self.batches /= 2,
+            _ => (self.batches, self.excerpt) = (0, None),
+        }
+        self.discarded_bytes += (before - self.complete_batches()) * batch_bytes;
+    }
+
+    fn complete_batches(&self) -> usize {
+        self.batches
+            - usize::from(!(self.deliveries + self.polls_left()).is_multiple_of(self.spec.polls_per_batch))
+    }
+
     fn usage(&self, now: Instant) -> Usage {
         let Spec { batch_bytes, state_bytes, polls_per_batch, .. } = self.spec;
         let is_held =
             state_bytes == 0 && self.batches > 0 && !self.deliveries.is_multiple_of(polls_per_batch);
         Usage {
             prefetched: (self.batches + usize::from(self.arrival.is_some()) - usize::from(is_held))
-                * batch_bytes,
+                * batch_bytes
+                - if is_held { 0 } else { batch_bytes - self.first_bytes() },
             decoding: usize::from(self.has_state) * state_bytes,
-            held: usize::from(is_held) * batch_bytes,
+            held: usize::from(is_held) * self.first_bytes(),
             idle: 0,
             is_open: true,
             is_reading: self.spec.habit != Habit::Idle,
@@ -104,6 +136,8 @@ impl Consumer {
     fn holding(&self, now: Instant) -> Holding {
         Holding {
             has_batches: self.batches > 0,
+            unread_bytes: self.batches.saturating_sub(1) * self.spec.batch_bytes
+                + self.spec.batch_bytes * self.polls_left() / self.spec.polls_per_batch,
             has_unused_state: self.has_state && self.batches == 0,
             restart_bytes: (self.has_state && self.batches > 0).then_some(self.spec.batch_bytes),
             is_blocked: self.is_blocked,
@@ -166,6 +200,7 @@ impl World {
                 slow_number: None,
                 arrival: None,
                 batches: 0,
+                excerpt: None,
                 has_state: false,
                 is_blocked: false,
                 polled_at: now,
@@ -233,8 +268,8 @@ impl World {
             let at = at + usize::from(at >= index);
             let victim = &mut self.consumers[at];
             (victim.has_state, victim.is_blocked) = (false, false);
-            if matches!(release, Release::Batches | Release::Paused(_)) {
-                victim.discarded_bytes += std::mem::take(&mut victim.batches) * victim.spec.batch_bytes;
+            if matches!(release, Release::Batches | Release::Half | Release::Paused(_)) {
+                victim.evict(release != Release::Batches);
             }
             self.report(at);
         }
@@ -246,6 +281,10 @@ impl World {
         let bytes = it.spec.batch_bytes;
         if it.arrival.is_some() {
             return self.receive(index);
+        }
+        if it.complete_batches() < it.batches {
+            it.has_response = false;
+            return;
         }
         if !it.has_response {
             let queued = it.usage(now).prefetched;
@@ -335,9 +374,10 @@ impl World {
             }
         }
         let it = &mut self.consumers[index];
+        it.batches -= usize::from(it.polls_left() == 1);
+        it.excerpt = it.excerpt.map(|(bytes, left)| (bytes, left - 1)).filter(|(_, left)| *left > 0);
         it.deliveries += 1;
         it.delivered_at = self.now;
-        it.batches -= usize::from(it.deliveries.is_multiple_of(spec.polls_per_batch));
         self.policy.progressed(it.id);
         self.report(index);
         true
@@ -460,4 +500,13 @@ fn a_fast_consumer_that_starts_late_does_not_wait_for_a_turn() {
 fn polls_of_100_ms_on_one_thread_reach_every_consumer() {
     let spec = Spec { polls_per_batch: 1000, ..FAST };
     World::new(LIMIT, 0).with_one_thread(30, spec, 5 * TICK).run(20).assert_waits_below(5 * SECOND);
+}
+
+#[test]
+fn a_thread_that_blocks_on_each_of_too_many_consumers_fetches_a_batch_at_most_twice() {
+    let spec = Spec { polls_per_batch: 50, ..FAST };
+    let world = World::new(LIMIT, 0).with_one_thread(30, spec, SECOND).run(120);
+    world.assert_waits_below(4 * SECOND);
+    let (received, discarded) = (world.sum(|it| it.received_bytes), world.sum(|it| it.discarded_bytes));
+    assert!(discarded <= received / 2 && world.advice.is_some(), "{discarded} of {received} bytes");
 }
