@@ -195,7 +195,7 @@ impl Loan {
     }
 
     pub(super) fn report_rotation(&self, partitions: usize) {
-        self.policy().report_rotation(self.id, partitions);
+        self.policy().report_rotation(self.id, partitions, Instant::now());
         self.warn_if_too_low();
     }
 

@@ -6,6 +6,8 @@ use super::{FIRST_TICKET, MAX_TURN, Pace, Policy, Purpose, Want};
 
 /// A pool that has needed no memory for this long takes no share from others. It may be paused, or its broker silent.
 const QUIET_AFTER: Duration = Duration::from_secs(2);
+/// A pool whose data was halved expects the same again for this long.
+const HALVED_FOR: Duration = Duration::from_secs(10);
 
 /// What the pools demand at one instant.
 struct Demand {
@@ -54,12 +56,14 @@ impl Policy {
         }
     }
 
-    /// Whether a pool should fetch only when it has nothing to deliver, because the response would wait for long.
+    /// Whether a pool should fetch only when it has nothing to deliver, because the response would wait for long or be
+    /// discarded.
     pub(in crate::consumer::memory) fn delays_fetch(&self, id: u64, now: Instant) -> bool {
         let member = &self.members[&id];
-        member.pace(now) != Pace::Fast
-            && member.batch_bytes > self.reserve()
-            && self.queue.values().any(|want| want.purpose == Purpose::Batch)
+        member.halved_at.is_some_and(|at| now - at < HALVED_FOR)
+            || member.pace(now) != Pace::Fast
+                && member.batch_bytes > self.reserve()
+                && self.queue.values().any(|want| want.purpose == Purpose::Batch)
     }
 
     /// The part of the limit for batches that arrive slowly. It leaves enough for any other batch.

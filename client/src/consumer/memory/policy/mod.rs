@@ -109,6 +109,8 @@ struct Member {
     decoding_bytes: usize,
     /// The partitions that need a batch each, because the application pauses them in turn.
     rotating_partitions: usize,
+    /// When the pool, or another of its thread, last had to give up half of a partition's data.
+    halved_at: Option<Instant>,
 }
 
 impl Member {
@@ -185,6 +187,7 @@ impl Policy {
             batch_bytes: 0,
             decoding_bytes: 0,
             rotating_partitions: 0,
+            halved_at: None,
         };
         self.members.insert(self.next_number, member);
         self.next_number
@@ -318,8 +321,10 @@ impl Policy {
     }
 
     /// Records that a pool has evicted a paused partition's batches for those of another. Ten such evictions cause a warning.
-    pub(super) fn report_rotation(&mut self, id: u64, partitions: usize) {
-        self.members.entry(id).and_modify(|member| member.rotating_partitions = partitions);
+    pub(super) fn report_rotation(&mut self, id: u64, partitions: usize, now: Instant) {
+        self.members
+            .entry(id)
+            .and_modify(|it| (it.rotating_partitions, it.halved_at) = (partitions, Some(now)));
         self.contended_for += WARN_AFTER / 10;
     }
 

@@ -177,6 +177,12 @@ impl Policy {
             ))
         });
         let ((reason, ..), index, release) = candidates.min_by_key(|(rank, ..)| *rank)?;
+        if reason == Reason::SameThread {
+            for (other, _) in holdings.iter().filter(|(_, holding)| holding.thread == blocked_thread) {
+                self.members.entry(*other).and_modify(|member| member.halved_at = Some(now));
+            }
+            self.members.get_mut(&id)?.halved_at = Some(now);
+        }
         if reason == Reason::SameThread && ticket >= FIRST_TICKET {
             // The thread trades one of its batches for another, so that memory must not go to the head of the queue.
             self.next_number += 1;
