@@ -8,7 +8,7 @@ import time
 from pathlib import Path
 
 import pytest
-from confluent_kafka import TopicPartition
+from confluent_kafka import Producer, TopicPartition
 
 from python.support import MARK, PROGRAMS, outcome, read
 from weirtest.kit import WAIT, check, equal, wait_until
@@ -185,6 +185,37 @@ print(len(messages))
 """)
     equal(t.python("-m", "weir", "--memory", "4MiB", program, t.bootstrap, topic).splitlines()[-1], "50", "the messages of one call")
     t.prove("beside 15 consumers at the end of their partitions, one consume call copies 500 kB under a limit of 4 MiB")
+
+
+@pytest.mark.parametrize("timeout", [0.01, 60])
+def test_one_thread_takes_a_message_from_each_of_more_consumers_than_the_limit_has_batches(t, timeout):
+    topic = t.topic()
+    producer = Producer({"bootstrap.servers": t.bootstrap, "linger.ms": 60_000})
+    producer.list_topics(topic)
+    for _ in range(480):
+        producer.produce(topic, bytes(1000), partition=0)
+    equal(producer.flush(WAIT), 0, "the unsent records")
+    program = t.script("""
+import json, sys, confluent_kafka
+
+statistics = {}
+consumers = [confluent_kafka.Consumer({"bootstrap.servers": sys.argv[1], "group.id": "g", "enable.auto.commit": False, "statistics.interval.ms": 100,
+                                       "stats_cb": lambda text, number=number: statistics.update({number: text})}) for number in range(14)]
+for consumer in consumers:
+    consumer.assign([confluent_kafka.TopicPartition(sys.argv[2], 0, 0)])
+for offset in range(480):
+    for consumer in consumers:
+        while (message := consumer.poll(float(sys.argv[3]))) is None:
+            pass
+        assert (message.offset(), message.value()) == (offset, bytes(1000))
+statistics.clear()
+while len(statistics) < len(consumers):
+    assert all(consumer.poll(0.01) is None for consumer in consumers)
+print(sum(json.loads(text)["buffer_memory"]["discarded_bytes"] for text in statistics.values()))
+""")
+    discarded = int(t.python("-m", "weir", "--memory", "8MiB", program, t.bootstrap, topic, timeout).splitlines()[-1])
+    check(0 < discarded < 2 * 14 * 480_000, discarded)
+    t.prove(f"14 consumers read a batch of 480 kB in step under a limit of 8 MiB, and discard {discarded} bytes")
 
 
 def test_a_dropped_consumer_ends_its_thread(t):

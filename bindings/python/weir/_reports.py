@@ -115,5 +115,5 @@ class Reports:
             "rxmsgs": counters["records"], "rxmsg_bytes": counters["bytes"],
             "brokers": {broker["name"]: broker for broker in brokers}, "topics": topics,
             "cgrp": {"rebalance_cnt": counters["rebalances"], "assignment_size": len(self._partitions.assigned)},
-            "buffer_memory": {name: counters[name] for name in ("limit_bytes", "used_bytes", "peak_bytes", "depleted_ms")},
+            "buffer_memory": {name: counters[name] for name in ("limit_bytes", "used_bytes", "peak_bytes", "discarded_bytes", "depleted_ms")},
         }

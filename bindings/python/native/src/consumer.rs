@@ -218,6 +218,7 @@ impl Consumer {
             ("limit_bytes", pool.limit_bytes as u64),
             ("used_bytes", pool.used_bytes as u64),
             ("peak_bytes", pool.peak_bytes as u64),
+            ("discarded_bytes", pool.discarded_bytes),
             ("depleted_ms", pool.depleted.as_millis() as u64),
         ] {
             counters.set_item(name, value)?;
