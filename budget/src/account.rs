@@ -1,13 +1,13 @@
 //! A process-wide counter of the bytes that budgets cover, so that the allocator can detect bytes without a lease. It changes
 //! only when a lease or an idle chunk is created or dropped.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use crate::tally::Tally;
 
-static ACCOUNTED: AtomicU64 = AtomicU64::new(0);
+pub(crate) static ACCOUNTED: Tally = Tally::new();
 
 /// The bytes that all live [`crate::Lease`] values cover, plus those of the idle chunks that are kept for reuse.
 pub fn accounted_bytes() -> u64 {
-    ACCOUNTED.load(Ordering::Relaxed)
+    ACCOUNTED.sum().max(0) as u64
 }
 
 /// A claim on bytes of the process-wide counter of leased memory. Dropping the claim subtracts its bytes.
@@ -17,7 +17,7 @@ pub struct Accounted(u64);
 impl Accounted {
     /// Adds `bytes` to the process-wide counter of leased memory until the returned claim is dropped.
     pub fn new(bytes: u64) -> Self {
-        ACCOUNTED.fetch_add(bytes, Ordering::Relaxed);
+        ACCOUNTED.add(bytes as i64);
         Accounted(bytes)
     }
 
@@ -28,10 +28,8 @@ impl Accounted {
     }
 
     pub(crate) fn set(&mut self, bytes: u64) {
-        if bytes >= self.0 {
-            ACCOUNTED.fetch_add(bytes - self.0, Ordering::Relaxed);
-        } else {
-            ACCOUNTED.fetch_sub(self.0 - bytes, Ordering::Relaxed);
+        if bytes != self.0 {
+            ACCOUNTED.add(bytes.wrapping_sub(self.0) as i64);
         }
         self.0 = bytes;
     }
@@ -39,6 +37,6 @@ impl Accounted {
 
 impl Drop for Accounted {
     fn drop(&mut self) {
-        ACCOUNTED.fetch_sub(self.0, Ordering::Relaxed);
+        self.set(0);
     }
 }

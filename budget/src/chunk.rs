@@ -1,19 +1,22 @@
 //! Pools of equally sized memory chunks, recycled last-in first-out so that warm memory is used again first.
 //!
-//! Invariant: a pool allocates only when it has no idle chunk, so chunks in use plus idle never exceed the most that leases
+//! Invariant: an uncached pool allocates only when it has no idle chunk, so chunks in use plus idle never exceed the most that leases
 //! ever allowed at once. [`ChunkPool::trim`] gives idle memory back to the allocator. If the chunks' budget also covers
 //! other memory, [`ChunkPool::beside`] frees idle chunks so that both fit in the budget.
 
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use crate::account::Accounted;
 use crate::lease::{Budget, Lease};
-use crate::ledger::lock;
+use crate::lock::lock;
 use crate::pool::Pool;
 use crate::report::Holder;
+use crate::shard::{Padded, count_shared_lock, own_shard};
 
 /// Size in bytes of the chunks that chains are made of.
 pub const CHUNK_BYTES: usize = 16 * 1024;
+/// The most bytes of idle chunks that a cached pool keeps for one thread.
+const SHARD_BYTES: usize = 1 << 20;
 
 /// A pool that keeps freed memory chunks for reuse. Its clones share the same pool.
 #[derive(Clone, Debug)]
@@ -23,6 +26,8 @@ pub struct ChunkPool(Arc<Inner>);
 struct Inner {
     chunk_bytes: usize,
     idle: Mutex<Idle>,
+    /// The idle chunks that each thread uses first. Only a cached pool has them, because they need a lease.
+    shards: Box<[Padded<Mutex<Idle>>]>,
 }
 
 #[derive(Debug)]
@@ -32,7 +37,7 @@ struct Idle {
     accounted: Accounted,
     /// The lease that covers the pool's idle chunks, if the pool is a cache.
     lease: Option<Lease>,
-    /// The number of chunks in use.
+    /// The number of chunks in use, unless the pool is a cache.
     lent: usize,
     /// Bytes leased from the chunks' budget for memory other than chunks.
     beside: u64,
@@ -52,22 +57,17 @@ impl ChunkPool {
 
     /// An empty pool of chunks of `chunk_bytes` each.
     pub fn of(chunk_bytes: usize) -> Self {
-        let idle = Idle {
-            chunks: Vec::new(),
-            fewest: 0,
-            accounted: Accounted::new(0),
-            lease: None,
-            lent: 0,
-            beside: 0,
-        };
-        ChunkPool(Arc::new(Inner { chunk_bytes, idle: Mutex::new(idle) }))
+        ChunkPool(Arc::new(Inner { chunk_bytes, idle: Idle::new(None), shards: Box::default() }))
     }
 
     /// Creates a chunk pool that frees its idle chunks when `memory` is short. They are leased from `cache`, a
     /// [`Lifetime::Cache`](crate::Lifetime::Cache) budget of `memory`, so this pool needs no [`ChunkPool::beside`].
     pub fn cached(chunk_bytes: usize, memory: &Pool, cache: &Budget) -> Self {
-        let pool = Self::of(chunk_bytes);
-        lock(&pool.0.idle).lease = Some(cache.empty_lease(Holder::new("idle chunks", 0)));
+        let idle = || Idle::new(Some(cache.empty_lease(Holder::new("idle chunks", 0))));
+        let shards = (0..if chunk_bytes < SHARD_BYTES { memory.shards() } else { 0 })
+            .map(|_| Padded(idle()))
+            .collect();
+        let pool = ChunkPool(Arc::new(Inner { chunk_bytes, idle: idle(), shards }));
         let weak = Arc::downgrade(&pool.0);
         memory.on_pressure(move || {
             if let Some(inner) = weak.upgrade() {
@@ -84,21 +84,15 @@ impl ChunkPool {
 
     /// Takes a chunk, which has arbitrary old contents. The caller must hold a lease that covers it.
     pub fn take(&self) -> Chunk {
-        let recycled = {
-            let mut idle = lock(&self.0.idle);
-            let chunk = idle.chunks.pop();
-            idle.lent += 1;
-            idle.settle(self.0.chunk_bytes);
-            chunk
-        };
+        let own = self.0.own().and_then(|mut idle| idle.pop(self.0.chunk_bytes));
+        let recycled = own.or_else(|| self.0.shared().pop(self.0.chunk_bytes));
         let bytes = recycled.unwrap_or_else(|| vec![0; self.0.chunk_bytes].into_boxed_slice());
         Chunk { bytes, pool: self.clone() }
     }
 
     /// The total size in bytes of the unused chunks that this pool keeps for reuse.
     pub fn idle_bytes(&self) -> u64 {
-        let idle = lock(&self.0.idle);
-        (idle.chunks.len() * self.0.chunk_bytes) as u64
+        self.0.all().map(|idle| (lock(idle).chunks.len() * self.0.chunk_bytes) as u64).sum()
     }
 
     /// Frees the chunks that were not needed since the last call. Meant to be called every few seconds.
@@ -109,17 +103,18 @@ impl ChunkPool {
     /// Frees as many idle chunks as `count` returns. If a memory lease covers the idle chunks, it shrinks only here, so that
     /// recycling a chunk does not touch the memory budget.
     fn free(&self, count: fn(&Idle) -> usize) {
-        let unneeded = {
-            let mut idle = lock(&self.0.idle);
+        for idle in self.0.all() {
+            let mut idle = lock(idle);
             let keep = idle.chunks.len() - count(&idle).min(idle.chunks.len());
             let unneeded = idle.chunks.split_off(keep);
             idle.chunks.shrink_to(keep);
             idle.fewest = keep;
             idle.settle(self.0.chunk_bytes);
             let kept = (keep * self.0.chunk_bytes) as u64;
-            (unneeded, idle.lease.as_mut().map(|lease| lease.split(lease.bytes() - kept)))
-        };
-        drop(unneeded);
+            let lease =
+                idle.lease.as_mut().filter(|it| it.bytes() > kept).map(|it| it.split(it.bytes() - kept));
+            drop((idle, unneeded, lease));
+        }
     }
 
     /// Accounts for `bytes` of non-chunk memory leased from the chunks' budget, whose limit is `limit`. No lease covers
@@ -141,17 +136,51 @@ impl ChunkPool {
     }
 
     fn put_back(&self, bytes: Box<[u8]>) {
-        let mut idle = lock(&self.0.idle);
+        let own = self.0.own().filter(|idle| (idle.chunks.len() + 1) * self.0.chunk_bytes <= SHARD_BYTES);
+        let mut idle = own.unwrap_or_else(|| self.0.shared());
         let needed = ((idle.chunks.len() + 1) * self.0.chunk_bytes) as u64;
         if idle.lease.as_mut().is_none_or(|lease| lease.try_cover(needed).is_ok()) {
             idle.chunks.push(bytes);
         }
-        idle.lent -= 1;
+        idle.lent -= usize::from(idle.lease.is_none());
         idle.settle(self.0.chunk_bytes);
     }
 }
 
+impl Inner {
+    fn own(&self) -> Option<MutexGuard<'_, Idle>> {
+        self.shards.get(own_shard(self.shards.len())).map(|shard| lock(&shard.0))
+    }
+
+    fn shared(&self) -> MutexGuard<'_, Idle> {
+        count_shared_lock();
+        lock(&self.idle)
+    }
+
+    fn all(&self) -> impl Iterator<Item = &Mutex<Idle>> {
+        self.shards.iter().map(|shard| &shard.0).chain([&self.idle])
+    }
+}
+
 impl Idle {
+    fn new(lease: Option<Lease>) -> Mutex<Self> {
+        Mutex::new(Idle {
+            chunks: Vec::new(),
+            fewest: 0,
+            accounted: Accounted::new(0),
+            lease,
+            lent: 0,
+            beside: 0,
+        })
+    }
+
+    fn pop(&mut self, chunk_bytes: usize) -> Option<Box<[u8]>> {
+        let chunk = self.chunks.pop();
+        self.lent += usize::from(self.lease.is_none());
+        self.settle(chunk_bytes);
+        chunk
+    }
+
     fn settle(&mut self, chunk_bytes: usize) {
         self.fewest = self.fewest.min(self.chunks.len());
         if self.lease.is_none() {

@@ -10,9 +10,10 @@
 use std::alloc::{GlobalAlloc, Layout};
 use std::sync::atomic::{AtomicI64, Ordering, fence};
 
-use crate::account::accounted_bytes;
+use crate::account::{ACCOUNTED, accounted_bytes};
+use crate::tally::Tally;
 
-static LIVE: AtomicI64 = AtomicI64::new(0);
+static LIVE: Tally = Tally::new();
 static PEAK: AtomicI64 = AtomicI64::new(0);
 static PEAK_UNACCOUNTED: AtomicI64 = AtomicI64::new(0);
 
@@ -28,12 +29,11 @@ impl<A> CountingAllocator<A> {
 }
 
 fn grew(bytes: usize) {
-    let live = LIVE.fetch_add(bytes as i64, Ordering::Relaxed) + bytes as i64;
+    let Some(live) = LIVE.add(bytes as i64) else { return };
     if live > PEAK.load(Ordering::Relaxed) {
         PEAK.fetch_max(live, Ordering::Relaxed);
     }
-    let accounted = accounted_bytes() as i64;
-    if live - accounted > PEAK_UNACCOUNTED.load(Ordering::Relaxed) {
+    if live - ACCOUNTED.estimate() > PEAK_UNACCOUNTED.load(Ordering::Relaxed) {
         PEAK_UNACCOUNTED.fetch_max(unaccounted_now(), Ordering::Relaxed);
     }
 }
@@ -45,13 +45,13 @@ fn unaccounted_now() -> i64 {
     let reading = || {
         let before = accounted_bytes();
         fence(Ordering::Acquire);
-        LIVE.load(Ordering::Acquire) - before.max(accounted_bytes()) as i64
+        LIVE.sum() - before.max(accounted_bytes()) as i64
     };
     reading().min(reading())
 }
 
 fn shrank(bytes: usize) {
-    LIVE.fetch_sub(bytes as i64, Ordering::Relaxed);
+    LIVE.add(-(bytes as i64));
 }
 
 // SAFETY: every call goes to the wrapped allocator unchanged; the counters touch no memory that is handed out.
@@ -96,12 +96,13 @@ unsafe impl<A: GlobalAlloc> GlobalAlloc for CountingAllocator<A> {
 
 /// Bytes allocated now through a [`CountingAllocator`]; 0 where none is installed.
 pub fn allocated_bytes() -> u64 {
-    LIVE.load(Ordering::Relaxed).max(0) as u64
+    LIVE.sum().max(0) as u64
 }
 
 /// Most bytes allocated at any instant since startup or [`reset_peaks`].
 pub fn peak_allocated_bytes() -> u64 {
-    PEAK.load(Ordering::Relaxed).max(0) as u64
+    let live = LIVE.sum();
+    PEAK.fetch_max(live, Ordering::Relaxed).max(live).max(0) as u64
 }
 
 /// The peak number of bytes that were allocated without a lease. The memory plan's fixed overhead must cover them.
@@ -111,7 +112,7 @@ pub fn peak_unaccounted_bytes() -> u64 {
 
 /// Resets the peak of allocated bytes and the peak of unaccounted bytes to their current values.
 pub fn reset_peaks() {
-    let live = LIVE.load(Ordering::Relaxed);
+    let live = LIVE.sum();
     PEAK.store(live, Ordering::Relaxed);
     PEAK_UNACCOUNTED.store(unaccounted_now(), Ordering::Relaxed);
 }

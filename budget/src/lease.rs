@@ -9,13 +9,14 @@ use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
 use crate::account::Accounted;
+use crate::credit::{Credits, Place};
 use crate::error::BudgetError;
-use crate::ledger::{Account, Cell, Held, Ledger, Lifetime, Outcome, Waiter, lock};
+use crate::holders::Holders;
+use crate::ledger::{Account, Cell, Ledger, Lifetime, Outcome, Waiter};
+use crate::lock::lock;
 use crate::purge::purge_allocator;
 use crate::report::{BudgetReport, Holder, HolderReport};
-
-/// A pool counts as contended for this long after a request failed for lack of its memory.
-const SHORTAGE_LASTS: Duration = Duration::from_secs(1);
+use crate::shard::count_shared_lock;
 
 /// A named share of memory with a hard limit. Cloning gives another handle on the same budget.
 #[derive(Clone)]
@@ -28,6 +29,7 @@ pub(crate) struct Node {
     pub(crate) ledger: Arc<Mutex<Ledger>>,
     /// The index of this budget's entry in the accounting state that all budgets of a pool share.
     index: usize,
+    credits: Arc<Credits>,
     children: Mutex<Vec<Budget>>,
 }
 
@@ -44,13 +46,14 @@ pub(crate) fn purge(ledger: &Mutex<Ledger>) {
     let overhead = purge_allocator();
     let mut ledger = lock(ledger);
     ledger.fragmented = overhead.saturating_sub(ledger.allowed_overhead);
+    ledger.recall_if_scarce();
     grant(ledger);
 }
 
 impl Budget {
     /// Creates the root of a tree of budgets. Its children share `limit` bytes.
     pub fn root(name: &str, limit: u64) -> Self {
-        Budget::open(&Arc::default(), name, Lifetime::Transient, limit, limit)
+        Budget::open(&Arc::default(), name, Lifetime::Transient, limit, limit, false)
     }
 
     pub(crate) fn open(
@@ -59,12 +62,27 @@ impl Budget {
         lifetime: Lifetime,
         reserve: u64,
         limit: u64,
+        has_credits: bool,
     ) -> Self {
-        let accounts = &mut lock(ledger).accounts;
-        accounts.push(Account { lifetime, reserve, limit, ..Account::default() });
+        let Ledger { accounts, shards, .. } = &mut *lock(ledger);
+        let credits = Arc::new(Credits::new(if has_credits { *shards } else { 0 }, limit));
+        accounts.push(Account {
+            lifetime,
+            reserve,
+            limit,
+            credits: Arc::clone(&credits),
+            ..Account::default()
+        });
         let (ledger, index) = (Arc::clone(ledger), accounts.len() - 1);
         let limit = AtomicU64::new(limit);
-        Budget(Arc::new(Node { name: name.to_string(), limit, ledger, index, children: Mutex::default() }))
+        Budget(Arc::new(Node {
+            name: name.to_string(),
+            limit,
+            ledger,
+            index,
+            credits,
+            children: Mutex::default(),
+        }))
     }
 
     /// Creates a child budget with its own limit. Fails when the memory guaranteed to all children together would exceed
@@ -115,7 +133,16 @@ impl Budget {
 
     /// The bytes that are currently leased from this budget, excluding leases from its child budgets.
     pub fn used(&self) -> u64 {
-        self.ledger().accounts[self.0.index].used
+        let mut ledger = self.ledger();
+        ledger.recall(self.0.index);
+        ledger.accounts[self.0.index].used
+    }
+
+    /// Whether [`Budget::used`] plus `more` is at most `bytes`. It takes no lock while the use is well below that.
+    pub fn stays_within(&self, more: u64, bytes: u64) -> bool {
+        bytes
+            .checked_sub(more)
+            .is_some_and(|most| self.0.credits.charged.load(Ordering::Relaxed) <= most || self.used() <= most)
     }
 
     /// This budget's reserve: the bytes that no other budget can take. For a budget outside a pool, the reserve equals the
@@ -126,7 +153,15 @@ impl Budget {
 
     /// The bytes that a new lease could get now, without regard to the requests that are waiting for memory.
     pub fn available(&self) -> u64 {
-        self.ledger().available(self.0.index, 0, true)
+        let mut ledger = self.ledger();
+        ledger.recall_all();
+        ledger.available(self.0.index, 0, true)
+    }
+
+    /// Whether [`Budget::available`] is at least `bytes`. Unlike that call, it slows no other thread while memory is plentiful.
+    pub fn has_available(&self, bytes: u64) -> bool {
+        let least = self.ledger().available(self.0.index, 0, true);
+        bytes <= least || bytes <= self.available()
     }
 
     /// The most bytes that this budget can hold as long as the other budgets of its memory pool keep their long-lived memory
@@ -143,25 +178,27 @@ impl Budget {
     /// Whether this budget's memory is in demand: a request is waiting for the budget, or the budget borrows from a shared
     /// pool that is short of memory.
     pub fn is_contended(&self) -> bool {
+        if self.0.credits.is_open() {
+            return false;
+        }
         let ledger = self.ledger();
         let account = &ledger.accounts[self.0.index];
-        let is_short =
-            ledger.waiters > 0 || ledger.last_shortage.is_some_and(|at| at.elapsed() < SHORTAGE_LASTS);
-        !account.queue.is_empty() || (account.borrowed() > 0 && is_short)
+        !account.queue.is_empty() || (account.borrowed() > 0 && ledger.is_short())
     }
 
     /// Creates a lease of 0 bytes, which its holder can later grow and shrink.
     pub fn empty_lease(&self, holder: Holder) -> Lease {
-        let slot = self.ledger().hold(self.0.index, holder, 0);
-        self.lease_of(0, slot)
+        let place = self.0.credits.try_hold(holder, 0);
+        self.lease_of(0, place.unwrap_or_else(|| self.ledger().hold(self.0.index, holder, 0)))
     }
 
     /// Leases `bytes` at once or not at all. It may overtake queued requests, but each of them at most `MAX_PASSES` times.
     pub fn try_lease(&self, bytes: u64, holder: Holder) -> Result<Lease, BudgetError> {
-        let mut ledger = self.admit(0, bytes)?;
-        let slot = ledger.hold(self.0.index, holder, bytes);
-        drop(ledger);
-        Ok(self.lease_of(bytes, slot))
+        let place = match self.0.credits.try_hold(holder, bytes) {
+            Some(place) => place,
+            None => self.admit(0, bytes)?.hold(self.0.index, holder, bytes),
+        };
+        Ok(self.lease_of(bytes, place))
     }
 
     /// Leases `bytes`, waiting in arrival order until they are available. Grants all or nothing; dropping the future gives
@@ -174,23 +211,29 @@ impl Budget {
     }
 
     fn ledger(&self) -> MutexGuard<'_, Ledger> {
+        count_shared_lock();
         lock(&self.0.ledger)
     }
 
-    /// Locks the budgets' accounting state before `more` bytes are lent. If the allocator may still keep those bytes
-    /// resident from an earlier use, it is first made to return its free pages to the kernel.
-    fn purged_ledger(&self, more: u64) -> MutexGuard<'_, Ledger> {
-        let mut ledger = self.ledger();
+    /// Locks the budgets' accounting state before a lease of `held` bytes grows by `more`. If the allocator may still keep
+    /// those bytes resident from an earlier use, it is first made to return its free pages to the kernel.
+    fn purged_ledger(&self, held: u64, more: u64) -> MutexGuard<'_, Ledger> {
+        let recalled = || {
+            let mut ledger = self.ledger();
+            ledger.recall_for(self.0.index, held, more);
+            ledger
+        };
+        let mut ledger = recalled();
         if !ledger.take_purge_due(more) {
             return ledger;
         }
         drop(ledger);
         purge(&self.0.ledger);
-        self.ledger()
+        recalled()
     }
 
-    fn lease_of(&self, bytes: u64, slot: u32) -> Lease {
-        Lease { budget: self.clone(), bytes, slot, accounted: Accounted::new(bytes) }
+    fn lease_of(&self, bytes: u64, place: Place) -> Lease {
+        Lease { budget: self.clone(), bytes, place, accounted: Accounted::new(bytes) }
     }
 
     /// Checks that a lease of `held` bytes may grow by `more` bytes, dropping caches if that helps, and returns the locked
@@ -202,12 +245,12 @@ impl Budget {
         if total > limit {
             return Err(BudgetError::NeverFits { budget: name.clone(), bytes: total, limit });
         }
-        let mut ledger = self.purged_ledger(more);
+        let mut ledger = self.purged_ledger(held, more);
         if more > ledger.available(index, held, false) && more <= ledger.available(index, held, true) {
             let reclaimers = ledger.reclaimers.clone();
             drop(ledger);
             reclaimers.iter().for_each(|reclaim| reclaim());
-            ledger = self.purged_ledger(more);
+            ledger = self.purged_ledger(held, more);
         }
         let available = ledger.available(index, held, false);
         let account = &mut ledger.accounts[index];
@@ -217,6 +260,7 @@ impl Budget {
             return Ok(ledger);
         }
         if account.lifetime != Lifetime::Cache && more <= account.limit - used {
+            ledger.recall_all();
             ledger.last_shortage = Some(Instant::now());
         }
         Err(BudgetError::Exhausted { budget: name.clone(), bytes: more, used, limit })
@@ -226,14 +270,12 @@ impl Budget {
     pub fn report(&self, oldest: usize) -> Vec<BudgetReport> {
         let children = lock(&self.0.children).clone();
         let mut own = {
-            let state = &self.ledger().accounts[self.0.index];
-            let mut holders: Vec<Held> = Vec::with_capacity(oldest);
-            for held in state.holders.iter().flatten().filter(|_| oldest > 0) {
-                if holders.len() < oldest || holders.last().is_some_and(|last| held.since < last.since) {
-                    holders.truncate(oldest.saturating_sub(1));
-                    holders.insert(holders.partition_point(|other| other.since <= held.since), *held);
-                }
-            }
+            let mut holders = Vec::with_capacity(oldest);
+            self.0.credits.collect_oldest(&mut holders, oldest);
+            let mut ledger = self.ledger();
+            ledger.recall(self.0.index);
+            let state = &ledger.accounts[self.0.index];
+            state.holders.collect_oldest(&mut holders, oldest);
             BudgetReport {
                 name: self.0.name.clone(),
                 limit: self.limit(),
@@ -274,7 +316,7 @@ impl fmt::Debug for Budget {
 pub struct Lease {
     budget: Budget,
     bytes: u64,
-    slot: u32,
+    place: Place,
     accounted: Accounted,
 }
 
@@ -292,10 +334,7 @@ impl Lease {
     /// Shrinks the lease to `bytes`. A larger value changes nothing.
     pub fn shrink_to(&mut self, bytes: u64) {
         if bytes < self.bytes {
-            self.set_bytes(bytes);
-            let mut ledger = self.budget.ledger();
-            ledger.resize(self.budget.0.index, self.slot, bytes);
-            grant(ledger);
+            self.release(Some(bytes));
         }
     }
 
@@ -303,13 +342,8 @@ impl Lease {
     pub fn split(&mut self, bytes: u64) -> Lease {
         let bytes = bytes.min(self.bytes);
         self.bytes -= bytes;
-        let account = &mut self.budget.ledger().accounts[self.budget.0.index];
-        let own = account.holders[self.slot as usize];
-        let (holder, since) =
-            own.map_or_else(|| (Holder::default(), Instant::now()), |it| (it.holder, it.since));
-        account.set_held(self.slot, self.bytes);
-        let slot = account.add_holder(Held { holder, bytes, since });
-        Lease { budget: self.budget.clone(), bytes, slot, accounted: self.accounted.split(bytes) }
+        let place = Place { slot: self.with_holders(|it| it.split(self.place.slot, bytes)), ..self.place };
+        Lease { budget: self.budget.clone(), bytes, place, accounted: self.accounted.split(bytes) }
     }
 
     /// Takes over the bytes of `other`, a lease on the same budget.
@@ -320,18 +354,16 @@ impl Lease {
         assert!(Arc::ptr_eq(&self.budget.0, &other.budget.0), "{other:?} is not of {}", self.budget.0.name);
         self.set_bytes(self.bytes + other.bytes);
         other.set_bytes(0);
-        let mut ledger = self.budget.ledger();
-        let account = &mut ledger.accounts[self.budget.0.index];
-        account.set_held(other.slot, 0);
-        account.set_held(self.slot, self.bytes);
+        self.with_holders(|holders| holders.set(self.place.slot, Some(self.bytes)));
     }
 
     /// Takes `more` bytes in addition, at once or not at all. It never waits: growing while others hold parts too
     /// would be hold-and-wait.
     pub fn try_grow(&mut self, more: u64) -> Result<(), BudgetError> {
-        let mut ledger = self.budget.admit(self.bytes, more)?;
-        ledger.resize(self.budget.0.index, self.slot, self.bytes + more);
-        drop(ledger);
+        let after = Some(self.bytes.saturating_add(more));
+        if !self.budget.0.credits.try_resize(self.place, self.bytes, after) {
+            self.budget.admit(self.bytes, more)?.resize(self.budget.0.index, self.place, self.bytes, after);
+        }
         self.set_bytes(self.bytes + more);
         Ok(())
     }
@@ -347,6 +379,24 @@ impl Lease {
         self.try_cover(bytes)
     }
 
+    /// Shrinks the lease, or ends it if `after` is `None`.
+    fn release(&mut self, after: Option<u64>) {
+        let before = self.bytes;
+        self.set_bytes(after.unwrap_or(0));
+        if !self.budget.0.credits.try_resize(self.place, before, after) {
+            let mut ledger = self.budget.ledger();
+            ledger.resize(self.budget.0.index, self.place, before, after);
+            grant(ledger);
+        }
+    }
+
+    fn with_holders<T>(&self, change: impl FnOnce(&mut Holders) -> T) -> T {
+        match self.place.shard {
+            Some(shard) => change(&mut self.budget.0.credits.lock(shard).holders),
+            None => change(&mut self.budget.ledger().accounts[self.budget.0.index].holders),
+        }
+    }
+
     fn set_bytes(&mut self, bytes: u64) {
         self.bytes = bytes;
         self.accounted.set(bytes);
@@ -355,10 +405,7 @@ impl Lease {
 
 impl Drop for Lease {
     fn drop(&mut self) {
-        let (mut ledger, index) = (self.budget.ledger(), self.budget.0.index);
-        ledger.resize(index, self.slot, 0);
-        ledger.accounts[index].remove_holder(self.slot);
-        grant(ledger);
+        self.release(None);
     }
 }
 
@@ -391,9 +438,9 @@ impl Future for LeaseFuture {
             drop(cell);
             self.waiter = None;
             return Poll::Ready(match outcome {
-                Outcome::Granted(slot) => {
-                    drop(self.budget.purged_ledger(0));
-                    Ok(self.budget.lease_of(self.bytes, slot))
+                Outcome::Granted(place) => {
+                    drop(self.budget.purged_ledger(0, 0));
+                    Ok(self.budget.lease_of(self.bytes, place))
                 }
                 // The queued request was denied, but one more attempt may succeed, because it can drop caches.
                 Outcome::Denied => self.budget.try_lease(self.bytes, self.holder),
@@ -431,8 +478,8 @@ impl Drop for LeaseFuture {
         // A large request that leaves the queue may have blocked later requests, which can be granted now.
         grant(ledger);
         let outcome = lock(&waiter.cell).outcome.take();
-        if let Some(Outcome::Granted(slot)) = outcome {
-            drop(self.budget.lease_of(waiter.bytes, slot));
+        if let Some(Outcome::Granted(place)) = outcome {
+            drop(self.budget.lease_of(waiter.bytes, place));
         }
     }
 }

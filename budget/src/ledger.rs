@@ -4,19 +4,24 @@
 //! overtake a larger one [`MAX_PASSES`] times. The thread that releases memory also grants it to the queue, so a new request
 //! never sees freed bytes first.
 //!
-//! Invariants: the borrowed bytes never exceed the pool, and a request waits only while its own budget has bytes leased.
+//! Invariants: the borrowed bytes never exceed the pool, and a request waits only while its own budget has bytes leased. No
+//! credit is open while a request waits.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex};
 use std::task::Waker;
 use std::time::{Duration, Instant};
 
+use crate::credit::{Credits, Place};
+use crate::holders::{Held, Holders};
+use crate::lock::lock;
 use crate::report::Holder;
 
 /// How many times smaller memory requests may overtake one larger request in a budget's queue.
 pub const MAX_PASSES: u32 = 32;
-/// When a budget has no leases left, its table of lease holders stays allocated if it is no larger than this.
-const KEPT_HOLDERS: usize = 256;
+/// A pool counts as contended for this long after a request failed for lack of its memory.
+const SHORTAGE_LASTS: Duration = Duration::from_secs(1);
 
 /// How long a budget's leases are held. This decides how much the budget may borrow from its memory pool.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -56,6 +61,10 @@ pub(crate) struct Ledger {
     /// The last time at which a request for a lease failed because the shared memory pool had too little free memory.
     pub(crate) last_shortage: Option<Instant>,
     pub(crate) reclaimers: Vec<Reclaimer>,
+    /// The number of credits of a new budget that has any.
+    pub(crate) shards: usize,
+    /// The most bytes that the open credits can have.
+    most_credited: u64,
 }
 
 #[derive(Default)]
@@ -63,23 +72,19 @@ pub(crate) struct Account {
     pub(crate) lifetime: Lifetime,
     pub(crate) reserve: u64,
     pub(crate) limit: u64,
+    /// The bytes of leases and credits.
     pub(crate) used: u64,
     pub(crate) peak: u64,
     pub(crate) queue: VecDeque<Arc<Waiter>>,
     /// A lower bound on the size of the queued requests: none can be granted while fewer bytes are free.
     pub(crate) least_wanted: u64,
-    pub(crate) holders: Vec<Option<Held>>,
-    pub(crate) free_slots: Vec<u32>,
+    pub(crate) holders: Holders,
+    pub(crate) credits: Arc<Credits>,
+    /// One bit for each shard whose credit is open.
+    pub(crate) open_credits: u64,
     pub(crate) dry_since: Option<Instant>,
     pub(crate) dry: Duration,
     pub(crate) waited: u64,
-}
-
-#[derive(Clone, Copy)]
-pub(crate) struct Held {
-    pub(crate) holder: Holder,
-    pub(crate) bytes: u64,
-    pub(crate) since: Instant,
 }
 
 pub(crate) struct Waiter {
@@ -96,17 +101,9 @@ pub(crate) struct Cell {
     pub(crate) waker: Option<Waker>,
 }
 
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    #[cfg(test)]
-    crate::schedules::wait_until_free(mutex);
-    // A poisoned lock is ignored: each critical section is a few plain assignments, so a panic cannot leave the counters
-    // inconsistent.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 pub(crate) enum Outcome {
-    /// The memory request was granted. The value is the new lease's index in the table of lease holders.
-    Granted(u32),
+    /// The memory request was granted.
+    Granted(Place),
     /// The memory request was denied: it does not fit although its budget has nothing leased.
     Denied,
 }
@@ -122,28 +119,6 @@ impl Waiter {
 impl Account {
     pub(crate) fn borrowed(&self) -> u64 {
         self.used.saturating_sub(self.reserve)
-    }
-
-    pub(crate) fn add_holder(&mut self, held: Held) -> u32 {
-        let slot = self.free_slots.pop().unwrap_or_else(|| {
-            self.holders.push(None);
-            (self.holders.len() - 1) as u32
-        });
-        self.holders[slot as usize] = Some(held);
-        slot
-    }
-
-    pub(crate) fn remove_holder(&mut self, slot: u32) {
-        self.holders[slot as usize] = None;
-        self.free_slots.push(slot);
-        if self.holders.len() > KEPT_HOLDERS && self.free_slots.len() == self.holders.len() {
-            (self.holders, self.free_slots) = (Vec::new(), Vec::new());
-        }
-    }
-
-    /// Sets the recorded size of one lease without changing the budget's total, and returns the previous size.
-    pub(crate) fn set_held(&mut self, slot: u32, bytes: u64) -> u64 {
-        self.holders[slot as usize].as_mut().map_or(0, |held| std::mem::replace(&mut held.bytes, bytes))
     }
 
     /// Whether a new or waiting request for `bytes`, at `position` in the budget's queue, may be granted now.
@@ -200,13 +175,17 @@ impl Ledger {
         self.borrowed_for(Lifetime::State) + self.fragmented
     }
 
+    /// The bytes of the pool that are free or hold caches.
+    fn reclaimable(&self) -> u64 {
+        self.pool_bytes.saturating_sub(self.pinned() + self.borrowed_for(Lifetime::Transient))
+    }
+
     /// The bytes by which a lease of `held` bytes on the budget `index` can grow now. With `without_caches`, the memory that
     /// dropping the caches would free is included.
     pub(crate) fn available(&self, index: usize, held: u64, without_caches: bool) -> u64 {
         let account = &self.accounts[index];
         let free = self.free();
-        let reclaimable =
-            self.pool_bytes.saturating_sub(self.pinned() + self.borrowed_for(Lifetime::Transient));
+        let reclaimable = self.reclaimable();
         let allowed = match account.lifetime {
             Lifetime::Transient => reclaimable.saturating_sub(account.borrowed().saturating_sub(held)),
             Lifetime::State => self.state_limit.saturating_sub(self.pinned()),
@@ -226,19 +205,91 @@ impl Ledger {
         (account.reserve + ceiling.saturating_sub(self.pinned())).min(account.limit)
     }
 
-    /// Records a new lease and returns its index in the table of lease holders.
-    pub(crate) fn hold(&mut self, index: usize, holder: Holder, bytes: u64) -> u32 {
-        let slot = self.accounts[index].add_holder(Held { holder, bytes: 0, since: Instant::now() });
-        self.resize(index, slot, bytes);
-        slot
+    /// Whether a request waits, or has recently failed for lack of the pool's memory.
+    pub(crate) fn is_short(&self) -> bool {
+        self.waiters > 0 || self.last_shortage.is_some_and(|at| at.elapsed() < SHORTAGE_LASTS)
     }
 
-    /// Sets the size of a memory lease. If the lease grows, the caller must have checked that the budget has the additional
-    /// bytes.
-    pub(crate) fn resize(&mut self, index: usize, slot: u32, bytes: u64) {
+    /// Records a new lease.
+    pub(crate) fn hold(&mut self, index: usize, holder: Holder, bytes: u64) -> Place {
+        let (account, held) = (&mut self.accounts[index], Held::now(holder, bytes));
+        let listed = if self.waiters == 0 { account.credits.list(held) } else { None };
+        let place = listed.unwrap_or_else(|| Place { shard: None, slot: account.holders.add(held) });
+        self.resize(index, place, 0, Some(bytes));
+        place
+    }
+
+    /// Resizes a lease, or ends it if `after` is `None`. If the lease grows, the caller must have checked that the budget has
+    /// the additional bytes.
+    pub(crate) fn resize(&mut self, index: usize, place: Place, before: u64, after: Option<u64>) {
+        let bytes = after.unwrap_or(0);
+        let Some(shard) = place.shard else {
+            self.accounts[index].holders.set(place.slot, after);
+            self.charge(index, before, bytes);
+            return self.recall_if_scarce();
+        };
+        let max_bytes = self.accounts[index].credits.max_bytes;
+        let may_open = !self.is_short() && self.is_plentiful(self.most_credited + max_bytes);
+        let account = &mut self.accounts[index];
+        let mut credit = account.credits.lock(shard);
+        if may_open && credit.bytes.is_none() {
+            credit.bytes = Some(0);
+            account.open_credits |= 1 << shard;
+            self.most_credited += max_bytes;
+        }
+        credit.holders.set(place.slot, after);
+        let charged = before + credit.bytes.unwrap_or(0);
+        credit.bytes = credit.bytes.map(|_| charged.saturating_sub(bytes).min(max_bytes));
+        let kept = credit.bytes.unwrap_or(0);
+        drop(credit);
+        self.charge(index, charged, bytes + kept);
+        self.recall_if_scarce();
+    }
+
+    /// Whether transient budgets could borrow `more` and still have no more than is free. Only then does a lease from a credit
+    /// follow the rule of [`Lifetime::Transient`].
+    fn is_plentiful(&self, more: u64) -> bool {
+        self.borrowed_for(Lifetime::Transient) + 2 * more <= self.reclaimable()
+    }
+
+    pub(crate) fn recall_if_scarce(&mut self) {
+        if self.most_credited > 0 && !self.is_plentiful(0) {
+            self.recall_all();
+        }
+    }
+
+    /// Closes one budget's credits, so that it counts only its leases.
+    pub(crate) fn recall(&mut self, index: usize) {
+        while self.accounts[index].open_credits != 0 {
+            let account = &mut self.accounts[index];
+            let shard = account.open_credits.trailing_zeros() as u8;
+            account.open_credits &= !(1 << shard);
+            self.most_credited -= account.credits.max_bytes;
+            let bytes = account.credits.lock(shard).bytes.take();
+            self.charge(index, bytes.unwrap_or(0), 0);
+        }
+    }
+
+    pub(crate) fn recall_all(&mut self) {
+        (0..self.accounts.len()).for_each(|index| self.recall(index));
+    }
+
+    /// Closes the credits that could keep a lease of `held` bytes from growing by `more`. Caches get no memory that way.
+    pub(crate) fn recall_for(&mut self, index: usize, held: u64, more: u64) {
+        if self.most_credited > 0 && more > self.available(index, held, false) {
+            self.recall(index);
+            let account = &self.accounts[index];
+            if account.lifetime != Lifetime::Cache && more <= account.limit - account.used {
+                self.recall_all();
+            }
+        }
+    }
+
+    fn charge(&mut self, index: usize, old_bytes: u64, new_bytes: u64) {
         let account = &mut self.accounts[index];
         let before = account.borrowed();
-        account.used = account.used - account.set_held(slot, bytes) + bytes;
+        account.used = account.used - old_bytes + new_bytes;
+        account.credits.charged.store(account.used, Ordering::Relaxed);
         account.peak = account.peak.max(account.used);
         let (after, total) = (account.borrowed(), &mut self.borrowed[account.lifetime as usize]);
         *total = *total - before + after;
@@ -310,6 +361,7 @@ impl Ledger {
     }
 
     pub(crate) fn enqueue(&mut self, index: usize, waiter: Arc<Waiter>) {
+        self.recall_all();
         self.waiters += 1;
         self.accounts[index].wait(waiter);
     }

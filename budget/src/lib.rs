@@ -11,16 +11,21 @@ mod account;
 mod chain;
 mod chunk;
 mod counting;
+mod credit;
 mod error;
+mod holders;
 mod lease;
 mod ledger;
+mod lock;
 mod plan;
 mod pool;
 mod purge;
 mod report;
 #[cfg(test)]
 mod schedules;
+mod shard;
 mod size;
+mod tally;
 #[cfg(test)]
 mod tests;
 
@@ -37,4 +42,6 @@ pub use plan::{Plan, PlanError, Term};
 pub use pool::{Pool, PoolReport};
 pub use purge::set_allocator_purge;
 pub use report::{BudgetReport, Holder, HolderReport};
+pub use shard::count_shared_lock;
 pub use size::parse_size;
+pub use tally::batch_counts;

@@ -4,7 +4,9 @@ use std::fmt;
 use std::sync::{Arc, Mutex};
 
 use crate::lease::{Budget, grant, purge};
-use crate::ledger::{Ledger, Lifetime, lock};
+use crate::ledger::{Ledger, Lifetime};
+use crate::lock::lock;
+use crate::shard::MAX_SHARDS;
 
 /// A memory pool that several budgets share. Together they never hold more than the bytes reserved for each of them plus the
 /// pool's size. Clones refer to the same pool.
@@ -35,10 +37,29 @@ impl Pool {
         Pool(Arc::new(Mutex::new(Ledger::new(bytes, state_limit.min(bytes)))))
     }
 
+    /// Prepares the pool for `threads` that lease at the same time. In the transient budgets and cached chunk pools that are
+    /// created afterwards, each thread keeps a little of what it releases, and reuses that without the pool's lock. This memory
+    /// is taken back whenever a request needs it. Only the reported peaks include it.
+    #[must_use]
+    pub fn for_threads(self, threads: usize) -> Self {
+        lock(&self.0).shards = threads.min(MAX_SHARDS).next_power_of_two();
+        self
+    }
+
+    pub(crate) fn shards(&self) -> usize {
+        lock(&self.0).shards
+    }
+
     /// Creates a budget that has `reserve` bytes of its own, and borrows further memory from this pool until it holds
     /// `limit` bytes in total.
     pub fn budget(&self, name: &str, lifetime: Lifetime, reserve: u64, limit: u64) -> Budget {
-        Budget::open(&self.0, name, lifetime, reserve.min(limit), limit)
+        Budget::open(&self.0, name, lifetime, reserve.min(limit), limit, lifetime == Lifetime::Transient)
+    }
+
+    /// Like [`Pool::budget`] with [`Lifetime::State`], for leases that come and go with requests. Threads keep a little of
+    /// it as they do of a transient budget ([`Pool::for_threads`]), which [`Budget::attainable`] counts as long-lived.
+    pub fn request_state_budget(&self, name: &str, reserve: u64, limit: u64) -> Budget {
+        Budget::open(&self.0, name, Lifetime::State, reserve.min(limit), limit, true)
     }
 
     /// Raises the memory pool's size and its limit for long-lived leases, and grants the waiting requests that then fit.
@@ -71,7 +92,8 @@ impl Pool {
 
     /// Takes a snapshot of the pool's use.
     pub fn report(&self) -> PoolReport {
-        let ledger = lock(&self.0);
+        let mut ledger = lock(&self.0);
+        ledger.recall_all();
         PoolReport {
             bytes: ledger.pool_bytes,
             used: ledger.borrowed(),

@@ -11,7 +11,7 @@ use shuttle::rand::{Rng, thread_rng};
 use shuttle::scheduler::RandomScheduler;
 use shuttle::{Config, Runner, future, thread};
 
-use crate::ledger::lock;
+use crate::lock::lock;
 use crate::{Budget, Holder, Lifetime, Pool};
 
 const POOL_BYTES: u64 = 12;
@@ -31,10 +31,16 @@ pub(crate) fn wait_until_free<T>(mutex: &Mutex<T>) {
     }
 }
 
+/// The number of the simulated thread, which chooses its shard.
+pub(crate) fn thread_number() -> Option<usize> {
+    (IS_EXPLORING.get() && !std::thread::panicking()).then(|| usize::from(thread::current().id()) + 1)
+}
+
 /// Gets a lease in one of three ways, and changes its size. `in_use` counts the leased bytes apart from the ledger.
 fn use_memory(budget: &Budget, in_use: &AtomicU64) {
     let (mut random, holder) = (thread_rng(), Holder::default());
-    let bytes = random.gen_range(1..=POOL_BYTES);
+    let most = if random.gen_bool(0.5) { 3 } else { POOL_BYTES };
+    let bytes = random.gen_range(1..=most);
     let lease = match random.gen_range(0..4) {
         0 => budget.try_lease(bytes, holder),
         1 => return drop(pin!(budget.lease(bytes, holder)).poll(&mut Context::from_waker(Waker::noop()))),
@@ -43,7 +49,7 @@ fn use_memory(budget: &Budget, in_use: &AtomicU64) {
         }),
     };
     let Ok(mut lease) = lease else { return };
-    let _ = lease.try_resize(random.gen_range(0..=POOL_BYTES));
+    let _ = lease.try_resize(random.gen_range(0..=most));
     let bytes = lease.bytes();
     assert!(in_use.fetch_add(bytes, Relaxed) + bytes <= POOL_BYTES + 2 * RESERVE_BYTES);
     let part = lease.split(bytes / 2);
@@ -53,9 +59,11 @@ fn use_memory(budget: &Budget, in_use: &AtomicU64) {
 
 fn scenario() {
     let (pool, in_use) = (Pool::new(POOL_BYTES, POOL_BYTES / 2), AtomicU64::new(0));
+    // The lower limit makes the credits small enough to be opened in this pool.
+    let (pool, limit) = if thread_rng().gen_bool(0.5) { (pool.for_threads(2), 24) } else { (pool, 100) };
     let lifetimes =
         [Lifetime::Transient, [Lifetime::Transient, Lifetime::State][thread_rng().gen_range(0..2)]];
-    let budgets = lifetimes.map(|lifetime| pool.budget("use", lifetime, RESERVE_BYTES, 100));
+    let budgets = lifetimes.map(|lifetime| pool.budget("use", lifetime, RESERVE_BYTES, limit));
     let cache = pool.budget("cache", Lifetime::Cache, 0, 100).try_lease(5, Holder::default());
     let cache = Arc::new(Mutex::new(Some(cache.unwrap())));
     let reclaim = move || drop(lock(&cache).take());

@@ -1,6 +1,6 @@
 //! The queue and the leases of a single budget.
 
-use crate::ledger::lock;
+use crate::lock::lock;
 use crate::{Budget, BudgetError, Holder, Lease, LeaseFuture, MAX_PASSES};
 use std::pin::Pin;
 use std::sync::Arc;

@@ -3,13 +3,28 @@
 use std::alloc::System;
 use std::hint::black_box;
 
-use weir_budget::{CountingAllocator, Holder, Lifetime, Pool, peak_unaccounted_bytes, reset_peaks};
+use weir_budget::{
+    CountingAllocator, Holder, Lifetime, Pool, allocated_bytes, batch_counts, peak_unaccounted_bytes,
+    reset_peaks,
+};
 
 #[global_allocator]
 static ALLOCATOR: CountingAllocator<System> = CountingAllocator::new(System);
 
 #[test]
 fn only_memory_without_a_lease_is_unaccounted_while_other_threads_split_and_drop_leases() {
+    check_unaccounted_peak();
+    batch_counts();
+    check_unaccounted_peak();
+    let before = allocated_bytes();
+    let small = black_box(vec![0_u8; 100]);
+    assert_eq!(allocated_bytes() - before, 100);
+    reset_peaks();
+    black_box(vec![small; 10_000]);
+    assert!(peak_unaccounted_bytes() > 1_000_000, "small allocations add up");
+}
+
+fn check_unaccounted_peak() {
     const BYTES: u64 = 4 << 20;
     let budget = Pool::new(BYTES, 0).budget("test", Lifetime::Transient, 0, BYTES);
     let allocate = |bytes| black_box(Vec::<u8>::with_capacity(bytes as usize));

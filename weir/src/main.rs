@@ -127,6 +127,7 @@ fn parse_arguments() -> Arguments {
 fn main() -> ExitCode {
     allocator::hold_no_huge_pages();
     weir_budget::set_allocator_purge(allocator::purge);
+    weir_budget::batch_counts();
     let outcome = match parse_arguments().command {
         #[cfg(feature = "broker")]
         Command::Server(arguments) => commands::server::run(&arguments),
