@@ -1,7 +1,7 @@
 //! Limits the producer entries of all logs: by eviction under a memory budget, by refusal under `max.producer.ids`.
 //!
-//! The entries live here, under one lock, so eviction needs no log's lock. That lock is never held across I/O, and
-//! only the budget's lock is taken inside it.
+//! The entries live here, so eviction needs no log's lock. The quota's lock is taken only to add or remove an entry. It is
+//! never held across I/O, and only the locks of the budget and of the table's shards are taken inside it.
 //!
 //! - A new producer evicts an entry only after at least half of the other entries were written more recently.
 //! - A producer that wrote to the partition more than once, most recently within 10 minutes, survives any number of
@@ -18,9 +18,6 @@ use crate::charge::Charge;
 use crate::producer::entry::ProducerEntry;
 use crate::producer::table::{Key, Seen, Slot, Table};
 
-/// The number of producer entries that an iteration over one log handles each time it takes the lock.
-const PAGE_ENTRIES: usize = 128;
-
 /// The quota on producer entries, of which there is one per producer id and partition. It counts the entries of all logs
 /// that share the quota.
 #[derive(Debug)]
@@ -30,11 +27,13 @@ pub struct ProducerIdQuota {
     /// Set while the holder of the quota's lock grows the memory lease, which may run the memory pool's pressure callbacks.
     growing: AtomicBool,
     inner: Mutex<Inner>,
+    table: Table,
 }
 
 #[derive(Debug)]
 struct Inner {
-    table: Table,
+    /// The number of entries in the table.
+    len: usize,
     charge: Charge,
     evictions: u64,
     last_evicted_idle_ms: Option<i64>,
@@ -42,21 +41,21 @@ struct Inner {
 
 impl Inner {
     /// Evicts one producer entry and returns how long it was idle. The memory lease keeps its size.
-    fn remove_victim(&mut self, min_idle_ms: i64, now_ms: i64) -> Option<i64> {
-        let (key, idle_ms) = self.table.victim(min_idle_ms, now_ms)?;
-        self.table.remove(key);
+    fn remove_victim(&mut self, table: &Table, min_idle_ms: i64, now_ms: i64) -> Option<i64> {
+        let idle_ms = table.remove_victim(min_idle_ms, now_ms)?;
+        self.len -= 1;
         Some(idle_ms)
     }
 
-    fn evict(&mut self, min_idle_ms: i64, now_ms: i64) -> bool {
-        let Some(idle_ms) = self.remove_victim(min_idle_ms, now_ms) else { return false };
+    fn evict(&mut self, table: &Table, min_idle_ms: i64, now_ms: i64) -> bool {
+        let Some(idle_ms) = self.remove_victim(table, min_idle_ms, now_ms) else { return false };
         self.evictions += 1;
         self.last_evicted_idle_ms = Some(idle_ms);
         true
     }
 
     fn release_unused(&mut self) {
-        self.charge.shrink_to(self.table.len());
+        self.charge.shrink_to(self.len);
     }
 }
 
@@ -83,22 +82,24 @@ impl ProducerIdQuota {
 
     fn build(limit: usize, budget: Option<&Budget>) -> Arc<Self> {
         let charge = Charge::new(budget, "producer state", Self::ENTRY_BYTES);
-        let inner = Inner { table: Table::default(), charge, evictions: 0, last_evicted_idle_ms: None };
+        let inner = Inner { len: 0, charge, evictions: 0, last_evicted_idle_ms: None };
         Arc::new(Self {
             limit,
             next_log: AtomicU64::new(0),
             growing: AtomicBool::new(false),
             inner: Mutex::new(inner),
+            table: Table::default(),
         })
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
+        weir_budget::count_shared_lock();
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn cover(&self, inner: &mut Inner, additional: usize) -> bool {
         self.growing.store(true, Ordering::Release);
-        let covered = inner.charge.cover(inner.table.len() + additional);
+        let covered = inner.charge.cover(inner.len + additional);
         self.growing.store(false, Ordering::Release);
         covered
     }
@@ -123,7 +124,7 @@ impl ProducerIdQuota {
 
     /// The current number of producer entries in all logs.
     pub fn used(&self) -> usize {
-        self.lock().table.len()
+        self.lock().len
     }
 
     /// The number of producer entries evicted for lack of memory, not counting those that log recovery left out.
@@ -143,7 +144,7 @@ impl ProducerIdQuota {
         while released < bytes
             && let Some(mut inner) = self.lock_unless_growing()
         {
-            if !inner.evict(min_idle_ms, now_ms) {
+            if !inner.evict(&self.table, min_idle_ms, now_ms) {
                 break;
             }
             inner.release_unused();
@@ -155,7 +156,7 @@ impl ProducerIdQuota {
     /// Removes expired entries of any log until one more fits under the cap.
     pub(crate) fn expire_at_cap(&self, now_ms: i64, expiration_ms: i64) {
         let mut inner = self.lock();
-        while inner.table.len() >= self.limit && inner.remove_victim(expiration_ms, now_ms).is_some() {}
+        while inner.len >= self.limit && inner.remove_victim(&self.table, expiration_ms, now_ms).is_some() {}
         inner.release_unused();
     }
 
@@ -163,7 +164,7 @@ impl ProducerIdQuota {
     pub(crate) fn evict_above_cap(&self, now_ms: i64) {
         if self.limit < usize::MAX {
             let mut inner = self.lock();
-            while inner.table.len() > self.limit && inner.evict(0, now_ms) {}
+            while inner.len > self.limit && inner.evict(&self.table, 0, now_ms) {}
             inner.release_unused();
         }
     }
@@ -173,7 +174,7 @@ impl ProducerIdQuota {
     }
 
     pub(super) fn get(&self, key: Key) -> Option<ProducerEntry> {
-        self.lock().table.get(key).map(|slot| slot.entry.clone())
+        self.table.get(key)
     }
 
     /// Checks that a new producer entry may be added; the error is the number of entries at which the limit was reached.
@@ -181,9 +182,8 @@ impl ProducerIdQuota {
     /// transactions.
     pub(super) fn admit(&self, is_transactional: bool) -> Result<(), usize> {
         let mut inner = self.lock();
-        let used = inner.table.len();
-        if used >= self.limit
-            || (is_transactional && inner.table.victim(0, 0).is_none() && !self.cover(&mut inner, 1))
+        let used = inner.len;
+        if used >= self.limit || (is_transactional && !self.table.has_victim() && !self.cover(&mut inner, 1))
         {
             return Err(used.min(self.limit));
         }
@@ -198,39 +198,32 @@ impl ProducerIdQuota {
         now_ms: i64,
         change: impl FnOnce(&mut ProducerEntry) -> T,
     ) -> T {
-        let mut inner = self.lock();
-        if let Seen::Appended(_) = seen {
-            if inner.table.get(key).is_none() {
-                while !self.cover(&mut inner, 1) && inner.evict(0, now_ms) {}
-            }
-            return inner.table.update(key, seen, change);
-        }
-        // Insert the producer entry before evicting any, because an entry from log recovery may itself be the oldest.
-        let result = inner.table.update(key, seen, change);
-        while (inner.table.len() > self.limit || !self.cover(&mut inner, 0))
-            && inner.remove_victim(0, now_ms).is_some()
+        let change = match self.table.update(key, seen, change) {
+            Ok(result) => return result,
+            Err(change) => change,
+        };
+        // Only the log's writer adds its entries, so this one is still missing.
+        let (mut entry, mut inner) = (ProducerEntry::empty(), self.lock());
+        let (result, is_recovered) = (change(&mut entry), matches!(seen, Seen::Recovered(_)));
+        while !is_recovered && !self.cover(&mut inner, 1) && inner.evict(&self.table, 0, now_ms) {}
+        self.table.insert(key, seen, entry);
+        inner.len += 1;
+        // An entry from log recovery is inserted before any is evicted, because it may itself be the oldest.
+        while is_recovered
+            && (inner.len > self.limit || !self.cover(&mut inner, 0))
+            && inner.remove_victim(&self.table, 0, now_ms).is_some()
         {}
         result
     }
 
-    /// Applies `map` to the producer entries of one log in order of producer id. The lock on all logs' entries is held for
-    /// only a limited number of entries at a time.
+    /// Applies `map` to the producer entries of one log in order of producer id.
     pub(super) fn entries<T>(&self, log: u64, map: impl Fn(i64, &Slot) -> T) -> impl Iterator<Item = T> {
-        let mut next = Some(i64::MIN);
-        std::iter::from_fn(move || {
-            let first = next?;
-            let inner = self.lock();
-            let mut slots = inner.table.of_log(log, first);
-            let page: Vec<T> = slots.by_ref().take(PAGE_ENTRIES).map(|(id, slot)| map(id, slot)).collect();
-            next = slots.next().map(|(id, _)| id);
-            Some(page)
-        })
-        .flatten()
+        self.table.entries(log, map)
     }
 
     pub(super) fn remove(&self, key: Key) {
         let mut inner = self.lock();
-        inner.table.remove(key);
+        inner.len -= usize::from(self.table.remove(key));
         inner.release_unused();
     }
 }

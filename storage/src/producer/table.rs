@@ -4,11 +4,15 @@
 //! size and holds two copies while it grows.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::producer::entry::ProducerEntry;
 
 /// How long after its last write a producer may still retry; five times the default `delivery.timeout.ms`.
 pub(super) const RETRY_MS: i64 = 10 * 60 * 1000;
+/// The number of producer entries that an iteration over one log handles each time it takes the lock.
+const PAGE_ENTRIES: usize = 128;
 
 /// The key of a producer entry: the number that identifies its log, and the producer id.
 pub(super) type Key = (u64, i64);
@@ -52,79 +56,140 @@ impl Slot {
         (if self.is_recovered() { self.seen_ms } else { i64::MAX }, self.stamp)
     }
 
+    fn enqueue(&self, key: Key, queues: &mut [BTreeMap<Rank, Key>; 2]) {
+        if !self.entry.has_open_transaction() {
+            queues[self.queue()].insert(self.rank(), key);
+        }
+    }
+
     fn queue(&self) -> usize {
         usize::from(self.stamp & REPEATING != 0)
     }
 }
 
+/// The entries of some of the logs. The alignment keeps the shards' locks on different cache lines.
 #[derive(Debug, Default)]
-pub(super) struct Table {
+#[repr(align(64))]
+struct Shard {
     slots: BTreeMap<Key, Box<Slot>>,
     /// Two eviction queues, longest idle first: producers that wrote once, and those that wrote again. Producers with open
     /// transactions are in neither.
     queues: [BTreeMap<Rank, Key>; 2],
-    last_stamp: u64,
+}
+
+impl Shard {
+    fn remove(&mut self, key: Key) -> bool {
+        let Some(slot) = self.slots.remove(&key) else { return false };
+        self.queues[slot.queue()].remove(&slot.rank());
+        true
+    }
+}
+
+/// All entries, sharded by log. The eviction order spans the shards. No other lock is taken inside that of a shard.
+#[derive(Debug, Default)]
+pub(super) struct Table {
+    shards: [Mutex<Shard>; 16],
+    last_stamp: AtomicU64,
+}
+
+fn lock(shard: &Mutex<Shard>) -> MutexGuard<'_, Shard> {
+    shard.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Table {
-    pub(super) fn len(&self) -> usize {
-        self.slots.len()
+    fn shard(&self, log: u64) -> MutexGuard<'_, Shard> {
+        lock(&self.shards[log as usize % self.shards.len()])
     }
 
-    pub(super) fn get(&self, key: Key) -> Option<&Slot> {
-        self.slots.get(&key).map(|slot| &**slot)
+    pub(super) fn get(&self, key: Key) -> Option<ProducerEntry> {
+        self.shard(key.0).slots.get(&key).map(|slot| slot.entry.clone())
     }
 
-    /// Iterates over the producer entries of one log in order of producer id, starting at the id `first`.
-    pub(super) fn of_log(&self, log: u64, first: i64) -> impl Iterator<Item = (i64, &Slot)> {
-        self.slots.range((log, first)..=(log, i64::MAX)).map(|(key, slot)| (key.1, &**slot))
+    /// Applies `map` to the entries of one log in order of producer id. It locks their shard for a page of them at a time.
+    pub(super) fn entries<T>(&self, log: u64, map: impl Fn(i64, &Slot) -> T) -> impl Iterator<Item = T> {
+        let mut next = Some(i64::MIN);
+        std::iter::from_fn(move || {
+            let (first, shard) = (next?, self.shard(log));
+            let mut slots = shard.slots.range((log, first)..=(log, i64::MAX));
+            let page: Vec<T> =
+                slots.by_ref().take(PAGE_ENTRIES).map(|(key, slot)| map(key.1, slot)).collect();
+            next = slots.next().map(|(key, _)| key.1);
+            Some(page)
+        })
+        .flatten()
     }
 
-    /// Changes a producer's entry, creating it if needed, and updates its place in the eviction order.
-    pub(super) fn update<T>(
-        &mut self,
+    /// Changes a producer's entry and its place in the eviction order. Returns `change` if there is no such entry.
+    pub(super) fn update<T, F: FnOnce(&mut ProducerEntry) -> T>(
+        &self,
         key: Key,
         seen: Seen,
-        change: impl FnOnce(&mut ProducerEntry) -> T,
-    ) -> T {
-        let (seen_ms, mut flags) = match seen {
-            Seen::Appended(ms) => (ms, 0),
-            Seen::Recovered(ms) => (ms, RECOVERED),
-        };
-        let slot = self
-            .slots
-            .entry(key)
-            .and_modify(|slot| {
-                self.queues[slot.queue()].remove(&slot.rank());
-                flags |= REPEATING;
-            })
-            .or_insert_with(|| Box::new(Slot { entry: ProducerEntry::empty(), seen_ms, stamp: 0 }));
-        self.last_stamp += STAMP_STEP;
-        (slot.seen_ms, slot.stamp) = (seen_ms, self.last_stamp | flags);
+        change: F,
+    ) -> Result<T, F> {
+        let Shard { slots, queues } = &mut *self.shard(key.0);
+        let Some(slot) = slots.get_mut(&key) else { return Err(change) };
+        queues[slot.queue()].remove(&slot.rank());
+        (slot.seen_ms, slot.stamp) = self.stamp(seen, REPEATING);
         let result = change(&mut slot.entry);
-        if !slot.entry.has_open_transaction() {
-            self.queues[slot.queue()].insert(slot.rank(), key);
-        }
-        result
+        slot.enqueue(key, queues);
+        Ok(result)
     }
 
-    pub(super) fn remove(&mut self, key: Key) {
-        if let Some(slot) = self.slots.remove(&key) {
-            self.queues[slot.queue()].remove(&slot.rank());
+    /// Adds an entry for a producer that has none.
+    pub(super) fn insert(&self, key: Key, seen: Seen, entry: ProducerEntry) {
+        let ((seen_ms, stamp), mut shard) = (self.stamp(seen, 0), self.shard(key.0));
+        let slot = Box::new(Slot { entry, seen_ms, stamp });
+        slot.enqueue(key, &mut shard.queues);
+        shard.slots.insert(key, slot);
+    }
+
+    fn stamp(&self, seen: Seen, flags: u64) -> (i64, u64) {
+        let stamp = self.last_stamp.fetch_add(STAMP_STEP, Ordering::Relaxed) | flags;
+        match seen {
+            Seen::Appended(ms) => (ms, stamp),
+            Seen::Recovered(ms) => (ms, stamp | RECOVERED),
         }
     }
 
-    /// Returns the next producer entry to evict among those idle for `min_idle_ms`, and its idle time. The longest idle
-    /// entry is chosen, with one exception: while most producers have written only once, a producer that has written
-    /// repeatedly and may still retry is spared.
-    pub(super) fn victim(&self, min_idle_ms: i64, now_ms: i64) -> Option<(Key, i64)> {
-        let [one_shot, repeating] = self.queues.each_ref().map(|queue| {
-            let (rank, key) = queue.first_key_value()?;
-            let idle_ms = self.get(*key)?.idle_ms(now_ms);
-            (idle_ms >= min_idle_ms).then_some((*rank, *key, idle_ms))
-        });
-        let spares = one_shot.is_some() && self.queues[0].len() >= self.queues[1].len();
+    /// Returns whether there was such an entry.
+    pub(super) fn remove(&self, key: Key) -> bool {
+        self.shard(key.0).remove(key)
+    }
+
+    pub(super) fn has_victim(&self) -> bool {
+        self.shards.iter().any(|shard| lock(shard).queues.iter().any(|queue| !queue.is_empty()))
+    }
+
+    /// Evicts one of the entries that have been idle for `min_idle_ms`, and returns its idle time.
+    pub(super) fn remove_victim(&self, min_idle_ms: i64, now_ms: i64) -> Option<i64> {
+        loop {
+            let (rank, key, idle_ms) = self.victim(min_idle_ms, now_ms)?;
+            let mut shard = self.shard(key.0);
+            // The producer may have written, or opened a transaction, since it was chosen.
+            if shard.slots.get(&key).is_some_and(|slot| slot.rank() == rank) {
+                shard.remove(key);
+                return Some(idle_ms);
+            }
+        }
+    }
+
+    /// Chooses the longest idle entry, with one exception: while most producers have written only once, a producer that has
+    /// written repeatedly and may still retry is spared.
+    fn victim(&self, min_idle_ms: i64, now_ms: i64) -> Option<(Rank, Key, i64)> {
+        let (mut oldest, mut lengths) = ([None::<(Rank, Key, i64)>; 2], [0; 2]);
+        for shard in self.shards.iter().map(lock) {
+            for (index, queue) in shard.queues.iter().enumerate() {
+                lengths[index] += queue.len();
+                if let Some((rank, key)) = queue.first_key_value()
+                    && oldest[index].is_none_or(|(other, ..)| *rank < other)
+                {
+                    oldest[index] = Some((*rank, *key, shard.slots[key].idle_ms(now_ms)));
+                }
+            }
+        }
+        let [one_shot, repeating] = oldest.map(|it| it.filter(|(.., idle_ms)| *idle_ms >= min_idle_ms));
+        let spares = one_shot.is_some() && lengths[0] >= lengths[1];
         let repeating = repeating.filter(|(.., idle_ms)| !spares || *idle_ms >= RETRY_MS);
-        one_shot.into_iter().chain(repeating).min().map(|(_, key, idle_ms)| (key, idle_ms))
+        one_shot.into_iter().chain(repeating).min()
     }
 }
