@@ -189,9 +189,9 @@ impl Usage {
     }
 
     pub(crate) fn shift(counter: &AtomicUsize, before: usize, after: usize) {
-        if after >= before {
+        if after > before {
             counter.fetch_add(after - before, Ordering::Relaxed);
-        } else {
+        } else if after < before {
             counter.fetch_sub(before - after, Ordering::Relaxed);
         }
     }

@@ -1,4 +1,4 @@
-"""Counts what a step of a client costs a running weir: system calls, allocations and copied bytes.
+"""Counts what a step of a client costs a running weir: system calls, allocations, shared locks and copied bytes.
 
 A step starts and ends while every thread of the broker sleeps, so its own work is the same each time. Timers only add to that work,
 and the lowest count that recurs is therefore the step's own, however busy the machine is."""
@@ -56,6 +56,7 @@ class Meter:
     def __init__(self, test, server):
         self.process, self.path = Path(f"/proc/{server.pid}"), test.scratch / f"{server.pid}.strace"
         self.counters = {"allocations": self._address(brokers.BINARY, "weir_allocations"),
+                         "shared locks": self._address(brokers.BINARY, "weir_shared_locks"),
                          "bytes in user space": self._address(test.scratch / "copies.so", "copied_bytes")}
         self.path.touch()
         self.trace, self.unfinished, self.totals = self.path.open("rb"), {}, collections.Counter()

@@ -3,7 +3,10 @@
 Copies are counted per byte of payload: the difference between two sizes of a request, divided by the difference of their payloads and rounded.
 `kernel copies` are those of all read, write, receive and send calls, but not of sendfile. `user copies` are those of memcpy, memmove
 and memset, which the compiler calls for every copy or fill whose length is not a constant. Checksums and decompression are not copies.
-Calls that only wake a thread or let it sleep are not counted (`costs.SCHEDULING`)."""
+Calls that only wake a thread or let it sleep are not counted (`costs.SCHEDULING`).
+
+`shared locks` are those of the memory pool, the chunk pools, the producer quota, the fetch sessions and the coordinators' leases, which call
+`count_shared_lock`. A table without them expects none. Tokio's locks are not counted."""
 
 import itertools
 

@@ -30,6 +30,8 @@ pub(crate) struct StateCharge {
     /// The total bytes leased for this coordinator's state. A coordinator of lower priority reads it to learn how much
     /// memory is left.
     leased_bytes: AtomicU64,
+    /// The part of `leased_bytes` that is not from the `failover` budget.
+    own_bytes: AtomicU64,
     yields_to: Option<Arc<StateCharge>>,
     producers: Arc<ProducerIdQuota>,
 }
@@ -74,6 +76,7 @@ impl StateCharge {
                 budget: budget.clone(),
                 leases: Mutex::new(Leases { own, failover }),
                 leased_bytes: AtomicU64::new(0),
+                own_bytes: AtomicU64::new(0),
                 yields_to,
                 producers: Arc::clone(producers),
             })
@@ -84,6 +87,10 @@ impl StateCharge {
 
     /// Resizes the memory lease to what the coordinator's shards currently use.
     pub(super) fn settle(&self, usage: &Usage) {
+        let wanted = with_margin(usage.bytes() + usage.reserved_bytes(), Growth::NewGroup);
+        if [&self.own_bytes, &self.leased_bytes].iter().all(|it| it.load(Ordering::Relaxed) == wanted) {
+            return;
+        }
         let mut leases = self.leases();
         let bytes = usage.bytes() + usage.reserved_bytes();
         let wanted = with_margin(bytes, Growth::NewGroup);
@@ -94,7 +101,7 @@ impl StateCharge {
         }
         let rest = with_margin(bytes, Growth::ExistingGroup).saturating_sub(leases.own.bytes());
         leases.failover.shrink_to(rest);
-        self.leased_bytes.store(leases.bytes(), Ordering::Relaxed);
+        self.publish(&leases);
     }
 
     /// The most memory that this coordinator's state could get now. It changes with the use of the shared pool.
@@ -132,15 +139,24 @@ impl StateCharge {
         self.available_bytes().max(2 * self.floor_bytes()) / 16 * sixteenths
     }
 
+    fn publish(&self, leases: &Leases) {
+        self.own_bytes.store(leases.own.bytes(), Ordering::Relaxed);
+        self.leased_bytes.store(leases.bytes(), Ordering::Relaxed);
+    }
+
     fn leases(&self) -> MutexGuard<'_, Leases> {
+        weir_budget::count_shared_lock();
         self.leases.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl GroupMemory for StateCharge {
     fn reserve(&self, total_bytes: usize, growth: Growth) -> Result<(), usize> {
-        let mut leases = self.leases();
         let bytes = with_margin(total_bytes, growth);
+        if growth != Growth::NewGroup && bytes <= self.leased_bytes.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        let mut leases = self.leases();
         let is_allowed =
             (growth != Growth::NewGroup && bytes <= leases.bytes()) || bytes <= self.ceiling(growth);
         let mut is_covered = is_allowed && leases.cover(bytes, growth);
@@ -150,7 +166,7 @@ impl GroupMemory for StateCharge {
             self.producers.reclaim(bytes - leases.bytes() + STEP_BYTES, 0, now_ms());
             is_covered = leases.cover(bytes, growth);
         }
-        self.leased_bytes.store(leases.bytes(), Ordering::Relaxed);
+        self.publish(&leases);
         if is_covered { Ok(()) } else { Err(leases.bytes() as usize) }
     }
 

@@ -367,12 +367,16 @@ impl Layout {
     }
 
     pub(crate) fn memory(&self) -> Result<Memory, BudgetError> {
-        let pool = Pool::new(self.pool_bytes, self.state_bytes);
+        let pool = Pool::new(self.pool_bytes, self.state_bytes).for_threads(self.thread_plan.cores);
         pool.allow_overhead(self.overhead_bytes());
-        let open = |it: &UsePlan| {
-            pool.budget(&format!("memory/{}", it.name), it.lifetime, it.reserve_bytes, it.limit_bytes)
+        let open = |key, it: &UsePlan| {
+            let name = format!("memory/{}", it.name);
+            match key {
+                Use::Waiting => pool.request_state_budget(&name, it.reserve_bytes, it.limit_bytes),
+                _ => pool.budget(&name, it.lifetime, it.reserve_bytes, it.limit_bytes),
+            }
         };
-        let uses = self.uses.iter().map(|(key, it)| (*key, open(it))).collect();
+        let uses = self.uses.iter().map(|(key, it)| (*key, open(*key, it))).collect();
         Memory::new(Budget::root("memory", self.plan.limit), pool, uses, HTTP_BYTES - STATUS_BYTES)
     }
 

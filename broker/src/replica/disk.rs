@@ -252,7 +252,7 @@ impl DiskQueue {
     fn try_admit(&self) -> Option<Permit<'_>> {
         let mut permit = Permit(&[]);
         for (index, limit) in self.limits.iter().enumerate() {
-            limit.try_acquire(1)?.forget();
+            limit.try_keep().then_some(())?;
             permit.0 = &self.limits[..=index];
         }
         Some(permit)

@@ -8,14 +8,14 @@
 //! longest-idle session is evicted if it has been idle for two minutes. Otherwise the new client is served without a
 //! session.
 //!
-//! Invariant: the units of all sessions together are covered by a lease.
+//! Invariant: the units of all sessions together are covered by a lease. Lock order: the table, then a session.
 
 use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard, RwLock, RwLockWriteGuard};
 use weir_budget::{Budget, Holder, Lease};
 use weir_metadata::properties::keys;
 use weir_protocol::wire::Uuid;
@@ -144,6 +144,7 @@ impl Worklist {
 pub(crate) struct Session {
     pub(crate) id: i32,
     pub(crate) uses_topic_ids: bool,
+    /// It is 0 once the session has ended.
     next_epoch: i32,
     /// The fetch session's partitions, sorted by topic and index. A session that serves only one request keeps them in the
     /// client's order.
@@ -161,6 +162,34 @@ pub(crate) struct Session {
 impl Session {
     fn find(&self, topic: &TopicKey, partition: i32) -> Result<usize, usize> {
         self.partitions.binary_search_by(|cached| cached.key().cmp(&(topic, partition)))
+    }
+
+    fn check(&self, request: &SessionRequest) -> Result<(), SessionError> {
+        match self.next_epoch {
+            0 => Err(SessionError::NotFound),
+            epoch if epoch != request.epoch => Err(SessionError::InvalidEpoch),
+            // A request must identify topics as its session does, by id or by name. That holds even if it names no topic,
+            // because its response would.
+            _ if self.uses_topic_ids != request.uses_topic_ids => Err(SessionError::TopicIdMode),
+            _ => Ok(()),
+        }
+    }
+
+    /// Applies an incremental fetch. Returns the subscription that this outdates, which the caller drops after unlocking,
+    /// because that visits all of its partitions.
+    fn merge(&mut self, request: SessionRequest, adds_partitions: bool) -> Option<Subscription> {
+        self.own_names += request.own_names;
+        let moves_positions = adds_partitions || !request.forgotten.is_empty();
+        let outdated = self.subscription.take_if(|_| moves_positions);
+        // Java's consumer removes a partition while it has records of it. The next partition must still come first.
+        let last_served = moves_positions.then(|| self.last_served()).flatten();
+        self.put(request.wanted);
+        self.forget(request.forgotten);
+        if let Some((topic, partition)) = last_served {
+            self.start = self.find(&topic, partition).map_or_else(|next| next, |at| at + 1);
+        }
+        self.next_epoch = self.next_epoch.checked_add(1).unwrap_or(1);
+        outdated
     }
 
     /// Adds or updates the partitions that a request names. If one is named twice, the last entry wins. Many new partitions
@@ -348,7 +377,7 @@ impl Context {
 struct Slot {
     session: Arc<Mutex<Session>>,
     owner: u64,
-    last_used: Instant,
+    last_used: Mutex<Instant>,
     partitions: usize,
     units: usize,
 }
@@ -368,7 +397,7 @@ struct Table {
 pub(crate) struct FetchSessions {
     max_slots: usize,
     max_units: usize,
-    table: Mutex<Table>,
+    table: RwLock<Table>,
 }
 
 /// The fields of a Fetch request that concern its fetch session.
@@ -409,11 +438,11 @@ impl FetchSessions {
     pub(crate) fn new(max_slots: usize, max_units: usize, budget: &Budget) -> Self {
         let lease = budget.empty_lease(Holder::new("fetch sessions", 0));
         let table = Table { lease, slots: HashMap::new(), partitions: 0, units: 0, evictions: 0 };
-        FetchSessions { max_slots, max_units, table: Mutex::new(table) }
+        FetchSessions { max_slots, max_units, table: RwLock::new(table) }
     }
 
     pub(crate) fn stats(&self) -> SessionStats {
-        let table = self.table.lock();
+        let table = self.table.read();
         SessionStats { sessions: table.slots.len(), partitions: table.partitions, evictions: table.evictions }
     }
 
@@ -431,8 +460,6 @@ impl FetchSessions {
     ) -> Result<Begun, SessionError> {
         const FINAL_EPOCH: i32 = -1;
         const INITIAL_EPOCH: i32 = 0;
-        // The old session is dropped after the locks are released, because dropping it visits all of its partitions.
-        let _outdated;
         if request.epoch == FINAL_EPOCH || request.epoch == INITIAL_EPOCH {
             let cannot_be_kept = request.is_too_long();
             let mut session = Session {
@@ -449,8 +476,10 @@ impl FetchSessions {
             let is_kept = request.epoch == INITIAL_EPOCH && !cannot_be_kept;
             if is_kept {
                 session.sort();
+            } else if request.session_id == 0 {
+                return Ok((sessionless(session), None));
             }
-            let mut table = self.table.lock();
+            let mut table = self.write();
             if table.slots.get(&request.session_id).is_some_and(|slot| slot.owner == request.owner) {
                 table.remove(request.session_id);
             }
@@ -473,72 +502,73 @@ impl FetchSessions {
                 Slot {
                     session: Arc::clone(&session),
                     owner: request.owner,
-                    last_used: now,
+                    last_used: Mutex::new(now),
                     partitions,
                     units,
                 },
             );
             return Ok((Context::Full(session), None));
         }
-        let mut table = self.table.lock();
-        let all_units = table.units;
-        let slot = table.slots.get_mut(&request.session_id).filter(|slot| slot.owner == request.owner);
-        let slot = slot.ok_or(SessionError::NotFound)?;
-        let others = all_units - slot.units;
-        let shared = Arc::clone(&slot.session);
+        self.resume(request, now).map(|context| (context, None))
+    }
+
+    /// Applies an incremental fetch to its session. The table is locked only to change the session's size, never for the merge.
+    fn resume(&self, request: SessionRequest, now: Instant) -> Result<Context, SessionError> {
+        let id = request.session_id;
+        let shared = {
+            let table = self.table.read();
+            let slot = table.slots.get(&id).filter(|slot| slot.owner == request.owner);
+            let slot = slot.ok_or(SessionError::NotFound)?;
+            *slot.last_used.lock() = now;
+            Arc::clone(&slot.session)
+        };
         let mut session = shared.lock();
-        if session.next_epoch != request.epoch {
-            return Err(SessionError::InvalidEpoch);
-        }
-        // A request must identify topics as its session does, by id or by name. That holds even if it names no topic,
-        // because its response would.
-        if session.uses_topic_ids != request.uses_topic_ids {
-            return Err(SessionError::TopicIdMode);
-        }
-        slot.last_used = now;
-        let added = request
-            .wanted
-            .iter()
-            .filter(|wanted| session.find(&wanted.topic, wanted.partition).is_err())
-            .count();
+        session.check(&request)?;
+        let is_new = |wanted: &&Wanted| session.find(&wanted.topic, wanted.partition).is_err();
+        let added = request.wanted.iter().filter(is_new).count();
         // A fetch session is charged for the unknown topic names that it stores. Add all such names in the request, even
         // those that the session already stores; the count is reset only with the session.
-        let own_names = session.own_names + request.own_names;
-        let is_over = !self.admits(&mut table, others + units(session.len() + added, own_names));
-        if is_over || request.is_too_long() {
-            // The error NotFound makes the client start a new fetch session, which is then refused a place in the session
-            // cache.
-            drop(session);
-            table.remove(request.session_id);
-            return Err(if is_over { SessionError::Full } else { SessionError::NotFound });
+        let more = added + request.own_names * NAME_UNITS;
+        if more > 0 {
+            let partitions = session.len() + added;
+            MutexGuard::unlocked(&mut session, || self.grow(&request, more, partitions))?;
         }
-        session.own_names = own_names;
-        let moves_positions = added > 0 || !request.forgotten.is_empty();
-        _outdated = session.subscription.take_if(|_| moves_positions);
-        // Java's consumer removes a partition while it has records of it. The next partition must still come first.
-        let last_served = moves_positions.then(|| session.last_served()).flatten();
-        session.put(request.wanted);
-        session.forget(request.forgotten);
-        if let Some((topic, partition)) = last_served {
-            session.start = session.find(&topic, partition).map_or_else(|next| next, |at| at + 1);
-        }
-        session.next_epoch = if session.next_epoch == i32::MAX { 1 } else { session.next_epoch + 1 };
-        let (partitions, units) = (session.len(), session.units());
-        if partitions == 0 {
+        let charged = session.units() + more;
+        // Another request may have used the same epoch meanwhile.
+        let outdated = session.check(&request).map(|()| session.merge(request, added > 0));
+        let (partitions, unused) = (session.len(), charged - session.units());
+        if outdated.is_ok() && partitions == 0 {
             // The fetch session has no partitions left, so it ends with this response.
             session.id = 0;
             drop(session);
-            table.remove(request.session_id);
-            return Ok((Context::Sessionless(shared), None));
+            self.close(id);
+            return Ok(Context::Sessionless(shared));
         }
         drop(session);
-        table.set_units(others + units);
-        if let Some(slot) = table.slots.get_mut(&request.session_id) {
-            let before = std::mem::replace(&mut slot.partitions, partitions);
-            slot.units = units;
-            table.partitions = table.partitions + partitions - before;
+        if unused > 0 {
+            self.write().resize(id, partitions, |units| units.saturating_sub(unused));
         }
-        Ok((Context::Incremental(shared), None))
+        outdated.map(|_| Context::Incremental(shared))
+    }
+
+    /// Charges `more` units to the request's session, or else ends that session.
+    fn grow(&self, request: &SessionRequest, more: usize, partitions: usize) -> Result<(), SessionError> {
+        let is_too_long = request.is_too_long();
+        let table = &mut *self.write();
+        let is_over = !self.admits(table, table.units + more);
+        if is_over || is_too_long {
+            // The error NotFound makes the client start a new fetch session, which is then refused a place in the session
+            // cache.
+            table.remove(request.session_id);
+            return Err(if is_over { SessionError::Full } else { SessionError::NotFound });
+        }
+        table.resize(request.session_id, partitions, |units| units + more);
+        Ok(())
+    }
+
+    fn write(&self) -> RwLockWriteGuard<'_, Table> {
+        weir_budget::count_shared_lock();
+        self.table.write()
     }
 
     /// Leases enough memory for all fetch sessions together to hold `units` partitions. Returns false if that exceeds the
@@ -549,22 +579,23 @@ impl FetchSessions {
 
     /// Ends a session whose id was never sent to its client.
     pub(crate) fn close(&self, id: i32) {
-        self.table.lock().remove(id);
+        self.write().remove(id);
     }
 
     /// Stops notifying idle fetch sessions of partition changes, so that abandoned sessions do not slow down appends. A
     /// session subscribes again when it is next used.
     pub(crate) fn unsubscribe_idle(&self, now: Instant) {
-        let is_idle = |slot: &&Slot| now.duration_since(slot.last_used) >= UNSUBSCRIBE_AFTER;
+        let is_idle = |slot: &&Slot| now.duration_since(*slot.last_used.lock()) >= UNSUBSCRIBE_AFTER;
         let idle: Vec<_> =
-            self.table.lock().slots.values().filter(is_idle).map(|it| Arc::clone(&it.session)).collect();
+            self.table.read().slots.values().filter(is_idle).map(|it| Arc::clone(&it.session)).collect();
         idle.iter().for_each(|session| session.lock().subscription = None);
     }
 
     /// Evicts every session that has been idle long enough.
     pub(crate) fn evict_idle(&self, now: Instant) {
-        let mut table = self.table.lock();
-        let idle = table.slots.iter().filter(|(_, slot)| now.duration_since(slot.last_used) >= MIN_EVICTION);
+        let mut table = self.write();
+        let idle =
+            table.slots.iter().filter(|(_, slot)| now.duration_since(*slot.last_used.lock()) >= MIN_EVICTION);
         for id in idle.map(|(id, _)| *id).collect::<Vec<_>>() {
             table.remove(id);
             table.evictions += 1;
@@ -587,8 +618,8 @@ impl FetchSessions {
             let oldest = table
                 .slots
                 .iter()
-                .min_by_key(|(_, slot)| slot.last_used)
-                .map(|(id, slot)| (*id, slot.last_used));
+                .min_by_key(|(_, slot)| *slot.last_used.lock())
+                .map(|(id, slot)| (*id, *slot.last_used.lock()));
             match oldest {
                 Some((id, last_used)) if now.duration_since(last_used) >= MIN_EVICTION => {
                     table.remove(id);
@@ -608,9 +639,20 @@ impl Table {
         if let Some(slot) = self.slots.remove(&id) {
             let mut session = slot.session.lock();
             (session.partitions, session.worklist, session.subscription) = (Vec::new(), None, None);
+            session.next_epoch = 0;
             self.partitions -= slot.partitions;
             self.set_units(self.units - slot.units);
         }
+    }
+
+    fn resize(&mut self, id: i32, partitions: usize, units: impl FnOnce(usize) -> usize) {
+        if let Some(slot) = self.slots.get_mut(&id) {
+            let units = units(slot.units);
+            self.partitions =
+                self.partitions + partitions - std::mem::replace(&mut slot.partitions, partitions);
+            self.units = self.units + units - std::mem::replace(&mut slot.units, units);
+        }
+        self.set_units(self.units);
     }
 
     fn set_units(&mut self, units: usize) {
@@ -764,7 +806,7 @@ mod tests {
             "beyond the partitions"
         );
         assert_eq!(sessions.stats().partitions, 2);
-        assert_eq!(sessions.table.lock().units, 2 + SESSION_UNITS);
+        assert_eq!(sessions.write().units, 2 + SESSION_UNITS);
     }
 
     #[test]
@@ -777,7 +819,7 @@ mod tests {
         let begin = |request| sessions.begin(request, Instant::now(), || 1).unwrap().0.session_id();
         assert_eq!(begin(named(&"x".repeat(MAX_NAME_BYTES + 1))), 0);
         assert_eq!(begin(named("nowhere")), 1);
-        assert_eq!(sessions.table.lock().units, SESSION_UNITS + 1 + NAME_UNITS);
+        assert_eq!(sessions.write().units, SESSION_UNITS + 1 + NAME_UNITS);
         assert_eq!(begin(named("elsewhere")), 0, "the units are used up");
     }
 

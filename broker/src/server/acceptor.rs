@@ -145,7 +145,7 @@ async fn free_login_memory(broker: &Broker, index: usize, is_protected: bool) ->
         if sessions
             .into_iter()
             .chain([&broker.memory.budgets.connections])
-            .all(|it| it.available() >= LOGIN_BYTES)
+            .all(|it| it.has_available(LOGIN_BYTES))
         {
             break;
         }

@@ -197,7 +197,7 @@ impl Ticket<'_> {
         // New handshakes are admitted no faster than they can be processed, so admitted ones never queue behind many of
         // them.
         drop(acceptor.turns.acquire(1).await);
-        while acceptor.budget.available() < self.base_bytes + HEADROOM_BYTES
+        while !acceptor.budget.has_available(self.base_bytes + HEADROOM_BYTES)
             || self.reserve(self.base_bytes).is_err()
         {
             acceptor.evict(EVICTED_AT_ONCE, true);

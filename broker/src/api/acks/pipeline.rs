@@ -117,7 +117,7 @@ impl Pipeline {
 /// How many produce responses a connection may have outstanding. Once half of the `streams` budget is used it is one, so
 /// that the producers of a stalled partition leave memory for the others.
 fn depth(streams: &Budget) -> u16 {
-    if streams.used() > streams.limit() / 2 || streams.is_contended() { 1 } else { MAX_RESPONSES }
+    if streams.stays_within(0, streams.limit() / 2) && !streams.is_contended() { MAX_RESPONSES } else { 1 }
 }
 
 impl Shared {

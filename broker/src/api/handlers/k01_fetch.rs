@@ -283,7 +283,7 @@ fn may_wait(request: &Request, needs: Needs) -> Option<Lease> {
     let holder = Holder::new("waiting fetch", request.connection.id);
     // A large fetch may wait only if a quarter of the `waiting` memory budget stays free for fetches of the usual size.
     let is_large = needs.waiting_bytes > 2 * WAITING_BYTES;
-    let fits = !is_large || waiting.used() + needs.waiting_bytes <= waiting.limit() / 4 * 3;
+    let fits = !is_large || waiting.stays_within(needs.waiting_bytes, waiting.limit() / 4 * 3);
     let lease = fits.then(|| waiting.try_lease(needs.waiting_bytes, holder).ok()).flatten();
     if lease.is_none() {
         let (peer, used, limit) = (request.connection.peer, waiting.used(), waiting.limit());

@@ -80,7 +80,7 @@ pub(crate) async fn handle(mut request: Request) -> Responded {
     let count = fetch.share.session.partition_count();
     if fetch.has_grown
         && result_bytes > WAITING_BYTES
-        && broker.memory.budgets.waiting.used() > broker.memory.budgets.waiting.limit() / 4
+        && !broker.memory.budgets.waiting.stays_within(0, broker.memory.budgets.waiting.limit() / 4)
     {
         // Memory for waiting requests is short, so respond without waiting for records. The member's next ShareFetch need
         // not name its partitions again, and so can wait with less memory.
@@ -126,7 +126,7 @@ pub(crate) async fn handle(mut request: Request) -> Responded {
 fn lease_to_wait(request: &mut Request, bytes: usize) -> Option<Lease> {
     let waiting = &request.broker.memory.budgets.waiting;
     let lease = waiting.try_lease(bytes as u64, Holder::new("waiting share fetch", request.connection.id));
-    let lease = lease.ok().filter(|_| waiting.used() <= waiting.limit() / 4 * 3);
+    let lease = lease.ok().filter(|_| waiting.stays_within(0, waiting.limit() / 4 * 3));
     match lease {
         Some(_) => request.park(),
         None => request

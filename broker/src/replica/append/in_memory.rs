@@ -99,7 +99,7 @@ impl<'a> PendingBatch<'a> {
     pub(super) fn try_lease_ahead(&self, holder: Holder) -> Option<Lease> {
         let budget = &self.appender.receive;
         let bytes = self.required_bytes();
-        let is_spare = 3 * budget.used() + 4 * bytes <= budget.available();
+        let is_spare = budget.has_available(3 * budget.used() + 4 * bytes);
         is_spare.then(|| budget.try_lease(bytes, holder).ok())?
     }
 

@@ -207,7 +207,7 @@ impl RemoteReads {
         loop {
             tokio::time::sleep(SWEEP_EVERY).await;
             self.failures.publish(&self.telemetry.problems, Instant::now());
-            let lacks_memory = self.memory.available() < RESULT_BYTES + 16 * READ_BYTES;
+            let lacks_memory = !self.memory.has_available(RESULT_BYTES + 16 * READ_BYTES);
             let is_scarce = lacks_memory || self.segments.cache().is_contended();
             let may_fetch = !self.quota.is_exceeded();
             self.slots.lock().retain(|_, slot| {

@@ -155,7 +155,7 @@ impl FetchPlan {
         let (total, budget) = (COPY_BYTES - left, self.lease.budget());
         // Copy records into the response only while at most a quarter of its memory budget is in use, so that slow clients
         // cannot take the memory that other fetches need.
-        let is_spare = total > 0 && budget.used() + total <= budget.limit() / 4;
+        let is_spare = total > 0 && budget.stays_within(total, budget.limit() / 4);
         if is_spare && self.lease.try_grow(total).is_ok() { total } else { 0 }
     }
 
