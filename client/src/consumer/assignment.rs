@@ -50,6 +50,8 @@ pub(super) struct Assignment {
     pub(super) longest_break: Duration,
     /// The longest pause that has ended since the last poll. It counts as a break if the next poll finds the partition resumed.
     pub(super) resumed_after: Duration,
+    /// When the application last went back to a partition whose data was halved in a long pause.
+    pub(super) rotated_at: Option<Instant>,
     /// Paused partitions that the current rebalance has revoked. They are paused again if it assigns them
     /// back.
     pub(super) paused_when_revoked: BTreeSet<TopicPartition>,
@@ -85,6 +87,7 @@ impl Assignment {
             has_paused_data: false,
             longest_break: Duration::ZERO,
             resumed_after: Duration::ZERO,
+            rotated_at: None,
             paused_when_revoked: BTreeSet::new(),
             sought: BTreeSet::new(),
             lookups: Lookups::AtOnce,

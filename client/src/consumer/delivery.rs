@@ -1,5 +1,7 @@
 //! Chooses the partition whose records are delivered next: a deficit round robin in bytes.
 
+use tokio::time::Instant;
+
 use super::assignment::Assignment;
 use super::decode::{Outcome, Sink};
 use super::memory::{Account, Shortage};
@@ -141,6 +143,9 @@ impl Assignment {
                 partition.credit += QUANTUM_BYTES;
                 self.ready.push_back(id);
             } else if let Some(chunk) = partition.queue.pop_front() {
+                if std::mem::take(&mut partition.has_given_way) {
+                    self.rotated_at = Some(Instant::now());
+                }
                 let bytes = chunk.charged_bytes();
                 partition.queued_bytes -= bytes;
                 partition.credit = (partition.credit - bytes as isize).max(-MAX_DEBT_TURNS * QUANTUM_BYTES);

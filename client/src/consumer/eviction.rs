@@ -1,12 +1,23 @@
 //! Frees the batches that a consumer has received and not delivered. They are fetched again later.
 
+use std::time::Duration;
+
 use super::assignment::Assignment;
 use super::decode::Decoder;
 use super::memory::Account;
 use super::partition::Partition;
 use crate::TopicPartition;
 
+/// How long an application is expected to keep reading its partitions in turn.
+const ROTATION_LASTS: Duration = Duration::from_secs(10);
+
 impl Assignment {
+    /// Whether the application reads more partitions in turn than memory holds. It then resumes a partition only after it has
+    /// read from the others, so they must not wait for that.
+    pub(super) fn is_rotating(&self) -> bool {
+        self.rotated_at.is_some_and(|at| at.elapsed() < ROTATION_LASTS)
+    }
+
     /// Discards the data of all partitions. Returns whether there was any.
     pub(super) fn evict_all(&mut self) -> bool {
         let with_data = self.partitions.iter().filter(|(id, partition)| self.has_data(id, partition));
@@ -39,6 +50,7 @@ impl Assignment {
             .filter(|(id, partition)| self.has_data(id, partition) && select(partition))
             .max_by_key(|(id, partition)| partition.queued_bytes + decoded_bytes(id));
         let Some(id) = largest.map(|(id, _)| id.clone()) else { return false };
+        self.partitions.entry(id.clone()).and_modify(|it| it.has_given_way |= it.is_paused_for_long());
         if self.is_decoding(&id) {
             self.put_back(&id);
         }

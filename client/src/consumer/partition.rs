@@ -99,6 +99,8 @@ pub(super) struct Partition {
     pub(super) rejoin_below: Option<usize>,
     /// Whether the end of the queue was evicted. The partition is then not fetched until the rest has been read.
     pub(super) is_halved: bool,
+    /// Whether its data was halved in a long pause, and it has not been read since.
+    pub(super) has_given_way: bool,
     /// A sequence number for when the partition last received data. Fetches list the least recently served partition first.
     pub(super) served: u64,
     /// Whether the partition is in the round-robin queue of partitions with records to deliver.
@@ -139,6 +141,7 @@ impl Partition {
             stop: None,
             rejoin_below: None,
             is_halved: false,
+            has_given_way: false,
             served: 0,
             is_ready: false,
             credit: 0,

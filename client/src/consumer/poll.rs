@@ -236,7 +236,9 @@ impl Poller {
             // The future that waits for memory is polled once even after the deadline, so that a poll with a zero timeout
             // reclaims memory too.
             if timeout_at(deadline, wait).await.is_err() || now >= deadline {
-                shared.state.lock().caller.waited += timeout;
+                if shared.account.waits_for_others() {
+                    shared.state.lock().caller.waited += timeout;
+                }
                 let error =
                     shared.account.held_error().filter(|_| shared.config.held_policy == HeldPolicy::Error);
                 return error.map_or(Ok(()), Err);

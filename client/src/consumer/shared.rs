@@ -238,10 +238,15 @@ impl Reclaim for Shared {
     fn reclaim(&self, urgency: Urgency) {
         let mut state = self.state.lock();
         if urgency == Urgency::Paused {
-            if state.assignment.halve_largest(&self.account, Partition::is_paused_for_long) {
+            let is_rotating = state.assignment.is_rotating();
+            let is_urgent = is_rotating && state.needs_batch();
+            let select = |it: &Partition| it.is_paused_for_long() || is_urgent && it.paused_since.is_some();
+            if state.assignment.halve_largest(&self.account, select) {
                 let partitions = state.assignment.partitions.values().filter(|it| !it.is_caught_up()).count();
                 drop(state);
-                self.account.report_rotation(partitions);
+                if is_rotating {
+                    self.account.report_rotation(partitions);
+                }
                 self.update(|_| ());
             }
             return;

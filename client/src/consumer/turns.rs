@@ -23,7 +23,7 @@ pub(super) struct Caller {
     polls_others: bool,
     /// Since when the thread has polled only this consumer, and without a result.
     pub(super) waiting_since: Option<Instant>,
-    /// How long all polls since the last result have waited. Many short timeouts hold up the thread as one long one does.
+    /// How long all polls since the last result have waited for memory. Many short timeouts hold up the thread as a long one does.
     pub(super) waited: Duration,
 }
 

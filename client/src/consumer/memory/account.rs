@@ -153,6 +153,11 @@ impl Account {
         self.pool.0.loan.is_some()
     }
 
+    /// Whether the shared limit has refused memory since the last poll with records.
+    pub(in crate::consumer) fn waits_for_others(&self) -> bool {
+        self.pool.0.loan.as_ref().is_some_and(|loan| loan.was_refused())
+    }
+
     fn needs_batch(&self) -> bool {
         self.consumer.upgrade().is_some_and(|consumer| consumer.needs_batch())
     }

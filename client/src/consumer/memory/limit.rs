@@ -171,6 +171,10 @@ impl Loan {
         self.policy().waiters() > 0
     }
 
+    pub(super) fn was_refused(&self) -> bool {
+        self.has_ticket.load(Ordering::Relaxed)
+    }
+
     pub(super) fn is_hoarding(&self) -> bool {
         self.policy().is_hoarding(self.id)
     }

@@ -112,6 +112,7 @@ async fn paused_partitions_keep_more_than_the_prefetch_share_while_the_limit_is_
 
 #[tokio::test]
 async fn paused_partitions_that_exceed_the_limit_keep_their_next_records() {
+    crate::warnings::record();
     let shapes = [(Codec::None, 1), (Codec::None, 25), (Codec::Lz4, 1), (Codec::Gzip, 1), (Codec::Gzip, 25)];
     futures_util::future::join_all(shapes.map(|(codec, batches)| async move {
         let cluster = cluster(1, 16);
@@ -121,4 +122,5 @@ async fn paused_partitions_that_exceed_the_limit_keep_their_next_records() {
         assert!(discarded > 0 && fetched < 3 * 16 * 250_000, "{codec:?}: {discarded} of {fetched} bytes");
     }))
     .await;
+    crate::warnings::logged(&["a consumer's partitions take turns", "MiB would suffice"]).await;
 }
