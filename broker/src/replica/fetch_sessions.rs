@@ -377,7 +377,7 @@ impl Context {
 struct Slot {
     session: Arc<Mutex<Session>>,
     owner: u64,
-    last_used: Mutex<Instant>,
+    last_used: Arc<Mutex<Instant>>,
     partitions: usize,
     units: usize,
 }
@@ -502,7 +502,7 @@ impl FetchSessions {
                 Slot {
                     session: Arc::clone(&session),
                     owner: request.owner,
-                    last_used: Mutex::new(now),
+                    last_used: Arc::new(Mutex::new(now)),
                     partitions,
                     units,
                 },
@@ -515,15 +515,15 @@ impl FetchSessions {
     /// Applies an incremental fetch to its session. The table is locked only to change the session's size, never for the merge.
     fn resume(&self, request: SessionRequest, now: Instant) -> Result<Context, SessionError> {
         let id = request.session_id;
-        let shared = {
+        let (shared, last_used) = {
             let table = self.table.read();
             let slot = table.slots.get(&id).filter(|slot| slot.owner == request.owner);
             let slot = slot.ok_or(SessionError::NotFound)?;
-            *slot.last_used.lock() = now;
-            Arc::clone(&slot.session)
+            (Arc::clone(&slot.session), Arc::clone(&slot.last_used))
         };
         let mut session = shared.lock();
         session.check(&request)?;
+        *last_used.lock() = now;
         let is_new = |wanted: &&Wanted| session.find(&wanted.topic, wanted.partition).is_err();
         let added = request.wanted.iter().filter(is_new).count();
         // A fetch session is charged for the unknown topic names that it stores. Add all such names in the request, even

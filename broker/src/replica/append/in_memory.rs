@@ -99,7 +99,10 @@ impl<'a> PendingBatch<'a> {
     pub(super) fn try_lease_ahead(&self, holder: Holder) -> Option<Lease> {
         let budget = &self.appender.receive;
         let bytes = self.required_bytes();
-        let is_spare = budget.has_available(3 * budget.used() + 4 * bytes);
+        let leaves_enough = |used| budget.has_available(3 * used + 4 * bytes);
+        // An upper bound usually decides, and the exact use would recall the credits of all threads.
+        let bound = budget.limit() / 16;
+        let is_spare = budget.stays_within(0, bound) && leaves_enough(bound) || leaves_enough(budget.used());
         is_spare.then(|| budget.try_lease(bytes, holder).ok())?
     }
 
