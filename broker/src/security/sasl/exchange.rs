@@ -53,7 +53,7 @@ impl Exchange {
     ) -> Result<Step, Refusal> {
         match &verifier.method {
             Method::Plain(accounts) => accounts.verify(message),
-            Method::Scram(hash, decoy_key) => match self.scram.take() {
+            Method::Scram(hash, decoy_key, users) => match self.scram.take() {
                 Some(server) => match server.finish(message)? {
                     Step::Done(Identity { name: id, .. }, last) if self.is_with_token => {
                         let valid = tokens::owner(&image(), &id);
@@ -66,7 +66,8 @@ impl Exchange {
                 },
                 None => {
                     let nonce = scram::random_text().map_err(Refusal::new)?;
-                    let lookup = |name: &str| credential(&image(), *hash, name);
+                    let lookup =
+                        |name: &str| credential(&image(), *hash, name).or_else(|| users.get(name).cloned());
                     let mut older = Vec::new();
                     let lookup_token = |id: &str, salt: &[u8]| {
                         let key = token_key

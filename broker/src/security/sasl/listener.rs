@@ -1,5 +1,6 @@
 //! Reads one listener's SASL properties and JAAS modules. What weir cannot run refuses startup.
 
+use std::collections::BTreeMap;
 use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +10,7 @@ use weir_net::sasl::gssapi::{Acceptor, Rules};
 use weir_net::sasl::jaas::{self, Module, Sections};
 use weir_net::sasl::oauthbearer::{Endpoint, Validator};
 use weir_net::sasl::plain::Accounts;
-use weir_net::sasl::scram::{self, Hash};
+use weir_net::sasl::scram::{self, Credential, Hash};
 use weir_net::sasl::{Mechanism, Secret, check_class};
 
 use super::keys::Keys;
@@ -51,9 +52,9 @@ pub(crate) struct Verifier {
 #[derive(Debug)]
 pub(super) enum Method {
     Plain(Accounts),
-    /// The SCRAM mechanism: its hash function, and the secret key from which a salt is derived for a user that does not
-    /// exist.
-    Scram(Hash, Secret),
+    /// The SCRAM mechanism: its hash function, the secret key from which a salt is derived for a user that does not
+    /// exist, and the users of the JAAS module. A credential in the metadata log takes precedence over those.
+    Scram(Hash, Secret, BTreeMap<String, Credential>),
     /// The OAUTHBEARER mechanism: its token validator, and the keys that verify token signatures. Without keys, it uses
     /// unsecured (unsigned) tokens.
     Bearer(Validator, Option<Arc<Keys>>),
@@ -100,9 +101,24 @@ impl SaslListener {
         })
     }
 
-    pub(super) fn has_scram(&self) -> bool {
-        self.verifiers.iter().any(|verifier| matches!(verifier.mechanism, Mechanism::Scram(_)))
+    pub(super) fn needs_stored_scram_users(&self) -> bool {
+        self.verifiers.iter().any(|it| matches!(&it.method, Method::Scram(_, _, users) if users.is_empty()))
     }
+}
+
+/// Derives credentials from the options `weir_user_<name>`. The prefix is not PLAIN's `user_`, because many files have such
+/// options in a SCRAM module, where Kafka ignores them.
+fn scram_users(hash: Hash, modules: &[Module]) -> Result<BTreeMap<String, Credential>, String> {
+    let users = modules.iter().flat_map(|module| module.prefixed("weir_user_")).map(|(name, password)| {
+        if password.is_empty() {
+            return Err(format!("the password in weir_user_{name} is empty"));
+        }
+        let (salt, iterations) = (scram::random_text()?.into_bytes(), *scram::ITERATIONS.start());
+        let (stored_key, server_key) =
+            hash.keys(&hash.salted_password(password.as_bytes(), &salt, iterations));
+        Ok((name.to_owned(), Credential { salt, iterations, stored_key, server_key }))
+    });
+    users.collect()
 }
 
 /// A view of the broker properties that apply to one listener, and optionally to one of its SASL mechanisms.
@@ -211,7 +227,9 @@ impl Settings<'_> {
                 }
                 Method::Plain(accounts)
             }
-            Mechanism::Scram(hash) => Method::Scram(hash, scram::random_text()?.into()),
+            Mechanism::Scram(hash) => {
+                Method::Scram(hash, scram::random_text()?.into(), scram_users(hash, &modules)?)
+            }
             Mechanism::OAuthBearer => match self.text(JWKS_URL) {
                 Some(url) => {
                     let validator = self.validator()?;

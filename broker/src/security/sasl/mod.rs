@@ -64,14 +64,16 @@ impl Sasl {
 
     /// Warns if a listener has SCRAM, and nobody can log in with it.
     pub(crate) fn warn_if_scram_is_unusable(&self, has_scram_users: bool, is_cluster_member: bool) {
-        if !has_scram_users && self.listeners.iter().flatten().any(SaslListener::has_scram) {
+        if !has_scram_users && self.listeners.iter().flatten().any(SaslListener::needs_stored_scram_users) {
             let remedy = if is_cluster_member {
                 "run `weir user create NAME -b ADDRESS` on a listener that needs no SCRAM login, or format the controllers of a \
                  new cluster with `kafka-storage.sh format --add-scram`"
             } else {
                 "if no other login is possible, stop the server and run `weir user create NAME --offline server.properties`"
             };
-            tracing::warn!("SCRAM is enabled, but there is no user; {remedy}");
+            tracing::warn!(
+                "SCRAM is enabled, but there is no user; {remedy}, or add weir_user_NAME=\"PASSWORD\" to the listener's ScramLoginModule"
+            );
         }
     }
 }
