@@ -23,9 +23,10 @@ pub use runtime::threads::runtime;
 pub use security::tls::check_tls;
 pub use server::takeover;
 pub use server::{
-    Server, ServerError, alter_scram_credentials_offline, check_memory_limit, check_remote_store,
-    fit_default_budget, is_provider_misconfigured, largest_plan, memory_limit_bytes, plan_of,
-    query_java_providers, raise_descriptor_limit, startup_plan, stored_children,
+    ContainerFit, Server, ServerError, alter_scram_credentials_offline, check_memory_limit,
+    check_remote_store, fit_container, fit_default_budget, is_provider_misconfigured, largest_plan,
+    memory_limit_bytes, plan_of, query_java_providers, raise_descriptor_limit, startup_plan, stored_children,
 };
+pub use telemetry::advice::local_advice;
 pub use telemetry::log_levels::control_log_levels;
 pub use telemetry::progress::observe_progress;

@@ -1,11 +1,16 @@
-"""`weir plan --container-limit`, from which the Helm chart takes its budget."""
+"""`--container-limit`, from which the Helm chart takes its budget."""
 
 import json
 import re
 import subprocess
+import urllib.error
+import urllib.request
 
+import pytest
+
+from install.program import Container
 from weirtest import brokers
-from weirtest.kit import check, equal
+from weirtest.kit import WAIT, check, equal, wait_until
 
 MIB = 1 << 20
 COMBINED = ["controller.quorum.voters=1@a:9093,2@b:9093,3@c:9093", "controller.listener.names=CONTROLLER",
@@ -45,3 +50,39 @@ def test_a_limit_that_cannot_be_used_is_explained(test):
     check("that property is set" in plan("--container-limit=2GiB", properties=["memory.budget.bytes=64MiB"]).stderr, "two budgets are accepted")
     equal([plan(f"--container-limit={it}").returncode for it in ("2GB", "0", str(2**63 - 1))], [2, 1, 0], "the exit codes")
     test.prove("the error for a small limit names one that is enough")
+
+
+def in_sync(server):
+    try:
+        return urllib.request.urlopen(f"http://{server.http}/readyz/in-sync", timeout=WAIT).read().decode()
+    except urllib.error.HTTPError as error:
+        return error.read().decode()
+
+
+@pytest.mark.slow
+def test_stored_state_comes_before_the_page_cache_or_the_pod_is_not_ready(test):
+    test.expect_errors("a partition of __consumer_offsets is unavailable")
+    server = Container(test, {"WEIR_DEPLOYMENT": "chart", "KAFKA_LOG_DIRS": test.scratch / "data"}, ["--container-limit=2GiB"])
+    client, groups = server.wire(), [f"g{it}" for it in range(100)]
+    client.create_topic("t", 100)
+    client.find_coordinator("g0")
+    topics = [{"name": "t", "partitions": [{"index": it, "offset": 7, "leader_epoch": -1, "metadata": "m" * 4000} for it in range(100)]}]
+    for group in groups:
+        wait_until(lambda it=group: not client.call("OffsetCommit", group=it, generation=-1, member="", topics=topics)["topics"][0]["partitions"][0]["error"],
+                   "a commit")
+
+    def restart(limit_mib):
+        server.stop()
+        server.arguments = [f"--container-limit={limit_mib}MiB"]
+        server.start()
+        return wait_until(lambda: not (said := in_sync(server)).startswith("starting") and said, "the probe's verdict")
+
+    needed = int(re.fullmatch(r"memory: .* `memory` to at least (\d+)Mi\n", restart(128))[1])
+    check(server.said("is unavailable", "the chart's value `memory`"), server.tail())
+    refused = plan("--container-limit=128MiB", properties=[f"log.dirs={test.scratch}/data"])
+    check(refused.returncode == 1 and f"at least {needed} MiB" in refused.stderr, refused.stderr)
+    for limit_mib in (needed, 512):
+        equal(restart(limit_mib), "in sync\n", f"the probe in {limit_mib} MiB")
+        client = server.wire()
+        equal({client.committed(it, "t", 0) for it in groups}, {(0, 7)}, "the offsets")
+    test.prove(f"40 MB of offsets load in 512 MiB; in 128 MiB the probe fails and names {needed} MiB, which is enough")

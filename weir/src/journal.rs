@@ -23,7 +23,7 @@ impl StandardError {
 
     /// A writer for one message of this level.
     pub(crate) fn at(self, level: Level) -> Message {
-        Message { level: self.is_journal.then_some(level), is_from_child: false }
+        Message { level, is_journal: self.is_journal, is_from_child: false }
     }
 }
 
@@ -41,16 +41,21 @@ impl MakeWriter<'_> for StandardError {
 
 /// Writes one message to standard error. Each call must have whole lines.
 pub(crate) struct Message {
-    /// The level of the message, or `None` if its lines get no priority.
-    level: Option<Level>,
+    level: Level,
+    /// Whether the lines get a priority.
+    is_journal: bool,
     /// Whether the message is a line of a child JVM. weir logs those as warnings, and they begin with their own level.
     is_from_child: bool,
 }
 
 impl Write for Message {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let Some(level) = self.level else { return io::stderr().write_all(bytes).map(|()| bytes.len()) };
-        let prefix = match level {
+    fn write(&mut self, given: &[u8]) -> io::Result<usize> {
+        let advised = matches!(self.level, Level::ERROR | Level::WARN).then(|| with_advice(given)).flatten();
+        let bytes = advised.as_ref().map_or(given, String::as_bytes);
+        if !self.is_journal {
+            return io::stderr().write_all(bytes).map(|()| given.len());
+        }
+        let prefix = match self.level {
             Level::ERROR => b"<3>",
             _ if self.is_from_child && is_error_of_child(&String::from_utf8_lossy(bytes)) => b"<3>",
             Level::WARN => b"<4>",
@@ -63,12 +68,22 @@ impl Write for Message {
             prefixed.extend_from_slice(prefix);
             prefixed.extend_from_slice(line);
         }
-        io::stderr().write_all(&prefixed).map(|()| bytes.len())
+        io::stderr().write_all(&prefixed).map(|()| given.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
         io::stderr().flush()
     }
+}
+
+/// Adds to a message, as text or as JSON, how its advice is followed where this server runs.
+fn with_advice(message: &[u8]) -> Option<String> {
+    let message = std::str::from_utf8(message).ok()?.trim_end();
+    let advice = weir_broker::local_advice(message)?;
+    Some(match message.strip_suffix('}').filter(|it| it.starts_with('{')) {
+        Some(fields) => format!("{fields},\"advice\":{}}}\n", serde_json::Value::from(advice)),
+        None => format!("{message} ({advice})\n"),
+    })
 }
 
 /// Whether a line of the log, as text or as JSON, forwards an error of a child JVM.

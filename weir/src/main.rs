@@ -106,6 +106,10 @@ enum Command {
     Log(commands::log::Arguments),
     /// Generate shell completions or man pages
     Generate(commands::generate::Arguments),
+    /// Start a node from the variables, files and volumes of a Kafka image; for the scripts of weir's images
+    #[cfg(feature = "broker")]
+    #[command(hide = true)]
+    Image(commands::image::Arguments),
 }
 
 /// Replaces the terminal control characters in `message`, because it may contain untrusted file names.
@@ -130,6 +134,8 @@ fn main() -> ExitCode {
     let outcome = match parse_arguments().command {
         #[cfg(feature = "broker")]
         Command::Server(arguments) => commands::server::run(&arguments),
+        #[cfg(feature = "broker")]
+        Command::Image(arguments) => Ok(commands::image::run(&arguments)),
         Command::Plan(arguments) => commands::plan::run(&arguments),
         #[cfg(feature = "broker")]
         Command::Demo(arguments) => commands::demo::run(&arguments).map(|()| ExitCode::SUCCESS),

@@ -97,7 +97,7 @@ fn validate(resource: &AlteredResource, node_id: i32) -> Result<Vec<(&str, Optio
             None => not_allowed(&format!("Unknown operation type {}", config.config_operation)),
             Some(ConfigOp::Append) => not_allowed("APPEND operation"),
             Some(ConfigOp::Subtract) => not_allowed("SUBTRACT operation"),
-            _ if loggers.iter().all(|(logger, _)| logger != name) => {
+            _ if !log_levels::is_java_logger(name) && loggers.iter().all(|(logger, _)| logger != name) => {
                 invalid_config(format!("Logger {name} does not exist!"))
             }
             Some(ConfigOp::Delete) if name == ROOT_LOGGER => {

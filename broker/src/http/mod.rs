@@ -238,8 +238,13 @@ async fn respond(site: &Site, request: &Request<Incoming>, peer: SocketAddr) -> 
     }
 }
 
-fn probe(verdict: probes::Verdict) -> Response<Content> {
-    verdict.map_or_else(|reason| unavailable(TEXT, reason), |text| plain(StatusCode::OK, TEXT, text))
+fn probe(verdict: Result<&'static str, impl Into<String>>) -> Response<Content> {
+    match verdict {
+        Ok(text) => plain(StatusCode::OK, TEXT, text),
+        Err(reason) => {
+            unavailable(TEXT, "").map(|_| Content::Whole(Bytes::from(Into::<String>::into(reason))))
+        }
+    }
 }
 
 /// Starts to render the `/metrics` page, and streams it to the client while it is rendered.

@@ -4,6 +4,8 @@
 //! A broker that is short of memory or has lost its controllers stays ready. It still serves its clients, and both
 //! conditions tend to affect all brokers at once.
 
+use std::borrow::Cow;
+
 use super::site::{Site, Stage};
 
 /// The result of a health probe, with the response body: `Ok` gives HTTP status 200, and `Err` gives 503.
@@ -40,7 +42,7 @@ pub(super) fn readiness(site: &Site) -> Verdict {
 }
 
 /// The readiness probe for rolling restarts, which also waits until the broker has caught up.
-pub(super) fn in_sync(site: &Site) -> Verdict {
+pub(super) fn in_sync(site: &Site) -> Result<&'static str, Cow<'static, str>> {
     readiness(site).inspect_err(|_| site.catch_up.reset())?;
     let broker = site.state().broker.ok_or("stopping: the server is shutting down\n")?;
     site.catch_up.check(&broker).map(|()| "in sync\n")

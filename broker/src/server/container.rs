@@ -1,12 +1,13 @@
-//! Compares the memory plan with the memory of the cgroup or the machine, and lowers the default budget until the plan fits.
+//! Chooses the budget for a container, and compares the memory plan with the memory of the cgroup or the machine.
 //!
-//! Startup then measures the stored state as the takeover check does, and never goes below what that state needs, including
-//! idle transactional ids. A node with remote segments keeps 256 MiB. A member that finds more metadata or replicas in its
-//! cluster starts again with a larger budget.
+//! There is one rule, [`Sizing::choose`]: take the preferred budget, or more if the stored state needs it. That state is measured
+//! as the takeover check does, including idle transactional ids. If it cannot be measured, as with remote segments, it counts
+//! as needing the default budget. A member that finds more metadata or replicas in its cluster starts again with a larger budget.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use weir_budget::PlanError;
 use weir_metadata::image::MetadataImage;
 use weir_metadata::properties::{BrokerConfig, Note, NoteLevel, keys};
@@ -16,13 +17,17 @@ use super::{children, plan_of};
 use crate::broker::Broker;
 use crate::plan::{ChildPlan, Layout};
 use crate::runtime::machine;
-use crate::telemetry::progress;
+use crate::telemetry::{advice, progress};
 
 const MIB: u64 = 1 << 20;
 /// The smallest value of `memory.budget.bytes`.
 const MIN_BUDGET_BYTES: u64 = 16 * MIB;
 /// The default budget in a container in which no plan fits. A smaller one would refuse ordinary load, and still not fit.
 const FALLBACK_BYTES: u64 = 32 * MIB;
+/// Up to this size, the budget takes precedence over the page cache.
+const SMALL_BUDGET_BYTES: u64 = 64 * MIB;
+/// The search for a budget that holds the stored state ends here.
+const MAX_BUDGET_BYTES: u64 = 1 << 40;
 /// The name under which `/health` reports that the plan does not fit.
 const PROBLEM: &str = "memory_limit";
 /// How often the limit is read again. Both the limit and the budget can change while the broker runs.
@@ -75,6 +80,167 @@ pub fn largest_plan(
     Ok(largest)
 }
 
+/// The container limit that `layout` needs beside these child JVMs.
+fn container_bytes(layout: &Layout, children: &[ChildPlan]) -> u64 {
+    let mut layout = layout.clone();
+    layout.children = children.to_vec();
+    layout.container_bytes()
+}
+
+/// A node's properties and stored metadata, and the child JVMs that follow from them.
+struct Sizing<'a> {
+    config: &'a BrokerConfig,
+    image: Option<MetadataImage>,
+    children: Vec<ChildPlan>,
+}
+
+/// The budget that a node should have, whatever its container allows.
+struct Choice {
+    bytes: u64,
+    /// The end of a sentence that says why the budget is not the preferred one.
+    reason: String,
+    state: Option<StoredState>,
+}
+
+impl<'a> Sizing<'a> {
+    fn read(config: &'a BrokerConfig) -> Self {
+        progress::begin("measuring the stored state");
+        let image = StoredState::read_image(config);
+        let children =
+            image.as_ref().map_or_else(|| children::plans(config), |it| children::plans_under(config, it));
+        Self { config, image, children }
+    }
+
+    fn choose(&self, preferred_bytes: u64, min_bytes: u64) -> Choice {
+        let (config, least_bytes) = (self.config, preferred_bytes.max(min_bytes).next_multiple_of(MIB));
+        let measured = StoredState::measure(config, self.image.clone()).and_then(|state| {
+            let mut plan = first_plan_from(config, least_bytes);
+            if plan.as_ref().is_ok_and(|it| !state.fits(it)) {
+                let too_small = largest_plan(config, MAX_BUDGET_BYTES, |it| {
+                    it.plan.limit <= least_bytes || !state.fits(it)
+                });
+                plan = too_small.and_then(|it| first_plan_from(config, it.plan.limit + MIB));
+            }
+            let plan =
+                plan.ok().filter(|it| state.fits(it)).ok_or("it exceeds a limit other than the budget")?;
+            Ok((plan.plan.limit, state))
+        });
+        // The eighth is for connections, which would otherwise find the pool full of state.
+        let with_margin = |bytes: u64| match bytes == preferred_bytes {
+            true => bytes,
+            false => (bytes + bytes / 8).next_multiple_of(MIB),
+        };
+        match measured {
+            Ok((bytes, state)) => {
+                let reason = if bytes == preferred_bytes { "" } else { "; the stored state needs that much" };
+                Choice { bytes: with_margin(bytes), reason: reason.to_owned(), state: Some(state) }
+            }
+            Err(reason) => Choice {
+                bytes: with_margin(least_bytes).max(config.memory_budget_bytes()),
+                reason: format!("; the stored state cannot be measured: {reason}"),
+                state: None,
+            },
+        }
+    }
+}
+
+/// The stored state needs a larger budget than its container allows.
+#[derive(Clone)]
+pub(crate) struct Shortage {
+    /// The budget that is too small.
+    pub(crate) budget_bytes: u64,
+    /// Names the container limit that is enough.
+    pub(crate) text: String,
+}
+
+/// What the last [`fit_container`] found. It is global, as the container's limit is.
+static SHORTAGE: Mutex<Option<Shortage>> = Mutex::new(None);
+
+pub(crate) fn shortage() -> Option<Shortage> {
+    SHORTAGE.lock().clone()
+}
+
+/// The result of [`fit_container`].
+#[doc(hidden)]
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct ContainerFit {
+    /// The configuration with the chosen budget.
+    pub config: BrokerConfig,
+    /// The plan for that budget.
+    pub layout: Layout,
+    /// Whether a larger budget would fit, at the expense of the page cache.
+    pub can_grow: bool,
+    /// Explains the budget. It is a warning, which names a sufficient limit, if the stored state does not fit.
+    pub note: Note,
+}
+
+/// Chooses the budget for a container of `limit_bytes`, which also covers the socket buffers, the child JVMs and the page
+/// cache. The stored state and `min_bytes` come before the page cache. This blocks, as [`fit_default_budget`] does.
+///
+/// # Errors
+/// `config` sets a budget, or no plan fits.
+#[doc(hidden)]
+pub fn fit_container(
+    config: &BrokerConfig,
+    limit_bytes: u64,
+    min_bytes: u64,
+) -> Result<ContainerFit, String> {
+    let property = keys::MEMORY_BUDGET_BYTES.name;
+    if config.is_set(property) {
+        return Err(format!(
+            "--container-limit chooses {property}, but that property is set; remove one of them"
+        ));
+    }
+    let sizing = Sizing::read(config);
+    let needs = |layout: &Layout| container_bytes(layout, &sizing.children);
+    let largest_beside = |cache_bytes: fn(&Layout) -> u64| {
+        largest_plan(config, limit_bytes, |it| needs(it).saturating_add(cache_bytes(it)) <= limit_bytes)
+            .map_err(|error| error.to_string())
+    };
+    let (preferred, largest) = (largest_beside(page_cache_bytes)?, largest_beside(|_| 0)?);
+    let Choice { bytes, reason, state } = sizing.choose(preferred.plan.limit, min_bytes);
+    let wanted = first_plan_from(config, bytes).map_err(|error| error.to_string())?;
+    let (limit_mib, remedy) = (limit_bytes / MIB, advice::raise_memory(needs(&wanted).div_ceil(MIB)));
+    if needs(&largest) > limit_bytes {
+        let children = sizing.children.iter().map(|it| {
+            format!(", and {} MiB for {} [{}]", it.bytes.div_ceil(MIB), it.description, it.property)
+        });
+        return Err(format!(
+            "a container limit of {limit_mib} MiB is too small: {remedy}, which covers a budget of {} MiB, its socket buffers{}",
+            wanted.plan.limit / MIB,
+            children.collect::<String>()
+        ));
+    }
+    let can_grow = wanted.plan.limit < largest.plan.limit;
+    let mut layout = if can_grow { wanted } else { largest };
+    layout.children = sizing.children;
+    let budget_bytes = layout.plan.limit;
+    let (level, text) = match state.is_some_and(|it| !it.fits_barely(&layout)) {
+        true => (
+            NoteLevel::Warning,
+            format!("a container limit of {limit_mib} MiB is too small for the stored state: {remedy}"),
+        ),
+        false => (
+            NoteLevel::Info,
+            format!("the container has {limit_mib} MiB, so the budget is {} MiB{reason}", budget_bytes / MIB),
+        ),
+    };
+    *SHORTAGE.lock() = (level == NoteLevel::Warning).then(|| Shortage { budget_bytes, text: text.clone() });
+    let note = Note { level, property: property.to_owned(), text };
+    Ok(ContainerFit { config: with_budget(config, budget_bytes), layout, can_grow, note })
+}
+
+/// A small container gets less page cache than the plan recommends: twice the broker's own memory, or what is left beside a
+/// small budget.
+fn page_cache_bytes(layout: &Layout) -> u64 {
+    if layout.plan.limit <= SMALL_BUDGET_BYTES {
+        return 0;
+    }
+    let own_bytes = layout.plan.limit.saturating_add(layout.socket_buffer_bytes);
+    layout.page_cache_bytes().min(own_bytes.saturating_mul(2))
+}
+
 /// Returns `config` with a default for `memory.budget.bytes` whose whole plan fits in the memory of this process's cgroup and
 /// machine, and a note that explains it. The default is never raised, and never lowered below `min_bytes` or below what the
 /// state in the log directories needs. To measure that state, this reads the metadata log and the coordinators' logs, which
@@ -83,43 +249,20 @@ pub fn fit_default_budget(config: &BrokerConfig, min_bytes: u64) -> (BrokerConfi
     let (property, default_bytes) = (keys::MEMORY_BUDGET_BYTES.name, config.memory_budget_bytes());
     let limit = machine::memory_limit().filter(|_| config.written().get(property).is_none());
     let Some((limit, default_plan)) = limit.zip(plan_of(config).ok()) else { return (config.clone(), None) };
-    let fits_beside = |layout: &Layout, children: &[ChildPlan]| {
-        let mut layout = layout.clone();
-        layout.children = children.to_vec();
-        layout.container_bytes() <= limit.bytes
-    };
     // The metadata is read only if a config provider that it declares could make a difference.
-    if fits_beside(&default_plan, &children::plans_with(config, true)) {
+    if container_bytes(&default_plan, &children::plans_with(config, true)) <= limit.bytes {
         return (config.clone(), None);
     }
-    progress::begin("measuring the stored state");
-    let image = StoredState::read_image(config);
-    let children =
-        image.as_ref().map_or_else(|| children::plans(config), |it| children::plans_under(config, it));
-    let fits = |layout: &Layout| fits_beside(layout, &children);
+    let sizing = Sizing::read(config);
+    let fits = |layout: &Layout| container_bytes(layout, &sizing.children) <= limit.bytes;
     if fits(&default_plan) {
         return (config.clone(), None);
     }
     let fitting = largest_plan(config, default_bytes, fits).ok().filter(fits);
     let fitting = fitting.or_else(|| first_plan_from(config, FALLBACK_BYTES).ok());
     let fitting_bytes = fitting.map_or(default_bytes, |layout| layout.plan.limit.min(default_bytes));
-    let (bytes, reason) = match StoredState::measure(config, image) {
-        Ok(state) => {
-            let holds =
-                |bytes: &u64| plan_of(&with_budget(config, *bytes)).is_ok_and(|layout| state.fits(&layout));
-            let mut sizes =
-                (fitting_bytes.max(min_bytes).div_ceil(MIB)..=default_bytes / MIB).map(|mib| mib * MIB);
-            match sizes.find(holds).unwrap_or(default_bytes) {
-                bytes if bytes == fitting_bytes => (bytes, String::new()),
-                // The eighth is for connections, which would otherwise find the pool full of state.
-                bytes => (
-                    (bytes + bytes / 8).next_multiple_of(MIB).min(default_bytes),
-                    "; the stored state needs that much".to_owned(),
-                ),
-            }
-        }
-        Err(reason) => (default_bytes, format!("; the stored state cannot be measured: {reason}")),
-    };
+    let Choice { bytes, reason, .. } = sizing.choose(fitting_bytes, min_bytes);
+    let bytes = bytes.min(default_bytes);
     let text = format!(
         "is not set, and {} has {} MiB, so the budget is {} MiB{reason}",
         limit.of,

@@ -22,6 +22,7 @@ use crate::cluster::quorum;
 use crate::cluster::{Assignment, random_uuid};
 use crate::runtime::machine;
 use crate::runtime::now_ms;
+use crate::telemetry::advice;
 
 /// The number of partitions of a missing log directory that a message lists by name. The rest are only counted.
 const MAX_NAMED: usize = 5;
@@ -62,18 +63,19 @@ pub(crate) fn refuse_doubtful_first_start(
     if !config.get(keys::LOG_DIRS_AUTO_FORMAT) {
         return Err(ServerError::Identity(format!(
             "no log directory is formatted ({} has no {META_PROPERTIES}), and {property}=false: mount or \
-             restore the missing directories; for a new node, format them with kafka-storage.sh, or start \
-             once with --override {property}=true",
-            named()
+             restore the missing directories; for a new node, format them with kafka-storage.sh, or {}",
+            named(),
+            advice::format_once()
         )));
     }
     let is_wanted = config.written().get(property).is_some();
     match paths.iter().find_map(|path| machine::missing_mount(path)).filter(|_| !is_wanted) {
         Some(point) => Err(ServerError::Identity(format!(
             "no log directory is formatted ({}), and {} is a mount point in /etc/fstab that is not mounted: \
-             mount it; if this is a new node, start once with --override {property}=true",
+             mount it; if this is a new node, {}",
             named(),
-            point.display()
+            point.display(),
+            advice::format_once()
         ))),
         None => Ok(()),
     }
@@ -284,10 +286,10 @@ pub(super) fn confirm_format(
         if count > 0 && !is_wanted {
             return Err(ServerError::Identity(format!(
                 "{} was empty, but broker {node_id} has the only in-sync replica of {count} partitions ({} \
-                 among them): mount or restore its disk; to discard their records, start once with \
-                 --override {property}=true",
+                 among them): mount or restore its disk; to discard their records, {}",
                 dir.path().display(),
-                names.join(", ")
+                names.join(", "),
+                advice::format_once()
             )));
         }
         dir.write_meta_properties(&properties)?;

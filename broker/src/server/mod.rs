@@ -67,8 +67,10 @@ use crate::telemetry::progress;
 pub use self::budget::startup_plan;
 pub use self::config::plan_of;
 pub use self::container::{
-    check_memory_limit, fit_default_budget, largest_plan, memory_limit_bytes, stored_children,
+    ContainerFit, check_memory_limit, fit_container, fit_default_budget, largest_plan, memory_limit_bytes,
+    stored_children,
 };
+pub(crate) use self::container::{Shortage, shortage};
 pub use self::descriptors::raise_descriptor_limit;
 pub use self::error::ServerError;
 pub use self::java_providers::{is_provider_misconfigured, query_java_providers};

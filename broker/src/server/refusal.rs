@@ -3,7 +3,11 @@
 //! In doubt a failure counts as transient: a needless restart costs little, and a missing one leaves the broker down.
 
 use std::io::ErrorKind;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
 
+use rustix::fs::Access;
+use rustix::io::Errno;
 use weir_jvm::Program;
 use weir_metadata::properties::{BrokerConfig, keys};
 use weir_net::SocketBuffers;
@@ -15,6 +19,7 @@ use super::{check_remote_store, children, combined, config, is_provider_misconfi
 use crate::net::peer::Dialer;
 use crate::runtime::machine;
 use crate::security::sasl::Sasl;
+use crate::telemetry::advice;
 
 impl ServerError {
     /// Whether the startup with `config` that failed with this error will fail again until the operator changes something.
@@ -26,6 +31,7 @@ impl ServerError {
         match self {
             Self::Plan(_) | Self::TooFewDescriptors { .. } => true,
             _ if may_lack_a_disk(config) => false,
+            _ if self.denied_access(config).is_some() => true,
             Self::Limit { .. } | Self::MetadataExceedsBudget { .. } | Self::Tls(_) | Self::Identity(_) => {
                 true
             }
@@ -59,6 +65,42 @@ impl ServerError {
             _ => false,
         }
     }
+
+    /// If startup failed because this process may not write to a log directory: why not, and how to allow it.
+    #[doc(hidden)]
+    pub fn denied_access(&self, config: &BrokerConfig) -> Option<String> {
+        let text = self.to_string();
+        let is_denied = [Errno::ACCESS, Errno::ROFS].iter().any(|it| text.contains(&it.to_string()));
+        config::directories(config).0.iter().filter(|_| is_denied).find_map(|dir| obstacle(dir))
+    }
+}
+
+/// Describes what keeps this process from creating or locking `dir`.
+fn obstacle(dir: &Path) -> Option<String> {
+    let dir = std::path::absolute(dir).ok()?;
+    let (existing, lock) = (dir.ancestors().find(|it| it.exists())?, dir.join(".lock"));
+    let (dir, user) = (dir.to_string_lossy(), user_name(rustix::process::geteuid().as_raw()));
+    // For a user who lacks the permission too, access(2) does not report a read-only mount.
+    if rustix::fs::statvfs(existing).ok()?.f_flag.contains(rustix::fs::StatVfsMountFlags::RDONLY) {
+        return Some(format!("{} is read-only: {}", existing.display(), advice::make_writable(&dir)));
+    }
+    let needed = [(existing, Access::WRITE_OK | Access::EXEC_OK), (lock.as_path(), Access::WRITE_OK)];
+    let (path, _) =
+        needed.into_iter().find(|(path, mode)| rustix::fs::access(*path, *mode) == Err(Errno::ACCESS))?;
+    let owner = path.metadata().ok()?.uid();
+    Some(format!(
+        "the server runs as user {user}, and the owner of {} is {}: {}",
+        path.display(),
+        user_name(owner),
+        advice::grant_access(&dir, &user, owner)
+    ))
+}
+
+/// The name of a local user, or else the number.
+fn user_name(uid: u32) -> String {
+    let (users, uid) = (std::fs::read_to_string("/etc/passwd").unwrap_or_default(), uid.to_string());
+    let entry = users.lines().find(|line| line.split(':').nth(2) == Some(uid.as_str()));
+    entry.and_then(|line| line.split(':').next()).map_or(uid, str::to_owned)
 }
 
 /// Whether a log directory looks as it would before its disk is mounted: it is unformatted, and startup may not format it.

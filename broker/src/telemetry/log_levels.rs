@@ -7,6 +7,8 @@ use std::collections::BTreeMap;
 use parking_lot::Mutex;
 use tracing::level_filters::LevelFilter;
 
+use super::advice::Deployment;
+
 /// The logger whose level applies to every target without one of its own.
 pub(crate) const ROOT_LOGGER: &str = "root";
 
@@ -43,11 +45,22 @@ pub(crate) const LEVELS: [(&str, LevelFilter); 6] = [
     ("WARN", LevelFilter::WARN),
 ];
 
+/// The first parts of the names of the loggers in a Kafka broker's JVM.
+const JAVA_ROOTS: [&str; 5] = ["kafka", "state", "org", "io", "com"];
+const MAX_JAVA_LOGGERS: usize = 256;
+const MAX_NAME_BYTES: usize = 200;
+/// The only one of Kafka's loggers that has an effect. Its level takes precedence over that of [`AUDIT_LOGGER`], which
+/// Strimzi's operator sets to the root's.
+const AUTHORIZER_LOGGER: &str = "kafka.authorizer.logger";
+const AUDIT_LOGGER: &str = "weir::audit";
+
 type Reload = Box<dyn Fn(&str) -> Result<(), String> + Send>;
 
 struct Control {
     /// Maps the name of each logger to its log level, or to `None` if no level is set for that logger.
     loggers: BTreeMap<String, Option<LevelFilter>>,
+    /// The loggers of Kafka that a client has set. They are only listed, so that an operator finds what it has set.
+    java_loggers: BTreeMap<String, LevelFilter>,
     reload: Reload,
 }
 
@@ -68,7 +81,7 @@ impl Control {
             let (name, level) = directive.rsplit_once('=').unwrap_or((ROOT_LOGGER, directive));
             loggers.insert(name.trim().to_owned(), level.trim().parse().ok());
         }
-        Control { loggers, reload }
+        Control { loggers, java_loggers: BTreeMap::new(), reload }
     }
 
     /// The log level of a logger, which is that of the longest prefix of its name that has a level set.
@@ -79,13 +92,26 @@ impl Control {
     }
 
     fn change(&mut self, changes: &[(&str, Option<LevelFilter>)]) -> Result<(), String> {
-        let mut loggers = self.loggers.clone();
-        loggers.extend(changes.iter().map(|(name, level)| ((*name).to_owned(), *level)));
+        let (mut loggers, mut java_loggers) = (self.loggers.clone(), self.java_loggers.clone());
+        for &(name, level) in changes {
+            match (loggers.get_mut(name), level) {
+                (Some(own), _) => *own = level,
+                (None, Some(level)) => _ = java_loggers.insert(name.to_owned(), level),
+                (None, None) => _ = java_loggers.remove(name),
+            }
+            if java_loggers.len() > MAX_JAVA_LOGGERS {
+                return Err(format!(
+                    "At most {MAX_JAVA_LOGGERS} of Kafka's loggers can have a level; delete some first."
+                ));
+            }
+        }
         let directives = loggers.iter().filter_map(|(name, level)| {
+            let level =
+                java_loggers.get(AUTHORIZER_LOGGER).filter(|_| name == AUDIT_LOGGER).copied().or(*level);
             level.map(|level| if name == ROOT_LOGGER { level.to_string() } else { format!("{name}={level}") })
         });
         (self.reload)(&directives.collect::<Vec<_>>().join(","))?;
-        self.loggers = loggers;
+        (self.loggers, self.java_loggers) = (loggers, java_loggers);
         Ok(())
     }
 }
@@ -100,13 +126,23 @@ pub(crate) fn describe() -> Vec<(String, &'static str)> {
     let name_of = |level| LEVELS.iter().find(|(_, it)| *it == level).map_or("", |(name, _)| *name);
     match &*CONTROL.lock() {
         Some(control) => {
-            control.loggers.keys().map(|it| (it.clone(), name_of(control.effective(it)))).collect()
+            let own = control.loggers.keys().map(|it| (it.clone(), name_of(control.effective(it))));
+            own.chain(control.java_loggers.iter().map(|(it, level)| (it.clone(), name_of(*level)))).collect()
         }
         None => vec![(ROOT_LOGGER.to_owned(), name_of(LevelFilter::current()))],
     }
 }
 
-/// Sets the levels of loggers that [`describe`] lists, or removes them with `None`.
+/// Whether Kafka could have a logger of this name. Under Strimzi any name counts: there Kafka has every logger of the
+/// operator's file, and the operator restarts a broker that refuses one.
+pub(crate) fn is_java_logger(name: &str) -> bool {
+    let has_root = name.split('.').next().is_some_and(|it| JAVA_ROOTS.contains(&it));
+    (1..=MAX_NAME_BYTES).contains(&name.len())
+        && name.bytes().all(|it| it.is_ascii_graphic())
+        && (has_root || Deployment::current() == Deployment::Strimzi)
+}
+
+/// Sets the levels of Kafka's loggers and of those that [`describe`] lists, or removes them with `None`.
 pub(crate) fn change(changes: &[(&str, Option<LevelFilter>)]) -> Result<(), String> {
     match &mut *CONTROL.lock() {
         Some(control) => control.change(changes),

@@ -1,5 +1,6 @@
 //! Metrics and rate-limited logging, shared by every layer.
 
+pub(crate) mod advice;
 pub(crate) mod audit;
 pub(crate) mod counter;
 pub(crate) mod history;

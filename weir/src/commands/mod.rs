@@ -16,10 +16,10 @@ pub(crate) mod features;
 pub(crate) mod generate;
 pub(crate) mod group;
 #[cfg(feature = "broker")]
+pub(crate) mod image;
+#[cfg(feature = "broker")]
 pub(crate) mod log;
 pub(crate) mod plan;
-#[cfg(feature = "broker")]
-mod plan_container;
 mod plan_jvm;
 #[cfg(feature = "broker")]
 mod plan_metrics;

@@ -31,7 +31,7 @@ pub(crate) struct Arguments {
     format: String,
 }
 
-fn size(text: &str) -> Result<u64, &'static str> {
+pub(super) fn size(text: &str) -> Result<u64, &'static str> {
     weir_budget::parse_size(text).ok_or("write a whole number of bytes, or of MiB or GiB, such as 1536MiB")
 }
 
@@ -71,7 +71,10 @@ fn plan_server(arguments: &Arguments) -> Result<ExitCode, String> {
     }
     weir_broker::check_remote_store(&loaded.config).map_err(|error| error.to_string())?;
     let layout = match arguments.container_limit {
-        Some(bytes) => super::plan_container::fit(&loaded.config, bytes)?,
+        Some(bytes) => match weir_broker::fit_container(&loaded.config, bytes, 0)? {
+            fit if fit.note.level == NoteLevel::Warning => return Err(fit.note.text),
+            fit => fit.layout,
+        },
         None => plan_on_this_machine(&loaded.config)?,
     };
     if arguments.format == "json" {

@@ -26,6 +26,9 @@ pub(crate) struct Arguments {
     properties: PropertyArguments,
     #[command(flatten)]
     log: LogOptions,
+    /// Choose memory.budget.bytes for a container with this memory limit, as `weir plan --container-limit` does
+    #[arg(long, value_name = "SIZE", value_parser = super::plan::size)]
+    container_limit: Option<u64>,
     /// Exit code of a startup that a restart cannot fix, such as one with an invalid property
     #[arg(long, default_value_t = 1, value_name = "CODE", value_parser = clap::value_parser!(u8).range(1..))]
     config_error_exit_code: u8,
@@ -76,14 +79,13 @@ fn serve(arguments: &Arguments, logger: Logger, hang_up: HangUp, notifier: &Noti
     weir_broker::log_panics();
     let settings =
         Arc::new(Settings { properties: arguments.properties.clone(), at_startup: written, logger });
-    let (mut config, mut runtime) = plan(&loaded.config, 0)?;
+    let (mut config, mut can_grow, mut runtime) = plan(&loaded.config, arguments.container_limit, 0)?;
     let mut signals = runtime
         .block_on(async { Signals::install(hang_up) })
         .map_err(|error| Failure::transient(format!("cannot install signal handlers: {error}")))?;
     loop {
         let budget_bytes = config.memory_budget_bytes();
-        let is_lowered = budget_bytes < loaded.config.memory_budget_bytes();
-        match runtime.block_on(start_and_serve(&config, is_lowered, signals, &settings, notifier)) {
+        match runtime.block_on(start_and_serve(&config, can_grow, signals, &settings, notifier)) {
             Ok(Ended::BudgetTooSmall(kept)) => signals = kept,
             ended => {
                 // Dropping the runtime waits for its blocking threads.
@@ -92,8 +94,8 @@ fn serve(arguments: &Arguments, logger: Logger, hang_up: HangUp, notifier: &Noti
             }
         }
         drop(runtime);
-        // Each attempt has a larger budget, and that of the last one is the default.
-        (config, runtime) = plan(&loaded.config, budget_bytes + 1)?;
+        // Each attempt has a larger budget, and that of the last one cannot grow.
+        (config, can_grow, runtime) = plan(&loaded.config, arguments.container_limit, budget_bytes + 1)?;
     }
 }
 
@@ -106,15 +108,30 @@ fn log_notes<'a>(notes: impl Iterator<Item = &'a Note>) {
     }
 }
 
-/// Fits the default budget to the container, but not below `min_bytes`, and starts the threads of the resulting plan.
-fn plan(config: &BrokerConfig, min_bytes: u64) -> Result<(BrokerConfig, Runtime), Failure> {
-    let (config, fitted) = weir_broker::fit_default_budget(config, min_bytes);
+/// Fits the budget to the container, but not below `min_bytes`, and starts the threads of the resulting plan. Also returns
+/// whether another attempt could have a larger budget.
+fn plan(
+    config: &BrokerConfig,
+    container_limit: Option<u64>,
+    min_bytes: u64,
+) -> Result<(BrokerConfig, bool, Runtime), Failure> {
+    let (can_grow, config, fitted) = match container_limit {
+        Some(bytes) => {
+            let fit =
+                weir_broker::fit_container(config, bytes, min_bytes).map_err(Failure::misconfiguration)?;
+            (fit.can_grow, fit.config, Some(fit.note))
+        }
+        None => {
+            let (lowered, note) = weir_broker::fit_default_budget(config, min_bytes);
+            (lowered.memory_budget_bytes() < config.memory_budget_bytes(), lowered, note)
+        }
+    };
     log_notes(fitted.iter());
     let layout =
         weir_broker::plan_of(&config).map_err(|error| Failure::misconfiguration(error.to_string()))?;
     let runtime = weir_broker::runtime(&layout)
         .map_err(|error| Failure::transient(format!("cannot start the runtime: {error}")))?;
-    Ok((config, runtime))
+    Ok((config, can_grow, runtime))
 }
 
 /// How a server has ended without a failure.
@@ -126,7 +143,7 @@ enum Ended {
 
 async fn start_and_serve(
     config: &BrokerConfig,
-    is_lowered: bool,
+    can_grow: bool,
     signals: Signals,
     settings: &Arc<Settings>,
     notifier: &Notifier,
@@ -136,7 +153,7 @@ async fn start_and_serve(
     let (interrupt, interrupted) = oneshot::channel();
     let watch = tokio::spawn(watch_startup(signals, Arc::clone(settings), is_started, interrupt));
     let interrupted = async { drop(interrupted.await) };
-    let server = match Server::start_with_fitted_budget(config.clone(), is_lowered, interrupted).await {
+    let server = match Server::start_with_fitted_budget(config.clone(), can_grow, interrupted).await {
         Ok(server) => Some(server),
         Err(error @ ServerError::LoweredBudgetTooSmall) => {
             tracing::info!("{error}; starting again with a larger one");
@@ -147,7 +164,8 @@ async fn start_and_serve(
             return Ok(Ended::Stopped);
         }
         Err(error) => {
-            let reason = config.written().hide(&error.to_string());
+            let cause = error.denied_access(config).map(|it| format!("; {it}")).unwrap_or_default();
+            let reason = config.written().hide(&format!("{error}{cause}"));
             return Err(Failure { reason, is_misconfiguration: error.is_misconfiguration(config) });
         }
     };

@@ -13,7 +13,7 @@ use weir_metadata::properties::{
 use crate::commands::connection::read_text;
 
 const PREFIX: &str = "KAFKA_";
-const BITNAMI_PREFIX: &str = "KAFKA_CFG_";
+pub(super) const BITNAMI_PREFIX: &str = "KAFKA_CFG_";
 const CLUSTER_ID: &str = "CLUSTER_ID";
 const LOG_DIRS: [&str; 2] = [keys::LOG_DIRS.name, keys::LOG_DIR.name];
 
@@ -145,12 +145,12 @@ pub(super) fn log_dirs(environment: impl Iterator<Item = (OsString, OsString)>) 
     dirs
 }
 
-fn is_secret_file(name: &str) -> bool {
+pub(super) fn is_secret_file(name: &str) -> bool {
     SECRET_FILES.iter().any(|(known, _)| *known == name)
 }
 
 /// The property that a variable sets, if any.
-fn property_of(name: &str, value: &str) -> Option<String> {
+pub(super) fn property_of(name: &str, value: &str) -> Option<String> {
     let when_set = |property: &str| (!value.is_empty()).then(|| property.to_owned());
     if [CLUSTER_ID, "KAFKA_CLUSTER_ID", "KAFKA_KRAFT_CLUSTER_ID"].contains(&name) {
         return when_set(keys::CLUSTER_ID.name);
@@ -175,6 +175,11 @@ fn property_of(name: &str, value: &str) -> Option<String> {
         }
         None => Some(dotted(rest)),
     }
+}
+
+/// The variable that sets a property.
+pub(super) fn variable_of(property: &str) -> String {
+    PREFIX.to_owned() + &property.replace('_', "__").replace('-', "___").replace('.', "_").to_uppercase()
 }
 
 /// Whether Kubernetes injected the variable for a service named `kafka` or `kafka-...`.
@@ -219,7 +224,7 @@ fn unescape(value: &str) -> Option<String> {
     Some(PropertySet::parse(text.as_bytes()).ok()?.get("value")?.value.clone())
 }
 
-fn on_all_interfaces(advertised: &str) -> String {
+pub(super) fn on_all_interfaces(advertised: &str) -> String {
     let bound = |listener: &str| match (listener.split_once("://"), listener.rsplit_once(':')) {
         (Some((name, _)), Some((_, port))) => format!("{name}://0.0.0.0:{port}"),
         _ => listener.to_owned(),

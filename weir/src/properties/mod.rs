@@ -3,6 +3,8 @@
 #[cfg(feature = "broker")]
 pub(crate) mod environment;
 #[cfg(feature = "broker")]
+pub(crate) mod image;
+#[cfg(feature = "broker")]
 mod load;
 #[cfg(feature = "broker")]
 mod older_paths;

@@ -9,6 +9,17 @@ use super::stored::IMAGE_DIRS;
 /// Mount points that machines have for reasons other than storing Kafka's data.
 const SYSTEM_MOUNTS: [&str; 4] = ["/", "/tmp", "/var", "/var/lib"];
 
+/// The mount points of this process that may be a container's volumes.
+pub(super) fn mounted() -> Vec<String> {
+    let mounts = std::fs::read("/proc/self/mountinfo").unwrap_or_default();
+    points(&String::from_utf8_lossy(&mounts)).map(str::to_owned).collect()
+}
+
+fn points(mountinfo: &str) -> impl Iterator<Item = &str> + Clone {
+    let points = mountinfo.lines().filter_map(|line| line.split(' ').nth(4));
+    points.filter(|point| point.starts_with('/') && !SYSTEM_MOUNTS.contains(point))
+}
+
 /// A warning for each volume at a Kafka image's data directory, for a server that writes to `log_dir` because
 /// nothing sets `log.dirs`.
 pub(super) fn unused(log_dir: &str) -> Vec<Note> {
@@ -18,11 +29,9 @@ pub(super) fn unused(log_dir: &str) -> Vec<Note> {
 }
 
 fn unused_among(mountinfo: &str, log_dir: &Path) -> Vec<Note> {
-    let points = mountinfo.lines().filter_map(|line| line.split(' ').nth(4));
-    let points = points.filter(|point| !SYSTEM_MOUNTS.contains(point) && !log_dir.starts_with(point));
+    let points = points(mountinfo).filter(|point| !log_dir.starts_with(point));
     let warning = |dir: &str| {
-        let point =
-            points.clone().find(|point| point.starts_with('/') && Path::new(dir).starts_with(point))?;
+        let point = points.clone().find(|point| Path::new(dir).starts_with(point))?;
         let text = format!(
             "a volume is mounted at {point}, where a Kafka image keeps its data, but this server writes to {}, NOT to that \
              volume; to use it, set KAFKA_LOG_DIRS={dir} and move any data there",

@@ -78,7 +78,13 @@ pub(crate) async fn probe(
                 "no controller was reached within {property}={limit_ms} ({reasons}). {advice}"
             ));
         } else if logged.is_none_or(|at| at.elapsed() >= LOG_EVERY) {
-            tracing::warn!("waiting for the controllers ({reasons})");
+            let hint = match controllers.len() == 1 && !config.is_combined_node() {
+                true => {
+                    "; if that node is weir with both roles, it is a standalone server until it has kafka.controller.enable=true"
+                }
+                false => "",
+            };
+            tracing::warn!("waiting for the controllers ({reasons}){hint}");
             logged = Some(Instant::now());
         }
         tokio::time::sleep(ROUND_PAUSE).await;

@@ -371,6 +371,14 @@ impl<C: Coordinator> Runtime<C> {
         counts
     }
 
+    /// Whether a shard could not be loaded, and a larger budget is the remedy.
+    pub(crate) fn lacks_memory(&self) -> bool {
+        let property = weir_metadata::properties::keys::MEMORY_BUDGET_BYTES.name;
+        self.all()
+            .into_iter()
+            .any(|slot| slot.lock().failure.as_ref().is_some_and(|it| it.contains(property)))
+    }
+
     /// Unloads every shard, because the coordinator's internal topic no longer exists.
     pub(crate) fn unload_all(&self) {
         let slots: Vec<_> = self.slots.write().drain().map(|(_, slot)| slot).collect();

@@ -64,6 +64,17 @@ impl StoredState {
         let state = State { image: &self.image, node: &self.node, charged_segments: self.charged_segments };
         state.check(layout, Demand::WithEvictable).is_ok()
     }
+
+    /// Whether the plan holds the least that this node must load: a cluster member coordinates only the groups of the
+    /// partitions that it leads, and idle state can be evicted.
+    pub(in crate::server) fn fits_barely(&self, layout: &Layout) -> bool {
+        let mut node = self.node.clone();
+        if node.is_member {
+            (node.coordinator_bytes, node.evictable_id_bytes) = (node.led_group_bytes, 0);
+        }
+        let state = State { image: &self.image, node: &node, charged_segments: self.charged_segments };
+        state.check(layout, Demand::Pinned).is_ok()
+    }
 }
 
 fn has_partitions(log_dir: &Path) -> bool {
