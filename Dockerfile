@@ -41,14 +41,15 @@ RUN mkdir -p /usr/share/man/man1 \
     && ln -sf bash /bin/sh
 
 FROM system AS base
-COPY --from=build /src/target/release/weir /src/packaging/entrypoint.sh /src/packaging/healthcheck.sh /usr/local/bin/
+# Without --chmod, the scripts would keep the modes that the umask gave the clone.
+COPY --from=build --chmod=755 /src/target/release/weir /src/packaging/entrypoint.sh /src/packaging/healthcheck.sh /usr/local/bin/
 # Images with a JVM, such as the one for Strimzi, copy the agent from here.
 COPY --from=agent /agent/target/weir-agent.jar /usr/share/weir/
 USER 1000
 VOLUME /var/lib/weir
 EXPOSE 9092 9404
-# The start period allows for a long recovery, and ends with the first check that passes.
-HEALTHCHECK --interval=10s --timeout=10s --retries=6 --start-period=1h CMD ["healthcheck.sh"]
+# A user's own health check inherits the start period, and fails only after it.
+HEALTHCHECK --interval=10s --timeout=10s --retries=6 --start-period=2m CMD ["healthcheck.sh"]
 ENTRYPOINT ["entrypoint.sh"]
 
 FROM ${KAFKA_IMAGE} AS kafka
@@ -59,15 +60,16 @@ COPY --from=kafka /opt/kafka/libs /opt/kafka/libs
 COPY --from=kafka /opt/kafka/LICENSE /opt/kafka/NOTICE /opt/kafka/
 COPY --from=kafka /opt/kafka/bin /opt/kafka/bin
 COPY --from=kafka --chown=1000:0 /opt/kafka/config /opt/kafka/config
-COPY --from=build /src/target/release/weir /src/packaging/entrypoint.sh /src/packaging/healthcheck.sh /usr/local/bin/
-COPY --from=build /src/packaging/kafka-image /etc/kafka/docker
+COPY --from=build --chmod=755 /src/target/release/weir /src/packaging/entrypoint.sh /src/packaging/healthcheck.sh /usr/local/bin/
+COPY --from=build --chmod=755 /src/packaging/kafka-image /etc/kafka/docker
+RUN /etc/kafka/docker/install.sh
 COPY --from=agent /agent/target/weir-agent.jar /usr/share/weir/
 # Commands that were written for Bitnami's image name the tools without their directory.
 ENV KAFKA_HOME=/opt/kafka PATH=$PATH:/opt/kafka/bin
 USER 1000
 VOLUME /var/lib/weir
 EXPOSE 9092 9404
-HEALTHCHECK --interval=10s --timeout=10s --retries=6 --start-period=1h CMD ["/etc/kafka/docker/healthcheck.sh"]
+HEALTHCHECK --interval=10s --timeout=10s --retries=6 --start-period=2m CMD ["/etc/kafka/docker/healthcheck.sh"]
 ENTRYPOINT ["entrypoint.sh"]
 
 # The default target has no JVM.

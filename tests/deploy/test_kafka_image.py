@@ -192,7 +192,7 @@ def test_data_in_the_directory_of_the_released_images_stays_in_use(test):
         podman.enter()
         server = Published(9092)
         # This is the command that those images ran, and they ignored the file.
-        node = start_single(podman, *volumes, variables=SINGLE_NODE, arguments=["weir", "server"])
+        node = start_single(podman, *volumes, "--entrypoint=weir", variables=SINGLE_NODE, arguments=["server"])
         topic = topic_of(test, server)
         written = fill(server, topic, 10)
         for more in ([], [file]):

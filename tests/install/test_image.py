@@ -4,6 +4,7 @@ import ctypes
 import json
 import os
 import re
+import shutil
 import socket
 
 import pytest
@@ -125,3 +126,16 @@ def test_the_health_check_passes_only_while_the_broker_is_ready(test):
         contains(problem(server.http), "not ready", "starting")
         server.kill()
     test.prove("it passes for a serving broker, and gives the reason for a stopped or a starting one")
+
+
+def test_a_clone_for_windows_has_scripts_that_run(test):
+    source = test.scratch / "source"
+    shutil.copytree(PACKAGING, source / "packaging", ignore=shutil.ignore_patterns("__pycache__"))
+    shutil.copy(brokers.ROOT / ".gitattributes", source)
+    for command in ("init -q", "add .", "-c core.autocrlf=true checkout-index --all --prefix=clone/"):
+        test.run("git", "-C", source, *command.split())
+    files = [it for it in (source / "clone/packaging").rglob("*") if it.is_file()]
+    equal((bool(files), [it.name for it in files if b"\r\n" in it.read_bytes()]), (True, []), "whether there are files, and those with CRLF")
+    copies = re.findall(r"(?m)^COPY .*/src/packaging.*", (brokers.ROOT / "Dockerfile").read_text())
+    check(copies and all("--chmod=755" in it for it in copies), "a script keeps the mode of the clone")
+    test.prove(f"{len(files)} files keep their line ends, and the Dockerfile sets the scripts' modes")
