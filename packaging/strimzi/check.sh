@@ -6,7 +6,9 @@ set -euo pipefail
 source /opt/weir/settings.sh
 
 [ -e "$HEAP_OPTIONS_FILE" ] || refuse "no node has started in this container; run the check in a broker's pod"
+[ -n "$(property process.roles)" ] || refuse "this broker uses ZooKeeper, so it keeps running Kafka; migrate to KRaft first" 3
 [[ $(property process.roles) = *broker* ]] || refuse "this node is only a controller, so it keeps running Kafka"
 refuse_unsupported 3
 choose_arguments
+log_settings >/dev/null
 exec weir plan --takeover "$STRIMZI_FILE" "${arguments[@]}" "$@"

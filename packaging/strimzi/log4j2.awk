@@ -1,10 +1,12 @@
-# Reads a Log4j 2 properties file, and prints one line with weir's log levels, its log format, and Log4j's monitorInterval.
+# Reads a properties file of Log4j 1 or 2, and prints one line with weir's log levels, its log format, and Log4j's monitorInterval.
 # The levels are those of the root logger, of Kafka's authorizer, and of loggers with weir's names.
 
 # Returns the value of a key, or that of the file's own property if the value refers to one.
-function value_of(key, value) {
+function value_of(key, value, name) {
   value = settings[key]
-  return value ~ /^\$\{[^}]*\}$/ ? settings["property." substr(value, 3, length(value) - 3)] : value
+  if (!match(value, /^\$\{[^}]*\}/)) return value
+  name = substr(value, 3, RLENGTH - 3)
+  return (("property." name) in settings ? settings["property." name] : settings[name]) substr(value, RLENGTH + 1)
 }
 
 # Returns weir's name for a logger's level, or nothing. Log4j also accepts the short form `logger.x = LEVEL, appender`.
@@ -26,15 +28,21 @@ function level_of(logger, level) {
 }
 
 END {
-  levels = level_of("rootLogger") != "" ? level_of("rootLogger") : "info"
+  levels = level_of("rootLogger") != "" ? level_of("rootLogger") : level_of("log4j.rootLogger")
+  if (levels == "") levels = "info"
   format = "text"
   for (i = 1; i <= count; i++) {
     key = keys[i]
     value = value_of(key)
     if (key ~ /^appender\..*\.layout\.type$/ && value ~ /^Json/) format = "json"
-    if (key !~ /^logger\.[^.]+\.name$/) continue
+    if (key ~ /^log4j\.appender\..*\.layout$/ && tolower(value) ~ /json/) format = "json"
+    if (key ~ /^log4j\.logger\./) {
+      value = substr(key, length("log4j.logger.") + 1)
+      level = level_of(key)
+    } else if (key ~ /^logger\.[^.]+\.name$/) {
+      level = level_of(substr(key, 1, length(key) - length(".name")))
+    } else continue
     if (value == "kafka.authorizer.logger") value = "weir::audit"
-    level = level_of(substr(key, 1, length(key) - length(".name")))
     if (value ~ /^weir[a-z0-9_:]*$/ && level != "") levels = levels "," value "=" level
   }
   print levels, format, (value_of("monitorInterval") ~ /^[0-9]+$/ ? value_of("monitorInterval") + 0 : 0)

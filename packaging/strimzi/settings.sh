@@ -2,7 +2,7 @@
 # Translates the settings that Strimzi gives to Kafka into weir's arguments. start.sh and check.sh source this file.
 
 STRIMZI_FILE=/tmp/strimzi.properties
-LOG4J_FILE=/opt/kafka/custom-config/log4j2.properties
+export WEIR_DEPLOYMENT=strimzi
 HEAP_OPTIONS_FILE=/tmp/weir-heap-options
 
 say() {
@@ -24,6 +24,7 @@ property() {
 # Usage: refuse_unsupported EXIT_CODE
 refuse_unsupported() {
   local reasons=() authorizer reason
+  [[ ${WEIR_ENABLED:-true} =~ ^(true|false)$ ]] || reasons+=("WEIR_ENABLED is '$WEIR_ENABLED'; set it to true or false")
   if [ -n "$(property client.quota.callback.class)" ]; then
     reasons+=("cannot load a quota plug-in; set spec.kafka.quotas.type to kafka")
   fi
@@ -57,7 +58,8 @@ kafka_heap_bytes() {
 choose_arguments() {
   local heap_bytes http_host=127.0.0.1
   heap_bytes=$(kafka_heap_bytes) || refuse "java refuses the heap size in jvmOptions: $(<"$HEAP_OPTIONS_FILE")"
-  if [[ ${KAFKA_JMX_EXPORTER_ENABLED-} = true || $(property prometheus.metrics.reporter.listener.enable) = true ]]; then
+  # Strimzi 0.45 sets the second variable.
+  if [[ ${KAFKA_JMX_EXPORTER_ENABLED-} = true || ${KAFKA_METRICS_ENABLED-} = true || $(property prometheus.metrics.reporter.listener.enable) = true ]]; then
     http_host=
   fi
   [ -z "$(property http.listener)" ] || say "http.listener is ignored, because the probes and the operator expect port 9404"
@@ -75,5 +77,10 @@ choose_arguments() {
 
 # Prints the value of logging.level, the log format, and the seconds between two checks of Log4j's file.
 log_settings() {
-  awk -f /opt/weir/log4j2.awk "$LOG4J_FILE"
+  local file
+  # Kafka 4 has the first file, and Kafka 3.9 the second.
+  for file in /opt/kafka/custom-config/log4j{2,}.properties /dev/null; do
+    [[ ! -f $file || ! -r $file ]] || break
+  done
+  awk -f /opt/weir/log4j2.awk "$file"
 }

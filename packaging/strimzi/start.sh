@@ -32,18 +32,15 @@ follow_log_levels() {
 [ "${1-}" = "$STRIMZI_FILE" ] || exec "$0.original" "$@"
 # Strimzi's start script computes the heap, so check.sh would not find it in the container's environment.
 echo "${KAFKA_HEAP_OPTS-}" >"$HEAP_OPTIONS_FILE"
+[ -n "$(property process.roles)" ] || say "this broker uses ZooKeeper, so it keeps running Kafka; migrate to KRaft first"
 [[ $(property process.roles) = *broker* ]] || exec "$0.original" "$@"
-case ${WEIR_ENABLED:-true} in
-  true) ;;
-  false) exec "$0.original" "$@" ;;
-  *) refuse "WEIR_ENABLED is '$WEIR_ENABLED'; set it to true or false" ;;
-esac
+[ "${WEIR_ENABLED-}" != false ] || exec "$0.original" "$@"
 
 refuse_unsupported 1
 say "starting in place of Kafka; to run Kafka, restore the image or set WEIR_ENABLED=false for this node pool"
 [ "${STRIMZI_JMX_ENABLED-}" != true ] || say "spec.kafka.jmxOptions has no effect, because weir has no JMX; use metricsConfig"
 choose_arguments
-read -r levels format interval_seconds < <(log_settings) || refuse "cannot read $LOG4J_FILE"
+read -r levels format interval_seconds < <(log_settings)
 write_properties "$levels"
 if ((interval_seconds > 0)); then follow_log_levels & fi
 exec weir server "$WEIR_FILE" "${arguments[@]}" --log-format "$format" "${@:2}"

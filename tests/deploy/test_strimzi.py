@@ -10,6 +10,7 @@ import pytest
 
 from deploy.strimzi_pods import LOG4J, Nodes, base_image, host, with_weir
 from deploy.test_broker_state import ask, state
+from install.program import Container
 from weirtest import brokers, frames, wire
 from weirtest.kit import WAIT, Failed, check, equal, wait_until
 from weirtest.podman import Podman, image
@@ -127,6 +128,8 @@ STARTS = [
     ("", {"KAFKA_HEAP_OPTS": "-Xmx2x"}, 1, ["java refuses the heap size", "!server"]),
     ("process.roles=broker,controller", {"KAFKA_HEAP_OPTS": "-Xmx4g"}, 0, ["kafka.controller.enable=true", f"heap.bytes={1024 * MIB}"]),
     ("process.roles=broker,controller\nkafka.controller.heap.bytes=1", {"KAFKA_HEAP_OPTS": "-Xmx4g"}, 0, ["!--override kafka.controller.heap"]),
+    ("", {"KAFKA_METRICS_ENABLED": "true"}, 0, ["http.listener=:9404"]),
+    ("process.roles=", {}, 0, ["uses ZooKeeper", "Kafka starts with"]),
     ("prometheus.metrics.reporter.listener.enable=true", {}, 0, ["http.listener=:9404"]),
     ("http.listener=:1\nlogging.level=trace", {"STRIMZI_JMX_ENABLED": "true"}, 0, ["http.listener is ignored", "has no JMX", "!level=warn"]),
     ("authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", {}, 0, ["logging.level=warn", "--log-format json"]),
@@ -207,6 +210,12 @@ def test_the_start_script_translates_or_refuses_each_setting(test):
             output = done.stdout + done.stderr
             wrong = [text for text in texts if (text.removeprefix("!") in output) == text.startswith("!")]
             equal((done.returncode, wrong), (code, []), f"{properties} {variables}:\n{output}")
+        (config / "log4j.properties").write_text("log4j.rootLogger=ERROR, CONSOLE\n")
+        for removed, level in (("log4j2.properties", "error"), ("log4j.properties", "info")):
+            (config / removed).unlink()
+            said = podman("exec", "--interactive", name, "sh", "-c", start, stdin="process.roles=broker\n")
+            check(f"logging.level={level}" in said, said)
+        equal(podman.attempt("exec", "--env=WEIR_ENABLED=no", name, "/opt/weir/check.sh").returncode, 3, "the check of a pod that cannot start")
     test.prove(f"{len(STARTS)} settings of heap, roles, metrics, logging and plug-ins")
 
 
@@ -224,6 +233,8 @@ def test_the_build_refuses_an_unsuitable_base(test):
 def test_log4j_settings_become_log_levels(test):
     cases = {
         "": "info text 0",
+        "a.level=WARN\nlog4j.rootLogger=${a.level}, CONSOLE\nlog4j.logger.kafka=TRACE": "warn text 0",
+        "log4j.logger.kafka.authorizer.logger=DEBUG, A\nlog4j.appender.A.layout=a.JSONEventLayoutV1": "info,weir::audit=debug json 0",
         "rootLogger.level = WARN\r\nmonitorInterval=30\r\n": "warn text 30",
         "rootLogger = Debug, console\n#rootLogger.level=OFF\n!appender.a.layout.type=JsonLayout": "debug text 0",
         "rootLogger.level=INFO\n  rootLogger.level : ALL\nappender.a.layout.type JsonTemplateLayout": "trace json 0",
@@ -236,3 +247,23 @@ def test_log4j_settings_become_log_levels(test):
         done = subprocess.run(["awk", "-f", SCRIPTS / "log4j2.awk"], input=text, capture_output=True, text=True, check=True)
         equal(done.stdout.strip(), expected, repr(text))
     test.prove("levels, the format and the reload interval, in each of Log4j's spellings")
+
+
+@pytest.mark.parametrize("deployment", ["strimzi", ""])
+def test_the_loggers_that_the_operator_sets_on_kafka_3_9_are_listed_up_to_a_bound(test, deployment):
+    client = Container(test, {"WEIR_DEPLOYMENT": deployment}).wire()
+
+    def listed():
+        described = client.call("DescribeConfigs", resources=[{"type": 8, "name": "1", "keys": None}], synonyms=False)
+        return {it["name"]: it["value"] for it in described["resources"][0]["configs"]}
+
+    # The operator sets each logger of its file, and gives the root's level to every other that the broker lists.
+    wanted = dict.fromkeys(listed(), "WARN") | {
+        "kafka": "INFO", "org.apache.zookeeper": "INFO", "kafka.network.RequestChannel$": "WARN", "kafka.server.KafkaApis": "FATAL",
+        "state.change.logger": "TRACE", "kafka.authorizer.logger": "INFO"}
+    equal((client.alter("1", wanted, kind=8)[0], listed()), (0, wanted), "the error and the levels")
+    equal(client.alter("1", {"my.Plugin": "INFO"}, kind=8)[0], 0 if deployment else 40, "the error for a name that Kafka does not have")
+    many = {f"kafka.{it:0194}": "INFO" for it in range(250 - bool(deployment))}
+    equal([client.alter("1", it, kind=8)[0] for it in (many, {"kafka.more": "INFO"}, {"kafka." + "a" * 195: "INFO"})], [0, 42, 40], "the errors")
+    check(many.items() <= listed().items() and "kafka.more" not in listed(), "the list is wrong at its bound")
+    test.prove("a second reconciliation finds nothing to change, and the 257th logger is refused")
