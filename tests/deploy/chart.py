@@ -5,13 +5,14 @@ import json
 from weirtest import brokers
 
 CHART = brokers.ROOT / "packaging" / "helm" / "weir"
+RELEASED_CHART = brokers.ROOT / "tests/compat/chart-997fa519.tgz"
 
 
-def arguments(test, verb, namespace, values, release="weir"):
+def arguments(test, verb, namespace, values, release="weir", chart=CHART):
     """Helm's arguments for the chart. The values are in a file, where Helm reads every number as a float."""
     file = test.scratch / f"{test.name('values')}.json"
     file.write_text(json.dumps(values, ensure_ascii=False))
-    return [verb, release, CHART, "--namespace", namespace, "--values", file]
+    return [verb, release, chart, "--namespace", namespace, "--values", file]
 
 
 def domain(namespace):

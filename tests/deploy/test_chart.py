@@ -38,6 +38,10 @@ SERVICE_MONITOR = {
 WRONG = [
     ({"image": ""}, "image is required"),
     ({"replicas": 2}, "a quorum of two"),
+    ({"replicas": 1, "brokers": 1}, "brokers needs a quorum"),
+    ({"racks": ["a"], "rackLabel": "zone"}, "keep one of them"),
+    ({"formatVolume": "weir-0"}, "/formatVolume"),
+    ({"brokers": 1, "externalListeners": [listener()]}, "brokers is 1"),
     ({"replicas": 0}, "/replicas"),
     ({"memory": "2G"}, "/memory"),
     ({"memroy": "2Gi"}, "memroy"),
@@ -131,6 +135,7 @@ def check_cluster(test, api, namespace):
 
     api.helm(*arguments(test, "upgrade", namespace, {**SECURED, "memory": "4Gi", "config": {"log.retention.ms": 10**12}}))
     equal(properties(api, namespace)["log.retention.ms"], str(10**12), "a large number")
+    equal(properties(api, namespace)["kafka.controller.heap.bytes"], str(512 << 20), "the controller's heap in 4 GiB")
     test.prove("a secured cluster is installed and upgraded; its Services, monitor and budget select the right pods")
 
 
@@ -153,6 +158,29 @@ def check_destructive_changes(test, api, namespace):
     test.prove("another quorum or cluster id is refused by helm upgrade, and by the API server after helm template")
 
 
+def check_a_pod_that_is_down(test, api):
+    namespace = api.namespace("down", "restricted")
+    api.helm(*arguments(test, "install", namespace, CLUSTER))
+    wait_pods(api, namespace, 3)
+
+    def upgrade(down, **changes):
+        for index in range(3):
+            status = {"phase": "Running", "conditions": [{"type": "Ready", "status": str(index != down)}]}
+            api.call("PATCH", api.path("v1", "Pod", namespace, f"weir-{index}") + "/status", {"status": status})
+        done = api.helm(*arguments(test, "upgrade", namespace, CLUSTER | {"brokers": 2} | changes), ok=False)
+        wait_until(lambda: (it := stateful_set(api, namespace))["status"].get("observedGeneration") == it["metadata"]["generation"], "the revision")
+        return done.stderr if done.returncode else ""
+
+    template = stateful_set(api, namespace)["spec"]["template"]
+    check("updateStrategy=OnDelete and delete weir-0" in upgrade(0, memory="3Gi"), "a roll begins while weir-0 is down")
+    equal(upgrade(0, formatVolume="weir-0-0123abcd"), "", "the error of values that restart no pod")
+    equal(stateful_set(api, namespace)["spec"]["template"], template, "the pod template with more brokers and formatVolume")
+    equal(upgrade(1, memory="3Gi", updateStrategy="OnDelete"), "", "the error of the advised upgrade")
+    check("weir-1 is not ready" in upgrade(1, memory="3Gi"), "a roll resumes while weir-1 is down")
+    equal(upgrade(2, memory="4Gi"), "", "the error of a roll that begins with the pods that are down")
+    test.prove("an upgrade is refused only if it would stop a ready pod while another is down")
+
+
 @pytest.mark.seconds(15)
 def test_install_and_upgrade(test):
     with ApiServer(test.scratch, controllers=["statefulset"]) as api:
@@ -162,3 +190,4 @@ def test_install_and_upgrade(test):
         namespace = api.namespace("cluster", "restricted")
         check_cluster(test, api, namespace)
         check_destructive_changes(test, api, namespace)
+        check_a_pod_that_is_down(test, api)

@@ -10,7 +10,7 @@ import pytest
 from confluent_kafka import Consumer, KafkaError, TopicPartition
 from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic
 
-from deploy.chart import arguments, domain
+from deploy.chart import CHART, arguments, domain
 from weirtest import brokers, history, wire
 from weirtest.certificates import Authority
 from weirtest.kit import WAIT, check, equal, wait_until
@@ -32,7 +32,7 @@ TEXT = " é😀 \\t\t{{ .Values }} $(POD_NAME)\nlog.dirs=/tmp #"
 class Release:
     """The chart in a restricted namespace, with Secrets as cert-manager and kubectl make them."""
 
-    def __init__(self, test, pods, **values):
+    def __init__(self, test, pods, chart=CHART, **values):
         self.test, self.pods, self.api, self.authority = test, pods, pods.api, Authority(test.scratch)
         self.values = {"tls": {"secretName": "tls"}, "sasl": {"secretName": "users"}, "minReadySeconds": 0, **values}
         self.bootstrap = f"{BOOTSTRAP}:9092"
@@ -41,12 +41,12 @@ class Release:
         self.api.namespace(NAMESPACE, "restricted")
         self.api.secret(NAMESPACE, "users", PASSWORDS)
         self.identity = self.renew_certificate()
-        self.helm("install")
+        self.helm("install", chart)
         pods.enter()
 
-    def helm(self, verb, **changes):
+    def helm(self, verb, chart=CHART, **changes):
         self.values |= changes
-        self.api.helm(*arguments(self.test, verb, NAMESPACE, self.values))
+        self.api.helm(*arguments(self.test, verb, NAMESPACE, self.values, chart=chart))
 
         def is_observed():
             found = self.api.get("StatefulSet", NAMESPACE, "weir", "apps/v1")
@@ -141,10 +141,13 @@ def test_a_standalone_server(test):
         release.check_no_secret_shows()
         equal(budget_mib(first), 64, "the budget in 256 MiB")
 
-        release.helm("upgrade", memory="3Gi")
+        release.helm("upgrade", memory="3Gi", racks=["a"], sasl={"secretName": "users", "mechanisms": ["PLAIN", "SCRAM-SHA-512"]})
         second = pods.wait_ready(NAMESPACE, "weir-0", after=first)
         equal((first.exit_code, budget_mib(second)), (0, 1024), "the old pod's exit code, and the budget in 3 GiB")
         producer.grows()
+        check("load" in release.admin(**{"sasl.mechanism": "SCRAM-SHA-512"}).list_topics(timeout=WAIT).topics, "SCRAM lacks the Secret's user")
+        release.check_login_fails(**{"sasl.mechanism": "SCRAM-SHA-512", "sasl.password": "hunter2"})
+        equal([it.rack for it in admin.describe_cluster().result(WAIT).nodes], ["a"], "the rack")
         count = release.verify(producer)
         equal([line for pod in pods.all for line in pod.logs().splitlines() if " WARN " in line and "login" not in line], [], "the warnings")
 

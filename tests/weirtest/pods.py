@@ -199,6 +199,8 @@ class Pod:
                        f"{self.name} stops")
         self.exit_code = process.wait(WAIT)
         self._set_ready(False)
+        if spec.get("restartPolicy") == "Never":
+            pods.api.request("PATCH", f"{self.path}/status", {"status": {"phase": "Failed" if self.exit_code else "Succeeded"}})
         while not self.deleted.wait(TICK_SECONDS):
             if pods.closing.is_set():
                 return

@@ -1,6 +1,6 @@
 apiVersion: v2
 name: weir
-description: Kafka with bounded memory, as one standalone server or a cluster of combined nodes
+description: Kafka with bounded memory, as one standalone server or a cluster of combined nodes and brokers
 type: application
 version: 0.4.0
 appVersion: 0.4.0

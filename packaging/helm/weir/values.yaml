@@ -4,13 +4,27 @@ imagePullPolicy: IfNotPresent
 # For example [{name: registry-login}].
 imagePullSecrets: []
 
-# 1 for a standalone server, or 3 or more for a cluster. Every node of a cluster votes, so choose an odd number.
+# 1 for a standalone server, or 3 or more for a cluster. These pods are brokers that also vote, so choose an odd number.
 # This value and clusterId cannot change after the installation.
 replicas: 1
 # 22 characters, as from `kafka-storage.sh random-uuid`. By default, the id is derived from the namespace and the name.
 clusterId: ""
 
+# How many more pods a cluster has that are only brokers, and run no JVM. Their numbers and node ids follow those of the quorum.
+# A change restarts no pod. `helm upgrade` refuses to remove a broker that still has replicas.
+brokers: 0
+
+# Each pod's rack is this label of its machine, such as topology.kubernetes.io/zone. The chart adds a ClusterRole that may get
+# nodes, and spreads the pods over the label's values unless topologySpreadConstraints is set.
+rackLabel: ""
+# Or the racks in the order of the pods, repeated as needed, if you place the pods yourself, as with local volumes.
+racks: []
+
+# A pod that refuses to start on an empty volume logs a value for this. It lets that one volume be formatted, and restarts no pod.
+formatVolume: ""
+
 # Each pod's memory request and limit, in Mi or Gi. weir derives its budget from it; see `weir plan --container-limit`.
+# A controller's heap is an eighth of it, from 256 MiB to 4 GiB, unless config has kafka.controller.heap.bytes.
 memory: 2Gi
 # Each pod's CPU request. There is no CPU limit, because a throttled broker misses its heartbeats.
 cpu: 500m
@@ -31,13 +45,14 @@ sasl:
   # A Secret with one key for each user, whose value is the password. It turns on SASL on all Kafka listeners.
   # The pods read it at startup.
   secretName: ""
-  # The mechanisms for clients. PLAIN has the users of the Secret, and one of them adds SCRAM users with `weir user create`.
+  # The mechanisms for clients. Each has the users of the Secret. A SCRAM password from `weir user create` takes precedence.
   mechanisms: [PLAIN]
   # The only users that the inter-broker and controller listeners accept. The nodes of a cluster log in as the first.
   # To change their password, upgrade three times: to [old, new], to [new, old], and to [new].
   nodeUsers: [weir-node]
 
 # Listeners for clients outside Kubernetes. Each has a Service and an address for every pod, and the same TLS and SASL as port 9092.
+# After changing the address of a pod that is only a broker, delete that pod.
 externalListeners: []
 #  - name: external
 #    type: LoadBalancer          # or NodePort, or ClusterIP behind your own proxy

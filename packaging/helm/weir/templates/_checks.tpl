@@ -15,6 +15,12 @@
 {{- if and (ne .Values.tls.clientAuth "none") (not .Values.tls.secretName) }}
   {{- fail "tls.clientAuth needs TLS: set tls.secretName" }}
 {{- end }}
+{{- if and (eq $replicas 1) (int .Values.brokers) }}
+  {{- fail "brokers needs a quorum, but replicas is 1, which is a standalone server: install a release with replicas=3" }}
+{{- end }}
+{{- if gt (list .Values.rackLabel .Values.racks (get (.Values.config | default dict) "broker.rack") | compact | len) 1 }}
+  {{- fail "rackLabel, racks and broker.rack in config each set the rack: keep one of them" }}
+{{- end }}
 {{- include "weir.checkUpgrade" . }}
 {{- include "weir.checkListeners" . }}
 {{- include "weir.checkConfig" . }}
@@ -25,7 +31,7 @@
 {{- $replicas := int .Values.replicas }}
 {{- with (lookup "v1" "ConfigMap" .Release.Namespace (include "weir.identityName" .)).data }}
   {{- if ne (int .replicas) $replicas }}
-    {{- fail (printf "replicas cannot change from %s to %d: the nodes are a fixed quorum, and another quorum could replace their metadata. Keep the value, or install a second release and copy the topics" .replicas $replicas) }}
+    {{- fail (printf "replicas cannot change from %s to %d: the nodes are a fixed quorum, and another quorum could replace their metadata. Keep the value, and %s" .replicas $replicas (ternary "install a second release for a cluster" "add or remove pods with the value brokers" (eq (int .replicas) 1))) }}
   {{- end }}
   {{- if ne .clusterId (include "weir.clusterId" $) }}
     {{- fail (printf "clusterId cannot change from %s to %s, because the volumes belong to that cluster: set clusterId to %s" .clusterId (include "weir.clusterId" $) .clusterId) }}
@@ -48,6 +54,31 @@
 {{- end }}
 {{- end }}
 
+{{/* Kubernetes replaces the pods from the highest number down, and does not look at those with a lower number. */}}
+{{- define "weir.checkRoll" -}}
+{{- $name := include "weir.name" . }}
+{{- $installed := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
+{{- if and $installed (gt (int .Values.replicas) 1) (ne .Values.updateStrategy "OnDelete") }}
+  {{- $changes := ne (dig "metadata" "annotations" "weir/pod-checksum" "" $installed) (include "weir.pod" . | sha256sum) }}
+  {{- $resumes := eq $installed.spec.updateStrategy.type "OnDelete" }}
+  {{- $down := "" }}
+  {{- range $id := until (min $installed.spec.replicas (include "weir.podCount" .) | int) }}
+    {{- $podName := printf "%s-%d" $name $id }}
+    {{- $pod := lookup "v1" "Pod" $.Release.Namespace $podName }}
+    {{- $isReady := false }}
+    {{- range dig "status" "conditions" list $pod }}
+      {{- $isReady = or $isReady (and (eq .type "Ready") (eq .status "True") (not $pod.metadata.deletionTimestamp)) }}
+    {{- end }}
+    {{- $isOld := ne (dig "metadata" "labels" "controller-revision-hash" "" $pod) (dig "status" "updateRevision" "" $installed) }}
+    {{- if not $isReady }}
+      {{- $down = $podName }}
+    {{- else if and $down (or $changes (and $resumes $isOld)) }}
+      {{- fail (printf "%s is not ready, and a rolling update would stop %s too: wait for it, or upgrade with updateStrategy=OnDelete and delete %s, then set updateStrategy back once all pods are ready" $down $podName $down) }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+{{- end }}
+
 {{- define "weir.checkListeners" -}}
 {{- $replicas := int .Values.replicas }}
 {{- $names := list "client" "internal" "controller" "http" }}
@@ -57,8 +88,8 @@
     {{- fail (printf "externalListeners: the name %s is already in use; choose another" .name) }}
   {{- end }}
   {{- $names = append $names .name }}
-  {{- if ne (len .addresses) $replicas }}
-    {{- fail (printf "externalListeners: %s has %d addresses, but replicas is %d; give each pod one address" .name (len .addresses) $replicas) }}
+  {{- if ne (len .addresses) (include "weir.podCount" $ | int) }}
+    {{- fail (printf "externalListeners: %s has %d addresses, but replicas is %d and brokers is %d; give each pod one address" .name (len .addresses) $replicas (int $.Values.brokers)) }}
   {{- end }}
   {{- if and .loadBalancerSourceRanges (ne .type "LoadBalancer") }}
     {{- fail (printf "externalListeners: %s has loadBalancerSourceRanges, which only the type LoadBalancer enforces" .name) }}

@@ -44,3 +44,13 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | 
 {{- define "weir.address" -}}
 {{ ternary (printf "[%s]" .host) .host (contains ":" .host) }}:{{ int .port }}
 {{- end }}
+
+{{/* The number of all pods. They are in one StatefulSet, because two would each replace a pod at the same time. */}}
+{{- define "weir.podCount" -}}
+{{ add (int .Values.replicas) (int .Values.brokers) }}
+{{- end }}
+
+{{/* The pods' service account. It is empty if they need none. */}}
+{{- define "weir.serviceAccount" -}}
+{{ .Values.serviceAccountName | default (ternary "" (include "weir.name" .) (empty .Values.rackLabel)) }}
+{{- end }}

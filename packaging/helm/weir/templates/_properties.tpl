@@ -67,6 +67,10 @@
 {{- if gt (int .Values.replicas) 1 }}
   {{- /* With these defaults, a topic stays writable while one pod restarts. A new pod may wait long for the volumes of the others. */}}
   {{- $all = dict "default.replication.factor" 3 "min.insync.replicas" 2 "initial.broker.registration.timeout.ms" 900000 }}
+  {{- $mib := mulf (regexFind "[0-9.]+" .Values.memory) (ternary 1024 1 (hasSuffix "Gi" .Values.memory)) | int }}
+  {{- if and (gt $mib 2048) (not (contains "_KAFKA_CONTROLLER_HEAP_BYTES" (toJson .Values.extraEnv))) }}
+    {{- $_ := set $all "kafka.controller.heap.bytes" (div $mib 8 | min 4096 | mul 1048576) }}
+  {{- end }}
 {{- end }}
 {{- range $name, $value := .Values.config }}
   {{- $_ := set $all $name $value }}
@@ -111,11 +115,14 @@
 
 {{/* The value of advertised.listeners for each pod, one on each line. */}}
 {{- define "weir.advertisedListeners" -}}
-{{- range $id := until (int .Values.replicas) }}
+{{- range $id := until (include "weir.podCount" . | int) }}
   {{- $host := printf "%s-%d.%s" (include "weir.name" $) $id (include "weir.domain" $) }}
   {{- printf "CLIENT://%s:9092" $host }}
   {{- if gt (int $.Values.replicas) 1 }}
-    {{- printf ",INTERNAL://%s:9091,CONTROLLER://%s:9093" $host $host }}
+    {{- printf ",INTERNAL://%s:9091" $host }}
+    {{- if lt $id (int $.Values.replicas) }}
+      {{- printf ",CONTROLLER://%s:9093" $host }}
+    {{- end }}
   {{- end }}
   {{- range $.Values.externalListeners }}
     {{- printf ",%s://%s" (upper .name) (include "weir.address" (index .addresses $id)) }}
