@@ -25,3 +25,10 @@ jobs:
           init-shell: none
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE" && rustup component add clippy rustfmt
       - run: .ci/run
+  # The tests replace the Dockerfile's build stages and base images, and this job uses the real ones.
+  images:
+    runs-on: ubuntu-latest
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v4
+      - run: packaging/images.sh target/images

@@ -1,4 +1,4 @@
-# For a tag such as v0.3.0, builds the packages and attaches them to a draft release, which a maintainer then publishes.
+# For a tag such as v0.3.0, builds the packages and images, and attaches them to a draft release, which a maintainer then publishes.
 name: release
 on:
   push:
@@ -27,16 +27,28 @@ jobs:
           name: packages
           path: target/dist
           if-no-files-found: error
+  images:
+    runs-on: ubuntu-latest
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v4
+      - run: packaging/images.sh target/images
+      - uses: actions/upload-artifact@v4
+        with:
+          name: images
+          path: target/images
+          if-no-files-found: error
   # Only this job may write to the repository, and it runs no code of the project or of its dependencies.
   draft:
-    needs: build
+    needs: [build, images]
     runs-on: ubuntu-latest
     permissions:
       contents: write
     steps:
       - uses: actions/download-artifact@v4
         with:
-          name: packages
+          merge-multiple: true
+      - run: sha256sum weir-image-* >>SHA256SUMS
       - run: gh release create "$GITHUB_REF_NAME" --draft --verify-tag --title "weir ${GITHUB_REF_NAME#v}" --notes "See CHANGELOG.md." ./*
         env:
           GH_REPO: ${{ github.repository }}
