@@ -7,8 +7,8 @@ use weir_jvm::Supervisor;
 use weir_metadata::image::{NO_LEADER, Partition};
 
 use crate::broker::Broker;
-use crate::server::{Shortage, shortage};
 use crate::telemetry::advice::local_advice;
+use crate::telemetry::shortage::{SHORTAGE, Shortage};
 
 /// Remembers that the broker has caught up.
 ///
@@ -48,7 +48,8 @@ fn check_state(broker: &Broker) -> Result<(), Cow<'static, str>> {
     ];
     let lacks_memory =
         all.groups.lacks_memory() || all.transactions.lacks_memory() || all.share_states.lacks_memory();
-    match shortage().filter(|it| it.budget_bytes >= broker.layout().plan.limit) {
+    let shortage = SHORTAGE.lock().clone();
+    match shortage.filter(|it| it.budget_bytes >= broker.layout().plan.limit) {
         Some(Shortage { text, .. }) if lacks_memory || is_member => Err(format!("memory: {text}\n").into()),
         _ if lacks_memory => {
             let text = "the stored groups and transactions do not fit; raise memory.budget.bytes";

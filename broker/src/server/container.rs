@@ -7,7 +7,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use weir_budget::PlanError;
 use weir_metadata::image::MetadataImage;
 use weir_metadata::properties::{BrokerConfig, Note, NoteLevel, keys};
@@ -17,6 +16,7 @@ use super::{children, plan_of};
 use crate::broker::Broker;
 use crate::plan::{ChildPlan, Layout};
 use crate::runtime::machine;
+use crate::telemetry::shortage::{SHORTAGE, Shortage};
 use crate::telemetry::{advice, progress};
 
 const MIB: u64 = 1 << 20;
@@ -142,22 +142,6 @@ impl<'a> Sizing<'a> {
             },
         }
     }
-}
-
-/// The stored state needs a larger budget than its container allows.
-#[derive(Clone)]
-pub(crate) struct Shortage {
-    /// The budget that is too small.
-    pub(crate) budget_bytes: u64,
-    /// Names the container limit that is enough.
-    pub(crate) text: String,
-}
-
-/// What the last [`fit_container`] found. It is global, as the container's limit is.
-static SHORTAGE: Mutex<Option<Shortage>> = Mutex::new(None);
-
-pub(crate) fn shortage() -> Option<Shortage> {
-    SHORTAGE.lock().clone()
 }
 
 /// The result of [`fit_container`].

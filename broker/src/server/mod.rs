@@ -70,7 +70,6 @@ pub use self::container::{
     ContainerFit, check_memory_limit, fit_container, fit_default_budget, largest_plan, memory_limit_bytes,
     stored_children,
 };
-pub(crate) use self::container::{Shortage, shortage};
 pub use self::descriptors::raise_descriptor_limit;
 pub use self::error::ServerError;
 pub use self::java_providers::{is_provider_misconfigured, query_java_providers};

@@ -15,6 +15,7 @@ pub(crate) mod quorum;
 pub(crate) mod range;
 pub(crate) mod rate;
 pub(crate) mod replication;
+pub(crate) mod shortage;
 pub(crate) mod times;
 
 use std::collections::BTreeMap;
