@@ -87,7 +87,7 @@ def test_log_levels(test):
         server.said_soon("DEBUG", "connection closed")
         equal(client.alter("1", {"root": "INFO", "weir_storage": "TRACE"}, BROKER_LOGGER)[0], 0, "two loggers")
         expected = {"root": "INFO", "weir_broker": "INFO", "weir_storage": "TRACE", "weir_storage::log::cleaner": "TRACE"}
-        for config in ({"root": "WARN", "kafka.controller": "INFO"}, {"root": "LOUD"}):
+        for config in ({"root": "WARN", "no.such.logger": "INFO"}, {"root": "LOUD"}):
             equal(client.alter("1", config, BROKER_LOGGER)[0], INVALID_CONFIG, config)
         equal(delete(client, BROKER_LOGGER, "1", "weir_storage", validate=True), 0, "validation only")
         levels = described(client, BROKER_LOGGER)
