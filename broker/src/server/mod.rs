@@ -67,7 +67,8 @@ use crate::telemetry::progress;
 pub use self::budget::startup_plan;
 pub use self::config::plan_of;
 pub use self::container::{
-    check_memory_limit, fit_default_budget, largest_plan, memory_limit_bytes, stored_children,
+    ContainerFit, check_memory_limit, fit_container, fit_default_budget, largest_plan, memory_limit_bytes,
+    stored_children,
 };
 pub use self::descriptors::raise_descriptor_limit;
 pub use self::error::ServerError;

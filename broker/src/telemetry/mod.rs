@@ -1,5 +1,6 @@
 //! Metrics and rate-limited logging, shared by every layer.
 
+pub(crate) mod advice;
 pub(crate) mod audit;
 pub(crate) mod counter;
 pub(crate) mod history;
@@ -14,6 +15,7 @@ pub(crate) mod quorum;
 pub(crate) mod range;
 pub(crate) mod rate;
 pub(crate) mod replication;
+pub(crate) mod shortage;
 pub(crate) mod times;
 
 use std::collections::BTreeMap;
