@@ -5,6 +5,7 @@ use std::cmp::Reverse;
 use super::client_response::{Response, check_protocol, has_small_responses, response, wrong_protocol};
 use super::consumer_fetch::{Fetches, is_consumer};
 use super::explanation::{Explanation, Share};
+use super::fixes::Reduction;
 use super::known_owner;
 use super::model::{Model, Shortage};
 use super::owner::{self, Owner};
@@ -15,7 +16,6 @@ use super::{
 use crate::evidence::{MemoryKind, Metric, OutOfMemory, ThreadRole, as_bytes};
 use crate::jvm_plan::{JvmPlan, JvmTerm};
 use crate::known_owners::Area;
-use crate::pattern::{groups, pattern};
 use crate::report::holders::percent;
 
 /// Network threads per listener that suffice for most brokers; this is Kafka's default.
@@ -359,14 +359,13 @@ fn thread_cache(
     // in use.
     let most = remedies.first().and_then(|cap| cap.frees_bytes).or(used).unwrap_or(u64::MAX);
     if let Some((plan, settings)) = plan.as_ref().zip(facts.settings()) {
-        let others = fixes::shrink_plan(plan, &settings.value, fixes::largest_request(facts))
-            .into_iter()
-            .chain(fewer_network_threads(plan, failure));
-        remedies.extend(others.map(|remedy| {
+        let others =
+            fixes::shrink_plan(plan, &settings.value, fixes::largest_request(facts)).into_iter().chain(
+                fewer_network_threads(plan, failure).map(|remedy| Reduction { remedy, transfer_bytes: None }),
+            );
+        remedies.extend(others.map(|Reduction { remedy, transfer_bytes }| {
             // A limit on transfers frees only the buffers that exceed it.
-            let limit = groups(pattern!(r"max\.bytes=(\d+)"), &remedy.action.en);
-            let measured =
-                dump.zip(limit).and_then(|(dump, [limit])| Some(above(dump.heap, limit.parse().ok()?)));
+            let measured = dump.zip(transfer_bytes).map(|(dump, limit)| above(dump.heap, limit));
             let frees = remedy.frees_bytes.map(|bytes| bytes.min(most).min(measured.unwrap_or(most)));
             remedy.frees(frees)
         }));

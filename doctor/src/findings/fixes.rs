@@ -154,9 +154,20 @@ pub(super) fn limit_requests(settings: &ServerProperties, size: u64, largest: Op
     }
 }
 
+/// A fix that lowers a broker's worst case of direct memory.
+pub(super) struct Reduction {
+    pub(super) remedy: Remedy,
+    /// The size to which the fix limits a transfer; `None` if it removes threads instead.
+    pub(super) transfer_bytes: Option<u64>,
+}
+
 /// Recommends fewer remote log readers, smaller fetches and smaller requests, each with the worst-case direct memory that it
 /// saves.
-pub(super) fn shrink_plan(plan: &JvmPlan, settings: &ServerProperties, largest: Option<u64>) -> Vec<Remedy> {
+pub(super) fn shrink_plan(
+    plan: &JvmPlan,
+    settings: &ServerProperties,
+    largest: Option<u64>,
+) -> Vec<Reduction> {
     let number = |name: &str| u64::try_from(settings.number(name).value).unwrap_or(0);
     let saved = |role: ThreadRole, size: u64| {
         let terms = plan.terms.iter().filter(|term| term.role == role);
@@ -164,14 +175,16 @@ pub(super) fn shrink_plan(plan: &JvmPlan, settings: &ServerProperties, largest: 
             .map(|term| term.threads.saturating_mul(term.each_bytes.saturating_sub(size)))
             .fold(0, u64::saturating_add)
     };
-    let mut remedies = Vec::new();
+    let mut reductions = Vec::new();
+    let mut add = |transfer_bytes, remedy| reductions.push(Reduction { remedy, transfer_bytes });
     if let Some(readers) = plan.terms.iter().find(|term| term.role == ThreadRole::RemoteLogReader) {
         let (now, each) = (readers.threads, human(readers.each_bytes));
         let fetch = present_size(settings, "fetch.max.bytes");
         // Recommend as many remote log readers as fit in an eighth of the direct memory limit, but at least the default
         // number.
         let fewer = (plan.limit_bytes / 8 / readers.each_bytes.max(1)).max(DEFAULT_READERS);
-        remedies.push(
+        add(
+            None,
             Remedy::new(
                 text!(
                     "set remote.log.reader.threads={fewer} (now {now})",
@@ -185,7 +198,8 @@ pub(super) fn shrink_plan(plan: &JvmPlan, settings: &ServerProperties, largest: 
                 "每减少一个线程最多释放 {each}；读取分层数据的消费者要等更久"
             )),
         );
-        remedies.push(
+        add(
+            Some(TRANSFER_BYTES),
             Remedy::new(
                 text!(
                     "set fetch.max.bytes={TRANSFER_BYTES} ({fetch})",
@@ -202,8 +216,8 @@ pub(super) fn shrink_plan(plan: &JvmPlan, settings: &ServerProperties, largest: 
         .filter(|safe| *safe < now && settings.has_all_listeners())
         .unwrap_or(TRANSFER_BYTES);
     let freed = saved(ThreadRole::Network, size).saturating_add(saved(ThreadRole::RequestHandler, size));
-    remedies.push(limit_requests(settings, size, largest).frees(Some(freed).filter(|_| size < now)));
-    remedies.retain(|remedy| remedy.frees_bytes.is_some());
-    remedies.sort_by_key(|remedy| std::cmp::Reverse(remedy.frees_bytes));
-    remedies
+    add(Some(size), limit_requests(settings, size, largest).frees(Some(freed).filter(|_| size < now)));
+    reductions.retain(|it| it.remedy.frees_bytes.is_some());
+    reductions.sort_by_key(|it| std::cmp::Reverse(it.remedy.frees_bytes));
+    reductions
 }

@@ -48,7 +48,10 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
         .failures(MemoryKind::Direct)
         .any(|(_, failure)| matches!(Owner::of(failure), Owner::ThreadCache | Owner::Unknown));
     let near = facts.pool_used.as_ref().is_some_and(|pool| pool.value >= limit.value.0 / 10 * 7);
-    let mut remedies = fixes::shrink_plan(&plan, &settings.value, fixes::largest_request(facts));
+    let mut remedies: Vec<_> = fixes::shrink_plan(&plan, &settings.value, fixes::largest_request(facts))
+        .into_iter()
+        .map(|it| it.remedy)
+        .collect();
     for remedy in &mut remedies {
         remedy.frees_bytes =
             remedy.frees_bytes.min(Some(plan.limit_bytes)).filter(|_| !facts.assumes_listeners());
