@@ -94,6 +94,14 @@ pub(super) fn filler(found: &Measured<'_>, holder: &Holder) -> Option<Explanatio
     })
 }
 
+pub(super) fn check_size(method: &str) -> Remedy {
+    let check = text!(
+        "check the size that {method} allocates; if it is right, raise -Xmx",
+        "检查 {method} 申请的大小；若无误，则提高 -Xmx"
+    );
+    Remedy::new(check, true)
+}
+
 /// Says what an allocation that was too large for the free heap was for, and how to shrink it.
 pub(super) fn too_large(found: &Measured<'_>, thread: &FailedThread) -> Explanation {
     let (model, failure) = (found.model, as_logged(thread));
@@ -112,14 +120,10 @@ pub(super) fn too_large(found: &Measured<'_>, thread: &FailedThread) -> Explanat
             vec![fixes::inspect_heap()],
         );
     };
-    let check = text!(
-        "check the size that {method} allocates; if it is right, raise -Xmx",
-        "检查 {method} 申请的大小；若无误，则提高 -Xmx"
-    );
     let mut remedies =
         known_owner::by_stack(model, Area::Heap, &failure).map_or(Vec::new(), |known| known.remedies);
     remedies.retain(|fix| *fix != fixes::inspect_heap());
-    remedies.push(Remedy::new(check, true));
+    remedies.push(check_size(method));
     let callers = Text::verbatim(callers[..callers.len().min(3)].join(" ← "));
     Explanation::new(text!("It was made in {callers}.", "该分配发生在 {callers}。"; callers), remedies)
         .and(subject(thread))

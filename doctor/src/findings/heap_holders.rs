@@ -30,6 +30,19 @@ fn is_fixed(holder: &Holder) -> bool {
     KnownHolder::of(holder).is_fixed && (holder.key() == "cleaner" || holder.bytes <= MAX_FIXED_BYTES)
 }
 
+/// Whether a holder may be an application's fixed data, such as a catalog. One dump cannot tell that from a leak.
+fn may_be_constant(holder: &Holder) -> bool {
+    !holder.was_growing && KnownHolder::of(holder).id == "unknown" && !is_kafka(&holder.field)
+}
+
+/// Extends fix 1, which is for `holder`, with the fix that applies if that holder is innocent.
+fn add_alternative(found: &mut Explanation, holder: &Holder, other: &Remedy) {
+    let Some(fix) = found.remedies.first_mut() else { return };
+    let field = short_step(holder.application_field.as_ref().unwrap_or(&holder.field));
+    let (action, other) = (&fix.action, &other.action);
+    fix.action = text!("{action}; if {field} does not grow, {other}", "{action}；若 {field} 并未增长，则{other}"; action, other);
+}
+
 /// The heap dump that is most relevant to the failure, with what holds its heap and the maximum heap size.
 pub(super) struct Measured<'a> {
     pub(super) model: &'a Model<'a>,
@@ -178,18 +191,27 @@ impl<'a> Measured<'a> {
         }
     }
 
-    /// The caveat for blaming a holder although an eighth of the heap was free and the allocation's size is unknown.
-    fn doubt(&self, thread: &FailedThread) -> Option<Explanation> {
+    /// Adds the failed allocation as a candidate if its size is unknown, and an eighth of the heap was or may have been free.
+    fn doubt(&self, found: Explanation, thread: &FailedThread) -> Explanation {
+        let share = if self.is_least { 16 } else { 8 };
         let is_open = self.heap.is_complete
             && thread.requested_bytes.is_none()
-            && self.free_bytes()?
-                >= (self.max_bytes? / if self.is_least { 16 } else { 8 }).max(RESERVE_BYTES)
-            && !self.suspect()?.was_growing;
-        let method = short_step(thread.callers().next().filter(|_| is_open)?);
-        Some(Explanation::says(text!(
+            && self
+                .max_bytes
+                .is_none_or(|max| self.holders.free_bytes(max) >= (max / share).max(RESERVE_BYTES));
+        let suspect = self.suspect().filter(|holder| is_open && !holder.was_growing);
+        let Some((suspect, method)) = suspect.zip(thread.callers().next().map(short_step)) else {
+            return found;
+        };
+        let cause = text!(
             "Another candidate is one large allocation in {method}, whose size the dump does not show.",
             "另一个候选原因是 {method} 中的某一次大分配，转储中没有它的大小。"
-        )))
+        );
+        let mut found = found.and(Some(Explanation::says(cause)));
+        if may_be_constant(suspect) {
+            add_alternative(&mut found, suspect, &heap_allocation::check_size(&method));
+        }
+        found
     }
 
     fn by_allocation(&self, thread: &FailedThread) -> Explanation {
@@ -283,6 +305,16 @@ impl<'a> Measured<'a> {
                 fixes,
             )));
         }
+        if let Some(rival) =
+            others.clone().find(|other| may_be_constant(first) && !is_fixed(other) && !other.is_lost())
+            && let Some(fix) = heap_fixes::of(self, KnownHolder::of(rival), Some(rival)).remedies.first()
+        {
+            add_alternative(&mut found, first, fix);
+            found = found.and(Some(Explanation::says(text!(
+                "Each is only a candidate: weir doctor --compare with an earlier dump shows which one grows.",
+                "它们都只是候选原因：用 weir doctor --compare 与更早的转储比较，即可看出哪个在增长。"
+            ))));
+        }
         for holder in [first].into_iter().chain(others) {
             let (path, bytes) = (path(holder), exact(holder.bytes));
             found.evidence.push(self.proof(text!("{path}: {bytes} bytes", "{path}：{bytes} 字节")));
@@ -355,7 +387,7 @@ pub(super) fn explain(model: &Model<'_>, logged: Option<&OutOfMemory>) -> Option
         {
             return None;
         }
-        (None, None) => found.by_holder().and(found.doubt(thread)),
+        (None, None) => found.doubt(found.by_holder(), thread),
     };
     Some(explanation.and(Some(found.space())))
 }

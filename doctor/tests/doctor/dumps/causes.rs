@@ -163,6 +163,23 @@ fn a_holder_in_a_heap_with_some_space_gets_a_caveat() {
 }
 
 #[test]
+fn a_leak_beside_a_larger_catalog_is_in_the_first_fix() {
+    let (mut jvm, _) = shop(7);
+    let carts = jvm.filled(4 * MIB);
+    jvm.root("app/Carts", "open", carts);
+    expect(&jvm.failed(&[MAIN], 0), &["only a candidate", "if Shop.catalog does not grow, bound Carts.open"]);
+    expect(&shop(11).0.failed(&[MAIN], 0), &["fix bound Shop.catalog", "!candidate", "!does not grow"]);
+}
+
+#[test]
+fn in_a_heap_of_unknown_size_the_allocation_is_in_the_first_fix() {
+    let mut jvm = Jvm::new(8);
+    let catalog = jvm.filled(4 * MIB);
+    jvm.root("app/Shop", "catalog", catalog);
+    expect(&jvm.failed(&[MAIN], 0), &["Another candidate", "does not grow, check the size that Main.main"]);
+}
+
+#[test]
 fn what_is_allocated_at_startup_is_the_cause_only_if_nothing_else_is() {
     for (heap_mib, leak, frame, fix) in [
         (12, 0, ("org/apache/kafka/StripedReplicaPlacer", "place"), "fix correct the number of partitions"),
