@@ -20,6 +20,8 @@ MIB = 1 << 20
 TIMEOUT_S = 600
 # The Kafka release and the collector for each JDK.
 PLATFORMS = {17: ("3.9.2", "Serial"), 25: ("4.4.0", "G1")}
+# Kafka 4.4 refuses this request with POLICY_VIOLATION, so its heap does not fill.
+FIXED_IN_KAFKA = {("mistyped_partitions", 25)}
 IN_CI = {("session_map", 25), ("executor_queue", 17), ("consumer_fetches", 25)}
 
 
@@ -235,7 +237,7 @@ def check_more_evidence(check: Callable[..., None], dump: Path, report: dict) ->
 @pytest.mark.timeout(3 * TIMEOUT_S)
 @pytest.mark.xdist_group("doctor-heap-fixes")
 @pytest.mark.parametrize("kind, jdk", [pytest.param(kind, jdk, id=f"{kind.name}-{jdk}", marks=[] if (kind.name, jdk) in IN_CI else pytest.mark.full)
-                                       for kind in KINDS for jdk in PLATFORMS])
+                                       for kind in KINDS for jdk in PLATFORMS if (kind.name, jdk) not in FIXED_IN_KAFKA])
 def test_the_dump_names_the_holder_and_fix_1_ends_the_failure(classes, bootstrap, scratch, check, pytestconfig, kind, jdk):
     dump = Attempt(kind, jdk, scratch / "before").run(classes, bootstrap)
     check("the load exhausts the heap", dump)
