@@ -71,7 +71,7 @@ pub(super) fn find(model: &Model<'_>) -> Vec<Finding> {
     }
     // Kafka requires at least 1 MiB of dedupe buffer for each log cleaner thread.
     let small = (facts.setting("log.cleaner.threads") << 20).max(16 << 20);
-    let title = if settings.is_some_and(|found| !found.value.number(SIZE).is_default) {
+    let title = if !facts.assumes(SIZE) {
         text!(
             "The log cleaner's dedupe buffer of {size_text} bytes does not fit in the heap",
             "日志清理器 {size_text} 字节的映射放不进堆"
@@ -101,7 +101,7 @@ pub(super) fn find(model: &Model<'_>) -> Vec<Finding> {
                 ),
                 true,
             )
-            .frees(size.checked_sub(small))
+            .frees(size.checked_sub(small).filter(|_| !facts.assumes(SIZE)))
             .caution(text!("a smaller buffer cleans fewer keys per pass", "映射越小，每轮能清理的键越少")),
         ],
     }]
@@ -116,8 +116,9 @@ mod tests {
         let log = "java.lang.OutOfMemoryError: Java heap space\n\tat java.base/java.nio.ByteBuffer.allocate(ByteBuffer.java:363)\n\
                    \tat org.apache.kafka.storage.internals.log.SkimpyOffsetMap.<init>(SkimpyOffsetMap.java:1)\n";
         let found = one("cleaner-map", &[log, "-XX:MaxHeapSize=134217728\n"]).unwrap();
+        assert_eq!((found.remedies[0].frees_bytes, found.evidence.len()), (None, 2));
+        let found = one("cleaner-map", &[log, "log.dirs=/data\nlisteners=PLAINTEXT://:9092\n"]).unwrap();
         assert_eq!(found.remedies[0].frees_bytes, Some(134_217_728 - (16 << 20)));
-        assert_eq!(found.evidence.len(), 2);
         assert!(one("cleaner-map", &["java.lang.OutOfMemoryError: Java heap space\n"]).is_none());
     }
 }

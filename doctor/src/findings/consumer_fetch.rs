@@ -31,7 +31,9 @@ pub(super) struct Fetches {
     pub(super) fetch: u64,
     brokers: u64,
     /// Whether the value of `fetch.max.bytes` comes from the evidence and not from the default.
-    is_given: bool,
+    pub(super) is_given: bool,
+    /// Whether `worst` rests on a default or on the assumed number of brokers.
+    pub(super) is_assumed: bool,
     /// Whether one of the consumer's fetch size settings is above its default.
     is_raised: bool,
     formula: Text,
@@ -57,15 +59,18 @@ impl Fetches {
             {
                 Some((file, line, value)) => {
                     evidence.push(facts.proof(file, line, format!("{name}={value}")));
-                    (value, format!("{name}={value}").into())
+                    (value, true, format!("{name}={value}").into())
                 }
-                None => {
-                    (default, text!("{name}={default} (default assumed)", "{name}={default}（假定为默认值）"))
-                }
+                None => (
+                    default,
+                    false,
+                    text!("{name}={default} (default assumed)", "{name}={default}（假定为默认值）"),
+                ),
             }
         };
-        let (fetch, fetch_text) = setting("fetch.max.bytes", DEFAULT_FETCH_BYTES);
-        let (partition, partition_text) = setting("max.partition.fetch.bytes", DEFAULT_PARTITION_BYTES);
+        let (fetch, is_given, fetch_text) = setting("fetch.max.bytes", DEFAULT_FETCH_BYTES);
+        let (partition, is_partition_given, partition_text) =
+            setting("max.partition.fetch.bytes", DEFAULT_PARTITION_BYTES);
         let count = |gauge| details.gauges.get(&gauge).map(|found| found.value).filter(|count| *count > 0);
         let (brokers, brokers_text) = match count(Gauge::Brokers) {
             Some(brokers) => (brokers, text!("{brokers} brokers", "{brokers} 个 Broker")),
@@ -87,9 +92,12 @@ impl Fetches {
             "{brokers_text} × {fetch_text} 与 {partitions_text} × {partition_text} 中的较小者";
             brokers_text, fetch_text, partitions_text, partition_text
         );
-        let is_given = evidence.iter().any(|proof| proof.says.en.starts_with("fetch.max.bytes"));
+        let is_assumed = match worst == brokers.saturating_mul(fetch) {
+            true => !is_given || count(Gauge::Brokers).is_none(),
+            false => !is_partition_given,
+        };
         let is_raised = fetch > DEFAULT_FETCH_BYTES || partition > DEFAULT_PARTITION_BYTES;
-        Self { worst, fetch, brokers, is_given, is_raised, formula, evidence }
+        Self { worst, fetch, brokers, is_given, is_assumed, is_raised, formula, evidence }
     }
 
     /// Whether a consumer's fetches alone can explain a full heap. If the settings are only assumed, they must do so beyond
@@ -110,10 +118,12 @@ impl Fetches {
     pub(super) fn lower(&self, model: &Model<'_>, failed: Option<u64>) -> Option<Remedy> {
         // Limit a consumer's fetches to an eighth of the heap, to leave space for decompression and for the prefetched
         // response.
+        let has_brokers = model.details.gauges.contains_key(&Gauge::Brokers);
         let in_heap = model.sizes.heap.map(|heap| heap / 8 / self.brokers);
         let in_direct = model.sizes.direct.map(|limit| limit / 4);
         let fitting = in_heap.into_iter().chain(in_direct).min().unwrap_or(SMALL_FETCH_BYTES);
-        let smaller = fitting.min(self.fetch / 4).clamp(DEFAULT_PARTITION_BYTES, DEFAULT_FETCH_BYTES);
+        let most = if self.is_given { self.fetch / 4 } else { 2 * SMALL_FETCH_BYTES };
+        let smaller = fitting.min(most).clamp(DEFAULT_PARTITION_BYTES, DEFAULT_FETCH_BYTES);
         if smaller >= self.fetch
             || self.is_one_batch(failed)
             || in_direct.is_some_and(|room| room < smaller / 2)
@@ -124,8 +134,14 @@ impl Fetches {
             "set fetch.max.bytes={smaller} in the consumer",
             "在消费者中设置 fetch.max.bytes={smaller}"
         );
-        let is_known =
-            failed.is_none() && self.is_given && model.details.gauges.contains_key(&Gauge::Brokers);
+        // Without the number of brokers, the fix states for how many its value is right.
+        let action = match model.sizes.heap.filter(|_| !has_brokers).map(|heap| heap / 8 / smaller) {
+            Some(brokers @ 2..) => {
+                text!("{action}, which suits up to {brokers} brokers", "{action}，适用于至多 {brokers} 个 Broker"; action)
+            }
+            _ => action,
+        };
+        let is_known = failed.is_none() && has_brokers && !self.is_assumed;
         let frees = self.worst.checked_sub(self.brokers.saturating_mul(smaller)).filter(|_| is_known);
         Some(Remedy::new(action, true).frees(frees).caution(text!(
             "max.poll.records does not limit what is fetched, and a larger batch is still returned whole",
@@ -184,7 +200,7 @@ pub(super) fn find(model: &Model<'_>, blame: Option<Blame>) -> Option<Finding> {
     let is_guess = blame.is_some() && !fetches.are_candidate(model);
     let remedies = [fetches.lower(model, requested), fetches.bound(requested)];
     let remedies = remedies.into_iter().flatten().filter(|_| !is_excluded && !is_guess).collect();
-    let Fetches { worst, formula, evidence, .. } = fetches;
+    let Fetches { worst, formula, evidence, is_assumed, .. } = fetches;
     let (worst, formula) = match requested.filter(|size| *size > worst && decode_size(*size).is_none()) {
         Some(size) => (
             size,
@@ -192,20 +208,31 @@ pub(super) fn find(model: &Model<'_>, blame: Option<Blame>) -> Option<Finding> {
         ),
         None => (worst, formula),
     };
-    let evidence: Vec<_> =
+    let mut evidence: Vec<_> =
         failures.iter().map(|(file, failure)| facts.failure_proof(*file, failure)).chain(evidence).collect();
     let (size, bytes) = (human(worst), exact(worst));
-    (!evidence.is_empty()).then(|| Finding {
+    let file = evidence.last()?.file.clone();
+    let mut title = text!(
+        "Each consumer can buffer {size} ({bytes} bytes): {formula}",
+        "每个消费者最多缓冲 {size}（{bytes} 字节）：{formula}"; formula
+    );
+    // The title of a warning can become the headline.
+    if is_large && is_assumed {
+        evidence.push(Proof { file, line: 0, says: title });
+        title = text!(
+            "Each consumer can buffer fetch.max.bytes from every broker, which may fill the heap",
+            "每个消费者可为每个 Broker 缓冲 fetch.max.bytes，可能占满堆"
+        );
+    }
+    Some(Finding {
         id: "consumer-fetch-memory",
         severity: if is_large { Severity::Warning } else { Severity::Note },
-        title: text!(
-            "Each consumer can buffer {size} ({bytes} bytes): {formula}",
-            "每个消费者最多缓冲 {size}（{bytes} 字节）：{formula}"; formula
-        ),
+        title,
         cause: text!(
             "A consumer fetches from all brokers in parallel. Decompression, an oversized first batch and other consumers \
              in the same JVM add to this; a broker's own fetch.max.bytes can lower it.",
-            "消费者同时向所有 Broker 拉取。解压、超大的首个批次以及同一 JVM 中的其他消费者还要另算；Broker 自身的 fetch.max.bytes 可能使其更小。"),
+            "消费者同时向所有 Broker 拉取。解压、超大的首个批次以及同一 JVM 中的其他消费者还要另算；Broker 自身的 fetch.max.bytes 可能使其更小。"
+        ),
         evidence,
         remedies,
     })

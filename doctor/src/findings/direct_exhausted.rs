@@ -153,7 +153,7 @@ fn explain(
     let tight = shortage.filter(|it| it.requested > it.limit / 2 && decode_size(it.requested).is_none());
     if let Some(shortage) = tight {
         let place = found.remedies.iter().take_while(|fix| **fix != fixes::take_dump()).count();
-        found.remedies.insert(place, fixes::raise_direct_limit(model, needed(facts, failure, shortage)));
+        found.remedies.insert(place, raise_limit(model, failure, shortage));
     } else if (facts.max_cached_buffer().is_some() && found.remedies.len() <= 1 && full.is_none())
         || matches!(Owner::of(failure), Owner::Netty | Owner::Code(_))
     {
@@ -169,20 +169,26 @@ fn explain(
     found
 }
 
-/// The direct memory limit needed if all threads that can make an allocation like the failed one do so at once, plus a
-/// quarter to spare.
-fn needed(facts: &Facts<'_>, failure: &OutOfMemory, shortage: Shortage) -> u64 {
-    let threads = match failure.role {
+/// Recommends the direct memory limit needed if all threads that can make an allocation like the failed one do so at once,
+/// plus a quarter to spare.
+fn raise_limit(model: &Model<'_>, failure: &OutOfMemory, shortage: Shortage) -> Remedy {
+    let pools: &[&str] = match failure.role {
         // Count both thread pools, because a network thread reads a request and a request handler writes its batch.
-        ThreadRole::Network | ThreadRole::RequestHandler => {
-            facts.setting("num.network.threads").saturating_add(facts.setting("num.io.threads"))
-        }
-        ThreadRole::RemoteLogReader => facts.setting("remote.log.reader.threads"),
-        // A consumer reads from its sockets in two threads: the application's thread and its heartbeat thread.
-        _ => 2,
+        ThreadRole::Network | ThreadRole::RequestHandler => &["num.network.threads", "num.io.threads"],
+        ThreadRole::RemoteLogReader => &["remote.log.reader.threads"],
+        _ => &[],
     };
+    if pools.iter().any(|name| model.facts.assumes(name)) {
+        let (size, pools) = (human(shortage.requested), pools.join(" + "));
+        return fixes::raise_direct_limit_by(&text!(
+            "{size} for each thread ({pools})",
+            "每个线程 {size}（{pools}）"
+        ));
+    }
+    // A consumer reads from its sockets in two threads: the application's thread and its heartbeat thread.
+    let threads = pools.iter().map(|name| model.facts.setting(name)).reduce(u64::saturating_add).unwrap_or(2);
     let bytes = shortage.requested.saturating_mul(threads).saturating_add(shortage.held);
-    bytes.saturating_add(bytes / 4)
+    fixes::raise_direct_limit(model, bytes.saturating_add(bytes / 4))
 }
 
 /// Explains a transfer that cannot fit in the direct memory limit, whatever else the pool holds.
@@ -206,13 +212,19 @@ fn too_large(model: &Model<'_>, failure: &OutOfMemory, shortage: Shortage) -> Ex
         remedies.extend(Fetches::of(model).lower(model, Some(shortage.requested)));
     }
     remedies.extend(window_for(facts, failure));
-    remedies.push(fixes::raise_direct_limit(model, needed(facts, failure, shortage)));
+    remedies.push(raise_limit(model, failure, shortage));
     let each = shortage.limit / 2 / facts.setting("num.network.threads").max(1);
     let smaller = match failure.role {
-        ThreadRole::Network if each > CAP_BYTES => {
-            let settings = facts.settings().map(|settings| settings.value.clone()).unwrap_or_default();
-            Some(fixes::limit_requests(&settings, each, Some(shortage.requested)))
+        ThreadRole::Network if each <= CAP_BYTES => None,
+        ThreadRole::Network if facts.assumes("num.network.threads") => {
+            let set = text!(
+                "set socket.request.max.bytes to {half} divided by num.network.threads",
+                "把 socket.request.max.bytes 设为 {half} 除以 num.network.threads",
+                half = human(shortage.limit / 2)
+            );
+            Some(fixes::rejecting(set, Some(shortage.requested)))
         }
+        ThreadRole::Network => Some(fixes::limit_requests(facts, each, Some(shortage.requested))),
         ThreadRole::ReplicaFetcher => Some(lower("replica.fetch.response.max.bytes")),
         ThreadRole::RemoteLogReader => Some(lower("fetch.max.bytes")),
         _ if has_small_responses(failure) => Some(lower("max.request.size")),
@@ -229,14 +241,23 @@ fn below_one_fetch(model: &Model<'_>, failure: &OutOfMemory) -> Option<Explanati
         is_consumer(failure) && failure.requested.is_none() && Owner::of(failure) == Owner::ThreadCache;
     let limit = model.sizes.direct.filter(|_| is_reading)?;
     let fetches = Some(Fetches::of(model)).filter(|fetches| fetches.fetch > limit)?;
+    let (size, raise) = if fetches.is_given {
+        (
+            text!("{size} (fetch.max.bytes)", " {size}（fetch.max.bytes）", size = human(fetches.fetch)),
+            raise_limit(model, failure, Shortage { requested: fetches.fetch, held: 0, limit }),
+        )
+    } else {
+        (
+            text!("the default fetch.max.bytes", "默认的 fetch.max.bytes"),
+            fixes::raise_direct_limit_by(&text!("twice fetch.max.bytes", "两倍的 fetch.max.bytes")),
+        )
+    };
     let cause = text!(
-        "One response of up to {size} (fetch.max.bytes) is too large for the limit of {limit}.",
-        "单个响应最大可达 {size}（fetch.max.bytes），对 {limit} 的上限而言过大。",
-        size = human(fetches.fetch),
-        limit = human(limit)
+        "One response of up to {size} is too large for the limit of {limit}.",
+        "单个响应最大可达{size}，对 {limit} 的上限而言过大。",
+        limit = human(limit); size
     );
-    let bytes = needed(model.facts, failure, Shortage { requested: fetches.fetch, held: 0, limit });
-    let remedies = fetches.lower(model, None).into_iter().chain([fixes::raise_direct_limit(model, bytes)]);
+    let remedies = fetches.lower(model, None).into_iter().chain([raise]);
     Some(Explanation::new(cause, remedies.map(|remedy| remedy.frees(None)).collect()))
 }
 
@@ -269,15 +290,20 @@ fn cached(model: &Model<'_>, failure: &OutOfMemory) -> Share {
     let plan = facts
         .plan(None)
         .filter(|plan| plan.terms.iter().any(|term| Some(term.each_bytes) >= failure.requested));
-    let is_whole = facts.settings().is_some_and(|found| {
+    let has_threads = facts.settings().is_some_and(|found| {
         found.value.has_all_listeners() && found.value.text("num.network.threads").is_some()
     });
     let threads = if facts.has_broker() { MANY_BROKER_THREADS } else { MANY_CLIENT_THREADS };
     let by_request = failure.requested.map(|size| size.saturating_mul(threads));
     let is_cached = |size: u64| facts.max_cached_buffer().is_none_or(|cap| size <= cap);
     match (plan.map(|plan| plan.peak_bytes()), by_request) {
-        (Some(peak), _) if is_whole && Some(peak.saturating_mul(2)) < model.sizes.direct => {
+        (Some(peak), _)
+            if has_threads && !facts.assumes_plan() && Some(peak.saturating_mul(2)) < model.sizes.direct =>
+        {
             Share::AtMost(peak)
+        }
+        (Some(peak), _) if has_threads && Some(peak.saturating_mul(4)) < model.sizes.direct => {
+            Share::Assumed(peak)
         }
         // A small failed allocation says nothing about the size of the buffers that other threads cache.
         (_, Some(bytes)) if Some(bytes) >= model.sizes.direct && failure.requested.is_some_and(is_cached) => {
@@ -358,11 +384,10 @@ fn thread_cache(
     // Cap each fix's saving at what emptying the threads' buffer caches frees or, if that is unknown, at the direct memory
     // in use.
     let most = remedies.first().and_then(|cap| cap.frees_bytes).or(used).unwrap_or(u64::MAX);
-    if let Some((plan, settings)) = plan.as_ref().zip(facts.settings()) {
-        let others =
-            fixes::shrink_plan(plan, &settings.value, fixes::largest_request(facts)).into_iter().chain(
-                fewer_network_threads(plan, failure).map(|remedy| Reduction { remedy, transfer_bytes: None }),
-            );
+    if let Some(plan) = &plan {
+        let others = fixes::shrink_plan(facts, plan).into_iter().chain(
+            fewer_network_threads(plan, failure).map(|remedy| Reduction { remedy, transfer_bytes: None }),
+        );
         remedies.extend(others.map(|Reduction { remedy, transfer_bytes }| {
             // A limit on transfers frees only the buffers that exceed it.
             let measured = dump.zip(transfer_bytes).map(|(dump, limit)| above(dump.heap, limit));
@@ -370,7 +395,7 @@ fn thread_cache(
             remedy.frees(frees)
         }));
         remedies.sort_by_key(|remedy| Reverse(remedy.frees_bytes));
-        if facts.assumes_listeners() {
+        if facts.assumes_plan() {
             // The estimates still order the fixes. Only what a dump has measured is stated.
             let measured = dump.map(|dump| above(dump.heap, CAP_BYTES));
             remedies
@@ -419,7 +444,7 @@ fn thread_cache(
     if dump.is_some() || is_tight || facts.max_cached_buffer().is_some() {
         return Explanation::new(why, remedies);
     }
-    let share = plan.zip(usage).filter(|_| !facts.assumes_listeners()).map(|(plan, (used, _))| {
+    let share = plan.zip(usage).filter(|_| !facts.assumes_plan()).map(|(plan, (used, _))| {
         let share = percent(plan.peak_bytes().min(used), used);
         text!("These threads can hold {share} % of the pool.", "这些线程最多可占内存池的 {share} %。")
     });
@@ -442,7 +467,7 @@ fn largest_terms(facts: &Facts<'_>, plan: &JvmPlan) -> Vec<Text> {
 /// The name in `source`, which is `name=value`, if an excerpt of the settings omits it.
 fn assumed_setting<'a>(facts: &Facts<'_>, source: &'a Text) -> Option<&'a str> {
     let (name, _) = source.en.split_once('=')?;
-    (facts.assumes_listeners() && facts.settings()?.value.text(name).is_none()).then_some(name)
+    facts.assumes(name).then_some(name)
 }
 
 /// Describes a thread pool's worst case. A factor whose value is only assumed has no figure, and neither has the product.
@@ -497,7 +522,7 @@ mod tests {
 
     #[test]
     fn a_failed_reservation_names_bytes_threads_and_cure() {
-        let settings = "listeners=PLAINTEXT://:9092\nnum.network.threads=80\n";
+        let settings = "log.dirs=/data\nlisteners=PLAINTEXT://:9092\nnum.network.threads=80\n";
         let found = one("direct-memory-exhausted", &[FAILURE, settings]).unwrap();
         assert!(
             found.title.en.contains("82,520,280 bytes requested, 851.96 KiB free of 2.00 GiB (872,403 bytes"),
@@ -528,7 +553,7 @@ mod tests {
             let fewer = |remedy: &&Remedy| remedy.action.en.contains("lower num.network.threads");
             found.remedies.iter().find(fewer).map(|remedy| remedy.frees_bytes)
         };
-        let three = "num.network.threads=3\nlisteners=A://:1,B://:2,C://:3\n\
+        let three = "log.dirs=/data\nnum.network.threads=3\nlisteners=A://:1,B://:2,C://:3\n\
                      listener.security.protocol.map=A:PLAINTEXT,B:PLAINTEXT,C:PLAINTEXT\n";
         assert_eq!(threads(&[FAILURE, three]), None, "the default has none to spare");
         let more = three.replace("=3\n", "=5\n");

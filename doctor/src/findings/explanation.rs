@@ -27,10 +27,18 @@ pub(super) enum Share {
     /// The most bytes that a suspected cause could hold under the settings. Such a suspect is never reported as the cause of
     /// a failure, because no evidence shows that it held that much.
     Possible(u64),
+    /// The same with an assumed factor. It decides whether the fixes are offered, but is not stated.
+    Assumed(u64),
     /// An estimate of the bytes that a suspected cause of the failure holds. It is based on an assumed count, so the real
     /// figure may be higher.
     About(u64),
     AtMost(u64),
+}
+
+impl Share {
+    pub(super) fn worst_case(bytes: u64, is_assumed: bool) -> Self {
+        if is_assumed { Self::Assumed(bytes) } else { Self::Possible(bytes) }
+    }
 }
 
 /// The explanation of a failure: its cause, the fixes, and the evidence for that cause.
@@ -79,6 +87,14 @@ impl Explanation {
                 self.remedies.clear();
                 return self.weighed(Share::About(bytes), Some(size), collect);
             }
+            (Share::Assumed(bytes), Some(size)) if bytes < size / 2 => {
+                self.remedies.clear();
+                return self.weighed(Share::Unknown, Some(size), collect);
+            }
+            (Share::Assumed(_), Some(_)) => text!(
+                "{UNCONFIRMED}: the settings let this candidate hold much of the memory, but no figure shows that it does.",
+                "未经证实：按设置，以下候选原因可能占用大量内存，但没有数据表明确实如此。"
+            ),
             (Share::Possible(bytes), _) => text!(
                 "{UNCONFIRMED}: the settings let this candidate hold {part}, but no figure shows that it does.",
                 "未经证实：按设置，以下候选原因最多可占用 {part}，但没有数据表明确实如此。",

@@ -10,7 +10,7 @@ use crate::evidence::{
     ServerProperties, as_bytes,
 };
 use crate::heap::Heap;
-use crate::jvm_plan::{JvmInputs, JvmPlan, jvm_plan};
+use crate::jvm_plan::{JvmInputs, JvmPlan, jvm_plan, main_settings};
 use crate::secrets::redact;
 
 use super::{Proof, Text, exact, text};
@@ -292,13 +292,24 @@ impl<'e> Facts<'e> {
         all.clone().find(|found| !from_log(found)).or(all.next())
     }
 
-    /// Whether the broker's settings are an excerpt without `listeners` or their threads. Every sum over its threads then
-    /// rests on an assumption, and stays out of the headline and the fixes.
-    pub(crate) fn assumes_listeners(&self) -> bool {
-        self.settings().is_some_and(|found| {
+    /// Whether the value of a broker setting is only assumed. A figure that is computed from such a value may order the
+    /// causes and fixes, but stays out of the headline and the fixes.
+    pub(crate) fn assumes(&self, name: &str) -> bool {
+        self.settings().is_none_or(|found| {
+            let has = |name: &str| found.value.text(name).is_some();
             // A whole file, unlike an excerpt, shows that a setting has its default.
-            let names = ["num.network.threads", "log.dirs", "process.roles"];
-            !found.value.has_all_listeners() || names.iter().all(|name| found.value.text(name).is_none())
+            let is_whole = found.value.has_all_listeners()
+                && (self.is_dump(found.file)
+                    || ["log.dirs", "process.roles", "zookeeper.connect"].into_iter().any(has));
+            !is_whole && !has(name)
+        })
+    }
+
+    /// Whether a sum over the broker's threads rests on assumed listeners, thread counts or sizes.
+    pub(crate) fn assumes_plan(&self) -> bool {
+        self.settings().is_some_and(|found| {
+            !found.value.has_all_listeners()
+                || main_settings(&found.value).iter().any(|name| self.assumes(name))
         })
     }
 

@@ -2,8 +2,8 @@
 
 use super::model::{Model, Sizes, option_size};
 use super::{CAP_BYTES, Facts, Remedy, TRANSFER_BYTES, Text, decode_size, human, text};
-use crate::evidence::{MemoryKind, ServerProperties, ThreadRole};
-use crate::jvm_plan::JvmPlan;
+use crate::evidence::{MemoryKind, ThreadRole};
+use crate::jvm_plan::{JvmPlan, JvmTerm};
 use crate::pattern::pattern;
 
 /// Kafka's default of `remote.log.reader.threads`.
@@ -103,6 +103,17 @@ pub(super) fn raise_direct_limit(model: &Model<'_>, bytes: u64) -> Remedy {
             "以 -XX:MaxDirectMemorySize={size} 启动"
         ),
     };
+    within_container(action)
+}
+
+/// Recommends a higher direct memory limit by a rule, for when the evidence lacks a factor of its size.
+pub(super) fn raise_direct_limit_by(rule: &Text) -> Remedy {
+    within_container(
+        text!("raise -XX:MaxDirectMemorySize by {rule}", "提高 -XX:MaxDirectMemorySize，增量为{rule}"; rule),
+    )
+}
+
+fn within_container(action: Text) -> Remedy {
     Remedy::new(action, true).caution(text!(
         "heap and direct memory must fit the container together",
         "堆与直接内存之和必须小于容器限额"
@@ -115,21 +126,20 @@ pub(crate) fn rejects_traffic(remedy: &Remedy) -> bool {
 }
 
 /// The present value of a size. An excerpt of the settings that omits it shows only Kafka's default.
-fn present_size(settings: &ServerProperties, name: &str) -> Text {
-    let size = human(u64::try_from(settings.number(name).value).unwrap_or(0));
-    match settings.text(name).is_none() && !settings.has_all_listeners() {
+fn present_size(facts: &Facts<'_>, name: &str) -> Text {
+    let size = human(facts.setting(name));
+    match facts.assumes(name) {
         true => text!("default {size}", "默认为 {size}"),
         false => text!("now {size}", "现为 {size}"),
     }
 }
 
 /// A lower `socket.request.max.bytes`. `largest` is the largest request that the evidence shows.
-pub(super) fn limit_requests(settings: &ServerProperties, size: u64, largest: Option<u64>) -> Remedy {
-    let number = |name: &str| u64::try_from(settings.number(name).value).unwrap_or(0);
-    let now = present_size(settings, "socket.request.max.bytes");
+pub(super) fn limit_requests(facts: &Facts<'_>, size: u64, largest: Option<u64>) -> Remedy {
+    let now = present_size(facts, "socket.request.max.bytes");
     // A request must have space for the largest batch and its own header.
     let set = match size - size / 16 {
-        batch if number("message.max.bytes") > size => text!(
+        batch if facts.setting("message.max.bytes") > size => text!(
             "set socket.request.max.bytes={size} ({now}) and message.max.bytes={batch}",
             "设置 socket.request.max.bytes={size}（{now}）和 message.max.bytes={batch}"; now
         ),
@@ -138,7 +148,12 @@ pub(super) fn limit_requests(settings: &ServerProperties, size: u64, largest: Op
             "设置 socket.request.max.bytes={size}（{now}）"; now
         ),
     };
-    match largest.filter(|largest| *largest > size).map(human) {
+    rejecting(set, largest.filter(|largest| *largest > size))
+}
+
+/// The fix `set`, which limits requests. `rejected` is the size of a request in the evidence that exceeds the new limit.
+pub(super) fn rejecting(set: Text, rejected: Option<u64>) -> Remedy {
+    match rejected.map(human) {
         Some(seen) => Remedy::new(
             text!("find the client that sends requests of {seen}, then {set}", "先找出发送 {seen} 请求的客户端，再{set}"; set),
             true,
@@ -154,6 +169,30 @@ pub(super) fn limit_requests(settings: &ServerProperties, size: u64, largest: Op
     }
 }
 
+/// Recommends as many remote log readers as fit in an eighth of the direct memory limit, but at least the default number.
+fn fewer_readers(facts: &Facts<'_>, plan: &JvmPlan, readers: &JvmTerm) -> Remedy {
+    let now = readers.threads;
+    let fewer = (plan.limit_bytes / 8 / readers.each_bytes.max(1)).max(DEFAULT_READERS);
+    let (action, each) = if facts.assumes("fetch.max.bytes") {
+        let action = text!(
+            "lower remote.log.reader.threads (now {now}) towards {DEFAULT_READERS}",
+            "把 remote.log.reader.threads（现为 {now}）逐步降到 {DEFAULT_READERS}"
+        );
+        (action, "fetch.max.bytes".to_owned())
+    } else {
+        let action = text!(
+            "set remote.log.reader.threads={fewer} (now {now})",
+            "设置 remote.log.reader.threads={fewer}（现为 {now}）"
+        );
+        (action, human(readers.each_bytes))
+    };
+    let frees = now.saturating_sub(fewer).saturating_mul(readers.each_bytes);
+    Remedy::new(action, true).frees(Some(frees)).caution(text!(
+        "each thread removed frees up to {each}; consumers of tiered data wait longer",
+        "每减少一个线程最多释放 {each}；读取分层数据的消费者要等更久"
+    ))
+}
+
 /// A fix that lowers a broker's worst case of direct memory.
 pub(super) struct Reduction {
     pub(super) remedy: Remedy,
@@ -163,12 +202,7 @@ pub(super) struct Reduction {
 
 /// Recommends fewer remote log readers, smaller fetches and smaller requests, each with the worst-case direct memory that it
 /// saves.
-pub(super) fn shrink_plan(
-    plan: &JvmPlan,
-    settings: &ServerProperties,
-    largest: Option<u64>,
-) -> Vec<Reduction> {
-    let number = |name: &str| u64::try_from(settings.number(name).value).unwrap_or(0);
+pub(super) fn shrink_plan(facts: &Facts<'_>, plan: &JvmPlan) -> Vec<Reduction> {
     let saved = |role: ThreadRole, size: u64| {
         let terms = plan.terms.iter().filter(|term| term.role == role);
         terms
@@ -178,26 +212,8 @@ pub(super) fn shrink_plan(
     let mut reductions = Vec::new();
     let mut add = |transfer_bytes, remedy| reductions.push(Reduction { remedy, transfer_bytes });
     if let Some(readers) = plan.terms.iter().find(|term| term.role == ThreadRole::RemoteLogReader) {
-        let (now, each) = (readers.threads, human(readers.each_bytes));
-        let fetch = present_size(settings, "fetch.max.bytes");
-        // Recommend as many remote log readers as fit in an eighth of the direct memory limit, but at least the default
-        // number.
-        let fewer = (plan.limit_bytes / 8 / readers.each_bytes.max(1)).max(DEFAULT_READERS);
-        add(
-            None,
-            Remedy::new(
-                text!(
-                    "set remote.log.reader.threads={fewer} (now {now})",
-                    "设置 remote.log.reader.threads={fewer}（现为 {now}）"
-                ),
-                true,
-            )
-            .frees(Some(now.saturating_sub(fewer).saturating_mul(readers.each_bytes)))
-            .caution(text!(
-                "each thread removed frees up to {each}; consumers of tiered data wait longer",
-                "每减少一个线程最多释放 {each}；读取分层数据的消费者要等更久"
-            )),
-        );
+        let fetch = present_size(facts, "fetch.max.bytes");
+        add(None, fewer_readers(facts, plan, readers));
         add(
             Some(TRANSFER_BYTES),
             Remedy::new(
@@ -210,13 +226,16 @@ pub(super) fn shrink_plan(
             .frees(Some(saved(ThreadRole::RemoteLogReader, TRANSFER_BYTES))),
         );
     }
-    let now = number("socket.request.max.bytes");
+    let now = facts.setting("socket.request.max.bytes");
     let size = plan
         .safe_request_bytes()
-        .filter(|safe| *safe < now && settings.has_all_listeners())
+        .filter(|safe| *safe < now && !facts.assumes_plan())
         .unwrap_or(TRANSFER_BYTES);
     let freed = saved(ThreadRole::Network, size).saturating_add(saved(ThreadRole::RequestHandler, size));
-    add(Some(size), limit_requests(settings, size, largest).frees(Some(freed).filter(|_| size < now)));
+    add(
+        Some(size),
+        limit_requests(facts, size, largest_request(facts)).frees(Some(freed).filter(|_| size < now)),
+    );
     reductions.retain(|it| it.remedy.frees_bytes.is_some());
     reductions.sort_by_key(|it| std::cmp::Reverse(it.remedy.frees_bytes));
     reductions

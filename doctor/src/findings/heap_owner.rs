@@ -8,7 +8,7 @@ use super::fixes::inspect_heap;
 use super::known_owner;
 use super::model::Model;
 use super::owner::{Owner, involves, is_broker, is_client};
-use super::{Remedy, TRANSFER_BYTES, Text, fixes, human, text};
+use super::{Facts, Remedy, TRANSFER_BYTES, Text, fixes, human, text};
 use crate::evidence::{MemoryKind, OutOfMemory, ThreadRole};
 use crate::known_owners::Area;
 use crate::pattern::pattern;
@@ -73,7 +73,10 @@ fn with_fetches(model: &Model<'_>, cause: Text) -> Explanation {
     }
     let lower = fetches.lower(model, None).map(|remedy| remedy.frees(None));
     let found = Explanation::new(cause, lower.into_iter().chain(fetches.bound(None)).collect());
-    model.weigh(MemoryKind::Heap, found, Share::Possible(fetches.worst.min(arrays.unwrap_or(u64::MAX))))
+    let share = arrays
+        .filter(|bytes| *bytes < fetches.worst)
+        .map_or(Share::worst_case(fetches.worst, fetches.is_assumed), Share::Possible);
+    model.weigh(MemoryKind::Heap, found, share)
 }
 
 fn either(model: &Model<'_>, failure: &OutOfMemory) -> Explanation {
@@ -144,6 +147,25 @@ pub(super) fn agree_on_protocols() -> Text {
     )
 }
 
+/// What `pools` thread pools can hold, by the settings for their threads and for the size of a transfer, and the product for
+/// one pool as text. An assumed factor appears by its name.
+fn pool(facts: &Facts<'_>, [threads, size]: [&str; 2], pools: u64) -> (Share, Text) {
+    let (count, each) = (facts.setting(threads), facts.setting(size));
+    let sum = count.saturating_mul(each);
+    let product = match (facts.assumes(threads), facts.assumes(size)) {
+        (false, false) => format!("{count} × {} = {}", human(each), human(sum)).into(),
+        (false, true) => format!("{count} × {size}").into(),
+        (true, false) => format!("{threads} × {}", human(each)).into(),
+        (true, true) => text!("one per thread", "每线程一个"),
+    };
+    // The evidence does not give the number of source brokers, each of which has a pool of replica fetchers.
+    let is_assumed = facts.assumes(threads) || facts.assumes(size) || pools > 1;
+    (
+        facts.settings().map_or(Share::Unknown, |_| Share::worst_case(sum.saturating_mul(pools), is_assumed)),
+        product,
+    )
+}
+
 fn by_stack(model: &Model<'_>, failure: &OutOfMemory) -> Option<Explanation> {
     let Model { facts, details, .. } = *model;
     let owner = Owner::of(failure);
@@ -157,16 +179,12 @@ fn by_stack(model: &Model<'_>, failure: &OutOfMemory) -> Option<Explanation> {
         );
         (cause, fixes::shrink_plugin().action)
     } else if failure.role == ThreadRole::ReplicaFetcher {
-        let (fetchers, each) =
-            (facts.setting("num.replica.fetchers"), facts.setting("replica.fetch.response.max.bytes"));
-        share = facts
-            .settings()
-            .map_or(share, |_| Share::Possible(fetchers.saturating_mul(each).saturating_mul(2)));
-        let (sum, each) = (human(fetchers.saturating_mul(each)), human(each));
+        let held;
+        (share, held) = pool(facts, ["num.replica.fetchers", "replica.fetch.response.max.bytes"], 2);
         (
             text!(
-                "Every replica fetcher holds a whole response: {fetchers} × {each} = {sum} for each source broker.",
-                "每个副本拉取线程都持有一个完整的响应：对每个源 Broker 为 {fetchers} × {each} = {sum}。"
+                "Every replica fetcher holds a whole response: {held} for each source broker.",
+                "每个副本拉取线程都持有一个完整的响应：对每个源 Broker 为 {held}。"; held
             ),
             text!(
                 "lower replica.fetch.response.max.bytes, replica.fetch.max.bytes or num.replica.fetchers",
@@ -174,14 +192,13 @@ fn by_stack(model: &Model<'_>, failure: &OutOfMemory) -> Option<Explanation> {
             ),
         )
     } else if is_remote_read {
-        let (readers, each) = (facts.setting("remote.log.reader.threads"), facts.setting("fetch.max.bytes"));
-        share = facts.settings().map_or(share, |_| Share::Possible(readers.saturating_mul(each)));
-        let (sum, smaller, each) =
-            (human(readers.saturating_mul(each)), (each / 2).clamp(1024, TRANSFER_BYTES), human(each));
+        let held;
+        (share, held) = pool(facts, ["remote.log.reader.threads", "fetch.max.bytes"], 1);
+        let smaller = (facts.setting("fetch.max.bytes") / 2).clamp(1024, TRANSFER_BYTES);
         (
             text!(
-                "Every remote read allocates a whole fetch: {readers} readers × {each} = {sum}, plus unsent responses.",
-                "每次远程读取都按整次拉取分配：{readers} 个线程 × {each} = {sum}，另加尚未发出的响应。"
+                "Every remote read allocates a whole fetch: {held}, plus unsent responses.",
+                "每次远程读取都按整次拉取分配：{held}，另加尚未发出的响应。"; held
             ),
             text!(
                 "set fetch.max.bytes={smaller}, or lower remote.log.reader.threads",

@@ -39,6 +39,17 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
     // The most that Kafka's request memory pool would allocate under the smallest `queued.max.request.bytes` that Kafka
     // accepts.
     let bounded = exact(request.saturating_mul(2).saturating_sub(1));
+    // Kafka does not start with a pool that is smaller than its largest request.
+    let action = match facts.assumes("socket.request.max.bytes") {
+        true => text!(
+            "set queued.max.request.bytes to the value of socket.request.max.bytes, which limits requests to twice that in total",
+            "把 queued.max.request.bytes 设为 socket.request.max.bytes 的值：同时占用最多为其两倍"
+        ),
+        false => text!(
+            "set queued.max.request.bytes={request}, which limits requests to {bounded} bytes in total",
+            "设置 queued.max.request.bytes={request}：同时占用最多 {bounded} 字节"
+        ),
+    };
     vec![Finding {
         id: "request-memory-unbounded",
         severity: Severity::Note,
@@ -52,19 +63,10 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
             "Kafka 只限制排队请求的个数而不限字节：{queue} 个请求，每个最多 {request_text} 字节，每个仍在发送的连接还要再加一个。"
         ),
         evidence,
-        remedies: vec![
-            Remedy::new(
-                text!(
-                    "set queued.max.request.bytes={request}, which limits requests to {bounded} bytes in total",
-                    "设置 queued.max.request.bytes={request}：同时占用最多 {bounded} 字节"
-                ),
-                true,
-            )
-            .caution(text!(
-                "limits the heap only, not the direct copies of the same requests",
-                "只限制堆：同一请求的直接内存副本依旧存在"
-            )),
-        ],
+        remedies: vec![Remedy::new(action, true).caution(text!(
+            "limits the heap only, not the direct copies of the same requests",
+            "只限制堆：同一请求的直接内存副本依旧存在"
+        ))],
     }]
 }
 
@@ -77,7 +79,7 @@ mod tests {
     fn the_missing_pool_is_a_note_whatever_fails() {
         let gauge = "kafka_network_socketserver_memorypoolavailable 9.223372036854775807E18\n";
         assert_eq!(one("request-memory-unbounded", &[gauge]).unwrap().severity, Severity::Note);
-        let found = one("request-memory-unbounded", &["num.io.threads=8\n"]).unwrap();
+        let found = one("request-memory-unbounded", &["socket.request.max.bytes=104857600\n"]).unwrap();
         assert!(found.title.en.contains("52,428,800,000 bytes"), "{found:?}");
         assert!(found.remedies[0].action.en.contains("to 209,715,199 bytes"), "{found:?}");
         let heap = "java.lang.OutOfMemoryError: Java heap space\n";

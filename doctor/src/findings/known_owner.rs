@@ -83,13 +83,16 @@ fn buffers(model: &Model<'_>, owner: &KnownOwner, area: Area) -> Share {
         Some(name) => model.facts.setting(name),
         None => model.details.gauges.get(&Gauge::AssignedPartitions).map_or(0, |count| count.value),
     };
+    let is_assumed =
+        count < ASSUMED_BUFFERS || buffer.count_setting.is_some_and(|name| model.facts.assumes(name));
     let bytes = each.value.saturating_mul(count.max(ASSUMED_BUFFERS));
     let limit = if area == Area::Heap { model.full_heap() } else { model.sizes.direct };
     // If no setting bounds the number of buffers, the estimate can confirm an owner but cannot rule it out.
     let is_decided = buffer.count_setting.is_some() || limit.is_some_and(|limit| bytes >= limit / 2);
     match area {
         _ if !is_decided => Share::Unknown,
-        Area::Heap => Share::Possible(bytes),
+        Area::Heap => Share::worst_case(bytes, is_assumed),
+        _ if is_assumed && limit.is_some_and(|limit| bytes < limit / 2) => Share::Unknown,
         _ => Share::About(bytes),
     }
 }
@@ -297,6 +300,7 @@ fn explain(
             None => text!("{size} (default assumed)", "{size}（假定为默认值）", size = human(bytes)),
         };
         let limit = if area == Area::Heap { model.sizes.heap } else { model.sizes.direct };
+        let limit = limit.filter(|_| given.is_some());
         let sized = match limit.map(|limit| limit.div_ceil(bytes)) {
             Some(count) => text!(
                 "Each is {name} = {size}, so {count} of them fill the memory.",

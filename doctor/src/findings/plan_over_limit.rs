@@ -48,13 +48,9 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
         .failures(MemoryKind::Direct)
         .any(|(_, failure)| matches!(Owner::of(failure), Owner::ThreadCache | Owner::Unknown));
     let near = facts.pool_used.as_ref().is_some_and(|pool| pool.value >= limit.value.0 / 10 * 7);
-    let mut remedies: Vec<_> = fixes::shrink_plan(&plan, &settings.value, fixes::largest_request(facts))
-        .into_iter()
-        .map(|it| it.remedy)
-        .collect();
+    let mut remedies: Vec<_> = fixes::shrink_plan(facts, &plan).into_iter().map(|it| it.remedy).collect();
     for remedy in &mut remedies {
-        remedy.frees_bytes =
-            remedy.frees_bytes.min(Some(plan.limit_bytes)).filter(|_| !facts.assumes_listeners());
+        remedy.frees_bytes = remedy.frees_bytes.min(Some(plan.limit_bytes)).filter(|_| !facts.assumes_plan());
     }
     let over = human(plan.excess_bytes());
     let cause = text!(
@@ -113,8 +109,8 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
         );
         ("plan-near-limit", title)
     };
-    if facts.assumes_listeners() {
-        let says = text!("{title} (with the assumed listeners)", "{title}（按假定的监听器）"; title);
+    if facts.assumes_plan() {
+        let says = text!("{title} (with the assumed settings)", "{title}（按假定的设置）"; title);
         evidence.push(facts.proof(settings.file, 0, says));
         title = text!(
             "The settings leave no margin in {total} of direct memory; the largest term is {largest}",
@@ -160,7 +156,10 @@ mod tests {
         let says: Vec<_> = found.evidence.iter().map(|proof| proof.says.en.as_str()).collect();
         assert!(says.contains(&"remote.log.reader.threads=200"), "{says:?}");
         assert!(says.contains(&"fetch.max.bytes=57671680 (default)"), "{says:?}");
-        assert!(found.remedies[0].action.en.contains("remote.log.reader.threads=10 (now 200)"), "{found:?}");
+        assert!(
+            found.remedies[0].action.en.contains("remote.log.reader.threads (now 200) towards 10"),
+            "{found:?}"
+        );
     }
 
     #[test]

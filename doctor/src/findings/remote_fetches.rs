@@ -8,8 +8,7 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
     let Some(heap) = &facts.max_heap else { return Vec::new() };
     let Some((file, row, name)) = facts.most_instances(CLASS) else { return Vec::new() };
     let settings = facts.settings();
-    let each = settings.map_or(57_671_680, |settings| settings.value.number("fetch.max.bytes").value);
-    let each = u64::try_from(each).unwrap_or(0);
+    let (each, is_assumed) = (facts.setting("fetch.max.bytes"), facts.assumes("fetch.max.bytes"));
     let bytes = row.instances.saturating_mul(each);
     if bytes < heap.value / 4 {
         return Vec::new();
@@ -17,8 +16,11 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
     let mut evidence = vec![facts.proof(file, row.line, format!("{} × {name}", row.instances))];
     evidence.extend(settings.map(|settings| facts.setting_proof(settings, "fetch.max.bytes")));
     evidence.extend(heap.proofs.iter().cloned());
-    let (count, each_text, size, total) =
-        (exact(row.instances), exact(each), human(bytes), human(heap.value));
+    let (count, total) = (exact(row.instances), human(heap.value));
+    let (each_text, size) = match is_assumed {
+        true => ("fetch.max.bytes".to_owned(), format!("{count} × fetch.max.bytes")),
+        false => (exact(each), human(bytes)),
+    };
     vec![Finding {
         id: "remote-fetch-results",
         severity: if bytes >= heap.value { Severity::Warning } else { Severity::Note },
@@ -41,7 +43,7 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
                 ),
                 true,
             )
-            .frees(Some(row.instances.saturating_mul(each.saturating_sub(TRANSFER_BYTES))))
+            .frees((!is_assumed).then_some(row.instances.saturating_mul(each.saturating_sub(TRANSFER_BYTES))))
             .caution(text!(
                 "releases affected by KAFKA-19763 retain results too long: upgrade as well",
                 "受 KAFKA-19763 影响的版本会过久保留结果：请同时升级"
@@ -65,7 +67,8 @@ mod tests {
         };
         let histogram = |count: u64| in_package("kafka.server", count);
         let heap = "-XX:MaxHeapSize=1073741824\n";
-        let found = one("remote-fetch-results", &[&histogram(40), heap]).unwrap();
+        let found =
+            one("remote-fetch-results", &[&histogram(40), heap, "fetch.max.bytes=57671680\n"]).unwrap();
         assert_eq!(found.severity, Severity::Warning);
         assert_eq!(found.remedies[0].frees_bytes, Some(40 * (57_671_680 - (16 << 20))));
         // Kafka 4 has the class for delayed remote fetches in another package.

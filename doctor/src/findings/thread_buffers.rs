@@ -243,10 +243,9 @@ fn remedies(facts: &Facts<'_>, heap: &Heap, account: &Account) -> Vec<Remedy> {
         // With tiered storage, a network thread's cached buffer may have been sized by a response, so it does not reveal the
         // largest request.
         let cached = network.map(|group| group.spread.max).max().filter(|_| reads == 0);
-        let settings = facts.settings().map(|settings| settings.value.clone()).unwrap_or_default();
         let largest =
             super::fixes::largest_request(facts).or(cached.filter(|size| decode_size(*size).is_none()));
-        remedies.push(super::fixes::limit_requests(&settings, size, largest).frees(Some(requests)));
+        remedies.push(super::fixes::limit_requests(facts, size, largest).frees(Some(requests)));
     }
     for group in
         account.groups.iter().filter(|group| group.spread.count > 1 && group.spread.sum >= CAP_BYTES).take(3)
@@ -278,7 +277,7 @@ fn remedies(facts: &Facts<'_>, heap: &Heap, account: &Account) -> Vec<Remedy> {
                 "把 {property} 减半（现为 {each}；Broker 与控制器各有一个这么大的线程池）",
                 each = threads / pools
             )
-        } else if configured > threads {
+        } else if configured > threads && !facts.assumes(property) {
             text!(
                 "set {property}={fewer} (now {configured}, of which {threads} have started)",
                 "设置 {property}={fewer}（现为 {configured}，其中 {threads} 个已启动）"

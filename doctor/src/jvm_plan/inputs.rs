@@ -15,15 +15,20 @@ use weir_metadata::properties::{Scope, lookup};
 use crate::evidence::{ServerProperties, affects_memory, excerpt};
 use crate::language::{Text, text};
 
-/// Lists the values that the JVM memory plan assumes because the broker's settings do not give them.
-pub fn assumptions(settings: &ServerProperties) -> Vec<Text> {
-    const SWITCH: &str = "remote.log.storage.system.enable";
+/// The thread counts and sizes that make up most of a plan.
+pub(crate) fn main_settings(settings: &ServerProperties) -> Vec<&'static str> {
     let mut names =
         vec!["num.network.threads", "socket.request.max.bytes", "num.io.threads", "message.max.bytes"];
-    let mut assumed = Vec::new();
     if settings.is_tiered() {
         names.extend(["remote.log.reader.threads", "fetch.max.bytes"]);
     }
+    names
+}
+
+/// Lists the values that the JVM memory plan assumes because the broker's settings do not give them.
+pub fn assumptions(settings: &ServerProperties) -> Vec<Text> {
+    const SWITCH: &str = "remote.log.storage.system.enable";
+    let mut assumed = Vec::new();
     if settings.text(SWITCH).is_none() {
         assumed.push(match settings.is_tiered() {
             true => text!("{SWITCH}=true (readers are configured)", "{SWITCH}=true（已配置远程读取线程）"),
@@ -40,8 +45,10 @@ pub fn assumptions(settings: &ServerProperties) -> Vec<Text> {
             "只有文字或线程名中出现的监听器（{names}）"
         ));
     }
-    let defaults =
-        names.into_iter().map(|name| (name, settings.number(name))).filter(|(_, number)| number.is_default);
+    let defaults = main_settings(settings)
+        .into_iter()
+        .map(|name| (name, settings.number(name)))
+        .filter(|(_, number)| number.is_default);
     assumed.extend(defaults.map(|(name, number)| format!("{name}={}", number.value).into()));
     assumed
 }

@@ -14,6 +14,7 @@ use weir_metadata::properties::SecurityProtocol;
 use crate::evidence::{ServerProperties, ThreadRole};
 use crate::language::{Text, text};
 
+pub(crate) use inputs::main_settings;
 pub use inputs::{assumptions, invalid_settings};
 pub use render::{json, plan_text_assuming, text as plan_text};
 pub use what_if::WhatIf;

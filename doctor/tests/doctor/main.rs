@@ -3,6 +3,7 @@
 mod agent;
 mod agreement;
 mod archives;
+mod assumptions;
 mod corrupt_files;
 mod dumps;
 mod invariance;
@@ -87,7 +88,7 @@ fn the_reference_incident_is_diagnosed_from_a_written_report() {
             "(3) 40 network threads × 100 MiB requests",
             "fix 1 run java -jar weir-agent.jar attach PID",
             "-Djdk.nio.maxCachedBufferSize=1048576",
-            "fix 3 set remote.log.reader.threads=37",
+            "fix 3 lower remote.log.reader.threads (now 200) towards 10",
             "not counted as in effect",
         ] {
             assert_eq!(text.matches(part).count(), 1, "{part}: {text}");
