@@ -1,7 +1,8 @@
 //! One partition's log: its segments, its offsets, its producers, and their locking.
 //!
-//! Writers (appends, truncation, retention) take turns on one lock per log and hold it across one `pwritev`, never
-//! across a sync. Readers do not take it: they use the types in `state/`, each of which states its invariant, and
+//! Writers (appends, truncation, retention) take turns on one lock per log and hold it across one `pwritev`. A flush
+//! releases it for its sync; closing, truncating and the repair after a failed sync hold it across theirs.
+//! Readers do not take it: they use the types in `state/`, each of which states its invariant, and
 //! the size of a segment moves only after a batch is completely written. The calls are spread over `append.rs`,
 //! `read.rs`, `time.rs`, `flush.rs`, `truncate.rs`, `maintenance.rs`; how a log is opened is in
 //! `recovery/`.

@@ -155,6 +155,8 @@ impl Scrubber {
             // pass.
             return Ok(true);
         }
+        // Retention runs on another thread, and the indexes that it has removed would look corrupt.
+        let _no_removal = log.lifecycle.lock_removal();
         let _no_swap = log.pin_files();
         let segments: Vec<Arc<Segment>> = {
             let all = log.segments.read();

@@ -1,9 +1,10 @@
 //! Counts the segments on disk at startup, before anything is written or allocated for them.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::summary;
-use super::threads::on_threads;
+use super::threads::on_threads_by_dir;
 use crate::dir::log_dir::LogDir;
 use crate::dir::summary::Found;
 use crate::error::StorageError;
@@ -12,6 +13,9 @@ use crate::manager::LogManager;
 use crate::segment::LOG_SUFFIX;
 use crate::segment::quota::{FULL_SEGMENT_BYTES, PREPAID_SEGMENTS, SegmentQuota};
 use crate::topic_partition::TopicPartition;
+
+/// A partition with its number of segments and its number of full segments.
+type Counted = Found<[AtomicUsize; 2]>;
 
 /// Calls `found` with the path of each segment of a partition. A directory that cannot be listed is ignored here, and
 /// reported later when the logs are opened.
@@ -58,23 +62,30 @@ impl LogManager {
     /// # Errors
     /// [`StorageError::Io`] when a log directory cannot be listed.
     pub fn survey(&self, mut found: impl FnMut(TopicPartition, u64)) -> Result<(), StorageError> {
-        for dir in self.partition_dirs().filter(|dir| dir.is_online()) {
-            for (partition, _, [segments, _]) in self.census(dir, false)? {
-                let charged = segments.into_inner().saturating_sub(PREPAID_SEGMENTS);
-                found(partition, charged as u64 * SegmentQuota::SEGMENT_BYTES);
-            }
+        for (partition, _, [segments, _]) in self.census(self.partition_dirs(), false)? {
+            let charged = segments.into_inner().saturating_sub(PREPAID_SEGMENTS);
+            found(partition, charged as u64 * SegmentQuota::SEGMENT_BYTES);
         }
         Ok(())
     }
 
-    /// The partitions of `dir`, each with its number of segments and, with `counts_full`, its number of full
-    /// segments.
-    fn census(&self, dir: &LogDir, counts_full: bool) -> Result<Vec<Found<[AtomicUsize; 2]>>, StorageError> {
-        let mut all = Vec::new();
-        self.list(dir, |partition| all.push((partition, None, [0, 0].map(AtomicUsize::new))))?;
-        // A summary that cannot be read is reported later, when the logs are opened.
-        drop(summary::locate(dir, &mut all));
-        on_threads(&all, self.recovery_threads, |(partition, entry, [segments, full])| {
+    /// The partitions of the online `dirs`. Full segments are counted only with `counts_full`.
+    fn census<'a>(
+        &self,
+        dirs: impl Iterator<Item = &'a Arc<LogDir>>,
+        counts_full: bool,
+    ) -> Result<impl Iterator<Item = Counted>, StorageError> {
+        let dirs: Vec<_> = dirs.filter(|dir| dir.is_online()).collect();
+        let mut all: Vec<Vec<Counted>> = Vec::new();
+        for dir in &dirs {
+            let mut here = Vec::new();
+            self.list(dir, |partition| here.push((partition, None, [0, 0].map(AtomicUsize::new))))?;
+            // A summary that cannot be read is reported later, when the logs are opened.
+            drop(summary::locate(dir, &mut here));
+            all.push(here);
+        }
+        on_threads_by_dir(all.iter().map(Vec::as_slice), self.load_threads, |index, counted| {
+            let (dir, (partition, entry, [segments, full])) = (dirs[index], counted);
             // The summary does not say which segments are full, but that matters only beyond the prepaid ones.
             if let Some(entry) = entry
                 && (!counts_full || entry.segments as usize <= PREPAID_SEGMENTS)
@@ -89,7 +100,7 @@ impl LogManager {
                 full.fetch_add(is_full.into(), Ordering::Relaxed);
             });
         });
-        Ok(all)
+        Ok(all.into_iter().flatten())
     }
 
     /// Returns the number of segments on disk and the number charged to the budget. Fails if they exceed
@@ -98,14 +109,12 @@ impl LogManager {
         let quota = &self.shared.segments;
         let has_cap = quota.limit() != usize::MAX;
         let (mut total, mut sealed, mut charged, mut capped) = (0, 0, 0, 0);
-        for dir in self.dirs.iter().filter(|dir| dir.is_online()) {
-            for (.., counts) in self.census(dir, has_cap)? {
-                let [segments, exempt] = counts.map(AtomicUsize::into_inner);
-                total += segments;
-                sealed += segments.saturating_sub(1);
-                charged += segments.saturating_sub(PREPAID_SEGMENTS);
-                capped += segments.saturating_sub(PREPAID_SEGMENTS + exempt);
-            }
+        for (.., counts) in self.census(self.dirs.iter(), has_cap)? {
+            let [segments, exempt] = counts.map(AtomicUsize::into_inner);
+            total += segments;
+            sealed += segments.saturating_sub(1);
+            charged += segments.saturating_sub(PREPAID_SEGMENTS);
+            capped += segments.saturating_sub(PREPAID_SEGMENTS + exempt);
         }
         if capped > quota.limit() {
             return Err(StorageError::SegmentsExceedCap { segments: sealed, limit: quota.limit() });

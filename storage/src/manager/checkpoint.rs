@@ -23,16 +23,23 @@ impl LogManager {
     /// The first failure. The other directories are still checkpointed.
     pub fn checkpoint(&self) -> Result<(), StorageError> {
         let mut first_error = Ok(());
-        for (dir, last) in self.dirs.iter().zip(&self.last_checkpoints) {
-            if dir.is_online()
-                && !dir.is_hung()
-                && let Err(error) = self.checkpoint_dir(dir, &mut last.lock())
-            {
-                tracing::warn!(dir = %dir.path().display(), %error, "cannot write a checkpoint");
-                first_error = first_error.and(Err(error));
-            }
+        for dir in &self.dirs {
+            first_error = first_error.and(self.checkpoint_in(dir));
         }
         first_error
+    }
+
+    /// [`Self::checkpoint`] for one directory. One that is offline or hung is skipped.
+    ///
+    /// # Errors
+    /// [`StorageError::Io`], which is also logged.
+    pub fn checkpoint_in(&self, dir: &Arc<LogDir>) -> Result<(), StorageError> {
+        if !dir.is_online() || dir.is_hung() {
+            return Ok(());
+        }
+        self.checkpoint_one(dir).inspect_err(
+            |error| tracing::warn!(dir = %dir.path().display(), %error, "cannot write a checkpoint"),
+        )
     }
 
     pub(super) fn checkpoint_one(&self, dir: &Arc<LogDir>) -> Result<(), StorageError> {
@@ -110,8 +117,8 @@ impl LogManager {
 
     /// Removes deleted partitions from the checkpoints. While a checkpoint names one, its `-delete` directory must remain,
     /// or the next startup would report the partition as lost.
-    pub(super) fn forget_deleted(&self) {
-        for (dir, last) in self.dirs.iter().zip(&self.last_checkpoints).filter(|(it, _)| !it.is_hung()) {
+    pub(super) fn forget_deleted(&self, dir: &Arc<LogDir>) {
+        for (_, last) in self.dirs.iter().zip(&self.last_checkpoints).filter(|(it, _)| Arc::ptr_eq(it, dir)) {
             let _reserve = dir.use_reserve();
             let mut last = last.lock();
             if !last.deleted.is_empty()

@@ -166,29 +166,43 @@ impl LogManager {
     /// Removes the directories of deleted partitions whose delay has passed, or whose disk is nearly full. Returns how many are left; one
     /// that cannot be removed is tried again by the next call.
     pub fn run_deletes(&self, now: Instant) -> usize {
-        let hung: Vec<&Path> = self.dirs.iter().filter(|dir| dir.is_hung()).map(|dir| dir.path()).collect();
+        self.retry_failed_renames(now);
+        self.dirs.iter().for_each(|dir| self.run_deletes_in(dir, now));
+        self.pending_deletes()
+    }
+
+    /// The part of [`Self::run_deletes`] that renames the directories which [`Self::delete`] could not rename.
+    pub fn retry_failed_renames(&self, now: Instant) {
         // Skip the renames while a log directory is hung, because the holder of the lock for log creation and deletion may
         // be waiting for it.
-        if hung.is_empty() {
+        if !self.dirs.iter().any(|dir| dir.is_hung()) {
             let _turn = self.changes.lock();
             // Ignore a failed rename: the first failure was logged, and the next call retries.
             let _ = self.retry_renames(now, None);
         }
-        let full: Vec<&Path> =
-            self.dirs.iter().filter(|dir| dir.is_nearly_full()).map(|dir| dir.path()).collect();
+    }
+
+    /// The part of [`Self::run_deletes`] that removes files, for one log directory. It waits for no other directory.
+    pub fn run_deletes_in(&self, dir: &Arc<LogDir>, now: Instant) {
+        if dir.is_hung() {
+            return;
+        }
+        let is_full = dir.is_nearly_full();
+        let is_due = |delete: &PendingDelete| {
+            delete.named.is_none()
+                && (delete.due <= now || is_full)
+                && delete.path.parent() == Some(dir.path())
+        };
         let due: VecDeque<PendingDelete> = {
             let mut deletes = self.deletes.lock();
-            let (due, later) = std::mem::take(&mut *deletes).into_iter().partition(|delete| {
-                delete.named.is_none()
-                    && (delete.due <= now || full.iter().any(|dir| delete.path.starts_with(dir)))
-                    && !hung.iter().any(|dir| delete.path.starts_with(dir))
-            });
+            if !deletes.iter().any(is_due) {
+                return;
+            }
+            let (due, later) = std::mem::take(&mut *deletes).into_iter().partition(is_due);
             *deletes = later;
             due
         };
-        if !due.is_empty() {
-            self.forget_deleted();
-        }
+        self.forget_deleted(dir);
         for mut delete in due {
             if let Err(error) = self.shared.handles.disk().remove_dir_all(&delete.path) {
                 tracing::warn!(path = %delete.path.display(), %error, "cannot remove a deleted partition, will retry");
@@ -196,7 +210,6 @@ impl LogManager {
                 self.deletes.lock().push_back(delete);
             }
         }
-        self.deletes.lock().len()
     }
 
     /// The number of deleted partitions' directories that are still on disk.

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 
 use super::claim::{Claim, LogTopics, StartSummary};
 use super::summary;
-use super::threads::on_threads;
+use super::threads::{on_threads, on_threads_by_dir};
 use super::{LogManager, Unopened};
 use crate::dir::checkpoint::{
     CLEANER_OFFSET_CHECKPOINT, OffsetMap, RECOVERY_POINT_CHECKPOINT, REPLICATION_OFFSET_CHECKPOINT,
@@ -37,17 +37,22 @@ impl LogManager {
     /// # Errors
     /// [`StorageError::Io`] if that leaves every directory offline.
     pub fn begin_writing(&self) -> Result<(), StorageError> {
-        let mut failure = None;
-        for dir in self.dirs.iter().filter(|dir| dir.is_online()) {
+        let failure = Mutex::new(None);
+        self.in_online_dirs(|dir| {
             if let Err(error) = dir.take_clean_shutdown_marker() {
                 dir.mark_offline(error.to_string());
-                failure.get_or_insert(error);
+                failure.lock().get_or_insert(error);
             }
-        }
-        match failure {
+        });
+        match failure.into_inner() {
             Some(error) if !self.dirs.iter().any(|dir| dir.is_online()) => Err(error),
             _ => Ok(()),
         }
+    }
+
+    fn in_online_dirs(&self, work: impl Fn(&Arc<LogDir>) + Sync) {
+        let online: Vec<_> = self.dirs.iter().filter(|dir| dir.is_online()).cloned().collect();
+        on_threads(&online, self.load_threads.1, work);
     }
 
     /// Opens the logs of all partitions that `topics` claims, several at a time. `progress` is called after each log with
@@ -84,7 +89,8 @@ impl LogManager {
         let opened = Mutex::new(Vec::with_capacity(jobs.len()));
         let failed = Mutex::new(Vec::new());
         let denied = Mutex::new(HashMap::new());
-        on_threads(&jobs, self.recovery_threads, |Job { dir, options, summarized }| {
+        let by_dir = jobs.chunk_by(|a, b| Arc::ptr_eq(&a.dir, &b.dir));
+        on_threads_by_dir(by_dir, self.load_threads, |_, Job { dir, options, summarized }| {
             let is_tiered = topics.is_tiered(&options.topic_partition);
             let known = high_watermarks.get(dir.path()).and_then(|it| it.get(&options.topic_partition));
             let high_watermark = known.copied().unwrap_or(0);
@@ -147,12 +153,12 @@ impl LogManager {
         self.resume_moves(futures, topics);
         // Drop missing partitions from the checkpoints, so that a new partition of the same name does not inherit their
         // offsets.
-        for dir in self.dirs.iter().filter(|dir| dir.is_online()) {
+        self.in_online_dirs(|dir| {
             let _reserve = dir.use_reserve();
             if let Err(error) = self.checkpoint_one(dir) {
                 tracing::warn!(dir = %dir.path().display(), %error, "cannot write the checkpoints after startup");
             }
-        }
+        });
         Ok(summary)
     }
 

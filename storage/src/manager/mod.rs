@@ -129,6 +129,8 @@ pub struct LogManager {
     /// The planned moves between log directories. They change only under the lock that serializes log creation and deletion.
     moves: Mutex<BTreeMap<TopicPartition, Arc<PlannedMove>>, MANAGER_TABLE>,
     recovery_threads: usize,
+    /// The threads that open logs at startup: in one directory, and in all of them.
+    load_threads: (usize, usize),
     metadata_dir: Option<PathBuf>,
     is_replicated: AtomicBool,
     /// The log with which the next [`Self::tick`] begins, or `None` for the first one.
@@ -203,6 +205,7 @@ impl LogManager {
             unopened: Mutex::default(),
             moves: Mutex::default(),
             recovery_threads: config.recovery_threads.max(1),
+            load_threads: (config.recovery_threads.max(1), config.recovery_threads.max(1)),
             metadata_dir: config.metadata_dir.clone(),
             is_replicated: AtomicBool::new(false),
             next_tick: Mutex::default(),
@@ -215,6 +218,12 @@ impl LogManager {
     pub fn enable_replication(&self) {
         self.dirs.iter().for_each(|dir| dir.stays_offline.store(true, Ordering::Relaxed));
         self.is_replicated.store(true, Ordering::Relaxed);
+    }
+
+    /// Sets how many threads open logs at startup, in one directory and in all of them. Both are
+    /// [`LogManagerConfig::recovery_threads`] by default.
+    pub fn set_load_threads(&mut self, per_dir: usize, total: usize) {
+        self.load_threads = (per_dir.min(total).max(1), total.max(1));
     }
 
     fn is_replicated(&self) -> bool {

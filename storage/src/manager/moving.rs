@@ -141,7 +141,7 @@ impl MovingLog<'_> {
             } else if missing >= before && !std::mem::replace(&mut has_warned, true) {
                 tracing::warn!(
                     partition = %log.topic_partition(),
-                    "a replica grows faster than it is moved, and other moves wait for it; raise the throttle or cancel the move"
+                    "a replica grows faster than it is moved, and the other moves of its directories wait for it; raise the throttle or cancel the move"
                 );
             }
         }
