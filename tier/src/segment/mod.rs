@@ -23,7 +23,7 @@ use crate::layout::{self, Part};
 use crate::metadata::{PartitionId, Readable};
 use crate::store::{ErrorKind, StoreError};
 
-/// The number of blocking threads that read the cached files of remote segments.
+/// The default number of blocking threads that read the cached files of remote segments.
 const THREADS: usize = 2;
 /// The most bytes that one remote read verifies while all reader threads are busy. It is limited because every other read
 /// and index lookup has to wait for it.
@@ -66,11 +66,18 @@ pub struct Segments {
 
 impl Segments {
     /// The memory of the reader threads' buffers, which the caller must include in the process's memory plan.
-    pub const MEMORY_BYTES: u64 = (THREADS * (WINDOW_BYTES + 32 * MAX_TRANSACTIONAL_BATCHES)) as u64;
+    pub const MEMORY_BYTES: u64 = THREADS as u64 * Self::THREAD_BUFFER_BYTES;
+    /// The memory of one reader thread's buffers.
+    pub const THREAD_BUFFER_BYTES: u64 = (WINDOW_BYTES + 32 * MAX_TRANSACTIONAL_BATCHES) as u64;
 
     /// Creates a reader of remote segments that gets their bytes through `cache`.
     pub fn new(cache: Cache) -> Self {
-        Self { cache, threads: Queue::new(Wait::RemoteChecks, THREADS) }
+        Self::with_threads(cache, THREADS)
+    }
+
+    /// Like [`Self::new`], with this many reader threads. Each needs [`Self::THREAD_BUFFER_BYTES`].
+    pub fn with_threads(cache: Cache, threads: usize) -> Self {
+        Self { cache, threads: Queue::new(Wait::RemoteChecks, threads.max(1)) }
     }
 
     /// The cache through which segments are read.

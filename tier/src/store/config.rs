@@ -8,7 +8,7 @@ use std::time::Duration;
 use url::Url;
 
 use super::error::ConfigError;
-use super::kind::StoreKind;
+use super::kind::{Limits, Scale, StoreKind};
 use super::options::{HADOOP_PREFIX, OPTIONS, StoreOption, Value, advice};
 
 const HIDDEN: &str = "[hidden]";
@@ -26,6 +26,7 @@ pub struct StoreConfig {
     from_environment: BTreeSet<&'static str>,
     pub(super) timeout: Duration,
     pub(super) retries: u32,
+    scale: Scale,
 }
 
 impl StoreConfig {
@@ -83,6 +84,7 @@ impl StoreConfig {
             from_environment: BTreeSet::new(),
             timeout: Duration::from_secs(30),
             retries: 3,
+            scale: Scale::default(),
         }
     }
 
@@ -97,6 +99,19 @@ impl StoreConfig {
             retries: 0,
             ..StoreConfig::directory(Path::new("/"))
         }
+    }
+
+    /// Raises the concurrent downloads and the worker threads to these numbers. The caller provides
+    /// [`StoreKind::further_download_bytes`] for each further download, and the stack of each further worker.
+    #[must_use]
+    pub fn with_concurrency(mut self, downloads: usize, workers: usize) -> Self {
+        self.scale.downloads = downloads.saturating_sub(self.kind.download_slots());
+        self.scale.workers = workers.saturating_sub(self.kind.workers());
+        self
+    }
+
+    pub(super) fn limits(&self) -> Limits {
+        self.kind.scaled_limits(self.scale)
     }
 
     /// The kind of the configured remote store.

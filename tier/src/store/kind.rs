@@ -1,7 +1,8 @@
 //! The kinds of store, and the threads and memory that each needs.
 //!
 //! Store requests run on their own threads, and their number does not depend on the number of readers.
-//! `weir plan` includes these figures, and 1.5 KiB for each file that the cache may hold.
+//! `weir plan` includes these figures, and 1.5 KiB for each file that the cache may hold. A [`Scale`] adds downloads and
+//! workers.
 //!
 //! | store | downloads | reserved uploads | reserve for requests | each further upload | threads and client |
 //! |---|---|---|---|---|---|
@@ -46,6 +47,13 @@ pub(super) struct Limits {
     pub(super) delete_bytes: u64,
     /// The memory of the client itself: its runtime, root certificates and idle connections.
     client_bytes: u64,
+}
+
+/// The downloads and worker threads that a store has beyond those of its kind.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Scale {
+    pub(super) downloads: usize,
+    pub(super) workers: usize,
 }
 
 impl StoreKind {
@@ -102,9 +110,31 @@ impl StoreKind {
         self.limits().uploads
     }
 
-    /// How many downloads run at once.
+    /// How many downloads run at once, unless [`super::StoreConfig::with_concurrency`] raises it.
     pub fn download_slots(self) -> usize {
         self.limits().downloads
+    }
+
+    /// How many worker threads the store has, unless [`super::StoreConfig::with_concurrency`] raises it.
+    pub fn workers(self) -> usize {
+        self.limits().workers
+    }
+
+    /// The memory of each further download: the bytes that it adds to [`Self::reserve_bytes`] and to [`Self::base_bytes`].
+    /// `None` for a plug-in, whose downloads need an unknown amount of its child's heap.
+    pub fn further_download_bytes(self) -> Option<(u64, u64)> {
+        /// A connection that was opened for a request which another one then served. Its buffers have not grown.
+        const SPARE_CONNECTION_BYTES: u64 = 32 * KIB;
+        let unleased = if self == StoreKind::File { THREAD_BYTES } else { SPARE_CONNECTION_BYTES };
+        (self != StoreKind::Plugin).then(|| (self.limits().download_bytes, unleased))
+    }
+
+    pub(super) fn scaled_limits(self, scale: Scale) -> Limits {
+        let mut limits = self.limits();
+        limits.workers += scale.workers;
+        limits.downloads += scale.downloads;
+        limits.blocking_threads += if self == StoreKind::File { scale.downloads } else { 0 };
+        limits
     }
 
     /// The memory in bytes that an [`super::UploadSlot`] leases for one extra concurrent upload.

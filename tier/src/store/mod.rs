@@ -154,7 +154,7 @@ impl Store {
         open: impl FnOnce(&StoreConfig) -> Result<Access, String>,
     ) -> Result<Store, ConfigError> {
         let refuse = |why: String| ConfigError(format!("cannot open {config}: {}", config.redact(&why)));
-        let limits = config.kind().limits();
+        let limits = config.limits();
         let runtime = Builder::new_multi_thread()
             .thread_name("weir-remote")
             .worker_threads(limits.workers)
@@ -264,7 +264,7 @@ impl Store {
 
     /// The maximum number of concurrent downloads from this remote store.
     pub(crate) fn download_slots(&self) -> usize {
-        self.kind().download_slots()
+        self.0.config.limits().downloads
     }
 
     async fn run(&self, key: &str, request: Request) -> Result<(u64, Option<Fetched>), StoreError> {

@@ -85,7 +85,7 @@ impl Http {
             .enable_http1()
             .wrap_connector(tcp);
         let mut builder = Client::builder(TokioExecutor::new());
-        builder.http1_max_buf_size(BUFFER_BYTES).pool_max_idle_per_host(config.kind().limits().downloads);
+        builder.http1_max_buf_size(BUFFER_BYTES).pool_max_idle_per_host(config.limits().downloads);
         Ok(Http(builder.pool_idle_timeout(IDLE_TIMEOUT).pool_timer(TokioTimer::new()).build(connector)))
     }
 }
