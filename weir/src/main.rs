@@ -125,7 +125,6 @@ fn parse_arguments() -> Arguments {
 }
 
 fn main() -> ExitCode {
-    allocator::hold_no_huge_pages();
     weir_budget::set_allocator_purge(allocator::purge);
     let outcome = match parse_arguments().command {
         #[cfg(feature = "broker")]

@@ -4,7 +4,7 @@
 //!   share sessions and locks) may borrow 7/8 of the pool together, and at most 3/4 for one use.
 //! - Requests (batches, decompression, other requests, responses, compaction) may borrow half of what is free
 //!   for each use; a single large request can take more.
-//! - Caches (idle buffers, decompression contexts, and 320 KiB for the latest batches) may borrow memory that
+//! - Caches (idle buffers, decompression contexts, and the latest batches) may borrow memory that
 //!   no other use needs.
 
 use std::collections::BTreeMap;

@@ -5,6 +5,7 @@
 //! property that limits a count is an optional cap; it reserves no memory.
 
 mod charges;
+mod concurrency;
 mod memory;
 mod pressure;
 #[cfg(test)]
@@ -22,6 +23,9 @@ pub use self::charges::{
     CONNECTION_BYTES, FILE_BYTES, PARTITION_BYTES, PRODUCER_ID_BYTES, SEGMENT_BYTES, SESSION_PARTITION_BYTES,
     WAITING_BYTES,
 };
+pub use self::concurrency::ConcurrencyLimit;
+use self::concurrency::Provided;
+pub(crate) use self::concurrency::{Concurrency, Work};
 pub use self::memory::Budgets;
 pub(crate) use self::memory::{Memory, TlsBudgets};
 pub(crate) use self::threads::CallLimit;
@@ -51,6 +55,7 @@ const FRAGMENTATION_DIVISOR: u64 = 12;
 const MIN_POOL_BYTES: u64 = 3 * MIB;
 /// The memory that a budget may hold beyond its configured cap, for spare segments and rounding.
 const CAP_SLACK_BYTES: u64 = MIB / 2;
+const POOL_REASON: &str = "shared by all uses beyond their reserves";
 const BUDGET: &str = "memory.budget.bytes";
 
 /// The configured properties from which the memory plan is computed. A limit that is `None` is not set, so only the
@@ -129,6 +134,11 @@ pub struct Layout {
     /// The server's child processes, whose memory is not part of `memory.budget.bytes`.
     pub children: Vec<ChildPlan>,
     pub(crate) thread_plan: ThreadPlan,
+    pub(crate) concurrency: Concurrency,
+    /// The pool's size before [`Layout::concurrency`] took its memory. The limits on state and on its records follow from it.
+    pub(crate) gross_pool_bytes: u64,
+    inputs: PlanInputs,
+    features: Vec<Feature>,
     /// The bytes of the shared memory pool that long-lived state may borrow.
     state_bytes: u64,
     uses: BTreeMap<Use, UsePlan>,
@@ -229,6 +239,37 @@ impl Layout {
         features: &[Feature],
         raised_bytes: u64,
     ) -> Result<Layout, PlanError> {
+        let configured = Self::least(inputs, features, 0)?;
+        let concurrency = configured.concurrency.clone();
+        let is_raised = raised_bytes > inputs.budget_bytes;
+        Ok(if is_raised { Self::least(inputs, features, raised_bytes)? } else { configured }
+            .paying_for(concurrency))
+    }
+
+    /// Moves the memory of `concurrency` from the pool into its own term.
+    fn paying_for(mut self, concurrency: Concurrency) -> Layout {
+        let (bytes, reserve_bytes) = (concurrency.bytes(), concurrency.download_reserve_bytes);
+        self.pool_bytes -= bytes;
+        if let Some(requests) = self.uses.get_mut(&Use::RemoteStore) {
+            requests.reserve_bytes += reserve_bytes;
+            requests.limit_bytes += reserve_bytes;
+            for term in self.plan.terms.iter_mut().filter(|term| term.name == requests.name) {
+                (term.bytes, term.reason) =
+                    (requests.reserve_bytes, "reserve for requests to the remote store".to_owned());
+            }
+        }
+        self.plan.terms.pop();
+        if bytes > 0 {
+            let reason = "further threads and open files".to_owned();
+            self.plan.add("concurrency", bytes - reserve_bytes, reason, BUDGET);
+        }
+        self.plan.add("pool", self.pool_bytes, POOL_REASON.to_owned(), BUDGET);
+        self.counts.open_files = concurrency.of(Work::OpenFiles) as u64;
+        Layout { threads: concurrency.threads.runtime, thread_plan: concurrency.threads, concurrency, ..self }
+    }
+
+    /// The plan that pays only for the least concurrency. It decides whether a configuration fits, and how much state does.
+    fn least(inputs: &PlanInputs, features: &[Feature], raised_bytes: u64) -> Result<Layout, PlanError> {
         let log_dirs = features.iter().find_map(|feature| match feature {
             Feature::LogDirs(count) => Some(*count),
             _ => None,
@@ -266,8 +307,8 @@ impl Layout {
             BUDGET,
         );
         for feature in features {
-            if let Feature::RemoteStore { scheme, store_bytes, cache_bytes, .. } = *feature {
-                let reason = format!("threads and idle connections for {scheme}://");
+            if let Feature::RemoteStore { kind, store_bytes, cache_bytes } = *feature {
+                let reason = format!("threads and idle connections for {}://", kind.scheme());
                 plan.add("remote store", store_bytes, reason, BUDGET);
                 let reason = "disk cache tables and batch verification buffers".to_string();
                 plan.add("remote cache", cache_bytes, reason, "remote.log.cache.bytes");
@@ -275,12 +316,16 @@ impl Layout {
         }
         let open_files = (budget / 128 / FILE_BYTES).clamp(64, 4096);
         plan.add("files", open_files * FILE_BYTES, format!("{open_files} × {FILE_BYTES} B"), BUDGET);
+        let mut window_bytes = 0;
         if features.contains(&Feature::Tls) {
-            let (count, each) = (
-                (threads.workers + threads.blocking) as u64,
-                TLS_WINDOW_BYTES.next_multiple_of(32 << 10) as u64,
+            window_bytes = TLS_WINDOW_BYTES.next_multiple_of(32 << 10) as u64;
+            let count = (threads.workers + threads.blocking) as u64;
+            plan.add(
+                "tls windows",
+                count * window_bytes,
+                format!("{count} threads × {} KiB", window_bytes / KIB),
+                BUDGET,
             );
-            plan.add("tls windows", count * each, format!("{count} threads × {} KiB", each / KIB), BUDGET);
         }
         let capped_bytes = inputs.check_caps(&plan)?;
 
@@ -317,7 +362,7 @@ impl Layout {
                 UsePlan { name: row.name, lifetime: row.lifetime, reserve_bytes, limit_bytes },
             );
         }
-        plan.add("pool", pool_bytes, "shared by all uses beyond their reserves".to_string(), BUDGET);
+        plan.add("pool", pool_bytes, POOL_REASON.to_owned(), BUDGET);
         plan.check()?;
         let counts = Counts {
             connections: counts[&Use::Connections],
@@ -329,7 +374,19 @@ impl Layout {
             waiting_requests: counts[&Use::Waiting],
             open_files,
         };
+        let provided = Provided {
+            threads: thread_plan,
+            open_files,
+            window_bytes,
+            pool_bytes,
+            receive_bytes: uses[&Use::Receive].reserve_bytes,
+            spare_bytes: (pool_bytes - state_bytes).saturating_sub(MIN_POOL_BYTES) / 2,
+        };
         Ok(Layout {
+            concurrency: Concurrency::new(inputs, features, &provided),
+            gross_pool_bytes: pool_bytes,
+            inputs: inputs.clone(),
+            features: features.to_vec(),
             plan,
             counts,
             threads,
@@ -340,6 +397,30 @@ impl Layout {
             state_bytes,
             uses,
         })
+    }
+
+    /// How much work of each kind runs at once.
+    pub fn concurrency_limits(&self) -> impl Iterator<Item = ConcurrencyLimit> {
+        self.concurrency.table()
+    }
+
+    /// A static `memory.budget.bytes` with which every limit has its wanted value, or `None` if this plan has them all.
+    pub fn budget_for_concurrency(&self) -> Option<u64> {
+        let is_enough = |layout: &Layout| layout.concurrency_limits().all(|it| it.value == it.wanted);
+        if is_enough(self) {
+            return None;
+        }
+        let larger = |bytes: &u64| bytes.checked_add(bytes / 16)?.checked_next_multiple_of(32 * MIB);
+        std::iter::successors(larger(&self.inputs.budget_bytes), larger).find(|&budget_bytes| {
+            Self::of(&PlanInputs { budget_bytes, ..self.inputs.clone() }, &self.features, 0)
+                .is_ok_and(|it| is_enough(&it))
+        })
+    }
+
+    /// How many arenas the allocator may have: one for four cores, if the term `allocator` has 10 MiB for each.
+    pub fn allocator_arenas(&self) -> usize {
+        let affordable = self.inputs.budget_bytes / FRAGMENTATION_DIVISOR / (10 * MIB);
+        (self.thread_plan.cores / 4).min(affordable.min(32) as usize).max(1)
     }
 
     /// The reserved memory and the limit of each budget in the memory plan.
@@ -488,7 +569,7 @@ mod tests {
     fn a_machine_with_many_processors_gets_as_many_threads_as_the_budget_allows() {
         let threads =
             |budget| Layout::new(&PlanInputs { processors: 192, ..inputs(budget) }).unwrap().threads.workers;
-        assert_eq!((threads(64 * MIB), threads(256 * MIB), threads(4096 * MIB)), (8, 32, 192));
+        assert_eq!((threads(64 * MIB), threads(256 * MIB), threads(4096 * MIB)), (13, 77, 192));
     }
 
     #[test]

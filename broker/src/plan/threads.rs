@@ -12,7 +12,7 @@ const PROBES_PER_THREAD: usize = 4;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct CallLimit {
     pub(crate) per_dir: usize,
-    /// The limit on concurrent disk calls for all log directories together. With several directories it is twice the limit
+    /// The limit on concurrent disk calls for all log directories together. With several directories it is at least twice the limit
     /// per directory, so that one hung directory leaves the others their full number.
     pub(crate) total: usize,
 }
@@ -32,7 +32,7 @@ pub(crate) struct ThreadPlan {
 }
 
 impl ThreadPlan {
-    /// Plans the thread counts. Unless `has_spares` is set, disk calls share the threads of all other work, and a hung disk
+    /// Plans the least thread counts. Unless `has_spares` is set, disk calls share the threads of all other work, and a hung disk
     /// can block all of them.
     pub(super) fn new(inputs: &PlanInputs, log_dirs: usize, has_spares: bool) -> Self {
         let affordable = (inputs.budget_bytes / 64 / THREAD_BYTES).max(2);

@@ -13,11 +13,13 @@
 //! - `controller`: metadata fetches and other requests to the controller.
 
 use weir_budget::Lifetime::{self, Cache, State, Transient};
+use weir_tier::store::StoreKind;
 
 use super::charges::{
     CONNECTION_BYTES, PARTITION_BYTES, PRODUCER_ID_BYTES, SEGMENT_BYTES, SESSION_PARTITION_BYTES,
     WAITING_BYTES,
 };
+use super::concurrency::Work;
 
 /// A purpose for which the broker uses memory, and which has its own budget.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -68,12 +70,15 @@ pub(crate) enum Feature {
     Remote,
     /// The number of directories in `log.dirs`. Without this feature it is 1.
     LogDirs(usize),
+    /// The process's limit on file descriptors. Without this feature there is none.
+    Descriptors(u64),
+    /// The value of the thread property that raises this work's limit.
+    Threads(Work, u64),
     /// The memory amounts for tiered storage that depend on the kind of remote store and on the size of its cache.
     RemoteStore {
-        scheme: &'static str,
+        kind: StoreKind,
         store_bytes: u64,
         cache_bytes: u64,
-        request_bytes: u64,
     },
 }
 
@@ -145,7 +150,7 @@ impl Row {
     /// The bytes reserved for this memory budget. `scale` is the bytes for each unit of `reserve_kib`.
     pub(super) fn reserve_bytes(&self, scale: u64, features: &[Feature]) -> u64 {
         let own = features.iter().find_map(|feature| match (self.key, feature) {
-            (Use::RemoteStore, Feature::RemoteStore { request_bytes, .. }) => Some(*request_bytes),
+            (Use::RemoteStore, Feature::RemoteStore { kind, .. }) => Some(kind.reserve_bytes()),
             _ => None,
         });
         own.unwrap_or(self.reserve_kib * scale)

@@ -1,6 +1,7 @@
 //! Schedules log compaction: picks the logs that are due, throttles the passes and keeps their outcome for reports.
 //!
-//! A log that fails is marked uncleanable and tried again later; the others go on.
+//! A log that fails is marked uncleanable and tried again later; the others go on. Each [`LogSet`] is cleaned by one thread
+//! at a time. All threads share the throttle and the memory for key maps.
 //!
 //! The cleaner reserves nothing. During a pass it borrows from the pool as the `cleaner` use:
 //!
@@ -10,16 +11,20 @@
 //! | key map | 16 bytes per slot; at most `log.cleaner.dedupe.buffer.size`, and half of what the use can borrow |
 //! | compressed batches | 0.6 MiB or more to decompress (2.5 MiB for default zstd), up to 3 MiB to compress |
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
-use parking_lot::{Condvar, Mutex};
+use parking_lot::{Condvar, Mutex, RwLock};
 use weir_budget::Budget;
 use weir_metadata::properties::{BrokerConfig, keys};
 use weir_storage::{CleanerConfig, CleanerError, CleanerStats, Log, LogManager, TopicPartition};
 
 use super::Topics;
+use super::counted::Counted;
+use super::log_set::LogSet;
 use crate::runtime::now_ms;
 
 /// An uncleanable log is tried again after this many times `log.cleaner.backoff.ms`.
@@ -31,6 +36,11 @@ const MAX_REASONS: usize = 20;
 const MIN_MAP_BYTES: u64 = 64 << 10;
 /// The log cleaner applies its I/O throttle, and checks whether it must stop, each time it has done this many bytes of I/O.
 const PACE_BYTES: u64 = 64 << 10;
+/// What a pass needs beside its key map, with the default settings of any codec.
+const PASS_BYTES: u64 = 7 << 20;
+/// How long a pass that lacks memory waits for the other passes to end.
+const ALONE_TIMEOUT: Duration = Duration::from_secs(60);
+const MEMORY_POLL: Duration = Duration::from_millis(50);
 
 /// What metrics and `/health` report about the cleaner.
 #[derive(Debug, Clone, Default)]
@@ -58,19 +68,36 @@ pub(crate) struct Uncleanable {
     pub(crate) dirty_bytes: u64,
 }
 
+/// What the cleaner last found in one set of logs.
+#[derive(Debug)]
+struct Survey {
+    dir_index: usize,
+    max_ratio: f64,
+    max_delay_ms: i64,
+    uncleanable: Uncleanable,
+}
+
 /// The log cleaner of a broker.
 #[derive(Debug, Default)]
 pub(crate) struct Cleaner {
     status: Mutex<CleanerStatus>,
     is_stopping: Mutex<bool>,
     stopping: Condvar,
-    /// A lock that is held while the log cleaner executes [`Self::run`].
-    running: Mutex<()>,
+    /// Each thread holds this lock for reading while it executes [`Self::run`].
+    running: RwLock<()>,
+    /// Each pass holds this lock: for writing if it needs all of the cleaner's memory.
+    passes: RwLock<()>,
+    /// The threads that have logs to clean.
+    busy: AtomicU64,
+    /// The time up to which the throttle's rate is used. It is locked during a pause.
+    paced_at: Mutex<Option<Instant>>,
+    surveys: Mutex<BTreeMap<usize, Survey>>,
 }
 
 /// The parts of the broker that the log cleaner works with.
 pub(crate) struct CleanerContext<'a> {
     pub(crate) logs: &'a LogManager,
+    pub(crate) set: &'a LogSet,
     pub(crate) topics: &'a Topics,
     pub(crate) config: &'a ArcSwap<BrokerConfig>,
     pub(crate) memory: &'a Budget,
@@ -99,38 +126,50 @@ pub(crate) fn is_enabled(config: &BrokerConfig) -> bool {
 
 impl Cleaner {
     pub(crate) fn status(&self) -> CleanerStatus {
-        self.status.lock().clone()
+        let mut status = self.status.lock().clone();
+        for survey in self.surveys.lock().values() {
+            status.max_dirty_ratio = status.max_dirty_ratio.max(survey.max_ratio);
+            status.max_delay_ms = status.max_delay_ms.max(survey.max_delay_ms);
+            // The sets are in the order of their directories.
+            status.uncleanable.resize(survey.dir_index + 1, Uncleanable::default());
+            status.uncleanable[survey.dir_index].partitions += survey.uncleanable.partitions;
+            status.uncleanable[survey.dir_index].dirty_bytes += survey.uncleanable.dirty_bytes;
+        }
+        status
     }
 
-    /// Interrupts the cleaning pass in progress and waits for it to end. No further pass starts.
+    /// Interrupts the cleaning passes in progress and waits for them to end. No further pass starts.
     pub(crate) fn stop(&self) {
         *self.is_stopping.lock() = true;
         self.stopping.notify_all();
-        drop(self.running.lock());
+        drop(self.running.write());
     }
 
-    /// Cleans until no log is due. Each due log gets one pass in turn, the dirtiest first.
-    pub(crate) fn run(&self, context: &CleanerContext<'_>) {
-        let _running = self.running.lock();
-        let mut has_progressed = true;
-        while std::mem::take(&mut has_progressed) && !*self.is_stopping.lock() {
-            for (_, log) in self.due_logs(context) {
-                has_progressed |= self.clean(context, &log);
-            }
-            if has_progressed {
-                // The log manager logs a failed checkpoint. A stale checkpoint only makes the cleaner repeat work.
-                let _ = context.logs.checkpoint();
-            }
+    /// Gives each due log of the set one pass, the dirtiest first. Returns whether to call it again at once.
+    pub(crate) fn run(&self, context: &CleanerContext<'_>) -> bool {
+        let _running = self.running.read();
+        if *self.is_stopping.lock() {
+            return false;
         }
+        let (due, mut has_progressed) = (self.due_logs(context), false);
+        let _busy = (!due.is_empty()).then(|| Counted::new(&self.busy, 1));
+        for (_, log) in due {
+            has_progressed |= self.clean(context, &log);
+        }
+        if has_progressed {
+            // The log manager logs a failed checkpoint. A stale checkpoint only makes the cleaner repeat work.
+            let _ = context.logs.checkpoint_in(&context.set.dir);
+        }
+        has_progressed
     }
 
     fn due_logs(&self, context: &CleanerContext<'_>) -> Vec<(f64, Arc<Log>)> {
-        let (now_ms, dirs) = (now_ms(), context.logs.dirs());
+        let now_ms = now_ms();
         let retry_ms =
             context.config.load().get(keys::LOG_CLEANER_BACKOFF_MS).max(50).saturating_mul(RETRY_BACKOFFS);
-        let (mut due, mut uncleanable) = (Vec::new(), vec![Uncleanable::default(); dirs.len()]);
+        let (mut due, mut uncleanable) = (Vec::new(), Uncleanable::default());
         let (mut max_ratio, mut max_delay_ms) = (0_f64, 0);
-        for log in context.logs.responsive_logs() {
+        for log in context.logs.responsive_logs_where(&|log| context.set.contains(log)) {
             let Some(config) = context.config_of(&log) else {
                 log.set_uncleanable_since_ms(None);
                 continue;
@@ -142,44 +181,45 @@ impl Cleaner {
             max_ratio = max_ratio.max(backlog.dirty_ratio());
             max_delay_ms = max_delay_ms.max(backlog.delay_ms);
             let failed_ms = log.uncleanable_since_ms();
-            if failed_ms.is_some()
-                && let Some(index) = dirs.iter().position(|dir| Arc::ptr_eq(dir, log.log_dir()))
-            {
-                uncleanable[index].partitions += 1;
-                uncleanable[index].dirty_bytes += backlog.dirty_bytes;
+            if failed_ms.is_some() {
+                uncleanable.partitions += 1;
+                uncleanable.dirty_bytes += backlog.dirty_bytes;
             }
             if failed_ms.map_or(backlog.is_due, |failed_ms| !(0..retry_ms).contains(&(now_ms - failed_ms))) {
                 due.push((backlog.dirty_ratio(), log));
             }
         }
         due.sort_by(|a, b| b.0.total_cmp(&a.0));
+        let survey = Survey { dir_index: context.set.dir_index(), max_ratio, max_delay_ms, uncleanable };
+        self.surveys.lock().insert(context.set.index, survey);
         let mut status = self.status.lock();
         status.reasons.retain(|(name, _)| {
             context.logs.get(name).is_some_and(|log| log.uncleanable_since_ms().is_some())
         });
-        (status.max_dirty_ratio, status.max_delay_ms) = (max_ratio, max_delay_ms);
-        (status.last_run, status.uncleanable) = (Some(Instant::now()), uncleanable);
+        status.last_run = Some(Instant::now());
         due
     }
 
     /// Runs one compaction pass over a log. Returns false if the pass was interrupted, or if it failed on a log that had
     /// failed before.
     fn clean(&self, context: &CleanerContext<'_>, log: &Log) -> bool {
-        let Some(mut config) = context.config_of(log).filter(|_| !*self.is_stopping.lock()) else {
-            return false;
-        };
+        let Some(mut config) = self.wait_for_memory(context, log) else { return false };
         let began = Instant::now();
-        let (mut unpaced_bytes, mut paced_at) = (0, began);
+        let mut unpaced_bytes = 0;
         let mut pace = |bytes: u64| {
             unpaced_bytes += bytes;
-            unpaced_bytes < PACE_BYTES
-                || self.throttle(context, std::mem::take(&mut unpaced_bytes), &mut paced_at)
+            unpaced_bytes < PACE_BYTES || self.throttle(context, std::mem::take(&mut unpaced_bytes), began)
         };
+        let (mut beside_others, mut _alone) = (Some(self.passes.read()), None);
         let cleaned = loop {
             match log.clean(&config, context.memory, now_ms(), &mut pace) {
                 Err(CleanerError::Memory(_)) if config.max_map_bytes > MIN_MAP_BYTES => {
                     config.max_map_bytes =
                         (config.max_map_bytes.min(context.memory.limit()) / 8).max(MIN_MAP_BYTES);
+                }
+                Err(CleanerError::Memory(_)) if beside_others.take().is_some() => {
+                    _alone = self.passes.try_write_for(ALONE_TIMEOUT);
+                    config = context.config_of(log).unwrap_or(config);
                 }
                 other => break other,
             }
@@ -207,10 +247,27 @@ impl Cleaner {
         true
     }
 
-    /// Pauses the cleaner until the `bytes` of I/O done since the time `paced_at` no longer exceed the rate
-    /// `log.cleaner.io.max.bytes.per.second`. Returns false at shutdown.
-    fn throttle(&self, context: &CleanerContext<'_>, bytes: u64, paced_at: &mut Instant) -> bool {
+    /// Waits until a pass over `log` would get its share of the key maps, or would be the only pass: a small map multiplies the
+    /// passes that a log needs. Returns the settings of the pass, or `None` if it is no longer wanted.
+    fn wait_for_memory(&self, context: &CleanerContext<'_>, log: &Log) -> Option<CleanerConfig> {
+        loop {
+            let mut config = context.config_of(log).filter(|_| !*self.is_stopping.lock())?;
+            if let busy @ 2.. = self.busy.load(Ordering::Relaxed) {
+                config.max_map_bytes = config.max_map_bytes.min(context.memory.attainable() / 2 / busy);
+            }
+            if !self.passes.is_locked() || context.memory.available() >= config.max_map_bytes + PASS_BYTES {
+                return Some(config);
+            }
+            std::thread::sleep(MEMORY_POLL);
+        }
+    }
+
+    /// Pauses a pass until its latest `bytes` of I/O no longer exceed the rate `log.cleaner.io.max.bytes.per.second`. Returns
+    /// false at shutdown.
+    fn throttle(&self, context: &CleanerContext<'_>, bytes: u64, began: Instant) -> bool {
         self.status.lock().io_bytes += bytes;
+        let mut turn = self.paced_at.lock();
+        let paced_at = turn.map_or(began, |at| at.max(began));
         let mut is_stopping = self.is_stopping.lock();
         while !*is_stopping {
             // Read the cleaner's I/O limit on each iteration, so that raising it ends a long wait.
@@ -221,7 +278,7 @@ impl Cleaner {
             }
             self.stopping.wait_for(&mut is_stopping, wait.min(Duration::from_secs(1)));
         }
-        *paced_at = Instant::now();
+        *turn = Some(Instant::now());
         !*is_stopping
     }
 

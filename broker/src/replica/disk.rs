@@ -8,7 +8,8 @@
 //!
 //! One directory admits one append per core up to 4, and on larger machines just under half of the cores in use. It
 //! admits one other call per 8 MiB of the budget, from 4 to 64; with several directories half of that, but at least 4.
-//! All directories together get twice as many calls as one. The plan's term `threads` pays for their threads.
+//! All directories together get twice as many calls as one. The plan's term `threads` pays for their threads, and
+//! `plan/concurrency` raises these numbers.
 //!
 //! Small batches wait for the disk in their read windows. Once the windows or the `streams` memory run out, further
 //! small batches queue for memory with large batches.
@@ -27,7 +28,7 @@ use super::counted::Counted;
 use super::page_cache::PageCache;
 use super::prefetch::Prefetch;
 use super::read_ahead::ReadAhead;
-use crate::plan::CallLimit;
+use crate::plan::{CallLimit, Work};
 use crate::runtime::machine;
 use crate::runtime::scheduling::{release_lifo_slot, yield_now};
 use crate::runtime::task::block_in_place;
@@ -40,7 +41,12 @@ const CHECK_EVERY: Duration = Duration::from_millis(100);
 pub(crate) struct Disks(Vec<Arc<DiskQueues>>);
 
 impl Disks {
-    pub(crate) fn new(dirs: &[Arc<LogDir>], inline: CallLimit, blocking: CallLimit) -> Self {
+    pub(crate) fn new(
+        dirs: &[Arc<LogDir>],
+        inline: CallLimit,
+        blocking: CallLimit,
+        limit_of: impl Fn(Work) -> usize,
+    ) -> Self {
         let limit = |count| Queue::new(Wait::DiskThreads, count);
         let (all_workers, all_threads) = (limit(inline.total), limit(blocking.total));
         let memory_bytes = machine::memory_limit().map_or(0, |it| it.bytes);
@@ -59,14 +65,14 @@ impl Disks {
                 reads: on_threads(Wait::Reads, blocking.per_dir * 3 / 4),
                 follower_reads: on_threads(Wait::FollowerReads, blocking.per_dir / 2),
                 syncs: on_threads(Wait::Syncs, blocking.per_dir * 3 / 4),
-                spool_writes: on_threads(Wait::SpoolWrites, 1),
-                spooled_batches: on_threads(Wait::SpooledAppends, 2),
+                spool_writes: on_threads(Wait::SpoolWrites, limit_of(Work::SpoolWrites)),
+                spooled_batches: on_threads(Wait::SpooledAppends, limit_of(Work::SpooledAppends)),
                 timestamp_lookups: on_threads(Wait::TimestampLookups, 2),
                 replication: on_threads(Wait::ReplicaChanges, 2),
                 is_full: AtomicBool::new(dir.is_nearly_full()),
                 page_cache: PageCache::new(memory_bytes),
                 read_ahead: ReadAhead::default(),
-                prefetch: Prefetch::new(memory_bytes / dirs.len() as u64, blocking.per_dir),
+                prefetch: Prefetch::new(memory_bytes / dirs.len() as u64, limit_of(Work::ReadAhead)),
             })
         };
         Self(dirs.iter().map(queues).collect())
@@ -116,7 +122,7 @@ impl DiskQueues {
     #[cfg(test)]
     pub(crate) fn for_test(dir: &Arc<LogDir>) -> Arc<Self> {
         let limit = CallLimit { per_dir: 4, total: 4 };
-        Disks::new(std::slice::from_ref(dir), limit, limit).of(dir)
+        Disks::new(std::slice::from_ref(dir), limit, limit, |_| 1).of(dir)
     }
 
     pub(crate) fn dir(&self) -> &Arc<LogDir> {
@@ -293,7 +299,8 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let dirs = ["a", "b", "c"]
             .map(|name| Arc::new(LogDir::lock(&Disk::new(), &root.path().join(name)).unwrap()));
-        let disks = Disks::new(&dirs, CallLimit { per_dir: 1, total: 2 }, CallLimit { per_dir: 4, total: 8 });
+        let disks =
+            Disks::new(&dirs, CallLimit { per_dir: 1, total: 2 }, CallLimit { per_dir: 4, total: 8 }, |_| 1);
         let [a, b, c] = dirs.each_ref().map(|dir| disks.of(dir));
         let stuck = a.writes.try_admit().unwrap();
         let reads: Vec<_> = std::iter::from_fn(|| a.reads.try_admit()).collect();
@@ -316,7 +323,7 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let dirs = [Arc::new(LogDir::lock(&Disk::new(), root.path()).unwrap())];
         let limit = CallLimit { per_dir: 1, total: 1 };
-        let disk = Disks::new(&dirs, limit, limit).of(&dirs[0]);
+        let disk = Disks::new(&dirs, limit, limit, |_| 1).of(&dirs[0]);
         let stuck = disk.writes.try_admit().unwrap();
         let (written, order) = std::sync::mpsc::channel();
         let mut tasks = tokio::task::JoinSet::new();

@@ -10,6 +10,7 @@ pub(crate) mod follower;
 pub(crate) mod jobs;
 pub(crate) mod leader;
 mod leadership;
+pub(crate) mod log_set;
 pub(crate) mod lookup;
 pub(crate) mod memory;
 mod page_cache;

@@ -21,8 +21,8 @@ const LEAD_BYTES: u64 = 6 << 20;
 const STEP_BYTES: u64 = 2 << 20;
 /// The leads of all readers together take at most the machine's or the cgroup's memory divided by this number.
 const MEMORY_DIVISOR: u64 = 16;
-const MAX_READERS: u64 = 64;
-const MAX_THREADS: usize = 4;
+/// The readers with a lead: this many for each thread, which count as at least four.
+const READERS_PER_THREAD: u64 = 16;
 /// A reader that has been sent nothing for this long gives up its place to another.
 const IDLE_AFTER: Duration = Duration::from_secs(2);
 
@@ -72,12 +72,12 @@ struct Step {
 }
 
 impl Prefetch {
-    /// `memory_bytes` is this directory's part of the memory limit, and `threads` its limit on blocking calls.
+    /// `memory_bytes` is this directory's part of the memory limit, and `threads` its limit on concurrent loads.
     pub(super) fn new(memory_bytes: u64, threads: usize) -> Self {
         Self {
-            max_readers: (memory_bytes / MEMORY_DIVISOR / (LEAD_BYTES + STEP_BYTES)).min(MAX_READERS)
-                as usize,
-            max_threads: (threads / 4).clamp(1, MAX_THREADS),
+            max_readers: (memory_bytes / MEMORY_DIVISOR / (LEAD_BYTES + STEP_BYTES))
+                .min(READERS_PER_THREAD * threads.max(4) as u64) as usize,
+            max_threads: threads,
             state: Mutex::default(),
         }
     }
@@ -185,7 +185,7 @@ mod tests {
 
     #[test]
     fn only_a_reader_that_continues_after_a_miss_gets_a_lead() {
-        let (prefetch, file, now) = (Prefetch::new(1 << 30, 4), file(), Instant::now());
+        let (prefetch, file, now) = (Prefetch::new(1 << 30, 1), file(), Instant::now());
         for (mib, missed) in [(0, false), (1, false), (100, true), (50, true), (10, true)] {
             assert!(!send(&prefetch, &file, mib, missed, now), "{mib}");
         }
@@ -202,7 +202,7 @@ mod tests {
 
     #[test]
     fn readers_and_threads_are_limited_and_idle_readers_are_replaced() {
-        let (prefetch, files, now) = (Prefetch::new(256 * MIB, 4), [file(), file(), file()], Instant::now());
+        let (prefetch, files, now) = (Prefetch::new(256 * MIB, 1), [file(), file(), file()], Instant::now());
         let needs_thread = |mib| files.each_ref().map(|file| send(&prefetch, file, mib, true, now));
         assert_eq!([needs_thread(0), needs_thread(1)], [[false; 3], [true, false, false]]);
         assert_eq!(steps(&prefetch), [2, 2, 4, 4, 6, 6]);

@@ -4,7 +4,7 @@
 //! uses large folios, which take a fraction of the CPU time to read and are cheaper in every later send.
 //!
 //! On a fast disk, a reader that misses the cache gets the kernel's read-ahead. If the reader continues, weir loads its
-//! next 6 to 8 MiB in the background, unless other calls wait. It does so for up to 64 readers in a directory, within a
+//! next 6 to 8 MiB in the background, unless other calls wait. It does so for 64 or more readers in a directory, within a
 //! sixteenth of the machine's or the cgroup's memory. Both need Linux 6.5 and a block device whose `read_ahead_kb` is from
 //! 128 to 1024. Otherwise, and while reads wait more than 3 ms on average, weir reads ahead by about 1 MiB itself. This
 //! hides the disk's latency, but can take over twice the CPU time, because the kernel then caches single pages instead of

@@ -17,10 +17,19 @@ const EVENT_INTERVAL: u32 = 5;
 /// # Errors
 /// The operating system's error if a thread cannot be started.
 pub fn runtime(layout: &Layout) -> io::Result<Runtime> {
+    runtime_with(layout, || ())
+}
+
+/// As [`runtime`], and each thread calls `on_start` first.
+///
+/// # Errors
+/// As [`runtime`].
+pub fn runtime_with(layout: &Layout, on_start: impl Fn() + Send + Sync + 'static) -> io::Result<Runtime> {
     Builder::new_multi_thread()
         .worker_threads(layout.threads.workers)
         .max_blocking_threads(layout.threads.blocking)
         .event_interval(EVENT_INTERVAL)
+        .on_thread_start(on_start)
         .enable_all()
         .build()
 }

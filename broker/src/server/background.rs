@@ -1,7 +1,6 @@
 //! The broker's periodic tasks.
 //!
-//! Short tasks run on the runtime's timer. Flushes take one blocking thread, and all other log maintenance takes
-//! another, so that a slow disk sync does not delay retention.
+//! Short tasks run on the runtime's timer. `log_maintenance` has those that call a disk.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -9,17 +8,14 @@ use std::time::{Duration, Instant};
 
 use tokio::task::JoinHandle;
 use tokio::time::interval;
-use weir_metadata::controller::ControllerResult;
 use weir_metadata::properties::keys;
-use weir_storage::{LogManager, Scrubber};
 
-use super::hung_directories::unless_one_hangs;
-use super::{coordinator_health, directory_failure, fetchers, pressure};
+use super::{coordinator_health, directory_failure, fetchers, log_maintenance, pressure};
 use crate::broker::{Broker, MemberRole, Role};
 use crate::cluster::alter_partition::IsrUpdates;
 use crate::http::process::process_memory;
 use crate::net::Holding;
-use crate::runtime::{delaying_interval, now_ms};
+use crate::runtime::delaying_interval;
 
 /// How often idle and stalled connections are looked for.
 const REAP_EVERY: Duration = Duration::from_millis(250);
@@ -28,19 +24,6 @@ const RECLAIM_EVERY: Duration = Duration::from_millis(500);
 const TRIM_EVERY: Duration = Duration::from_secs(5);
 /// The length of one interval over which request times are measured. Their quantiles cover the last one to two intervals.
 const METRICS_WINDOW: Duration = Duration::from_secs(60);
-/// How often log maintenance runs.
-const LOGS_EVERY: Duration = Duration::from_millis(500);
-
-/// While a disk is nearly full, retention runs at this interval. After each run it also pauses for a multiple of the time
-/// that the run took.
-const URGENT_RETENTION_EVERY: (Duration, u32) = (Duration::from_secs(1), 10);
-
-/// How often the disk usage of the `-stray` partition directories is measured.
-const STRAYS_EVERY: Duration = Duration::from_secs(60);
-
-/// After a flush, the recovery points are written within this time, so that crash recovery need not reread data that
-/// is already on disk.
-const CHECKPOINT_AFTER_FLUSH: Duration = Duration::from_secs(5);
 
 /// Starts all periodic tasks. Each runs until it is aborted.
 pub(crate) fn start(broker: &Arc<Broker>) -> Vec<JoinHandle<()>> {
@@ -53,8 +36,9 @@ pub(crate) fn start(broker: &Arc<Broker>) -> Vec<JoinHandle<()>> {
         failure.watch("the config providers", super::broker_configs::run(Arc::clone(broker))),
         failure.watch("the log cleaner", super::cleaning::run(Arc::clone(broker))),
         failure.watch("the log mover", super::moves::run(Arc::clone(broker))),
-        failure.watch("log maintenance", maintain_logs(Arc::clone(broker), Schedule::begin(broker))),
-        failure.watch("the log flusher", flush_logs(Arc::clone(broker))),
+        failure.watch("log maintenance", log_maintenance::maintain_logs(Arc::clone(broker))),
+        failure.watch("log retention", log_maintenance::maintain_directories(Arc::clone(broker))),
+        failure.watch("the log flusher", log_maintenance::flush_logs(Arc::clone(broker))),
         failure.watch("group loading", Arc::clone(&broker.coordinators.groups).load_all()),
         failure.watch("the group coordinator timer", tick_groups(Arc::clone(broker))),
         failure.watch("transaction loading", Arc::clone(&broker.coordinators.transactions).load_all()),
@@ -219,165 +203,4 @@ async fn run_transactions(broker: Arc<Broker>) {
 
 async fn tick_groups(broker: Arc<Broker>) {
     broker.coordinators.groups.tick().await;
-}
-
-/// When each job of the log maintenance thread is next due.
-struct Schedule {
-    checkpoint: Instant,
-    /// The number of log flushes that had happened when log maintenance last ran.
-    flushes_seen: u64,
-    retention: Instant,
-    urgent_retention: Instant,
-    strays: Instant,
-    scrub: Scrubber,
-    /// The bytes that the scrubber has read beyond its rate, because it checks a batch as a whole.
-    scrubbed_ahead: u64,
-}
-
-impl Schedule {
-    fn begin(broker: &Broker) -> Self {
-        let now = Instant::now();
-        let delay = broker.config.load().get(keys::LOG_INITIAL_TASK_DELAY_MS).max(0) as u64;
-        let retention = now + Duration::from_millis(delay);
-        // An operator may have set the initial delay of log maintenance to keep records from expiring.
-        let is_delay_set =
-            broker.node.static_config.written().get(keys::LOG_INITIAL_TASK_DELAY_MS.name).is_some();
-        Schedule {
-            checkpoint: now,
-            flushes_seen: 0,
-            retention,
-            urgent_retention: if is_delay_set { retention } else { now },
-            strays: now,
-            scrub: Scrubber::new(),
-            scrubbed_ahead: 0,
-        }
-    }
-}
-
-async fn flush_logs(broker: Arc<Broker>) {
-    on_flusher_thread(&broker, flush_recovered_logs).await;
-    let mut timer = delaying_interval(LOGS_EVERY);
-    loop {
-        timer.tick().await;
-        let now = now_ms();
-        if broker.replicas.logs.any_log(|log| log.is_flush_due(now) && !log.log_dir().is_hung()) {
-            on_flusher_thread(&broker, |logs| _ = logs.flush_due(now_ms())).await;
-        }
-    }
-}
-
-/// Writes the recovery points without the usual delay. Otherwise a broker that crashes within seconds of each startup
-/// would check an ever longer tail of each log.
-fn flush_recovered_logs(logs: &LogManager) {
-    let flushed = logs.flush_due(now_ms());
-    // The log manager logs a failed flush or checkpoint, and log maintenance tries again later.
-    if flushed > 0 && logs.checkpoint().is_ok() {
-        tracing::info!(logs = flushed, "flushed the recovered logs");
-    }
-}
-
-/// Runs `flush` on a blocking thread, unless the broker is stopping.
-async fn on_flusher_thread(broker: &Arc<Broker>, flush: fn(&LogManager)) {
-    let own = Arc::clone(broker);
-    let round = tokio::task::spawn_blocking(move || {
-        let is_stopping = own.lifecycle.is_stopping.read();
-        if !*is_stopping {
-            flush(&own.replicas.logs);
-        }
-    });
-    if let Some(Err(error)) = unless_one_hangs(broker, round).await {
-        tracing::error!("the log flusher thread failed: {error}");
-    }
-}
-
-async fn maintain_logs(broker: Arc<Broker>, mut schedule: Schedule) {
-    let mut timer = delaying_interval(LOGS_EVERY);
-    loop {
-        timer.tick().await;
-        let own = Arc::clone(&broker);
-        let round = tokio::task::spawn_blocking(move || {
-            run_maintenance_round(&own, &mut schedule);
-            schedule
-        });
-        match unless_one_hangs(&broker, round).await {
-            None => schedule = Schedule::begin(&broker),
-            Some(Ok(back)) => {
-                schedule = back;
-                if let Role::Standalone(standalone) = &broker.role
-                    && broker.replicas.disks.hung_count() == 0
-                    && !broker.metadata.pending_assignments.lock().is_empty()
-                {
-                    // An empty command is enough, because the controller records pending directory assignments after
-                    // each command.
-                    let nothing = standalone.controller.run(|_| ControllerResult::without_records(()));
-                    if let Some(Err(error)) = unless_one_hangs(&broker, nothing).await {
-                        tracing::debug!("{error}");
-                    }
-                }
-            }
-            Some(Err(error)) => {
-                tracing::error!("the log maintenance thread failed: {error}");
-                schedule = Schedule::begin(&broker);
-            }
-        }
-    }
-}
-
-fn run_maintenance_round(broker: &Broker, schedule: &mut Schedule) {
-    // Aborting the maintenance task does not end this thread. Holding this lock makes shutdown wait for the round, which
-    // would otherwise work on closed logs.
-    let is_stopping = broker.lifecycle.is_stopping.read();
-    if *is_stopping {
-        return;
-    }
-    let config = broker.config.load();
-    let now_ms = now_ms();
-    let logs = &broker.replicas.logs;
-    logs.run_deletes(Instant::now());
-    logs.tick(now_ms);
-    logs.maintain_reserves();
-    broker.retry_offline_replicas();
-    let now = Instant::now();
-    let flushes = logs.counters().flushes.load(Ordering::Relaxed);
-    if flushes != schedule.flushes_seen {
-        schedule.flushes_seen = flushes;
-        schedule.checkpoint = schedule.checkpoint.min(now + CHECKPOINT_AFTER_FLUSH);
-    }
-    if now >= schedule.checkpoint {
-        let every = config.get(keys::LOG_FLUSH_OFFSET_CHECKPOINT_INTERVAL_MS).max(1) as u64;
-        let of_high_watermarks =
-            config.get(keys::REPLICA_HIGH_WATERMARK_CHECKPOINT_INTERVAL_MS).max(1) as u64;
-        let every = if broker.role.is_member() { every.min(of_high_watermarks) } else { every };
-        schedule.checkpoint = now + Duration::from_millis(every);
-        // The log manager logs a failed checkpoint, and the next maintenance round tries again.
-        let _ = logs.checkpoint();
-    }
-    let lacks_space = logs.dirs().iter().any(|dir| dir.is_online() && dir.is_nearly_full());
-    if now >= schedule.retention || (lacks_space && now >= schedule.urgent_retention) {
-        let every = config.get(keys::LOG_RETENTION_CHECK_INTERVAL_MS).max(1) as u64;
-        schedule.retention = now + Duration::from_millis(every);
-        let retained = logs.apply_retention(now_ms);
-        let (least, factor) = URGENT_RETENTION_EVERY;
-        schedule.urgent_retention = now + least.max(factor * now.elapsed());
-        if retained.deleted_segments > 0 {
-            tracing::info!(
-                segments = retained.deleted_segments,
-                bytes = retained.deleted_bytes,
-                "retention deleted segments"
-            );
-        }
-    }
-    if now >= schedule.strays {
-        schedule.strays = now + STRAYS_EVERY;
-        super::strays::measure(broker);
-    }
-    let rate = config.get(keys::SCRUB_BYTES_PER_SECOND).max(0) as u64;
-    let portion = rate.saturating_mul(LOGS_EVERY.as_millis() as u64) / 1000;
-    if let allowed @ 1.. = portion.saturating_sub(schedule.scrubbed_ahead) {
-        match schedule.scrub.step(logs, allowed) {
-            Ok(report) => schedule.scrubbed_ahead += report.bytes,
-            Err(error) => tracing::warn!("the scrubber skipped a log: {error}"),
-        }
-    }
-    schedule.scrubbed_ahead = schedule.scrubbed_ahead.saturating_sub(portion);
 }

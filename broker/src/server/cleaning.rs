@@ -1,20 +1,27 @@
-//! Runs the log cleaner on a thread of its own, so that it never delays flushes or retention.
+//! Runs the log cleaner on threads of its own, so that it never delays flushes or retention.
 //!
-//! The thread exists only while the cleaner looks for work or cleans, and its stack is leased like the rest of its memory.
+//! A thread exists only while it looks for work or cleans, and its stack is leased like the rest of its memory.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use tokio::task::JoinSet;
 use weir_budget::Holder;
 use weir_metadata::properties::keys;
 
 use crate::broker::Broker;
-use crate::plan::THREAD_BYTES;
+use crate::plan::{THREAD_BYTES, Work};
 use crate::replica::cleaner::{CleanerContext, is_enabled};
+use crate::replica::log_set::LogSet;
 
 const POLL_EVERY: Duration = Duration::from_millis(100);
 
 pub(super) async fn run(broker: Arc<Broker>) {
+    let sets = LogSet::divide(&broker.replicas.logs, broker.layout().concurrency.of(Work::Compactions));
+    JoinSet::from_iter(sets.into_iter().map(|set| clean(Arc::clone(&broker), set))).join_all().await;
+}
+
+async fn clean(broker: Arc<Broker>, set: LogSet) {
     let mut idle_since = Instant::now();
     loop {
         let backoff =
@@ -25,30 +32,32 @@ pub(super) async fn run(broker: Arc<Broker>) {
         if idle_since.elapsed() < backoff || !is_enabled(&broker.config.load()) {
             continue;
         }
-        let Ok(stack) = broker.memory.budgets.cleaner.try_lease(THREAD_BYTES, Holder::new("thread", 0))
-        else {
-            continue;
-        };
-        let (own, (done, finished)) = (Arc::clone(&broker), tokio::sync::oneshot::channel());
-        let spawned = std::thread::Builder::new().name("weir-cleaner".to_string()).spawn(move || {
-            let _stack = stack;
-            let memory = &own.memory.budgets.cleaner;
-            own.replicas.cleaner.run(&CleanerContext {
-                logs: &own.replicas.logs,
-                topics: &own.replicas.topics,
-                config: &own.config,
-                memory,
-            });
-            let _ = done.send(());
-        });
-        match spawned {
-            Ok(_) => {
-                if finished.await.is_err() {
-                    return broker.lifecycle.failure.note("the log cleaner");
-                }
+        while let Some(has_progressed) = set.in_turn(|| round(&broker, &set)).await {
+            if !has_progressed {
+                idle_since = Instant::now();
+                break;
             }
-            Err(error) => tracing::warn!("cannot start the log cleaner's thread; will retry: {error}"),
         }
-        idle_since = Instant::now();
     }
+}
+
+/// Runs the cleaner once, and returns whether it has made progress. `None` if there is no memory for its thread.
+async fn round(broker: &Arc<Broker>, set: &LogSet) -> Option<bool> {
+    let stack = broker.memory.budgets.cleaner.try_lease(THREAD_BYTES, Holder::new("thread", 0)).ok()?;
+    let (own, set, (done, finished)) = (Arc::clone(broker), set.clone(), tokio::sync::oneshot::channel());
+    let spawned = std::thread::Builder::new().name("weir-cleaner".to_string()).spawn(move || {
+        let _stack = stack;
+        let _ = done.send(own.replicas.cleaner.run(&CleanerContext {
+            logs: &own.replicas.logs,
+            set: &set,
+            topics: &own.replicas.topics,
+            config: &own.config,
+            memory: &own.memory.budgets.cleaner,
+        }));
+    });
+    if let Err(error) = spawned {
+        tracing::warn!("cannot start the log cleaner's thread; will retry: {error}");
+        return Some(false);
+    }
+    Some(finished.await.inspect_err(|_| broker.lifecycle.failure.note("the log cleaner")).unwrap_or(false))
 }

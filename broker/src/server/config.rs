@@ -3,16 +3,25 @@
 use std::collections::HashMap;
 use std::net::ToSocketAddrs;
 use std::path::PathBuf;
+use std::sync::LazyLock;
 
 use weir_budget::PlanError;
 use weir_coordinator::{GroupConfig, Limits};
 use weir_metadata::properties::cluster::controller_listener;
-use weir_metadata::properties::{BrokerConfig, FromValue, Key, keys};
+use weir_metadata::properties::{BrokerConfig, FromValue, Key, Value, keys};
 use weir_storage::LogManagerConfig;
 
-use super::descriptors::{Descriptors, MIN_FILES};
+use super::descriptors::{Descriptors, hard_descriptor_limit};
 use crate::net::registry::{Bound, ConnectionLimits};
-use crate::plan::{Feature, Layout, PlanInputs};
+use crate::plan::{Feature, Layout, PlanInputs, Work};
+
+/// The CPUs and the file descriptor limit. They are read once, because the plan of a raised budget must pay for the threads
+/// that are running.
+static MACHINE: LazyLock<(u64, u64)> = LazyLock::new(|| {
+    (std::thread::available_parallelism().map_or(1, |count| count.get() as u64), hard_descriptor_limit())
+});
+/// The largest buffer that `weir_net` gives a socket whose size no property sets.
+const DEFAULT_SOCKET_KIB: usize = 8192;
 
 /// The memory plan of a server with this configuration.
 ///
@@ -24,6 +33,7 @@ pub fn plan_of(config: &BrokerConfig) -> Result<Layout, PlanError> {
 
 /// Computes the memory plan like [`plan_of`], with the total budget raised to `raised_bytes` if that is more.
 pub(super) fn raised_plan(config: &BrokerConfig, raised_bytes: u64) -> Result<Layout, PlanError> {
+    let (processors, descriptor_limit) = *MACHINE;
     let inputs = PlanInputs {
         budget_bytes: config.memory_budget_bytes(),
         max_connections: written_connections(config),
@@ -35,10 +45,16 @@ pub(super) fn raised_plan(config: &BrokerConfig, raised_bytes: u64) -> Result<La
         max_waiting_requests: written(config, keys::MAX_WAITING_REQUESTS),
         message_max_bytes: 0,
         decompression_bytes: 0,
-        processors: std::thread::available_parallelism().map_or(1, |count| count.get() as u64),
+        processors,
     };
     let mut features = super::tiering::features(config);
     features.push(Feature::LogDirs(config.log_dirs().len()));
+    features.push(Feature::Descriptors(descriptor_limit));
+    for work in Work::RAISABLE.into_iter().filter(|work| config.written().get(work.property()).is_some()) {
+        if let Some(Value::Int(count @ 1..)) = config.value(work.property()) {
+            features.push(Feature::Threads(work, *count as u64));
+        }
+    }
     let is_member = config.is_cluster_member();
     if is_member {
         features.push(Feature::Cluster);
@@ -54,6 +70,15 @@ pub(super) fn raised_plan(config: &BrokerConfig, raised_bytes: u64) -> Result<La
     if let Some(bytes) = written(config, keys::SOCKET_BUFFERS_MAX_BYTES) {
         layout.socket_buffer_bytes = bytes;
     }
+    if let Ok(descriptors) = Descriptors::of(config, &layout, descriptor_limit) {
+        layout.concurrency.set(Work::OpenFiles, descriptors.cached_files() as usize);
+    }
+    let socket_kib = match config.get(keys::SOCKET_SEND_BUFFER_BYTES) {
+        // The kernel doubles the size.
+        bytes @ 1.. => bytes as usize / 512,
+        _ => DEFAULT_SOCKET_KIB,
+    };
+    layout.concurrency.set(Work::SocketKib, socket_kib);
     layout.children = super::children::plans(config);
     Ok(layout)
 }
@@ -85,7 +110,7 @@ pub(super) fn written_connections(config: &BrokerConfig) -> Option<u64> {
 /// must be few enough to fit in the memory plan's fixed overhead.
 const BUDGET_PER_PENDING_DELETE: u64 = 20 * 1024;
 
-const MAX_RECOVERY_THREADS: usize = 8;
+const MAX_CLOSING_THREADS: usize = 8;
 
 pub(super) fn log_manager_config(
     config: &BrokerConfig,
@@ -94,14 +119,13 @@ pub(super) fn log_manager_config(
 ) -> LogManagerConfig {
     let cap = |key| written::<i32>(config, key).map_or(usize::MAX, |count| count as usize);
     LogManagerConfig {
-        max_open_files: descriptors.cached_files().min(layout.counts.open_files.max(MIN_FILES)) as usize,
+        max_open_files: descriptors.cached_files() as usize,
         max_segments: cap(keys::MAX_SEGMENTS),
         max_pending_deletes: (layout.plan.limit / BUDGET_PER_PENDING_DELETE) as usize,
         max_producer_ids: cap(keys::MAX_PRODUCER_IDS),
         producer_id_expiration_ms: i64::from(config.get(keys::PRODUCER_ID_EXPIRATION_MS)),
-        // Recovery threads need no extra memory, because the blocking threads that the memory plan provides for are idle
-        // during recovery.
-        recovery_threads: layout.thread_plan.cores.min(MAX_RECOVERY_THREADS),
+        // These threads close the logs, when the plan's blocking threads are idle. Startup sets its own numbers.
+        recovery_threads: layout.thread_plan.cores.min(MAX_CLOSING_THREADS),
         ..LogManagerConfig::default()
     }
 }
@@ -156,7 +180,7 @@ pub(super) fn group_config(config: &BrokerConfig, layout: &Layout) -> GroupConfi
         offsets_retention_check_interval_ms: config.get(keys::OFFSETS_RETENTION_CHECK_INTERVAL_MS),
         // The group coordinator builds its batches in memory, so their size is limited by the size of the memory pool. The
         // offsets topic's own limit applies too.
-        max_append_bytes: (layout.pool_bytes as usize / 8).max(2 << 20),
+        max_append_bytes: (layout.gross_pool_bytes as usize / 8).max(2 << 20),
         ..GroupConfig::default()
     }
 }

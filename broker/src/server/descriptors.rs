@@ -3,24 +3,42 @@
 //! A fetch response keeps its files open until it is sent. While unsent responses hold too many, a new
 //! response carries the records of one partition only, and consumers get the others with their next fetches.
 
+use weir_metadata::properties::BrokerConfig;
+
+use super::config::written_connections;
 use super::error::ServerError;
+use super::{membership, tiering};
+use crate::plan::{Layout, Work};
 use crate::replica::read::EVICTED_FILES_DIVISOR;
 
 /// File descriptors reserved for everything other than connections and segments.
 const RESERVED_DESCRIPTORS: u64 = 256;
 
 /// The minimum for the broker's limit on the number of open segment files.
-pub(super) const MIN_FILES: u64 = 64;
+const MIN_FILES: u64 = 64;
 
-/// A number of file descriptors that is enough for the largest file cache of any memory plan, and for the files that
-/// responses keep open outside the cache.
-const MAX_FILES: u64 = 2 * 4096 + 4096 / EVICTED_FILES_DIVISOR as u64;
+/// A file cache of up to this size may take descriptors that connections could use.
+const BASIC_CACHED_FILES: u64 = 4096;
+/// Without `max.connections`, a larger file cache leaves descriptors for at least this many connections.
+const PLENTY_CONNECTIONS: u64 = 100_000;
+/// The files outside the cache that a flush, a retention pass, a compaction or a move has open.
+const JOB_DESCRIPTORS: u64 = 3;
 /// The server refuses to start with fewer file descriptors than this.
 const MIN_DESCRIPTORS: u64 = 160;
 
 /// If the file descriptor limit allows at least this many connections, no warning is logged, unless `max.connections` asks
 /// for more.
 const AMPLE_CONNECTIONS: u64 = 8192;
+
+/// The descriptors for a cache of `files`, and for the files that responses keep open outside it.
+fn for_cache(files: u64) -> u64 {
+    2 * files + files.div_ceil(EVICTED_FILES_DIVISOR as u64)
+}
+
+/// What [`raise_descriptor_limit`] would return.
+pub(super) fn hard_descriptor_limit() -> u64 {
+    rustix::process::getrlimit(rustix::process::Resource::Nofile).maximum.unwrap_or(1 << 20)
+}
 
 /// Raises this process's soft limit on descriptors to the hard one and returns it.
 pub fn raise_descriptor_limit() -> u64 {
@@ -34,6 +52,8 @@ pub fn raise_descriptor_limit() -> u64 {
 /// How the process's descriptors are divided, so that connections never take the ones that logs need.
 pub(super) struct Descriptors {
     files: u64,
+    /// The open files that the memory plan pays for.
+    planned_files: u64,
     pub(super) connections: u64,
     /// The file descriptors that are left for connections, which a raised memory budget may use.
     pub(super) for_connections: u64,
@@ -41,8 +61,29 @@ pub(super) struct Descriptors {
 }
 
 impl Descriptors {
+    /// Divides the `limit` of a server with this configuration.
+    pub(super) fn of(config: &BrokerConfig, layout: &Layout, limit: u64) -> Result<Self, ServerError> {
+        let left = limit.saturating_sub(
+            tiering::descriptors(config, layout, limit) + membership::descriptors(config, limit),
+        );
+        let jobs = [Work::Flushes, Work::Retention, Work::Compactions, Work::Moves];
+        let further_jobs: u64 = jobs.map(|work| layout.concurrency.of(work) as u64 - 1).iter().sum();
+        let left = left - (further_jobs * JOB_DESCRIPTORS).min(left.saturating_sub(MIN_DESCRIPTORS));
+        Self::share(
+            left,
+            layout.counts.connections,
+            written_connections(config).is_some(),
+            layout.counts.open_files,
+        )
+    }
+
     /// Divides `limit` descriptors. `set` is whether the operator has set `max_connections` explicitly.
-    pub(super) fn share(limit: u64, max_connections: u64, set: bool) -> Result<Self, ServerError> {
+    pub(super) fn share(
+        limit: u64,
+        max_connections: u64,
+        set: bool,
+        planned_files: u64,
+    ) -> Result<Self, ServerError> {
         if limit < MIN_DESCRIPTORS {
             return Err(ServerError::TooFewDescriptors { limit, least: MIN_DESCRIPTORS });
         }
@@ -51,10 +92,21 @@ impl Descriptors {
         // aside from connections and segments, and more if descriptors are plentiful.
         let extra_spools = (limit.saturating_sub(4096) / 8).min(4096);
         let (spools, reserved) = (reserved / 4 + extra_spools, reserved + extra_spools);
-        let files =
-            limit.saturating_sub(reserved + max_connections).max(limit / 4).clamp(MIN_FILES, MAX_FILES);
+        let files = limit
+            .saturating_sub(reserved + max_connections)
+            .max(limit / 4)
+            .clamp(MIN_FILES, for_cache(BASIC_CACHED_FILES));
+        let kept =
+            if set { max_connections } else { max_connections.min(PLENTY_CONNECTIONS.max(limit / 4 * 3)) };
+        let files = files.max(limit.saturating_sub(reserved + kept).min(for_cache(planned_files)));
         let for_connections = limit - reserved - files;
         let connections = max_connections.min(for_connections);
+        Ok(Self { files, planned_files, connections, for_connections, spools })
+    }
+
+    /// Warns if the process's `limit` allows too few of `max_connections`.
+    pub(super) fn warn_if_scarce(&self, limit: u64, max_connections: u64, set: bool) {
+        let connections = self.connections;
         if needs_warning(connections, max_connections, set) {
             tracing::warn!(
                 connections,
@@ -64,14 +116,13 @@ impl Descriptors {
                 if set { "max.connections" } else { "the memory plan" }
             );
         }
-        Ok(Self { files, connections, for_connections, spools })
     }
 
     /// The number of log files that the file cache keeps open. Unsent responses can keep the same number of evicted files
     /// open, and a fraction more.
     pub(super) fn cached_files(&self) -> u64 {
         let divisor = EVICTED_FILES_DIVISOR as u64;
-        (self.files * divisor / (2 * divisor + 1)).max(MIN_FILES)
+        (self.files * divisor / (2 * divisor + 1)).min(self.planned_files).max(MIN_FILES)
     }
 }
 
@@ -84,9 +135,24 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_large_file_cache_takes_only_descriptors_that_connections_can_spare() {
+        let share = |limit, wanted, set, files| Descriptors::share(limit, wanted, set, files).unwrap();
+        for (limit, wanted, set) in
+            [(20_000, 900_000, false), (100_000, 900_000, false), (500_000, 480_000, true)]
+        {
+            assert_eq!(
+                share(limit, wanted, set, 65_536).connections,
+                share(limit, wanted, set, 4096).connections
+            );
+        }
+        assert_eq!(share(1 << 20, 2_000_000, false, 65_536).cached_files(), 65_536);
+        assert!(share(100_000, 10_000, true, 65_536).cached_files() > 40_000);
+    }
+
+    #[test]
     fn a_limit_is_reported_if_it_is_low_or_below_what_the_operator_set() {
         let warns = |limit, wanted, set| {
-            needs_warning(Descriptors::share(limit, wanted, set).unwrap().connections, wanted, set)
+            needs_warning(Descriptors::share(limit, wanted, set, 4096).unwrap().connections, wanted, set)
         };
         assert!(warns(1024, 40_000, false));
         assert!(!warns(1024, 100, true));

@@ -27,6 +27,7 @@ mod hung_directories;
 mod ineffective;
 mod java_providers;
 mod listeners;
+mod log_maintenance;
 mod membership;
 mod moves;
 mod offline;

@@ -1,46 +1,89 @@
-//! Moves replicas between log directories, one at a time, on a thread that exists only while there is one to move.
+//! Moves replicas between log directories, each on a thread that exists only for that move.
 //!
 //! A move copies files, not records. It then closes the log, copies the rest and reopens the partition.
 //! `manager/moving` in the storage crate has the order of the renames.
+//!
+//! The directories have equal shares of the plan's moves, as sources and as targets. Only one move at a time switches to its
+//! copy, because the metadata must not change meanwhile. DescribeLogDirs relies on that.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use weir_budget::Holder;
+use parking_lot::Mutex;
+use tokio::task::JoinSet;
+use weir_budget::{Holder, Lease};
 use weir_storage::{MoveError, MovingLog, PlannedMove};
 
 use crate::broker::Broker;
-use crate::plan::THREAD_BYTES;
+use crate::plan::{THREAD_BYTES, Work};
 use crate::replica::quota::Quota;
 use crate::runtime::now_ms;
 
 const RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 const POLL_EVERY: Duration = Duration::from_millis(500);
 const THROTTLE_STEP: Duration = Duration::from_millis(20);
+/// The space that concurrent moves leave free in their target.
+const SPARE_BYTES: u64 = 64 << 20;
+
+/// What the threads of all moves share.
+#[derive(Default)]
+struct Movers {
+    quota: Quota,
+    /// The moves that have a thread, oldest first.
+    running: Mutex<Vec<Arc<PlannedMove>>>,
+    /// Moves queue here for their switch, so that a metadata change waits for at most one of them.
+    switching: Mutex<()>,
+}
+
+impl Movers {
+    fn older_than(&self, planned: &Arc<PlannedMove>) -> Vec<Arc<PlannedMove>> {
+        self.running.lock().iter().take_while(|it| !Arc::ptr_eq(it, planned)).cloned().collect()
+    }
+}
 
 pub(super) async fn run(broker: Arc<Broker>) {
-    let quota = Arc::new(Quota::default());
-    while broker.replicas.logs.partition_dirs().count() > 1 {
-        tokio::time::sleep(POLL_EVERY).await;
-        let lease =
-            |_| broker.memory.budgets.partitions.try_lease(THREAD_BYTES, Holder::new("log mover", 0)).ok();
-        let Some(stack) = next(&broker).and_then(lease) else { continue };
-        let (own, quota, runtime) =
-            (Arc::clone(&broker), Arc::clone(&quota), tokio::runtime::Handle::current());
-        let (done, finished) = tokio::sync::oneshot::channel();
-        let spawned = std::thread::Builder::new().name("weir-mover".to_owned()).spawn(move || {
-            let _held = (stack, runtime.enter());
-            while let Some(planned) = next(&own).filter(|_| !is_stopping(&own)) {
-                move_one(&own, &planned, &quota);
-            }
-            // Sending the result of the replica move may fail, because during shutdown nobody waits for it.
-            let _ = done.send(());
-        });
-        match spawned {
-            Ok(_) => assert!(finished.await.is_ok(), "the log mover panicked"),
-            Err(error) => tracing::warn!("cannot start the log mover's thread; will retry: {error}"),
+    let (dirs, most) =
+        (broker.replicas.logs.partition_dirs().count(), broker.layout().concurrency.of(Work::Moves));
+    if dirs < 2 {
+        return;
+    }
+    let (movers, mut threads) = (Arc::new(Movers::default()), JoinSet::new());
+    loop {
+        tokio::select! {
+            Some(ended) = threads.join_next() => assert!(ended.is_ok(), "the log mover panicked"),
+            () = tokio::time::sleep(POLL_EVERY) => {}
+        }
+        let memory = &broker.memory.budgets.partitions;
+        while threads.len() < most
+            // A further move must not take the last memory of the first.
+            && (threads.is_empty() || memory.available() >= 16 * THREAD_BYTES)
+            && let Some(planned) = next(&broker, &movers, most.div_ceil(dirs))
+            && let Ok(stack) = memory.try_lease(THREAD_BYTES, Holder::new("log mover", 0))
+        {
+            movers.running.lock().push(Arc::clone(&planned));
+            threads.spawn(on_thread(Arc::clone(&broker), Arc::clone(&movers), planned, stack));
         }
     }
+}
+
+async fn on_thread(broker: Arc<Broker>, movers: Arc<Movers>, planned: Arc<PlannedMove>, stack: Lease) {
+    let (shared, own, runtime) =
+        (Arc::clone(&movers), Arc::clone(&planned), tokio::runtime::Handle::current());
+    let (done, finished) = tokio::sync::oneshot::channel();
+    let spawned = std::thread::Builder::new().name("weir-mover".to_owned()).spawn(move || {
+        let _held = (stack, runtime.enter());
+        move_one(&broker, &own, &shared);
+        // Sending the result of the replica move may fail, because during shutdown nobody waits for it.
+        let _ = done.send(());
+    });
+    match spawned {
+        Ok(_) => assert!(finished.await.is_ok(), "the log mover panicked"),
+        Err(error) => {
+            tracing::warn!("cannot start the log mover's thread; will retry: {error}");
+            tokio::time::sleep(POLL_EVERY).await;
+        }
+    }
+    movers.running.lock().retain(|it| !Arc::ptr_eq(it, &planned));
 }
 
 fn is_stopping(broker: &Broker) -> bool {
@@ -49,21 +92,31 @@ fn is_stopping(broker: &Broker) -> bool {
 
 /// The next move that can start. A move waits until the metadata names the replica's present directory, because startup
 /// uses that to choose between two copies.
-fn next(broker: &Broker) -> Option<Arc<PlannedMove>> {
+fn next(broker: &Broker, movers: &Movers, per_dir: usize) -> Option<Arc<PlannedMove>> {
+    let running = movers.running.lock().clone();
     broker.replicas.logs.next_move(|it| {
-        !it.log().log_dir().is_online() || broker.recorded_directory(it.log()) == it.log().log_dir().id()
+        let source = it.log().log_dir();
+        running.iter().filter(|other| Arc::ptr_eq(other.log().log_dir(), source)).count() < per_dir
+            && running.iter().filter(|other| Arc::ptr_eq(other.target(), it.target())).count() < per_dir
+            && running.iter().all(|other| other.log().topic_partition() != it.log().topic_partition())
+            && (!source.is_online() || broker.recorded_directory(it.log()) == source.id())
     })
 }
 
-fn move_one(broker: &Broker, planned: &Arc<PlannedMove>, quota: &Quota) {
+/// Whether older moves may need the space that this one would take in its target.
+fn competes_for_space(planned: &Arc<PlannedMove>, movers: &Movers) -> bool {
+    let rivals =
+        movers.older_than(planned).into_iter().filter(|it| Arc::ptr_eq(it.target(), planned.target()));
+    let promised: u64 = rivals.map(|it| it.log().size_bytes().saturating_sub(it.copied_bytes())).sum();
+    let needed = promised + planned.log().size_bytes() + SPARE_BYTES;
+    promised > 0 && planned.target().space_bytes().is_ok_and(|(_, free_bytes)| free_bytes < needed)
+}
+
+fn move_one(broker: &Broker, planned: &Arc<PlannedMove>, movers: &Movers) {
     let partition = planned.log().topic_partition();
     let (from, to) = (planned.log().log_dir().path().display(), planned.target().path().display());
     tracing::info!(%partition, %from, %to, "moving a replica to another log directory");
-    let outcome = match copy(broker, planned, quota) {
-        Ok(copied) => switch(broker, planned, copied),
-        Err(_) if planned.is_over() => Err(MoveError::Cancelled),
-        Err(error) => Err(error),
-    };
+    let outcome = copy_and_switch(broker, planned, movers);
     match outcome {
         Ok(()) => tracing::info!(%partition, %from, %to, "moved a replica"),
         // The next startup resumes the replica's move between log directories.
@@ -85,25 +138,43 @@ fn move_one(broker: &Broker, planned: &Arc<PlannedMove>, quota: &Quota) {
     }
 }
 
-fn copy<'a>(
-    broker: &'a Broker,
-    planned: &Arc<PlannedMove>,
-    quota: &Quota,
-) -> Result<MovingLog<'a>, MoveError> {
+fn copy_and_switch(broker: &Broker, planned: &Arc<PlannedMove>, movers: &Movers) -> Result<(), MoveError> {
+    let quota = &movers.quota;
+    let is_wanted = || !is_stopping(broker) && !planned.is_over();
+    let unless_cancelled = |error| if planned.is_over() { MoveError::Cancelled } else { error };
     let pace = |bytes| loop {
         let rate = broker.config.load().dynamic_value(RATE).and_then(|it| it.trim().parse().ok());
         quota.set_rate(rate.unwrap_or(i64::MAX));
-        if is_stopping(broker) || planned.is_over() {
+        if !is_wanted() {
             return false;
         } else if quota.try_take(bytes) {
             return true;
         }
         std::thread::sleep(THROTTLE_STEP);
     };
+    while is_wanted() && competes_for_space(planned, movers) {
+        std::thread::sleep(POLL_EVERY);
+    }
+    if !is_wanted() {
+        return Err(MoveError::Cancelled);
+    }
     let lease = broker.memory.budgets.partitions.empty_lease(Holder::new("log mover", 0));
-    let mut moving = broker.replicas.logs.begin_move(Arc::clone(planned), lease)?;
-    moving.catch_up(now_ms, pace)?;
-    Ok(moving)
+    let mut moving = broker.replicas.logs.begin_move(Arc::clone(planned), lease).map_err(unless_cancelled)?;
+    while is_wanted() {
+        match moving.catch_up(now_ms, pace) {
+            Err(MoveError::Memory(_)) if !movers.older_than(planned).is_empty() => {
+                std::thread::sleep(POLL_EVERY)
+            }
+            Err(error) => return Err(unless_cancelled(error)),
+            // The log grows while other moves switch, so a move that has waited for long catches up again.
+            Ok(()) => {
+                if let Some(_turn) = movers.switching.try_lock_for(POLL_EVERY) {
+                    return switch(broker, planned, moving);
+                }
+            }
+        }
+    }
+    Err(MoveError::Cancelled)
 }
 
 fn switch(broker: &Broker, planned: &PlannedMove, copied: MovingLog<'_>) -> Result<(), MoveError> {

@@ -32,7 +32,12 @@ pub fn alter_scram_credentials_offline(
     }
     let layout = super::budget::startup_plan(config)?;
     let budgets = layout.memory()?;
-    let descriptors = Descriptors::share(raise_descriptor_limit(), layout.counts.connections, false)?;
+    let descriptors = Descriptors::share(
+        raise_descriptor_limit(),
+        layout.counts.connections,
+        false,
+        layout.counts.open_files,
+    )?;
     let (paths, metadata_dir) = config::directories(config);
     directories::refuse_doubtful_first_start(&paths, config)?;
     super::own_quorum::check(config)?;

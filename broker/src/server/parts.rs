@@ -106,7 +106,9 @@ impl PartBuilder<'_> {
                 telemetry,
             ),
             share_leaders: ShareLeaders::default(),
-            disks: Disks::new(logs.dirs(), layout.thread_plan.inline, layout.thread_plan.blocking),
+            disks: Disks::new(logs.dirs(), layout.thread_plan.inline, layout.thread_plan.blocking, |work| {
+                layout.concurrency.of(work)
+            }),
             appender: Appender::new(
                 config,
                 budgets,
@@ -114,6 +116,7 @@ impl PartBuilder<'_> {
                 Arc::clone(telemetry),
                 Arc::clone(logs.shared()),
                 self.descriptors.spools,
+                &layout.concurrency,
             ),
             cleaner: Cleaner::default(),
             lookups: TimestampLookups::new(&budgets.receive),

@@ -36,7 +36,7 @@ use crate::api::table;
 use crate::broker::{Broker, BrokerMemory, Lifecycle, MetadataState, Role};
 use crate::cluster::quorum::NO_MEMORY;
 use crate::http::HttpServer;
-use crate::plan::{Layout, Memory};
+use crate::plan::{Layout, Memory, Work};
 use crate::replica::remote;
 use crate::runtime::failure::Failure;
 use crate::runtime::machine;
@@ -222,17 +222,17 @@ impl Planned {
                 "memory.budget.bytes leaves no spare threads, so a slow disk can stall all requests"
             );
         }
+        if let Some(bytes) = layout.budget_for_concurrency() {
+            tracing::info!(
+                "the budget limits concurrency, and {} MiB would not; `weir plan` lists the limits",
+                bytes >> 20
+            );
+        }
         let budgets = layout.memory()?;
         let connections_are_set = written_connections(&config).is_some();
         let descriptor_limit = raise_descriptor_limit();
-        let descriptors = Descriptors::share(
-            descriptor_limit.saturating_sub(
-                tiering::descriptors(&config, descriptor_limit)
-                    + membership::descriptors(&config, descriptor_limit),
-            ),
-            layout.counts.connections,
-            connections_are_set,
-        )?;
+        let descriptors = Descriptors::of(&config, &layout, descriptor_limit)?;
+        descriptors.warn_if_scarce(descriptor_limit, layout.counts.connections, connections_are_set);
         layout.counts.connections = descriptors.connections;
         // Clients that all reconnect at once overrun Kafka's default listen backlog of 50 in less than a millisecond.
         let backlog = i64::try_from(layout.counts.connections).unwrap_or(MAX_BACKLOG).clamp(50, MAX_BACKLOG);
@@ -254,7 +254,8 @@ impl Planned {
         let options = LogManagerConfig { metadata_dir, ..log_manager_config(config, layout, descriptors) };
         let lock =
             || LogManager::lock_with_budgets(disk, &paths, &options, &budgets.producers, &budgets.segments);
-        let logs = combined::lock_directories(config, lock).await.map_err(ServerError::LogDirs)?;
+        let mut logs = combined::lock_directories(config, lock).await.map_err(ServerError::LogDirs)?;
+        logs.set_load_threads(layout.concurrency.recovery_per_dir, layout.concurrency.of(Work::Recovery));
         // Bind before a new directory is formatted, so that a startup that cannot listen leaves no directory behind.
         let (sockets, listeners) = bind_listeners(config).await?;
         let addresses = sockets.iter().filter_map(|socket| socket.local_addr().ok()).collect();
@@ -308,7 +309,8 @@ impl Locked {
         cordon::apply(&self.logs, &stored, source.image());
         let (tls, config) = tls::load(config, &stored, layout, budgets)?;
         references::check(&stored).map_err(ServerError::Metadata)?;
-        let remote = tiering::open(&config, &self.logs, source.image(), budgets, *descriptor_limit).await?;
+        let remote =
+            tiering::open(&config, &self.logs, source.image(), layout, budgets, *descriptor_limit).await?;
         self.planned.config = config;
         Ok(Checked { source, identity, remote, tls, locked: self })
     }

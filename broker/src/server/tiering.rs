@@ -21,7 +21,7 @@ use weir_tier::store::{ErrorKind, Store, StoreConfig, StoreKind};
 use super::children;
 use super::error::ServerError;
 use crate::broker::Broker;
-use crate::plan::{Feature, Memory};
+use crate::plan::{Feature, Layout, Memory, Work};
 use crate::replica::remote::{self, Loaded, Opened, Tables};
 
 /// The number of topics that a startup error about tiered storage lists by name. The rest are only counted.
@@ -37,6 +37,8 @@ const COPY_DESCRIPTORS: u64 = 24;
 /// The file descriptors for each additional segment upload, which borrows its memory from the shared pool: the segment's
 /// files, and the upload's connections or the file that it writes.
 const BORROWED_COPY_DESCRIPTORS: u64 = 9;
+/// The file descriptors for each further download: its connections and its file.
+const DOWNLOAD_DESCRIPTORS: u64 = 3;
 const MAX_BORROWED_COPIES: u64 = 60;
 
 fn is_enabled(config: &BrokerConfig) -> bool {
@@ -84,15 +86,7 @@ pub(super) fn features(config: &BrokerConfig) -> Vec<Feature> {
     let Some(kind) = store_kind(config) else { return Vec::new() };
     let cache_bytes = cache_config(config, u64::MAX).memory_bytes() + Segments::MEMORY_BYTES;
     let store_bytes = kind.base_bytes() + TASK_BYTES;
-    vec![
-        Feature::Remote,
-        Feature::RemoteStore {
-            scheme: kind.scheme(),
-            store_bytes,
-            cache_bytes,
-            request_bytes: kind.reserve_bytes(),
-        },
-    ]
+    vec![Feature::Remote, Feature::RemoteStore { kind, store_bytes, cache_bytes }]
 }
 
 /// How many additional segment uploads may run on memory borrowed from the shared pool. They take at most a sixteenth of the
@@ -102,10 +96,11 @@ fn max_borrowed_copies(descriptors: u64) -> u64 {
 }
 
 /// How many of `limit` file descriptors tiered storage takes.
-pub(super) fn descriptors(config: &BrokerConfig, limit: u64) -> u64 {
+pub(super) fn descriptors(config: &BrokerConfig, plan: &Layout, limit: u64) -> u64 {
     let own = |kind: StoreKind| {
         (kind.descriptors() + cache_config(config, limit).max_entries) as u64
             + COPY_DESCRIPTORS
+            + plan.concurrency.added(Work::Downloads) as u64 * DOWNLOAD_DESCRIPTORS
             + max_borrowed_copies(limit) * BORROWED_COPY_DESCRIPTORS
     };
     store_kind(config).map_or(0, own)
@@ -134,6 +129,7 @@ pub(super) async fn open(
     config: &BrokerConfig,
     logs: &LogManager,
     image: &MetadataImage,
+    plan: &Layout,
     memory: &Memory,
     descriptor_limit: u64,
 ) -> Result<Option<Opened>, ServerError> {
@@ -151,6 +147,8 @@ pub(super) async fn open(
     };
     let location = tiering::store_location(config).map_err(|reason| refusal(tiered(), &reason))?;
     let open = |it: StoreConfig| {
+        let it = it
+            .with_concurrency(plan.concurrency.of(Work::Downloads), plan.concurrency.of(Work::StoreWorkers));
         Store::open(&it, budgets.requests.clone()).map_err(|it| refusal([], &it.to_string()))
     };
     let store = match location {
@@ -208,6 +206,7 @@ pub(super) async fn open(
         store,
         cache,
         loaded,
+        check_threads: plan.concurrency.of(Work::RemoteChecks),
         max_borrowed_copies: max_borrowed_copies(descriptor_limit) as usize,
     }))
 }

@@ -46,10 +46,35 @@ static MALLOC_CONF: Option<&[u8; OPTIONS.count_bytes() + 1]> = OPTIONS.to_bytes_
 
 /// Disables transparent huge pages for this process. If `transparent_hugepage/enabled` is `always`, each
 /// stack and the start of each heap would take 2 MiB, which the memory plan does not count.
-pub(crate) fn hold_no_huge_pages() {
+#[cfg(target_os = "linux")]
+extern "C" fn hold_no_huge_pages() {
     // Ignore a failure to disable transparent huge pages: a kernel without them rejects the call.
-    #[cfg(target_os = "linux")]
     let _ = rustix::thread::disable_transparent_huge_pages(true);
+}
+
+/// jemalloc touches its first pages in a constructor, before `main`. A constructor with a priority runs before that one.
+// SAFETY: the section holds pointers to C functions. This one makes one system call, and needs nothing to be initialized.
+#[cfg(target_os = "linux")]
+#[allow(unsafe_code, reason = "it must run before the allocator starts")]
+#[unsafe(link_section = ".init_array.00101")]
+#[used]
+static BEFORE_THE_ALLOCATOR: extern "C" fn() = hold_no_huge_pages;
+
+/// Raises the number of arenas to `count`. Returns a function that gives the calling thread the next arena in turn.
+#[cfg(feature = "broker")]
+pub(crate) fn spread_over_arenas(count: usize) -> impl Fn() + Send + Sync {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    // jemalloc itself assigns threads only to the arenas of its options.
+    let automatic = tikv_jemalloc_ctl::opt::narenas::read().unwrap_or(1);
+    let created = (automatic as usize..count).filter_map(|_| "arenas.create\0".name().read().ok());
+    let (all, next): (Vec<u32>, _) = ((0..automatic).chain(created).collect(), AtomicUsize::new(0));
+    move || {
+        if all.len() > automatic as usize {
+            // After a failure, the thread keeps the arena that it has.
+            let _ = "thread.arena\0".name().write(all[next.fetch_add(1, Ordering::Relaxed) % all.len()]);
+        }
+    }
 }
 
 /// Makes the allocator return freed memory to the kernel at once. This is for commands that build and drop
@@ -93,11 +118,23 @@ mod tests {
     #[cfg(target_os = "linux")]
     #[test]
     fn huge_pages_are_off() {
-        hold_no_huge_pages();
         // Querying the transparent huge page setting can fail on a kernel without huge pages.
         if let Ok(disabled) = rustix::thread::transparent_huge_pages_are_disabled() {
             assert!(disabled);
         }
+    }
+
+    #[cfg(feature = "broker")]
+    #[test]
+    fn threads_get_as_many_arenas_as_the_plan_allows() {
+        let enter = spread_over_arenas(9);
+        let arena = |_| -> u32 {
+            enter();
+            "thread.arena\0".name().read().unwrap()
+        };
+        let used: std::collections::BTreeSet<u32> = (0..30).map(arena).collect();
+        assert_eq!(used.len(), 9);
+        assert!(used.last() < Some(&arenas::narenas::read().unwrap()), "a purge reaches them all");
     }
 
     #[test]

@@ -91,6 +91,11 @@ fn plan_server(arguments: &Arguments) -> Result<ExitCode, String> {
                 "name": it.name, "bytes": it.bytes, "heap_bytes": it.heap_bytes, "property": it.property,
             })
         });
+        let concurrency = layout.concurrency_limits().map(|it| {
+            serde_json::json!({
+                "name": it.name, "value": it.value, "wanted": it.wanted, "description": it.description, "property": it.property,
+            })
+        });
         let counts = &layout.counts;
         let plan = serde_json::json!({
             "limit_bytes": layout.plan.limit,
@@ -103,6 +108,8 @@ fn plan_server(arguments: &Arguments) -> Result<ExitCode, String> {
             "terms": terms,
             "children": children.collect::<Vec<_>>(),
             "uses": uses.collect::<Vec<_>>(),
+            "concurrency": concurrency.collect::<Vec<_>>(),
+            "concurrency_budget_bytes": layout.budget_for_concurrency(),
             "counts": {
                 "connections": counts.connections,
                 "partitions": counts.partitions,
@@ -118,8 +125,9 @@ fn plan_server(arguments: &Arguments) -> Result<ExitCode, String> {
     } else {
         let mib = |bytes: u64| bytes.div_ceil(1 << 20);
         print(&format!(
-            "{}\nContainer limit: at least {} MiB, including {} MiB of kernel socket buffers [socket.buffers.max.bytes].\n",
+            "{}\n{}\nContainer limit: at least {} MiB, including {} MiB of kernel socket buffers [socket.buffers.max.bytes].\n",
             layout.plan,
+            concurrency_table(&layout),
             mib(layout.container_bytes()),
             mib(layout.socket_buffer_bytes)
         ))?;
@@ -147,6 +155,26 @@ fn plan_server(arguments: &Arguments) -> Result<ExitCode, String> {
         }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+#[cfg(feature = "broker")]
+fn concurrency_table(layout: &weir_broker::plan::Layout) -> String {
+    let mut text = "At a time:\n".to_owned();
+    for it in layout.concurrency_limits() {
+        let count = if it.value < it.wanted {
+            format!("{} of {}", it.value, it.wanted)
+        } else {
+            it.value.to_string()
+        };
+        text += &format!("{count:>14}  {:<16} {} [{}]\n", it.name, it.description, it.property);
+    }
+    if let Some(bytes) = layout.budget_for_concurrency() {
+        text += &format!(
+            "The budget leaves cores, disks or configured threads unused. To use them all, start with memory.budget.bytes={}MiB.\n",
+            bytes >> 20
+        );
+    }
+    text
 }
 
 /// The plan with which a server would start here, given the memory limit and the log directories. Warnings go to standard error.

@@ -112,8 +112,9 @@ fn plan(config: &BrokerConfig, min_bytes: u64) -> Result<(BrokerConfig, Runtime)
     log_notes(fitted.iter());
     let layout =
         weir_broker::plan_of(&config).map_err(|error| Failure::misconfiguration(error.to_string()))?;
-    let runtime = weir_broker::runtime(&layout)
-        .map_err(|error| Failure::transient(format!("cannot start the runtime: {error}")))?;
+    let runtime =
+        weir_broker::runtime_with(&layout, crate::allocator::spread_over_arenas(layout.allocator_arenas()))
+            .map_err(|error| Failure::transient(format!("cannot start the runtime: {error}")))?;
     Ok((config, runtime))
 }
 

@@ -34,7 +34,7 @@ use self::spool_space::SpoolSpace;
 pub(crate) use self::tail_cache::TailCache;
 pub(crate) use self::uncommitted::Uncommitted;
 use super::jobs::UNLIMITED;
-use crate::plan::Memory;
+use crate::plan::{Concurrency, Memory, Work};
 use crate::replica::leader::Backpressure;
 use crate::telemetry::Telemetry;
 
@@ -68,12 +68,13 @@ impl Appender {
         telemetry: Arc<Telemetry>,
         logs: Arc<LogShared>,
         spool_files: u64,
+        concurrency: &Concurrency,
     ) -> Self {
         let max_inflated_bytes = config.get(keys::MAX_DECOMPRESSED_BATCH_BYTES) as u64;
         Self {
             spool_space: SpoolSpace::new(config.get(keys::MAX_SPOOL_BYTES) as u64, spool_files as usize),
             scratches: ScratchCache::new(budgets),
-            tails: TailCache::new(budgets),
+            tails: TailCache::new(budgets, concurrency.of(Work::TailCaches)),
             receive: budgets.receive.clone(),
             streams: budgets.streams.clone(),
             chunks,
@@ -81,7 +82,7 @@ impl Appender {
             logs,
             limits: InflateLimits { max_inflated_bytes, ..UNLIMITED },
             backpressure: Backpressure::new(config),
-            in_memory_jobs: Queue::new(Wait::Codecs, 2),
+            in_memory_jobs: Queue::new(Wait::Codecs, concurrency.of(Work::Codecs)),
         }
     }
 }

@@ -1,9 +1,9 @@
 //! Keeps the small batches that waiting consumers are about to fetch, so that no fetch reads them back from the page cache.
 //!
-//! All partitions share one ring of a fixed size, which is leased as a cache. Nothing waits for its lock: a batch is then not
-//! stored, or is read from its file.
+//! The partitions share a few rings of a fixed size, which are leased as caches. Nothing waits for a ring's lock: a batch is
+//! then not stored, or is read from its file.
 //!
-//! The ring also keeps the buffer of one sent response for the next, because the allocator has no fast path for that size.
+//! The first ring in use keeps the buffer of one sent response for the next, because the allocator has no fast path for that size.
 //!
 //! A batch is found by its open file, its position and the partition's leader epoch. Only a follower truncates its log, so the
 //! bytes that a leader has written at a position do not change within its epoch.
@@ -13,7 +13,7 @@ use std::io::IoSlice;
 use std::ops::{Range, RangeInclusive};
 use std::sync::{Arc, Weak};
 
-use parking_lot::{Mutex, RwLock};
+use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use weir_budget::{Budget, Holder, Lease};
 use weir_protocol::records::BatchHeader;
 use weir_storage::{AppendInfo, FileHandle, FileRange, Isolation};
@@ -91,12 +91,15 @@ impl Ring {
 /// The latest batches that were appended while a consumer waited for them.
 pub(crate) struct TailCache {
     budget: Budget,
-    ring: RwLock<Option<Ring>>,
+    rings: Box<[RwLock<Option<Ring>>]>,
 }
 
 impl TailCache {
-    pub(super) fn new(memory: &Memory) -> Arc<Self> {
-        let cache = Arc::new(Self { budget: memory.cache.clone(), ring: RwLock::default() });
+    pub(super) fn new(memory: &Memory, rings: usize) -> Arc<Self> {
+        let cache = Arc::new(Self {
+            budget: memory.cache.clone(),
+            rings: (0..rings).map(|_| RwLock::default()).collect(),
+        });
         let weak = Arc::downgrade(&cache);
         memory.pool.on_pressure(move || {
             if let Some(cache) = weak.upgrade() {
@@ -130,12 +133,22 @@ impl TailCache {
             (stored.base_offset, stored.partition_leader_epoch) = (base_offset, leader_epoch);
             let stored = stored.to_bytes();
             let parts = std::iter::once(&stored[..]).chain(body.iter().map(|part| &part[..]));
-            self.with_ring(|ring| ring.push(&range, leader_epoch, parts));
+            self.with_ring(&range, |ring| ring.push(&range, leader_epoch, parts));
         }
     }
 
-    fn with_ring(&self, change: impl FnOnce(&mut Ring)) {
-        let Some(mut ring) = self.ring.try_write() else { return };
+    fn ring_of(&self, range: &FileRange) -> &RwLock<Option<Ring>> {
+        // Allocations are aligned, so the address is mixed first.
+        let hash = (Arc::as_ptr(&range.file).addr() as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
+        &self.rings[((hash * self.rings.len() as u64) >> 32) as usize]
+    }
+
+    fn first_ring(&self) -> Option<RwLockReadGuard<'_, Option<Ring>>> {
+        self.rings.iter().filter_map(RwLock::try_read).find(|ring| ring.is_some())
+    }
+
+    fn with_ring(&self, range: &FileRange, change: impl FnOnce(&mut Ring)) {
+        let Some(mut ring) = self.ring_of(range).try_write() else { return };
         if let Some(ring) = &mut *ring {
             return change(ring);
         }
@@ -144,19 +157,22 @@ impl TailCache {
         if let Ok(lease) = self.budget.try_lease(LEASE_BYTES as u64, Holder::new("latest batches", 0)) {
             let mut ring = Ring::new(lease);
             change(&mut ring);
-            let _replaced = self.ring.write().replace(ring);
+            let _replaced = self.ring_of(range).write().replace(ring);
         }
     }
 
     /// Appends to `out` the bytes at the start of `range` that are stored, and returns their number. `leader_epoch` is the
     /// partition's epoch after the range was looked up.
     pub(crate) fn copy(&self, range: &FileRange, leader_epoch: i32, out: &mut Vec<u8>) -> usize {
-        self.ring.try_read().and_then(|ring| Some(ring.as_ref()?.copy(range, leader_epoch, out))).unwrap_or(0)
+        self.ring_of(range)
+            .try_read()
+            .and_then(|ring| Some(ring.as_ref()?.copy(range, leader_epoch, out)))
+            .unwrap_or(0)
     }
 
     /// Takes the spare response buffer if it holds `bytes`. The caller leases its whole capacity.
     pub(crate) fn take_buffer(&self, bytes: usize) -> Option<Vec<u8>> {
-        let ring = SPARE_BYTES.contains(&bytes).then(|| self.ring.try_read())??;
+        let ring = SPARE_BYTES.contains(&bytes).then(|| self.first_ring())??;
         let mut spare = ring.as_ref()?.spare.try_lock()?;
         (spare.capacity() >= bytes).then(|| std::mem::take(&mut *spare))
     }
@@ -164,7 +180,7 @@ impl TailCache {
     /// Keeps the buffer of a sent response, if it is larger than the spare one.
     pub(crate) fn keep_buffer(&self, mut buffer: Vec<u8>) {
         if SPARE_BYTES.contains(&buffer.capacity())
-            && let Some(ring) = self.ring.try_read()
+            && let Some(ring) = self.first_ring()
             && let Some(mut spare) = ring.as_ref().and_then(|ring| ring.spare.try_lock())
             && spare.capacity() < buffer.capacity()
         {
@@ -173,13 +189,15 @@ impl TailCache {
         }
     }
 
-    /// Frees the ring if nothing was stored since the last call.
+    /// Frees the rings in which nothing was stored since the last call.
     pub(crate) fn trim(&self) {
         self.free_if(|ring| !std::mem::take(&mut ring.recently_used));
     }
 
-    fn free_if(&self, condition: impl FnOnce(&mut Ring) -> bool) {
-        let _freed = self.ring.write().take_if(condition);
+    fn free_if(&self, condition: impl Fn(&mut Ring) -> bool) {
+        for ring in &self.rings {
+            let _freed = ring.write().take_if(&condition);
+        }
     }
 }
 
@@ -188,7 +206,10 @@ mod tests {
     use super::*;
 
     fn cache(limit_bytes: usize) -> TailCache {
-        TailCache { budget: Budget::root("cache", limit_bytes as u64), ring: RwLock::default() }
+        TailCache {
+            budget: Budget::root("cache", limit_bytes as u64),
+            rings: [(); 2].map(|()| RwLock::default()).into(),
+        }
     }
 
     fn range(length: usize) -> FileRange {
@@ -204,7 +225,7 @@ mod tests {
 
     #[test]
     fn a_copy_is_a_prefix_of_its_range_whatever_has_been_replaced() {
-        let (cache, mut random) = (cache(LEASE_BYTES), fastrand::Rng::with_seed(1));
+        let (cache, mut random) = (cache(2 * LEASE_BYTES), fastrand::Rng::with_seed(1));
         let mut logs = [0; 3].map(|_| (range(0), Vec::new(), Vec::new()));
         for round in 0..1000 {
             let (last, content, starts) = &mut logs[random.usize(..3)];
@@ -214,14 +235,14 @@ mod tests {
             starts.push(content.len());
             content.extend_from_slice(&batch);
             if round % 7 != 0 {
-                cache.with_ring(|ring| ring.push(last, 5, batch.chunks(1000)));
+                cache.with_ring(last, |ring| ring.push(last, 5, batch.chunks(1000)));
                 assert!(copied(&cache, last, 5) == batch && copied(&cache, last, 6).is_empty());
             }
             let start = starts[starts.len().saturating_sub(random.usize(1..30))];
             let length = random.usize(1..=content.len() - start);
             let wanted = FileRange { position: start as u64, length: length as u32, ..last.clone() };
             assert!(content[start..start + length].starts_with(&copied(&cache, &wanted, 5)), "{round}");
-            assert!(cache.ring.read().iter().all(|ring| ring.entries.len() <= MAX_BATCHES));
+            assert!(cache.ring_of(last).read().iter().all(|ring| ring.entries.len() <= MAX_BATCHES));
         }
     }
 
@@ -229,7 +250,7 @@ mod tests {
     fn the_largest_buffer_that_the_lease_covers_is_kept_and_handed_out_empty() {
         let (cache, most) = (cache(LEASE_BYTES), *SPARE_BYTES.end());
         cache.keep_buffer(vec![1; most]);
-        cache.with_ring(|_| ());
+        cache.with_ring(&range(0), |_| ());
         assert_eq!(cache.take_buffer(5000), None);
         for size in [5000, most - 1, most + 1, 6000] {
             cache.keep_buffer(vec![1; size]);
@@ -243,7 +264,7 @@ mod tests {
     fn the_ring_needs_its_lease_and_is_freed_when_idle() {
         for (limit_bytes, stored_bytes) in [(LEASE_BYTES - 1, 0), (LEASE_BYTES, 3)] {
             let (cache, range) = (cache(limit_bytes), range(3));
-            cache.with_ring(|ring| ring.push(&range, 0, [&b"abc"[..]].into_iter()));
+            cache.with_ring(&range, |ring| ring.push(&range, 0, [&b"abc"[..]].into_iter()));
             cache.trim();
             assert_eq!(copied(&cache, &range, 0).len(), stored_bytes);
             cache.trim();

@@ -149,6 +149,8 @@ pub(crate) struct Opened {
     /// How many extra segment uploads may run at once on borrowed memory, in addition to the uploads that have reserved
     /// memory. The file descriptor limit determines it.
     pub(crate) max_borrowed_copies: usize,
+    /// The threads that validate downloaded batches.
+    pub(crate) check_threads: usize,
 }
 
 /// Manages tiered storage for all partitions: their remote logs and the tasks that work on them.
@@ -180,14 +182,18 @@ impl RemoteLogManager {
     /// server.
     pub(crate) fn new(
         config: &BrokerConfig,
-        Opened { store, cache, loaded, max_borrowed_copies }: Opened,
+        Opened { store, cache, loaded, max_borrowed_copies, check_threads }: Opened,
         memory: &Memory,
         topics: Arc<Topics>,
         telemetry: Arc<Telemetry>,
         peers: Option<Peers>,
     ) -> Option<Arc<Self>> {
         let budgets = memory.remote.as_ref()?;
-        let reads = Arc::new(RemoteReads::new(Segments::new(cache), &budgets.reads, telemetry));
+        let reads = Arc::new(RemoteReads::new(
+            Segments::with_threads(cache, check_threads),
+            &budgets.reads,
+            telemetry,
+        ));
         let (node_id, is_replicated) = (config.node_id(), peers.is_some());
         let logs = loaded.partitions.into_iter().map(|(key, it)| {
             (
