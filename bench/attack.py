@@ -354,6 +354,7 @@ def main():
     parser.add_argument("--budget", default="64MiB")
     parser.add_argument("--override", action="append", default=[], metavar="K=V")
     parser.add_argument("--cgroup", type=Path)
+    parser.add_argument("--large-machine", action="store_true", help="the broker sees 64 CPUs and 12 log directories, and its allocator asks for huge pages")
     parser.add_argument("--bootstrap")
     parser.add_argument("--pid", type=int)
     parser.add_argument("--only", action="append", default=[], choices=list(attacks(None, False, 0, 0)))
@@ -372,8 +373,13 @@ def main():
     try:
         def start(number):
             overrides = {"log.segment.delete.delay.ms": "1000", "socket.listen.backlog.size": "2000", **dict(o.split("=", 1) for o in options.override)}
+            prefix = list(cgroups.prefix(options.cgroup)) if options.cgroup else []
+            if options.large_machine:
+                from weirtest.large_machine import Machine
+                prefix += [*Machine(directory, "FILES").prefix, "_RJEM_MALLOC_CONF=thp:always,metadata_thp:always"]
+                overrides.setdefault("log.dirs", ",".join(f"{directory}/broker-{number}/disk{it}" for it in range(12)))
             made = measure.brokers.Broker(options.start, directory / f"broker-{number}", overrides, budget=size(options.budget), nofile=DESCRIPTORS,
-                                          prefix=cgroups.prefix(options.cgroup) if options.cgroup else ())
+                                          prefix=prefix)
             options.bootstrap, options.pid = made.bootstrap, made.pid
             return made
         if options.start:

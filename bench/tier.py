@@ -16,6 +16,7 @@ import http.client
 import sys
 import tempfile
 import time
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
@@ -64,7 +65,7 @@ def compare(name: str, turns: dict[str, paired.Turn], gate: Gate, limits: Limits
     return paired.take(turns, limits, lambda it: [it.compare(name, "rate", ours, peer, gate)], warm_share=warm_share)
 
 
-def on_directory(kind: str, directory: Path) -> Any:
+def on_directory(kind: str, directory: Path, more: dict[str, Any] | None = None, budget: str = "64MiB", prefix: Sequence[str] = ()) -> Any:
     if kind == "weir":
         settings = stores.Directory(directory / "store").properties()
     else:
@@ -74,7 +75,7 @@ def on_directory(kind: str, directory: Path) -> Any:
             "rsm.config.dir": directory / "store",
             **FOR_KAFKA,
         }
-    return Broker(kind, directory, {**QUICK, **INTERVALS, **settings}, heap="3g", budget="64MiB")
+    return Broker(kind, directory, {**QUICK, **INTERVALS, **settings, **(more or {})}, heap="3g", budget=budget, prefix=prefix)
 
 
 def from_directory(directory: Path, segment_mib: int, limits: Limits) -> Results:

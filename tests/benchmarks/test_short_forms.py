@@ -27,6 +27,14 @@ def test_memory_attacks(pytestconfig):
     run("attack.py", "--start", "weir", "--budget", "64MiB", "--check", *[] if pytestconfig.option.full else ["--short"])
 
 
+@pytest.mark.full
+@pytest.mark.external
+@pytest.mark.timeout(3000)
+@one_at_a_time
+def test_memory_attacks_on_a_large_machine():
+    run("attack.py", "--start", "weir", "--budget", "64MiB", "--check", "--short", "--large-machine")
+
+
 @pytest.mark.seconds(25)
 @pytest.mark.timeout(900)
 def test_memory_of_weir_consume():

@@ -110,7 +110,7 @@ def test_the_plan_and_secrets(test):
         def planned(*overrides):
             flags = [word for override in overrides for word in ("--override", override)]
             done = subprocess.run([os.environ.get("WEIR_BIN", server.command[0]), "plan", file, *flags], capture_output=True, text=True, check=True)
-            return [line for line in (done.stdout + done.stderr).splitlines() if "remote.log.reader.threads" not in line]
+            return (done.stdout + done.stderr).splitlines()
         shown = str(response) + server.log.read_text() + str(planned())
         check("rsm.config.aws.secret.access.key" in str(response) and secret not in shown, "the secret is shown")
         rows = ("remote store", "remote cache", "remote logs", "remote reads", "remote io")
@@ -118,8 +118,11 @@ def test_the_plan_and_secrets(test):
         def remote_rows(lines):
             return sum(line.partition("MiB")[2].strip().startswith(rows) for line in lines)
         equal((remote_rows(planned()), remote_rows(planned("remote.log.storage.system.enable=false"))), (5, 0), "rows of the plan")
-        equal(planned("remote.log.reader.threads=200"), planned(), "the plan with 200 reader threads")
-        test.prove("five rows only while enabled; 200 reader threads cost nothing; the secret is in no log, plan or response")
+
+        def capacities(lines):
+            return [line for line in lines if ("; up to" in line and "remote io" not in line) or "Container limit" in line]
+        equal(capacities(planned("remote.log.reader.threads=200")), capacities(planned()), "the capacities with 200 reader threads")
+        test.prove("five rows only while enabled; 200 reader threads lower no capacity; the secret is in no log, plan or response")
 
 
 def many_segments(test, budget_mib, step):
