@@ -129,8 +129,9 @@ fn plan(
     log_notes(fitted.iter());
     let layout =
         weir_broker::plan_of(&config).map_err(|error| Failure::misconfiguration(error.to_string()))?;
-    let runtime = weir_broker::runtime(&layout)
-        .map_err(|error| Failure::transient(format!("cannot start the runtime: {error}")))?;
+    let runtime =
+        weir_broker::runtime_with(&layout, crate::allocator::spread_over_arenas(layout.allocator_arenas()))
+            .map_err(|error| Failure::transient(format!("cannot start the runtime: {error}")))?;
     Ok((config, can_grow, runtime))
 }
 
