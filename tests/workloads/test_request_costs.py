@@ -46,6 +46,7 @@ def check_costs(test, meters, step, sizes, *expected):
         names = table.keys() - {...} if ... in table else found.keys() | table.keys()
         return {name: f"{found.get(name, 0)}, expected {table.get(name, 0)}" for name in sorted(names) if found.get(name, 0) != table.get(name, 0)}
 
+    check(all(meter.read()["shared locks"] for meter in meters), "not even startup has counted a shared lock")
     samples = [([], []) for _ in meters]
     # Further steps only remove the work of timers from the lowest counts, so a cost that was added to every step remains.
     for count in range(1, MOST_STEPS + 1):
