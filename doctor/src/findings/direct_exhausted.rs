@@ -14,7 +14,7 @@ use super::{
     CAP_BYTES, Dump, Facts, Finding, Remedy, Severity, Text, decode_size, exact, fixes, human, text,
 };
 use crate::evidence::{MemoryKind, Metric, OutOfMemory, ThreadRole, as_bytes};
-use crate::jvm_plan::{JvmPlan, JvmTerm};
+use crate::jvm_plan::{JvmPlan, JvmTerm, main_settings};
 use crate::known_owners::Area;
 use crate::report::holders::percent;
 
@@ -396,11 +396,17 @@ fn thread_cache(
         }));
         remedies.sort_by_key(|remedy| Reverse(remedy.frees_bytes));
         if facts.assumes_plan() {
-            // The estimates still order the fixes. Only what a dump has measured is stated.
-            let measured = dump.map(|dump| above(dump.heap, CAP_BYTES));
-            remedies
-                .iter_mut()
-                .for_each(|fix| fix.frees_bytes = fix.frees_bytes.filter(|bytes| Some(*bytes) == measured));
+            // The estimates still order the fixes. Only the cap's saving is stated, if a dump or the thread counts give it.
+            let has_counts = facts.settings().is_some_and(|found| {
+                let mut counts =
+                    main_settings(&found.value).into_iter().filter(|name| name.ends_with(".threads"));
+                found.value.has_all_listeners() && !counts.any(|name| facts.assumes(name))
+            });
+            let cap = fixes::cap_thread_cache().action;
+            for fix in &mut remedies {
+                fix.frees_bytes =
+                    fix.frees_bytes.filter(|_| fix.action == cap && (has_counts || dump.is_some()));
+            }
         }
     }
     // Without an effective cap, `trial` puts the agent before the cap.
