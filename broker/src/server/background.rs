@@ -37,7 +37,7 @@ pub(crate) fn start(broker: &Arc<Broker>) -> Vec<JoinHandle<()>> {
         failure.watch("the log cleaner", super::cleaning::run(Arc::clone(broker))),
         failure.watch("the log mover", super::moves::run(Arc::clone(broker))),
         failure.watch("log maintenance", log_maintenance::maintain_logs(Arc::clone(broker))),
-        failure.watch("log retention", log_maintenance::maintain_directories(Arc::clone(broker))),
+        failure.watch("log maintenance", log_maintenance::maintain_directories(Arc::clone(broker))),
         failure.watch("the log flusher", log_maintenance::flush_logs(Arc::clone(broker))),
         failure.watch("group loading", Arc::clone(&broker.coordinators.groups).load_all()),
         failure.watch("the group coordinator timer", tick_groups(Arc::clone(broker))),

@@ -17,7 +17,6 @@ use super::hung_directories::unless_one_hangs;
 use crate::broker::{Broker, Role};
 use crate::plan::Work;
 use crate::replica::log_set::LogSet;
-use crate::runtime::task::Task;
 use crate::runtime::{delaying_interval, now_ms};
 
 /// How often log maintenance runs.
@@ -95,14 +94,19 @@ pub(super) async fn flush_logs(broker: Arc<Broker>) {
     let sets = LogSet::divide(&broker.replicas.logs, broker.layout().concurrency.of(Work::Flushes));
     let start = |set: &LogSet, is_first| {
         let (broker, set) = (Arc::clone(&broker), set.clone());
-        Task::spawn(async move {
-            _ = on_thread(&broker, &set, move |broker, set| flush(broker, set, is_first)).await
-        })
+        async move {
+            on_thread(&broker, &set, move |broker, set| flush(broker, set, is_first)).await;
+            set.index
+        }
     };
-    let mut flushes: Vec<_> = sets.iter().map(|set| start(set, true)).collect();
+    let mut flushes: JoinSet<usize> = sets.iter().map(|set| start(set, true)).collect();
+    let mut is_flushing = vec![true; sets.len()];
     let mut timer = delaying_interval(LOGS_EVERY);
     loop {
         timer.tick().await;
+        while let Some(ended) = flushes.try_join_next() {
+            is_flushing[ended.expect("a flush could not be started")] = false;
+        }
         // One pass over the logs serves all sets, so that an idle broker's CPU use does not grow with its directories.
         let (now, is_due) = (now_ms(), vec![Cell::new(false); sets.len()]);
         broker.replicas.logs.any_log(|log| {
@@ -113,9 +117,10 @@ pub(super) async fn flush_logs(broker: Arc<Broker>) {
                 is_due.iter().all(Cell::get)
             }
         });
-        for (set, flush) in sets.iter().zip(&mut flushes) {
-            if is_due[set.index].get() && flush.is_finished() && !set.dir.is_hung() {
-                *flush = start(set, false);
+        for set in &sets {
+            if is_due[set.index].get() && !is_flushing[set.index] && !set.dir.is_hung() {
+                is_flushing[set.index] = true;
+                flushes.spawn(start(set, false));
             }
         }
     }
