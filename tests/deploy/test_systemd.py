@@ -29,7 +29,7 @@ exec systemd-nspawn --directory=/run/root --boot --register=no --keep-unit --pri
 SETTINGS_OF_239 = {
     "Description", "Documentation", "Wants", "After", "StartLimitIntervalSec", "Type", "User", "Group", "EnvironmentFile", "ExecStart", "ExecReload",
     "StateDirectory", "StateDirectoryMode", "WorkingDirectory", "Restart", "RestartSec", "RestartPreventExitStatus", "TimeoutStartSec", "TimeoutStopSec",
-    "KillMode", "SyslogLevel", "LimitNOFILE", "NoNewPrivileges", "ProtectSystem", "WantedBy"}
+    "KillMode", "SyslogLevel", "LimitNOFILE", "NoNewPrivileges", "ProtectSystem", "WantedBy", "Environment"}
 
 
 class System:
