@@ -474,21 +474,23 @@ impl Running {
                 return Ok(server);
             }
         }
-        for (index, socket) in sockets.into_iter().enumerate() {
-            let listener = &broker.network.listeners[index];
+        for (listener, socket) in broker.network.listeners.iter().zip(&sockets) {
             tracing::info!(
                 listener = listener.name,
-                address = %display_address(&socket),
+                address = %display_address(socket),
                 // Log the advertised address, because clients connect to it after bootstrapping, and a wrong one is the
                 // usual reason why they cannot.
                 advertised = format!("{}:{}", listener.host, listener.port),
                 "listening"
             );
+        }
+        // The kernel already queues connections, and a client that has been served must find the broker ready.
+        http.set_serving();
+        for (index, socket) in sockets.into_iter().enumerate() {
             let accepting = accept_all(Arc::clone(broker), socket, index);
             tasks.push(broker.lifecycle.failure.watch("a listener", accepting));
         }
         tasks.push(super::cruise_control::start(broker, addresses.first()));
-        http.set_serving();
         tracing::info!(
             cluster = broker.node.cluster_id,
             node = broker.node.id,
