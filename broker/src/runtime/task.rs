@@ -46,6 +46,21 @@ pub(crate) fn task_bytes(future_bytes: usize) -> usize {
     (96 + future_bytes.max(32)).next_multiple_of(128)
 }
 
+/// Runs `work` on a thread that exists only for it, and whose stack `stack` covers. Returns `None` if `work` panics.
+pub(crate) async fn on_own_thread<T: Send + 'static>(
+    name: &str,
+    stack: weir_budget::Lease,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> std::io::Result<Option<T>> {
+    let (done, finished) = tokio::sync::oneshot::channel();
+    std::thread::Builder::new().name(name.to_owned()).spawn(move || {
+        let _stack = stack;
+        // During shutdown, nobody waits for the result.
+        let _ = done.send(work());
+    })?;
+    Ok(finished.await.ok())
+}
+
 #[cfg(test)]
 mod tests {
     use tokio::sync::oneshot;

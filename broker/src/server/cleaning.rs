@@ -13,6 +13,7 @@ use crate::broker::Broker;
 use crate::plan::{THREAD_BYTES, Work};
 use crate::replica::cleaner::{CleanerContext, is_enabled};
 use crate::replica::log_set::LogSet;
+use crate::runtime::task::on_own_thread;
 
 const POLL_EVERY: Duration = Duration::from_millis(100);
 
@@ -44,20 +45,20 @@ async fn clean(broker: Arc<Broker>, set: LogSet) {
 /// Runs the cleaner once, and returns whether it has made progress. `None` if there is no memory for its thread.
 async fn round(broker: &Arc<Broker>, set: &LogSet) -> Option<bool> {
     let stack = broker.memory.budgets.cleaner.try_lease(THREAD_BYTES, Holder::new("thread", 0)).ok()?;
-    let (own, set, (done, finished)) = (Arc::clone(broker), set.clone(), tokio::sync::oneshot::channel());
-    let spawned = std::thread::Builder::new().name("weir-cleaner".to_string()).spawn(move || {
-        let _stack = stack;
-        let _ = done.send(own.replicas.cleaner.run(&CleanerContext {
+    let (own, set) = (Arc::clone(broker), set.clone());
+    let work = move || {
+        own.replicas.cleaner.run(&CleanerContext {
             logs: &own.replicas.logs,
             set: &set,
             topics: &own.replicas.topics,
             config: &own.config,
             memory: &own.memory.budgets.cleaner,
-        }));
-    });
-    if let Err(error) = spawned {
-        tracing::warn!("cannot start the log cleaner's thread; will retry: {error}");
-        return Some(false);
+        })
+    };
+    match on_own_thread("weir-cleaner", stack, work).await {
+        Ok(Some(has_progressed)) => return Some(has_progressed),
+        Ok(None) => broker.lifecycle.failure.note("the log cleaner"),
+        Err(error) => tracing::warn!("cannot start the log cleaner's thread; will retry: {error}"),
     }
-    Some(finished.await.inspect_err(|_| broker.lifecycle.failure.note("the log cleaner")).unwrap_or(false))
+    Some(false)
 }

@@ -18,6 +18,7 @@ use crate::broker::Broker;
 use crate::plan::{THREAD_BYTES, Work};
 use crate::replica::quota::Quota;
 use crate::runtime::now_ms;
+use crate::runtime::task::on_own_thread;
 
 const RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 const POLL_EVERY: Duration = Duration::from_millis(500);
@@ -56,7 +57,7 @@ pub(super) async fn run(broker: Arc<Broker>) {
         let memory = &broker.memory.budgets.partitions;
         while threads.len() < most
             // A further move must not take the last memory of the first.
-            && (threads.is_empty() || memory.available() >= 16 * THREAD_BYTES)
+            && (threads.is_empty() || memory.has_available(16 * THREAD_BYTES))
             && let Some(planned) = next(&broker, &movers, most.div_ceil(dirs))
             && let Ok(stack) = memory.try_lease(THREAD_BYTES, Holder::new("log mover", 0))
         {
@@ -69,15 +70,12 @@ pub(super) async fn run(broker: Arc<Broker>) {
 async fn on_thread(broker: Arc<Broker>, movers: Arc<Movers>, planned: Arc<PlannedMove>, stack: Lease) {
     let (shared, own, runtime) =
         (Arc::clone(&movers), Arc::clone(&planned), tokio::runtime::Handle::current());
-    let (done, finished) = tokio::sync::oneshot::channel();
-    let spawned = std::thread::Builder::new().name("weir-mover".to_owned()).spawn(move || {
-        let _held = (stack, runtime.enter());
+    let work = move || {
+        let _runtime = runtime.enter();
         move_one(&broker, &own, &shared);
-        // Sending the result of the replica move may fail, because during shutdown nobody waits for it.
-        let _ = done.send(());
-    });
-    match spawned {
-        Ok(_) => assert!(finished.await.is_ok(), "the log mover panicked"),
+    };
+    match on_own_thread("weir-mover", stack, work).await {
+        Ok(ended) => assert!(ended.is_some(), "the log mover panicked"),
         Err(error) => {
             tracing::warn!("cannot start the log mover's thread; will retry: {error}");
             tokio::time::sleep(POLL_EVERY).await;
