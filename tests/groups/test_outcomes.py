@@ -101,7 +101,7 @@ class Group:
     def __init__(self, stage, kind, config):
         self.stage, self.kind, self.members = stage, kind, []
         self.config = {"group.id": stage.name, "fetch.max.wait.ms": 100, **FRESH_METADATA, **config}
-        self.deliveries, self.errors, self.released, self.markers, self.drains = Counter(), [], set(), set(), 0
+        self.deliveries, self.errors, self.released, self.markers, self.last_marker = Counter(), [], set(), set(), 0
 
     def join(self):
         self.members.append(self.stage.clients.open(self.kind, self.config, topics=[self.stage.name]))
@@ -131,17 +131,22 @@ class Group:
 
     def drain(self):
         """Polls until a marker has arrived from the end of each partition, so that lost records cost no timeout. Markers are repeated,
-        because a group may start after them. Returns how often each record has arrived with which delivery count, and failed commits."""
-        self.drains += 1
-        marked_at = 0
+        because a group may start after them. Returns how often each record has arrived with which delivery count, and failed commits.
+
+        The repeated markers are consumed too. A member would otherwise fetch one ahead, and acknowledge it to a leader that has since moved."""
+        marked_at, sent = 0, {index: [] for index in range(self.stage.partitions)}
 
         def is_drained():
             nonlocal marked_at
-            unmarked = [index for index in range(self.stage.partitions) if (index, str(self.drains)) not in self.markers]
             if time.monotonic() > marked_at + 0.5:
-                self.stage.send((self.stage.name, index, "marker", str(self.drains)) for index in unmarked)
+                self.last_marker += 1
+                unmarked = [index for index, markers in sent.items() if self.markers.isdisjoint(markers)]
+                self.stage.send((self.stage.name, index, "marker", str(self.last_marker)) for index in unmarked)
+                for index in unmarked:
+                    sent[index].append((index, str(self.last_marker)))
                 marked_at = time.monotonic()
-            return not self.poll() and not unmarked and not self.released
+            has_all_markers = all(markers[-1] in self.markers for markers in sent.values())
+            return not self.poll() and has_all_markers and not self.released
         wait_until(is_drained, lambda: f"the end of each partition, and the released records {self.released}", pause=0)
         outcome, self.deliveries, self.errors = self.deliveries + Counter(self.errors), Counter(), []
         return outcome
