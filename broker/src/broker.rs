@@ -1,6 +1,7 @@
 //! The state that all request handlers share, whose parts are defined in the `parts` module, and the queries that span
 //! several parts.
 
+pub(crate) mod apply_lock;
 mod parts;
 mod role;
 

@@ -17,6 +17,7 @@ use weir_protocol::messages::ApiKey;
 use weir_protocol::messages::api_key::VersionRange;
 use weir_storage::{Log, LogManager};
 
+use super::apply_lock::ApplyLock;
 use crate::cluster::Assignment;
 use crate::coordinators::groups::Groups;
 use crate::coordinators::share::ShareStates;
@@ -158,7 +159,7 @@ pub(crate) struct MetadataState {
     pub(crate) image_changes: AtomicU64,
     /// This lock is held while the server applies a metadata change, or opens or closes a replica for another reason. Its
     /// holder may be waiting for a disk.
-    pub(crate) apply_lock: Mutex<()>,
+    pub(crate) apply_lock: ApplyLock,
     /// This is true if the log of some local replica is not open, so that log maintenance tries to open it again.
     pub(crate) has_offline_replicas: AtomicBool,
     /// The replicas whose log directory the controller does not know yet.
@@ -188,7 +189,7 @@ impl MetadataState {
             log,
             image: Arc::new(ArcSwap::from_pointee(MetadataImage::empty())),
             image_changes: AtomicU64::new(0),
-            apply_lock: Mutex::default(),
+            apply_lock: ApplyLock::default(),
             has_offline_replicas: AtomicBool::new(false),
             pending_assignments: Mutex::default(),
             config_changes: watch::Sender::default(),

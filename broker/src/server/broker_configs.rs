@@ -58,13 +58,13 @@ impl Broker {
 
     fn ask_config_providers(&self) {
         let (before, (of_all, own), published) = {
-            let _turn = self.metadata.apply_lock.lock();
+            let _turn = self.metadata.apply_lock.lock_after(|_| false);
             let published = self.metadata.config_changes.borrow().published;
             (self.config.load_full(), stored(&self.image(), self.node.id), published)
         };
         let resolved = before.with_dynamic(&of_all, &own);
         let is_stopping = self.lifecycle.is_stopping.read();
-        let _turn = self.metadata.apply_lock.lock();
+        let _turn = self.metadata.apply_lock.lock_after(|_| true);
         // The result is obsolete if a later change has replaced the configuration meanwhile.
         if !*is_stopping && Arc::ptr_eq(&before, &self.config.load_full()) {
             let is_outdated = self.metadata.config_changes.borrow().published != published;

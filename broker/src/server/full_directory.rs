@@ -135,13 +135,13 @@ async fn watch(broker: &Broker, member: &MemberRole) {
 
 fn apply(broker: &Broker, member: &MemberRole, disk: &Arc<DiskQueues>, is_full: bool) {
     // The lock's holder may be waiting for a hung directory. The next check tries again.
-    let Some(_applying) = broker.metadata.apply_lock.try_lock_for(CHECK_EVERY) else { return };
+    let Some(switches) = broker.metadata.apply_lock.try_lock_for(CHECK_EVERY) else { return };
     let (image, node_id) = (broker.image(), broker.node.id);
     disk.is_full.store(is_full, Relaxed);
     for topic in broker.replicas.topics.all() {
         for partition in topic.partitions().iter().filter(|it| Arc::ptr_eq(&it.disk, disk)) {
             let Some(state) = image.topics().partition(topic.id, partition.index()) else { continue };
-            if !state.isr.contains(&node_id) {
+            if !state.isr.contains(&node_id) && !switches.contains(partition.name()) {
                 member.follow_leader(node_id, &topic, partition, Some(state));
             }
         }

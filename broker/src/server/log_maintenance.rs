@@ -5,7 +5,6 @@
 
 use std::cell::Cell;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use tokio::task::{JoinSet, spawn_blocking};
@@ -37,7 +36,7 @@ const CHECKPOINT_AFTER_FLUSH: Duration = Duration::from_secs(5);
 #[derive(Clone, Copy)]
 struct DirSchedule {
     checkpoint: Instant,
-    /// The number of log flushes that had happened when log maintenance last ran.
+    /// The directory's number of flushes when log maintenance last ran.
     flushes_seen: u64,
     retention: Instant,
     urgent_retention: Instant,
@@ -149,13 +148,13 @@ async fn maintain_directory(broker: Arc<Broker>, set: LogSet) {
     loop {
         timer.tick().await;
         let (logs, now) = (&broker.replicas.logs, Instant::now());
-        let flushes = logs.counters().flushes.load(Ordering::Relaxed);
+        let flushes = set.dir.flushes();
         if flushes != schedule.flushes_seen {
             schedule.flushes_seen = flushes;
             schedule.checkpoint = schedule.checkpoint.min(now + CHECKPOINT_AFTER_FLUSH);
         }
         let has_work = now >= schedule.checkpoint.min(schedule.retention)
-            || logs.pending_deletes() > 0
+            || logs.has_due_deletes(&set.dir, now)
             || lacks_space(&broker);
         if has_work && !set.dir.is_hung() {
             let round =

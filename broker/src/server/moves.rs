@@ -3,8 +3,7 @@
 //! A move copies files, not records. It then closes the log, copies the rest and reopens the partition.
 //! `manager/moving` in the storage crate has the order of the renames.
 //!
-//! The directories have equal shares of the plan's moves, as sources and as targets. Only one move at a time switches to its
-//! copy, because the metadata must not change meanwhile. DescribeLogDirs relies on that.
+//! The directories have equal shares of the plan's moves, as sources and as targets.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +11,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use weir_budget::{Holder, Lease};
-use weir_storage::{MoveError, MovingLog, PlannedMove};
+use weir_storage::{MoveError, PlannedMove};
 
 use crate::broker::Broker;
 use crate::plan::{THREAD_BYTES, Work};
@@ -32,8 +31,6 @@ struct Movers {
     quota: Quota,
     /// The moves that have a thread, oldest first.
     running: Mutex<Vec<Arc<PlannedMove>>>,
-    /// Moves queue here for their switch, so that a metadata change waits for at most one of them.
-    switching: Mutex<()>,
 }
 
 impl Movers {
@@ -94,8 +91,14 @@ fn next(broker: &Broker, movers: &Movers, per_dir: usize) -> Option<Arc<PlannedM
     let running = movers.running.lock().clone();
     broker.replicas.logs.next_move(|it| {
         let source = it.log().log_dir();
-        running.iter().filter(|other| Arc::ptr_eq(other.log().log_dir(), source)).count() < per_dir
-            && running.iter().filter(|other| Arc::ptr_eq(other.target(), it.target())).count() < per_dir
+        // A move that is stuck in a hung directory does not use the share of its other directory.
+        let reading = running
+            .iter()
+            .filter(|other| Arc::ptr_eq(other.log().log_dir(), source) && !other.target().is_hung());
+        let writing = running
+            .iter()
+            .filter(|other| Arc::ptr_eq(other.target(), it.target()) && !other.log().log_dir().is_hung());
+        reading.count().max(writing.count()) < per_dir
             && running.iter().all(|other| other.log().topic_partition() != it.log().topic_partition())
             && (!source.is_online() || broker.recorded_directory(it.log()) == source.id())
     })
@@ -150,6 +153,9 @@ fn copy_and_switch(broker: &Broker, planned: &Arc<PlannedMove>, movers: &Movers)
         }
         std::thread::sleep(THROTTLE_STEP);
     };
+    if competes_for_space(planned, movers) {
+        tracing::info!(partition = %planned.log().topic_partition(), "a move waits for others, because their target may not hold them all");
+    }
     while is_wanted() && competes_for_space(planned, movers) {
         std::thread::sleep(POLL_EVERY);
     }
@@ -164,22 +170,19 @@ fn copy_and_switch(broker: &Broker, planned: &Arc<PlannedMove>, movers: &Movers)
                 std::thread::sleep(POLL_EVERY)
             }
             Err(error) => return Err(unless_cancelled(error)),
-            // The log grows while other moves switch, so a move that has waited for long catches up again.
             Ok(()) => {
-                if let Some(_turn) = movers.switching.try_lock_for(POLL_EVERY) {
-                    return switch(broker, planned, moving);
+                // Shutdown waits until the lock on `is_stopping` is released.
+                let is_stopping = broker.lifecycle.is_stopping.read();
+                // The log grows meanwhile, so a move that has waited for long catches up again.
+                if !*is_stopping
+                    && let Some(turn) = broker.metadata.apply_lock.try_lock_for_switch(POLL_EVERY)
+                    && !planned.is_over()
+                {
+                    let switched = broker.reopen_partition(turn, planned, || moving.switch(now_ms()));
+                    return switched.unwrap_or(Err(MoveError::Cancelled));
                 }
             }
         }
     }
     Err(MoveError::Cancelled)
-}
-
-fn switch(broker: &Broker, planned: &PlannedMove, copied: MovingLog<'_>) -> Result<(), MoveError> {
-    // Shutdown waits until the lock on `is_stopping` is released.
-    let is_stopping = broker.lifecycle.is_stopping.read();
-    if *is_stopping || planned.is_over() {
-        return Err(MoveError::Cancelled);
-    }
-    broker.reopen_partition(planned.log(), || copied.switch(now_ms())).unwrap_or(Err(MoveError::Cancelled))
 }

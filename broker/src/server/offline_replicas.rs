@@ -75,7 +75,7 @@ impl Broker {
         let limits = replica_limits(&self.config.load(), image);
         let mut memory = member.replica_charge.lock();
         memory.count_replicated(image, self.node.id);
-        memory.admit(name, self.replicas.logs.log_count(), has_waited, limits).map_err(Offline::Refused)
+        memory.admit(name, self.replicas.logs.replica_count(), has_waited, limits).map_err(Offline::Refused)
     }
 
     /// Tells the controller which log directory holds this cluster member's replica, or that the replica has no log. Nothing

@@ -15,10 +15,11 @@ use weir_metadata::properties::{BrokerConfig, TopicConfig, keys};
 use weir_protocol::messages::ErrorCode;
 use weir_protocol::wire::Uuid;
 use weir_replication::leader::Leader;
-use weir_storage::{Log, LogDir, StorageError, TopicPartition};
+use weir_storage::{Log, LogDir, PlannedMove, StorageError, TopicPartition};
 
 use super::offline_replicas::{Offline, may_be_elected};
 use super::{changes, ineffective, release, tiering};
+use crate::broker::apply_lock::Guard;
 use crate::broker::{Broker, Role, StandaloneRole};
 use crate::cluster::quorum::Publisher;
 use crate::coordinators::groups::OFFSETS_TOPIC;
@@ -90,14 +91,31 @@ impl Publisher for ServerPublisher {
     }
 }
 
+/// Whether `delta` changes the partition of `log` or its topic. The coordinators write to theirs when any topic is deleted.
+fn affects(delta: &MetadataDelta, log: &Log) -> bool {
+    let (id, name) = (log.topic_id(), log.topic_partition());
+    delta.topics_deleted.iter().any(|it| Some(it.id) == id || is_internal(name.topic()))
+        || delta
+            .partitions_changed
+            .iter()
+            .any(|it| Some(it.topic_id) == id && it.partition_id == name.partition())
+        || delta
+            .configs_changed
+            .iter()
+            .any(|it| it.resource_type == resource_type::TOPIC && it.name.as_str() == name.topic())
+}
+
 impl Broker {
     /// Applies the change from the metadata image `old` to `new` to this broker, and returns the difference between them.
     pub(crate) fn follow(&self, old: &MetadataImage, new: &MetadataImage) -> MetadataDelta {
-        let _turn = self.metadata.apply_lock.lock();
         let delta = MetadataDelta::between(old, new);
         let has_upgrade = delta.features_changed
             || !delta.brokers_changed.is_empty()
             || old.cluster().controllers() != new.cluster().controllers();
+        let affects_all = has_upgrade
+            || delta.broker_configs_changed(self.node.id)
+            || new.configs().has_broker_records_since(old.configs(), self.node.id);
+        let _turn = self.metadata.apply_lock.lock_after(|it| affects_all || affects(&delta, it.log()));
         let has_new_release = has_upgrade && self.follow_release(new);
         // Resolve config provider references again whenever this broker's config is written: setting the same reference again is
         // how its secret is rotated.
@@ -156,7 +174,7 @@ impl Broker {
             self.follow_partition(new, partition.topic_id, partition.partition_id);
         }
         if let Some(member) = member {
-            member.replica_charge.lock().settle(self.replicas.logs.log_count());
+            member.replica_charge.lock().settle(self.replicas.logs.replica_count());
         }
         for changed in delta.configs_changed.iter().filter(|name| name.resource_type == resource_type::TOPIC)
         {
@@ -305,7 +323,10 @@ impl Broker {
     /// Stops the replicas in a failed log directory from leading and following, and returns their number. Their files stay
     /// as they are.
     pub(super) fn stop_replicas_in(&self, dir: &Arc<LogDir>) -> usize {
-        let _turn = self.metadata.apply_lock.lock();
+        let _turn = self
+            .metadata
+            .apply_lock
+            .lock_after(|it| Arc::ptr_eq(it.log().log_dir(), dir) || Arc::ptr_eq(it.target(), dir));
         let mut count = 0;
         for topic in self.replicas.topics.all() {
             for partition in topic.partitions() {
@@ -343,18 +364,23 @@ impl Broker {
         self.open_successor(image, topic, state, is_retry, None)
     }
 
-    /// Takes the replica with `log` out of service while `replace` changes its log, and continues in the same leader epoch.
+    /// Takes a moving replica out of service while `replace` changes its log, and continues in the same leader epoch.
     /// Meanwhile its clients get NOT_LEADER_OR_FOLLOWER. `None` if the replica is not in service.
-    pub(super) fn reopen_partition<R>(&self, log: &Log, replace: impl FnOnce() -> R) -> Option<R> {
-        let _turn = self.metadata.apply_lock.lock();
-        let (image, topic, name) =
-            (self.image(), self.replicas.topics.by_id(log.topic_id()?)?, log.topic_partition());
-        let state = image.topics().partition(topic.id, name.partition())?;
+    pub(super) fn reopen_partition<R>(
+        &self,
+        mut turn: Guard<'_>,
+        planned: &Arc<PlannedMove>,
+        replace: impl FnOnce() -> R,
+    ) -> Option<R> {
+        let (topic, name) =
+            (self.replicas.topics.by_id(planned.log().topic_id()?)?, planned.log().topic_partition());
+        let state = &PartitionState::clone(self.image().topics().partition(topic.id, name.partition())?);
         let partition = topic.partition(name.partition())?;
         self.replicas.share_leaders.begin_move(&partition);
         let leader = partition.hand_over();
         self.on_partition_change(&topic, &partition, None);
-        let outcome = replace();
+        let outcome = self.metadata.apply_lock.unlocked(&mut turn, planned, replace);
+        let image = self.image();
         if let Err(error) = self.open_successor(&image, &topic, state, false, leader) {
             tracing::error!("cannot open the log of {name}, will retry: {error}");
         }

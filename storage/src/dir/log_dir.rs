@@ -236,6 +236,7 @@ pub struct LogDir {
     /// If set, an offline directory never comes back online, because the controller has moved its partitions' leadership.
     pub(crate) stays_offline: AtomicBool,
     pub(crate) failed_opens: AtomicU64,
+    pub(crate) flushes: AtomicU64,
     offline_reason: RwLock<String>,
     id: OnceLock<Uuid>,
     starts: Mutex<LogStarts>,
@@ -369,6 +370,7 @@ impl LogDir {
             cordoned: AtomicBool::new(false),
             stays_offline: AtomicBool::new(false),
             failed_opens: AtomicU64::new(0),
+            flushes: AtomicU64::new(0),
             offline_reason: RwLock::default(),
             id: OnceLock::new(),
             starts: Mutex::default(),
@@ -476,6 +478,11 @@ impl LogDir {
     /// How often an I/O error has prevented opening or creating a log in this directory.
     pub fn failed_opens(&self) -> u64 {
         self.failed_opens.load(Ordering::Relaxed)
+    }
+
+    /// How often a log in this directory was flushed.
+    pub fn flushes(&self) -> u64 {
+        self.flushes.load(Ordering::Relaxed)
     }
 
     /// Why the directory is offline.

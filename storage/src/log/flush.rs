@@ -171,6 +171,7 @@ impl Log {
         // Not simulated: a log that is created at run time can be flushed before a checkpoint syncs this directory.
         self.unsynced.sync_parent(|| disk.sync_dir(parent).context("sync", parent))?;
         count(&self.shared.counters.flushes, 1);
+        count(&self.log_dir.flushes, 1);
         self.shared.counters.flush_times.note(began.elapsed());
         Ok(())
     }

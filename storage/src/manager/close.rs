@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 
+use super::summary::write_summary;
 use super::threads::on_threads;
 use super::{LastCheckpoints, LogManager};
 use crate::dir::log_dir::LogDir;
@@ -23,14 +24,20 @@ impl LogManager {
     /// # Errors
     /// The first failure. That directory gets no marker, so the next startup recovers its logs.
     pub fn close(&self, broker_epoch: i64, now_ms: i64) -> Result<(), StorageError> {
-        let (mut first_error, mut clean) = (Ok(()), Vec::new());
-        for (dir, last) in self.dirs.iter().zip(&self.last_checkpoints) {
+        let (first_error, clean) = (Mutex::new(None), Mutex::new(Vec::new()));
+        let total = self.load_threads.1.max(self.recovery_threads);
+        // Full directories may be on one file system, where each would count on the same reserved space.
+        let is_full = self.dirs.iter().any(|dir| dir.is_online() && dir.is_nearly_full());
+        let at_once = if is_full { 1 } else { self.partition_dirs().count().clamp(1, total) };
+        let threads = (total / at_once).min(self.recovery_threads);
+        let dirs: Vec<_> = self.dirs.iter().zip(&self.last_checkpoints).collect();
+        on_threads(&dirs, at_once, |&(dir, last)| {
             let logs: Vec<Arc<Log>> = {
                 let logs = self.logs.read();
                 logs.values().filter(|log| Arc::ptr_eq(log.log_dir(), dir)).cloned().collect()
             };
-            match self.close_dir(dir, &logs, &mut last.lock(), broker_epoch, now_ms) {
-                Ok(true) => clean.push((dir, logs)),
+            match self.close_dir(dir, &logs, &mut last.lock(), threads, broker_epoch, now_ms) {
+                Ok(true) => clean.lock().push((dir, logs)),
                 Ok(false) => dir.unlock(),
                 Err(error) => {
                     tracing::error!(
@@ -38,16 +45,16 @@ impl LogManager {
                         %error,
                         "unclean shutdown: the next startup will recover this directory"
                     );
-                    first_error = first_error.and(Err(error));
+                    first_error.lock().get_or_insert(error);
                     dir.unlock();
                 }
             }
-        }
-        for (dir, logs) in clean {
-            self.write_summary(dir, &logs);
+        });
+        on_threads(&clean.into_inner(), at_once, |(dir, logs)| {
+            write_summary(dir, logs, threads);
             dir.unlock();
-        }
-        first_error
+        });
+        first_error.into_inner().map_or(Ok(()), Err)
     }
 
     /// Closes the logs of one directory, and returns whether it got the clean-shutdown marker.
@@ -56,6 +63,7 @@ impl LogManager {
         dir: &Arc<LogDir>,
         logs: &[Arc<Log>],
         last: &mut LastCheckpoints,
+        threads: usize,
         broker_epoch: i64,
         now_ms: i64,
     ) -> Result<bool, StorageError> {
@@ -67,7 +75,7 @@ impl LogManager {
         let has_space =
             dir.is_online() && dir.reserve.available_bytes(Need::Helpful) >= to_sync as u64 * CLOSE_BYTES;
         let lacks_space = AtomicBool::new(false);
-        on_threads(logs, self.recovery_threads, |log| {
+        on_threads(logs, threads, |log| {
             let _reserve = has_space.then(|| dir.reserve.enter(Need::Helpful));
             match log.close(now_ms, one_by_one) {
                 Ok(()) => {}
@@ -96,13 +104,15 @@ impl LogManager {
                 reason: "it was never opened, so it may need recovery",
             });
         }
+        let needs_recovery = here().any(|(_, it)| !it.options.clean);
+        drop(unopened);
         match failure.into_inner() {
             Some(error) => Err(error),
             None if lacks_space.into_inner() => {
                 tracing::warn!(dir = %dir.path().display(), "the disk is too full for the indexes and snapshots; the records are synced, and the next startup will recover the logs");
                 Ok(false)
             }
-            None if here().any(|(_, it)| !it.options.clean) => {
+            None if needs_recovery => {
                 tracing::warn!(dir = %dir.path().display(), "logs were not opened since a crash; the next startup will recover them");
                 Ok(false)
             }

@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use weir_protocol::wire::Uuid;
 
+use super::turns::Turn;
 use super::{LogManager, Unopened};
 use crate::config::LogConfig;
 use crate::dir::log_dir::LogDir;
@@ -33,11 +34,23 @@ impl LogManager {
         if let Some(log) = self.get(name) {
             return Ok(log);
         }
-        let _turn = self.changes.lock();
+        self.get_or_create_in(&self.turns.take(name), topic_id, home, config, now_ms)
+    }
+
+    pub(super) fn get_or_create_in(
+        &self,
+        turn: &Turn<'_>,
+        topic_id: Option<Uuid>,
+        home: Option<Uuid>,
+        config: Arc<LogConfig>,
+        now_ms: i64,
+    ) -> Result<Arc<Log>, StorageError> {
+        let name = turn.name;
         if let Some(log) = self.get(name) {
             return Ok(log);
         }
         let unopened = self.unopened.lock().get(name).map(|it| Unopened::clone(it));
+        let _placement = unopened.is_none().then(|| self.placement.lock());
         let dir = match &unopened {
             Some(Unopened { dir, .. }) => {
                 dir.check_presence();
@@ -64,7 +77,7 @@ impl LogManager {
         };
         // Retry the rename of a deleted partition of the same name only in this log directory. One in another log directory,
         // which may have failed, does not block the creation.
-        self.retry_renames(Instant::now(), Some(&new.dir))?;
+        self.retry_renames(Instant::now(), &new.dir)?;
         let checkpointed = unopened.as_ref().map(|it| it.options.recovery_point.max(it.high_watermark));
         let opened = match unopened {
             Some(it) => {

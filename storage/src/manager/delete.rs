@@ -16,6 +16,12 @@ const DELETE_RETRY: Duration = Duration::from_secs(1);
 /// A deletion delay that is longer than any process lives.
 const NEVER: Duration = Duration::from_secs(100 * 365 * 86_400);
 
+impl PendingDelete {
+    fn awaits_removal_from(&self, dir: &LogDir) -> bool {
+        self.named.is_none() && self.path.parent() == Some(dir.path())
+    }
+}
+
 impl LogManager {
     /// Deletes a partition. Its directory is renamed at once, and removed by [`Self::run_deletes`] after `file.delete.delay.ms` on the
     /// monotonic clock. That function also retries a failed rename. After a crash, the next startup continues the removal.
@@ -23,7 +29,7 @@ impl LogManager {
     /// # Errors
     /// [`StorageError::UnknownLog`].
     pub fn delete(&self, name: &TopicPartition, now: Instant) -> Result<(), StorageError> {
-        let _turn = self.changes.lock();
+        let _turn = self.turns.take(name);
         let (dir, path, delay_ms) = self.unregister(name)?;
         let delay = Duration::from_millis(u64::try_from(delay_ms).unwrap_or(0)).min(NEVER);
         if let Err(error) = self.rename_and_queue_delete(&dir, &path, name, now + delay) {
@@ -41,7 +47,7 @@ impl LogManager {
     /// # Errors
     /// [`StorageError::UnknownLog`], [`StorageError::Io`].
     pub fn set_aside(&self, name: &TopicPartition) -> Result<PathBuf, StorageError> {
-        let _turn = self.changes.lock();
+        let _turn = self.turns.take(name);
         let (dir, path, _) = self.unregister(name)?;
         dir.set_log_start(name, None);
         self.rename_stray(&path, name)
@@ -53,7 +59,7 @@ impl LogManager {
     }
 
     /// Removes a log from the manager. Returns its log directory, its path and its `file.delete.delay.ms`. The caller holds
-    /// the lock that serializes log creation and deletion.
+    /// the partition's turn.
     fn unregister(&self, name: &TopicPartition) -> Result<(Arc<LogDir>, PathBuf, i64), StorageError> {
         self.end_move_of(name);
         let opened = self.logs.write().remove(name);
@@ -95,12 +101,9 @@ impl LogManager {
         }
     }
 
-    /// Retries failed renames of deleted partitions' directories. With a `path` it retries that directory, and otherwise all
-    /// whose retry is due. The caller holds the lock that serializes log creation and deletion.
-    pub(super) fn retry_renames(&self, now: Instant, path: Option<&Path>) -> Result<(), StorageError> {
-        let is_wanted = |delete: &PendingDelete| {
-            delete.named.is_some() && path.map_or(delete.due <= now, |path| delete.path == path)
-        };
+    /// Retries the rename of a deleted partition's directory `path`, if it has failed. The caller holds the partition's turn.
+    pub(super) fn retry_renames(&self, now: Instant, path: &Path) -> Result<(), StorageError> {
+        let is_wanted = |delete: &PendingDelete| delete.named.is_some() && delete.path == path;
         let wanted: VecDeque<PendingDelete> = {
             let mut deletes = self.deletes.lock();
             // Check first whether any rename is due, because this runs for every created partition and rarely needs to
@@ -173,13 +176,20 @@ impl LogManager {
 
     /// The part of [`Self::run_deletes`] that renames the directories which [`Self::delete`] could not rename.
     pub fn retry_failed_renames(&self, now: Instant) {
-        // Skip the renames while a log directory is hung, because the holder of the lock for log creation and deletion may
-        // be waiting for it.
-        if !self.dirs.iter().any(|dir| dir.is_hung()) {
-            let _turn = self.changes.lock();
+        let due: Vec<_> = (self.deletes.lock().iter().filter(|delete| delete.due <= now))
+            .filter_map(|delete| Some((delete.named.as_ref()?.1.clone(), delete.path.clone())))
+            .collect();
+        // Skip the renames while a log directory is hung, because the holder of a partition's turn may be waiting for it.
+        for (name, path) in due.iter().take_while(|_| !self.dirs.iter().any(|dir| dir.is_hung())) {
+            let _turn = self.turns.take(name);
             // Ignore a failed rename: the first failure was logged, and the next call retries.
-            let _ = self.retry_renames(now, None);
+            let _ = self.retry_renames(now, path);
         }
+    }
+
+    /// Whether the delay of a deleted partition in `dir` has passed. It does not block.
+    pub fn has_due_deletes(&self, dir: &LogDir, now: Instant) -> bool {
+        self.deletes.lock().iter().any(|delete| delete.due <= now && delete.awaits_removal_from(dir))
     }
 
     /// The part of [`Self::run_deletes`] that removes files, for one log directory. It waits for no other directory.
@@ -188,11 +198,8 @@ impl LogManager {
             return;
         }
         let is_full = dir.is_nearly_full();
-        let is_due = |delete: &PendingDelete| {
-            delete.named.is_none()
-                && (delete.due <= now || is_full)
-                && delete.path.parent() == Some(dir.path())
-        };
+        let is_due =
+            |delete: &PendingDelete| (delete.due <= now || is_full) && delete.awaits_removal_from(dir);
         let due: VecDeque<PendingDelete> = {
             let mut deletes = self.deletes.lock();
             if !deletes.iter().any(is_due) {

@@ -18,6 +18,7 @@ mod placement;
 mod planned_moves;
 mod summary;
 mod threads;
+mod turns;
 
 use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::ops::Bound;
@@ -39,7 +40,7 @@ use crate::fs::file_handles::FileHandles;
 use crate::log::{Log, LogOptions, LogShared};
 use crate::producer::quota::ProducerIdQuota;
 use crate::segment::quota::SegmentQuota;
-use crate::sync::rank::{LAST_CHECKPOINTS, LOG_CHANGES, LOGS, MANAGER_TABLE, NEXT_TICK};
+use crate::sync::rank::{LAST_CHECKPOINTS, LOGS, MANAGER_TABLE, NEXT_TICK, PLACEMENT};
 use crate::sync::{Mutex, RwLock};
 use crate::topic_partition::TopicPartition;
 
@@ -120,13 +121,14 @@ pub struct LogManager {
     dirs: Vec<Arc<LogDir>>,
     last_checkpoints: Vec<Mutex<LastCheckpoints, LAST_CHECKPOINTS>>,
     pub(crate) logs: RwLock<BTreeMap<TopicPartition, Arc<Log>>, LOGS>,
-    /// Serializes the creation and deletion of logs.
-    changes: Mutex<(), LOG_CHANGES>,
+    turns: turns::Turns,
+    /// Held from the choice of a new log's directory until the log counts there.
+    placement: Mutex<(), PLACEMENT>,
     /// The directories that wait for removal, oldest first.
     deletes: Mutex<VecDeque<PendingDelete>>,
     max_pending_deletes: usize,
     unopened: Mutex<BTreeMap<TopicPartition, Box<Unopened>>, MANAGER_TABLE>,
-    /// The planned moves between log directories. They change only under the lock that serializes log creation and deletion.
+    /// The planned moves between log directories. Each changes only in its partition's turn.
     moves: Mutex<BTreeMap<TopicPartition, Arc<PlannedMove>>, MANAGER_TABLE>,
     recovery_threads: usize,
     /// The threads that open logs at startup: in one directory, and in all of them.
@@ -199,7 +201,8 @@ impl LogManager {
             last_checkpoints: dirs.iter().map(|_| Mutex::default()).collect(),
             dirs,
             logs: RwLock::default(),
-            changes: Mutex::default(),
+            turns: turns::Turns::default(),
+            placement: Mutex::default(),
             deletes: Mutex::default(),
             max_pending_deletes: config.max_pending_deletes.max(1),
             unopened: Mutex::default(),
@@ -221,7 +224,7 @@ impl LogManager {
     }
 
     /// Sets how many threads open logs at startup, in one directory and in all of them. Both are
-    /// [`LogManagerConfig::recovery_threads`] by default.
+    /// [`LogManagerConfig::recovery_threads`] by default. The total also applies to shutdown.
     pub fn set_load_threads(&mut self, per_dir: usize, total: usize) {
         self.load_threads = (per_dir.min(total).max(1), total.max(1));
     }

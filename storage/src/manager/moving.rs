@@ -154,7 +154,7 @@ impl MovingLog<'_> {
     pub fn switch(mut self, now_ms: i64) -> Result<(), MoveError> {
         let (manager, planned) = (self.manager, Arc::clone(&self.planned));
         let (log, name) = (&planned.log, planned.log.topic_partition());
-        let turn = manager.changes.lock();
+        let turn = manager.turns.take(name);
         if planned.is_over() {
             return Err(MoveError::Cancelled);
         }
@@ -179,8 +179,7 @@ impl MovingLog<'_> {
         // Remove the old log from the manager. Until then, the checkpoints of the move's source directory still list it.
         manager.logs.write().remove(name);
         manager.note_deleted(if switched.is_ok() { log.log_dir() } else { &planned.target }, name);
-        drop(turn);
-        let opened = manager.get_or_create(name, log.topic_id(), None, log.config(), now_ms);
+        let opened = manager.get_or_create_in(&turn, log.topic_id(), None, log.config(), now_ms);
         // Until now, the move's entry has stood for the replica in listings.
         manager.forget_move(&planned);
         let opened = opened?;
@@ -199,7 +198,7 @@ impl MovingLog<'_> {
         let path = target.path().join(name.dir_name());
         target.set_log_start(name, Some(log.log_start_offset().get()));
         manager.checkpoint_one(target)?;
-        manager.retry_renames(Instant::now(), Some(&path))?;
+        manager.retry_renames(Instant::now(), &path)?;
         let move_marker_path = move_marker_path(source, name, log.topic_id());
         // Not simulated: the marker matters if the target's disk is missing at the next startup.
         match disk.replace(&move_marker_path, &target.id().unwrap_or_default().0, true) {

@@ -116,7 +116,8 @@ impl LogManager {
         target: &Arc<LogDir>,
         _lease: Option<Lease>,
     ) -> Result<(), MoveError> {
-        let (_turn, name) = (self.changes.lock(), log.topic_partition());
+        let name = log.topic_partition();
+        let _turn = self.turns.take(name);
         if log.is_out_of_service() {
             return Err(MoveError::Cancelled);
         } else if self.planned_move(name).is_some_and(|earlier| Arc::ptr_eq(&earlier.target, target)) {
@@ -161,6 +162,12 @@ impl LogManager {
         Some(with_move(logs.get(name).or(planned.filter(|it| it.is_over()).map(|it| &it.log))?, planned))
     }
 
+    /// The number of open logs and of those that are closed while a move switches to their copies.
+    pub fn replica_count(&self) -> usize {
+        let (logs, moves) = (self.logs.read(), self.moves.lock());
+        logs.len() + moves.iter().filter(|(name, it)| it.is_over() && !logs.contains_key(*name)).count()
+    }
+
     /// [`LogManager::replica`] for all partitions, or `None` if there are more than `most`.
     pub fn replicas_at_most(&self, most: usize) -> Option<Vec<ListedReplica>> {
         let (logs, moves) = (self.logs.read(), self.moves.lock());
@@ -184,14 +191,13 @@ impl LogManager {
 
     /// Cancels a move, unless it has already ended.
     pub fn cancel_move(&self, planned: &PlannedMove) {
-        let _turn = self.changes.lock();
+        let _turn = self.turns.take(planned.log.topic_partition());
         if !planned.is_over() {
             self.end_move_of(planned.log.topic_partition());
         }
     }
 
-    /// Ends the partition's move between log directories, if it has one. The caller holds the lock that serializes log
-    /// creation and deletion.
+    /// Ends the partition's move between log directories, if it has one. The caller holds the partition's turn.
     pub(super) fn end_move_of(&self, name: &TopicPartition) {
         let Some(planned) = self.planned_move(name) else { return };
         if let Err(error) = self.remove_record(&planned) {

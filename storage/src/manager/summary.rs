@@ -3,7 +3,6 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use super::LogManager;
 use super::threads::on_threads;
 use crate::dir::log_dir::LogDir;
 use crate::dir::summary::{self, Found, Located, SummaryFile};
@@ -33,27 +32,25 @@ pub(super) fn describes_directory(entry: &Located, path: &Path) -> bool {
     directory_fingerprint(path).is_some_and(|found| found.value() == entry.directory_fingerprint)
 }
 
-impl LogManager {
-    /// Replaces the summary of a directory whose logs are closed and synced. A failure only slows down the next startup.
-    pub(super) fn write_summary(&self, dir: &LogDir, logs: &[Arc<Log>]) {
-        let is_useful = logs.len() >= MIN_SUMMARIZED_LOGS && fingerprint::is_reliable(dir.path());
-        let written = if !is_useful || dir.is_nearly_full() {
-            summary::remove(dir)
-        } else {
-            on_threads(logs, self.recovery_threads, |log| {
-                // Ignore a snapshot that cannot be removed: its log gets no entry, and the next startup tries again.
-                let _ = log.remove_stray_snapshots();
+/// Replaces the summary of a directory whose logs are closed and synced. A failure only slows down the next startup.
+pub(super) fn write_summary(dir: &LogDir, logs: &[Arc<Log>], threads: usize) {
+    let is_useful = logs.len() >= MIN_SUMMARIZED_LOGS && fingerprint::is_reliable(dir.path());
+    let written = if !is_useful || dir.is_nearly_full() {
+        summary::remove(dir)
+    } else {
+        on_threads(logs, threads, |log| {
+            // Ignore a snapshot that cannot be removed: its log gets no entry, and the next startup tries again.
+            let _ = log.remove_stray_snapshots();
+        });
+        summary::write(dir, |began, add| {
+            on_threads(logs, threads, |log| {
+                if let Some(entry) = log.summarize(began) {
+                    add(&entry);
+                }
             });
-            summary::write(dir, |began, add| {
-                on_threads(logs, self.recovery_threads, |log| {
-                    if let Some(entry) = log.summarize(began) {
-                        add(&entry);
-                    }
-                });
-            })
-        };
-        if let Err(error) = written {
-            tracing::warn!(%error, "cannot update the summary of the logs; the next startup may take longer");
-        }
+        })
+    };
+    if let Err(error) = written {
+        tracing::warn!(%error, "cannot update the summary of the logs; the next startup may take longer");
     }
 }

@@ -13,8 +13,9 @@ macro_rules! ranks {
 
 ranks! {
     NEXT_TICK,
-    /// The creation and deletion of logs.
+    /// The creation, deletion and move of one partition's log.
     LOG_CHANGES,
+    PLACEMENT,
     LAST_CHECKPOINTS,
     SPOOL_COPY,
     TRUNCATION,

@@ -4,10 +4,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use tokio::task::JoinSet;
 use weir_budget::Holder;
 use weir_protocol::messages::{
-    AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult, AlterReplicaLogDirsRequest,
-    AlterReplicaLogDirsResponse, ErrorCode,
+    AlterReplicaLogDir, AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult,
+    AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse, ErrorCode,
 };
 use weir_storage::{LogDir, MoveError, TopicPartition};
 
@@ -18,6 +19,8 @@ use crate::broker::Broker;
 
 /// How long a request waits for the controller to record a replica's previous move.
 const ASSIGNMENT_WAIT: Duration = Duration::from_secs(3);
+/// The memory of the task for one target directory.
+const TASK_BYTES: usize = 2048;
 
 pub(crate) async fn handle(request: Request) -> Result<Option<Response>, ConnectionError> {
     respond(request, None).await
@@ -30,37 +33,67 @@ pub(in crate::api) async fn respond(
 ) -> Result<Option<Response>, ConnectionError> {
     let asked = request.decode(AlterReplicaLogDirsRequest::decode)?;
     let topic_bytes = |partitions: usize| {
-        2 * size_of::<AlterReplicaLogDirTopicResult>()
-            + partitions * size_of::<AlterReplicaLogDirPartitionResult>()
+        3 * size_of::<AlterReplicaLogDirTopicResult>()
+            + partitions * size_of::<AlterReplicaLogDirPartitionResult>().max(size_of::<(i32, &String)>())
     };
     let topics = asked.dirs.iter().flat_map(|dir| &dir.topics);
-    request.lease_more(topics.map(|topic| topic_bytes(topic.partitions.len())).sum()).await?;
+    let dirs = request.broker.replicas.logs.dirs().len().min(asked.dirs.len());
+    let bytes: usize = topics.map(|topic| topic_bytes(topic.partitions.len())).sum();
+    request.lease_more(bytes + dirs * TASK_BYTES).await?;
+    // If a replica is named twice, the last entry must win.
+    let at_once = if has_duplicates(&asked.dirs) { 1 } else { dirs };
     let mut response = AlterReplicaLogDirsResponse::default();
-    let deadline = Instant::now() + ASSIGNMENT_WAIT;
-    for dir in asked.dirs {
-        for topic in dir.topics {
-            let mut partitions = Vec::with_capacity(topic.partitions.len());
-            for partition_index in topic.partitions {
-                let name = TopicPartition::new(topic.name.as_str(), partition_index);
-                let error_code = match refusal {
-                    Some(code) => code,
-                    None => Box::pin(alter(&request.broker, &dir.path, &name, deadline)).await,
-                };
-                partitions.push(AlterReplicaLogDirPartitionResult {
-                    partition_index,
-                    error_code,
-                    ..Default::default()
-                });
-            }
-            let topic_name = topic.name;
-            response.results.push(AlterReplicaLogDirTopicResult {
-                topic_name,
-                partitions,
+    let (deadline, mut left) = (Instant::now() + ASSIGNMENT_WAIT, asked.dirs.into_iter().enumerate());
+    while left.len() > 0 {
+        let start = |(index, dir)| {
+            let broker = Arc::clone(&request.broker);
+            async move { (index, alter_all(&broker, dir, refusal, deadline).await) }
+        };
+        let tasks: JoinSet<_> = left.by_ref().take(at_once).map(start).collect();
+        let mut results = tasks.join_all().await;
+        results.sort_unstable_by_key(|(index, _)| *index);
+        response.results.extend(results.into_iter().flat_map(|(_, topics)| topics));
+    }
+    Ok(Some(request.respond(|w| response.encode(w, request.version)).await?))
+}
+
+fn has_duplicates(dirs: &[AlterReplicaLogDir]) -> bool {
+    let topics = || dirs.iter().flat_map(|dir| &dir.topics);
+    let mut names = Vec::with_capacity(topics().map(|it| it.partitions.len()).sum());
+    names.extend(topics().flat_map(|it| it.partitions.iter().map(|index| (*index, &it.name))));
+    names.sort_unstable();
+    names.windows(2).any(|pair| pair[0] == pair[1])
+}
+
+/// Records the moves to one directory, each with several syncs of its disk.
+async fn alter_all(
+    broker: &Broker,
+    dir: AlterReplicaLogDir,
+    refusal: Option<ErrorCode>,
+    deadline: Instant,
+) -> Vec<AlterReplicaLogDirTopicResult> {
+    let mut results = Vec::with_capacity(dir.topics.len());
+    for topic in dir.topics {
+        let mut partitions = Vec::with_capacity(topic.partitions.len());
+        for partition_index in topic.partitions {
+            let name = TopicPartition::new(topic.name.as_str(), partition_index);
+            let error_code = match refusal {
+                Some(code) => code,
+                None => alter(broker, &dir.path, &name, deadline).await,
+            };
+            partitions.push(AlterReplicaLogDirPartitionResult {
+                partition_index,
+                error_code,
                 ..Default::default()
             });
         }
+        results.push(AlterReplicaLogDirTopicResult {
+            topic_name: topic.name,
+            partitions,
+            ..Default::default()
+        });
     }
-    Ok(Some(request.respond(|w| response.encode(w, request.version)).await?))
+    results
 }
 
 async fn alter(broker: &Broker, path: &str, name: &TopicPartition, deadline: Instant) -> ErrorCode {

@@ -41,8 +41,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
     let mut leases = Vec::new();
     let logs = loop {
         let count = match &asked.topics {
-            // One replica at a time can be switching to its copy, and has no open log then.
-            None => request.broker.replicas.logs.log_count() + 1,
+            None => request.broker.replicas.logs.replica_count(),
             Some(topics) => topics.iter().map(|topic| topic.partitions.len()).sum(),
         };
         leases.push(request.lease_work_unless_small(count.saturating_mul(LOG_BYTES)).await?);
