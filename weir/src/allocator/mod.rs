@@ -12,6 +12,8 @@ pub(crate) use self::counted::Jemalloc;
 
 #[cfg(debug_assertions)]
 mod counted;
+#[cfg(feature = "broker")]
+pub(crate) mod idle_caches;
 
 /// Whether jemalloc is built with 64 KiB pages, which is its default on aarch64 whatever the kernel uses.
 #[cfg(target_os = "linux")]

@@ -132,6 +132,7 @@ fn plan(
     let runtime =
         weir_broker::runtime_with(&layout, crate::allocator::spread_over_arenas(layout.allocator_arenas()))
             .map_err(|error| Failure::transient(format!("cannot start the runtime: {error}")))?;
+    runtime.spawn(crate::allocator::idle_caches::empty_idle_caches());
     Ok((config, can_grow, runtime))
 }
 
