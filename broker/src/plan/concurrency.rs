@@ -2,7 +2,7 @@
 //!
 //! Each limit has a minimum, which the plan's other terms pay for. The term `concurrency` pays for the rest, in this order:
 //!
-//! 1. a flush and a retention pass in each log directory;
+//! 1. a flush, a retention pass and a spare disk call in each log directory;
 //! 2. what Kafka's thread properties ask for;
 //! 3. what the cores and the directories can use;
 //! 4. open files and downloads, which follow only the budget.
@@ -36,6 +36,7 @@ pub(crate) enum Work {
     Workers,
     Codecs,
     DiskCalls,
+    SpareCalls,
     Flushes,
     Retention,
     Compactions,
@@ -72,6 +73,7 @@ impl Work {
             Work::Workers =>        ["workers",         "cores that serve requests", "num.network.threads"],
             Work::Codecs =>         ["codecs",          "long recompressions and decompressions", "num.io.threads"],
             Work::DiskCalls =>      ["disk calls",      "uncached reads and syncs for requests", "num.io.threads"],
+            Work::SpareCalls =>     ["spare calls",     "directories that work while others hold all calls", "log.dirs"],
             Work::Flushes =>        ["flushes",         "background flushes", "background.threads"],
             Work::Retention =>      ["retention",       "directories that delete files or write checkpoints", "log.dirs"],
             Work::Compactions =>    ["compactions",     "logs that are compacted", "log.cleaner.threads"],
@@ -155,6 +157,8 @@ pub(crate) struct Concurrency {
     rows: Vec<Row>,
     pub(super) threads: ThreadPlan,
     pub(crate) recovery_per_dir: usize,
+    /// The most compactions that a dynamic `log.cleaner.threads` can ask for.
+    pub(crate) max_compactions: usize,
     /// The part of [`Self::bytes`] that downloads lease, and that is therefore in the reserve of the store's requests.
     pub(super) download_reserve_bytes: u64,
 }
@@ -224,6 +228,7 @@ impl<'a> Demand<'a> {
                 [0, self.asked(Work::DiskCalls) * dirs.min(2), busy_calls, 0],
                 serving_bytes,
             ),
+            Row::new(Work::SpareCalls, 0, [if dirs > 2 { dirs } else { 0 }, 0, 0, 0], serving_bytes),
             Row::new(Work::Flushes, 1, [jobs(dirs), jobs(self.asked(Work::Flushes)), 0, 0], LOG_THREAD_BYTES),
             Row::new(Work::Retention, 1, [jobs(dirs), 0, 0, 0], LOG_THREAD_BYTES),
             copiers(Work::Compactions),
@@ -237,13 +242,11 @@ impl<'a> Demand<'a> {
         let (least, on_cores) = (kind.download_slots() as u64, [0, 0, self.cores / 4, 0]);
         let most = least + self.descriptors.saturating_sub(4096) / DESCRIPTORS_PER_JOB;
         let by_budget = least * (self.budget_bytes / (64 * MIB)).min(16);
-        let downloads = match kind.further_download_bytes() {
-            Some((leased, unleased)) => {
-                let steps = [0, self.asked(Work::Downloads).min(most), 0, by_budget.min(most)];
-                Row::new(Work::Downloads, least, steps, leased + unleased)
-            }
-            None => Row::unpaid(Work::Downloads, least, least),
-        };
+        // A plug-in's downloads also need its child's heap, so only the property raises them.
+        let by_budget = if kind == StoreKind::Plugin { 0 } else { by_budget };
+        let (leased, unleased) = kind.further_download_bytes();
+        let steps = [0, self.asked(Work::Downloads).min(most), 0, by_budget.min(most)];
+        let downloads = Row::new(Work::Downloads, least, steps, leased + unleased);
         // The kernel or the child moves the bytes of these stores.
         let workers = if matches!(kind, StoreKind::File | StoreKind::Plugin) { [0; 4] } else { on_cores };
         let checks = Segments::MEMORY_BYTES / Segments::THREAD_BUFFER_BYTES;
@@ -275,10 +278,18 @@ impl Concurrency {
         rows.extend(demand.store.into_iter().flat_map(|kind| demand.remote_rows(kind)));
         spend(&mut rows, if provided.threads.has_spares() { provided.spare_bytes } else { 0 });
         let recovery_per_dir = demand.recovery_per_dir() as usize;
-        let mut all =
-            Concurrency { rows, threads: provided.threads, recovery_per_dir, download_reserve_bytes: 0 };
+        let max_compactions = (provided.pool_bytes / POOL_BYTES_PER_COPIER)
+            .min(demand.descriptors / DESCRIPTORS_PER_JOB)
+            .min(MAX_ASKED) as usize;
+        let mut all = Concurrency {
+            rows,
+            threads: provided.threads,
+            recovery_per_dir,
+            max_compactions,
+            download_reserve_bytes: 0,
+        };
         all.threads = all.raised_threads(&demand);
-        if let Some((leased, _)) = demand.store.and_then(StoreKind::further_download_bytes) {
+        if let Some((leased, _)) = demand.store.map(StoreKind::further_download_bytes) {
             all.download_reserve_bytes = all.added(Work::Downloads) as u64 * leased;
         }
 
@@ -295,7 +306,14 @@ impl Concurrency {
     fn raised_threads(&self, demand: &Demand<'_>) -> ThreadPlan {
         let (mut threads, workers, shares) =
             (self.threads, self.added(Work::Workers), demand.dirs.min(2) as usize);
-        let on_blocking = [Work::Codecs, Work::DiskCalls, Work::Flushes, Work::Retention, Work::RemoteChecks];
+        let on_blocking = [
+            Work::Codecs,
+            Work::DiskCalls,
+            Work::SpareCalls,
+            Work::Flushes,
+            Work::Retention,
+            Work::RemoteChecks,
+        ];
         threads.runtime.blocking += on_blocking.map(|work| self.added(work)).iter().sum::<usize>();
         threads.runtime.workers += workers;
         threads.cores += workers;
@@ -332,7 +350,7 @@ impl Concurrency {
     }
 
     pub(super) fn table(&self) -> impl Iterator<Item = ConcurrencyLimit> {
-        self.rows.iter().map(|row| {
+        self.rows.iter().filter(|row| row.value + row.steps[0] > 0).map(|row| {
             let [name, description, property] = row.work.texts();
             let wanted = row.steps[..3].iter().copied().fold(row.value, u64::max);
             ConcurrencyLimit { name, description, property, value: row.value, wanted }

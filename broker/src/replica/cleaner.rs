@@ -13,7 +13,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
@@ -83,6 +83,7 @@ pub(crate) struct Cleaner {
     status: Mutex<CleanerStatus>,
     is_stopping: Mutex<bool>,
     stopping: Condvar,
+    is_suspended: AtomicBool,
     /// Each thread holds this lock for reading while it executes [`Self::run`].
     running: RwLock<()>,
     /// Each pass holds this lock: for writing if it needs all of the cleaner's memory.
@@ -143,6 +144,22 @@ impl Cleaner {
         *self.is_stopping.lock() = true;
         self.stopping.notify_all();
         drop(self.running.write());
+    }
+
+    /// Interrupts the passes in progress, without waiting for them. None starts until [`Self::resume`].
+    pub(crate) fn suspend(&self) {
+        self.is_suspended.store(true, Ordering::Relaxed);
+        self.stopping.notify_all();
+    }
+
+    pub(crate) fn is_suspended(&self) -> bool {
+        self.is_suspended.load(Ordering::Relaxed)
+    }
+
+    /// Allows passes again, over other sets of logs.
+    pub(crate) fn resume(&self) {
+        self.surveys.lock().clear();
+        self.is_suspended.store(false, Ordering::Relaxed);
     }
 
     /// Gives each due log of the set one pass, the dirtiest first. Returns whether to call it again at once.
@@ -250,26 +267,35 @@ impl Cleaner {
     /// Waits until a pass over `log` would get its share of the key maps, or would be the only pass: a small map multiplies the
     /// passes that a log needs. Returns the settings of the pass, or `None` if it is no longer wanted.
     fn wait_for_memory(&self, context: &CleanerContext<'_>, log: &Log) -> Option<CleanerConfig> {
+        let mut has_waited = false;
         loop {
-            let mut config = context.config_of(log).filter(|_| !*self.is_stopping.lock())?;
+            let mut config =
+                context.config_of(log).filter(|_| !*self.is_stopping.lock() && !self.is_suspended())?;
             if let busy @ 2.. = self.busy.load(Ordering::Relaxed) {
                 config.max_map_bytes = config.max_map_bytes.min(context.memory.attainable() / 2 / busy);
             }
-            if !self.passes.is_locked() || context.memory.available() >= config.max_map_bytes + PASS_BYTES {
+            // A pass in a hung directory may never return its memory.
+            if !self.passes.is_locked()
+                || context.logs.dirs().iter().any(|dir| dir.is_hung())
+                || context.memory.available() >= config.max_map_bytes + PASS_BYTES
+            {
                 return Some(config);
+            }
+            if !std::mem::replace(&mut has_waited, true) {
+                tracing::info!(partition = %log.topic_partition(), "a compaction waits for the memory of others");
             }
             std::thread::sleep(MEMORY_POLL);
         }
     }
 
     /// Pauses a pass until its latest `bytes` of I/O no longer exceed the rate `log.cleaner.io.max.bytes.per.second`. Returns
-    /// false at shutdown.
+    /// false if the pass is to end.
     fn throttle(&self, context: &CleanerContext<'_>, bytes: u64, began: Instant) -> bool {
         self.status.lock().io_bytes += bytes;
         let mut turn = self.paced_at.lock();
         let paced_at = turn.map_or(began, |at| at.max(began));
         let mut is_stopping = self.is_stopping.lock();
-        while !*is_stopping {
+        while !*is_stopping && !self.is_suspended() {
             // Read the cleaner's I/O limit on each iteration, so that raising it ends a long wait.
             let rate = context.config.load().get(keys::LOG_CLEANER_IO_MAX_BYTES_PER_SECOND).max(1.0);
             let wait = Duration::from_secs_f64(bytes as f64 / rate).saturating_sub(paced_at.elapsed());
@@ -279,7 +305,7 @@ impl Cleaner {
             self.stopping.wait_for(&mut is_stopping, wait.min(Duration::from_secs(1)));
         }
         *turn = Some(Instant::now());
-        !*is_stopping
+        !*is_stopping && !self.is_suspended()
     }
 
     /// Marks a log uncleanable. Returns true if it was not already marked.

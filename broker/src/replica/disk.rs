@@ -9,7 +9,8 @@
 //! One directory admits one append per core up to 4, and on larger machines just under half of the cores in use. It
 //! admits one other call per 8 MiB of the budget, from 4 to 64; with several directories half of that, but at least 4.
 //! All directories together get twice as many calls as one. The plan's term `threads` pays for their threads, and
-//! `plan/concurrency` raises these numbers.
+//! `plan/concurrency` raises these numbers. Two slow directories can thus take all calls, so with more than two, each
+//! has a spare call on a blocking thread.
 //!
 //! Small batches wait for the disk in their read windows. Once the windows or the `streams` memory run out, further
 //! small batches queue for memory with large batches.
@@ -49,9 +50,16 @@ impl Disks {
     ) -> Self {
         let limit = |count| Queue::new(Wait::DiskThreads, count);
         let (all_workers, all_threads) = (limit(inline.total), limit(blocking.total));
+        let all_spares = Some(limit_of(Work::SpareCalls)).filter(|count| *count > 0).map(limit);
         let memory_bytes = machine::memory_limit().map_or(0, |it| it.bytes);
         let queues = |dir: &Arc<LogDir>| {
-            let queue = |limits| DiskQueue { dir: Arc::clone(dir), limits, waiting: AtomicU64::new(0) };
+            let spare = all_spares.clone().filter(|_| dirs.len() > 2).map(|all| [limit(1), all]);
+            let queue = |limits| DiskQueue {
+                dir: Arc::clone(dir),
+                limits,
+                spare: spare.clone(),
+                waiting: AtomicU64::new(0),
+            };
             let threads = limit(blocking.per_dir);
             let on_threads =
                 |name, count| queue(vec![Queue::new(name, count), threads.clone(), all_threads.clone()]);
@@ -151,9 +159,9 @@ impl DiskQueues {
         &self,
         write: impl FnOnce() -> Result<T, E>,
     ) -> Result<T, E> {
-        let _permit = self.writes.admit().await?;
+        let permit = self.writes.admit().await?;
         self.release_woken_task();
-        write()
+        if permit.spare.is_some() { block_in_place(write) } else { write() }
     }
 
     /// Like [`DiskQueues::write`], but other writes can overtake a backlog of bulk writes.
@@ -161,9 +169,9 @@ impl DiskQueues {
         &self,
         write: impl FnOnce() -> Result<T, E>,
     ) -> Result<T, E> {
-        let _permit = self.bulk_writes.admit().await?;
+        let permit = self.bulk_writes.admit().await?;
         self.release_woken_task();
-        write()
+        if permit.spare.is_some() { block_in_place(write) } else { write() }
     }
 
     /// Runs `write` like [`DiskQueues::write`], or returns `None` if it would have to wait in the disk queue.
@@ -220,15 +228,23 @@ pub(crate) struct DiskQueue {
     dir: Arc<LogDir>,
     /// A disk call needs a permit from each of these queues. The one with the narrowest scope is acquired first.
     limits: Vec<Queue>,
+    /// The spare calls of this directory and of all. Together they replace the last of `limits`, which all directories share.
+    spare: Option<[Queue; 2]>,
     waiting: AtomicU64,
 }
 
 /// A permit to make one disk call, which blocks a thread. Dropping the permit releases it.
-pub(crate) struct Permit<'a>(&'a [Queue]);
+pub(crate) struct Permit<'a> {
+    held: &'a [Queue],
+    spare: Option<&'a [Queue; 2]>,
+}
 
 impl Drop for Permit<'_> {
     fn drop(&mut self) {
-        self.0.iter().for_each(Queue::release);
+        self.held.iter().for_each(Queue::release);
+        if let Some(spare) = self.spare {
+            spare.iter().for_each(Queue::release);
+        }
     }
 }
 
@@ -256,10 +272,10 @@ impl DiskQueue {
     }
 
     fn try_admit(&self) -> Option<Permit<'_>> {
-        let mut permit = Permit(&[]);
+        let mut permit = Permit { held: &[], spare: None };
         for (index, limit) in self.limits.iter().enumerate() {
             limit.try_keep().then_some(())?;
-            permit.0 = &self.limits[..=index];
+            permit.held = &self.limits[..=index];
         }
         Some(permit)
     }
@@ -269,10 +285,23 @@ impl DiskQueue {
         // Yield once before queueing for a disk permit. A released permit goes to the first waiter before that waiter runs,
         // so if callers queued immediately, the queue would never empty.
         yield_now().await;
-        let mut permit = Permit(&[]);
+        let mut permit = Permit { held: &[], spare: None };
         for (index, limit) in self.limits.iter().enumerate() {
-            unless_hung(&self.dir, limit.acquire(1)).await?.forget();
-            permit.0 = &self.limits[..=index];
+            let spare = async {
+                let [own, all] = self.spare.as_ref().filter(|_| index + 1 == self.limits.len())?;
+                Some([own.acquire_uncounted(1).await, all.acquire_uncounted(1).await])
+            };
+            tokio::select! {
+                biased;
+                acquired = unless_hung(&self.dir, limit.acquire(1)) => {
+                    acquired?.forget();
+                    permit.held = &self.limits[..=index];
+                }
+                Some(acquired) = spare => {
+                    acquired.into_iter().for_each(|it| it.forget());
+                    permit.spare = self.spare.as_ref();
+                }
+            }
         }
         Ok(permit)
     }

@@ -50,6 +50,19 @@ fn heap(config: &BrokerConfig, program: Program) -> (u64, &'static str) {
 /// The JVM heap that the storage plug-in needs for the buffers of all concurrent calls. The sizes, and the settings that
 /// raise them, are those of Aiven's plug-in; without such settings the result is the default heap size.
 fn plugin_heap_bytes(settings: &BTreeMap<String, String>) -> u64 {
+    plugin_heap_and_read_bytes(settings).0
+}
+
+/// The most downloads that the storage plug-in's heap allows, if there is a plug-in. Further downloads get only half of the
+/// heap beyond the default, because the operator may have raised it for larger buffers.
+pub(super) fn max_plugin_downloads(config: &BrokerConfig) -> Option<u64> {
+    plugin_class(config)?;
+    let (default_bytes, read_bytes) = plugin_heap_and_read_bytes(&store_settings(config));
+    let further = heap(config, Program::Plugin).0.saturating_sub(default_bytes) / 2 / read_bytes;
+    Some(StoreKind::Plugin.download_slots() as u64 + further)
+}
+
+fn plugin_heap_and_read_bytes(settings: &BTreeMap<String, String>) -> (u64, u64) {
     /// The storage plug-in's JVM heap for class data, its client of the remote store, and its caches of manifests and
     /// indexes.
     const BASE_BYTES: u64 = 64 * MIB;
@@ -74,7 +87,7 @@ fn plugin_heap_bytes(settings: &BTreeMap<String, String>) -> u64 {
     let (copies, reads) =
         (StoreKind::Plugin.reserved_uploads() as u64, StoreKind::Plugin.download_slots() as u64);
     // Long-lived objects must fit in the old generation, which is two thirds of the heap.
-    (BASE_BYTES + copies * copy + reads * read + caches * 3 / 2).next_multiple_of(MIB)
+    ((BASE_BYTES + copies * copy + reads * read + caches * 3 / 2).next_multiple_of(MIB), read)
 }
 
 /// The class of the storage plug-in that this node hosts.

@@ -18,13 +18,31 @@ use crate::runtime::task::on_own_thread;
 const POLL_EVERY: Duration = Duration::from_millis(100);
 
 pub(super) async fn run(broker: Arc<Broker>) {
-    let sets = LogSet::divide(&broker.replicas.logs, broker.layout().concurrency.of(Work::Compactions));
-    JoinSet::from_iter(sets.into_iter().map(|set| clean(Arc::clone(&broker), set))).join_all().await;
+    loop {
+        let threads = thread_count(&broker);
+        let sets = LogSet::divide(&broker.replicas.logs, threads);
+        let mut cleaners = JoinSet::from_iter(sets.into_iter().map(|set| clean(Arc::clone(&broker), set)));
+        // The logs are divided again only after all passes have ended, which one in a hung directory would not.
+        while thread_count(&broker) == threads || broker.replicas.disks.hung_count() > 0 {
+            let ended = tokio::time::timeout(10 * POLL_EVERY, cleaners.join_next()).await;
+            assert!(ended.is_err(), "the log cleaner panicked");
+        }
+        broker.replicas.cleaner.suspend();
+        cleaners.join_all().await;
+        broker.replicas.cleaner.resume();
+        tracing::info!(threads = thread_count(&broker), "changed the number of log cleaner threads");
+    }
+}
+
+fn thread_count(broker: &Broker) -> usize {
+    let (asked, plan) =
+        (broker.config.load().get(keys::LOG_CLEANER_THREADS).max(0) as usize, broker.layout());
+    asked.min(plan.concurrency.max_compactions).max(plan.concurrency.of(Work::Compactions))
 }
 
 async fn clean(broker: Arc<Broker>, set: LogSet) {
     let mut idle_since = Instant::now();
-    loop {
+    while !broker.replicas.cleaner.is_suspended() {
         let backoff =
             Duration::from_millis(broker.config.load().get(keys::LOG_CLEANER_BACKOFF_MS).max(0) as u64);
         // Sleep in short steps, so that a change of the log cleaner's backoff applies soon.

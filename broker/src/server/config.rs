@@ -20,8 +20,6 @@ use crate::plan::{Feature, Layout, PlanInputs, Work};
 static MACHINE: LazyLock<(u64, u64)> = LazyLock::new(|| {
     (std::thread::available_parallelism().map_or(1, |count| count.get() as u64), hard_descriptor_limit())
 });
-/// The largest buffer that `weir_net` gives a socket whose size no property sets.
-const DEFAULT_SOCKET_KIB: usize = 8192;
 
 /// The memory plan of a server with this configuration.
 ///
@@ -52,7 +50,8 @@ pub(super) fn raised_plan(config: &BrokerConfig, raised_bytes: u64) -> Result<La
     features.push(Feature::Descriptors(descriptor_limit));
     for work in Work::RAISABLE.into_iter().filter(|work| config.written().get(work.property()).is_some()) {
         if let Some(Value::Int(count @ 1..)) = config.value(work.property()) {
-            features.push(Feature::Threads(work, *count as u64));
+            let most = super::children::max_plugin_downloads(config).filter(|_| work == Work::Downloads);
+            features.push(Feature::Threads(work, most.unwrap_or(u64::MAX).min(*count as u64)));
         }
     }
     let is_member = config.is_cluster_member();
@@ -73,14 +72,18 @@ pub(super) fn raised_plan(config: &BrokerConfig, raised_bytes: u64) -> Result<La
     if let Ok(descriptors) = Descriptors::of(config, &layout, descriptor_limit) {
         layout.concurrency.set(Work::OpenFiles, descriptors.cached_files() as usize);
     }
-    let socket_kib = match config.get(keys::SOCKET_SEND_BUFFER_BYTES) {
-        // The kernel doubles the size.
-        bytes @ 1.. => bytes as usize / 512,
-        _ => DEFAULT_SOCKET_KIB,
-    };
-    layout.concurrency.set(Work::SocketKib, socket_kib);
+    // The kernel doubles the size.
+    layout.concurrency.set(Work::SocketKib, send_buffer_bytes(config, &layout) as usize / 512);
     layout.children = super::children::plans(config);
     Ok(layout)
+}
+
+/// The largest `SO_SNDBUF`. By default, one connection's buffer may have 1/128 of all socket memory, from 8 to 64 MiB.
+pub(super) fn send_buffer_bytes(config: &BrokerConfig, layout: &Layout) -> i32 {
+    match config.get(keys::SOCKET_SEND_BUFFER_BYTES) {
+        bytes @ 1.. => bytes,
+        _ => (layout.socket_buffer_bytes / 128).clamp(8 << 20, 64 << 20) as i32 / 2,
+    }
 }
 
 /// Returns all log directories that the server must lock, and separately the metadata log's directory if it is not one of
@@ -124,7 +127,7 @@ pub(super) fn log_manager_config(
         max_pending_deletes: (layout.plan.limit / BUDGET_PER_PENDING_DELETE) as usize,
         max_producer_ids: cap(keys::MAX_PRODUCER_IDS),
         producer_id_expiration_ms: i64::from(config.get(keys::PRODUCER_ID_EXPIRATION_MS)),
-        // These threads close the logs, when the plan's blocking threads are idle. Startup sets its own numbers.
+        // These threads close the logs of one directory, when no request holds memory. Startup sets its own numbers.
         recovery_threads: layout.thread_plan.cores.min(MAX_CLOSING_THREADS),
         ..LogManagerConfig::default()
     }

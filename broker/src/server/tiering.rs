@@ -154,7 +154,7 @@ pub(super) async fn open(
     let store = match location {
         StoreLocation::Url(url) => open(parse_store(config, &url)?)?,
         StoreLocation::Directory(dir) => open(StoreConfig::directory(Path::new(&dir)))?,
-        StoreLocation::Plugin(class) => open_plugin(config, class, &budgets.requests)
+        StoreLocation::Plugin(class) => open_plugin(config, class, plan, &budgets.requests)
             .await
             .map_err(|reason| refusal(tiered(), &reason))?,
         _ => unreachable!("every kind of location is handled"),
@@ -212,8 +212,14 @@ pub(super) async fn open(
 }
 
 /// As in Kafka, a plug-in that cannot be loaded or configured refuses startup. One that hangs does not.
-async fn open_plugin(config: &BrokerConfig, class: String, budget: &Budget) -> Result<Store, String> {
+async fn open_plugin(
+    config: &BrokerConfig,
+    class: String,
+    plan: &Layout,
+    budget: &Budget,
+) -> Result<Store, String> {
     let mut plugin = children::plugin(config, class, false)?;
+    plugin.downloads = plan.concurrency.of(Work::Downloads);
     plugin.cache_dir = Some(cache_config(config, 0).dir);
     let store = Store::open_plugin(plugin, budget.clone()).map_err(|error| error.to_string())?;
     if let Some(child) = store.child() {

@@ -183,7 +183,7 @@ impl BrokerConfig {
             Some(row) if scope == Scope::Topic && row.parse_stored(text).ok() == row.default_value() => {
                 return None;
             }
-            Some(_) if name == "log.cleaner.threads" && ["0", "1"].contains(&text.trim()) => return None,
+            Some(_) if name == "log.cleaner.threads" => return None,
             Some(row) => row.text,
         };
         Some(format!("this dynamic config has no effect: {reason}"))

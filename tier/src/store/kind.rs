@@ -121,12 +121,12 @@ impl StoreKind {
     }
 
     /// The memory of each further download: the bytes that it adds to [`Self::reserve_bytes`] and to [`Self::base_bytes`].
-    /// `None` for a plug-in, whose downloads need an unknown amount of its child's heap.
-    pub fn further_download_bytes(self) -> Option<(u64, u64)> {
+    /// A plug-in's download also needs some of its child's heap.
+    pub fn further_download_bytes(self) -> (u64, u64) {
         /// A connection that was opened for a request which another one then served. Its buffers have not grown.
         const SPARE_CONNECTION_BYTES: u64 = 32 * KIB;
         let unleased = if self == StoreKind::File { THREAD_BYTES } else { SPARE_CONNECTION_BYTES };
-        (self != StoreKind::Plugin).then(|| (self.limits().download_bytes, unleased))
+        (self.limits().download_bytes, unleased)
     }
 
     pub(super) fn scaled_limits(self, scale: Scale) -> Limits {

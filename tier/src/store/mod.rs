@@ -143,7 +143,7 @@ impl Store {
     /// # Errors
     /// No thread could be started.
     pub fn open_plugin(plugin: PluginConfig, budget: Budget) -> Result<Store, ConfigError> {
-        let config = StoreConfig::plugin(&plugin.class_name);
+        let config = StoreConfig::plugin(&plugin.class_name).with_concurrency(plugin.downloads, 0);
         let open = |_: &_| Plugin::start(plugin).map(Access::Plugin).map_err(|error| error.to_string());
         Store::with_access(&config, budget, open)
     }

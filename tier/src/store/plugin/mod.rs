@@ -53,6 +53,8 @@ pub struct PluginConfig {
     pub max_custom_bytes: usize,
     /// The cache's directory. This broker's partial downloads are removed from it after a crash.
     pub cache_dir: Option<PathBuf>,
+    /// Raises the concurrent downloads, as [`super::StoreConfig::with_concurrency`] does.
+    pub downloads: usize,
     pub(super) class_name: String,
     broker_id: i32,
     launch: Launch,
@@ -62,7 +64,16 @@ impl PluginConfig {
     /// Creates a configuration. The properties of `launch` are the `rsm.config.` properties without that prefix.
     pub fn new(class_name: String, broker_id: i32, launch: Launch) -> Self {
         let (class_path, timeout) = (String::new(), launch.timeout);
-        Self { class_path, timeout, max_custom_bytes: 128, cache_dir: None, class_name, broker_id, launch }
+        Self {
+            class_path,
+            timeout,
+            max_custom_bytes: 128,
+            cache_dir: None,
+            downloads: 0,
+            class_name,
+            broker_id,
+            launch,
+        }
     }
 }
 
@@ -122,7 +133,7 @@ impl Plugin {
             cache_dir: config.cache_dir,
             failures: Mutex::default(),
             running_copies: AtomicUsize::new(0),
-            turns: Turns::of_copies_and_reads(),
+            turns: Turns::of_copies_and_reads(config.downloads),
             threads: Handle::current(),
         }))
     }

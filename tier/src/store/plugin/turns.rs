@@ -48,9 +48,9 @@ pub(super) struct Turns {
 
 impl Turns {
     /// The slots for copies and for reads. They are separate, so that a long copy delays no reader.
-    pub(super) fn of_copies_and_reads() -> [Self; 2] {
+    pub(super) fn of_copies_and_reads(downloads: usize) -> [Self; 2] {
         let limits = StoreKind::Plugin.limits();
-        [("copies", limits.uploads), ("reads", limits.downloads)].map(|(what, count)| Self {
+        [("copies", limits.uploads), ("reads", limits.downloads.max(downloads))].map(|(what, count)| Self {
             what,
             count: count as u32,
             slots: Queue::new(Wait::PluginCalls, count),
