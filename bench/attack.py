@@ -355,6 +355,7 @@ def main():
     parser.add_argument("--override", action="append", default=[], metavar="K=V")
     parser.add_argument("--cgroup", type=Path)
     parser.add_argument("--large-machine", action="store_true", help="the broker sees 64 CPUs and 12 log directories, and its allocator asks for huge pages")
+    parser.add_argument("--full-pool", action="store_true", help="with --start weir --short: state fills the pool first, and the attacks must fill the rest")
     parser.add_argument("--bootstrap")
     parser.add_argument("--pid", type=int)
     parser.add_argument("--only", action="append", default=[], choices=list(attacks(None, False, 0, 0)))
@@ -366,6 +367,8 @@ def main():
     options = parser.parse_args()
     if not options.start and not (options.bootstrap and options.pid):
         parser.error("--start, or --bootstrap with --pid")
+    if options.full_pool and not (options.start == "weir" and options.short and options.check):
+        parser.error("--full-pool needs --start weir, --short and --check")
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     directory = Path(tempfile.mkdtemp(prefix="weir-attack-"))
     broker, results, ended = None, [], None
@@ -385,6 +388,9 @@ def main():
         if options.start:
             broker = start(0)
         print(f"{options.start or options.bootstrap}, seed {options.seed}" + (f", budget {options.budget}" if options.start == "weir" else ""), flush=True)
+        if options.full_pool:
+            from full_pool import FullPool
+            pool = FullPool(broker)
         # The base: after one well-behaved pass, so that lazy parts exist.
         WellBehaved(options.bootstrap).finish()
         time.sleep(1)
@@ -435,6 +441,10 @@ def main():
     if options.report:
         Path(options.report).write_text(json.dumps({"broker": options.start or options.bootstrap, "base": base, "attacks": results, "ended": ended}, indent=1) + "\n")
     failed = sum(bool(r["wrong"]) for r in results) + (ended is not None)
+    if options.full_pool:
+        is_full = pool.peak >= 0.95
+        print(f"{'ok    ' if is_full else 'FAILED'} the pool was up to {pool.peak:.0%} full")
+        failed += not is_full
     if options.check:
         for r in results:
             for w in r["wrong"]:

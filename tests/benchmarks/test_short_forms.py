@@ -31,8 +31,9 @@ def test_memory_attacks(pytestconfig):
 @pytest.mark.external
 @pytest.mark.timeout(3000)
 @one_at_a_time
-def test_memory_attacks_on_a_large_machine():
-    run("attack.py", "--start", "weir", "--budget", "64MiB", "--check", "--short", "--large-machine")
+@pytest.mark.parametrize("flags", ["64MiB", "256MiB", "256MiB --full-pool"])
+def test_memory_attacks_on_a_large_machine(flags):
+    run("attack.py", "--start", "weir", "--budget", *flags.split(), "--check", "--short", "--large-machine")
 
 
 @pytest.mark.seconds(25)

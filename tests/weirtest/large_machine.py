@@ -1,6 +1,7 @@
 """A broker that sees 64 CPUs and many disks, and each kind of background work for it. `large_machine.c` delays or holds the calls."""
 
 import contextlib
+import glob
 import subprocess
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -69,7 +70,15 @@ class Disks(Broker):
         self.append(self.timestamp_ms)
 
     def count(self, pattern: str) -> int:
-        return sum(len(list(disk.glob(pattern))) for disk in self.disks)
+        # Path.glob fails if a directory is removed meanwhile.
+        return sum(len(glob.glob(pattern, root_dir=disk)) for disk in self.disks)
+
+    def threads(self) -> list[str]:
+        names = []
+        for task in Path(f"/proc/{self.pid}/task").iterdir():
+            with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+                names.append((task / "comm").read_text().strip())
+        return names
 
     def after(self, config: dict[str, Any], metric: str) -> Condition:
         before = self.metric(metric)
@@ -91,11 +100,15 @@ class Disks(Broker):
         self.launch()
         return lambda: self.wait_ready() is None
 
+    def shutdown(self) -> Condition:
+        self.process.terminate()
+        return lambda: self.process.poll() is not None
+
     def moves(self) -> Condition:
         """Each replica moves to the next disk."""
         places = log_dirs.places(self)
         targets = {name: self.disks[(self.disks.index(path) + 1) % len(self.disks)] for name, path in places.items()}
-        equal({log_dirs.alter(self, path, *name) for name, path in targets.items()}, {0}, "the errors of AlterReplicaLogDirs")
+        log_dirs.alter_all(self, targets)
 
         def have_ended() -> bool:
             now = log_dirs.places(self)

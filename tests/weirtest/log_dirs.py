@@ -25,6 +25,16 @@ def alter(broker: Any, path: Path, topic: str, index: int = 0, timeout_s: int = 
     return int(response["topics"][0]["partitions"][0]["error"])
 
 
+def alter_all(broker: Any, targets: dict[tuple[str, int], Path]) -> None:
+    """Starts all moves with one request, as Kafka's admin client does."""
+    dirs = [{"path": str(path), "topics": [{"name": topic, "partitions": [index]} for (topic, index), it in targets.items() if it == path]}
+            for path in sorted(set(targets.values()))]
+    with contextlib.closing(frames.Client(broker.bootstrap, 120)) as client:
+        topics = client.call("AlterReplicaLogDirs", dirs=dirs)["topics"]
+    errors = {(topic["name"], it["index"]): it["error"] for topic in topics for it in topic["partitions"]}
+    equal(errors, dict.fromkeys(targets, 0), "the errors of AlterReplicaLogDirs")
+
+
 def places(broker: Any, future: bool = False) -> dict[tuple[str, int], Path]:
     """The directory of each replica, or of each future replica."""
     with contextlib.closing(frames.Client(broker.bootstrap)) as client:

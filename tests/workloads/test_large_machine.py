@@ -15,7 +15,7 @@ from weirtest.tiered import Tiered
 from weirtest.weir import Weir
 
 CALLS = {"flushing": ("sync", "*/t-*.log"), "recovery": ("read", "*/t-*.log"), "retention": ("unlink", "*/t-*"),
-         "moves": ("sync", "*/copy/*"), "compaction": ("read", "*/t-*.log")}
+         "moves": ("sync", "*/copy/*"), "compaction": ("read", "*/t-*.log"), "shutdown": ("sync", "*/.kafka_cleanshutdown*")}
 
 
 @pytest.mark.parametrize("work", CALLS)
@@ -62,6 +62,15 @@ def test_the_plan_names_a_budget_that_uses_the_machine(test):
     values = {it["name"]: it["value"] for it in large["concurrency"]}
     equal([values[it] for it in ("workers", "codecs", "flushes")], [64, 40, 12], "the limits")
     test.prove(budget)
+
+
+def test_the_socket_size_follows_the_budget_and_a_plugins_downloads_its_heap():
+    def limit(name, *properties):
+        command = [brokers.BINARY, "plan", "--format", "json", *(f"--override={it}" for it in properties)]
+        return {it["name"]: it["value"] for it in json.loads(subprocess.check_output(command))["concurrency"]}[name]
+    equal([limit("socket KiB", f"memory.budget.bytes={it}MiB") for it in (256, 2048)], [8192, 16384], "the socket sizes")
+    plugin = ["remote.log.storage.system.enable=true", "remote.log.storage.manager.class.name=org.example.Store", "remote.log.reader.threads=20"]
+    equal([limit("downloads", *plugin, f"remote.log.storage.plugin.heap.bytes={it << 20}") for it in (424, 552, 2048)], [8, 12, 20], "the downloads")
 
 
 def test_no_huge_page_precedes_main(test):
