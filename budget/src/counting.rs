@@ -28,8 +28,17 @@ impl<A> CountingAllocator<A> {
     }
 }
 
+#[inline]
 fn grew(bytes: usize) {
-    let Some(live) = LIVE.add(bytes as i64) else { return };
+    if !LIVE.try_collect(bytes as i64) {
+        grew_past_batch(bytes);
+    }
+}
+
+#[cold]
+#[inline(never)]
+fn grew_past_batch(bytes: usize) {
+    let live = LIVE.pass_on(bytes as i64);
     if live > PEAK.load(Ordering::Relaxed) {
         PEAK.fetch_max(live, Ordering::Relaxed);
     }
@@ -50,6 +59,7 @@ fn unaccounted_now() -> i64 {
     reading().min(reading())
 }
 
+#[inline]
 fn shrank(bytes: usize) {
     LIVE.add(-(bytes as i64));
 }

@@ -3,6 +3,8 @@
 //! The ledger counts a credit as leased, so the bound stays exact. It recalls all credits before a request waits, is refused or
 //! drops a cache, and opens none while memory is short. So no request fares worse because of a credit.
 //!
+//! The functions that lock a credit are never inlined, so that a profile tells that lock from the ledger's.
+//!
 //! Lock order: the ledger, then one credit.
 
 use std::sync::atomic::AtomicU64;
@@ -67,6 +69,7 @@ impl Credits {
     }
 
     /// Takes a new lease from the current thread's credit, if that suffices.
+    #[inline(never)]
     pub(crate) fn try_hold(&self, holder: Holder, bytes: u64) -> Option<Place> {
         let (shard, mut credit) = self.own().filter(|(_, it)| it.holders.len() < MAX_HOLDERS)?;
         credit.bytes = Some(credit.bytes?.checked_sub(bytes)?);
@@ -83,6 +86,7 @@ impl Credits {
     }
 
     /// Resizes a lease, or ends it if `after` is `None`. Returns false if its credit cannot give or take the difference.
+    #[inline(never)]
     pub(crate) fn try_resize(&self, place: Place, before: u64, after: Option<u64>) -> bool {
         let Some(mut credit) = place.shard.map(|shard| self.lock(shard)) else { return false };
         let left = credit.bytes.and_then(|bytes| (bytes + before).checked_sub(after.unwrap_or(0)));

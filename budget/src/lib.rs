@@ -42,6 +42,6 @@ pub use plan::{Plan, PlanError, Term};
 pub use pool::{Pool, PoolReport};
 pub use purge::set_allocator_purge;
 pub use report::{BudgetReport, Holder, HolderReport};
-pub use shard::count_shared_lock;
+pub use shard::{count_shared_lock, own_shard};
 pub use size::parse_size;
 pub use tally::batch_counts;

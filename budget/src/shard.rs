@@ -19,8 +19,9 @@ thread_local! {
 /// The index of the current thread's shard among `count`. Without shards, it is some index that is out of range.
 ///
 /// The allocator calls this, so it must not allocate.
+#[doc(hidden)]
 #[inline]
-pub(crate) fn own_shard(count: usize) -> usize {
+pub fn own_shard(count: usize) -> usize {
     static NEXT: AtomicUsize = AtomicUsize::new(1);
     #[cfg(test)]
     NUMBER.set(crate::schedules::thread_number().unwrap_or(NUMBER.get()));

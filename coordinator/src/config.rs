@@ -180,7 +180,10 @@ impl Usage {
     /// the monotonic clock, so a step of the wall clock neither ends sessions nor delays a rebalance for
     /// hours. Stored timestamps, which a later process reads, use the wall clock.
     pub fn set_wall_ahead_ms(&self, ahead_ms: i64) {
-        self.wall_ahead_ms.store(ahead_ms, Ordering::Relaxed);
+        // Every request calls this, and a write would take the cache line from all other cores.
+        if self.wall_ahead_ms.load(Ordering::Relaxed) != ahead_ms {
+            self.wall_ahead_ms.store(ahead_ms, Ordering::Relaxed);
+        }
     }
 
     /// Converts the monotonic time `now_ms` to wall clock time.

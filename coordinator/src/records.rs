@@ -126,8 +126,13 @@ fn encode(write: impl FnOnce(&mut Vec<u8>) -> Result<(), EncodeError>) -> Result
     Ok(bytes)
 }
 
+/// The most bytes of an offset's key and value, excluding the text of their strings.
+const OFFSET_KEY_BYTES: usize = 10;
+const OFFSET_VALUE_BYTES: usize = 28;
+
 fn offset_key(group: &str, topic: &str, partition: i32) -> Result<Vec<u8>, GroupError> {
     encode(|key| {
+        key.reserve_exact(OFFSET_KEY_BYTES + group.len() + topic.len());
         put_i16(key, OFFSET_COMMIT);
         put_string(key, false, group)?;
         put_string(key, false, topic)?;
@@ -152,6 +157,7 @@ pub(crate) fn offset_commit(
     let expires = offset.expire_timestamp_ms >= 0;
     let version = if expires { EXPIRING_OFFSET_VERSION } else { VALUE_VERSION };
     let value = encode(|value| {
+        value.reserve_exact(OFFSET_VALUE_BYTES + offset.metadata.len());
         put_i16(value, version);
         put_i64(value, offset.offset);
         if !expires {

@@ -1,8 +1,12 @@
 //! Reads the fields of one frame as they arrive, never past its end. Produce requests are parsed this way,
 //! because the memory budget does not limit their size. Input is untrusted.
 
+use std::future::poll_fn;
+use std::task::{Context, Poll, ready};
+
 use weir_budget::ChunkChain;
 
+use super::progress::Awaited;
 use super::receive::{ReceiveError, Receiver, SMALL_BYTES};
 
 /// The longest string that a streamed request may carry, in bytes. Kafka's topic names have at most 249.
@@ -64,102 +68,115 @@ impl<'a> Frame<'a> {
         }
     }
 
-    async fn array<const N: usize>(&mut self, what: &'static str) -> Result<[u8; N], FrameError> {
-        self.claim(what, N)?;
-        if self.receiver.available().len() < N {
-            self.receiver.ensure(N).await?;
+    /// Reads one short field. `parse` gets the frame's bytes that have arrived, and the number of all that it has left.
+    ///
+    /// This is one flat future, because nested `async fn`s cost several times as much as the parsing.
+    #[inline]
+    fn field<T>(
+        &mut self,
+        what: &'static str,
+        parse: impl Fn(&[u8], usize) -> Parsed<T>,
+    ) -> impl Future<Output = Result<T, FrameError>> {
+        let mut awaited = None;
+        poll_fn(move |context| {
+            loop {
+                let arrived = self.receiver.available();
+                match parse(&arrived[..arrived.len().min(self.remaining)], self.remaining) {
+                    Ok((value, size)) => {
+                        self.take_arrived(size);
+                        return Poll::Ready(Ok(value));
+                    }
+                    Err(unparsed) => ready!(self.poll_rest(context, what, unparsed, &mut awaited))?,
+                }
+            }
+        })
+    }
+
+    #[cold]
+    fn poll_rest(
+        &mut self,
+        context: &mut Context<'_>,
+        what: &'static str,
+        unparsed: Unparsed,
+        awaited: &mut Option<Awaited>,
+    ) -> Poll<Result<(), FrameError>> {
+        match unparsed {
+            Unparsed::Needs(size) if size <= self.remaining => {
+                self.receiver.poll_missing(context, size, awaited).map_err(FrameError::from)
+            }
+            Unparsed::Needs(size) => Poll::Ready(Err(self.malformed(what, size as i64))),
+            Unparsed::Invalid { value, size } => {
+                self.take_arrived(size);
+                Poll::Ready(Err(self.malformed(what, value)))
+            }
         }
-        let mut out = [0; N];
-        out.copy_from_slice(&self.receiver.available()[..N]);
-        self.receiver.consume(N);
-        Ok(out)
     }
 
     /// Reads a 16-bit integer from the frame.
-    pub async fn i16(&mut self, what: &'static str) -> Result<i16, FrameError> {
-        Ok(i16::from_be_bytes(self.array(what).await?))
+    #[inline]
+    pub fn i16(&mut self, what: &'static str) -> impl Future<Output = Result<i16, FrameError>> {
+        self.field(what, |bytes, _| fixed(bytes, i16::from_be_bytes))
     }
 
     /// Reads a 32-bit integer from the frame.
-    pub async fn i32(&mut self, what: &'static str) -> Result<i32, FrameError> {
-        Ok(i32::from_be_bytes(self.array(what).await?))
+    #[inline]
+    pub fn i32(&mut self, what: &'static str) -> impl Future<Output = Result<i32, FrameError>> {
+        self.field(what, |bytes, _| fixed(bytes, i32::from_be_bytes))
     }
 
     /// Reads a 64-bit integer from the frame.
-    pub async fn i64(&mut self, what: &'static str) -> Result<i64, FrameError> {
-        Ok(i64::from_be_bytes(self.array(what).await?))
+    #[inline]
+    pub fn i64(&mut self, what: &'static str) -> impl Future<Output = Result<i64, FrameError>> {
+        self.field(what, |bytes, _| fixed(bytes, i64::from_be_bytes))
     }
 
     /// The 16 bytes of a topic id.
-    pub async fn uuid(&mut self, what: &'static str) -> Result<[u8; 16], FrameError> {
-        self.array(what).await
+    #[inline]
+    pub fn uuid(&mut self, what: &'static str) -> impl Future<Output = Result<[u8; 16], FrameError>> {
+        self.field(what, |bytes, _| fixed(bytes, |id| id))
     }
 
     /// Reads an unsigned varint from the frame.
-    pub async fn uvarint(&mut self, what: &'static str) -> Result<u32, FrameError> {
-        let mut value = 0_u32;
-        for shift in (0..35).step_by(7) {
-            let [byte] = self.array(what).await?;
-            if shift == 28 && byte > 0x0f {
-                break;
-            }
-            value |= u32::from(byte & 0x7f) << shift;
-            if byte & 0x80 == 0 {
-                return Ok(value);
-            }
-        }
-        Err(self.malformed(what, i64::from(value)))
-    }
-
-    /// Reads the length prefix of an array or a bytes field, `None` for null. The result never exceeds the bytes left in the
-    /// frame.
-    async fn length(
-        &mut self,
-        what: &'static str,
-        flexible: bool,
-        width: Width,
-    ) -> Result<Option<usize>, FrameError> {
-        let length = if flexible {
-            i64::from(self.uvarint(what).await?) - 1
-        } else {
-            match width {
-                Width::Short => i64::from(self.i16(what).await?),
-                Width::Int => i64::from(self.i32(what).await?),
-            }
-        };
-        match usize::try_from(length) {
-            Ok(length) if length <= self.remaining => Ok(Some(length)),
-            Err(_) if length == -1 => Ok(None),
-            _ => Err(self.malformed(what, length)),
-        }
+    #[inline]
+    pub fn uvarint(&mut self, what: &'static str) -> impl Future<Output = Result<u32, FrameError>> {
+        self.field(what, |bytes, _| uvarint(bytes))
     }
 
     /// Number of elements of an array; a null array reads as empty.
-    pub async fn array_length(&mut self, what: &'static str, flexible: bool) -> Result<usize, FrameError> {
-        Ok(self.length(what, flexible, Width::Int).await?.unwrap_or(0))
+    #[inline]
+    pub fn array_length(
+        &mut self,
+        what: &'static str,
+        flexible: bool,
+    ) -> impl Future<Output = Result<usize, FrameError>> {
+        self.field(what, move |bytes, left| {
+            length(bytes, left, flexible, Width::Int).map(|(count, size)| (count.unwrap_or(0), size))
+        })
     }
 
     /// Reads the length prefix of a bytes field; `None` for null.
-    pub async fn bytes_length(
+    #[inline]
+    pub fn bytes_length(
         &mut self,
         what: &'static str,
         flexible: bool,
-    ) -> Result<Option<usize>, FrameError> {
-        self.length(what, flexible, Width::Int).await
+    ) -> impl Future<Output = Result<Option<usize>, FrameError>> {
+        self.field(what, move |bytes, left| length(bytes, left, flexible, Width::Int))
     }
 
     /// Reads the length prefix of a string; `None` for null.
-    pub async fn string_length(
+    #[inline]
+    pub fn string_length(
         &mut self,
         what: &'static str,
         flexible: bool,
-    ) -> Result<Option<usize>, FrameError> {
-        self.length(what, flexible, Width::Short).await
+    ) -> impl Future<Output = Result<Option<usize>, FrameError>> {
+        self.field(what, move |bytes, left| length(bytes, left, flexible, Width::Short))
     }
 
     /// Reads a string of at most 512 bytes from the frame. Returns `None` for a null string.
     pub async fn string(&mut self, what: &'static str, flexible: bool) -> Result<Option<String>, FrameError> {
-        let Some(length) = self.length(what, flexible, Width::Short).await? else { return Ok(None) };
+        let Some(length) = self.string_length(what, flexible).await? else { return Ok(None) };
         if length > MAX_STRING_BYTES {
             return Err(self.malformed(what, length as i64));
         }
@@ -172,8 +189,11 @@ impl<'a> Frame<'a> {
 
     /// Skips a string of any length without buffering it. Returns false if the string is null.
     pub async fn skip_string(&mut self, what: &'static str, flexible: bool) -> Result<bool, FrameError> {
-        let length = self.length(what, flexible, Width::Short).await?;
-        self.skip(length.unwrap_or(0)).await?;
+        let length = self.string_length(what, flexible).await?;
+        match length.unwrap_or(0) {
+            count if self.arrived(count).is_some() => self.take_arrived(count),
+            count => self.skip(count).await?,
+        }
         Ok(length.is_some())
     }
 
@@ -213,6 +233,7 @@ impl<'a> Frame<'a> {
     }
 
     /// Consumes `count` bytes that [`Frame::arrived`] has returned.
+    #[inline]
     pub fn take_arrived(&mut self, count: usize) {
         self.remaining -= count;
         self.receiver.consume(count);
@@ -265,4 +286,51 @@ impl<'a> Frame<'a> {
 enum Width {
     Short,
     Int,
+}
+
+/// A field's value and its size in bytes.
+type Parsed<T> = Result<(T, usize), Unparsed>;
+
+enum Unparsed {
+    /// The field has at least this many bytes.
+    Needs(usize),
+    Invalid {
+        value: i64,
+        size: usize,
+    },
+}
+
+#[inline]
+fn fixed<const N: usize, T>(bytes: &[u8], value: impl Fn([u8; N]) -> T) -> Parsed<T> {
+    bytes.first_chunk().map(|it| (value(*it), N)).ok_or(Unparsed::Needs(N))
+}
+
+#[inline]
+fn uvarint(bytes: &[u8]) -> Parsed<u32> {
+    let mut value = 0_u32;
+    for (index, &byte) in bytes.iter().enumerate() {
+        if index == 4 && byte > 0x0f {
+            return Err(Unparsed::Invalid { value: value.into(), size: index + 1 });
+        }
+        value |= u32::from(byte & 0x7f) << (7 * index);
+        if byte & 0x80 == 0 {
+            return Ok((value, index + 1));
+        }
+    }
+    Err(Unparsed::Needs(bytes.len() + 1))
+}
+
+/// Parses a length prefix, `None` for null. The result never exceeds the bytes of the frame that follow it.
+#[inline(always)]
+fn length(bytes: &[u8], left: usize, flexible: bool, width: Width) -> Parsed<Option<usize>> {
+    let (value, size) = match width {
+        _ if flexible => uvarint(bytes).map(|(value, size)| (i64::from(value) - 1, size))?,
+        Width::Short => fixed(bytes, |it| i16::from_be_bytes(it).into())?,
+        Width::Int => fixed(bytes, |it| i32::from_be_bytes(it).into())?,
+    };
+    match usize::try_from(value) {
+        Ok(length) if length <= left - size => Ok((Some(length), size)),
+        Err(_) if value == -1 => Ok((None, size)),
+        _ => Err(Unparsed::Invalid { value, size }),
+    }
 }

@@ -7,16 +7,17 @@
 //! control frame and is read directly into the memory reserved for that; a connection whose batches are larger than a window
 //! takes none. A short read has drained the socket, which is not read again until it is reported readable.
 
+use std::cell::Cell;
 use std::future::poll_fn;
 use std::io;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use weir_budget::{Budget, Chunk, ChunkChain, ChunkPool, Holder, Lease};
 
 use crate::buffers::BULK_BYTES;
-use crate::progress::ConnectionState;
+use crate::progress::{Awaited, ConnectionState};
 use crate::transport::Transport;
 
 /// The size in bytes of each connection's own small read buffer. Frames up to this size never wait for memory.
@@ -33,6 +34,11 @@ const READ_WINDOW_BYTES: usize = 1024 * 1024;
 /// How long the broker waits for a whole batch to arrive in the socket before it reserves memory for the batch anyway. 1 MiB
 /// takes 8 ms at 1 Gbit/s.
 const ARRIVAL_TIMEOUT: Duration = Duration::from_millis(50);
+
+thread_local! {
+    /// The small buffer that a connection on this thread released last.
+    static SPARE: Cell<Option<Box<[u8; SMALL_BYTES]>>> = const { Cell::new(None) };
+}
 
 /// Why a connection cannot receive any more bytes.
 #[derive(Debug, thiserror::Error)]
@@ -55,6 +61,7 @@ enum Storage {
 }
 
 impl Storage {
+    #[inline]
     fn bytes(&self) -> &[u8] {
         match self {
             Storage::None => &[],
@@ -89,6 +96,8 @@ pub struct Receiver {
     batches_are_large: bool,
     // Whether to release the pooled read buffer as soon as its bytes are consumed.
     is_draining: bool,
+    // Whether the next read should try the small buffer first.
+    expects_small: bool,
 }
 
 impl Receiver {
@@ -108,15 +117,18 @@ impl Receiver {
             end: 0,
             batches_are_large: false,
             is_draining: false,
+            expects_small: false,
         }
     }
 
     /// Bytes received and not yet consumed.
+    #[inline]
     pub fn available(&self) -> &[u8] {
         &self.storage.bytes()[self.start..self.end]
     }
 
     /// Consumes the first `count` of the bytes that were received and not yet read.
+    #[inline]
     pub fn consume(&mut self, count: usize) {
         self.start += count;
         debug_assert!(self.start <= self.end);
@@ -127,18 +139,32 @@ impl Receiver {
     }
 
     /// Waits until at least `count` bytes are available. `count` must not exceed [`SMALL_BYTES`]. Cancel-safe.
-    pub async fn ensure(&mut self, count: usize) -> Result<(), ReceiveError> {
+    #[inline]
+    pub fn ensure(&mut self, count: usize) -> impl Future<Output = Result<(), ReceiveError>> {
+        let mut awaited = None;
+        poll_fn(move |context| match self.end - self.start >= count {
+            true => Poll::Ready(Ok(())),
+            false => self.poll_missing(context, count, &mut awaited),
+        })
+    }
+
+    /// Reads until `count` bytes are available, which they are not yet. The caller keeps `awaited` between polls.
+    #[inline(never)]
+    pub(crate) fn poll_missing(
+        &mut self,
+        context: &mut Context<'_>,
+        count: usize,
+        awaited: &mut Option<Awaited>,
+    ) -> Poll<Result<(), ReceiveError>> {
         debug_assert!(count <= SMALL_BYTES);
-        let missing = count.saturating_sub(self.end - self.start);
-        if missing > 0 {
-            let mut awaited = self.state.awaits(missing);
-            while self.end - self.start < count {
-                let before = self.end - self.start;
-                poll_fn(|context| self.poll_fill(context)).await?;
-                awaited.read(self.end - self.start - before);
-            }
+        let missing = awaited.get_or_insert_with(|| self.state.awaits(count - (self.end - self.start)));
+        while self.end - self.start < count {
+            let before = self.end - self.start;
+            ready!(self.poll_fill(context))?;
+            missing.read(self.end - self.start - before);
         }
-        Ok(())
+        *awaited = None;
+        Poll::Ready(Ok(()))
     }
 
     /// Reads at least one more byte into the buffer.
@@ -155,12 +181,25 @@ impl Receiver {
                 Ok(0) => return Poll::Ready(Err(ReceiveError::Closed)),
                 Ok(count) => {
                     self.end += count;
+                    if std::mem::take(&mut self.expects_small) && self.end == SMALL_BYTES {
+                        self.read_rest();
+                    }
                     return Poll::Ready(Ok(()));
                 }
                 Err(error)
                     if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => {}
                 Err(error) => return Poll::Ready(Err(error.into())),
             }
+        }
+    }
+
+    /// After more has arrived than was expected, reads what a window would have taken at once. The next read finds a socket
+    /// that has failed or closed.
+    #[cold]
+    fn read_rest(&mut self) {
+        self.prepare_buffer();
+        if let Storage::Window(window, _) = &mut self.storage {
+            self.end += self.transport.try_read(&mut window[self.end..]).unwrap_or(0);
         }
     }
 
@@ -174,6 +213,7 @@ impl Receiver {
         if let Storage::None | Storage::Small(_) = self.storage
             && !self.batches_are_large
             && !self.is_draining
+            && !self.expects_small
             && let Ok(lease) =
                 self.windows.try_lease(WINDOW_BYTES as u64, Holder::new("window", self.state.id))
         {
@@ -183,7 +223,7 @@ impl Receiver {
             (self.start, self.end) = (0, pending);
         }
         if let Storage::None = self.storage {
-            self.storage = Storage::Small(Box::new([0; SMALL_BYTES]));
+            self.storage = Storage::Small(SPARE.take().unwrap_or_else(|| Box::new([0; SMALL_BYTES])));
         }
         let (start, end) = (self.start, self.end);
         let bytes = self.storage.bytes_mut();
@@ -219,6 +259,12 @@ impl Receiver {
         }
     }
 
+    /// Predicts that the next frame fits in the small buffer, which costs less than a window. A wrong prediction costs one read.
+    #[doc(hidden)]
+    pub fn expect_small_frame(&mut self) {
+        self.expects_small = self.start == self.end && !self.transport.is_encrypted();
+    }
+
     /// Records the size of a batch, as a prediction of the next one's size.
     pub fn note_batch(&mut self, bytes: usize) {
         self.batches_are_large = bytes > WINDOW_BYTES - SMALL_BYTES;
@@ -234,8 +280,10 @@ impl Receiver {
 
     /// Returns the read buffer to its pool if it is empty. Called before a request waits for something other than the peer.
     pub fn release_if_empty(&mut self) {
-        if self.start == self.end {
-            self.storage = Storage::None;
+        if self.start == self.end
+            && let Storage::Small(small) = std::mem::replace(&mut self.storage, Storage::None)
+        {
+            SPARE.set(Some(small));
         }
     }
 
@@ -589,6 +637,20 @@ pub(super) mod tests {
             limit.await.expect("it waits for a peer that was given up"),
             Err(ReceiveError::Closed)
         ));
+    }
+
+    #[tokio::test]
+    async fn a_frame_that_was_expected_to_be_small_takes_a_window_only_if_it_is_not() {
+        for size in [4, SMALL_BYTES - 1, SMALL_BYTES, SMALL_BYTES + 1, 20_000] {
+            let (mut peer, mut receiver) = connected().await;
+            receiver.windows = Budget::root("windows", WINDOW_BYTES as u64);
+            let sent: Vec<u8> = (0..size).map(|it| (it % 251) as u8).collect();
+            peer.write_all(&sent).unwrap();
+            wait_for_unread(&receiver.transport, size as u64);
+            receiver.expect_small_frame();
+            receiver.ensure(4).await.unwrap();
+            assert_eq!((receiver.available(), receiver.windows.used() > 0), (&sent[..], size >= SMALL_BYTES));
+        }
     }
 
     #[tokio::test]

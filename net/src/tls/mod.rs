@@ -25,6 +25,7 @@ mod signatures;
 mod stores;
 mod trust;
 mod verify;
+mod windows;
 
 pub use acceptor::{Acceptor, HandshakeLimits};
 pub use certificate::Certificate;

@@ -18,6 +18,7 @@ use weir_budget::{Budget, ChunkPool, Holder, Lease, LeaseFuture};
 
 use super::engine::{Engine, PLAINTEXT_BYTES, RECORD_BYTES, record_bytes, whole_records};
 use super::error::{TlsError, explain};
+use super::windows::Windows;
 use crate::transport::Transport;
 
 /// The memory of an idle session: rustls's state and keys. The peer's certificates are charged in addition.
@@ -43,20 +44,33 @@ const MAX_READS: usize = 16;
 pub struct TlsMemory {
     sessions: Budget,
     pub(super) buffers: Budget,
-    windows: ChunkPool,
+    windows: Windows,
 }
 
 impl TlsMemory {
     /// Creates the memory that TLS sessions share. Session state is charged to the budget `sessions`, and buffered records
     /// to `buffers`. The caller accounts for [`TLS_WINDOW_BYTES`] per thread.
     pub fn new(sessions: Budget, buffers: Budget) -> Self {
-        TlsMemory { sessions, buffers, windows: ChunkPool::of(TLS_WINDOW_BYTES) }
+        TlsMemory {
+            sessions,
+            buffers,
+            windows: Windows { pool: ChunkPool::of(TLS_WINDOW_BYTES), are_kept: false },
+        }
+    }
+
+    /// Lets each thread keep its encryption buffer until it ends, so that threads share no lock. A copy from
+    /// [`TlsMemory::with_budgets`] does not inherit this, because it may serve threads for which no buffer is planned.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn kept_by_threads(mut self) -> Self {
+        self.windows.are_kept = true;
+        self
     }
 
     /// Returns a copy that charges TLS memory to other budgets, but shares the same pool of encryption buffers.
     #[must_use]
     pub fn with_budgets(&self, sessions: Budget, buffers: Budget) -> Self {
-        TlsMemory { sessions, buffers, windows: self.windows.clone() }
+        TlsMemory { sessions, buffers, windows: Windows { are_kept: false, ..self.windows.clone() } }
     }
 }
 

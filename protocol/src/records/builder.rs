@@ -171,9 +171,10 @@ impl BatchBuilder {
             header.last_offset_delta = 0;
             header.base_timestamp = NO_TIMESTAMP;
         }
-        let mut batch = vec![0; HEADER_SIZE_BYTES];
-        if self.compression.codec == Codec::None || self.records.is_empty() {
-            batch.reserve_exact(self.records.len());
+        let is_plain = self.compression.codec == Codec::None || self.records.is_empty();
+        let mut batch = Vec::with_capacity(HEADER_SIZE_BYTES + if is_plain { self.records.len() } else { 0 });
+        batch.extend_from_slice(&[0; HEADER_SIZE_BYTES]);
+        if is_plain {
             batch.extend_from_slice(&self.records);
         } else {
             let mut sink = |bytes: &[u8]| {

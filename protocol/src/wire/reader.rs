@@ -291,7 +291,10 @@ impl Reader<'_> {
         let old = list.capacity();
         let step = old.max(FIRST_LIST_BYTES / size).max(1).min(left);
         self.charge((old + step).saturating_mul(size))?;
-        list.reserve_exact(step);
+        match old {
+            0 => *list = Vec::with_capacity(step),
+            _ => list.reserve_exact(step),
+        }
         self.charged -= old * size;
         Ok(())
     }
@@ -380,6 +383,9 @@ impl Reader<'_> {
         let Some(length) = self.length16(flexible)? else {
             return if nullable { Ok(None) } else { Err(DecodeError::UnexpectedNull { at }) };
         };
+        if length == 0 {
+            return Ok(Some(String::new()));
+        }
         let bytes = self.take(length)?;
         if let Ok(text) = std::str::from_utf8(bytes) {
             self.charge(length)?;
