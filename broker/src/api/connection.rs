@@ -15,8 +15,7 @@ use std::time::Instant;
 
 use weir_budget::{Holder, Lease};
 use weir_net::{ConnectionState, Frame, ReceiveError, Receiver, SMALL_BYTES, Transport, foreign_protocol};
-use weir_protocol::messages::{ApiKey, ErrorCode, RequestHeader};
-use weir_protocol::wire::Reader;
+use weir_protocol::messages::{ApiKey, ErrorCode};
 
 use super::acks::{DELAYED_BYTES, DelayedProduce, Pipeline, Refusals};
 use super::context::{CLIENT_ID_POSITION, FIXED_HEADER_BYTES, RequestContext, client_id, client_id_end};
@@ -32,6 +31,7 @@ use crate::broker::Broker;
 use crate::net::Holding;
 use crate::net::registry::Registered;
 use crate::runtime::lease_or_retry;
+use crate::runtime::task::boxed;
 use crate::security::sasl::Login;
 use crate::telemetry::metrics::RequestTimes;
 
@@ -143,8 +143,11 @@ async fn run(
         None => None,
     };
     let mut throttle = Throttle::default();
+    // The context of the last request. It is part of the connection's charge.
+    let mut last: Option<Arc<RequestContext>> = None;
     loop {
         if let Some(delay_ms) = throttle.due(receiver) {
+            last = None;
             Box::pin(mute(receiver, delay_ms)).await;
         }
         if let Err(error) = receiver.ensure(4).await {
@@ -173,10 +176,12 @@ async fn run(
         broker.telemetry.metrics.requests.inc();
         // A small request is received in full before anything is allocated for it, because the connection's own small buffer
         // needs no memory lease while it waits for the peer.
+        let mut is_late = receiver.available().len() < size;
         receiver.ensure(if size <= SMALL_BYTES { size } else { FIXED_HEADER_BYTES }).await?;
         let (api, version, correlation_id) = route(receiver.available(), size, broker.role.is_member())?;
         if pipeline.is_busy() && api.key != ApiKey::Produce {
             pipeline.drain().await;
+            is_late = true;
         }
         if let Some(old) = &session
             && old.is_renewed_by(api.key, broker, receiver)?
@@ -195,19 +200,22 @@ async fn run(
         receiver.ensure(CLIENT_ID_POSITION.min(size)).await?;
         let end = client_id_end(receiver.available()).min(size);
         receiver.ensure(end).await?;
+        if is_late {
+            receiver.state.active();
+        }
         // Build the request's context, with its API and client id, before any memory is leased for the request.
-        let context = Box::new(RequestContext {
-            connection: Arc::clone(&receiver.state),
-            api: api.key,
-            version,
-            correlation_id,
-            client_id: client_id(&receiver.available()[..end]).to_owned(),
-        });
+        let context = RequestContext::new(
+            last.take(),
+            &receiver.state,
+            (api.key, version, correlation_id),
+            &receiver.available()[..end],
+        );
+        let context = &*last.insert(context);
         broker.telemetry.metrics.apis.began(api.key, version);
-        throttle.begin(broker, &context);
+        throttle.begin(broker, context);
         let took = match &api.handler {
             Handler::Produce => {
-                match serve_produce(broker, receiver, pipeline, &mut refusals, &context, size, &mut throttle)
+                match serve_produce(broker, receiver, pipeline, &mut refusals, context, size, &mut throttle)
                     .await
                     .transpose()
                 {
@@ -256,7 +264,7 @@ async fn serve_produce(
     size: usize,
     throttle: &mut Throttle,
 ) -> Result<Option<RequestTimes>, ConnectionError> {
-    let began = Instant::now();
+    let mut began = Instant::now();
     // A request that has arrived in full never waits for the peer between its batches.
     let stream_bytes = if receiver.available().len() >= size { 0 } else { STREAM_BYTES };
     let lease = match stream_bytes + if broker.role.is_member() { DELAYED_BYTES } else { 0 } {
@@ -266,14 +274,14 @@ async fn serve_produce(
         }
     };
     let (response, delayed) =
-        throttle.timed(Box::pin(stream(broker, receiver, refusals, context, size, lease))).await?;
+        throttle.timed(boxed(|| stream(broker, receiver, refusals, context, size, lease))).await?;
     let response = throttle.charge(broker, (context.api, context.version), size, response);
     receiver.release_if_empty();
     // The time in which batches waited for their admission counts as time in the request queue.
     let queue_us = receiver.state.take_waited_us();
     let took = RequestTimes {
         queue_us,
-        local_us: micros(began).saturating_sub(queue_us),
+        local_us: lap(&mut began).saturating_sub(queue_us),
         ..RequestTimes::default()
     };
     match (response, delayed) {
@@ -285,8 +293,8 @@ async fn serve_produce(
         }
         (response, delayed) => {
             drop(delayed);
-            let send_us = throttle.timed(send_response(broker, receiver, ApiKey::Produce, response)).await?;
-            return Ok(Some(RequestTimes { send_us, ..took }));
+            throttle.timed(send_response(broker, receiver, ApiKey::Produce, response)).await?;
+            return Ok(Some(RequestTimes { send_us: lap(&mut began), ..took }));
         }
     }
     pipeline.ready().await;
@@ -320,63 +328,84 @@ async fn serve_request(
     broker: &Arc<Broker>,
     receiver: &mut Receiver,
     (api, handler): (&Api, &Buffered),
-    context: Box<RequestContext>,
+    context: &Arc<RequestContext>,
     size: usize,
     throttle: &mut Throttle,
 ) -> Result<RequestTimes, ConnectionError> {
-    let (began, version) = (Instant::now(), context.version);
+    let (mut began, version) = (Instant::now(), context.version);
     let is_replication = context.is_from_fetcher(broker);
     let share = match size {
         _ if is_replication => &broker.memory.budgets.replication,
         ..=SMALL_BYTES => &broker.memory.budgets.small,
         _ => &broker.memory.budgets.control,
     };
-    let lease = lease_or_retry(
-        share,
-        lease_bytes(api.decode_factor, size),
-        Holder::new(api.key.name(), receiver.state.id),
-    )
-    .await
-    .inspect_err(|_| sizes::note_request(broker, &context, size, false))?;
-    sizes::note_request(broker, &context, size, true);
-    let request = Box::pin(receive(broker, receiver, *context, size, lease, is_replication)).await?;
-    receiver.release_if_empty();
-    let queue_us = micros(began);
-    let began = Instant::now();
-    let handling = handler.handle(request);
-    let response = match api.is_delayed {
-        true => throttle.timed(Box::pin(unless_disconnected(handling, receiver))).await?,
-        false => throttle.timed(handling).await?,
+    let mut has_waited = size > SMALL_BYTES;
+    let lease = {
+        let (bytes, holder) =
+            (lease_bytes(api.decode_factor, size), Holder::new(api.key.name(), receiver.state.id));
+        let at_once = share.try_lease(bytes, holder).ok();
+        has_waited |= at_once.is_none();
+        match at_once {
+            Some(lease) => lease,
+            None => lease_or_retry(share, bytes, holder)
+                .await
+                .inspect_err(|_| sizes::note_request(broker, context, size, false))?,
+        }
     };
+    sizes::note_request(broker, context, size, true);
+    let (context, body) = if size <= SMALL_BYTES {
+        let frame = &receiver.available()[..size];
+        let (context, start) = context.finish_header(frame)?;
+        let body = frame[start..].to_vec();
+        receiver.consume(size);
+        if matches!(api.key, ApiKey::Fetch | ApiKey::OffsetCommit) {
+            receiver.expect_small_frame();
+        }
+        (context, body)
+    } else {
+        Box::pin(receive_body(receiver, context, size, is_replication)).await?
+    };
+    receiver.release_if_empty();
+    let queue_us = if has_waited { lap(&mut began) } else { 0 };
+    let handling = handler.handle(Request::new(Arc::clone(broker), context, body, lease, is_replication));
+    let response = throttle.timed(unless_disconnected(handling, api.is_delayed.then_some(receiver))).await?;
     let response = throttle.charge(broker, (api.key, version), size, response);
-    receiver.state.active();
-    let remote_us = receiver.state.take_waited_us();
-    let local_us = micros(began).saturating_sub(remote_us);
+    let (remote_us, handled_us) = (receiver.state.take_waited_us(), lap(&mut began));
+    // The request's arrival has reset the idle time, which is counted in milliseconds.
+    if has_waited || handled_us >= 1000 {
+        receiver.state.active();
+    }
+    let local_us = handled_us.saturating_sub(remote_us);
     // Follower fetches are exempt from client quotas; consumer fetches are not.
     let is_follower = response.as_ref().is_some_and(|response| response.is_unmetered);
-    let send_us = throttle.timed(send_response(broker, receiver, api.key, response)).await?;
-    let took = RequestTimes { queue_us, local_us, remote_us, send_us };
+    throttle.timed(send_response(broker, receiver, api.key, response)).await?;
+    let took = RequestTimes { queue_us, local_us, remote_us, send_us: lap(&mut began) };
     if api.key == ApiKey::Fetch && broker.role.is_member() {
         broker.telemetry.metrics.apis.fetch_ended(is_follower, version, took);
     }
     Ok(took)
 }
 
-/// Waits for the handler, unless the peer disconnects first.
-pub(crate) async fn unless_disconnected(
-    handling: Handling,
-    receiver: &Receiver,
-) -> Result<Option<Response>, ConnectionError> {
-    tokio::select! {
-        // The handler is polled first, so that an immediate response needs no poll of the socket.
-        biased;
-        response = handling => response,
-        () = receiver.peer_gone() => Err(ReceiveError::Closed.into()),
-    }
+/// Waits for the handler, unless the peer of `watched` disconnects first.
+fn unless_disconnected(
+    mut handling: Handling,
+    watched: Option<&Receiver>,
+) -> impl Future<Output = Result<Option<Response>, ConnectionError>> + Unpin {
+    let mut gone = None;
+    // The handler is polled first, so that an immediate response needs no poll of the socket.
+    std::future::poll_fn(move |context| match (handling.as_mut().poll(context), watched) {
+        (Poll::Pending, Some(receiver)) => {
+            let gone = gone.get_or_insert_with(|| Box::pin(receiver.peer_gone()));
+            gone.as_mut().poll(context).map(|()| Err(ReceiveError::Closed.into()))
+        }
+        (response, _) => response,
+    })
 }
 
-fn micros(since: Instant) -> u32 {
-    u32::try_from(since.elapsed().as_micros()).unwrap_or(u32::MAX)
+/// Returns the microseconds from `since` until now, and sets it to now.
+fn lap(since: &mut Instant) -> u32 {
+    let before = std::mem::replace(since, Instant::now());
+    u32::try_from(since.duration_since(before).as_micros()).unwrap_or(u32::MAX)
 }
 
 /// The name of the broker property whose limit causes this error code.
@@ -388,15 +417,14 @@ fn limit_behind(api: ApiKey, code: i16) -> Option<&'static str> {
     }
 }
 
-/// Sends a response, and counts its first error in the metrics. Returns the microseconds that sending took. Not an `async
-/// fn`, whose future would make every connection's task larger by the response.
+/// Sends a response, and counts its first error in the metrics. Not an `async fn`, whose future would make every
+/// connection's task larger by the response.
 fn send_response<'a>(
     broker: &Broker,
     receiver: &'a Receiver,
     api: ApiKey,
     response: Option<Response>,
-) -> impl Future<Output = Result<u32, ConnectionError>> + Unpin + use<'a> {
-    let began = Instant::now();
+) -> impl Future<Output = Result<(), ConnectionError>> + Unpin + use<'a> {
     let begin = |mut response: Response| -> Result<_, ConnectionError> {
         note_response(broker, receiver, api, response.first_error);
         if response.try_send(receiver)? {
@@ -410,9 +438,9 @@ fn send_response<'a>(
     };
     let mut rest: Result<_, Option<ConnectionError>> = response.map_or(Ok(None), begin).map_err(Some);
     std::future::poll_fn(move |context| match &mut rest {
-        Ok(Some(sending)) => sending.as_mut().poll(context).map_ok(|()| micros(began)),
-        Ok(None) => Poll::Ready(Ok(micros(began))),
-        Err(error) => Poll::Ready(error.take().map_or(Ok(0), Err)),
+        Ok(Some(sending)) => sending.as_mut().poll(context),
+        Ok(None) => Poll::Ready(Ok(())),
+        Err(error) => Poll::Ready(error.take().map_or(Ok(()), Err)),
     })
 }
 
@@ -425,31 +453,20 @@ fn note_response(broker: &Broker, receiver: &Receiver, api: ApiKey, first_error:
     }
 }
 
-/// Receives a whole request under a lease and decodes its header.
-async fn receive(
-    broker: &Arc<Broker>,
+/// Receives a request whose memory is leased, and returns its complete context and its body.
+async fn receive_body(
     receiver: &mut Receiver,
-    mut context: RequestContext,
+    context: &Arc<RequestContext>,
     size: usize,
-    lease: Lease,
     is_replication: bool,
-) -> Result<Request, ConnectionError> {
+) -> Result<(Arc<RequestContext>, Vec<u8>), ConnectionError> {
+    let _owes_progress =
+        receiver.state.holds(if is_replication { Holding::Replication } else { Holding::Control });
     let mut frame = Vec::new();
-    if size <= SMALL_BYTES {
-        frame.extend_from_slice(&receiver.available()[..size]);
-        receiver.consume(size);
-    } else {
-        let _owes_progress =
-            receiver.state.holds(if is_replication { Holding::Replication } else { Holding::Control });
-        receiver.read_into(&mut frame, size).await?;
-    }
-    let mut reader = Reader::new(&frame, SMALL_BYTES + frame.len());
-    let header = RequestHeader::decode(&mut reader, context.api.request_header_version(context.version))
-        .map_err(ConnectionError::Header)?;
-    let body_start = reader.position();
-    frame.drain(..body_start);
-    context.client_id = header.client_id.unwrap_or_default();
-    Ok(Request::new(Arc::clone(broker), context, frame, lease, is_replication))
+    receiver.read_into(&mut frame, size).await?;
+    let (context, start) = context.finish_header(&frame)?;
+    frame.drain(..start);
+    Ok((context, frame))
 }
 
 #[cfg(test)]
@@ -473,7 +490,7 @@ mod tests {
         size_of::<F>()
     }
 
-    fn size_of_wait<'a, F>(_: impl Fn(Handling, &'a Receiver) -> F) -> usize {
+    fn size_of_wait<'a, F>(_: impl Fn(&'a Receiver) -> F) -> usize {
         size_of::<F>()
     }
 
@@ -487,7 +504,7 @@ mod tests {
             + RUNTIME_BYTES
             + STATE_BYTES
             + SMALL_BYTES
-            + size_of::<RequestContext>()
+            + (16 + size_of::<RequestContext>())
             + crate::api::context::CLIENT_ID_BYTES;
         assert!(sum as u64 <= crate::plan::CONNECTION_BYTES, "task {task}, sum {sum}");
     }
@@ -500,7 +517,7 @@ mod tests {
 
     #[test]
     fn a_member_that_waits_is_charged_with_the_look_at_its_peer_too() {
-        let wait = size_of_wait(unless_disconnected);
+        let wait = size_of_wait(Receiver::peer_gone);
         assert!(wait <= table::LOOK_BYTES, "{wait}");
     }
 }

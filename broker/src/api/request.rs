@@ -89,7 +89,7 @@ pub(super) async fn block_holding<R: Send + 'static>(
 /// One request whose frame has arrived.
 pub(crate) struct Request {
     pub(crate) broker: Arc<Broker>,
-    context: RequestContext,
+    context: Arc<RequestContext>,
     body: Vec<u8>,
     lease: Lease,
     /// The bytes of the request's memory lease that are not needed for the decoded request.
@@ -118,7 +118,7 @@ impl Request {
     /// Creates a request from its body. `lease` covers the body and the values that are decoded from it.
     pub(crate) fn new(
         broker: Arc<Broker>,
-        context: RequestContext,
+        context: Arc<RequestContext>,
         body: Vec<u8>,
         lease: Lease,
         is_replication: bool,
@@ -327,7 +327,10 @@ impl Request {
     /// Releases the request's memory lease before a wait. By then the decoded request must have been dropped, or be covered
     /// by another lease.
     pub(crate) fn park(&mut self) {
-        self.context.client_id = String::new();
+        // A context that the connection shares is part of the connection's charge.
+        if let Some(own) = Arc::get_mut(&mut self.context) {
+            own.client_id = String::new();
+        }
         self.lease.shrink_to(0);
         self.spare = 0;
         self.taken = 0;

@@ -125,16 +125,16 @@ fn unsupported(request: Request, _: Arc<StandaloneRole>) -> Handling {
 macro_rules! authorized {
     (open, $request:ident, $handle:expr) => {{
         $request.authorized();
-        Box::pin($handle)
+        crate::runtime::task::boxed(|| $handle)
     }};
     (cluster($operation:ident, $denied:ident), $request:ident, $handle:expr) => {
         match $request.access().check(Operation::$operation, Resource::Cluster) {
-            Ok(()) => Box::pin($handle),
+            Ok(()) => crate::runtime::task::boxed(|| $handle),
             Err(code) => Box::pin(denied::$denied($request, code.into())),
         }
     };
     (resources, $request:ident, $handle:expr) => {
-        Box::pin($handle)
+        crate::runtime::task::boxed(|| $handle)
     };
 }
 

@@ -86,9 +86,9 @@ pub(super) fn render(broker: &Broker, document: &mut Document) -> std::fmt::Resu
         },
         "traffic": {
             "requests": metrics.requests.get(),
-            "bytes_in": metrics.traffic.bytes_in.get(),
-            "bytes_out": metrics.traffic.bytes_out.get(),
-            "messages_in": metrics.traffic.messages_in.get(),
+            "bytes_in": metrics.traffic.sum(|it| it.bytes_in.get()),
+            "bytes_out": metrics.traffic.sum(|it| it.bytes_out.get()),
+            "messages_in": metrics.traffic.sum(|it| it.messages_in.get()),
         },
         "limits_reached": limits,
     });

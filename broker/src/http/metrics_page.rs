@@ -62,7 +62,7 @@ async fn traffic(page: &mut Page, broker: &Arc<Broker>) -> Written {
     let all: Vec<_> = families.iter().map(|family| (family, Kind::Counter)).chain(meters).collect();
     for ((name, help, figure), kind) in all {
         page.family(&format!("kafka_server_brokertopicmetrics_{name}"), help, kind).await?;
-        page.value(&[], figure(&broker.telemetry.metrics.traffic).get()).await?;
+        page.value(&[], broker.telemetry.metrics.traffic.sum(|it| figure(it).get())).await?;
         let mut topic = None;
         for _ in 0..shown.most {
             topic = shown.next(broker, topic.as_deref());
@@ -198,7 +198,7 @@ async fn network(page: &mut Page, broker: &Broker) -> Written {
     for name in ["purgatorysize", "numdelayedoperations"] {
         let name = format!("kafka_server_delayedoperationpurgatory_{name}");
         page.family(&name, "Requests waiting for records, replicas or group members", Kind::Gauge).await?;
-        let fetches = metrics.waiting_fetches.load(Ordering::Relaxed);
+        let fetches = metrics.waiting_fetches.sum(|it| it.load(Ordering::Relaxed));
         page.value(&[("delayedOperation", "Fetch")], fetches).await?;
         page.value(&[("delayedOperation", "Produce")], metrics.replication.waiting_produces.count()).await?;
         page.value(&[("delayedOperation", "DeleteRecords")], metrics.replication.waiting_deletes.count())

@@ -146,7 +146,7 @@ impl Memory {
                 sessions: sessions.clone(),
                 buffers: uses[&Use::TlsBuffers].clone(),
                 handshakes: uses[&Use::TlsHandshakes].clone(),
-                memory: TlsMemory::new(sessions.clone(), uses[&Use::TlsBuffers].clone()),
+                memory: TlsMemory::new(sessions.clone(), uses[&Use::TlsBuffers].clone()).kept_by_threads(),
             }),
             connections: uses[&Use::Connections].clone(),
             partitions: uses[&Use::Partitions].clone(),

@@ -10,11 +10,13 @@
 //!
 //! Invariant: the units of all sessions together are covered by a lease. Lock order: the table, then a session.
 
-use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use arc_swap::ArcSwap;
+use foldhash::HashMap;
+use imbl::OrdMap;
 use parking_lot::{Mutex, MutexGuard, RwLock, RwLockWriteGuard};
 use weir_budget::{Budget, Holder, Lease};
 use weir_metadata::properties::keys;
@@ -91,7 +93,7 @@ pub(crate) struct Cached {
 }
 
 impl Cached {
-    fn new(wanted: Wanted) -> Self {
+    pub(crate) fn new(wanted: Wanted) -> Self {
         Cached { wanted, sent_offsets: None, is_due: false, is_checked: false, is_catching_up: false }
     }
 
@@ -177,13 +179,13 @@ impl Session {
 
     /// Applies an incremental fetch. Returns the subscription that this outdates, which the caller drops after unlocking,
     /// because that visits all of its partitions.
-    fn merge(&mut self, request: SessionRequest, adds_partitions: bool) -> Option<Subscription> {
+    fn merge(&mut self, request: SessionRequest, added: usize) -> Option<Subscription> {
         self.own_names += request.own_names;
-        let moves_positions = adds_partitions || !request.forgotten.is_empty();
+        let moves_positions = added > 0 || !request.forgotten.is_empty();
         let outdated = self.subscription.take_if(|_| moves_positions);
         // Java's consumer removes a partition while it has records of it. The next partition must still come first.
         let last_served = moves_positions.then(|| self.last_served()).flatten();
-        self.put(request.wanted);
+        self.put(request.wanted, added);
         self.forget(request.forgotten);
         if let Some((topic, partition)) = last_served {
             self.start = self.find(&topic, partition).map_or_else(|next| next, |at| at + 1);
@@ -194,9 +196,9 @@ impl Session {
 
     /// Adds or updates the partitions that a request names. If one is named twice, the last entry wins. Many new partitions
     /// are merged in one sort, because inserting each would move all that follow it.
-    fn put(&mut self, wanted: Vec<Wanted>) {
-        let mut new = Vec::with_capacity(wanted.len());
-        for wanted in wanted {
+    fn put(&mut self, wanted: Vec<Cached>, added: usize) {
+        let mut new = Vec::with_capacity(added);
+        for Cached { wanted, .. } in wanted {
             match self.find(&wanted.topic, wanted.partition) {
                 Ok(at) => {
                     (self.partitions[at].wanted, self.partitions[at].is_checked) = (wanted, false);
@@ -374,10 +376,18 @@ impl Context {
 }
 
 #[derive(Debug)]
-struct Slot {
+struct Entry {
     session: Arc<Mutex<Session>>,
     owner: u64,
-    last_used: Arc<Mutex<Instant>>,
+    last_used: Mutex<Instant>,
+}
+
+/// The sessions by id, for requests to find without a lock. It changes only under the table's lock.
+type Index = Arc<ArcSwap<OrdMap<i32, Arc<Entry>>>>;
+
+#[derive(Debug)]
+struct Slot {
+    entry: Arc<Entry>,
     partitions: usize,
     units: usize,
 }
@@ -387,6 +397,7 @@ struct Table {
     /// The memory lease that covers all fetch sessions. Their total size is counted in `units`.
     lease: Lease,
     slots: HashMap<i32, Slot>,
+    index: Index,
     partitions: usize,
     units: usize,
     evictions: u64,
@@ -398,6 +409,7 @@ pub(crate) struct FetchSessions {
     max_slots: usize,
     max_units: usize,
     table: RwLock<Table>,
+    index: Index,
 }
 
 /// The fields of a Fetch request that concern its fetch session.
@@ -406,7 +418,7 @@ pub(crate) struct SessionRequest {
     pub(crate) session_id: i32,
     pub(crate) epoch: i32,
     pub(crate) uses_topic_ids: bool,
-    pub(crate) wanted: Vec<Wanted>,
+    pub(crate) wanted: Vec<Cached>,
     pub(crate) forgotten: Vec<(TopicKey, i32)>,
     /// The number of topic names in the request for which no topic exists.
     pub(crate) own_names: usize,
@@ -417,7 +429,7 @@ pub(crate) struct SessionRequest {
 impl SessionRequest {
     /// Whether the request has a topic name that is too long for a fetch session to keep.
     fn is_too_long(&self) -> bool {
-        self.wanted.iter().any(|wanted| wanted.topic.name_bytes() > MAX_NAME_BYTES)
+        self.wanted.iter().any(|it| it.wanted.topic.name_bytes() > MAX_NAME_BYTES)
     }
 }
 
@@ -437,8 +449,16 @@ impl FetchSessions {
     /// Creates an empty session cache with the limits of the memory plan.
     pub(crate) fn new(max_slots: usize, max_units: usize, budget: &Budget) -> Self {
         let lease = budget.empty_lease(Holder::new("fetch sessions", 0));
-        let table = Table { lease, slots: HashMap::new(), partitions: 0, units: 0, evictions: 0 };
-        FetchSessions { max_slots, max_units, table: RwLock::new(table) }
+        let index = Index::default();
+        let table = Table {
+            lease,
+            index: Arc::clone(&index),
+            slots: HashMap::default(),
+            partitions: 0,
+            units: 0,
+            evictions: 0,
+        };
+        FetchSessions { max_slots, max_units, table: RwLock::new(table), index }
     }
 
     pub(crate) fn stats(&self) -> SessionStats {
@@ -466,7 +486,7 @@ impl FetchSessions {
                 id: 0,
                 uses_topic_ids: request.uses_topic_ids,
                 next_epoch: 1,
-                partitions: request.wanted.into_iter().map(Cached::new).collect(),
+                partitions: request.wanted,
                 own_names: request.own_names,
                 start: 0,
                 worklist: None,
@@ -480,7 +500,7 @@ impl FetchSessions {
                 return Ok((sessionless(session), None));
             }
             let mut table = self.write();
-            if table.slots.get(&request.session_id).is_some_and(|slot| slot.owner == request.owner) {
+            if table.slots.get(&request.session_id).is_some_and(|slot| slot.entry.owner == request.owner) {
                 table.remove(request.session_id);
             }
             if !is_kept {
@@ -497,16 +517,13 @@ impl FetchSessions {
             let session = Arc::new(Mutex::new(session));
             table.partitions += partitions;
             table.units += units;
-            table.slots.insert(
-                id,
-                Slot {
-                    session: Arc::clone(&session),
-                    owner: request.owner,
-                    last_used: Arc::new(Mutex::new(now)),
-                    partitions,
-                    units,
-                },
-            );
+            let entry = Arc::new(Entry {
+                session: Arc::clone(&session),
+                owner: request.owner,
+                last_used: Mutex::new(now),
+            });
+            self.index.store(Arc::new(self.index.load().update(id, Arc::clone(&entry))));
+            table.slots.insert(id, Slot { entry, partitions, units });
             return Ok((Context::Full(session), None));
         }
         self.resume(request, now).map(|context| (context, None))
@@ -515,16 +532,13 @@ impl FetchSessions {
     /// Applies an incremental fetch to its session. The table is locked only to change the session's size, never for the merge.
     fn resume(&self, request: SessionRequest, now: Instant) -> Result<Context, SessionError> {
         let id = request.session_id;
-        let (shared, last_used) = {
-            let table = self.table.read();
-            let slot = table.slots.get(&id).filter(|slot| slot.owner == request.owner);
-            let slot = slot.ok_or(SessionError::NotFound)?;
-            (Arc::clone(&slot.session), Arc::clone(&slot.last_used))
-        };
+        let entry = self.index.load().get(&id).filter(|it| it.owner == request.owner).cloned();
+        let entry = entry.ok_or(SessionError::NotFound)?;
+        let shared = Arc::clone(&entry.session);
         let mut session = shared.lock();
         session.check(&request)?;
-        *last_used.lock() = now;
-        let is_new = |wanted: &&Wanted| session.find(&wanted.topic, wanted.partition).is_err();
+        *entry.last_used.lock() = now;
+        let is_new = |Cached { wanted, .. }: &&Cached| session.find(&wanted.topic, wanted.partition).is_err();
         let added = request.wanted.iter().filter(is_new).count();
         // A fetch session is charged for the unknown topic names that it stores. Add all such names in the request, even
         // those that the session already stores; the count is reset only with the session.
@@ -535,7 +549,7 @@ impl FetchSessions {
         }
         let charged = session.units() + more;
         // Another request may have used the same epoch meanwhile.
-        let outdated = session.check(&request).map(|()| session.merge(request, added > 0));
+        let outdated = session.check(&request).map(|()| session.merge(request, added));
         let (partitions, unused) = (session.len(), charged - session.units());
         if outdated.is_ok() && partitions == 0 {
             // The fetch session has no partitions left, so it ends with this response.
@@ -585,17 +599,25 @@ impl FetchSessions {
     /// Stops notifying idle fetch sessions of partition changes, so that abandoned sessions do not slow down appends. A
     /// session subscribes again when it is next used.
     pub(crate) fn unsubscribe_idle(&self, now: Instant) {
-        let is_idle = |slot: &&Slot| now.duration_since(*slot.last_used.lock()) >= UNSUBSCRIBE_AFTER;
-        let idle: Vec<_> =
-            self.table.read().slots.values().filter(is_idle).map(|it| Arc::clone(&it.session)).collect();
+        let is_idle = |slot: &&Slot| now.duration_since(*slot.entry.last_used.lock()) >= UNSUBSCRIBE_AFTER;
+        let idle: Vec<_> = self
+            .table
+            .read()
+            .slots
+            .values()
+            .filter(is_idle)
+            .map(|it| Arc::clone(&it.entry.session))
+            .collect();
         idle.iter().for_each(|session| session.lock().subscription = None);
     }
 
     /// Evicts every session that has been idle long enough.
     pub(crate) fn evict_idle(&self, now: Instant) {
         let mut table = self.write();
-        let idle =
-            table.slots.iter().filter(|(_, slot)| now.duration_since(*slot.last_used.lock()) >= MIN_EVICTION);
+        let idle = table
+            .slots
+            .iter()
+            .filter(|(_, slot)| now.duration_since(*slot.entry.last_used.lock()) >= MIN_EVICTION);
         for id in idle.map(|(id, _)| *id).collect::<Vec<_>>() {
             table.remove(id);
             table.evictions += 1;
@@ -618,8 +640,8 @@ impl FetchSessions {
             let oldest = table
                 .slots
                 .iter()
-                .min_by_key(|(_, slot)| *slot.last_used.lock())
-                .map(|(id, slot)| (*id, *slot.last_used.lock()));
+                .min_by_key(|(_, slot)| *slot.entry.last_used.lock())
+                .map(|(id, slot)| (*id, *slot.entry.last_used.lock()));
             match oldest {
                 Some((id, last_used)) if now.duration_since(last_used) >= MIN_EVICTION => {
                     table.remove(id);
@@ -637,7 +659,8 @@ impl Table {
     /// an empty response.
     fn remove(&mut self, id: i32) {
         if let Some(slot) = self.slots.remove(&id) {
-            let mut session = slot.session.lock();
+            self.index.store(Arc::new(self.index.load().without(&id)));
+            let mut session = slot.entry.session.lock();
             (session.partitions, session.worklist, session.subscription) = (Vec::new(), None, None);
             session.next_epoch = 0;
             self.partitions -= slot.partitions;
@@ -705,6 +728,7 @@ mod tests {
     }
 
     fn request(session_id: i32, epoch: i32, wanted: Vec<Wanted>) -> SessionRequest {
+        let wanted = wanted.into_iter().map(Cached::new).collect();
         SessionRequest {
             session_id,
             epoch,

@@ -283,10 +283,20 @@ impl FetchPlan {
             let result = match topic.as_ref().map_err(|code| *code).and_then(|it| it.served(wanted.partition))
             {
                 Ok(partition) => {
-                    if incremental || plan.has_deferred || !plan.is_due(params) {
+                    let may_wait = incremental || plan.has_deferred || !plan.is_due(params);
+                    // A full fetch that any record satisfies needs no subscription if it finds one.
+                    let expects_records = !incremental
+                        && params.min_bytes <= 1
+                        && (partition.local_start_offset()..partition.last_stable_offset().get())
+                            .contains(&wanted.fetch_offset);
+                    if may_wait && !expects_records {
                         subscription.follow(position, partition.watchers.subscribers());
                     }
-                    plan.ask(sources, is_near, wanted, &partition, params)
+                    let result = plan.ask(sources, is_near, wanted, &partition, params);
+                    if may_wait && expects_records && result.records.is_none() {
+                        subscription.follow_late(position, partition.watchers.subscribers());
+                    }
+                    result
                 }
                 Err(code) => PartitionFetch::error(wanted, code),
             };

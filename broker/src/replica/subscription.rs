@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicU64, fence};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use smallvec::SmallVec;
 
 use super::wakeup::{Waiter, Wakeup, wake_all};
 
@@ -26,7 +27,7 @@ const SWEEP_EVERY: Duration = Duration::from_secs(1);
 /// The change flags that partitions set and that a fetch waits for.
 #[derive(Debug)]
 pub(crate) struct Changes {
-    due: Box<[AtomicU64]>,
+    due: SmallVec<[AtomicU64; 1]>,
     wakeup: Wakeup<Self>,
 }
 
@@ -92,7 +93,9 @@ impl Subscribers {
 #[derive(Debug)]
 pub(super) struct Subscription {
     pub(super) changes: Arc<Changes>,
+    /// Empty until a partition is followed, which a fetch without a session needs only if it waits.
     partitions: Box<[Option<Arc<Subscribers>>]>,
+    count: usize,
     /// The time at which all partitions of the fetch session were last marked as changed, and the metadata log offset at
     /// that time.
     swept: Option<(Instant, i64)>,
@@ -100,9 +103,12 @@ pub(super) struct Subscription {
 
 impl Subscription {
     pub(super) fn new(count: usize) -> Self {
-        let due = (0..count.div_ceil(64)).map(|_| AtomicU64::new(0)).collect();
+        let due = match count {
+            ..=64 => SmallVec::from_buf([AtomicU64::new(0)]),
+            _ => SmallVec::from_vec((0..count.div_ceil(64)).map(|_| AtomicU64::new(0)).collect()),
+        };
         let changes = Arc::new(Changes { due, wakeup: Wakeup::new() });
-        Subscription { changes, partitions: vec![None; count].into(), swept: None }
+        Subscription { changes, partitions: Box::default(), count, swept: None }
     }
 
     /// Begins planning a Fetch response. All of the session's partitions are marked to be checked for changes if `all` is
@@ -137,11 +143,23 @@ impl Subscription {
         self.changes.mark(position);
     }
 
+    /// Like [`Subscription::follow`], for a partition that has been read already. If a change may have been missed, the fetch
+    /// plans again instead of waiting.
+    pub(super) fn follow_late(&mut self, position: usize, partition: &Arc<Subscribers>) {
+        if self.follow(position, partition) {
+            self.changes.wakeup.set();
+        }
+    }
+
     /// Subscribes to changes of the partition that is now at `position` in the fetch session, in place of the one that was
-    /// there before.
-    pub(super) fn follow(&mut self, position: usize, partition: &Arc<Subscribers>) {
+    /// there before. Returns false if it was subscribed already.
+    pub(super) fn follow(&mut self, position: usize, partition: &Arc<Subscribers>) -> bool {
+        if self.partitions.is_empty() {
+            self.partitions = vec![None; self.count].into();
+        }
         let known = &mut self.partitions[position];
-        if known.as_ref().is_none_or(|it| !Arc::ptr_eq(it, partition)) {
+        let is_new = known.as_ref().is_none_or(|it| !Arc::ptr_eq(it, partition));
+        if is_new {
             if let Some(former) = known.replace(Arc::clone(partition)) {
                 former.remove(&self.changes, position);
             }
@@ -150,6 +168,7 @@ impl Subscription {
             // fetch sees the append.
             fence(SeqCst);
         }
+        is_new
     }
 }
 

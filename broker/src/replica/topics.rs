@@ -4,10 +4,12 @@
 //! Invariant: the table changes only when the metadata image does; a handler that found a partition may keep using it,
 //! and a deleted one responds with its log's error.
 
-use std::collections::HashMap;
+use std::hash::{BuildHasher, Hash};
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use foldhash::HashMap;
+use foldhash::fast::RandomState;
 use parking_lot::RwLock;
 use weir_metadata::properties::TopicConfig;
 use weir_protocol::messages::ErrorCode;
@@ -143,6 +145,7 @@ impl Topic {
 }
 
 #[derive(Debug, Default)]
+#[repr(align(128))]
 struct Tables {
     by_name: HashMap<Arc<str>, Arc<Topic>>,
     by_id: HashMap<Uuid, Arc<Topic>>,
@@ -151,18 +154,28 @@ struct Tables {
 /// The broker's table of all topics, by name and by id.
 #[derive(Debug, Default)]
 pub(crate) struct Topics {
-    tables: RwLock<Tables>,
+    /// A topic's name and its id each choose a shard, so that requests for different topics seldom take the same lock.
+    shards: Box<[RwLock<Tables>; 32]>,
+    hasher: RandomState,
 }
 
 impl Topics {
+    fn shard(&self, key: impl Hash) -> &RwLock<Tables> {
+        &self.shards[self.hasher.hash_one(key) as usize % self.shards.len()]
+    }
+
+    fn sum(&self, of: impl Fn(&Arc<Topic>) -> usize) -> usize {
+        self.shards.iter().map(|shard| shard.read().by_id.values().map(&of).sum::<usize>()).sum()
+    }
+
     /// The topic with this name.
     pub(crate) fn by_name(&self, name: &str) -> Option<Arc<Topic>> {
-        self.tables.read().by_name.get(name).cloned()
+        self.shard(name).read().by_name.get(name).cloned()
     }
 
     /// The topic with this id.
     pub(crate) fn by_id(&self, id: Uuid) -> Option<Arc<Topic>> {
-        self.tables.read().by_id.get(&id).cloned()
+        self.shard(id).read().by_id.get(&id).cloned()
     }
 
     /// The partition, if this broker leads it under the epoch that the client knows (-1: any).
@@ -182,34 +195,36 @@ impl Topics {
 
     /// Adds a topic; one of the same name is replaced.
     pub(crate) fn put(&self, topic: Arc<Topic>) {
-        let mut tables = self.tables.write();
-        if let Some(old) = tables.by_name.insert(Arc::clone(&topic.name), Arc::clone(&topic)) {
-            tables.by_id.remove(&old.id);
+        let (id, name) = (topic.id, Arc::clone(&topic.name));
+        self.shard(id).write().by_id.insert(id, Arc::clone(&topic));
+        let replaced = self.shard(&name).write().by_name.insert(name, topic);
+        if let Some(old) = replaced.filter(|old| old.id != id) {
+            self.shard(old.id).write().by_id.remove(&old.id);
         }
-        tables.by_id.insert(topic.id, topic);
     }
 
     /// Removes a topic and returns it.
     pub(crate) fn remove(&self, id: Uuid) -> Option<Arc<Topic>> {
-        let mut tables = self.tables.write();
-        let topic = tables.by_id.remove(&id)?;
-        tables.by_name.remove(&topic.name);
+        let topic = self.shard(id).write().by_id.remove(&id)?;
+        self.shard(&topic.name).write().by_name.remove(&topic.name);
         Some(topic)
     }
 
     /// Every topic, in no order.
     pub(crate) fn all(&self) -> Vec<Arc<Topic>> {
-        self.tables.read().by_id.values().cloned().collect()
+        let mut all = Vec::with_capacity(self.sum(|_| 1));
+        self.shards.iter().for_each(|shard| all.extend(shard.read().by_id.values().cloned()));
+        all
     }
 
     /// Number of partitions of all topics whose log could not be opened.
     pub(crate) fn offline_count(&self) -> usize {
-        self.tables.read().by_id.values().map(|topic| topic.offline_count()).sum()
+        self.sum(|topic| topic.offline_count())
     }
 
     /// Number of this broker's replicas, those whose log could not be opened included.
     pub(crate) fn partition_count(&self) -> usize {
-        self.tables.read().by_id.values().map(|topic| topic.partitions.read().local.len()).sum()
+        self.sum(|topic| topic.partitions.read().local.len())
     }
 }
 

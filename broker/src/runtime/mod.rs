@@ -6,12 +6,14 @@ pub(crate) mod machine;
 pub(crate) mod scheduling;
 pub(crate) mod task;
 pub(crate) mod threads;
+mod timers;
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use tokio::time::{Interval, MissedTickBehavior, interval};
 
 pub(crate) use leasing::{lease_or_retry, lease_while_holding, lease_with_timeout};
+pub(crate) use timers::until;
 
 /// The wall clock in milliseconds since 1970.
 pub(crate) fn now_ms() -> i64 {

@@ -369,7 +369,8 @@ impl Recovered {
             what: "cannot start the probe of a log directory",
             error,
         })?;
-        let telemetry = Arc::new(Telemetry::new(table::advertised(role.is_member())));
+        let telemetry =
+            Arc::new(Telemetry::new(table::advertised(role.is_member()), layout.thread_plan.cores));
         let memory = BrokerMemory::new(layout, budgets);
         let metadata = MetadataState::new(metadata_log);
         let builder = PartBuilder {

@@ -12,7 +12,9 @@ impl Counter {
     }
 
     pub(crate) fn inc_by(&self, more: u64) {
-        self.0.fetch_add(more, Ordering::Relaxed);
+        if more > 0 {
+            self.0.fetch_add(more, Ordering::Relaxed);
+        }
     }
 
     pub(crate) fn get(&self) -> u64 {

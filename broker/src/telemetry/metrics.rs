@@ -8,7 +8,6 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
 use parking_lot::Mutex;
 use weir_protocol::messages::api_key::VersionRange;
@@ -17,7 +16,11 @@ use weir_protocol::messages::{ApiKey, ErrorCode};
 use super::counter::Counter;
 use super::quorum::ControllerMetrics;
 use super::replication::ReplicationMetrics;
+use super::sharded::Sharded;
 use super::times::Times;
+
+/// This many cores share a copy of the metrics that most requests write. A copy takes 11 KiB of their threads' planned memory.
+const CORES_PER_SHARD: usize = 4;
 
 /// The traffic counters of one topic, or of all topics.
 #[derive(Debug, Default)]
@@ -33,18 +36,18 @@ pub(crate) struct Traffic {
     pub(crate) fetches: Counter,
     pub(crate) failed_fetches: Counter,
     /// In a topic's traffic counters, a reference to the broker-wide counters of all topics.
-    total: OnceLock<Arc<Traffic>>,
+    total: OnceLock<Arc<Sharded<Traffic>>>,
 }
 
 impl Traffic {
     /// Makes [`Traffic::appended`] also add this topic's traffic to the broker-wide counters `total`.
-    pub(crate) fn count_in(&self, total: &Arc<Traffic>) {
+    pub(crate) fn count_in(&self, total: &Arc<Sharded<Traffic>>) {
         self.total.get_or_init(|| Arc::clone(total));
     }
 
     /// Notes a batch that a leader appended. As in Kafka, the broker's own batches count too, such as commits and markers.
     pub(crate) fn appended(&self, records: u32, bytes: usize) {
-        for traffic in [self].into_iter().chain(self.total.get().map(Arc::as_ref)) {
+        for traffic in [self].into_iter().chain(self.total.get().map(|it| it.own())) {
             traffic.produces.inc();
             traffic.messages_in.inc_by(u64::from(records));
             traffic.bytes_in.inc_by(bytes as u64);
@@ -85,19 +88,19 @@ pub(crate) const LIMITS: &[&str] = &[
 #[derive(Debug, Default)]
 pub(crate) struct Metrics {
     /// The traffic of all topics, including deleted ones.
-    pub(crate) traffic: Arc<Traffic>,
-    pub(crate) produce_batches: Counter,
+    pub(crate) traffic: Arc<Sharded<Traffic>>,
+    pub(crate) produce_batches: Sharded<Counter>,
     pub(crate) invalid_crc: Counter,
     pub(crate) invalid_magic: Counter,
     pub(crate) invalid_sequence: Counter,
-    pub(crate) requests: Counter,
+    pub(crate) requests: Sharded<Counter>,
     pub(crate) connections_accepted: Counter,
     pub(crate) connections_refused: Counter,
     pub(crate) foreign_protocols: Counter,
     /// Fetch requests whose wait timed out.
     pub(crate) expired_fetches: Counter,
     /// Fetch requests that wait now.
-    pub(crate) waiting_fetches: AtomicU64,
+    pub(crate) waiting_fetches: Sharded<AtomicU64>,
     pub(crate) replication: ReplicationMetrics,
     /// The peak of the sampled anonymous memory, in bytes.
     peak_rss_anon: AtomicU64,
@@ -124,23 +127,32 @@ pub(crate) struct Metrics {
 }
 
 /// A guard that keeps one fetch counted in the metric of waiting fetches until the guard is dropped.
-pub(crate) struct WaitingFetch<'a>(&'a Metrics);
+pub(crate) struct WaitingFetch<'a>(&'a AtomicU64);
 
 impl Drop for WaitingFetch<'_> {
     fn drop(&mut self) {
-        self.0.waiting_fetches.fetch_sub(1, Ordering::Relaxed);
+        self.0.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
 impl Metrics {
-    pub(super) fn new(apis: impl IntoIterator<Item = (ApiKey, VersionRange)>) -> Self {
-        Metrics { apis: Apis::new(apis), ..Metrics::default() }
+    pub(super) fn new(apis: impl IntoIterator<Item = (ApiKey, VersionRange)>, cores: usize) -> Self {
+        let shards = cores / CORES_PER_SHARD;
+        Metrics {
+            traffic: Arc::new(Sharded::new(shards)),
+            produce_batches: Sharded::new(shards),
+            requests: Sharded::new(shards),
+            waiting_fetches: Sharded::new(shards),
+            apis: Apis::new(apis, shards),
+            ..Metrics::default()
+        }
     }
 
     /// Counts a fetch as waiting until the result is dropped.
     pub(crate) fn waiting_fetch(&self) -> WaitingFetch<'_> {
-        self.waiting_fetches.fetch_add(1, Ordering::Relaxed);
-        WaitingFetch(self)
+        let count = self.waiting_fetches.own();
+        count.fetch_add(1, Ordering::Relaxed);
+        WaitingFetch(count)
     }
 
     /// Counts a produced batch that was appended, and adds it to its topic's traffic.
@@ -151,7 +163,7 @@ impl Metrics {
 
     /// Counts a produced batch that was refused, also in the counters of its topic if `topic` is given.
     pub(crate) fn failed_produce(&self, topic: Option<&Traffic>, bytes: usize) {
-        for traffic in [Some(&*self.traffic), topic].into_iter().flatten() {
+        for traffic in [Some(self.traffic.own()), topic].into_iter().flatten() {
             traffic.produces.inc();
             traffic.failed_produces.inc();
             traffic.bytes_rejected.inc_by(bytes as u64);
@@ -160,7 +172,7 @@ impl Metrics {
 
     /// Counts one partition of a fetch response in the broker's and the topic's traffic metrics.
     pub(crate) fn fetched(&self, topic: Option<&Traffic>, bytes: u64, failed: bool) {
-        for traffic in [Some(&*self.traffic), topic].into_iter().flatten() {
+        for traffic in [Some(self.traffic.own()), topic].into_iter().flatten() {
             traffic.fetches.inc();
             traffic.bytes_out.inc_by(bytes);
             traffic.failed_fetches.inc_by(u64::from(failed));
@@ -229,11 +241,11 @@ pub(crate) struct Api {
     pub(crate) key: ApiKey,
     name: &'static str,
     first_version: i16,
-    versions: Vec<AtomicU64>,
+    versions: Vec<Sharded<Counter>>,
     /// The number of requests that caused their connection to close, because they were malformed, permanently refused or
     /// incomplete.
     pub(crate) ended: AtomicU64,
-    without_error: AtomicU64,
+    without_error: Sharded<Counter>,
     /// The time from a request's header to the last byte of its response.
     pub(crate) total: Times,
     /// The times of the phases that make up a request's total time, in the order of [`RequestTimes`].
@@ -241,12 +253,15 @@ pub(crate) struct Api {
 }
 
 impl Apis {
-    fn new(apis: impl IntoIterator<Item = (ApiKey, VersionRange)>) -> Self {
+    fn new(apis: impl IntoIterator<Item = (ApiKey, VersionRange)>, shards: usize) -> Self {
         let (mut rows, mut fetches) = (Vec::new(), Vec::new());
         for (key, range) in apis {
-            rows.push(Api::new(key, key.name(), range));
+            let is_frequent = matches!(key, ApiKey::Produce | ApiKey::Fetch | ApiKey::OffsetCommit);
+            rows.push(Api::new(key, key.name(), range, if is_frequent { shards } else { 1 }));
             if key == ApiKey::Fetch {
-                fetches.extend(["FetchConsumer", "FetchFollower"].map(|name| Api::new(key, name, range)));
+                fetches.extend(
+                    ["FetchConsumer", "FetchFollower"].map(|name| Api::new(key, name, range, shards)),
+                );
             }
         }
         Apis { rows, fetches, errors: Mutex::default() }
@@ -300,7 +315,7 @@ impl Apis {
         match first_error {
             None => {
                 if let Some(row) = self.row(key) {
-                    row.without_error.fetch_add(1, Ordering::Relaxed);
+                    row.without_error.inc();
                 }
             }
             Some(code) => *self.errors.lock().entry((key, code)).or_insert(0) += 1,
@@ -313,7 +328,7 @@ impl Apis {
         let mut all: Vec<_> = self
             .rows
             .iter()
-            .map(|row| (row.key, "NONE", row.without_error.load(Ordering::Relaxed)))
+            .map(|row| (row.key, "NONE", row.without_error.get()))
             .filter(|(_, _, count)| *count > 0)
             .collect();
         let errors = self.errors.lock();
@@ -333,40 +348,39 @@ impl Apis {
 }
 
 impl Api {
-    fn new(key: ApiKey, name: &'static str, range: VersionRange) -> Self {
+    fn new(key: ApiKey, name: &'static str, range: VersionRange, shards: usize) -> Self {
         Api {
             key,
             name,
             first_version: range.min,
-            versions: (range.min..=range.max).map(|_| AtomicU64::new(0)).collect(),
+            versions: (range.min..=range.max).map(|_| Sharded::new(shards)).collect(),
             ended: AtomicU64::new(0),
-            without_error: AtomicU64::new(0),
-            total: Times::default(),
-            parts: Default::default(),
+            without_error: Sharded::new(shards),
+            total: Times::sharded(shards),
+            parts: std::array::from_fn(|_| Times::sharded(shards)),
         }
     }
 
     fn is_used(&self) -> bool {
-        self.versions.iter().any(|count| count.load(Ordering::Relaxed) > 0)
+        self.versions.iter().any(|count| count.get() > 0)
     }
 
     fn count(&self, version: i16) {
         let at = usize::try_from(i32::from(version) - i32::from(self.first_version));
         if let Some(count) = at.ok().and_then(|at| self.versions.get(at)) {
-            count.fetch_add(1, Ordering::Relaxed);
+            count.inc();
         }
     }
 
     fn note(&self, took: RequestTimes) {
-        let parts = [took.queue_us, took.local_us, took.remote_us, took.send_us]
-            .map(|us| Duration::from_micros(u64::from(us)));
-        self.total.note(parts.iter().sum());
-        self.parts.iter().zip(parts).for_each(|(times, part)| times.note(part));
+        let parts = [took.queue_us, took.local_us, took.remote_us, took.send_us].map(u64::from);
+        self.total.note_us(parts.iter().sum());
+        self.parts.iter().zip(parts).for_each(|(times, part)| times.note_us(part));
     }
 
     /// The request counts of one API, by version.
     pub(crate) fn by_version(&self) -> impl Iterator<Item = (i16, u64)> {
-        (self.first_version..).zip(self.versions.iter().map(|count| count.load(Ordering::Relaxed)))
+        (self.first_version..).zip(self.versions.iter().map(Sharded::get))
     }
 }
 
@@ -378,6 +392,7 @@ mod tests {
         Apis::new(
             [ApiKey::Produce, ApiKey::Fetch, ApiKey::Metadata]
                 .map(|key| (key, VersionRange { min: 0, max: 18 })),
+            4,
         )
     }
 

@@ -15,6 +15,7 @@ pub(crate) mod quorum;
 pub(crate) mod range;
 pub(crate) mod rate;
 pub(crate) mod replication;
+pub(crate) mod sharded;
 pub(crate) mod shortage;
 pub(crate) mod times;
 
@@ -58,10 +59,10 @@ pub(crate) struct Telemetry {
 }
 
 impl Telemetry {
-    /// Telemetry for a server that supports `apis`.
-    pub(crate) fn new(apis: impl IntoIterator<Item = (ApiKey, VersionRange)>) -> Self {
+    /// Telemetry for a server that supports `apis` and uses `cores`.
+    pub(crate) fn new(apis: impl IntoIterator<Item = (ApiKey, VersionRange)>, cores: usize) -> Self {
         Telemetry {
-            metrics: Metrics::new(apis),
+            metrics: Metrics::new(apis, cores),
             history: Mutex::new(History::new()),
             largest: LargestRequests::new(),
             problems: Problems::default(),

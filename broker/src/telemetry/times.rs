@@ -1,7 +1,12 @@
 //! Histograms of durations, and their quantiles.
 
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
+
+use parking_lot::Mutex;
+
+use super::counter::Counter;
+use super::sharded::Sharded;
 
 /// Upper bounds of the histograms of times in microseconds: powers of two from 128 µs to 34 s.
 pub(crate) const TIME_BUCKETS: usize = 19;
@@ -11,32 +16,41 @@ pub(crate) fn bucket_us(index: usize) -> u64 {
     128 << index
 }
 
-/// A histogram of durations: since startup, and for the current and the previous minute. The counters that a short
-/// duration updates are adjacent in memory, because each request records several durations.
+type Counts = [u64; TIME_BUCKETS + 1];
+
+/// A histogram of durations: since startup, and for the current and the previous minute.
 #[derive(Debug, Default)]
-#[repr(C, align(64))]
 pub(crate) struct Times {
-    window: AtomicUsize,
-    sum_us: AtomicU64,
+    totals: Sharded<Totals>,
     max_us: AtomicU64,
-    buckets: [Bucket; TIME_BUCKETS + 1],
+    /// The counts at the start of the previous and of the current minute.
+    starts: Mutex<[Counts; 2]>,
 }
 
+/// A short duration writes only the first cache line.
 #[derive(Debug, Default)]
-struct Bucket {
-    all: AtomicU64,
-    recent: [AtomicU64; 2],
+#[repr(C)]
+struct Totals {
+    sum_us: Counter,
+    buckets: [Counter; TIME_BUCKETS + 1],
 }
 
 impl Times {
+    pub(crate) fn sharded(shards: usize) -> Self {
+        Times { totals: Sharded::new(shards), ..Times::default() }
+    }
+
     /// Records one duration.
     pub(crate) fn note(&self, took: Duration) {
-        let us = took.as_micros() as u64;
+        self.note_us(took.as_micros() as u64);
+    }
+
+    #[inline]
+    pub(crate) fn note_us(&self, us: u64) {
         let bucket = (0..TIME_BUCKETS).find(|index| us <= bucket_us(*index)).unwrap_or(TIME_BUCKETS);
-        let Bucket { all, recent } = &self.buckets[bucket];
-        all.fetch_add(1, Ordering::Relaxed);
-        recent[self.window.load(Ordering::Relaxed) & 1].fetch_add(1, Ordering::Relaxed);
-        self.sum_us.fetch_add(us, Ordering::Relaxed);
+        let totals = self.totals.own();
+        totals.buckets[bucket].inc();
+        totals.sum_us.inc_by(us);
         if us > self.max_us() {
             self.max_us.fetch_max(us, Ordering::Relaxed);
         }
@@ -49,30 +63,30 @@ impl Times {
 
     /// Starts a new one-minute interval for the quantiles of the recorded durations.
     pub(crate) fn turn(&self) {
-        let next = (self.window.load(Ordering::Relaxed) + 1) & 1;
-        self.buckets.iter().for_each(|bucket| bucket.recent[next].store(0, Ordering::Relaxed));
-        self.window.store(next, Ordering::Relaxed);
+        let mut starts = self.starts.lock();
+        *starts = [starts[1], self.counts()];
     }
 
     /// Counts by bucket since startup, and the sum of all times in microseconds.
-    pub(crate) fn since_start(&self) -> ([u64; TIME_BUCKETS + 1], u64) {
-        (self.counts(|bucket| bucket.all.load(Ordering::Relaxed)), self.sum_us.load(Ordering::Relaxed))
+    pub(crate) fn since_start(&self) -> (Counts, u64) {
+        (self.counts(), self.totals.sum(|it| it.sum_us.get()))
     }
 
     /// The number of durations recorded since startup.
     pub(crate) fn count(&self) -> u64 {
-        self.since_start().0.iter().sum()
+        self.counts().iter().sum()
     }
 
     /// Quantile `q` of the durations recorded in the last one to two minutes, in milliseconds, interpolated within its
     /// bucket. It is 0 if none was recorded.
     pub(crate) fn recent_quantile_ms(&self, q: f64) -> f64 {
-        let recent = |bucket: &Bucket| bucket.recent.iter().map(|count| count.load(Ordering::Relaxed)).sum();
-        quantile_ms(&self.counts(recent), bucket_us, q)
+        let (before, now) = (self.starts.lock()[0], self.counts());
+        let recent: Counts = std::array::from_fn(|index| now[index] - before[index]);
+        quantile_ms(&recent, bucket_us, q)
     }
 
-    fn counts(&self, of: impl Fn(&Bucket) -> u64) -> [u64; TIME_BUCKETS + 1] {
-        std::array::from_fn(|index| of(&self.buckets[index]))
+    fn counts(&self) -> Counts {
+        std::array::from_fn(|index| self.totals.sum(|it| it.buckets[index].get()))
     }
 }
 

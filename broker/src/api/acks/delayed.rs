@@ -13,7 +13,7 @@ use crate::api::response::{Response, ResponseHeader};
 use crate::broker::Broker;
 use crate::replica::Watch;
 use crate::replica::append::Uncommitted;
-use crate::runtime::lease_while_holding;
+use crate::runtime::{self, lease_while_holding};
 use crate::telemetry::metrics::RequestTimes;
 
 /// The memory leased for a delayed Produce request with a short response. It covers the request's state, the tracking of its
@@ -185,7 +185,7 @@ impl DelayedProduce {
             }
             let checks = [redirection_delay, self.occupies_replies.then_some(CHECK_MEMORY_EVERY)];
             let until = checks.into_iter().flatten().map(|delay| now + delay).fold(deadline, Instant::min);
-            let _ = tokio::time::timeout_at(until.into(), watch.changed()).await;
+            runtime::until(until, watch.changed()).await;
         }
         for batch in self.batches.drain(..) {
             let code = batch.uncommitted.outcome().unwrap_or(ErrorCode::REQUEST_TIMED_OUT);

@@ -6,7 +6,6 @@
 
 use std::sync::Arc;
 
-use weir_budget::Budget;
 use weir_coordinator::transaction::Producer;
 use weir_metadata::acl::{Operation, Resource};
 use weir_net::Frame;
@@ -14,7 +13,7 @@ use weir_protocol::messages::k00_produce::PartitionProduceResponse;
 use weir_protocol::messages::{ApiKey, ErrorCode};
 use weir_protocol::records::{BatchHeader, Codec, HEADER_SIZE_BYTES};
 use weir_protocol::wire::{
-    EncodeError, Sink, Uuid, put_array_len, put_empty_tags, put_i32, put_string, put_uuid,
+    EncodeError, Uuid, put_array_len, put_empty_tags, put_i16, put_i32, put_i64, put_string, put_uuid,
 };
 
 use crate::api::acks::{DelayedProduce, Refusals};
@@ -36,6 +35,13 @@ const THROTTLE_TIME_MS: i32 = 0;
 const TURN_BYTES: usize = 512 << 10;
 /// First version whose clients may send zstd (KIP-110).
 const FIRST_ZSTD: i16 = 7;
+/// The most bytes that end a topic and the whole response: tagged fields and the throttle time.
+const END_BYTES: usize = 6;
+/// The room that a topic needs in the response, excluding the text of its name.
+const TOPIC_BYTES: usize = 21 + END_BYTES;
+/// The room that a partition and each of its record errors need in the response, excluding the text of their messages.
+const PARTITION_BYTES: usize = 39 + END_BYTES;
+const RECORD_ERROR_BYTES: usize = 8;
 
 /// Reads one produce request, after its correlation id, and appends its batches. `None`: the client wants no response
 /// (acks=0). A cluster member passes `delayed`, which collects the batches that the response must wait for.
@@ -52,7 +58,9 @@ pub(in crate::api) async fn stream(
     let mut sizes = ProduceSizes::new(broker, context, FIXED_HEADER_BYTES + frame.remaining());
     frame.skip_string("client id", false).await?;
     let flexible = ApiKey::Produce.is_flexible(version);
-    frame.skip_tags(flexible).await?;
+    if flexible {
+        frame.skip_tags(true).await?;
+    }
     let transactional_id = match frame.string_length("transactional id", flexible).await? {
         Some(length) => Some(Box::pin(TransactionalId::read(broker, &mut frame, length)).await?),
         None => None,
@@ -66,25 +74,34 @@ pub(in crate::api) async fn stream(
         delayed.set_timeout(timeout_ms);
     }
 
-    let mut responses =
-        Responses { replies: &broker.memory.budgets.replies, version, bytes: None, first_error: None };
+    let mut responses = Responses { encoded: None, first_error: None };
     let (mut owes_progress, mut turn_bytes) = (None, 0);
     let topic_count = frame.array_length("number of topics", flexible).await?;
     if acks != 0 {
-        responses.bytes = Some(GrowingResponse::new(context.header()));
-        responses.put(|w| put_array_len(w, flexible, Some(topic_count))).await?;
+        let encoded = responses.encoded.insert(GrowingResponse::new(context.header()));
+        put_array_len(&mut encoded.bytes, flexible, Some(topic_count))?;
     }
     for _ in 0..topic_count {
         let topic = if version >= 13 {
             let id = Uuid(frame.uuid("topic id").await?);
-            responses.write(|w| put_uuid(w, id)).await?;
+            if let Some(encoded) = responses.too_small_for(TOPIC_BYTES) {
+                encoded.grow(&broker.memory.budgets.replies, TOPIC_BYTES).await?;
+            }
+            if let Some(out) = responses.out() {
+                put_uuid(out, id);
+            }
             permitted
                 .and_then(|()| broker.replicas.topics.by_id(id).ok_or(ErrorCode::UNKNOWN_TOPIC_ID))
                 .and_then(|topic| may_write(broker, context, Resource::Topic(&topic.name)).map(|()| topic))
                 .inspect_err(|_| sizes.note_unresolved(""))
         } else {
             let name = frame.string("topic name", flexible).await?.unwrap_or_default();
-            responses.put(|w| put_string(w, flexible, &name)).await?;
+            if let Some(encoded) = responses.too_small_for(TOPIC_BYTES + name.len()) {
+                encoded.grow(&broker.memory.budgets.replies, TOPIC_BYTES + name.len()).await?;
+            }
+            if let Some(out) = responses.out() {
+                put_string(out, flexible, &name)?;
+            }
             permitted
                 .and_then(|()| may_write(broker, context, Resource::Topic(&name)))
                 .and_then(|()| {
@@ -93,7 +110,9 @@ pub(in crate::api) async fn stream(
                 .inspect_err(|_| sizes.note_unresolved(&name))
         };
         let partition_count = frame.array_length("number of partitions", flexible).await?;
-        responses.put(|w| put_array_len(w, flexible, Some(partition_count))).await?;
+        if let Some(out) = responses.out() {
+            put_array_len(out, flexible, Some(partition_count))?;
+        }
         for _ in 0..partition_count {
             if responses.is_leased() && owes_progress.is_none() {
                 owes_progress = Some(connection.holds(Holding::ProduceResponses));
@@ -103,7 +122,7 @@ pub(in crate::api) async fn stream(
                 yield_now().await;
             }
             if let Some(delayed) = delayed.as_mut().filter(|delayed| delayed.is_full()) {
-                Box::pin(delayed.grow(responses.replies)).await?;
+                Box::pin(delayed.grow(&broker.memory.budgets.replies)).await?;
             }
             let index = frame.i32("partition index").await?;
             let length = frame.bytes_length("records", flexible).await?;
@@ -125,29 +144,52 @@ pub(in crate::api) async fn stream(
                 refusals.review(topic.id, index, &mut response);
             }
             if let Some(uncommitted) = response.uncommitted.take().or_else(|| target.redirected(&response)) {
-                match (uncommitted.outcome(), &mut delayed, &responses.bytes) {
-                    (None | Some(ErrorCode::NOT_LEADER_OR_FOLLOWER), Some(delayed), Some(bytes)) => {
+                match (uncommitted.outcome(), &mut delayed, responses.out()) {
+                    (None | Some(ErrorCode::NOT_LEADER_OR_FOLLOWER), Some(delayed), Some(out)) => {
                         // In a Produce response, a partition's error code follows its 4-byte index.
-                        delayed.push(uncommitted, bytes.position() + 4);
+                        delayed.push(uncommitted, out.len() + 4);
                     }
                     (outcome, ..) => response.error_code = outcome.unwrap_or(ErrorCode::UNKNOWN_SERVER_ERROR),
                 }
             }
-            frame.skip_tags(flexible).await?;
+            if flexible {
+                frame.skip_tags(true).await?;
+            }
             note_limit(broker, context, &response);
-            responses.push(index, response).await?;
+            if response.error_code != ErrorCode::NONE {
+                responses.first_error.get_or_insert(response.error_code);
+            }
+            if let Some(encoded) = responses.too_small_for(encoded_bytes(&response)) {
+                encoded.grow(&broker.memory.budgets.replies, encoded_bytes(&response)).await?;
+            }
+            if let Some(out) = responses.out() {
+                match response.message.is_none() && response.record_errors.is_empty() {
+                    true => put_plain_partition(out, version, index, &response),
+                    false => put_partition(out, version, index, response)?,
+                }
+            }
             connection.progressed_if_holding();
         }
-        frame.skip_tags(flexible).await?;
-        responses.end_of_fields(flexible).await?;
+        if flexible {
+            frame.skip_tags(true).await?;
+            if let Some(out) = responses.out() {
+                put_empty_tags(out);
+            }
+        }
     }
-    frame.skip_tags(flexible).await?;
+    if flexible {
+        frame.skip_tags(true).await?;
+    }
     frame.finish()?;
 
-    responses.write(|w| put_i32(w, THROTTLE_TIME_MS)).await?;
-    responses.end_of_fields(flexible).await?;
-    match (responses.bytes, responses.first_error) {
-        (Some(bytes), _) => Ok(Some(bytes.finish())),
+    match (responses.encoded, responses.first_error) {
+        (Some(mut encoded), first_error) => {
+            put_i32(&mut encoded.bytes, THROTTLE_TIME_MS);
+            if flexible {
+                put_empty_tags(&mut encoded.bytes);
+            }
+            Ok(Some(encoded.finish(first_error.map(|it| it.0))))
+        }
         // Without a response the only way to report an error to the client is to end the connection, as Kafka does.
         (None, Some(error)) => Err(ConnectionError::Unacknowledged(error)),
         (None, None) => Ok(None),
@@ -252,7 +294,10 @@ async fn admit<'a>(
         );
     }
     let mut bytes = [0; HEADER_SIZE_BYTES];
-    bytes.copy_from_slice(frame.peek("record batch", HEADER_SIZE_BYTES).await?);
+    bytes.copy_from_slice(match frame.arrived(HEADER_SIZE_BYTES) {
+        Some(arrived) => arrived,
+        None => frame.peek("record batch", HEADER_SIZE_BYTES).await?,
+    });
     let header = match BatchHeader::parse(&bytes) {
         Ok(header) => header,
         Err(error) => return Ok(Err(PartitionResponse::invalid(&error))),
@@ -301,60 +346,103 @@ async fn admit<'a>(
 }
 
 /// The partition responses of a request, in the request's order.
-struct Responses<'a> {
-    replies: &'a Budget,
-    version: i16,
+struct Responses {
     /// The encoded response, or `None` if the client wants no response (acks=0).
-    bytes: Option<GrowingResponse>,
+    encoded: Option<GrowingResponse>,
     first_error: Option<ErrorCode>,
 }
 
-impl Responses<'_> {
+impl Responses {
     fn is_leased(&self) -> bool {
-        self.bytes.as_ref().is_some_and(GrowingResponse::is_leased)
+        self.encoded.as_ref().is_some_and(GrowingResponse::is_leased)
     }
 
-    /// Appends to the Produce response, waiting for memory if necessary. The response's existing memory is held during the
-    /// wait, though no batch is. The wait therefore has a timeout, so that requests that fill the budget with responses fail
-    /// instead of deadlocking.
-    async fn put(
-        &mut self,
-        encode: impl Fn(&mut dyn Sink) -> Result<(), EncodeError>,
-    ) -> Result<(), ConnectionError> {
-        match &mut self.bytes {
-            Some(bytes) => bytes.put(self.replies, encode).await,
-            None => Ok(()),
-        }
+    /// Returns the response if it must grow before it can take `bytes` more. No batch is held while it waits for that memory.
+    fn too_small_for(&mut self, bytes: usize) -> Option<&mut GrowingResponse> {
+        self.encoded.as_mut().filter(|it| !it.has_room(bytes))
     }
 
-    /// Appends to the Produce response as [`Responses::put`] does, with an encoder that cannot fail.
-    async fn write(&mut self, encode: impl Fn(&mut dyn Sink)) -> Result<(), ConnectionError> {
-        self.put(|w| {
-            encode(w);
-            Ok(())
-        })
-        .await
+    fn out(&mut self) -> Option<&mut Vec<u8>> {
+        self.encoded.as_mut().map(|it| &mut it.bytes)
     }
+}
 
-    async fn end_of_fields(&mut self, flexible: bool) -> Result<(), ConnectionError> {
-        if flexible { self.write(|w| put_empty_tags(w)).await } else { Ok(()) }
+/// An upper bound on the encoded size of a partition's response.
+fn encoded_bytes(response: &PartitionResponse) -> usize {
+    let text = |it: &Option<String>| it.as_ref().map_or(0, String::len);
+    let errors =
+        response.record_errors.iter().map(|it| RECORD_ERROR_BYTES + text(&it.batch_index_error_message));
+    PARTITION_BYTES + text(&response.message) + errors.sum::<usize>()
+}
+
+/// Writes a response without messages as [`put_partition`] would, in a fifth of the instructions.
+fn put_plain_partition(out: &mut Vec<u8>, version: i16, index: i32, response: &PartitionResponse) {
+    put_i32(out, index);
+    put_i16(out, response.error_code.0);
+    put_i64(out, response.base_offset);
+    if version >= 2 {
+        put_i64(out, response.log_append_time_ms);
     }
+    if version >= 5 {
+        put_i64(out, response.log_start_offset);
+    }
+    // No record errors, a null message, and no tagged fields.
+    match version {
+        ..8 => {}
+        8 => out.extend_from_slice(&[0, 0, 0, 0, 0xff, 0xff]),
+        9.. => out.extend_from_slice(&[1, 0, 0]),
+    }
+}
 
-    async fn push(&mut self, index: i32, response: PartitionResponse) -> Result<(), ConnectionError> {
-        if response.error_code != ErrorCode::NONE {
-            self.first_error.get_or_insert(response.error_code);
-        }
-        let version = self.version;
-        let response = PartitionProduceResponse {
-            index,
-            error_code: response.error_code,
-            base_offset: response.base_offset,
-            log_append_time_ms: response.log_append_time_ms,
-            log_start_offset: response.log_start_offset,
-            record_errors: response.record_errors,
-            error_message: response.message,
-            ..PartitionProduceResponse::default()
+fn put_partition(
+    out: &mut Vec<u8>,
+    version: i16,
+    index: i32,
+    response: PartitionResponse,
+) -> Result<(), EncodeError> {
+    let response = PartitionProduceResponse {
+        index,
+        error_code: response.error_code,
+        base_offset: response.base_offset,
+        log_append_time_ms: response.log_append_time_ms,
+        log_start_offset: response.log_start_offset,
+        record_errors: response.record_errors,
+        error_message: response.message,
+        ..PartitionProduceResponse::default()
+    };
+    response.encode(out, version)
+}
+
+#[cfg(test)]
+mod tests {
+    use weir_protocol::messages::k00_produce::ProduceResponse;
+
+    use super::*;
+
+    #[test]
+    fn a_partition_is_encoded_alike_in_both_ways_and_fits_in_its_room() {
+        let plain = || PartitionResponse {
+            base_offset: 1,
+            log_append_time_ms: 2,
+            log_start_offset: 3,
+            ..PartitionResponse::code(ErrorCode::NOT_ENOUGH_REPLICAS)
         };
-        self.put(|w| response.encode(w, version)).await
+        for version in ProduceResponse::MIN_VERSION..=ProduceResponse::MAX_VERSION {
+            let (mut short, mut general) = (Vec::new(), Vec::new());
+            put_plain_partition(&mut short, version, 7, &plain());
+            put_partition(&mut general, version, 7, plain()).unwrap();
+            assert_eq!(short, general, "version {version}");
+            for (count, length) in [(0, 0), (1, 200), (200, 20_000)] {
+                let mut response = PartitionResponse { message: Some("m".repeat(length)), ..plain() };
+                response.record_errors.resize_with(count, Default::default);
+                response
+                    .record_errors
+                    .iter_mut()
+                    .for_each(|it| it.batch_index_error_message = Some("e".repeat(length)));
+                let (room, mut out) = (encoded_bytes(&response), Vec::new());
+                put_partition(&mut out, version, 7, response).unwrap();
+                assert!(out.len() + END_BYTES <= room, "version {version}");
+            }
+        }
     }
 }

@@ -33,8 +33,7 @@ use crate::plan::WAITING_BYTES;
 use crate::replica::fetch_sessions::{Cached, Context, SessionError, SessionRequest, TopicKey, Wanted};
 use crate::replica::read::{FEW_RESULTS, FetchParams, FetchPlan, MAX_INCREMENTAL_RESULTS};
 use crate::replica::subscription::{Changes, POSITION_BYTES};
-use crate::runtime::lease_or_retry;
-use crate::runtime::lease_with_timeout;
+use crate::runtime::{lease_or_retry, lease_with_timeout, until};
 
 /// The maximum bytes of records in one response, whatever the client and the broker allow. With its headers, the response must
 /// fit the frame's size field.
@@ -115,13 +114,16 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
             }
             Err(error) => return Err(error.into()),
         };
-        request.park();
         let (mut plan, changes) =
             make_plan(&request, &context, &params, neighbour.as_deref(), lease, is_follower);
         if plan.has_deferred {
+            request.park();
             Box::pin(plan.read_deferred(broker.sources(), &params, false)).await;
         }
         let is_due = plan.is_due(&params) || Instant::now() >= params.deadline;
+        if !is_due {
+            request.park();
+        }
         if !is_due && waiting.is_none() {
             waiting = may_wait(&request, needs);
         }
@@ -140,7 +142,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
         drop(plan);
         let (began, _counted) = (Instant::now(), broker.telemetry.metrics.waiting_fetch());
         // The fetch checks its partitions for records once more, even if the wait has timed out.
-        if tokio::time::timeout_at(params.deadline.into(), changes.wait()).await.is_err() {
+        if until(params.deadline, changes.wait()).await.is_none() {
             broker.telemetry.metrics.expired_fetches.inc();
         }
         request.connection.waited(began);
@@ -337,7 +339,7 @@ async fn empty_response(
 fn session_request_bytes(fetch: &FetchRequest, extra_bytes: usize) -> usize {
     let partitions: usize = fetch.topics.iter().map(|topic| topic.partitions.len()).sum();
     let forgotten: usize = fetch.forgotten_topics_data.iter().map(|topic| topic.partitions.len()).sum();
-    let wanted_bytes = partitions.saturating_mul(size_of::<Wanted>() + size_of::<Cached>() + extra_bytes);
+    let wanted_bytes = partitions.saturating_mul(2 * size_of::<Cached>() + extra_bytes);
     wanted_bytes.saturating_add(forgotten.saturating_mul(size_of::<(TopicKey, i32)>()))
 }
 
@@ -345,10 +347,10 @@ fn session_request(request: &Request, fetch: FetchRequest) -> SessionRequest {
     let (broker, version) = (&request.broker, request.version);
     let uses_topic_ids = version >= 13;
     let mut own_names = 0;
-    let mut key = |name: String, id| match (uses_topic_ids, broker.replicas.topics.by_name(&name)) {
-        (true, _) => TopicKey::Id(id),
-        (false, Some(topic)) => TopicKey::Name(Arc::clone(&topic.name)),
-        (false, None) => {
+    let mut key = |name: String, id| match (!uses_topic_ids).then(|| broker.replicas.topics.by_name(&name)) {
+        None => TopicKey::Id(id),
+        Some(Some(topic)) => TopicKey::Name(Arc::clone(&topic.name)),
+        Some(None) => {
             own_names += 1;
             TopicKey::Name(Arc::from(name))
         }
@@ -356,14 +358,16 @@ fn session_request(request: &Request, fetch: FetchRequest) -> SessionRequest {
     let mut wanted = Vec::with_capacity(fetch.topics.iter().map(|topic| topic.partitions.len()).sum());
     for topic in fetch.topics {
         let key = key(topic.topic, topic.topic_id);
-        wanted.extend(topic.partitions.iter().map(|partition| Wanted {
-            topic: key.clone(),
-            partition: partition.partition,
-            current_leader_epoch: partition.current_leader_epoch,
-            fetch_offset: partition.fetch_offset,
-            last_fetched_epoch: if version >= 12 { partition.last_fetched_epoch } else { -1 },
-            max_bytes: partition.partition_max_bytes,
-            log_start_offset: partition.log_start_offset,
+        wanted.extend(topic.partitions.iter().map(|partition| {
+            Cached::new(Wanted {
+                topic: key.clone(),
+                partition: partition.partition,
+                current_leader_epoch: partition.current_leader_epoch,
+                fetch_offset: partition.fetch_offset,
+                last_fetched_epoch: if version >= 12 { partition.last_fetched_epoch } else { -1 },
+                max_bytes: partition.partition_max_bytes,
+                log_start_offset: partition.log_start_offset,
+            })
         }));
     }
     let count = fetch.forgotten_topics_data.iter().map(|topic| topic.partitions.len()).sum();

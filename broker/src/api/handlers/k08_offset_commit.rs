@@ -5,7 +5,6 @@
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
-use std::sync::Arc;
 
 use weir_coordinator::{
     Command, GroupError, OffsetCommit, OffsetCommitPartition, OffsetCommitTopic, Reply as GroupReply, Shard,
@@ -37,12 +36,16 @@ const OFFSET_BYTES: usize = 512;
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, ConnectionError> {
     let mut asked = request.decode(OffsetCommitRequest::decode)?;
     request.lease_more(work_bytes(&request, &asked)).await?;
-    let broker = Arc::clone(&request.broker);
     let version = request.version;
-    let SplitCommit { refused, mut accepted, command } =
-        sort(&broker.image(), &request.access(), &asked.group_id, std::mem::take(&mut asked.topics), version);
+    let SplitCommit { refused, mut accepted, command } = sort(
+        &request.broker.metadata.image.load(),
+        &request.access(),
+        &asked.group_id,
+        std::mem::take(&mut asked.topics),
+        version,
+    );
     if !command.is_empty() {
-        let outcome = match broker.coordinators.groups.home(&asked.group_id) {
+        let outcome = match request.broker.coordinators.groups.home(&asked.group_id) {
             Err(code) => Err(code),
             Ok(slot) => {
                 let retention_time_ms =
@@ -66,7 +69,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
                     for (partition, (_, error)) in topic.partitions.iter_mut().zip(outcome.partitions) {
                         partition.error_code = match error {
                             Some(GroupError::IllegalGeneration { .. }) => *stale.get_or_insert_with(|| {
-                                stale_code(&broker, &asked.group_id, &asked.member_id, version)
+                                stale_code(&request.broker, &asked.group_id, &asked.member_id, version)
                             }),
                             error => group_result(error.as_ref()),
                         };
@@ -79,7 +82,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
                 all.for_each(|partition| partition.error_code = code);
             }
         }
-        keep_connected_if_stalled(&broker, &asked.group_id, &mut accepted);
+        keep_connected_if_stalled(&request.broker, &asked.group_id, &mut accepted);
     }
     let response =
         OffsetCommitResponse { topics: merge(refused, accepted), ..OffsetCommitResponse::default() };

@@ -184,7 +184,9 @@ impl Groups {
     /// builder's growing buffer, and the batch. Records that exceed the maximum batch size are refused before a
     /// batch is built.
     pub(crate) fn records_bytes(&self, names_bytes: usize) -> usize {
-        let most = self.coordinator.max_append_bytes();
+        // The limit only lowers the result, and looking it up takes a lock that all commits would share.
+        const FEW_BYTES: usize = 4096;
+        let most = if names_bytes <= FEW_BYTES { FEW_BYTES } else { self.coordinator.max_append_bytes() };
         if names_bytes > most { most } else { 3 * names_bytes }
     }
 

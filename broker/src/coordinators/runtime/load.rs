@@ -105,12 +105,11 @@ impl<C: Coordinator> Runtime<C> {
         let is_current =
             |known: &Arc<Slot<C>>| Arc::ptr_eq(&known.partition, partition) && known.epoch == epoch;
         let is_leader = partition.check_leader(epoch).is_ok();
-        if is_leader && self.slots.read().get(&index).is_some_and(is_current) {
+        if is_leader && self.slots.load().get(&index).is_some_and(is_current) {
             return;
         }
         // Unload the former shard first, so that none of its appends can follow the new shard's replay.
-        let former = self.slots.write().remove(&index);
-        if let Some(former) = former {
+        if let Some(former) = self.replace_slot(index, None) {
             self.unload(&former, &mut former.lock(), Load::GivenUp);
         }
         if is_leader {
@@ -119,6 +118,7 @@ impl<C: Coordinator> Runtime<C> {
                 waiting: Default::default(),
                 unwritten: Default::default(),
                 uncommitted: Default::default(),
+                is_watched: false,
                 load: Load::Wanted,
                 failure: None,
             };
@@ -129,7 +129,7 @@ impl<C: Coordinator> Runtime<C> {
                 state: state.into(),
                 wrote: Default::default(),
             });
-            self.slots.write().insert(index, slot);
+            self.replace_slot(index, Some(slot));
         }
     }
 

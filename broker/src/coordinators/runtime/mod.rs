@@ -17,13 +17,14 @@ mod stuck;
 mod tests;
 mod write;
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
-use parking_lot::{Mutex, MutexGuard, RwLock};
+use foldhash::HashMap;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, oneshot};
 use weir_budget::Budget;
@@ -39,7 +40,7 @@ use self::append::Unwritten;
 use self::load::Load;
 pub(super) use self::load::offset_after_corruption;
 use self::write::Uncommitted;
-use crate::replica::{Partition, Watch};
+use crate::replica::Partition;
 use crate::runtime::failure::Failure;
 use crate::runtime::now_ms;
 use crate::runtime::task::block_in_place;
@@ -135,6 +136,8 @@ struct SlotState<C: Coordinator> {
     unwritten: Unwritten,
     /// The shard's appends above the high watermark, oldest first. Their memory is charged with the shard's state.
     uncommitted: VecDeque<Uncommitted>,
+    /// Whether a task waits for the high watermark to pass them.
+    is_watched: bool,
     load: Load,
     /// Why the last load failed, until one succeeds.
     failure: Option<String>,
@@ -226,7 +229,7 @@ pub(crate) struct Runtime<C: Coordinator> {
     writers: Arc<()>,
     pub(super) coordinator: C,
     pub(super) services: Services,
-    slots: RwLock<HashMap<i32, Arc<Slot<C>>>>,
+    slots: ArcSwap<HashMap<i32, Arc<Slot<C>>>>,
     next_token: AtomicU64,
     next_tick_ms: AtomicI64,
     wake: Notify,
@@ -251,7 +254,7 @@ impl<C: Coordinator> Runtime<C> {
             writers: Arc::default(),
             coordinator,
             services,
-            slots: RwLock::default(),
+            slots: ArcSwap::default(),
             next_token: AtomicU64::new(1),
             next_tick_ms: AtomicI64::new(i64::MAX),
             wake: Notify::new(),
@@ -276,12 +279,23 @@ impl<C: Coordinator> Runtime<C> {
     }
 
     pub(super) fn all(&self) -> Vec<Arc<Slot<C>>> {
-        self.slots.read().values().cloned().collect()
+        self.slots.load().values().cloned().collect()
     }
 
     /// Returns the coordinator shard of a partition of the internal topic, or NOT_COORDINATOR if this broker has none.
     pub(crate) fn slot(&self, index: i32) -> Result<Arc<Slot<C>>, ErrorCode> {
-        self.slots.read().get(&index).cloned().ok_or(ErrorCode::NOT_COORDINATOR)
+        self.slots.load().get(&index).cloned().ok_or(ErrorCode::NOT_COORDINATOR)
+    }
+
+    /// Sets or removes the shard of a partition, and returns the former one.
+    fn replace_slot(&self, index: i32, slot: Option<Arc<Slot<C>>>) -> Option<Arc<Slot<C>>> {
+        let before = self.slots.rcu(|slots| {
+            let mut slots = HashMap::clone(slots);
+            slots.remove(&index);
+            slots.extend(slot.clone().map(|slot| (index, slot)));
+            slots
+        });
+        before.get(&index).cloned()
     }
 
     /// The number of partitions of the coordinator's internal topic, or `None` if that topic does not exist.
@@ -381,9 +395,8 @@ impl<C: Coordinator> Runtime<C> {
 
     /// Unloads every shard, because the coordinator's internal topic no longer exists.
     pub(crate) fn unload_all(&self) {
-        let slots: Vec<_> = self.slots.write().drain().map(|(_, slot)| slot).collect();
-        for slot in slots {
-            self.unload(&slot, &mut slot.lock(), Load::GivenUp);
+        for slot in self.slots.swap(Arc::default()).values() {
+            self.unload(slot, &mut slot.lock(), Load::GivenUp);
         }
     }
 
@@ -401,15 +414,14 @@ impl<C: Coordinator> Runtime<C> {
         slot.wrote.notify_waiters();
         let step = self.coordinator.step(C::unload(&mut state.shard), slot.index());
         state.respond(step.replies);
-        state.waiting = HashMap::new();
+        state.waiting = HashMap::default();
         self.coordinator.settle();
         if next == Load::Wanted {
             self.to_load.notify_one();
         }
     }
 
-    /// Runs the coordinator shards whenever one of their deadlines is reached or their partition's high watermark has moved.
-    /// Never returns.
+    /// Runs the coordinator shards whenever one of their deadlines is reached. Never returns.
     pub(crate) async fn tick(&self) {
         let mut grace_end_ms = i64::MIN;
         loop {
@@ -417,14 +429,10 @@ impl<C: Coordinator> Runtime<C> {
             // While this loop visits the shards, make every new deadline wake this timer task again, because the loop may
             // already have passed that deadline's shard.
             self.next_tick_ms.store(i64::MAX, Ordering::SeqCst);
-            let (mut next_ms, mut watch) = (i64::MAX, Watch::default());
+            let mut next_ms = i64::MAX;
             for slot in self.all() {
                 let mut state = slot.lock();
                 self.time_out_appends(&slot, &mut state, now_ms);
-                if !state.uncommitted.is_empty() {
-                    watch.add(Arc::clone(&slot.partition));
-                    self.commit(&slot, &mut state, now_ms);
-                }
                 if C::next_deadline_ms(&state.shard).is_some_and(|due_ms| due_ms.max(grace_end_ms) <= now_ms)
                 {
                     let effects = self.coordinator.tick(&mut state.shard, now_ms);
@@ -438,7 +446,6 @@ impl<C: Coordinator> Runtime<C> {
             tokio::select! {
                 () = tokio::time::sleep(Duration::from_millis(rest_ms as u64)) => {}
                 () = self.wake.notified() => {}
-                () = watch.changed() => {}
             }
             let late_ms = self.now_ms() - began_ms - rest_ms;
             if late_ms > PAUSE_MS {

@@ -116,7 +116,7 @@ async fn responses_wait_for_the_high_watermark_and_a_shard_ends_with_its_leader_
         work: memory.clone(),
         receive: memory,
         image: Arc::new(ArcSwap::from_pointee(MetadataImage::empty())),
-        telemetry: Arc::new(Telemetry::new([])),
+        telemetry: Arc::new(Telemetry::new([], 1)),
         skips_corrupt_batches: false,
         free_memory: Arc::default(),
     };

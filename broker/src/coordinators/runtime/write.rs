@@ -1,14 +1,17 @@
 //! Carries out a shard's effects, and reports each append to the shard once it is committed.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use tokio::time::Instant;
 use weir_coordinator::{AppendId, Token};
 use weir_storage::AppendInfo;
 
-use super::{BatchKind, Coordinator, Runtime, Slot, SlotState};
-use crate::replica::COMMIT_TIMEOUT;
+use super::{BatchKind, Coordinator, MAX_SLEEP_MS, Runtime, Slot, SlotState};
+use crate::replica::{COMMIT_TIMEOUT, Watch};
+use crate::runtime::until;
 
 /// How long a request waits for an append while the ISR is below its minimum: Kafka's `offsets.commit.timeout.ms`.
 const BELOW_MIN_ISR_TIMEOUT: Duration = Duration::from_secs(5);
@@ -76,11 +79,31 @@ impl<C: Coordinator> Runtime<C> {
             appended_ms: now_ms,
             swept_ms: 0,
         });
-        self.wake.notify_one();
+        if !state.is_watched
+            && let Some((this, slot)) = self.this.upgrade().zip(slot.this.upgrade())
+        {
+            state.is_watched = true;
+            self.services.failure.watch("a coordinator's wait for replicas", this.await_commits(slot));
+        }
+    }
+
+    /// A shard's own task while it has uncommitted appends, so that shards respond in parallel.
+    async fn await_commits(self: Arc<Self>, slot: Arc<Slot<C>>) {
+        let mut watch = Watch::default();
+        watch.add(Arc::clone(&slot.partition));
+        let is_pending = || {
+            let state = &mut *slot.lock();
+            self.commit(&slot, state, self.now_ms());
+            state.is_watched = !state.uncommitted.is_empty();
+            state.is_watched
+        };
+        while is_pending() {
+            until(Instant::now() + Duration::from_millis(MAX_SLEEP_MS as u64), watch.changed()).await;
+        }
     }
 
     /// Tells the coordinator shard which of its appends are committed, because the high watermark has passed them.
-    pub(super) fn commit(&self, slot: &Slot<C>, state: &mut SlotState<C>, now_ms: i64) {
+    fn commit(&self, slot: &Slot<C>, state: &mut SlotState<C>, now_ms: i64) {
         while let Some(&Uncommitted { id, first_offset, last_offset, .. }) = state.uncommitted.front() {
             if !slot.partition.is_committed(last_offset, slot.epoch) {
                 return self.time_out_requests(slot, state, now_ms);

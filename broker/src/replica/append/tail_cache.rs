@@ -75,10 +75,16 @@ impl Ring {
 
     fn copy(&self, range: &FileRange, leader_epoch: i32, out: &mut Vec<u8>) -> usize {
         let (length, mut copied) = (range.length as usize, 0);
-        for entry in &self.entries {
-            if std::ptr::eq(entry.file.as_ptr(), Arc::as_ptr(&range.file))
-                && (entry.position, entry.leader_epoch) == (range.position + copied as u64, leader_epoch)
-            {
+        let follows = |entry: &Entry, copied| {
+            (entry.position, entry.leader_epoch) == (range.position + copied as u64, leader_epoch)
+                && std::ptr::eq(entry.file.as_ptr(), Arc::as_ptr(&range.file))
+        };
+        // A waiting consumer wants one of the newest batches.
+        let Some(first) = self.entries.iter().rposition(|entry| follows(entry, 0)) else { return 0 };
+        for entry in self.entries.range(first..) {
+            if copied == length {
+                break;
+            } else if follows(entry, copied) {
                 let count = entry.in_ring.len().min(length - copied);
                 out.extend_from_slice(&self.bytes[entry.in_ring.start..][..count]);
                 copied += count;

@@ -126,7 +126,7 @@ impl Fixture {
             sources: Sources {
                 remote: None,
                 topics: &self.topics,
-                telemetry: &Telemetry::new([]),
+                telemetry: &Telemetry::new([], 1),
                 files: &self.logs.shared().handles,
             },
             image: &ArcSwap::from_pointee(MetadataImage::empty()),

@@ -18,14 +18,14 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
-use parking_lot::Mutex;
+use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use weir_budget::{Budget, Holder, Lease};
 use weir_metadata::controller::{MutationQuota, quota_names};
 use weir_metadata::image::MetadataImage;
 use weir_metadata::properties::{BrokerConfig, Key, keys};
 use weir_net::ConnectionState;
 
-use self::rules::{ABSENT, DEFAULT, Names, Rule, Rules};
+use self::rules::{ABSENT, DEFAULT, Names, Rules};
 use crate::telemetry::Telemetry;
 use crate::telemetry::counter::Counter;
 use crate::telemetry::meter::{Meter, Sample, Windows};
@@ -75,14 +75,19 @@ pub(crate) struct Throttled {
 
 type MeterKey = (Kind, (u64, u64));
 
+/// Lock order: one shard, then the lease.
 #[derive(Debug)]
 struct Meters {
-    by_key: HashMap<MeterKey, Meter>,
-    /// The memory lease for the map of quota meters, `by_key`.
-    lease: Lease,
+    shards: [Shard; 32],
+    /// The memory of the meters in all shards.
+    lease: Mutex<Lease>,
     /// For each kind of quota, one meter shared by the clients for which no other meter can be allocated.
-    last_resort: [Meter; Kind::ALL.len()],
+    last_resort: Mutex<[Meter; Kind::ALL.len()]>,
 }
+
+#[derive(Debug, Default)]
+#[repr(align(64))]
+struct Shard(Mutex<HashMap<MeterKey, Meter>>);
 
 /// The quotas of a broker.
 #[derive(Debug)]
@@ -91,7 +96,7 @@ pub(crate) struct Quotas {
     is_active: AtomicBool,
     rules: ArcSwap<Rules>,
     names: Names,
-    meters: Mutex<Meters>,
+    meters: Meters,
     windows: Windows,
     mutation_windows: Windows,
     clock: Instant,
@@ -113,7 +118,11 @@ impl Quotas {
             is_active: AtomicBool::new(false),
             rules: ArcSwap::default(),
             names: Names::default(),
-            meters: Mutex::new(Meters { by_key: HashMap::new(), lease, last_resort: Default::default() }),
+            meters: Meters {
+                shards: Default::default(),
+                lease: Mutex::new(lease),
+                last_resort: Mutex::default(),
+            },
             windows: windows(keys::QUOTA_WINDOW_NUM, keys::QUOTA_WINDOW_SIZE_SECONDS),
             mutation_windows: windows(
                 keys::CONTROLLER_QUOTA_WINDOW_NUM,
@@ -227,7 +236,7 @@ impl Quotas {
     }
 
     pub(crate) fn meter_count(&self) -> usize {
-        self.meters.lock().by_key.len()
+        self.meters.shards.iter().map(|shard| shard.0.lock().len()).sum()
     }
 
     /// Frees the quota meters whose recorded usage has all expired.
@@ -236,10 +245,13 @@ impl Quotas {
     }
 
     fn expire_at(&self, now_ms: u64) {
-        let Meters { by_key, lease, .. } = &mut *self.meters.lock();
-        by_key.retain(|_, meter| meter.expires_ms > now_ms);
-        by_key.shrink_to_fit();
-        lease.shrink_to(by_key.len() as u64 * self.meter_bytes());
+        for Shard(meters) in &self.meters.shards {
+            let mut meters = meters.lock();
+            let expired = meters.extract_if(|_, meter| meter.expires_ms <= now_ms).count();
+            meters.shrink_to_fit();
+            let lease = &mut *self.meters.lease.lock();
+            lease.shrink_to(lease.bytes() - expired as u64 * self.meter_bytes());
+        }
     }
 
     fn now_ms(&self) -> u64 {
@@ -259,39 +271,36 @@ impl Quotas {
         measure: impl FnOnce(&mut Meter, f64, u64) -> R,
     ) -> Option<R> {
         let rule = self.rules.load().find(kind, client)?;
-        let mut meters = self.meters.lock();
+        let own = self.meter((kind, rule.meter), rule.is_per_client);
+        let is_shared = own.is_none();
+        let of_user =
+            || (rule.meter.1 != ABSENT).then(|| self.meter((kind, (rule.meter.0, DEFAULT)), false))?;
+        let last_resort = || MutexGuard::map(self.meters.last_resort.lock(), |it| &mut it[kind as usize]);
+        let mut meter = own.or_else(of_user).unwrap_or_else(last_resort);
         // Read the clock under the lock, so that no quota meter sees the time go back.
-        let now_ms = self.now_ms();
-        let key = self.place(&mut meters, kind, rule);
-        let meter = match key {
-            Some(key) => meters.by_key.entry(key).or_default(),
-            None => &mut meters.last_resort[kind as usize],
-        };
-        let result = measure(meter, rule.per_second, now_ms);
-        drop(meters);
-        if key != Some((kind, rule.meter)) {
+        let result = measure(&mut meter, rule.per_second, self.now_ms());
+        drop(meter);
+        if is_shared {
             let what = format_args!("no memory for more {} meters: new clients share one quota", kind.key());
             self.telemetry.state_refused(keys::MEMORY_BUDGET_BYTES.name, &what);
         }
         Some(result)
     }
 
-    /// Chooses the quota meter for a client and returns its key: the matching rule's own meter, or else the one that the
-    /// user's other clients share. If the meter does not exist yet, its memory is leased here.
-    fn place(&self, meters: &mut Meters, kind: Kind, rule: Rule) -> Option<MeterKey> {
-        let (own, bytes) = ((kind, rule.meter), self.meter_bytes());
-        if meters.by_key.contains_key(&own) {
-            return Some(own);
-        }
-        let is_crowded =
-            rule.is_per_client && meters.lease.bytes() + bytes > meters.lease.budget().limit() / 4;
-        if !is_crowded && meters.lease.try_grow(bytes).is_ok() {
-            return Some(own);
-        }
-        let shared = (kind, (rule.meter.0, DEFAULT));
-        let is_placed = rule.meter.1 != ABSENT
-            && (meters.by_key.contains_key(&shared) || meters.lease.try_grow(bytes).is_ok());
-        is_placed.then_some(shared)
+    /// Locks a meter. Returns `None` if it does not exist, and there is no memory to create it.
+    fn meter(&self, key: MeterKey, is_per_client: bool) -> Option<MappedMutexGuard<'_, Meter>> {
+        let (Meters { shards, lease, .. }, (_, (user, id))) = (&self.meters, key);
+        // The two names are hashes already.
+        let shard = shards[(user ^ id.rotate_left(8)) as usize % shards.len()].0.lock();
+        let is_admitted = || {
+            let (mut lease, bytes) = (lease.lock(), self.meter_bytes());
+            let is_crowded = is_per_client && lease.bytes() + bytes > lease.budget().limit() / 4;
+            !is_crowded && lease.try_grow(bytes).is_ok()
+        };
+        MutexGuard::try_map(shard, |meters| {
+            (meters.contains_key(&key) || is_admitted()).then(|| meters.entry(key).or_default())
+        })
+        .ok()
     }
 
     /// Rounds a throttle time to a value that a response can hold, and adds it to the throttling metrics.

@@ -24,7 +24,7 @@ fn quotas_with(budget: &Budget, kind: Kind, values: &[(Entity<'_>, f64)]) -> Arc
         let record = ClientQuotaRecord { entity: entity.collect(), key, value: *value, ..Default::default() };
         image.apply(&record.into(), 0).unwrap();
     }
-    let quotas = Quotas::new(&config, budget, &Arc::new(Telemetry::new([])));
+    let quotas = Quotas::new(&config, budget, &Arc::new(Telemetry::new([], 1)));
     quotas.follow(&image);
     quotas
 }

@@ -42,6 +42,10 @@ fn counts(traffic: &Traffic) -> [u64; 5] {
     [bytes_in.get(), bytes_out.get(), produces.get(), fetches.get(), messages_in.get()]
 }
 
+fn total_counts(broker: &Broker) -> [u64; 5] {
+    std::array::from_fn(|index| broker.telemetry.metrics.traffic.sum(|it| counts(it)[index]))
+}
+
 fn replicated_bytes(broker: &Broker) -> [u64; 2] {
     let replication = &broker.telemetry.metrics.replication;
     [replication.bytes_in.get(), replication.bytes_out.get()]
@@ -73,7 +77,7 @@ impl Load {
             measured_at: Instant::now(),
             window,
             cpu_seconds: cpu::used_seconds(),
-            traffic: counts(&broker.telemetry.metrics.traffic).map(Meter::starting_at),
+            traffic: total_counts(broker).map(Meter::starting_at),
             replication: replicated_bytes(broker).map(Meter::starting_at),
             requests: record::REQUESTS
                 .map(|it| (meter(request_times(broker, it.name)[1]), Default::default())),
@@ -139,7 +143,7 @@ impl Load {
         ];
         let types = record::BROKER_TRAFFIC.into_iter().chain(record::REPLICATION);
         let meters = self.traffic.iter_mut().chain(&mut self.replication);
-        let counted = counts(&metrics.traffic).into_iter().chain(replicated_bytes(broker));
+        let counted = total_counts(broker).into_iter().chain(replicated_bytes(broker));
         values.extend(
             types.zip(meters.zip(counted).map(|(meter, count)| meter.update(count, elapsed, window))),
         );

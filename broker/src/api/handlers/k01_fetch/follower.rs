@@ -19,6 +19,7 @@ use crate::replica::fetch_sessions::{AGENDA_BYTES, Context};
 use crate::replica::leader::Urgency;
 use crate::replica::leader::fetch::{FIRST_RESULTS, FollowerFetch, Leaders};
 use crate::replica::read::FetchParams;
+use crate::runtime;
 
 /// The memory for the future of [`serve`], and for the temporary session of a follower fetch that has no fetch session,
 /// excluding its partitions.
@@ -114,7 +115,7 @@ pub(super) async fn serve(
         };
         let _waiting = broker.telemetry.metrics.waiting_fetch();
         // The follower's fetch checks its partitions for records once more, even if the wait has timed out.
-        let _ = tokio::time::timeout_at(until.into(), inbox.wait(awaited)).await;
+        runtime::until(until, inbox.wait(awaited)).await;
         request.connection.waited(now);
         now = Instant::now();
     }

@@ -56,6 +56,8 @@ struct Encoder<'a> {
     bytes: Vec<u8>,
     /// The file ranges of the fetched records, each with the position in the encoded headers at which it is inserted.
     files: Vec<(usize, RecordSource)>,
+    /// The number of partitions with records, which `files` cannot exceed.
+    ranges: usize,
     /// How many more bytes of records may be copied into the response buffer instead of being sent from their files.
     copy_bytes: u64,
     tails: &'a TailCache,
@@ -117,7 +119,8 @@ impl FetchPlan {
             params,
             flexible: ApiKey::Fetch.is_flexible(params.version),
             bytes: spare.unwrap_or_else(|| Vec::with_capacity(size)),
-            files: Vec::with_capacity(ranges),
+            files: Vec::new(),
+            ranges,
             copy_bytes,
             tails,
             image,
@@ -137,13 +140,13 @@ impl FetchPlan {
         let file_bytes: u64 = files.iter().map(|(_, records)| records.size_bytes()).sum();
         let frame_bytes = (bytes.len() - 4 + file_bytes as usize) as i32;
         bytes[..4].copy_from_slice(&frame_bytes.to_be_bytes());
-        let FetchPlan { results, mut lease, .. } = self;
-        drop((results, endpoints));
-        lease.shrink_to(
-            (RESPONSE_BYTES + bytes.capacity() + files.capacity() * size_of::<(usize, RecordSource)>())
-                as u64,
-        );
-        Ok(Response::with_files(bytes, files, (Some(lease), sending.holding), first_error))
+        let needed =
+            RESPONSE_BYTES + bytes.capacity() + files.capacity() * size_of::<(usize, RecordSource)>();
+        let surplus = self.lease.bytes().saturating_sub(needed as u64);
+        let mut response =
+            Response::with_files(bytes, files, (Some(self.lease), sending.holding), first_error);
+        response.surplus_bytes = surplus.try_into().unwrap_or(u32::MAX);
+        Ok(response)
     }
 
     /// Leases memory for copying small file ranges of records into the response buffer, and returns their total size.
@@ -254,7 +257,11 @@ impl Encoder<'_> {
                 bytes.resize(start + range.length as usize - copied, 0);
                 read_exact_at(range, &mut bytes[start..], copied as u64)?;
             }
-            records => self.files.extend(records.map(|records| (bytes.len(), records))),
+            Some(records) => {
+                self.files.reserve_exact(self.ranges - self.files.len());
+                self.files.push((bytes.len(), records));
+            }
+            None => {}
         }
         let leader = self.image.as_ref().and_then(|image| current_leader(image, result));
         if let Some(EpochEnd { epoch, end_offset }) = result.diverging {
