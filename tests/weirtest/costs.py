@@ -50,6 +50,13 @@ def counting_prefix(test) -> list[str]:
     return preloaded(test, COUNTED_COPIES, "copies")
 
 
+def settle(statuses: Callable[[], list[str]]) -> None:
+    """Waits until no thread has run between two looks at the status files of all of them."""
+    def look() -> list[tuple[str, ...]]:
+        return [tuple(re.findall(r"(?:State|ctxt_switches):\t(\w+)", it)) for it in statuses()]
+    wait_until(lambda: (first := look()) == look() and all(it[0] == "S" for it in first), "the broker is idle", pause=0.001)
+
+
 class Meter:
     """Observes one broker from outside, until the test ends."""
 
@@ -80,10 +87,7 @@ class Meter:
             return self._threads()
 
     def settle(self) -> None:
-        """Waits until no thread has run between two looks at all of them."""
-        def look() -> list[tuple[str, ...]]:
-            return [tuple(re.findall(r"(?:State|ctxt_switches):\t(\w+)", it)) for it in self._threads()]
-        wait_until(lambda: (first := look()) == look() and all(it[0] == "S" for it in first), "the broker is idle", pause=0.001)
+        settle(self._threads)
 
     def read(self) -> collections.Counter:
         """The counts since this meter was made."""
