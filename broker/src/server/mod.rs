@@ -42,6 +42,7 @@ mod recovery;
 mod references;
 mod refusal;
 mod release;
+mod sole_voter;
 mod source;
 mod standalone;
 mod startup;
@@ -75,6 +76,7 @@ pub use self::descriptors::raise_descriptor_limit;
 pub use self::error::ServerError;
 pub use self::java_providers::{is_provider_misconfigured, query_java_providers};
 pub use self::offline::alter_scram_credentials_offline;
+pub use self::sole_voter::SoleVoter;
 pub use self::tiering::check_remote_store;
 
 /// Longest wait for connections to end at shutdown.

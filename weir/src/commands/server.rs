@@ -2,15 +2,16 @@
 
 use std::collections::BTreeSet;
 use std::io::Write;
+use std::os::unix::process::CommandExt;
 use std::pin::pin;
-use std::process::ExitCode;
+use std::process::{Command, ExitCode};
 use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
 use tokio::runtime::Runtime;
 use tokio::sync::{Notify, oneshot};
-use weir_broker::{Server, ServerError};
+use weir_broker::{Server, ServerError, SoleVoter};
 use weir_metadata::properties::{BrokerConfig, Note, NoteLevel, PropertySet, keys};
 
 use super::server_signals::{HangUp, Request, Signals};
@@ -35,6 +36,9 @@ pub(crate) struct Arguments {
     /// Shut down when the parent process exits
     #[arg(long, hide = true)]
     end_with_parent: bool,
+    /// Turn a standalone server into a combined node if other brokers need it as their controller
+    #[arg(long, hide = true)]
+    controller_on_demand: bool,
 }
 
 /// Runs the server until it is told to stop.
@@ -75,6 +79,10 @@ fn serve(arguments: &Arguments, logger: Logger, hang_up: HangUp, notifier: &Noti
             "this is a quick build for trying weir; `cargo install --locked --path weir` builds the optimized one"
         );
     }
+    let voter = SoleVoter::of(&loaded.config).filter(|_| arguments.controller_on_demand);
+    if voter.as_ref().is_some_and(SoleVoter::has_other_brokers) {
+        return Err(restart_with_controller());
+    }
     log_notes(environment.iter().chain(&loaded.notes));
     weir_broker::log_panics();
     let settings =
@@ -85,8 +93,16 @@ fn serve(arguments: &Arguments, logger: Logger, hang_up: HangUp, notifier: &Noti
         .map_err(|error| Failure::transient(format!("cannot install signal handlers: {error}")))?;
     loop {
         let budget_bytes = config.memory_budget_bytes();
-        match runtime.block_on(start_and_serve(&config, can_grow, signals, &settings, notifier)) {
+        match runtime.block_on(start_and_serve(
+            &config,
+            can_grow,
+            voter.as_ref(),
+            signals,
+            &settings,
+            notifier,
+        )) {
             Ok(Ended::BudgetTooSmall(kept)) => signals = kept,
+            Ok(Ended::NeedsController) => return Err(restart_with_controller()),
             ended => {
                 // Dropping the runtime waits for its blocking threads.
                 weir_jvm::cancel_provider_queries();
@@ -97,6 +113,15 @@ fn serve(arguments: &Arguments, logger: Logger, hang_up: HangUp, notifier: &Noti
         // Each attempt has a larger budget, and that of the last one cannot grow.
         (config, can_grow, runtime) = plan(&loaded.config, arguments.container_limit, budget_bytes + 1)?;
     }
+}
+
+/// Replaces this process with a combined node. It returns only if that fails.
+fn restart_with_controller() -> Failure {
+    let setting = format!("{}=true", keys::KAFKA_CONTROLLER_ENABLE.name);
+    tracing::info!("other brokers need this node as their controller; starting again with {setting}");
+    let mut command = Command::new(std::env::current_exe().unwrap_or_else(|_| "weir".into()));
+    let error = command.arg0("weir").args(std::env::args_os().skip(1)).args(["--override", &setting]).exec();
+    Failure::transient(format!("cannot start again: {error}"))
 }
 
 fn log_notes<'a>(notes: impl Iterator<Item = &'a Note>) {
@@ -140,11 +165,14 @@ enum Ended {
     Stopped,
     /// Startup needs a larger default budget. The next attempt takes over the signals, so that none is lost.
     BudgetTooSmall(Signals),
+    /// Another broker has asked for this node's controller.
+    NeedsController,
 }
 
 async fn start_and_serve(
     config: &BrokerConfig,
     can_grow: bool,
+    voter: Option<&SoleVoter<'_>>,
     signals: Signals,
     settings: &Arc<Settings>,
     notifier: &Notifier,
@@ -171,7 +199,7 @@ async fn start_and_serve(
         }
     };
     drop(started);
-    let (signals, early) =
+    let (mut signals, early) =
         watch.await.map_err(|error| Failure::transient(format!("cannot watch for signals: {error}")))?;
     let Some(server) = server else {
         return Ok(if early.is_some() { Ended::Stopped } else { Ended::BudgetTooSmall(signals) });
@@ -180,20 +208,32 @@ async fn start_and_serve(
         match early {
             Some(name) => name,
             None if server.has_begun_serving() => {
-                serve_until_signal(&server, signals, settings, notifier).await
+                serve_until_signal(&server, &mut signals, settings, notifier).await
             }
             None => std::future::pending().await,
         }
     };
+    let mut needs_controller = false;
     let failed = tokio::select! {
         name = signal => {
             tracing::info!(signal = name, "stopping");
+            None
+        }
+        Some(peer) = async { voter?.wait_for_broker().await } => {
+            tracing::info!(%peer, "stopping, because a broker has connected to the controller's listener");
+            needs_controller = true;
             None
         }
         part = server.failed() => Some(part),
     };
     notifier.stopping();
     server.stop().await.map_err(|error| Failure::transient(error.to_string()))?;
+    // The next process would not see a signal that has arrived during the shutdown.
+    if needs_controller
+        && !matches!(tokio::time::timeout(Duration::ZERO, signals.next()).await, Ok(Request::Stop(_)))
+    {
+        return Ok(Ended::NeedsController);
+    }
     failed.map_or(Ok(Ended::Stopped), |part| {
         Err(Failure::transient(format!("{part} has failed; restart the server")))
     })
@@ -236,7 +276,7 @@ async fn watch_startup(
 /// Reports that the server is ready, and reloads on request. Returns the name of the signal that stops the server.
 async fn serve_until_signal(
     server: &Server,
-    mut signals: Signals,
+    signals: &mut Signals,
     settings: &Arc<Settings>,
     notifier: &Notifier,
 ) -> &'static str {

@@ -280,14 +280,18 @@ fn check_controller(config: &BrokerConfig, image: &MetadataImage, report: &mut R
     }
 }
 
-/// Checks that the node is alone in its cluster, because a standalone server opens no controller listener and replicates
-/// nothing.
-fn check_alone(config: &BrokerConfig, image: &MetadataImage, report: &mut Report) {
+/// The other brokers that are active or have replicas.
+pub(super) fn other_brokers(config: &BrokerConfig, image: &MetadataImage) -> BTreeSet<i32> {
     let replicas =
         image.topics().iter().flat_map(|topic| topic.partitions()).flat_map(|it| it.replicas.iter());
     let active = image.cluster().brokers().keys().filter(|id| image.cluster().is_active(**id));
-    let others: BTreeSet<i32> =
-        replicas.chain(active).copied().filter(|id| *id != config.node_id()).collect();
+    replicas.chain(active).copied().filter(|id| *id != config.node_id()).collect()
+}
+
+/// Checks that the node is alone in its cluster, because a standalone server opens no controller listener and replicates
+/// nothing.
+fn check_alone(config: &BrokerConfig, image: &MetadataImage, report: &mut Report) {
+    let others = other_brokers(config, image);
     if !others.is_empty() {
         let text = format!(
             "this node is the controller of other brokers ({}), and a standalone server cannot be; set \
