@@ -86,7 +86,7 @@ fn start(mut container: Container, options: &[String]) -> Result<(), String> {
         command.arg(dir).args(settings.map(|it| container.setting(it).unwrap_or_default()));
     } else {
         command = Command::new(std::env::current_exe().unwrap_or_else(|_| "weir".into()));
-        command.arg0("weir").arg("server");
+        command.arg0("weir").arg("server").args(container.has_kafka.then_some("--controller-on-demand"));
         if let Some(bytes) = container.merged_file()? {
             command.arg(write_private(&bytes).map_err(cannot_write)?.join("server.properties"));
         }

@@ -1,12 +1,13 @@
 //! Bitnami's variables that are not properties: users, certificates, and values from files and commands.
 //!
 //! The source is its `libkafka.sh`. A property that the user sets takes precedence. Bitnami's default passwords are public, so
-//! they do not apply.
+//! a node that would need one exits.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use super::Container;
+use super::files::BITNAMI_NAMES;
+use super::{BITNAMI_PREFIX, Container};
 
 /// The variables whose value may be in the file that `NAME_FILE` names.
 const FROM_FILES: [&str; 15] = [
@@ -30,6 +31,15 @@ const FROM_COMMANDS: [(&str, &str); 2] = [
     ("KAFKA_NODE_ID_COMMAND", "node.id"),
     ("KAFKA_CONTROLLER_QUORUM_VOTERS_COMMAND", "controller.quorum.voters"),
 ];
+/// Bitnami starts from Kafka's example file, which sets these to 1.
+const REPLICATION: [&str; 5] = [
+    "offsets.topic.replication.factor",
+    "transaction.state.log.replication.factor",
+    "transaction.state.log.min.isr",
+    "share.coordinator.state.topic.replication.factor",
+    "share.coordinator.state.topic.min.isr",
+];
+const JAAS_OPTION: &str = "-Djava.security.auth.login.config=";
 
 /// A user's name and password.
 type Account = (String, String);
@@ -41,6 +51,24 @@ pub(super) fn config_dirs(container: &Container) -> [String; 2] {
         "/opt/bitnami/kafka/config",
     ]
     .map(str::to_owned)
+}
+
+/// Whether the container was set up for Bitnami's image.
+pub(super) fn is_meant(container: &Container) -> bool {
+    container.select(|name, _| name.starts_with(BITNAMI_PREFIX)).next().is_some()
+        || container.variable("ALLOW_PLAINTEXT_LISTENER").is_some()
+        || container.file_path().is_some_and(|it| it.starts_with(&config_dirs(container)[0]))
+}
+
+/// Makes the mounted files appear where Bitnami copies them, because properties and commands name the copies.
+pub(super) fn link_mounted_files(container: &Container) {
+    let [mounted, copies] = config_dirs(container);
+    for entry in std::fs::read_dir(mounted).into_iter().flatten().flatten() {
+        if !BITNAMI_NAMES.iter().any(|it| Path::new(it).starts_with(entry.file_name())) {
+            // Under a read-only root, whatever needs the file reports that it is missing.
+            let _ = std::os::unix::fs::symlink(entry.path(), Path::new(&copies).join(entry.file_name()));
+        }
+    }
 }
 
 pub(super) fn read_variable_files(container: &mut Container) -> Result<(), String> {
@@ -64,6 +92,15 @@ pub(super) fn translate(container: &mut Container) -> Result<(), String> {
                 .filter(|it| it.status.success())
                 .ok_or_else(|| format!("the command in {name} has failed"))?;
             container.set_default(property, String::from_utf8_lossy(&output.stdout).trim());
+        }
+    }
+    // With Kafka's default of 3, a smaller cluster would have no groups. One that tolerates a failure keeps that default.
+    let quorum = container
+        .setting("controller.quorum.voters")
+        .or(container.setting("controller.quorum.bootstrap.servers"));
+    if is_meant(container) && quorum.is_some_and(|it| words(it).len() < 3) {
+        for property in REPLICATION {
+            container.set_default(property, "1");
         }
     }
     tls(container)?;
@@ -106,10 +143,13 @@ fn tls(container: &mut Container) -> Result<(), String> {
         .settings
         .iter()
         .any(|(name, _)| name.ends_with("ssl.keystore.location") || name.ends_with("ssl.keystore.key"));
-    if has_key || find("keystore.jks").or_else(|_| find("keystore.pem")).is_err() {
+    let has_trust = container.variable("KAFKA_TLS_TRUSTSTORE_FILE").is_some()
+        || find("truststore.jks").or_else(|_| find("truststore.pem")).is_ok();
+    if has_key && !has_trust || find("keystore.jks").or_else(|_| find("keystore.pem")).is_err() {
         return Ok(());
     }
-    let kind = container.take("KAFKA_TLS_TYPE").unwrap_or_else(|| "JKS".to_owned()).to_uppercase();
+    let found = if find("keystore.jks").is_ok() { "JKS" } else { "PEM" };
+    let kind = container.take("KAFKA_TLS_TYPE").unwrap_or_else(|| found.to_owned()).to_uppercase();
     let trusted = container.take("KAFKA_TLS_TRUSTSTORE_FILE");
     let password = container.take("KAFKA_CERTIFICATE_PASSWORD");
     let read =
@@ -121,6 +161,7 @@ fn tls(container: &mut Container) -> Result<(), String> {
             ("ssl.truststore.password", password.clone()),
         ]
         .to_vec(),
+        "PEM" if has_key => Vec::new(),
         "PEM" => [
             ("ssl.keystore.key", Some(read(find("keystore.key")?)?)),
             ("ssl.keystore.certificate.chain", Some(read(find("keystore.pem")?)?)),
@@ -134,7 +175,9 @@ fn tls(container: &mut Container) -> Result<(), String> {
             container.set_default(property, &value);
         }
     }
-    container.set_default("ssl.truststore.location", &trusted);
+    if container.setting("ssl.truststore.certificates").is_none() {
+        container.set_default("ssl.truststore.location", &trusted);
+    }
     container.set_default("ssl.keystore.type", &kind);
     container.set_default("ssl.truststore.type", &kind);
     container.set_default("ssl.client.auth", "required");
@@ -162,52 +205,91 @@ fn words(text: &str) -> Vec<String> {
     text.split([',', ';', ' ']).filter(|it| !it.is_empty()).map(str::to_owned).collect()
 }
 
+/// Whether a JAAS file applies. Compose files still name the one that older images of Bitnami wrote, so that option is dropped.
+fn settle_jaas_file(container: &mut Container) -> bool {
+    let generated = format!("{}/kafka_jaas.conf", config_dirs(container)[1]);
+    if !Path::new(&generated).exists()
+        && let Some(options) = container.take("KAFKA_OPTS")
+    {
+        let kept: Vec<_> =
+            options.split(' ').filter(|it| it.strip_prefix(JAAS_OPTION) != Some(&generated)).collect();
+        container.variables.insert("KAFKA_OPTS".into(), kept.join(" ").into());
+    }
+    container.setting("sasl.jaas.config.file").is_some()
+        || container.variables.values().any(|it| it.to_string_lossy().contains(JAAS_OPTION))
+}
+
 fn sasl(container: &mut Container) -> Result<(), String> {
-    let listeners = listeners(container, "SASL");
-    let has_jaas_file = container.setting("sasl.jaas.config.file").is_some()
-        || container.variable("KAFKA_OPTS").is_some_and(|it| it.contains("java.security.auth.login.config"));
-    if listeners.is_empty() || has_jaas_file {
+    let mut listeners = listeners(container, "SASL");
+    let list = |container: &Container, property: &str, default: &str| {
+        words(&container.setting(property).unwrap_or(default).to_lowercase())
+    };
+    let for_controllers = list(container, "controller.listener.names", "CONTROLLER");
+    let bound = list(container, "listeners", container.setting("advertised.listeners").unwrap_or_default());
+    listeners.retain(|name| {
+        for_controllers.contains(name) || bound.iter().any(|it| it.starts_with(&format!("{name}:")))
+    });
+    if listeners.is_empty() {
         return Ok(());
     }
+    let has_file = settle_jaas_file(container);
     let clients = clients(container)?;
     let broker = account(container, "KAFKA_INTER_BROKER", "user");
     let controller = account(container, "KAFKA_CONTROLLER", "controller_user");
-    if clients.is_empty() && broker.is_none() && controller.is_none() {
+    if clients.is_empty() && broker.is_none() && controller.is_none() && (has_file || !is_meant(container)) {
         return Ok(());
     }
-    container.set_default("sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512");
-    let list =
-        |property: &str, default: &str| words(&container.setting(property).unwrap_or(default).to_lowercase());
-    let (for_controllers, for_brokers) = (
-        list("controller.listener.names", "CONTROLLER"),
-        list(
-            "inter.broker.listener.name",
-            container.setting("security.inter.broker.protocol").unwrap_or("INTERNAL"),
-        ),
-    );
-    let (enabled, of_controllers) =
-        (list("sasl.enabled.mechanisms", ""), list("sasl.mechanism.controller.protocol", "PLAIN"));
+    // A Kerberos module relies on Kafka's default.
+    if !container.settings.iter().any(|(name, _)| name.ends_with(".gssapi.sasl.jaas.config")) {
+        container.set_default("sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512");
+    }
+    let by_protocol = container.setting("security.inter.broker.protocol").unwrap_or("INTERNAL");
+    let for_brokers = list(container, "inter.broker.listener.name", by_protocol);
+    let is_in_cluster = matches!(container.setting("process.roles"), Some("broker" | "controller"))
+        || weir_metadata::properties::combined::is_combined(&container.settings);
     for name in listeners {
-        let (mechanisms, own, others, variable) = if for_controllers.contains(&name) {
-            container.set_default(
-                &format!("listener.name.{name}.sasl.enabled.mechanisms"),
-                &of_controllers.join(",").to_uppercase(),
-            );
-            (&of_controllers, controller.as_ref(), &[][..], Some("KAFKA_CONTROLLER_PASSWORD"))
+        let enabled = format!("listener.name.{name}.sasl.enabled.mechanisms");
+        // `login` has the mechanism with which the nodes log in on this listener.
+        let (login, own, others, variable) = if for_controllers.contains(&name) {
+            let login = list(container, "sasl.mechanism.controller.protocol", "PLAIN");
+            container.set_default(&enabled, &login.join(",").to_uppercase());
+            (login, controller.as_ref(), &[][..], "KAFKA_CONTROLLER_PASSWORD")
         } else if for_brokers.contains(&name) {
-            (&enabled, broker.as_ref(), &clients[..], Some("KAFKA_INTER_BROKER_PASSWORD"))
+            let login = list(container, "sasl.mechanism.inter.broker.protocol", "");
+            (login, broker.as_ref(), &clients[..], "KAFKA_INTER_BROKER_PASSWORD")
         } else {
-            (&enabled, None, &clients[..], None)
+            (Vec::new(), None, &clients[..], "KAFKA_CLIENT_PASSWORDS")
         };
-        if let Some(variable) = variable.filter(|_| own.is_none()) {
-            container
-                .warnings
-                .push(format!("Bitnami's default password does not apply; in a cluster, set {variable}"));
-        }
-        for mechanism in mechanisms {
-            if let Some(module) = login_module(mechanism, own, others) {
-                container.set_default(&format!("listener.name.{name}.{mechanism}.sasl.jaas.config"), &module);
+        for mechanism in
+            list(container, &enabled, container.setting("sasl.enabled.mechanisms").unwrap_or_default())
+        {
+            let property = format!("listener.name.{name}.{mechanism}.sasl.jaas.config");
+            let Some(module) = login_module(&mechanism, own, others) else { continue };
+            let (is_plain, logs_in) = (mechanism == "plain", is_in_cluster && login.contains(&mechanism));
+            // Bitnami stores the SCRAM users of its variables even if there is a file.
+            if container.setting(&property).is_some() || has_file && (is_plain || logs_in && own.is_none()) {
+                continue;
             }
+            let refusal = |variable: &str| {
+                let listener = name.to_uppercase();
+                format!(
+                    "the listener {listener} would need Bitnami's default password, which is public; set {variable}"
+                )
+            };
+            if logs_in && own.is_none() {
+                return Err(refusal(variable));
+            }
+            if others.is_empty() && !has_file && !for_controllers.contains(&name) {
+                // SCRAM may have stored users, and the listener of the nodes may have no clients.
+                if is_plain && own.is_none() || container.variable("KAFKA_CLIENT_USERS").is_some() {
+                    return Err(refusal("KAFKA_CLIENT_PASSWORDS"));
+                }
+                container
+                    .warnings
+                    .push(format!("for the user `user`, {}", refusal("KAFKA_CLIENT_PASSWORDS")));
+                container.warnings.dedup();
+            }
+            container.set(&property, &module);
         }
     }
     Ok(())

@@ -1,7 +1,10 @@
 //! Chooses the log directory of a container, so that its data stays where this image or another Kafka image has put it.
 
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use rustix::fs::{Access, access};
+use rustix::io::Errno;
 use weir_storage::MetaProperties;
 use weir_storage::log_dir::META_PROPERTIES;
 
@@ -21,6 +24,19 @@ pub(super) fn cluster_id(dirs: &str) -> Option<String> {
     paths.find_map(|path| Some(MetaProperties::parse(&std::fs::read(&path).ok()?, &path).ok()?.cluster_id))
 }
 
+/// Refuses the data of another user, such as Bitnami's 1001. The directory itself may belong to root, so its owner says nothing.
+pub(super) fn check_owner(dirs: &str) -> Result<(), String> {
+    let (dir, user) = (dirs.split(',').next().unwrap_or(dirs).trim(), rustix::process::geteuid().as_raw());
+    let log = Path::new(dir).join("__cluster_metadata-0");
+    match log.metadata().map(|it| it.uid()) {
+        Ok(owner) if owner != user && access(&log, Access::WRITE_OK) == Err(Errno::ACCESS) => Err(format!(
+            "the data in {dir} belongs to user {owner}, and user {user} cannot write it; run the container with --user \
+             {owner} (user: \"{owner}\" in Compose)"
+        )),
+        _ => Ok(()),
+    }
+}
+
 /// Returns the log directories, and sets them if the server would choose others.
 pub(super) fn choose(container: &mut Container) -> Result<String, String> {
     let own = std::env::current_dir().unwrap_or_default().join("weir-data").display().to_string();
@@ -32,6 +48,17 @@ pub(super) fn choose(container: &mut Container) -> Result<String, String> {
         }
         return Ok(dir);
     };
+    // Confluent's and Bitnami's images have a default for log.dirs, which takes precedence over log.dir.
+    let [_, _, defaults @ ..] = IMAGE_DIRS;
+    if container.setting("log.dirs").is_none()
+        && !is_formatted(&dirs)
+        && !is_formatted(&own)
+        && let Some(found) = defaults.into_iter().find(|it| is_formatted(it))
+    {
+        return Err(format!(
+            "{found} holds a node's data, but log.dir is {dirs}; set KAFKA_LOG_DIRS to the one that this node must use"
+        ));
+    }
     let is_given = environment::written_as(&container.overrides, "log.dirs").is_some()
         || !environment::log_dirs(container.select(|_, _| true)).is_empty();
     // Earlier images of weir did not read every mounted file.

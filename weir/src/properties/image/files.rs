@@ -30,7 +30,15 @@ const STEPS: [&str; 4] = [
     "/opt/bitnami/scripts/kafka/setup.sh",
     "/opt/bitnami/scripts/libkafka.sh",
 ];
-const BITNAMI_NAMES: [&str; 4] =
+/// Many Compose files edit these steps, mostly to format the storage, which weir does anyway.
+const EDITED_STEPS: [&str; 2] = ["/etc/confluent/docker/configure", "/etc/confluent/docker/ensure"];
+/// The words of an edit that has another effect, each with the remedy.
+const EDITS: [(&str, &str); 3] = [
+    ("--add-scram", "add weir_user_NAME=\"PASSWORD\" to the listener's ScramLoginModule instead"),
+    ("export KAFKA_", "set that variable before the start script instead"),
+    (">>", "set properties with KAFKA_* variables instead"),
+];
+pub(super) const BITNAMI_NAMES: [&str; 4] =
     ["server.properties", "kraft/server.properties", "server.properties.original", "kafka_jaas.conf"];
 /// The variables that the guide and weir's messages tell users to add. They apply beside any file.
 const ADDED_FOR_WEIR: [&str; 5] = [
@@ -124,7 +132,7 @@ fn replace_variables(
 }
 
 /// Fails unless each of the user's files is read, or is replaced by another file as in the original image.
-pub(super) fn refuse_unread(container: &mut Container) -> Result<(), String> {
+pub(super) fn refuse_unread(container: &Container) -> Result<(), String> {
     let mounts = volumes::mounted();
     let is_mounted = |path: &str| mounts.iter().any(|it| it == path);
     let mut paths: Vec<_> = [SHARED, FALLBACK].into_iter().chain(NEVER_READ).map(str::to_owned).collect();
@@ -158,7 +166,16 @@ pub(super) fn refuse_unread(container: &mut Container) -> Result<(), String> {
         };
         return Err(format!("{path} would be ignored; {remedy}"));
     }
-    let scripts = fs::read_dir("/docker-entrypoint-initdb.d").into_iter().flatten().flatten();
-    container.warnings.extend(scripts.map(|it| format!("this image does not run {}", it.path().display())));
+    for path in EDITED_STEPS.into_iter().filter(|_| !is_mounted("/etc/confluent/docker/run")) {
+        let text = String::from_utf8_lossy(&content(path)?.unwrap_or_default()).into_owned();
+        let mut code = text.lines().filter(|it| !it.trim_start().starts_with('#'));
+        if let Some((word, remedy)) =
+            code.find_map(|line| EDITS.into_iter().find(|(word, _)| line.contains(word)))
+        {
+            return Err(format!(
+                "this image does not run {path}, so its line with `{word}` would be ignored; {remedy}"
+            ));
+        }
+    }
     Ok(())
 }

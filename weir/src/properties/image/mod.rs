@@ -5,6 +5,7 @@
 mod bitnami;
 mod data;
 mod files;
+mod init_scripts;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -21,7 +22,7 @@ const DEFAULT_CLUSTER_ID: &str = "5L6g3nShT-eMCtK--X86sw";
 #[derive(Default)]
 pub(crate) struct Container {
     /// Whether the image has Kafka and stands in for Kafka's images, which includes reading their files.
-    has_kafka: bool,
+    pub(crate) has_kafka: bool,
     variables: BTreeMap<OsString, OsString>,
     /// The mounted properties file, with its content.
     file: Option<(PathBuf, Vec<u8>)>,
@@ -59,6 +60,12 @@ impl Container {
             self.open_listeners();
         }
         let dirs = data::choose(self)?;
+        data::check_owner(self.setting("metadata.log.dir").unwrap_or(&dirs))?;
+        if self.has_kafka {
+            bitnami::link_mounted_files(self);
+        }
+        // A script may write a configuration file.
+        init_scripts::run(self, files::refuse_unread)?;
         // A broker learns the id from its controllers, and a formatted node has one.
         let stored_id =
             data::cluster_id(&dirs).or_else(|| data::cluster_id(self.setting("metadata.log.dir")?));
