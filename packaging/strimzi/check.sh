@@ -11,4 +11,6 @@ source /opt/weir/settings.sh
 refuse_unsupported 3
 choose_arguments
 log_settings >/dev/null
+CERTS_STORE_PASSWORD=$(</tmp/weir-store-password)
+export CERTS_STORE_PASSWORD
 exec weir plan --takeover "$STRIMZI_FILE" "${arguments[@]}" "$@"

@@ -9,6 +9,9 @@ get() {
 }
 
 if [ "${0##*/}" = kafka_readiness.sh ]; then
+  # The operator checks the ISRs itself, and its timeout is too short for a broker that has much to replicate.
+  state=$(get readyz/in-sync 2>/dev/null) || true
+  [[ $state != memory:* ]] || { echo "$state"; exit 1; }
   get readyz
 else
   # Status 7 means that the port is closed, as it is while weir reads its Secrets. If weir has exited, so has the container.

@@ -32,6 +32,8 @@ follow_log_levels() {
 [ "${1-}" = "$STRIMZI_FILE" ] || exec "$0.original" "$@"
 # Strimzi's start script computes the heap, so check.sh would not find it in the container's environment.
 echo "${KAFKA_HEAP_OPTS-}" >"$HEAP_OPTIONS_FILE"
+# The same goes for the password of its key stores.
+(umask 077 && echo "${CERTS_STORE_PASSWORD-}" >/tmp/weir-store-password)
 [ -n "$(property process.roles)" ] || say "this broker uses ZooKeeper, so it keeps running Kafka; migrate to KRaft first"
 [[ $(property process.roles) = *broker* ]] || exec "$0.original" "$@"
 [ "${WEIR_ENABLED-}" != false ] || exec "$0.original" "$@"

@@ -3,6 +3,7 @@
 import ssl
 
 from weirtest import brokers, certificates, jvm
+from weirtest.cluster import KAFKA_3, KAFKA_4
 from weirtest.kit import WAIT, wait_until
 from weirtest.podman import custom_image, image, kafka_image
 
@@ -11,10 +12,10 @@ PROVIDER_JARS = brokers.INTEROP / "providers/strimzi"
 LOG4J = "rootLogger.level = {level}\nappender.console.layout.type = PatternLayout\nmonitorInterval=1\n"
 
 
-def base_image():
+def base_image(version=KAFKA_4):
     directory = brokers.ROOT / "tests/deploy/strimzi"
     return custom_image("strimzi-base", directory / "Dockerfile", {"scripts": directory, "provider": PROVIDER_JARS},
-                        {"JAVA_IMAGE": image("java"), "KAFKA_IMAGE": kafka_image()})
+                        {"JAVA_IMAGE": image("java"), "KAFKA_IMAGE": kafka_image(version)})
 
 
 def with_weir(base):
@@ -28,7 +29,7 @@ def host(node_id):
     return f"{CLUSTER}-{node_id}.{SERVICE}.{NAMESPACE}.svc"
 
 
-def server_config(node_id, roles, voter):
+def server_config(node_id, roles, voter, version):
     """A node's properties. Keys come from Secrets, and the rack and the external address from an init container's files."""
     name, is_broker = f"{CLUSTER}-{node_id}", "broker" in roles
     ports = {**({"CONTROLPLANE-9090": 9090} if "controller" in roles else {}), **({"REPLICATION-9091": 9091, "PLAIN-9092": 9092} if is_broker else {})}
@@ -56,15 +57,23 @@ def server_config(node_id, roles, voter):
                "keystore.key": f"${{secrets:{NAMESPACE}/{name}:{name}.key}}",
                "keystore.certificate.chain": f"${{secrets:{NAMESPACE}/{name}:{name}.crt}}",
                "truststore.certificates": f"${{secrets:{NAMESPACE}/trust:ca.crt}}"}
+        if version == KAFKA_3:
+            tls = {"client.auth": "required"}
+            for store in ("keystore", "truststore"):
+                tls |= {f"{store}.type": "PKCS12", f"{store}.location": f"/tmp/kafka/cluster.{store}.p12", f"{store}.password": "${env:CERTS_STORE_PASSWORD}"}
         properties |= {f"listener.name.{listener}.ssl.{key}": value for key, value in tls.items()}
+    if version == KAFKA_3:
+        del properties["config.providers.secrets.class"]
+        properties |= {"config.providers": "env,file,dir", "config.providers.env.param.allowlist.pattern": ".*"}
     return "".join(f"{key}={value}\n" for key, value in properties.items())
 
 
 class Nodes:
     """Creates the objects of a cluster whose only voter is node 0. `roles` has each node's process.roles."""
 
-    def __init__(self, test, pods, roles):
-        self.pods, self.api = pods, pods.api
+    def __init__(self, test, pods, roles, version=KAFKA_4):
+        self.pods, self.api, self.version = pods, pods.api, version
+        log = {"log4j.properties": "log4j.rootLogger=INFO"} if version == KAFKA_3 else {"log4j2.properties": LOG4J.format(level="INFO")}
         self.authority = certificates.Authority(test.scratch, "cluster-ca")
         self.api.namespace(NAMESPACE)
         self.api.service_account(NAMESPACE, CLUSTER, [{"apiGroups": [""], "resources": ["secrets"], "verbs": ["get"]}])
@@ -75,8 +84,7 @@ class Nodes:
             name = f"{CLUSTER}-{node_id}"
             identity = self.authority.issue(name, names=f"DNS:{host(node_id)}")
             self.api.secret(NAMESPACE, name, {f"{name}.key": identity.key.read_text(), f"{name}.crt": identity.certificate.read_text()})
-            self._create("ConfigMap", name, data={"server.config": server_config(node_id, its_roles, 0), "cluster.id": jvm.CLUSTER_ID,
-                                                  "log4j2.properties": LOG4J.format(level="INFO")})
+            self._create("ConfigMap", name, data={"server.config": server_config(node_id, its_roles, 0, version), "cluster.id": jvm.CLUSTER_ID, **log})
             for index in (0, 1):
                 self._create("PersistentVolumeClaim", f"data-{index}-{name}",
                              spec={"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}})
@@ -93,6 +101,9 @@ class Nodes:
         volumes = {"/tmp": {"emptyDir": {"medium": "Memory", "sizeLimit": "5Mi"}}, "/opt/kafka/custom-config": {"configMap": {"name": name}},
                    "/opt/kafka/init": {"configMap": {"name": "init"}},
                    **{f"/var/lib/kafka/data-{it}": {"persistentVolumeClaim": {"claimName": f"data-{it}-{name}"}} for it in (0, 1)}}
+        if self.version == KAFKA_3:
+            secrets = {"broker": name, "cluster-ca": "trust", "client-ca": "trust"}
+            volumes |= {f"/opt/kafka/{kind}-certs": {"secret": {"secretName": secret}} for kind, secret in secrets.items()}
         variables = {"KAFKA_CLUSTER_NAME": CLUSTER, "KAFKA_HOURS": "77", "KAFKA_NUM_PARTITIONS": "9", "KAFKA_HEAP_OPTS": "-Xms128M -Xmx384m",
                      "JAVA_TOOL_OPTIONS": "-XX:TieredStopAtLevel=1", **variables}
         container = {"name": "kafka", "image": its_image, "args": ["/opt/kafka/kafka_run.sh"], "resources": {"limits": {"memory": limit}},

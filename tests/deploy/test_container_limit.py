@@ -8,8 +8,10 @@ import urllib.request
 
 import pytest
 
+from deploy.test_strimzi import probe
 from install.program import Container
 from weirtest import brokers
+from weirtest.cluster import WEIR, Cluster
 from weirtest.kit import WAIT, check, equal, wait_until
 
 MIB = 1 << 20
@@ -59,10 +61,7 @@ def in_sync(server):
         return error.read().decode()
 
 
-@pytest.mark.slow
-def test_stored_state_comes_before_the_page_cache_or_the_pod_is_not_ready(test):
-    test.expect_errors("a partition of __consumer_offsets is unavailable")
-    server = Container(test, {"WEIR_DEPLOYMENT": "chart", "KAFKA_LOG_DIRS": test.scratch / "data"}, ["--container-limit=2GiB"])
+def commit_40_mb(server):
     client, groups = server.wire(), [f"g{it}" for it in range(100)]
     client.create_topic("t", 100)
     client.find_coordinator("g0")
@@ -70,10 +69,18 @@ def test_stored_state_comes_before_the_page_cache_or_the_pod_is_not_ready(test):
     for group in groups:
         wait_until(lambda it=group: not client.call("OffsetCommit", group=it, generation=-1, member="", topics=topics)["topics"][0]["partitions"][0]["error"],
                    "a commit")
+    return groups
 
-    def restart(limit_mib):
+
+@pytest.mark.slow
+def test_stored_state_comes_before_the_page_cache_or_the_pod_is_not_ready(test):
+    test.expect_errors("a partition of __consumer_offsets is unavailable")
+    server = Container(test, {"WEIR_DEPLOYMENT": "chart", "KAFKA_LOG_DIRS": test.scratch / "data"}, ["--container-limit=2GiB"])
+    groups = commit_40_mb(server)
+
+    def restart(limit_mib, option="--container-limit"):
         server.stop()
-        server.arguments = [f"--container-limit={limit_mib}MiB"]
+        server.arguments = [f"{option}={limit_mib}MiB"]
         server.start()
         return wait_until(lambda: not (said := in_sync(server)).startswith("starting") and said, "the probe's verdict")
 
@@ -81,8 +88,41 @@ def test_stored_state_comes_before_the_page_cache_or_the_pod_is_not_ready(test):
     check(server.said("is unavailable", "the chart's value `memory`"), server.tail())
     refused = plan("--container-limit=128MiB", properties=[f"log.dirs={test.scratch}/data"])
     check(refused.returncode == 1 and f"at least {needed} MiB" in refused.stderr, refused.stderr)
+    equal(restart(64, "--override=memory.budget.bytes")[:7], "memory:", "the probe with a budget that nothing has measured")
     for limit_mib in (needed, 512):
         equal(restart(limit_mib), "in sync\n", f"the probe in {limit_mib} MiB")
         client = server.wire()
         equal({client.committed(it, "t", 0) for it in groups}, {(0, 7)}, "the offsets")
     test.prove(f"40 MB of offsets load in 512 MiB; in 128 MiB the probe fails and names {needed} MiB, which is enough")
+
+
+@pytest.mark.full
+@pytest.mark.root
+@pytest.mark.jvm
+def test_a_member_whose_state_does_not_fit_is_not_ready_and_names_enough_memory(test):
+    test.expect_errors("a partition of __consumer_offsets is unavailable")
+    with Cluster(test, [WEIR], start=False) as cluster:
+        properties = [f"--override={name}={value}" for name, value in cluster[1].properties.items()
+                      if value is not None and "listener" not in name]
+        properties.append("--override=controller.listener.names=CONTROLLER")
+        server = Container(test, {}, properties)
+        groups = commit_40_mb(server)
+
+        def restart(deployment, option):
+            server.stop()
+            server.variables, server.arguments = {"WEIR_DEPLOYMENT": deployment}, [*properties, option]
+            server.start()
+            return wait_until(lambda: (said := in_sync(server)).startswith(("memory", "in sync")) and said, "the probe's verdict")
+
+        for deployment, option, small, setting in [("chart", "--container-limit", 128, r"`memory` to at least (\d+)Mi"),
+                                                   ("strimzi", "--default-budget", 64, r"`-Xmx: (\d+)m` in jvmOptions and `memory: \d+Mi`")]:
+            said = restart(deployment, f"{option}={small}MiB")
+            check(needed := re.search(setting, said), said)
+            done = probe("readiness", server.http)
+            equal((done.returncode, done.stdout), (1, said), "Strimzi's probe")
+            equal(restart(deployment, f"{option}={needed[1]}MiB"), "in sync\n", "the probe with the advised memory")
+            equal(probe("readiness", server.http).returncode, 0, "the exit code of Strimzi's probe")
+            client = server.wire()
+            wait_until(lambda it=client: {it.committed(group, "t", 0) for group in groups} == {(0, 7)}, "all offsets")
+        server.stop()
+    test.prove("under the chart and under Strimzi, the probe fails and names a size in which all groups load")

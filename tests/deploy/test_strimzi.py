@@ -12,6 +12,7 @@ from deploy.strimzi_pods import LOG4J, Nodes, base_image, host, with_weir
 from deploy.test_broker_state import ask, state
 from install.program import Container
 from weirtest import brokers, frames, wire
+from weirtest.cluster import KAFKA_3, KAFKA_4
 from weirtest.kit import WAIT, Failed, check, equal, wait_until
 from weirtest.podman import Podman, image
 from weirtest.pods import Pods
@@ -91,11 +92,12 @@ def test_brokers_run_weir_and_controllers_kafka(test):
 @pytest.mark.root
 @pytest.mark.jvm
 @pytest.mark.seconds(150)
-def test_a_node_with_both_roles_is_checked_swapped_and_restored(test):
-    base = base_image()
+@pytest.mark.parametrize("version", [KAFKA_3, KAFKA_4])
+def test_a_node_with_both_roles_is_checked_swapped_and_restored(test, version):
+    base = base_image(version)
     swapped = with_weir(base)
     with Podman(test) as podman, Pods(test, podman) as pods:
-        nodes = Nodes(test, pods, ["broker,controller"])
+        nodes = Nodes(test, pods, ["broker,controller"], version)
         pod = nodes.launch(0, swapped, "2Gi", WEIR_ENABLED="false")()
         pods.enter()
         equal(programs(pod), {"java"}, "the programs with WEIR_ENABLED=false")
@@ -153,10 +155,11 @@ def start_with_scripts(podman, config, script, *options, **more):
                         f"--volume={brokers.ROOT}/tests/deploy/strimzi:/stand-ins:ro", *options, arguments=["bash", "-c", INSTALL + script], **more)
 
 
-def probe(kind):
+def probe(kind, address="127.0.0.1:9404"):
     """Runs the probe of a pod that runs weir. It runs outside the container, because the JVM image has no curl."""
     script = f'mount -t tmpfs none /tmp && touch /tmp/weir.properties && exec bash -c "$0" kafka_{kind}.sh'
-    return subprocess.run(["unshare", "--mount", "sh", "-c", script, (SCRIPTS / "probe.sh").read_text()], capture_output=True, text=True, check=False)
+    text = (SCRIPTS / "probe.sh").read_text().replace("127.0.0.1:9404", address)
+    return subprocess.run(["unshare", "--mount", "sh", "-c", script, text], capture_output=True, text=True, check=False)
 
 
 @pytest.mark.root

@@ -16,6 +16,7 @@ use super::{children, plan_of};
 use crate::broker::Broker;
 use crate::plan::{ChildPlan, Layout};
 use crate::runtime::machine;
+use crate::telemetry::advice::Deployment;
 use crate::telemetry::shortage::{SHORTAGE, Shortage};
 use crate::telemetry::{advice, progress};
 
@@ -233,19 +234,42 @@ pub fn fit_default_budget(config: &BrokerConfig, min_bytes: u64) -> (BrokerConfi
     let (property, default_bytes) = (keys::MEMORY_BUDGET_BYTES.name, config.memory_budget_bytes());
     let limit = machine::memory_limit().filter(|_| config.written().get(property).is_none());
     let Some((limit, default_plan)) = limit.zip(plan_of(config).ok()) else { return (config.clone(), None) };
-    // The metadata is read only if a config provider that it declares could make a difference.
-    if container_bytes(&default_plan, &children::plans_with(config, true)) <= limit.bytes {
+    // Strimzi's default is Kafka's heap, which a roll may lower, so its readiness probe needs the measurement. Elsewhere, the
+    // metadata is read only if a config provider that it declares could make a difference.
+    let is_probed = Deployment::current() == Deployment::Strimzi;
+    if !is_probed && container_bytes(&default_plan, &children::plans_with(config, true)) <= limit.bytes {
         return (config.clone(), None);
     }
     let sizing = Sizing::read(config);
     let fits = |layout: &Layout| container_bytes(layout, &sizing.children) <= limit.bytes;
+    if !is_probed && fits(&default_plan) {
+        return (config.clone(), None);
+    }
+    let fitting = Some(default_plan.clone()).filter(fits);
+    let fitting = fitting.or_else(|| largest_plan(config, default_bytes, fits).ok().filter(fits));
+    let fitting = fitting.or_else(|| first_plan_from(config, FALLBACK_BYTES).ok());
+    let fitting_bytes = fitting.map_or(default_bytes, |layout| layout.plan.limit.min(default_bytes));
+    let Choice { bytes, reason, state } = sizing.choose(fitting_bytes, min_bytes);
+    if is_probed
+        && state.is_some_and(|it| !it.fits_barely(&default_plan))
+        && let Ok(wanted) = first_plan_from(config, bytes)
+    {
+        let needed_bytes = [wanted.plan.limit, container_bytes(&wanted, &sizing.children)];
+        let [heap_mib, limit_mib] = needed_bytes.map(|it| it.div_ceil(MIB));
+        let text = format!(
+            "a budget of {} MiB is too small for the stored state: give the node pool at least `-Xmx: {heap_mib}m` in \
+             jvmOptions and `memory: {limit_mib}Mi` in resources",
+            default_bytes / MIB
+        );
+        *SHORTAGE.lock() = Some(Shortage { budget_bytes: default_bytes, text: text.clone() });
+        return (
+            config.clone(),
+            Some(Note { level: NoteLevel::Warning, property: property.to_owned(), text }),
+        );
+    }
     if fits(&default_plan) {
         return (config.clone(), None);
     }
-    let fitting = largest_plan(config, default_bytes, fits).ok().filter(fits);
-    let fitting = fitting.or_else(|| first_plan_from(config, FALLBACK_BYTES).ok());
-    let fitting_bytes = fitting.map_or(default_bytes, |layout| layout.plan.limit.min(default_bytes));
-    let Choice { bytes, reason, .. } = sizing.choose(fitting_bytes, min_bytes);
     let bytes = bytes.min(default_bytes);
     let text = format!(
         "is not set, and {} has {} MiB, so the budget is {} MiB{reason}",

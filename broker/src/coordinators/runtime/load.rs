@@ -72,6 +72,12 @@ pub(super) struct Pause {
     pub(super) is_stalled: bool,
 }
 
+/// What a shard remembers of its last [`LoadError`].
+pub(super) struct LoadFailure {
+    pub(super) text: String,
+    pub(super) lacks_memory: bool,
+}
+
 /// Why a shard could not be loaded.
 #[derive(Debug, thiserror::Error)]
 enum LoadError {
@@ -214,7 +220,7 @@ impl<C: Coordinator> Runtime<C> {
                 let mut state = slot.lock();
                 if matches!(state.load, Load::Wanted | Load::Running) {
                     state.load = Load::Failed(Instant::now());
-                    state.failure = Some(error.to_string());
+                    state.failure = Some(LoadFailure { text: error.to_string(), lacks_memory: false });
                 }
             }
         }
@@ -258,7 +264,8 @@ impl<C: Coordinator> Runtime<C> {
                     C::TOPIC
                 );
                 self.unload(slot, &mut state, Load::Failed(Instant::now()));
-                state.failure = Some(error.to_string());
+                let lacks_memory = matches!(error, LoadError::Full(_) | LoadError::Batch { .. });
+                state.failure = Some(LoadFailure { text: error.to_string(), lacks_memory });
             }
         }
         drop(state);

@@ -36,8 +36,8 @@ use weir_protocol::records::BatchHeader;
 
 pub(crate) use self::append::BatchKind;
 use self::append::Unwritten;
-use self::load::Load;
 pub(super) use self::load::offset_after_corruption;
+use self::load::{Load, LoadFailure};
 use self::write::Uncommitted;
 use crate::replica::{Partition, Watch};
 use crate::runtime::failure::Failure;
@@ -137,7 +137,7 @@ struct SlotState<C: Coordinator> {
     uncommitted: VecDeque<Uncommitted>,
     load: Load,
     /// Why the last load failed, until one succeeds.
-    failure: Option<String>,
+    failure: Option<LoadFailure>,
 }
 
 impl<C: Coordinator> Slot<C> {
@@ -373,10 +373,7 @@ impl<C: Coordinator> Runtime<C> {
 
     /// Whether a shard could not be loaded, and a larger budget is the remedy.
     pub(crate) fn lacks_memory(&self) -> bool {
-        let property = weir_metadata::properties::keys::MEMORY_BUDGET_BYTES.name;
-        self.all()
-            .into_iter()
-            .any(|slot| slot.lock().failure.as_ref().is_some_and(|it| it.contains(property)))
+        self.all().into_iter().any(|slot| slot.lock().failure.as_ref().is_some_and(|it| it.lacks_memory))
     }
 
     /// Unloads every shard, because the coordinator's internal topic no longer exists.

@@ -26,7 +26,7 @@ impl<C: Coordinator> Runtime<C> {
         match state.load {
             Load::GivenUp => None,
             _ if state.failure.is_some() => {
-                state.failure.as_ref().map(|error| format!("cannot be loaded: {error}"))
+                state.failure.as_ref().map(|it| format!("cannot be loaded: {}", it.text))
             }
             _ if is_below_min_isr => Some(format!(
                 "writes are refused, because the ISR has {} of the {} replicas that min.insync.replicas requires",
