@@ -1,11 +1,13 @@
 """The advice in a message names a setting of the place where the server runs."""
 
 import json
+import re
 
 import pytest
 
 from install.program import contains, run
 from weirtest import brokers
+from weirtest.kit import check, equal
 
 
 def refusal(test, deployment, *arguments, **options):
@@ -38,3 +40,22 @@ def test_a_directory_that_cannot_be_written_is_explained_and_not_retried(test, m
               '&& exec setpriv --reuid 54321 --regid 54321 --clear-groups /mnt/weir "$@"')
     contains(refusal(test, "systemd", "--override=log.dirs=/mnt/kafka", code=78, prefix=["unshare", "--mount", "sh", "-c", script]), *expected)
     test.prove("the error has the remedy, and the exit code that systemd does not restart")
+
+
+def test_real_errors_get_the_advice_of_the_image(test):
+    contains(refusal(test, "image", "--override=memory.budget.bytes=1", code=78), "KAFKA_MEMORY_BUDGET_BYTES")
+    contains(refusal(test, "image", code=78, prefix=["prlimit", "--nofile=48"]), "--ulimit nofile")
+    test.prove("the errors for the budget and for file descriptors name the container's settings")
+
+
+def test_each_translated_phrase_is_still_in_its_message(test):
+    sources = {"raise the limit": "broker/src/server/container.rs", "ulimit -n": "broker/src/server/error.rs",
+               "sysctl -w": "broker/src/server/startup.rs", "restart with ": "broker/src/coordinators/runtime/load.rs",
+               "kafka.controller.enable": "broker/src/cluster/member/probe.rs", "--override ": "weir/src", "KAFKA_HOME": "jvm/src", "JAVA_HOME": "jvm/src"}
+    table = (brokers.ROOT / "broker/src/telemetry/advice.rs").read_text()
+    equal(set(re.findall(r'&\[[\w, ]+\],\s*"(.*?)",', table)), set(sources), "the phrases of the table")
+    for phrase, name in sources.items():
+        path = brokers.ROOT / name
+        code = "".join(it.read_text().partition("#[cfg(test)]")[0] for it in ([path] if path.is_file() else path.rglob("*.rs")))
+        check(phrase in re.sub(r"(?m)^\s*//.*|\\\n\s*", "", code), f"no message in {name} has {phrase!r}: change the table in advice.rs too")
+    test.prove("a message cannot be reworded without its translation")
