@@ -28,14 +28,17 @@ jobs:
           path: target/dist
           if-no-files-found: error
   images:
-    runs-on: ubuntu-latest
+    strategy:
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
     timeout-minutes: 120
     steps:
       - uses: actions/checkout@v4
       - run: packaging/images.sh target/images
       - uses: actions/upload-artifact@v4
         with:
-          name: images
+          name: images-${{ matrix.runner }}
           path: target/images
           if-no-files-found: error
   # Only this job may write to the repository, and it runs no code of the project or of its dependencies.
