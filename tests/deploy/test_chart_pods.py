@@ -258,3 +258,17 @@ def test_tls_is_turned_on_and_nodes_then_need_a_certificate(test):
         equal([(responds(port, None), responds(port, release.identity)) for port in (9092, 9091, 9093)],
               [(True, True), (False, True), (False, True)], "the responses to ApiVersions without and with a certificate")
         test.prove("a plaintext cluster restarts with TLS, after which the inter-broker and controller listeners require a certificate")
+
+
+@pytest.mark.full
+@pytest.mark.jvm
+@pytest.mark.seconds(60)
+def test_with_only_scram_clients_cannot_log_in_as_a_node(test):
+    with installed(test, image=image("jvm"), replicas=3, memory="1Gi", config=BUSY_MACHINE,
+                   sasl={"secretName": "users", "mechanisms": ["SCRAM-SHA-512"]}) as release:
+        for index in range(3):
+            release.pods.wait_ready(NAMESPACE, f"weir-{index}")
+        release.client["sasl.mechanism"] = "SCRAM-SHA-512"
+        check(release.admin().list_topics(timeout=WAIT).brokers, "the Secret's user sees no broker")
+        release.check_login_fails(**{"sasl.username": "weir-node", "sasl.password": PASSWORDS["weir-node"].rstrip("\n")})
+    test.prove("a user of the Secret logs in, and the nodes' super user does not")

@@ -46,6 +46,7 @@ sasl:
   # The pods read it at startup.
   secretName: ""
   # The mechanisms for clients. Each has the users of the Secret. A SCRAM password from `weir user create` takes precedence.
+  # Without PLAIN, clients of a cluster cannot log in as one of nodeUsers.
   mechanisms: [PLAIN]
   # The only users that the inter-broker and controller listeners accept. The nodes of a cluster log in as the first.
   # To change their password, upgrade three times: to [old, new], to [new, old], and to [new].

@@ -84,15 +84,19 @@ accepted() {
 
 # The passwords go into variables, which weir reads as properties and never logs.
 start_sasl() {
-  local files=("$USERS_DIR"/*) module nodes options own listener mechanism name
+  local files=("$USERS_DIR"/*) module nodes options own listener mechanism name scram_users=()
   [[ -e ${files[0]} ]] || files=()
+  # The nodes are super users. Without PLAIN, their password works only on their own listeners.
+  for name in "${files[@]##*/}"; do
+    [[ $REPLICAS -gt 1 && $CLIENT_MECHANISMS != *PLAIN* && " $NODE_USERS " = *" $name "* ]] || scram_users+=("$name")
+  done
   [[ ${#files[@]} != 0 || $CLIENT_MECHANISMS != *PLAIN* ]] \
     || die "the Secret in sasl.secretName has no users: add a key for each, with the password as its value"
   for mechanism in $CLIENT_MECHANISMS; do
     if [ "$mechanism" = PLAIN ]; then
       module="$plain required$(accepted user_ "${files[@]##*/}");"
     else
-      module="org.apache.kafka.common.security.scram.ScramLoginModule required$(accepted weir_user_ "${files[@]##*/}");"
+      module="org.apache.kafka.common.security.scram.ScramLoginModule required$(accepted weir_user_ "${scram_users[@]}");"
     fi
     for listener in $CLIENT_LISTENERS; do
       name=${listener}_${mechanism//-/___}
