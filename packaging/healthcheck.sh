@@ -6,6 +6,9 @@ set -u
 fail() { printf '%s\n' "$1"; exit 1; }
 
 address=${1-${KAFKA_CFG_HTTP_LISTENER:-${KAFKA_HTTP_LISTENER-127.0.0.1:9404}}}
+# weir writes this file if the default port was taken.
+moved=/dev/shm/weir-http.$(readlink /proc/self/ns/mnt)
+if [ "$address" = 127.0.0.1:9404 ] && [ -r "$moved" ]; then address=$(<"$moved"); fi
 [[ $address =~ ^(.*):([0-9]+)$ ]] || fail "http.listener is \"$address\", not HOST:PORT: set it, or disable the health check"
 host=${BASH_REMATCH[1]} port=${BASH_REMATCH[2]}
 host=${host#\[} host=${host%\]}

@@ -36,6 +36,17 @@ def test_a_volume_at_the_directory_of_another_image_keeps_the_records(test, targ
     test.prove(f"a new container finds the records in {point}, also beside an empty volume, and two empty volumes are refused")
 
 
+def test_two_containers_share_a_network(test):
+    with Podman(test) as podman:
+        podman.enter()
+        podman.wait_healthy(first := podman.start(image(None), "--network=host"))
+        second = podman.start(image(None), "--network=host", variables={"KAFKA_ADVERTISED_LISTENERS": "PLAINTEXT://localhost:9192"})
+        fill(Published(9192), "orders", 1)
+        podman.stop(first)
+        podman("exec", second, "healthcheck.sh")
+    test.prove("the second starts although the HTTP port is taken, and its health check asks its own server")
+
+
 @pytest.mark.parametrize("command", [
     "sed -i /ZOOKEEPER/d /etc/confluent/docker/configure && echo : >>/etc/confluent/docker/ensure && exec /etc/confluent/docker/run",
     pytest.param("/opt/bitnami/scripts/kafka/setup.sh && exec /entrypoint.sh /opt/bitnami/scripts/kafka/run.sh", marks=FULL)], ids=["confluent", "bitnami"])

@@ -1,5 +1,7 @@
 //! Binds the configured listeners.
 
+use std::fs;
+use std::io::{self, Write};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,6 +18,7 @@ use crate::net::listener::bind;
 use crate::plan::Memory;
 use crate::runtime::failure::Failure;
 use crate::security::tls::InterBrokerTls;
+use crate::telemetry::advice::Deployment;
 
 /// Binds the broker's listeners. Returns their sockets, and the address that each is advertised with.
 pub(super) async fn bind_listeners(
@@ -74,10 +77,32 @@ pub(super) async fn start_http(
     let Some((host, port)) = config.http_listener() else {
         return Ok(HttpServer::start(None, String::new(), failure));
     };
-    let bound = http::open(&host, port).await;
+    let bound = match Deployment::current() {
+        Deployment::Image if !config.is_set(keys::HTTP_LISTENER.name) => open_in_image(&host, port).await,
+        _ => http::open(&host, port).await,
+    };
     let socket =
         bound.map_err(|error| ServerError::HttpListener { address: format!("{host}:{port}"), error })?;
     Ok(HttpServer::start(Some(socket), host, failure))
+}
+
+/// Containers that share a network cannot all have the default port, which Kafka does not need. The others take any port, and
+/// leave it in a file for `healthcheck.sh`.
+async fn open_in_image(host: &str, port: u16) -> io::Result<TcpListener> {
+    // Containers may also share /dev/shm.
+    let file =
+        format!("/dev/shm/weir-http.{}", fs::read_link("/proc/self/ns/mnt").unwrap_or_default().display());
+    let _ = fs::remove_file(&file);
+    match http::open(host, port).await {
+        Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
+            let socket = http::open(host, 0).await?;
+            let address = socket.local_addr()?;
+            fs::File::create_new(file).and_then(|mut it| write!(it, "{address}")).map_err(|_| error)?;
+            tracing::warn!(%address, "port {port} is taken, so HTTP is served on another; KAFKA_HTTP_LISTENER sets a fixed one");
+            Ok(socket)
+        }
+        bound => bound,
+    }
 }
 
 /// Binds `http.state.listener`, if it is set, and serves the broker's state on it.
