@@ -103,7 +103,7 @@ impl<C: Coordinator> Runtime<C> {
     }
 
     /// Tells the coordinator shard which of its appends are committed, because the high watermark has passed them.
-    fn commit(&self, slot: &Slot<C>, state: &mut SlotState<C>, now_ms: i64) {
+    pub(super) fn commit(&self, slot: &Slot<C>, state: &mut SlotState<C>, now_ms: i64) {
         while let Some(&Uncommitted { id, first_offset, last_offset, .. }) = state.uncommitted.front() {
             if !slot.partition.is_committed(last_offset, slot.epoch) {
                 return self.time_out_requests(slot, state, now_ms);

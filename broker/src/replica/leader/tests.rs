@@ -20,7 +20,7 @@ use super::fetch::{FIRST_RESULTS, FollowerFetch, Leaders};
 use super::*;
 use crate::plan::{PARTITION_BYTES, REPLICA_BYTES};
 use crate::replica::disk::DiskQueues;
-use crate::replica::fetch_sessions::{Context, FetchSessions, SessionRequest, TopicKey, Wanted};
+use crate::replica::fetch_sessions::{Cached, Context, FetchSessions, SessionRequest, TopicKey, Wanted};
 use crate::replica::read::{FetchParams, FetchPlan, Sources};
 use crate::replica::throttle::ReplicationThrottles;
 use crate::replica::{Topic, Topics, Watch};
@@ -114,7 +114,7 @@ impl Fixture {
             session_id: 1,
             epoch: self.session_epoch,
             uses_topic_ids: true,
-            wanted: wanted.collect(),
+            wanted: wanted.map(Cached::new).collect(),
             forgotten: Vec::new(),
             own_names: 0,
             owner: 0,
