@@ -11,12 +11,12 @@ from weirtest.kit import equal
 from weirtest.weir import Weir
 from weirtest.wire import Wire
 
-# The state that the short attacks need for their own connections and topics.
-FREE_BYTES = 8 << 20
+# The short attacks need state for their own connections and topics, and new groups are refused well before state is full.
+FREE_BYTES = 22 << 20
 
 
 class FullPool:
-    """Committed offsets take over half of the pool, and partitions the rest of what state may have."""
+    """Committed offsets take half of the pool, and partitions the rest of what state may have."""
 
     def __init__(self, broker: Any) -> None:
         self.broker, self.peak = broker, 0.0
@@ -28,7 +28,7 @@ class FullPool:
                 size, state, limit = self.read("bytes", "state_bytes", "state_limit_bytes")
                 if limit - state < FREE_BYTES:
                     break
-                if state < 0.6 * size:
+                if state < size / 2:
                     response = client.call("OffsetCommit", group=f"ballast-{number}", generation=-1, member="", topics=offsets)
                     equal({it["error"] for it in partitions_of(response)}, {0}, "the errors of a commit")
                 else:
