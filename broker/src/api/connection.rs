@@ -8,6 +8,10 @@
 //!
 //! A stalled connection is closed by shutting down its read side (`ConnectionState::give_up`), not by aborting its
 //! task, so a request that has arrived completely still gets its response.
+#![expect(
+    clippy::manual_async_fn,
+    reason = "the future of an `async fn` holds its arguments twice, in every connection"
+)]
 
 use std::sync::Arc;
 use std::task::Poll;
@@ -48,7 +52,7 @@ struct Connection {
     registered: Registered,
 }
 
-/// Serves a connection until it ends. Not an `async fn`, whose future would hold its arguments twice.
+/// Serves a connection until it ends.
 pub(crate) fn serve(
     broker: Arc<Broker>,
     registered: Registered,
@@ -130,105 +134,115 @@ fn note_end(broker: &Broker, state: &ConnectionState, error: ConnectionError) {
 
 /// The request loop. Returns when the peer closes between two frames. This future is the memory cost of an idle connection: anything
 /// larger is boxed while it runs, and is leased if it waits for the peer.
-async fn run(
+fn run(
     broker: &Arc<Broker>,
     receiver: &mut Receiver,
     pipeline: &mut Pipeline,
     login: Option<Box<Login>>,
-) -> Result<(), ConnectionError> {
-    let mut first = login.is_none();
-    let mut refusals = Refusals::default();
-    let mut session: Option<Session> = match login {
-        Some(login) => login::authenticate(broker, receiver, login, None).await?,
-        None => None,
-    };
-    let mut throttle = Throttle::default();
-    // The context of the last request. It is part of the connection's charge.
-    let mut last: Option<Arc<RequestContext>> = None;
-    loop {
-        if let Some(delay_ms) = throttle.due(receiver) {
-            last = None;
-            Box::pin(mute(receiver, delay_ms)).await;
-        }
-        if let Err(error) = receiver.ensure(4).await {
-            return match error {
-                ReceiveError::Closed if receiver.available().is_empty() => Ok(()),
-                error => Err(error.into()),
-            };
-        }
-        receiver.state.active();
-        let mut prefix = [0; 4];
-        prefix.copy_from_slice(&receiver.available()[..4]);
-        if first && let Some(protocol) = foreign_protocol(prefix) {
-            return Err(ConnectionError::Foreign(protocol));
-        }
-        first = false;
-        let size = i32::from_be_bytes(prefix);
-        let limit = broker.network.socket_request_max_bytes;
-        if size < FIXED_HEADER_BYTES as i32 || size > limit {
-            if size > limit {
-                sizes::note_oversized(broker, &receiver.state, size as usize, &receiver.available()[4..]);
+) -> impl Future<Output = Result<(), ConnectionError>> {
+    async move {
+        let mut first = login.is_none();
+        let mut refusals = Refusals::default();
+        let mut session: Option<Session> = match login {
+            Some(login) => login::authenticate(broker, receiver, login, None).await?,
+            None => None,
+        };
+        let mut throttle = Throttle::default();
+        // The context of the last request. It is part of the connection's charge.
+        let mut last: Option<Arc<RequestContext>> = None;
+        loop {
+            if let Some(delay_ms) = throttle.due(receiver) {
+                last = None;
+                Box::pin(mute(receiver, delay_ms)).await;
             }
-            return Err(ConnectionError::FrameSize { size, limit });
-        }
-        let size = size as usize;
-        receiver.consume(4);
-        broker.telemetry.metrics.requests.inc();
-        // A small request is received in full before anything is allocated for it, because the connection's own small buffer
-        // needs no memory lease while it waits for the peer.
-        let mut is_late = receiver.available().len() < size;
-        receiver.ensure(if size <= SMALL_BYTES { size } else { FIXED_HEADER_BYTES }).await?;
-        let (api, version, correlation_id) = route(receiver.available(), size, broker.role.is_member())?;
-        if pipeline.is_busy() && api.key != ApiKey::Produce {
-            pipeline.drain().await;
-            is_late = true;
-        }
-        if let Some(old) = &session
-            && old.is_renewed_by(api.key, broker, receiver)?
-        {
-            let login = Box::new(broker.security.sasl.logins.resume(receiver.state.id));
-            session = login::authenticate(broker, receiver, login, Some((*old, size))).await?;
-            continue;
-        }
-        if !api.versions.contains(version) {
-            // An unknown version of ApiVersions may have any header and body; the response lists the known ones.
-            receiver.skip(size).await?;
-            let response = k18_api_versions::unsupported_version(broker, correlation_id)?;
-            send_response(broker, receiver, api.key, Some(response)).await?;
-            continue;
-        }
-        receiver.ensure(CLIENT_ID_POSITION.min(size)).await?;
-        let end = client_id_end(receiver.available()).min(size);
-        receiver.ensure(end).await?;
-        if is_late {
+            if let Err(error) = receiver.ensure(4).await {
+                return match error {
+                    ReceiveError::Closed if receiver.available().is_empty() => Ok(()),
+                    error => Err(error.into()),
+                };
+            }
             receiver.state.active();
-        }
-        // Build the request's context, with its API and client id, before any memory is leased for the request.
-        let context = RequestContext::new(
-            last.take(),
-            &receiver.state,
-            (api.key, version, correlation_id),
-            &receiver.available()[..end],
-        );
-        let context = &*last.insert(context);
-        broker.telemetry.metrics.apis.began(api.key, version);
-        throttle.begin(broker, context);
-        let took = match &api.handler {
-            Handler::Produce => {
-                match serve_produce(broker, receiver, pipeline, &mut refusals, context, size, &mut throttle)
+            let mut prefix = [0; 4];
+            prefix.copy_from_slice(&receiver.available()[..4]);
+            if first && let Some(protocol) = foreign_protocol(prefix) {
+                return Err(ConnectionError::Foreign(protocol));
+            }
+            first = false;
+            let size = i32::from_be_bytes(prefix);
+            let limit = broker.network.socket_request_max_bytes;
+            if size < FIXED_HEADER_BYTES as i32 || size > limit {
+                if size > limit {
+                    sizes::note_oversized(broker, &receiver.state, size as usize, &receiver.available()[4..]);
+                }
+                return Err(ConnectionError::FrameSize { size, limit });
+            }
+            let size = size as usize;
+            receiver.consume(4);
+            broker.telemetry.metrics.requests.inc();
+            // A small request is received in full before anything is allocated for it, because the connection's own small buffer
+            // needs no memory lease while it waits for the peer.
+            let mut is_late = receiver.available().len() < size;
+            receiver.ensure(if size <= SMALL_BYTES { size } else { FIXED_HEADER_BYTES }).await?;
+            let (api, version, correlation_id) = route(receiver.available(), size, broker.role.is_member())?;
+            if pipeline.is_busy() && api.key != ApiKey::Produce {
+                pipeline.drain().await;
+                is_late = true;
+            }
+            if let Some(old) = &session
+                && old.is_renewed_by(api.key, broker, receiver)?
+            {
+                let login = Box::new(broker.security.sasl.logins.resume(receiver.state.id));
+                session = login::authenticate(broker, receiver, login, Some((*old, size))).await?;
+                continue;
+            }
+            if !api.versions.contains(version) {
+                // An unknown version of ApiVersions may have any header and body; the response lists the known ones.
+                receiver.skip(size).await?;
+                let response = k18_api_versions::unsupported_version(broker, correlation_id)?;
+                send_response(broker, receiver, api.key, Some(response)).await?;
+                continue;
+            }
+            receiver.ensure(CLIENT_ID_POSITION.min(size)).await?;
+            let end = client_id_end(receiver.available()).min(size);
+            receiver.ensure(end).await?;
+            if is_late {
+                receiver.state.active();
+            }
+            // Build the request's context, with its API and client id, before any memory is leased for the request.
+            let context = RequestContext::new(
+                last.take(),
+                &receiver.state,
+                (api.key, version, correlation_id),
+                &receiver.available()[..end],
+            );
+            let context = &*last.insert(context);
+            broker.telemetry.metrics.apis.began(api.key, version);
+            throttle.begin(broker, context);
+            let took = match &api.handler {
+                Handler::Produce => {
+                    match serve_produce(
+                        broker,
+                        receiver,
+                        pipeline,
+                        &mut refusals,
+                        context,
+                        size,
+                        &mut throttle,
+                    )
                     .await
                     .transpose()
-                {
-                    Some(took) => took,
-                    None => continue,
+                    {
+                        Some(took) => took,
+                        None => continue,
+                    }
                 }
-            }
-            Handler::Buffered(handler) => {
-                serve_request(broker, receiver, (api, handler), context, size, &mut throttle).await
-            }
-        };
-        broker.telemetry.metrics.apis.ended(api.key, took.as_ref().ok().copied());
-        took?;
+                Handler::Buffered(handler) => {
+                    serve_request(broker, receiver, (api, handler), context, size, &mut throttle).await
+                }
+            };
+            broker.telemetry.metrics.apis.ended(api.key, took.as_ref().ok().copied());
+            took?;
+        }
     }
 }
 
@@ -255,7 +269,7 @@ fn route(prefix: &[u8], size: usize, is_member: bool) -> Result<(&'static Api, i
 
 /// Receives a Produce request of `size` bytes, and responds to it. Returns `None` if the response is delayed, and so is sent
 /// later by the connection's response task.
-async fn serve_produce(
+fn serve_produce(
     broker: &Arc<Broker>,
     receiver: &mut Receiver,
     pipeline: &mut Pipeline,
@@ -263,42 +277,44 @@ async fn serve_produce(
     context: &RequestContext,
     size: usize,
     throttle: &mut Throttle,
-) -> Result<Option<RequestTimes>, ConnectionError> {
-    let mut began = Instant::now();
-    // A request that has arrived in full never waits for the peer between its batches.
-    let stream_bytes = if receiver.available().len() >= size { 0 } else { STREAM_BYTES };
-    let lease = match stream_bytes + if broker.role.is_member() { DELAYED_BYTES } else { 0 } {
-        0 => None,
-        bytes => {
-            Some(broker.memory.budgets.streams.lease(bytes, Holder::new("produce", receiver.state.id)).await?)
+) -> impl Future<Output = Result<Option<RequestTimes>, ConnectionError>> {
+    async move {
+        let mut began = Instant::now();
+        // A request that has arrived in full never waits for the peer between its batches.
+        let stream_bytes = if receiver.available().len() >= size { 0 } else { STREAM_BYTES };
+        let lease = match stream_bytes + if broker.role.is_member() { DELAYED_BYTES } else { 0 } {
+            0 => None,
+            bytes => Some(
+                broker.memory.budgets.streams.lease(bytes, Holder::new("produce", receiver.state.id)).await?,
+            ),
+        };
+        let (response, delayed) =
+            throttle.timed(boxed(|| stream(broker, receiver, refusals, context, size, lease))).await?;
+        let response = throttle.charge(broker, (context.api, context.version), size, response);
+        receiver.release_if_empty();
+        // The time in which batches waited for their admission counts as time in the request queue.
+        let queue_us = receiver.state.take_waited_us();
+        let took = RequestTimes {
+            queue_us,
+            local_us: lap(&mut began).saturating_sub(queue_us),
+            ..RequestTimes::default()
+        };
+        match (response, delayed) {
+            (Some(response), Some(mut delayed))
+                if delayed.must_wait() || response.first_error.is_some() || pipeline.is_busy() =>
+            {
+                delayed.begin(broker, response, took);
+                pipeline.push(broker, receiver, delayed);
+            }
+            (response, delayed) => {
+                drop(delayed);
+                throttle.timed(send_response(broker, receiver, ApiKey::Produce, response)).await?;
+                return Ok(Some(RequestTimes { send_us: lap(&mut began), ..took }));
+            }
         }
-    };
-    let (response, delayed) =
-        throttle.timed(boxed(|| stream(broker, receiver, refusals, context, size, lease))).await?;
-    let response = throttle.charge(broker, (context.api, context.version), size, response);
-    receiver.release_if_empty();
-    // The time in which batches waited for their admission counts as time in the request queue.
-    let queue_us = receiver.state.take_waited_us();
-    let took = RequestTimes {
-        queue_us,
-        local_us: lap(&mut began).saturating_sub(queue_us),
-        ..RequestTimes::default()
-    };
-    match (response, delayed) {
-        (Some(response), Some(mut delayed))
-            if delayed.must_wait() || response.first_error.is_some() || pipeline.is_busy() =>
-        {
-            delayed.begin(broker, response, took);
-            pipeline.push(broker, receiver, delayed);
-        }
-        (response, delayed) => {
-            drop(delayed);
-            throttle.timed(send_response(broker, receiver, ApiKey::Produce, response)).await?;
-            return Ok(Some(RequestTimes { send_us: lap(&mut began), ..took }));
-        }
+        pipeline.ready().await;
+        Ok(None)
     }
-    pipeline.ready().await;
-    Ok(None)
 }
 
 /// Streams a Produce request, and leases the memory that it needs in addition to its batches. In a cluster, the delayed
@@ -324,66 +340,69 @@ async fn stream(
 }
 
 /// Receives a request of `api` in a frame of `size` bytes, and responds to it.
-async fn serve_request(
+fn serve_request(
     broker: &Arc<Broker>,
     receiver: &mut Receiver,
     (api, handler): (&Api, &Buffered),
     context: &Arc<RequestContext>,
     size: usize,
     throttle: &mut Throttle,
-) -> Result<RequestTimes, ConnectionError> {
-    let (mut began, version) = (Instant::now(), context.version);
-    let is_replication = context.is_from_fetcher(broker);
-    let share = match size {
-        _ if is_replication => &broker.memory.budgets.replication,
-        ..=SMALL_BYTES => &broker.memory.budgets.small,
-        _ => &broker.memory.budgets.control,
-    };
-    let mut has_waited = size > SMALL_BYTES;
-    let lease = {
-        let (bytes, holder) =
-            (lease_bytes(api.decode_factor, size), Holder::new(api.key.name(), receiver.state.id));
-        let at_once = share.try_lease(bytes, holder).ok();
-        has_waited |= at_once.is_none();
-        match at_once {
-            Some(lease) => lease,
-            None => lease_or_retry(share, bytes, holder)
-                .await
-                .inspect_err(|_| sizes::note_request(broker, context, size, false))?,
+) -> impl Future<Output = Result<RequestTimes, ConnectionError>> {
+    async move {
+        let (mut began, version) = (Instant::now(), context.version);
+        let is_replication = context.is_from_fetcher(broker);
+        let share = match size {
+            _ if is_replication => &broker.memory.budgets.replication,
+            ..=SMALL_BYTES => &broker.memory.budgets.small,
+            _ => &broker.memory.budgets.control,
+        };
+        let mut has_waited = size > SMALL_BYTES;
+        let lease = 'lease: {
+            let waiting = {
+                let (bytes, holder) =
+                    (lease_bytes(api.decode_factor, size), Holder::new(api.key.name(), receiver.state.id));
+                if let Ok(lease) = share.try_lease(bytes, holder) {
+                    break 'lease lease;
+                }
+                lease_or_retry(share, bytes, holder)
+            };
+            has_waited = true;
+            waiting.await.inspect_err(|_| sizes::note_request(broker, context, size, false))?
+        };
+        sizes::note_request(broker, context, size, true);
+        let (context, body) = if size <= SMALL_BYTES {
+            let frame = &receiver.available()[..size];
+            let (context, start) = context.finish_header(frame)?;
+            let body = frame[start..].to_vec();
+            receiver.consume(size);
+            if matches!(api.key, ApiKey::Fetch | ApiKey::OffsetCommit) {
+                receiver.expect_small_frame();
+            }
+            (context, body)
+        } else {
+            Box::pin(receive_body(receiver, context, size, is_replication)).await?
+        };
+        receiver.release_if_empty();
+        let queue_us = if has_waited { lap(&mut began) } else { 0 };
+        let handling = handler.handle(Request::new(Arc::clone(broker), context, body, lease, is_replication));
+        let response =
+            throttle.timed(unless_disconnected(handling, api.is_delayed.then_some(receiver))).await?;
+        let response = throttle.charge(broker, (api.key, version), size, response);
+        let (remote_us, handled_us) = (receiver.state.take_waited_us(), lap(&mut began));
+        // The request's arrival has reset the idle time, which is counted in milliseconds.
+        if has_waited || handled_us >= 1000 {
+            receiver.state.active();
         }
-    };
-    sizes::note_request(broker, context, size, true);
-    let (context, body) = if size <= SMALL_BYTES {
-        let frame = &receiver.available()[..size];
-        let (context, start) = context.finish_header(frame)?;
-        let body = frame[start..].to_vec();
-        receiver.consume(size);
-        if matches!(api.key, ApiKey::Fetch | ApiKey::OffsetCommit) {
-            receiver.expect_small_frame();
+        let local_us = handled_us.saturating_sub(remote_us);
+        // Follower fetches are exempt from client quotas; consumer fetches are not.
+        let is_follower = response.as_ref().is_some_and(|response| response.is_unmetered);
+        throttle.timed(send_response(broker, receiver, api.key, response)).await?;
+        let took = RequestTimes { queue_us, local_us, remote_us, send_us: lap(&mut began) };
+        if api.key == ApiKey::Fetch && broker.role.is_member() {
+            broker.telemetry.metrics.apis.fetch_ended(is_follower, version, took);
         }
-        (context, body)
-    } else {
-        Box::pin(receive_body(receiver, context, size, is_replication)).await?
-    };
-    receiver.release_if_empty();
-    let queue_us = if has_waited { lap(&mut began) } else { 0 };
-    let handling = handler.handle(Request::new(Arc::clone(broker), context, body, lease, is_replication));
-    let response = throttle.timed(unless_disconnected(handling, api.is_delayed.then_some(receiver))).await?;
-    let response = throttle.charge(broker, (api.key, version), size, response);
-    let (remote_us, handled_us) = (receiver.state.take_waited_us(), lap(&mut began));
-    // The request's arrival has reset the idle time, which is counted in milliseconds.
-    if has_waited || handled_us >= 1000 {
-        receiver.state.active();
+        Ok(took)
     }
-    let local_us = handled_us.saturating_sub(remote_us);
-    // Follower fetches are exempt from client quotas; consumer fetches are not.
-    let is_follower = response.as_ref().is_some_and(|response| response.is_unmetered);
-    throttle.timed(send_response(broker, receiver, api.key, response)).await?;
-    let took = RequestTimes { queue_us, local_us, remote_us, send_us: lap(&mut began) };
-    if api.key == ApiKey::Fetch && broker.role.is_member() {
-        broker.telemetry.metrics.apis.fetch_ended(is_follower, version, took);
-    }
-    Ok(took)
 }
 
 /// Waits for the handler, unless the peer of `watched` disconnects first.
