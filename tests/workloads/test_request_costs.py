@@ -6,7 +6,7 @@ and memset, which the compiler calls for every copy or fill whose length is not 
 Calls that only wake a thread or let it sleep are not counted (`costs.SCHEDULING`).
 
 `shared locks` are those of the memory pool, the chunk pools, the producer quota, the fetch sessions and the coordinators' leases, which call
-`count_shared_lock`. A table without them expects none. Tokio's locks are not counted."""
+`count_shared_lock`. A table without them expects none. test_scaling.py finds any other."""
 
 import itertools
 
@@ -22,14 +22,14 @@ RECORDS = 8
 SMALL_BATCHES = (4 << 10, 28 << 10)
 FEWEST_STEPS, MOST_STEPS = 10, 500
 
-PRODUCE = {"recvfrom": 1, "pwritev": 1, "sendto": 1, "allocations": 5, "kernel copies": 2}
+PRODUCE = {"recvfrom": 1, "pwritev": 1, "sendto": 1, "allocations": 3, "kernel copies": 2}
 LARGE_PRODUCE = {"pwritev": 1, "sendto": 1, "kernel copies": 2, "user copies": 0, ...: ...}
 # One produce request and two fetches. The batch is copied into the cache of the latest batches, and from there into each response.
-TAILING = {"recvfrom": 3, "pwritev": 1, "sendto": 3, "allocations": 35, "kernel copies": 4, "user copies": 3}
-BACKLOG = {"recvfrom": 1, "cachestat": 4, "preadv2": 4, "sendto": 1, "sendfile": 1, "allocations": 16}
-COMMIT = {"recvfrom": 1, "pwritev": 1, "sendto": 1, "allocations": 38, "kernel copies": 2, "user copies": 7}
+TAILING = {"recvfrom": 3, "pwritev": 1, "sendto": 3, "allocations": 21, "kernel copies": 4, "user copies": 3}
+BACKLOG = {"recvfrom": 1, "cachestat": 4, "preadv2": 4, "sendto": 1, "sendfile": 1, "allocations": 10}
+COMMIT = {"recvfrom": 1, "pwritev": 1, "sendto": 1, "allocations": 30, "kernel copies": 2, "user copies": 5}
 # One produce request and two replica fetches.
-LEADER = {"recvfrom": 3, "pwritev": 1, "pread64": 1, "sendto": 3, "allocations": 38, "kernel copies": 4, "user copies": 1}
+LEADER = {"recvfrom": 3, "pwritev": 1, "pread64": 1, "sendto": 3, "allocations": 26, "kernel copies": 4, "user copies": 1}
 FOLLOWER = {"recvfrom": 2, "pwritev": 1, "sendto": 2, "allocations": 10, "kernel copies": 2}
 
 
