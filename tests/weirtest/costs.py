@@ -91,7 +91,7 @@ class Meter:
 
     def read(self) -> collections.Counter:
         """The counts since this meter was made."""
-        for line in self.trace.readlines():
+        for line in self.trace:
             if not line.endswith(b"\n"):
                 self.trace.seek(-len(line), 1)
                 break
