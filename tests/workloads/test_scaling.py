@@ -23,8 +23,7 @@ CORES = 64
 REQUEST_NS, WRITE_NS, LOCKED_INSTRUCTION_NS = 30_000, 50, 1
 MOST_WORKERS = 4
 # Only builds for tests have the first two: the count of allocations, and a clock that can be paused.
-# A reused timer moves between workers with its task, and so does the lock of its waker.
-IGNORED = ("allocator::counted", "tokio::time::clock", "atomic_waker", "notify_parked", "multi_thread::idle", "unpark", "wake_deferred")
+IGNORED = ("allocator::counted", "tokio::time::clock", "notify_parked", "multi_thread::idle", "unpark", "wake_deferred")
 PROPERTIES = {"offsets.topic.num.partitions": 2, "scrub.bytes.per.second": 0, "max.connections": 100}
 Line = collections.namedtuple("Line", "ns writers")
 

@@ -3,10 +3,11 @@
 //! Tokio takes one lock of the whole runtime to start or cancel a timer, but none to postpone it. So each thread keeps a few
 //! timers running after their waits have ended, and postpones one for the next wait.
 
-use std::cell::RefCell;
 use std::pin::{Pin, pin};
-use std::task::{Context, Poll, Waker};
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker, ready};
 
+use parking_lot::Mutex;
 use tokio::runtime::{Handle, Id};
 use tokio::task::coop::unconstrained;
 use tokio::time::{Instant, Sleep, sleep_until};
@@ -14,44 +15,48 @@ use tokio::time::{Instant, Sleep, sleep_until};
 /// The most timers that a thread keeps. They take 2 KiB of the memory that is planned for it.
 const MAX_SPARE_TIMERS: usize = 16;
 
+/// Sorted by deadline.
+type Spares = Mutex<Vec<(Pin<Box<Sleep>>, Id)>>;
+
+thread_local! {
+    static SPARES: Arc<Spares> = Arc::default();
+}
+
 struct Timer {
     sleep: Pin<Box<Sleep>>,
     runtime: Id,
-}
-
-thread_local! {
-    /// Sorted by deadline.
-    static SPARE: RefCell<Vec<Timer>> = const { RefCell::new(Vec::new()) };
+    /// A timer returns to the thread that started it, because one thread may keep starting the waits that another ends.
+    home: Arc<Spares>,
 }
 
 impl Timer {
     fn start(deadline: Instant) -> Self {
-        let runtime = Handle::current().id();
-        let spare = SPARE.with_borrow_mut(|spare| {
-            let earlier = spare.partition_point(|it| it.sleep.deadline() <= deadline);
-            earlier.checked_sub(1).map(|latest| spare.remove(latest))
-        });
-        match spare.filter(|it| it.runtime == runtime) {
-            Some(mut timer) => {
-                timer.sleep.as_mut().reset(deadline);
-                timer
+        let (runtime, home) = (Handle::current().id(), SPARES.with(Arc::clone));
+        let mut spares = home.lock();
+        let earlier = spares.partition_point(|(it, _)| it.deadline() <= deadline);
+        let spare = earlier.checked_sub(1).map(|latest| spares.remove(latest));
+        drop(spares);
+        let sleep = match spare {
+            Some((mut sleep, owner)) if owner == runtime => {
+                sleep.as_mut().reset(deadline);
+                sleep
             }
-            None => Timer { sleep: Box::pin(sleep_until(deadline)), runtime },
-        }
+            _ => Box::pin(sleep_until(deadline)),
+        };
+        Timer { sleep, runtime, home }
     }
 
-    fn keep(mut self) {
+    fn keep(self) {
+        let Timer { mut sleep, runtime, home } = self;
         // The timer must forget its task, which it would otherwise wake and keep allocated.
         let context = &mut Context::from_waker(Waker::noop());
-        if pin!(unconstrained(self.sleep.as_mut())).poll(context).is_pending() {
-            SPARE.with_borrow_mut(|spare| {
-                if spare.len() == MAX_SPARE_TIMERS {
-                    // Expired timers are useless. Of the others, the latest suits the fewest waits.
-                    spare.remove(if spare[0].sleep.is_elapsed() { 0 } else { spare.len() - 1 });
-                }
-                spare.insert(spare.partition_point(|it| it.sleep.deadline() <= self.sleep.deadline()), self);
-            });
+        let _ = pin!(unconstrained(sleep.as_mut())).poll(context);
+        let spares = &mut *home.lock();
+        if spares.len() == MAX_SPARE_TIMERS {
+            // An expired timer saves only an allocation. Of the others, the latest suits the fewest waits.
+            drop(spares.remove(if spares[0].0.is_elapsed() { 0 } else { spares.len() - 1 }));
         }
+        spares.insert(spares.partition_point(|(it, _)| it.deadline() <= sleep.deadline()), (sleep, runtime));
     }
 }
 
@@ -69,14 +74,18 @@ impl<F: Future> Future for Until<F> {
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         let this = self.project();
-        if let Poll::Ready(result) = this.wait.poll(context) {
-            if let Some(timer) = this.timer.take() {
-                timer.keep();
+        let result = match this.wait.poll(context) {
+            Poll::Ready(result) => Some(result),
+            Poll::Pending => {
+                let timer = this.timer.get_or_insert_with(|| Timer::start(*this.deadline));
+                ready!(timer.sleep.as_mut().poll(context));
+                None
             }
-            return Poll::Ready(Some(result));
+        };
+        if let Some(timer) = this.timer.take() {
+            timer.keep();
         }
-        let timer = this.timer.get_or_insert_with(|| Timer::start(*this.deadline));
-        timer.sleep.as_mut().poll(context).map(|()| None)
+        Poll::Ready(result)
     }
 }
 
@@ -117,8 +126,8 @@ mod tests {
         for _ in 0..100 {
             wait(500, 10).await;
         }
-        assert_eq!(SPARE.with_borrow(Vec::len), 1);
+        assert_eq!(SPARES.with(|it| it.lock().len()), 1);
         futures_util::future::join_all((0..100).map(|_| wait(500, 10))).await;
-        assert_eq!(SPARE.with_borrow(Vec::len), MAX_SPARE_TIMERS);
+        assert_eq!(SPARES.with(|it| it.lock().len()), MAX_SPARE_TIMERS);
     }
 }
