@@ -44,6 +44,7 @@ OF_BROKER = {broker: (effects.TOPIC | effects.GROUP)[name] for broker, name in S
 ELSEWHERE = {
     BROKER: {
         "log.cleaner.io.max.bytes.per.second": (1000.0, "workloads/test_compaction.py"),
+        "log.cleaner.threads": (2, "workloads/test_shared_limits.py"),
         "min.insync.replicas": (2, "cluster/test_acks.py"),
         "num.replica.fetchers": (2, "cluster/test_follow.py"),
         "remote.log.manager.copy.max.bytes.per.second": (1000, "tier/test_reading.py"),
@@ -75,7 +76,7 @@ def without_effect(kind):
         if row.kind in ("int", "long", "short"):
             return max(int(row.default), 0) + 2
         return {"boolean": "false" if row.default == "true" else "true", "double": 0.2}.get(row.kind, "sticky")
-    return {name: other(row) for name, row in TABLES[kind].items() if not row.is_served}
+    return {name: other(row) for name, row in TABLES[kind].items() if not row.is_served and name not in ELSEWHERE[kind]}
 
 
 def test_every_config_is_in_one_of_these_tests(test):

@@ -57,9 +57,8 @@ def test_weir_continues_with_kafkas_dynamic_configs(test, version):
                 for name, it in describe(client, *resource).items() if name in wanted}
     before = view(client)
     plan = json.loads(run(test, "plan", "--takeover", kafka.dir / "server.properties", "--format", "json").stdout)
-    contains(str(plan["warnings"]), "num.io.threads", "reporter.own.setting", "preallocate", *["num.warmup.replicas"] * is_4)
+    contains(str(plan["warnings"]), "num.io.threads", "log.cleaner.threads", "reporter.own.setting", "preallocate", *["num.warmup.replicas"] * is_4)
     check(not any(word in str(plan) for word in ("throttled.rate", "config.providers", KEY, LOCATION, "cordoned")), plan["warnings"])
-    check("log.cleaner.threads" not in str(plan["warnings"]), plan["warnings"])
     kafka.stop()
 
     server = Weir(test, overrides=properties, ports=listeners.ports)
