@@ -7,7 +7,6 @@ A read-write lock counts only with its writes."""
 
 import collections
 import functools
-import itertools
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -51,11 +50,11 @@ def check_scaling(test, stepper, applications, loads):
             list(threads.map(lambda it: [getattr(it, name)() for name in loads], applications))
         return stepper.poller() not in [None, *workers]
 
-    shared, locks, workers, turns = {}, {}, [], itertools.cycle(applications)
+    shared, locks, workers = {}, {}, []
     # Further workers only remove the lines that two of them share by chance.
     while len(workers) < MOST_WORKERS:
         wait_until(is_new_worker, "another worker polls the sockets", pause=0)
-        application = next(turns)
+        application = applications[len(workers) % len(applications)]
         with stepper.alone() as worker:
             if worker in workers:
                 continue
@@ -69,6 +68,7 @@ def check_scaling(test, stepper, applications, loads):
                 shared[name] = {at: min(it, lines[at]) for at, it in shared.get(name, lines).items() if at in lines}
                 locks[name] = {at: it for at, it in locks.get(name, taken).items() if at in taken}
         ceilings = {name: loads[name] * REQUEST_NS // max([WRITE_NS, *(it.ns for it in lines.values())]) for name, lines in shared.items()}
+        print(f"after {len(workers)} workers: {ceilings}", *[locks] * (len(workers) > 1))
         if min(ceilings.values()) >= CORES and not any(locks.values()):
             return test.prove(f"on {len(workers)} workers: no process-wide mutex, and ceilings in cores of {ceilings}")
     check(False, ceilings, locks, *(f"\n{name}: {it}" for name, lines in shared.items() for it in sorted(lines.values(), reverse=True)))
