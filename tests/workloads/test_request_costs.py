@@ -15,6 +15,7 @@ import pytest
 from weirtest import costs, wire
 from weirtest.cluster import WEIR, Cluster
 from weirtest.kit import check, equal, wait_until
+from weirtest.small_requests import Consumer
 from weirtest.weir import Weir
 
 RECORDS = 8
@@ -78,27 +79,6 @@ def producer_of(server):
     return produce
 
 
-class Consumer:
-    """Fetches the topic t in a fetch session."""
-
-    def __init__(self, server):
-        self.client, self.session, self.epoch = server.wire(), 0, 0
-        self.send(0, max_wait_ms=0)
-        self.receive()
-
-    def send(self, offset, max_bytes=1 << 20, max_wait_ms=100_000):
-        partition = {"index": 0, "leader_epoch": -1, "offset": offset, "log_start": -1, "max_bytes": max_bytes}
-        self.client.send("Fetch", replica=-1, max_wait_ms=max_wait_ms, min_bytes=1, max_bytes=50 << 20, isolation=0, session=self.session,
-                         epoch=self.epoch, topics=[{"name": "t", "partitions": [partition]}], forgotten=[], rack="")
-
-    def receive(self):
-        """The number of whole batches in the response."""
-        response = self.client.receive("Fetch")
-        check(response["session"] and not response["error"], "Fetch:", response)
-        self.session, self.epoch = response["session"], self.epoch + 1
-        return len(wire.batches(response["topics"][0]["partitions"][0]["records"]))
-
-
 @pytest.mark.external
 def test_produce(test):
     server, meter = started(test)
@@ -115,7 +95,7 @@ def test_produce_of_a_large_batch(test):
 @pytest.mark.external
 def test_produce_and_the_fetches_of_two_consumers_that_wait_for_it(test):
     server, meter = started(test)
-    produce, consumers, offsets = producer_of(server), [Consumer(server), Consumer(server)], itertools.count(0, RECORDS)
+    produce, consumers, offsets = producer_of(server), [Consumer(server.wire(), "t"), Consumer(server.wire(), "t")], itertools.count(0, RECORDS)
 
     def step(size):
         offset = next(offsets)
@@ -130,7 +110,7 @@ def test_produce_and_the_fetches_of_two_consumers_that_wait_for_it(test):
 @pytest.mark.external
 def test_fetch_of_a_cached_backlog(test):
     server, meter = started(test)
-    produce, consumer = producer_of(server), Consumer(server)
+    produce, consumer = producer_of(server), Consumer(server.wire(), "t")
     offsets = [produce(16 << 10) for _ in range(40)]
 
     def step(size):
