@@ -522,6 +522,7 @@ mod tests {
         let sum = task
             + RUNTIME_BYTES
             + STATE_BYTES
+            + Pipeline::REMAINDER_BYTES
             + SMALL_BYTES
             + (16 + size_of::<RequestContext>())
             + crate::api::context::CLIENT_ID_BYTES;

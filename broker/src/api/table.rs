@@ -25,7 +25,7 @@ pub(crate) type Handling = Pin<Box<dyn Future<Output = Result<Option<Response>, 
 
 /// The memory, in bytes, for the boxed future that detects a client's disconnect while its request is being handled.
 #[cfg(test)]
-pub(crate) const LOOK_BYTES: usize = 384;
+pub(crate) const LOOK_BYTES: usize = 368;
 
 /// How a request's body reaches its handler.
 #[derive(Clone, Copy)]
@@ -352,9 +352,10 @@ mod tests {
 
     #[test]
     fn a_fetch_that_waits_fits_in_what_the_plan_charges() {
-        // In addition to its future, which includes a timer, a waiting Fetch request holds its waker and the future that
+        // In addition to its future, a waiting Fetch request holds its timer, its waker and the future that
         // detects a disconnect.
-        const OTHERWISE_BYTES: usize = 112 + LOOK_BYTES + k01_fetch::PREPAID_BYTES;
+        const OTHERWISE_BYTES: usize =
+            size_of::<tokio::time::Sleep>() + 112 + LOOK_BYTES + k01_fetch::PREPAID_BYTES;
         let future = size_of_future(k01_fetch::handle);
         assert!((future + OTHERWISE_BYTES) as u64 <= crate::plan::WAITING_BYTES, "{future}");
     }

@@ -53,6 +53,10 @@ struct Queue {
 }
 
 impl Pipeline {
+    /// The size of the shared queue of delayed responses, with its reference counts. It outlives the sending task.
+    #[cfg(test)]
+    pub(in crate::api) const REMAINDER_BYTES: usize = size_of::<Shared>() + 16;
+
     /// Whether the connection has delayed responses outstanding. Also frees what an ended response task left.
     #[inline]
     pub(in crate::api) fn is_busy(&mut self) -> bool {
@@ -195,9 +199,6 @@ mod tests {
     use crate::api::response::FREE_RESPONSE_BYTES;
     use crate::runtime::task::task_bytes;
 
-    /// The size of the shared queue of delayed responses, with its reference counts.
-    const REMAINDER_BYTES: usize = size_of::<Shared>() + 16;
-
     #[test]
     fn a_delayed_response_and_its_task_fit_in_their_lease() {
         fn size_of_task<A, B, F>(_: fn(A, B) -> F) -> usize {
@@ -207,17 +208,18 @@ mod tests {
         // the timer of a closing connection.
         const OTHERWISE_BYTES: usize = 64 + 32 + 256;
         let sum = task_bytes(size_of_task(Responder::run))
+            + size_of::<tokio::time::Sleep>()
             + size_of::<DelayedProduce>()
             + FREE_RESPONSE_BYTES
             + FREE_BATCHES * BATCH_BYTES
-            + REMAINDER_BYTES
+            + Pipeline::REMAINDER_BYTES
             + OTHERWISE_BYTES;
         assert!(sum as u64 <= DELAYED_BYTES, "{sum}");
     }
 
     #[test]
-    fn an_ended_task_keeps_less_than_the_request_context_that_an_idle_connection_lacks() {
-        let (kept, lacking) = (REMAINDER_BYTES, size_of::<RequestContext>() + CLIENT_ID_BYTES);
-        assert!(kept <= lacking, "{kept} > {lacking}");
+    fn an_ended_task_keeps_less_than_a_request_context() {
+        let (kept, context) = (Pipeline::REMAINDER_BYTES, size_of::<RequestContext>() + CLIENT_ID_BYTES);
+        assert!(kept <= context, "{kept} > {context}");
     }
 }

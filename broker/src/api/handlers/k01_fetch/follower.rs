@@ -131,6 +131,10 @@ mod tests {
             size_of::<F>()
         }
         const SESSION_BYTES: usize = 384;
-        assert!(size(serve) + SESSION_BYTES <= FUTURE_BYTES, "{}", size(serve));
+        assert!(
+            size(serve) + size_of::<tokio::time::Sleep>() + SESSION_BYTES <= FUTURE_BYTES,
+            "{}",
+            size(serve)
+        );
     }
 }
