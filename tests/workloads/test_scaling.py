@@ -21,17 +21,19 @@ CORES = 64
 # Assumed times. The CPU time of a request includes the kernel's, and is below that of any request here on the machine of bench/README.md.
 REQUEST_NS, WRITE_NS, LOCKED_INSTRUCTION_NS = 30_000, 50, 1
 MOST_WORKERS = 4
-# Only builds for tests have the first two: the count of allocations, and a clock that can be paused.
-IGNORED = ("allocator::counted", "tokio::time::clock", "notify_parked", "multi_thread::idle", "unpark", "wake_deferred")
+# Only builds for tests count their allocations. The counter is found by its address, because the function that writes it may be inlined.
+ALLOCATION_COUNTER = "weir_allocations"
+# A clock that can be paused, which also only those builds have, and the waking of idle workers.
+IGNORED = ("tokio::time::clock", "notify_parked", "multi_thread::idle", "unpark", "wake_deferred")
 PROPERTIES = {"offsets.topic.num.partitions": 2, "scrub.bytes.per.second": 0, "max.connections": 100}
 Line = collections.namedtuple("Line", "ns writers")
 
 
-def lines_of(steps):
+def lines_of(steps, ignored_addresses):
     """For each cache line that tasks write atomically: for how long they occupy it, and from where. Also returns their mutexes."""
     lines, locks, locked_at = collections.defaultdict(lambda: Line(0, ())), {}, {}
     for count, (stack, address, takes_lock) in enumerate(steps):
-        if not address or "weir" not in (calls := " ".join(stack)) or any(it in calls for it in IGNORED):
+        if not address or address in ignored_addresses or "weir" not in (calls := " ".join(stack)) or any(it in calls for it in IGNORED):
             continue
         (ns, writers), writer = lines[address >> 6], next(it for it in reversed(stack) if "weir" in it)
         if address in locked_at:
@@ -51,6 +53,7 @@ def check_scaling(test, stepper, applications, loads):
         return stepper.poller() not in [None, *workers]
 
     shared, locks, workers = {}, {}, []
+    ignored_addresses = {at for at, name in stepper.symbols if name == ALLOCATION_COUNTER}
     # Further workers only remove the lines that two of them share by chance.
     while len(workers) < MOST_WORKERS:
         wait_until(is_new_worker, "another worker polls the sockets", pause=0)
@@ -63,7 +66,7 @@ def check_scaling(test, stepper, applications, loads):
                 action = functools.partial(application.tail, stepper.settle) if name == "tail" else getattr(application, name)
                 for _ in range(3):
                     action()
-                lines, taken = lines_of(stepper.trace(action))
+                lines, taken = lines_of(stepper.trace(action), ignored_addresses)
                 check(taken, "not even a worker's own locks were seen")
                 shared[name] = {at: min(it, lines[at]) for at, it in shared.get(name, lines).items() if at in lines}
                 locks[name] = {at: it for at, it in locks.get(name, taken).items() if at in taken}
