@@ -1,7 +1,7 @@
 //! Reads the fields of one frame as they arrive, never past its end. Produce requests are parsed this way,
 //! because the memory budget does not limit their size. Input is untrusted.
 
-use std::future::poll_fn;
+use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use weir_budget::ChunkChain;
@@ -11,6 +11,8 @@ use super::receive::{ReceiveError, Receiver, SMALL_BYTES};
 
 /// The longest string that a streamed request may carry, in bytes. Kafka's topic names have at most 249.
 const MAX_STRING_BYTES: usize = 512;
+// A string is buffered together with its length, which has up to five bytes.
+const _: () = assert!(MAX_STRING_BYTES + 5 <= SMALL_BYTES);
 
 /// Why reading a streamed request failed. The connection must be closed.
 #[derive(Debug, thiserror::Error)]
@@ -69,27 +71,13 @@ impl<'a> Frame<'a> {
     }
 
     /// Reads one short field. `parse` gets the frame's bytes that have arrived, and the number of all that it has left.
-    ///
-    /// This is one flat future, because nested `async fn`s cost several times as much as the parsing.
     #[inline]
     fn field<T>(
         &mut self,
         what: &'static str,
-        parse: impl Fn(&[u8], usize) -> Parsed<T>,
+        parse: impl Fn(&[u8], usize) -> Parsed<T> + Unpin,
     ) -> impl Future<Output = Result<T, FrameError>> {
-        let mut awaited = None;
-        poll_fn(move |context| {
-            loop {
-                let arrived = self.receiver.available();
-                match parse(&arrived[..arrived.len().min(self.remaining)], self.remaining) {
-                    Ok((value, size)) => {
-                        self.take_arrived(size);
-                        return Poll::Ready(Ok(value));
-                    }
-                    Err(unparsed) => ready!(self.poll_rest(context, what, unparsed, &mut awaited))?,
-                }
-            }
-        })
+        Field { frame: self, what, parse, awaited: None }
     }
 
     #[cold]
@@ -175,16 +163,13 @@ impl<'a> Frame<'a> {
     }
 
     /// Reads a string of at most 512 bytes from the frame. Returns `None` for a null string.
-    pub async fn string(&mut self, what: &'static str, flexible: bool) -> Result<Option<String>, FrameError> {
-        let Some(length) = self.string_length(what, flexible).await? else { return Ok(None) };
-        if length > MAX_STRING_BYTES {
-            return Err(self.malformed(what, length as i64));
-        }
-        self.claim(what, length)?;
-        self.receiver.ensure(length).await?;
-        let text = String::from_utf8_lossy(&self.receiver.available()[..length]).into_owned();
-        self.receiver.consume(length);
-        Ok(Some(text))
+    #[inline]
+    pub fn string(
+        &mut self,
+        what: &'static str,
+        flexible: bool,
+    ) -> impl Future<Output = Result<Option<String>, FrameError>> {
+        self.field(what, move |bytes, left| string(bytes, left, flexible))
     }
 
     /// Skips a string of any length without buffering it. Returns false if the string is null.
@@ -282,6 +267,33 @@ impl<'a> Frame<'a> {
     }
 }
 
+/// The future of a field. It is flat and inlined, because calls of nested futures cost several times as much as the parsing.
+struct Field<'f, 'a, P> {
+    frame: &'f mut Frame<'a>,
+    what: &'static str,
+    parse: P,
+    awaited: Option<Awaited>,
+}
+
+impl<T, P: Fn(&[u8], usize) -> Parsed<T> + Unpin> Future for Field<'_, '_, P> {
+    type Output = Result<T, FrameError>;
+
+    #[inline(always)]
+    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        let Field { frame, what, parse, awaited } = self.get_mut();
+        loop {
+            let arrived = frame.receiver.available();
+            match parse(&arrived[..arrived.len().min(frame.remaining)], frame.remaining) {
+                Ok((value, size)) => {
+                    frame.take_arrived(size);
+                    return Poll::Ready(Ok(value));
+                }
+                Err(unparsed) => ready!(frame.poll_rest(context, what, unparsed, awaited))?,
+            }
+        }
+    }
+}
+
 #[derive(Clone, Copy)]
 enum Width {
     Short,
@@ -332,5 +344,19 @@ fn length(bytes: &[u8], left: usize, flexible: bool, width: Width) -> Parsed<Opt
         Ok(length) if length <= left - size => Ok((Some(length), size)),
         Err(_) if value == -1 => Ok((None, size)),
         _ => Err(Unparsed::Invalid { value, size }),
+    }
+}
+
+#[inline]
+fn string(bytes: &[u8], left: usize, flexible: bool) -> Parsed<Option<String>> {
+    match length(bytes, left, flexible, Width::Short)? {
+        (None, size) => Ok((None, size)),
+        (Some(length), size) if length > MAX_STRING_BYTES => {
+            Err(Unparsed::Invalid { value: length as i64, size })
+        }
+        (Some(length), size) => {
+            let text = bytes.get(size..size + length).ok_or(Unparsed::Needs(size + length))?;
+            Ok((Some(String::from_utf8_lossy(text).into_owned()), size + length))
+        }
     }
 }

@@ -60,3 +60,24 @@ fn a_length_that_arrives_byte_by_byte_is_read_as_in_a_whole_frame() {
         }
     });
 }
+
+#[test]
+fn strings_are_read_across_the_end_of_the_buffer_up_to_their_limit() {
+    use weir_net::FrameError;
+    use weir_protocol::wire::put_string;
+
+    for flexible in [false, true] {
+        let (text, mut bytes) = ("abcdefg".repeat(74), Vec::new());
+        for length in 0..=513 {
+            put_string(&mut bytes, flexible, &text[..length]).unwrap();
+        }
+        assert!(bytes.len() > weir_net::WINDOW_BYTES);
+        weir_rpc::fuzz::with_frame(&bytes, async |frame| {
+            for length in 0..=512 {
+                assert_eq!(frame.string("name", flexible).await.unwrap().as_deref(), Some(&text[..length]));
+            }
+            let error = frame.string("name", flexible).await.unwrap_err();
+            assert!(matches!(error, FrameError::Malformed { value: 513, remaining: 513, .. }), "{error}");
+        });
+    }
+}

@@ -350,7 +350,9 @@ async fn append(
     partition.check_min_isr(topic.settings.load().config.min_insync_replicas)?;
     let (header, body) = batch.split_first_chunk::<HEADER_SIZE_BYTES>().expect("a built batch has a header");
     let (header, is_replicated) = (BatchHeader::parse(header)?, broker.role.is_member());
-    let pending = PendingBatch::new(&broker.replicas.appender, topic, partition, header, None, is_replicated);
+    let settings = topic.settings.load_full();
+    let pending =
+        PendingBatch::new(&broker.replicas.appender, settings, partition, header, None, is_replicated);
     let response = pending.append_own(body).await;
     match response.error_code {
         ErrorCode::NONE => Ok(response.uncommitted),

@@ -281,7 +281,8 @@ async fn admit<'a>(
     if topic.internal {
         return refuse(ErrorCode::INVALID_TOPIC_EXCEPTION, format!("topic {} is internal", topic.name));
     }
-    let limit = topic.settings.load().config.max_message_bytes;
+    let settings = topic.settings.load_full();
+    let limit = settings.config.max_message_bytes;
     if length > limit.max(0) as usize {
         let text =
             format!("a batch of {length} bytes exceeds max.message.bytes = {limit} of topic {}", topic.name);
@@ -325,7 +326,7 @@ async fn admit<'a>(
     }
     let awaits_replicas = is_member && target.acks == -1;
     if awaits_replicas {
-        let min = topic.settings.load().config.min_insync_replicas;
+        let min = settings.config.min_insync_replicas;
         if let Err(code) = partition.check_min_isr(min) {
             let name = partition.name();
             return refuse(
@@ -342,7 +343,7 @@ async fn admit<'a>(
             Err(response) => return Ok(Err(response)),
         }
     }
-    Ok(Ok(PendingBatch::new(&broker.replicas.appender, topic, partition, header, guard, awaits_replicas)))
+    Ok(Ok(PendingBatch::new(&broker.replicas.appender, settings, partition, header, guard, awaits_replicas)))
 }
 
 /// The partition responses of a request, in the request's order.

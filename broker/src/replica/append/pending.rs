@@ -18,7 +18,7 @@ use weir_storage::{AppendInfo, AppendOrigin, StorageError};
 
 use super::{Appender, FUTURE_BYTES, MAX_IN_MEMORY_BYTES, PartitionResponse, Uncommitted};
 use crate::replica::jobs::JobError;
-use crate::replica::{Partition, Topic, TopicSettings, VerificationGuard};
+use crate::replica::{Partition, TopicSettings, VerificationGuard};
 use crate::runtime::{lease_or_retry, lease_with_timeout, now_ms};
 
 /// A request may wait this long for followers, however short its timeout is.
@@ -58,7 +58,7 @@ pub(crate) struct PendingBatch<'a> {
 impl<'a> PendingBatch<'a> {
     pub(crate) fn new(
         appender: &'a Appender,
-        topic: &Topic,
+        settings: Arc<TopicSettings>,
         partition: Arc<Partition>,
         header: BatchHeader,
         guard: Option<VerificationGuard>,
@@ -73,7 +73,7 @@ impl<'a> PendingBatch<'a> {
             timeout_ms: 0,
             was_delayed: AtomicBool::new(false),
             received_ms: now_ms(),
-            settings: topic.settings.load_full(),
+            settings,
         }
     }
 
@@ -224,6 +224,10 @@ impl<'a> PendingBatch<'a> {
             timestamp_after_max_ms: config.message_timestamp_after_max_ms,
             limits: self.appender.limits,
         };
+        // Setting the limit copies the validator, which is large.
+        if self.codec() == Codec::None {
+            return BatchValidator::new(&self.header, &options);
+        }
         let max_record_bytes = config.max_decompressed_message_bytes.max(0) as usize;
         Ok(BatchValidator::new(&self.header, &options)?.max_decompressed_record_bytes(max_record_bytes))
     }
