@@ -38,9 +38,8 @@ impl Shard {
         effects: &mut Effects,
     ) {
         let (groups, mut turn) = self.turn(now_ms, effects);
-        let existing = groups.get_key_value(request.group_id.as_str()).map(|(id, _)| Arc::clone(id));
-        let group_id = match existing {
-            Some(id) => id,
+        let group = match groups.get_mut(request.group_id.as_str()) {
+            Some(group) => group,
             // A commit by an administrator, or by a consumer without group membership, creates a simple
             // group.
             None if request.generation_id < 0 => {
@@ -48,8 +47,7 @@ impl Shard {
                 if let Err(error) = turn.admit_group(&id) {
                     return turn.respond_now(token, refused(request, &error));
                 }
-                groups.insert(Arc::clone(&id), Box::new(Group::new(Arc::clone(&id), turn.wall_ms())));
-                id
+                groups.entry(Arc::clone(&id)).or_insert(Box::new(Group::new(id, turn.wall_ms())))
             }
             None => {
                 let error = if request.api_version >= GROUP_ID_NOT_FOUND_VERSION {
@@ -60,9 +58,8 @@ impl Shard {
                 return turn.respond_now(token, refused(request, &error));
             }
         };
-        if let Some(group) = groups.get_mut(&group_id) {
-            turn.commit(group, token, request, producer_id);
-        }
+        turn.commit(group, token, request, producer_id);
+        let group_id = Arc::clone(&group.id);
         self.settle(&group_id);
     }
 
@@ -138,13 +135,13 @@ impl Turn<'_> {
         };
         let mut records = Vec::new();
         let mut ops = Vec::new();
-        let mut responses = Vec::new();
+        let mut responses = Vec::with_capacity(request.topics.len());
         let mut size_bytes = 0;
         let mut allowance = self.allowance(group);
         for topic in request.topics {
             let name =
                 group.offsets.topic_name(&topic.topic).unwrap_or_else(|| Arc::from(topic.topic.as_str()));
-            let mut results = Vec::new();
+            let mut results = Vec::with_capacity(topic.partitions.len());
             for partition in topic.partitions {
                 let index = partition.partition;
                 let value = CommittedOffset {

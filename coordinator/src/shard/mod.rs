@@ -479,10 +479,16 @@ impl Shard {
         self.account_queue();
     }
 
-    /// Applies one record's change. This is the only step that changes durable state.
+    /// Applies one record's change, and settles its group.
     fn apply(&mut self, op: Op, wall_ms: i64) {
-        self.pending_offsets.supersede(&op);
         let group_id = Arc::clone(op.group());
+        self.apply_unsettled(op, wall_ms);
+        self.settle(&group_id);
+    }
+
+    /// This is the only step that changes durable state.
+    fn apply_unsettled(&mut self, op: Op, wall_ms: i64) {
+        self.pending_offsets.supersede(&op);
         match op {
             Op::Offset { group, topic, partition, value: Some(value) } => {
                 let group = self
@@ -504,7 +510,6 @@ impl Shard {
                 }
             }
         }
-        self.settle(&group_id);
     }
 
     /// The bytes charged for a classic group restored from this record, without its offsets.
@@ -580,8 +585,12 @@ impl Shard {
             for op in append.ops {
                 if matches!(op, Op::Offset { value: Some(_), .. }) {
                     self.counters.offset_commits += 1;
+                    // The group is settled below, once for all offsets of the commit.
+                    debug_assert!(append.groups.contains(op.group()));
+                    self.apply_unsettled(op, self.usage.wall_ms(now_ms));
+                } else {
+                    self.apply(op, self.usage.wall_ms(now_ms));
                 }
-                self.apply(op, self.usage.wall_ms(now_ms));
             }
         }
         match append.then {

@@ -154,7 +154,8 @@ fn sort(
     topics: Vec<OffsetCommitRequestTopic>,
     version: i16,
 ) -> SplitCommit {
-    let mut sorted = SplitCommit { refused: Vec::new(), accepted: Vec::new(), command: Vec::new() };
+    let (accepted, command) = (Vec::with_capacity(topics.len()), Vec::with_capacity(topics.len()));
+    let mut sorted = SplitCommit { refused: Vec::new(), accepted, command };
     let of_group = access.check(Operation::Read, Resource::Group(group_id));
     for topic in topics {
         let by_id = version >= FIRST_BY_ID;
@@ -172,7 +173,9 @@ fn sort(
             partitions,
             ..OffsetCommitResponseTopic::default()
         };
-        let (mut bad, mut good, mut commit) = (Vec::new(), Vec::new(), Vec::new());
+        let count = if known.is_some() { topic.partitions.len() } else { 0 };
+        let (mut bad, mut good, mut commit) =
+            (Vec::new(), Vec::with_capacity(count), Vec::with_capacity(count));
         for partition in topic.partitions {
             let index = partition.partition_index;
             let error_code = match known {

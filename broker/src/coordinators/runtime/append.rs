@@ -70,6 +70,15 @@ impl Unwritten {
         self.writing_since_ms.is_some_and(|since_ms| now_ms - since_ms >= DISK_TIMEOUT.as_millis() as i64)
     }
 
+    /// The next append for the shard's task, which ends if there is none.
+    fn next(&mut self) -> Option<Queued> {
+        let next = self.queue.pop_front();
+        if next.is_none() {
+            (self.queue, self.writing_since_ms) = (VecDeque::new(), None);
+        }
+        next
+    }
+
     /// Removes and returns all queued appends except the one in progress.
     pub(super) fn take_queued(&mut self) -> VecDeque<Queued> {
         std::mem::take(&mut self.queue)
@@ -194,7 +203,7 @@ impl<C: Coordinator> Runtime<C> {
     }
 
     async fn write_queued(self: Arc<Self>, slot: Arc<Slot<C>>, _counted: Arc<()>) {
-        let mut next = self.next_queued(&mut slot.lock());
+        let mut next = slot.lock().unwritten.next();
         while let Some(mut queued) = next {
             let appended = slot.partition.disk.write(|| slot.append(&mut queued)).await;
             let synced = match &appended {
@@ -210,15 +219,6 @@ impl<C: Coordinator> Runtime<C> {
         }
     }
 
-    fn next_queued(&self, state: &mut SlotState<C>) -> Option<Queued> {
-        let next = state.unwritten.queue.pop_front();
-        state.unwritten.writing_since_ms = next.as_ref().map(|_| self.now_ms());
-        if next.is_none() {
-            state.unwritten.queue = VecDeque::new();
-        }
-        next
-    }
-
     /// Reports the result of an append to its coordinator shard, and returns the next queued append.
     fn finish(
         &self,
@@ -231,14 +231,15 @@ impl<C: Coordinator> Runtime<C> {
             self.services.telemetry.storage_failed("append", slot.partition.name(), error);
         }
         let state = &mut *slot.lock();
+        let now_ms = self.now_ms();
         // The disk has responded, so reset the stall timer. Otherwise the appends that completing this append causes could
         // be refused as stalled.
-        state.unwritten.writing_since_ms = Some(self.now_ms());
+        state.unwritten.writing_since_ms = Some(now_ms);
         match appended {
             _ if state.load == Load::GivenUp => {}
             // After a failed sync it is uncertain what the shard's log contains, so unload the shard and replay its log.
             Ok(_) if synced.is_err() => self.unload(slot, state, Load::Wanted),
-            Ok(appended) => self.appended(slot, state, queued.id, &appended),
+            Ok(appended) => self.appended(slot, state, queued.id, &appended, now_ms),
             Err(error) => {
                 let kind = match error {
                     StorageError::BatchTooLarge { .. } | StorageError::InvalidBatch { .. } => {
@@ -251,7 +252,7 @@ impl<C: Coordinator> Runtime<C> {
                 self.apply_effects(slot, state, effects, None);
             }
         }
-        self.next_queued(state)
+        state.unwritten.next()
     }
 }
 

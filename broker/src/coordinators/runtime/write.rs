@@ -66,8 +66,9 @@ impl<C: Coordinator> Runtime<C> {
         state: &mut SlotState<C>,
         id: AppendId,
         appended: &AppendInfo,
+        now_ms: i64,
     ) {
-        let (AppendInfo { first_offset, last_offset, .. }, now_ms) = (*appended, self.now_ms());
+        let AppendInfo { first_offset, last_offset, .. } = *appended;
         if state.uncommitted.is_empty() && slot.partition.is_committed(last_offset, slot.epoch) {
             let effects = C::append_done(&mut state.shard, now_ms, id, Ok(first_offset));
             return self.apply_effects(slot, state, effects, None);
