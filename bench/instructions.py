@@ -25,7 +25,7 @@ GATED, GATE, GOAL = ("produce", "fetch", "commit"), 0.75, 0.5
 
 
 def traces(binary: Path) -> dict[str, list[Step]]:
-    """The shortest of four traces of each request."""
+    """The shortest of twelve traces of each request. About half of them have further work, such as an index entry."""
     with tempfile.TemporaryDirectory(prefix="weir-instructions-") as scratch:
         test = Test(None, scratch, None)
         stepper = Stepper(test, cpus=1)
@@ -34,7 +34,7 @@ def traces(binary: Path) -> dict[str, list[Step]]:
         try:
             stepper.observe(server.pid)
             equal([server.wire().create_topic(name) for name in "ab"], [0, 0], "CreateTopics")
-            turns = [Requests(server.wire, name) for name in "ab"] * 2
+            turns = [Requests(server.wire, name) for name in "ab"] * 6
             loads = {name: [getattr(it, name) for it in turns] for name in GATED}
             loads["tail"] = [functools.partial(it.tail, stepper.settle) for it in turns]
             with stepper.alone():

@@ -11,6 +11,7 @@ from pathlib import Path
 from weirtest.brokers import INTEROP, ROOT
 
 HELP = "also run another build of weir: a commit, which is built once, or the path of a binary"
+INSTEAD_HELP = "run another build of weir in place of Kafka, without a gate: a commit, which is built once, or the path of a binary"
 
 
 def binary(revision: str) -> Path:
