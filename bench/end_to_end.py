@@ -19,10 +19,11 @@ import page_supply
 import paired
 import revisions
 from paired import Comparison, Gate, Results
+from revisions import EARLIER
 from weirtest import brokers, measure
 from weirtest.kit import check
 
-KAFKA, EARLIER, FLOOR = "kafka-4.4.0", "earlier", "floor"
+KAFKA, FLOOR = "kafka-4.4.0", "floor"
 GROUPS_PER_TOPIC = 2
 KAFKA_GATE = Gate(1, goal=5)
 # The only gate against an earlier build is that of the tailing load against this release.

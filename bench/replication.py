@@ -21,12 +21,12 @@ import page_supply
 import paired
 import revisions
 from paired import Comparison, Figures, Gate, Results, Verdict
+from revisions import EARLIER
 from weirtest import kit, wire
 from weirtest.cluster import JVM, KAFKA_4, WEIR, Cluster
 
 GATE, P99_GOAL = Gate(2.4, goal=4), Gate(goal=2)
 PARTITIONS = 9
-EARLIER = "earlier"
 TITLES = {WEIR: "weir", JVM: f"Kafka {KAFKA_4}", EARLIER: "earlier weir"}
 PACED = "paced, 8 producers, 40 k/s of 1 KiB"
 # Arguments of rdload.

@@ -10,6 +10,8 @@ from pathlib import Path
 
 from weirtest.brokers import INTEROP, ROOT
 
+# The name of the other build among the contenders.
+EARLIER = "earlier"
 HELP = "also run another build of weir: a commit, which is built once, or the path of a binary"
 INSTEAD_HELP = "run another build of weir in place of Kafka, without a gate: a commit, which is built once, or the path of a binary"
 

@@ -35,6 +35,7 @@ import page_supply
 import paired
 import revisions
 from paired import COMPILING, NO_GATE, Gate
+from revisions import EARLIER
 from weirtest import server_log
 from weirtest.measure import INTEROP, MIB, CpuTime, Peak, mib, program, rss_anon
 
@@ -55,7 +56,7 @@ LOADS = {
     **{f"{codec}, 4 producers, JSON of 1 KiB": dict(producers=4, size=1024, acks=1, codec=codec, payload="json") for codec in ("lz4", "zstd")},
 }
 QUICK = ("paced", "lz4", "zstd", "1 producer, 1 KiB, acks=1", "16 producers, 1 KiB, acks=1", "16 producers, 100 B, acks=1")
-BARE, EARLIER = "bare", "earlier"
+BARE = "bare"
 UNCACHED = "fetch, 1 KiB, uncached (raw reader)"
 CONSUME = "consume, 1 KiB, cached (librdkafka)"
 FETCH = "fetch, 1 KiB, cached (raw reader)"

@@ -19,7 +19,8 @@ import page_supply
 import paired
 import revisions
 from paired import Figures, Gate, Results
-from run import EARLIER, PARTITIONS, PIECE, TOUCHED
+from revisions import EARLIER
+from run import PARTITIONS, PIECE, TOUCHED
 from weirtest import measure
 from weirtest.encrypted import Listeners
 
