@@ -1,0 +1,32 @@
+#!/usr/bin/env bash
+# Downloads the test jars of Kafka 4.4.0 into target/interop/kafka-suite. With --full, also those of 4.0.2 and 3.9.2.
+set -euo pipefail
+
+root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
+source "$root/tests/install.sh"
+home=$dir/kafka-suite
+source "$root/tests/maven.sh"
+
+debian default-jdk-headless javac maven mvn iproute2 ip
+
+# The test jars do not declare their dependencies.
+libraries=(org.hamcrest:hamcrest:2.2 org.mockito:mockito-{core,junit-jupiter}:5.14.2 org.slf4j:slf4j-simple:1.7.36 org.bouncycastle:bcpkix-jdk18on:1.78.1)
+# Every SASL test links against Kafka's Kerberos server.
+kerberos=(junit:junit:4.13.2
+  org.apache.directory.server:apacheds-{core-api,interceptor-kerberos,protocol-{shared,kerberos,ldap},{ldif,jdbm}-partition}:2.0.0-M24)
+conflicts=-DexcludeArtifactIds=bcprov-jdk15on,bcprov-jdk15,hamcrest-core,slf4j-reload4j
+
+fetch 4.4.0 "$conflicts" org.apache.kafka:{kafka_2.13,kafka-{tools,streams,test-common-runtime,test-common-internal-api}}:4.4.0 \
+  org.apache.kafka:{kafka_2.13,kafka-{clients,server,storage,tools},connect-runtime}:4.4.0:test \
+  org.apache.kafka:{kafka-{server,clients,server-common,metadata,storage,raft,group-coordinator,streams},connect-runtime}:4.4.0:test-fixtures \
+  "${libraries[@]}" "${kerberos[@]}"
+
+if [ "${1-}" = --full ]; then
+  fetch 4.0.2 "$conflicts" org.apache.kafka:{kafka_2.13,kafka-{tools,test-common-runtime,test-common-internal-api}}:4.0.2 \
+    org.apache.kafka:{kafka_2.13,kafka-{clients,server,storage,server-common,metadata}}:4.0.2:test "${libraries[@]}" "${kerberos[@]}"
+  fetch 3.9.2 "$conflicts" org.apache.kafka:{kafka_2.13,kafka-{clients,server-common,streams}}:3.9.2{,:test} \
+    org.apache.kafka:kafka-streams-test-utils:3.9.2 org.junit.platform:junit-platform-launcher:1.10.2 org.junit.jupiter:junit-jupiter:5.10.2 \
+    org.javassist:javassist:3.30.2-GA "${libraries[@]}"
+fi
+
+say "Kafka's integration tests are ready in $home"
