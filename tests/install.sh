@@ -33,3 +33,14 @@ debian() {
   { again apt-get -qq update || true; again apt-get -qq -y install --no-install-recommends "${missing[@]}"; } >"$dir/apt.log" 2>&1 \
     || { cat "$dir/apt.log" >&2; die "apt-get failed"; }
 }
+
+# Installs MIT's KDC. The tests start their own, so a policy keeps the packages from starting the system's.
+kerberos_server() (
+  policy=/usr/sbin/policy-rc.d
+  if [ ! -e /usr/sbin/kadmin.local ] && [ ! -e $policy ]; then
+    trap 'rm -f $policy' EXIT
+    printf '#!/bin/sh\nexit 101\n' >$policy
+    chmod +x $policy
+  fi
+  debian krb5-kdc /usr/sbin/krb5kdc krb5-admin-server /usr/sbin/kadmin.local
+)

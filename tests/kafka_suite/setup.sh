@@ -7,23 +7,21 @@ source "$root/tests/install.sh"
 home=$dir/kafka-suite
 source "$root/tests/maven.sh"
 
-debian default-jdk-headless javac maven mvn iproute2 ip
+debian default-jdk-headless javac maven mvn iproute2 ip openssl openssl
+kerberos_server
 
 # The test jars do not declare their dependencies.
 libraries=(org.hamcrest:hamcrest:2.2 org.mockito:mockito-{core,junit-jupiter}:5.14.2 org.slf4j:slf4j-simple:1.7.36 org.bouncycastle:bcpkix-jdk18on:1.78.1)
-# Every SASL test links against Kafka's Kerberos server.
-kerberos=(junit:junit:4.13.2
-  org.apache.directory.server:apacheds-{core-api,interceptor-kerberos,protocol-{shared,kerberos,ldap},{ldif,jdbm}-partition}:2.0.0-M24)
-conflicts=-DexcludeArtifactIds=bcprov-jdk15on,bcprov-jdk15,hamcrest-core,slf4j-reload4j
+conflicts=-DexcludeArtifactIds=hamcrest-core,slf4j-reload4j,logback-classic,logback-core
 
 fetch 4.4.0 "$conflicts" org.apache.kafka:{kafka_2.13,kafka-{tools,streams,test-common-runtime,test-common-internal-api}}:4.4.0 \
   org.apache.kafka:{kafka_2.13,kafka-{clients,server,storage,tools},connect-runtime}:4.4.0:test \
   org.apache.kafka:{kafka-{server,clients,server-common,metadata,storage,raft,group-coordinator,streams},connect-runtime}:4.4.0:test-fixtures \
-  "${libraries[@]}" "${kerberos[@]}"
+  "${libraries[@]}" no.nav.security:mock-oauth2-server:2.2.1
 
 if [ "${1-}" = --full ]; then
   fetch 4.0.2 "$conflicts" org.apache.kafka:{kafka_2.13,kafka-{tools,test-common-runtime,test-common-internal-api}}:4.0.2 \
-    org.apache.kafka:{kafka_2.13,kafka-{clients,server,storage,server-common,metadata}}:4.0.2:test "${libraries[@]}" "${kerberos[@]}"
+    org.apache.kafka:{kafka_2.13,kafka-{clients,server,storage,server-common,metadata}}:4.0.2:test "${libraries[@]}"
   fetch 3.9.2 "$conflicts" org.apache.kafka:{kafka_2.13,kafka-{clients,server-common,streams}}:3.9.2{,:test} \
     org.apache.kafka:kafka-streams-test-utils:3.9.2 org.junit.platform:junit-platform-launcher:1.10.2 org.junit.jupiter:junit-jupiter:5.10.2 \
     org.javassist:javassist:3.30.2-GA "${libraries[@]}"

@@ -6,15 +6,8 @@ root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 here=$root/tests/security
 source "$root/tests/install.sh"
 
-# The cases start their own KDC. This policy keeps the packages from starting the system's.
-policy=/usr/sbin/policy-rc.d
-if [ ! -e /usr/sbin/kadmin.local ] && [ ! -e $policy ]; then
-  trap 'rm -f $policy' EXIT
-  printf '#!/bin/sh\nexit 101\n' >$policy
-  chmod +x $policy
-fi
-debian krb5-kdc /usr/sbin/krb5kdc krb5-admin-server /usr/sbin/kadmin.local krb5-user kinit \
-  libsasl2-modules-gssapi-mit /usr/share/doc/libsasl2-modules-gssapi-mit openssl openssl
+kerberos_server
+debian krb5-user kinit libsasl2-modules-gssapi-mit /usr/share/doc/libsasl2-modules-gssapi-mit openssl openssl
 
 out=$dir/sasl
 mkdir -p "$out"
