@@ -4,6 +4,7 @@ import java.io.File;
 import java.util.*;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.metadata.PartitionRegistration;
+import scala.jdk.javaapi.CollectionConverters;
 
 /** Logs and partitions, from weir's directories and metrics. */
 public final class LogViews implements Extension {
@@ -26,8 +27,8 @@ public final class LogViews implements Extension {
     public void withWeir() {
         Views.define("LogManager.liveLogDirs", call -> call.node().logDirs());
         Views.define("*.getLog ReplicaManager.localLog ReplicaManager.localLogOrException ReplicaManager.onlinePartition "
-            + "ReplicaManager.getPartitionOrException", call -> {
-                boolean future = call.args().length > 1 && (Boolean) call.args()[1];
+            + "ReplicaManager.getPartitionOrException LogManager.getOrCreateLog", call -> {
+                boolean future = call.args().length > 1 && Boolean.TRUE.equals(call.args()[1]);
                 return find(call.node(), (TopicPartition) call.args()[0], future).map(call::view).orElse(null);
             });
         Views.define("UnifiedLog.topicPartition", call -> replica(call).partition());
@@ -39,6 +40,8 @@ public final class LogViews implements Extension {
         Views.define("Partition.log Partition.localLogOrException", call -> call.view(call.subject()));
         Views.define("Partition.getLeaderEpoch", call -> replica(call).registration().leaderEpoch);
         Views.define("Partition.leaderReplicaIdOpt", call -> replica(call).registration().leader);
+        Views.define("Partition.inSyncReplicaIds",
+            call -> CollectionConverters.asScala(Arrays.stream(replica(call).registration().isr).boxed().toList()).toSet());
         Views.define("Partition.isLeader", call -> replica(call).isLeader());
         Views.define("Partition.leaderLogIfLocal", call -> replica(call).isLeader() ? call.view(call.subject()) : null);
     }
