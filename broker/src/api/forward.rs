@@ -1,31 +1,23 @@
 //! Forwards a cluster member's admin requests to the active controller, which authorizes and executes them.
 //!
-//! ApiVersions offers a forwarded request only in the versions that the controller has. Broker configs are
-//! validated by the broker that receives them. Sizes such as `2MiB` in altered broker and topic configs are
-//! stored as plain numbers, so that Apache Kafka can read them.
+//! ApiVersions offers a forwarded request only in the versions that the controller has. Kafka's controller
+//! leaves some checks to the broker; `config_changes` and the handlers of delegation tokens make those first.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Instant;
 
-use weir_metadata::acl::{Operation, Resource};
-use weir_metadata::controller::Controller;
-use weir_metadata::image::resource_type;
-use weir_metadata::properties::{ConfigOp, Scope, apply_config_op};
 use weir_protocol::messages::*;
-use weir_protocol::wire::{EncodeError, Reader, Sink};
+use weir_protocol::wire::{EncodeError, Sink};
 
 use super::denied::{Refusal, Responded};
 use super::error::ConnectionError;
 use super::forwarded_changes;
-use super::handlers::{k33_alter_configs, k44_incremental_alter_configs};
-use super::request::{Request, block_holding};
+use super::request::Request;
 use super::table::Handling;
 use crate::broker::MemberRole;
 use crate::cluster::forwarder::{Client, ForwardError};
 use crate::cluster::member::Member;
 use crate::net::peer::{PeerError, PeerResponse};
-use crate::security::authorizer::denial_message;
 
 /// Forwards an admin request to the controller unchanged. If the controller does not respond, `refuse` builds the error
 /// response.
@@ -42,21 +34,23 @@ pub(super) async fn handle(
     request.keep_undecoded(
         Client::new(&request.connection, &request.client_id).envelope_bytes() + request.body().len(),
     );
-    let response = exchange(&mut request, &role.cluster, envelope).await?;
-    match response {
-        Ok(response) => {
-            forwarded_changes::log_response(&request, &response);
-            let response = request.respond(|out| {
-                out.put(&response);
-                Ok(())
-            });
-            Ok(Some(response.await?.throttled_as_reported(request.api, request.version)))
-        }
+    match exchange(&mut request, &role.cluster, envelope).await? {
+        Ok(response) => relay(&request, &response).await,
         Err(refusal) => refuse(request, refusal).await,
     }
 }
 
-fn envelope(
+/// Responds with the body of the controller's response.
+pub(super) async fn relay(request: &Request, body: &[u8]) -> Responded {
+    forwarded_changes::log_response(request, body);
+    let response = request.respond(|out| {
+        out.put(body);
+        Ok(())
+    });
+    Ok(Some(response.await?.throttled_as_reported(request.api, request.version)))
+}
+
+pub(super) fn envelope(
     request: &Request,
     body: impl Fn(&mut dyn Sink) -> Result<(), EncodeError>,
 ) -> Result<EnvelopeRequest, EncodeError> {
@@ -66,7 +60,7 @@ fn envelope(
 
 /// The body of the controller's response. A version that the controller lacks closes the connection, as in Kafka, so
 /// that the client negotiates again.
-async fn exchange(
+pub(super) async fn exchange(
     request: &mut Request,
     member: &Member,
     envelope: EnvelopeRequest,
@@ -113,120 +107,3 @@ async fn exchange(
     };
     Ok(Err(Refusal { code, message: Some(message.to_owned()) }))
 }
-
-/// Whether the broker checks config changes of this resource type itself. The controller accepts any broker config, so the
-/// broker checks those first, as Kafka does. Only the broker handles log levels.
-fn is_checked_here(resource_type: i8) -> bool {
-    matches!(resource_type, resource_type::BROKER | resource_type::BROKER_LOGGER)
-}
-
-/// Rewrites a config value that is a size with a unit as a plain number, which Apache Kafka's brokers and controllers can
-/// read.
-fn canonicalize(resource_type: i8, name: &str, value: &mut Option<String>) {
-    let scope = match resource_type {
-        resource_type::BROKER => Scope::Broker,
-        resource_type::TOPIC => Scope::Topic,
-        _ => return,
-    };
-    if let Some(text) = value
-        && let Ok(canonical) = apply_config_op(scope, name, None, ConfigOp::Set, Some(text))
-    {
-        *value = canonical;
-    }
-}
-
-/// Generates the same code for AlterConfigs and IncrementalAlterConfigs, which differ only in their types.
-macro_rules! alter_configs {
-    ($name:ident, $module:ident, $request:ident, $response:ident, $result:ident, $alter_loggers:expr) => {
-        pub(super) async fn $name(mut request: Request, role: Arc<MemberRole>) -> Responded {
-            let mut asked = request.decode($request::decode)?;
-            request.lease_more(asked.resources.iter().map($module::work_bytes).sum()).await?;
-            let version = request.version;
-            let refused = |(resource_type, resource_name): (i8, &str), refusal: &Refusal| $result {
-                error_code: refusal.code,
-                error_message: refusal.message.clone(),
-                resource_type,
-                resource_name: resource_name.to_owned(),
-                ..Default::default()
-            };
-
-            let mut loggers = $alter_loggers(&mut request, &mut asked);
-            request.authorized();
-            let resources =
-                asked.resources.iter().filter(|it| is_checked_here(it.resource_type)).cloned().collect();
-            let local = $request { resources, validate_only: true, ..Default::default() };
-            let mut failed: Vec<$result> = if local.resources.is_empty() {
-                Vec::new()
-            } else if let Err(code) = request.access().check(Operation::AlterConfigs, Resource::Cluster) {
-                let refusal = Refusal { code, message: denial_message(code) };
-                local
-                    .resources
-                    .iter()
-                    .map(|it| refused((it.resource_type, &it.resource_name), &refusal))
-                    .collect()
-            } else {
-                let lease = request
-                    .lease_work(local.resources.iter().map($module::work_bytes).sum::<usize>() as u64)
-                    .await?;
-                let turn = super::broker_configs::TURN.lock().await;
-                let (image, config) = (request.broker.image(), request.broker.config.load_full());
-                let check = move || Controller::new(&image, &config).$name(&local).reply.responses;
-                block_holding((lease, turn), check).await?
-            };
-            failed.retain(|it| !it.error_code.is_ok());
-            let names: BTreeSet<_> =
-                failed.iter().map(|it| (it.resource_type, it.resource_name.clone())).collect();
-            asked.resources.retain(|it| !names.contains(&(it.resource_type, it.resource_name.clone())));
-            for resource in &mut asked.resources {
-                for config in &mut resource.configs {
-                    canonicalize(resource.resource_type, &config.name, &mut config.value);
-                }
-            }
-
-            let mut response = $response::default();
-            if !asked.resources.is_empty() {
-                let envelope = envelope(&request, |out| asked.encode(out, version))?;
-                let decode = |body: &[u8]| {
-                    let limit = asked.resources.len() * k33_alter_configs::RESOURCE_BYTES + 2 * body.len();
-                    $response::decode(&mut Reader::new(body, limit), version).map_err(|error| Refusal {
-                        code: ErrorCode::UNKNOWN_SERVER_ERROR,
-                        message: Some(format!("The controller's response is invalid: {error}")),
-                    })
-                };
-                match exchange(&mut request, &role.cluster, envelope).await?.and_then(|body| decode(&body)) {
-                    Ok(decoded) => response = decoded,
-                    Err(refusal) => failed.extend(
-                        asked
-                            .resources
-                            .iter()
-                            .map(|it| refused((it.resource_type, &it.resource_name), &refusal)),
-                    ),
-                }
-            }
-            for result in response.responses.iter().filter(|it| it.error_code.is_ok() && !asked.validate_only)
-            {
-                forwarded_changes::log(&request, &result.resource_name);
-            }
-            response.responses.append(&mut loggers);
-            response.responses.append(&mut failed);
-            Ok(Some(request.respond(|w| response.encode(w, version)).await?))
-        }
-    };
-}
-
-alter_configs!(
-    alter_configs,
-    k33_alter_configs,
-    AlterConfigsRequest,
-    AlterConfigsResponse,
-    AlterConfigsResourceResponse,
-    |_, _| Vec::new()
-);
-alter_configs!(
-    incremental_alter_configs,
-    k44_incremental_alter_configs,
-    IncrementalAlterConfigsRequest,
-    IncrementalAlterConfigsResponse,
-    IncrementalAlterConfigsResponseAlterConfigsResourceResponse,
-    super::loggers::alter
-);

@@ -1,7 +1,7 @@
 //! The Kafka API: a connection's request loop, the API table, handlers and responses.
 
 mod acks;
-mod broker_configs;
+mod config_changes;
 pub(crate) mod connection;
 mod context;
 mod denied;

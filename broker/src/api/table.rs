@@ -5,7 +5,8 @@
 //! probe. The ACL index is part of the metadata image, so a request sees one version of it.
 //!
 //! A controller API has two functions in its row (`Buffered::Controller`). A standalone server runs the handler, and a
-//! cluster member sends the request to the active controller through `forward`.
+//! cluster member sends the request to the active controller through `forward`. If the broker has to check the request's
+//! content first, the API has one handler for both roles, and its row is marked `forwarding`.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -40,7 +41,7 @@ pub(super) enum Handler {
 /// allocates only what its own API needs.
 #[derive(Clone, Copy)]
 pub(super) enum Buffered {
-    /// The broker that receives the request handles it, without forwarding it to the controller.
+    /// A standalone server and a cluster member run the same handler.
     Broker(fn(Request) -> Handling),
     /// The request is for the controller. A standalone server's own controller handles it, and a cluster member forwards it
     /// to the active controller.
@@ -70,6 +71,8 @@ pub(super) struct Api {
     pub(super) handler: Handler,
     /// Whether only cluster members support the API. A standalone server does not.
     is_for_members: bool,
+    /// Whether a cluster member sends the API to the active controller.
+    is_forwarded: bool,
     /// Whether the API's handler may wait for minutes. Such a handler is cancelled when the peer disconnects.
     pub(super) is_delayed: bool,
     /// The bytes of memory that are leased for the decoded request, per byte of its frame.
@@ -84,6 +87,7 @@ impl Api {
             advertised_min: min,
             handler,
             is_for_members: false,
+            is_forwarded: matches!(handler, Handler::Buffered(Buffered::Controller { .. })),
             is_delayed: false,
             decode_factor: 6,
         }
@@ -97,6 +101,10 @@ impl Api {
 
     pub(super) fn is_supported(&self, is_member: bool) -> bool {
         is_member || !self.is_for_members
+    }
+
+    const fn forwarding(self) -> Self {
+        Api { is_forwarded: true, ..self }
     }
 
     const fn delayed(self) -> Self {
@@ -199,22 +207,18 @@ static APIS: &[Api] = &[
     api!(CreateAcls, 0..=3, k30_create_acls, cluster(Alter, create_acls), forward!(create_acls)),
     api!(DeleteAcls, 0..=3, k31_delete_acls, cluster(Alter, delete_acls), forward!(delete_acls)),
     api!(DescribeConfigs, 0..=4, k32_describe_configs, resources),
-    api!(AlterConfigs, 0..=2, k33_alter_configs, resources, |request, role| Box::pin(
-        forward::alter_configs(request, role)
-    )),
+    api!(AlterConfigs, 0..=2, k33_alter_configs, resources).forwarding(),
     api!(AlterReplicaLogDirs, 0..=2, k34_alter_replica_log_dirs, cluster(Alter, alter_replica_log_dirs)),
     api!(DescribeLogDirs, 0..=5, k35_describe_log_dirs, cluster(Describe, describe_log_dirs)),
     api!(SaslAuthenticate, 0..=2, k36_sasl_authenticate, open),
     api!(CreatePartitions, 0..=3, k37_create_partitions, resources, forward!(create_partitions)),
-    api!(CreateDelegationToken, 0..=3, k38_create_delegation_token, resources, tokens::forward),
+    api!(CreateDelegationToken, 0..=3, k38_create_delegation_token, resources).forwarding(),
     api!(RenewDelegationToken, 0..=2, k39_renew_delegation_token, open, tokens::forward),
     api!(ExpireDelegationToken, 0..=2, k40_expire_delegation_token, open, tokens::forward),
     api!(DescribeDelegationToken, 0..=3, k41_describe_delegation_token, resources),
     api!(DeleteGroups, 0..=3, k42_delete_groups, resources),
     api!(ElectLeaders, 0..=2, k43_elect_leaders, cluster(Alter, elect_leaders), forward!(elect_leaders)),
-    api!(IncrementalAlterConfigs, 0..=1, k44_incremental_alter_configs, resources, |request, role| Box::pin(
-        forward::incremental_alter_configs(request, role)
-    )),
+    api!(IncrementalAlterConfigs, 0..=1, k44_incremental_alter_configs, resources).forwarding(),
     api!(
         AlterPartitionReassignments,
         0..=1,
@@ -316,7 +320,7 @@ pub(super) fn find(code: i16) -> Option<&'static Api> {
 
 /// Whether a cluster member sends this API to the active controller.
 pub(super) fn is_forwarded(key: ApiKey) -> bool {
-    find(key.code()).is_some_and(|api| matches!(api.handler, Handler::Buffered(Buffered::Controller { .. })))
+    find(key.code()).is_some_and(|api| api.is_forwarded)
 }
 
 /// The versions of an API that are supported, on a cluster member or a standalone server.

@@ -5,9 +5,7 @@ use std::sync::Arc;
 use weir_metadata::controller::{Controller, ControllerResult};
 use weir_metadata::properties::SecurityProtocol;
 use weir_net::sasl::delegation::TokenKey;
-use weir_protocol::messages::{
-    ApiKey, CreateDelegationTokenResponse, ErrorCode, RenewDelegationTokenResponse,
-};
+use weir_protocol::messages::{ErrorCode, RenewDelegationTokenResponse};
 
 use super::denied::{Refusal, Responded};
 use super::request::Request;
@@ -39,7 +37,7 @@ pub(super) fn split(principal: &str) -> (String, String) {
 }
 
 /// The controller does not know the client's listener, so the broker checks that the client may use tokens before it
-/// forwards the request.
+/// forwards RenewDelegationToken or ExpireDelegationToken.
 pub(super) fn forward(request: Request, role: Arc<MemberRole>) -> Handling {
     request.authorized();
     match check_allowed(&request) {
@@ -50,21 +48,8 @@ pub(super) fn forward(request: Request, role: Arc<MemberRole>) -> Handling {
     }
 }
 
-pub(super) fn no_token() -> CreateDelegationTokenResponse {
-    CreateDelegationTokenResponse {
-        issue_timestamp_ms: -1,
-        expiry_timestamp_ms: -1,
-        max_timestamp_ms: -1,
-        ..Default::default()
-    }
-}
-
 async fn refuse(request: Request, why: Refusal) -> Responded {
-    if request.api != ApiKey::CreateDelegationToken {
-        return respond_with_expiry(&request, Err(why.code)).await;
-    }
-    let response = CreateDelegationTokenResponse { error_code: why.code, ..no_token() };
-    Ok(Some(request.respond(|w| response.encode(w, request.version)).await?))
+    respond_with_expiry(&request, Err(why.code)).await
 }
 
 /// Renews or expires a delegation token. The callback `decide` gets the token's id and the client's principal.

@@ -24,22 +24,74 @@ struct Operation<'a> {
     value: Option<&'a str>,
 }
 
-/// Kafka's first checks of the entries of one resource: no name twice, and a value unless the entry is deleted. Each entry
-/// is a name, its operation (`None`: unknown) and its value. The broker applies them to log levels.
-///
-/// # Errors
-/// INVALID_REQUEST.
+type ChangedResource = IncrementalAlterConfigsRequestAlterConfigsResource;
+
+/// What happens to the configs of a resource that a request does not name.
 #[doc(hidden)]
-pub fn check_config_entries<'a>(
-    entries: impl Iterator<Item = (&'a str, Option<ConfigOp>, Option<&'a str>)>,
-) -> Result<(), ApiError> {
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ConfigMode {
+    /// They stay, as in IncrementalAlterConfigs.
+    Incremental,
+    /// They lose their overrides, as in AlterConfigs.
+    Replace,
+}
+
+/// Expresses an AlterConfigs request as SET operations, for [`ConfigMode::Replace`].
+#[doc(hidden)]
+pub fn to_incremental(request: AlterConfigsRequest) -> IncrementalAlterConfigsRequest {
+    let set = |config: AlterConfigsRequestAlterableConfig| IncrementalAlterConfigsRequestAlterableConfig {
+        name: config.name,
+        value: config.value,
+        ..Default::default()
+    };
+    let resources = request.resources.into_iter().map(|resource| ChangedResource {
+        resource_type: resource.resource_type,
+        resource_name: resource.resource_name,
+        configs: resource.configs.into_iter().map(set).collect(),
+        ..Default::default()
+    });
+    IncrementalAlterConfigsRequest {
+        resources: resources.collect(),
+        validate_only: request.validate_only,
+        ..Default::default()
+    }
+}
+
+/// Checks the form of each resource of a request, which needs no metadata. Kafka's controller leaves this to the broker.
+#[doc(hidden)]
+pub fn check_config_resources(
+    request: &IncrementalAlterConfigsRequest,
+    mode: ConfigMode,
+) -> Vec<Result<(), ApiError>> {
+    let mut seen = BTreeSet::new();
+    let names = request.resources.iter().map(|it| (it.resource_type, it.resource_name.as_str()));
+    let repeated: BTreeSet<_> = names.filter(|name| !seen.insert(*name)).collect();
+    let checks = request.resources.iter().map(|resource| {
+        if repeated.contains(&(resource.resource_type, resource.resource_name.as_str())) {
+            return Err(ApiError::invalid_request("Each resource must appear at most once."));
+        }
+        check_entries(resource)?;
+        match resource.resource_type {
+            resource_type::BROKER_LOGGER if mode == ConfigMode::Incremental => Ok(()),
+            resource_type::TOPIC
+            | resource_type::BROKER
+            | resource_type::CLIENT_METRICS
+            | resource_type::GROUP => operations(resource).map(drop),
+            other => Err(ApiError::invalid_request(format!("Unknown resource type {other}"))),
+        }
+    });
+    checks.collect()
+}
+
+/// Checks that no config is named twice, and that each has a value unless it is deleted.
+fn check_entries(resource: &ChangedResource) -> Result<(), ApiError> {
     let (mut names, mut nulls) = (BTreeSet::new(), Vec::new());
-    for (name, operation, value) in entries {
-        if !names.insert(name) {
+    for config in &resource.configs {
+        if !names.insert(&config.name) {
             return Err(ApiError::invalid_request("Error due to duplicate config keys"));
         }
-        if value.is_none() && operation != Some(ConfigOp::Delete) {
-            nulls.push(name);
+        if config.value.is_none() && ConfigOp::from_id(config.config_operation) != Some(ConfigOp::Delete) {
+            nulls.push(config.name.as_str());
         }
     }
     if !nulls.is_empty() {
@@ -51,6 +103,16 @@ pub fn check_config_entries<'a>(
     Ok(())
 }
 
+fn operations(resource: &ChangedResource) -> Result<Vec<Operation<'_>>, ApiError> {
+    let operations = resource.configs.iter().map(|config| {
+        let operation = ConfigOp::from_id(config.config_operation).ok_or_else(|| {
+            ApiError::invalid_request(format!("Unknown operations type {}", config.config_operation))
+        })?;
+        Ok(Operation { name: &config.name, operation, value: config.value.as_deref() })
+    });
+    operations.collect()
+}
+
 impl Controller<'_> {
     /// Handles IncrementalAlterConfigs. Each resource is handled separately, and gets all of its operations
     /// or none.
@@ -58,32 +120,41 @@ impl Controller<'_> {
         &self,
         request: &IncrementalAlterConfigsRequest,
     ) -> ControllerResult<IncrementalAlterConfigsResponse> {
+        self.change_configs(request, ConfigMode::Incremental)
+    }
+
+    /// AlterConfigs: each resource gets exactly the configs named, the others lose their overrides.
+    pub fn alter_configs(&self, request: &AlterConfigsRequest) -> ControllerResult<AlterConfigsResponse> {
+        let ControllerResult { records, reply, is_atomic, limits } =
+            self.change_configs(&to_incremental(request.clone()), ConfigMode::Replace);
+        let responses = reply.responses.into_iter().map(|it| AlterConfigsResourceResponse {
+            error_code: it.error_code,
+            error_message: it.error_message,
+            resource_type: it.resource_type,
+            resource_name: it.resource_name,
+            ..Default::default()
+        });
+        let reply = AlterConfigsResponse { responses: responses.collect(), ..Default::default() };
+        ControllerResult { records, reply, is_atomic, limits }
+    }
+
+    /// Handles either API. The results are in the order of the request.
+    #[doc(hidden)]
+    pub fn change_configs(
+        &self,
+        request: &IncrementalAlterConfigsRequest,
+        mode: ConfigMode,
+    ) -> ControllerResult<IncrementalAlterConfigsResponse> {
         let mut batch = Batch::new(self);
-        let resources = request
-            .resources
-            .iter()
-            .map(|resource| (resource.resource_type, resource.resource_name.as_str()));
-        let repeated = repeated(resources);
         let mut responses = Vec::with_capacity(request.resources.len());
-        for resource in &request.resources {
-            let (resource_type, name) = (resource.resource_type, resource.resource_name.as_str());
-            let operations = resource.configs.iter().map(|config| {
-                let operation = ConfigOp::from_id(config.config_operation).ok_or_else(|| {
-                    ApiError::invalid_request(format!("Unknown operations type {}", config.config_operation))
-                })?;
-                Ok(Operation { name: &config.name, operation, value: config.value.as_deref() })
-            });
-            let result = check_repeated(&repeated, (resource_type, name))
-                .and_then(|()| operations.collect::<Result<Vec<_>, ApiError>>())
-                .and_then(|operations| {
-                    self.alter_incrementally(resource_type, name, &operations, &mut batch)
-                });
-            let (error_code, error_message) = ApiError::parts(result);
+        for (resource, check) in request.resources.iter().zip(check_config_resources(request, mode)) {
+            let (error_code, error_message) =
+                ApiError::parts(check.and_then(|()| self.change_resource(resource, mode, &mut batch)));
             responses.push(IncrementalAlterConfigsResponseAlterConfigsResourceResponse {
                 error_code,
                 error_message,
-                resource_type,
-                resource_name: name.to_owned(),
+                resource_type: resource.resource_type,
+                resource_name: resource.resource_name.clone(),
                 ..Default::default()
             });
         }
@@ -91,85 +162,27 @@ impl Controller<'_> {
         batch.finish(response, request.validate_only)
     }
 
-    /// AlterConfigs: each resource gets exactly the configs named, the others lose their overrides.
-    pub fn alter_configs(&self, request: &AlterConfigsRequest) -> ControllerResult<AlterConfigsResponse> {
-        let mut batch = Batch::new(self);
-        let resources = request
-            .resources
-            .iter()
-            .map(|resource| (resource.resource_type, resource.resource_name.as_str()));
-        let repeated = repeated(resources);
-        let mut responses = Vec::with_capacity(request.resources.len());
-        for resource in &request.resources {
-            let (resource_type, name) = (resource.resource_type, resource.resource_name.as_str());
-            let set = resource.configs.iter().map(|config| Operation {
-                name: &config.name,
-                operation: ConfigOp::Set,
-                value: config.value.as_deref(),
-            });
-            let set: Vec<_> = set.collect();
-            let result = check_repeated(&repeated, (resource_type, name))
-                .and_then(|()| self.replace_all(resource_type, name, &set, &mut batch));
-            let (error_code, error_message) = ApiError::parts(result);
-            responses.push(AlterConfigsResourceResponse {
-                error_code,
-                error_message,
-                resource_type,
-                resource_name: name.to_owned(),
-                ..Default::default()
-            });
-        }
-        let response = AlterConfigsResponse { responses, ..Default::default() };
-        batch.finish(response, request.validate_only)
-    }
-
-    fn alter_incrementally(
+    fn change_resource(
         &self,
-        resource_type: i8,
-        name: &str,
-        operations: &[Operation<'_>],
+        resource: &ChangedResource,
+        mode: ConfigMode,
         batch: &mut Batch<'_>,
     ) -> Result<(), ApiError> {
-        self.check_resource(resource_type, name, operations)?;
-        let current = batch.image().configs().of(resource_type, name);
-        let mut changes = Vec::with_capacity(operations.len());
-        for operation in operations {
-            let old = current.get(operation.name).map(String::as_str);
-            let new = apply_config_op(
-                scope(resource_type),
-                operation.name,
-                old,
-                operation.operation,
-                operation.value,
-            );
-            changes.push((operation.name, new.map_err(|error| ApiError::invalid_config(&error))?));
+        let (resource_type, resource_name) = (resource.resource_type, resource.resource_name.as_str());
+        self.check_resource(resource_type, resource_name)?;
+        let current = batch.image().configs().of(resource_type, resource_name);
+        let mut changes = Vec::with_capacity(resource.configs.len());
+        for Operation { name, operation, value } in operations(resource)? {
+            let old = current.get(name).map(String::as_str);
+            let new = apply_config_op(scope(resource_type), name, old, operation, value);
+            changes.push((name, new.map_err(|error| ApiError::invalid_config(&error))?));
         }
-        self.record_changes(resource_type, name, &current, changes, batch)
-    }
-
-    fn replace_all(
-        &self,
-        resource_type: i8,
-        name: &str,
-        set: &[Operation<'_>],
-        batch: &mut Batch<'_>,
-    ) -> Result<(), ApiError> {
-        // Log levels cannot be replaced as a whole, as AlterConfigs would do.
-        if resource_type == resource_type::BROKER_LOGGER {
-            return Err(ApiError::invalid_request(format!("Unknown resource type {resource_type}")));
+        if mode == ConfigMode::Replace {
+            let named: BTreeSet<&str> = changes.iter().map(|(name, _)| *name).collect();
+            let lost = current.keys().map(String::as_str).filter(|name| !named.contains(name));
+            changes.extend(lost.map(|name| (name, None)));
         }
-        self.check_resource(resource_type, name, set)?;
-        let current = batch.image().configs().of(resource_type, name);
-        let mut changes = Vec::with_capacity(set.len());
-        for operation in set {
-            let new =
-                apply_config_op(scope(resource_type), operation.name, None, ConfigOp::Set, operation.value);
-            changes.push((operation.name, new.map_err(|error| ApiError::invalid_config(&error))?));
-        }
-        let named: BTreeSet<&str> = set.iter().map(|operation| operation.name).collect();
-        let lost = current.keys().map(String::as_str).filter(|name| !named.contains(name));
-        changes.extend(lost.map(|name| (name, None)));
-        self.record_changes(resource_type, name, &current, changes, batch)
+        self.record_changes(resource_type, resource_name, &current, changes, batch)
     }
 
     /// Validates the configs that result from the changes, and records those that differ. A broker's configs
@@ -228,13 +241,7 @@ impl Controller<'_> {
         batch.accept(records.collect())
     }
 
-    fn check_resource(
-        &self,
-        resource_type: i8,
-        name: &str,
-        operations: &[Operation<'_>],
-    ) -> Result<(), ApiError> {
-        check_config_entries(operations.iter().map(|it| (it.name, Some(it.operation), it.value)))?;
+    fn check_resource(&self, resource_type: i8, name: &str) -> Result<(), ApiError> {
         match resource_type {
             resource_type::TOPIC if name.is_empty() => {
                 Err(ApiError::invalid_request("Default topic resources are not allowed."))
@@ -247,11 +254,10 @@ impl Controller<'_> {
             resource_type::GROUP if name.is_empty() => {
                 Err(ApiError::invalid_request("Default group resources are not allowed."))
             }
-            resource_type::CLIENT_METRICS | resource_type::GROUP => Ok(()),
             resource_type::BROKER_LOGGER => {
                 Err(ApiError::invalid_request("Log levels are altered by the broker, not by its controller."))
             }
-            other => Err(ApiError::invalid_request(format!("Unknown resource type {other}"))),
+            _ => Ok(()),
         }
     }
 
@@ -326,17 +332,4 @@ fn scope(resource_type: i8) -> Scope {
         resource_type::GROUP => Scope::Group,
         _ => Scope::Topic,
     }
-}
-
-/// Resources that a request names more than once.
-fn repeated<'a>(resources: impl Iterator<Item = (i8, &'a str)>) -> BTreeSet<(i8, &'a str)> {
-    let mut seen = BTreeSet::new();
-    resources.filter(|resource| !seen.insert(*resource)).collect()
-}
-
-fn check_repeated(repeated: &BTreeSet<(i8, &str)>, resource: (i8, &str)) -> Result<(), ApiError> {
-    if repeated.contains(&resource) {
-        return Err(ApiError::invalid_request("Each resource must appear at most once."));
-    }
-    Ok(())
 }

@@ -28,7 +28,7 @@ pub use batch::MAX_RECORDS_PER_USER_OP;
 pub use bootstrap::{activation_records, bootstrap_records, new_cluster_records};
 pub use brokers::{BrokerRegistration, PRODUCER_ID_BLOCK_SIZE, ProducerIdBlock};
 #[doc(hidden)]
-pub use configs::check_config_entries;
+pub use configs::{ConfigMode, check_config_resources, to_incremental};
 pub use features::{
     GROUP_VERSION, SHARE_VERSION, STREAMS_VERSION, SUPPORTED_FEATURES, SupportedFeature, TRANSACTION_VERSION,
     unsupported_features,

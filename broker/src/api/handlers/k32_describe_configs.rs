@@ -85,7 +85,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
 }
 
 /// The resource whose ACLs protect the configs of a config resource.
-pub(super) fn protected_by(config_resource_type: i8, name: &str) -> Resource<'_> {
+pub(crate) fn protected_by(config_resource_type: i8, name: &str) -> Resource<'_> {
     match config_resource_type {
         resource_type::TOPIC => Resource::Topic(name),
         resource_type::GROUP => Resource::Group(name),
