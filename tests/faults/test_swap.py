@@ -243,8 +243,7 @@ def test_formatted_by_kafka_storage_sh(test):
     test.prove("at Kafka 4.4's default feature levels, weir and Kafka alternate on weir's snapshots and keep every topic and record")
     data = test.scratch / "ours"
     server = Weir(test, "ours", data=data, **options)
-    # kraft.version is a control record of the quorum, which a standalone server does not report.
-    equal(features(server, "--describe"), {name: level for name, level in levels.items() if name != "kraft.version"}, "the levels of a new directory")
+    equal(features(server, "--describe"), levels, "the levels of a new directory")
     topic = topic_of(test, server)
     records = fill(server, topic, 100)
     equal(server.stop(), 0, "exit code")

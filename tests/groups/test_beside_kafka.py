@@ -19,8 +19,8 @@ PROPERTIES = {
     "group.share.record.lock.duration.ms": 60_000, "group.streams.initial.rebalance.delay.ms": 0, "group.streams.num.standby.replicas": 1,
     **{f"group.{kind}.{name}": value for kind in ("share", "streams")
        for name, value in (("assignment.interval.ms", 0), ("assignor.offload.enable", "false"))}}
-# docs/reference/limits.md explains each. All but the topology description (93) are advertised by a cluster member.
-MISSING_APIS = {80, 81, 93, 94}
+# docs/reference/limits.md lists these APIs, which only a cluster member advertises.
+MISSING_APIS = {80, 81, 94}
 
 
 def without(value, *names):

@@ -310,6 +310,12 @@ static APIS: &[Api] = &[
     api!(DescribeShareGroupOffsets, 0..=1, k90_describe_share_group_offsets, resources),
     api!(AlterShareGroupOffsets, 0..=0, k91_alter_share_group_offsets, resources),
     api!(DeleteShareGroupOffsets, 0..=0, k92_delete_share_group_offsets, resources),
+    api!(
+        StreamsGroupTopologyDescriptionUpdate,
+        0..=0,
+        k93_streams_group_topology_description_update,
+        resources
+    ),
     Api::of_quorum(ApiKey::UnregisterController, 0, forward!(unregister_controller)),
 ];
 

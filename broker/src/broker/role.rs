@@ -34,6 +34,7 @@ pub(crate) struct StandaloneRole {
     pub(crate) broker_epoch: i64,
     /// The epoch in which the standalone server leads the metadata log.
     pub(crate) metadata_epoch: i32,
+    pub(crate) kraft_version: i16,
     /// The directory id that identifies this voter in the quorum from kraft.version 1 on.
     pub(crate) voter_directory_id: Uuid,
 }
@@ -64,6 +65,14 @@ impl Role {
         match self {
             Role::Standalone(standalone) => standalone.broker_epoch,
             Role::Member(member) => member.cluster.broker_epoch(),
+        }
+    }
+
+    /// The quorum's level of `kraft.version`.
+    pub(crate) fn kraft_version(&self) -> i16 {
+        match self {
+            Role::Standalone(standalone) => standalone.kraft_version,
+            Role::Member(member) => member.cluster.kraft_version(),
         }
     }
 

@@ -118,6 +118,7 @@ impl MetadataSource {
                     producer_ids: ProducerIds::default(),
                     broker_epoch,
                     metadata_epoch: log.epoch(),
+                    kraft_version: log.kraft_version(),
                     voter_directory_id: log.voter_directory_id(),
                 });
                 Ok(Registered {

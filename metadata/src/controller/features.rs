@@ -52,6 +52,12 @@ pub const SUPPORTED_FEATURES: &[SupportedFeature] = &[
     SupportedFeature { name: ELR_VERSION, min_level: 0, max_level: 1 },
 ];
 
+/// The feature whose level 1 is a dynamic quorum (KIP-853). Its level is a control record of the quorum, so the metadata image
+/// does not have it.
+#[doc(hidden)]
+pub const KRAFT_VERSION: SupportedFeature =
+    SupportedFeature { name: "kraft.version", min_level: 0, max_level: 1 };
+
 fn supported(name: &str) -> Option<&'static SupportedFeature> {
     SUPPORTED_FEATURES.iter().find(|feature| feature.name == name)
 }
@@ -179,6 +185,15 @@ impl Controller<'_> {
         }
         if level < 0 {
             return refuse("A feature version cannot be less than 0.".to_owned());
+        }
+        if name == KRAFT_VERSION.name {
+            let current = self.kraft_version;
+            return match level == current {
+                true => Ok(()),
+                false => refuse(format!(
+                    "A standalone server keeps the level of its directory, which is {current}."
+                )),
+            };
         }
         let node_id = self.config.node_id();
         match supported(name) {

@@ -29,6 +29,8 @@ pub use bootstrap::{activation_records, bootstrap_records, new_cluster_records};
 pub use brokers::{BrokerRegistration, PRODUCER_ID_BLOCK_SIZE, ProducerIdBlock};
 #[doc(hidden)]
 pub use configs::{ConfigMode, check_config_resources, to_incremental};
+#[doc(hidden)]
+pub use features::KRAFT_VERSION;
 pub use features::{
     GROUP_VERSION, SHARE_VERSION, STREAMS_VERSION, SUPPORTED_FEATURES, SupportedFeature, TRANSACTION_VERSION,
     unsupported_features,
@@ -115,6 +117,7 @@ pub struct Controller<'a> {
     memory: Option<&'a dyn MetadataMemory>,
     mutation_quota: Option<&'a dyn MutationQuota>,
     broker_refusals: Option<&'a BrokerRefusals>,
+    kraft_version: i16,
 }
 
 /// The error code and the message for each broker resource, by name, whose config change is refused.
@@ -123,13 +126,19 @@ pub type BrokerRefusals = std::collections::BTreeMap<String, (weir_protocol::mes
 impl<'a> Controller<'a> {
     /// Creates a controller that handles commands against the metadata `image` with the broker configuration `config`.
     pub fn new(image: &'a MetadataImage, config: &'a BrokerConfig) -> Self {
-        Self { image, config, memory: None, mutation_quota: None, broker_refusals: None }
+        Self { image, config, memory: None, mutation_quota: None, broker_refusals: None, kraft_version: 0 }
     }
 
     /// Makes the controller take `refusals` as the result of validating a request's broker configs. The caller has validated
     /// them beforehand, because that reads key stores and asks config providers, which may block.
     pub fn with_broker_refusals(self, refusals: &'a BrokerRefusals) -> Self {
         Self { broker_refusals: Some(refusals), ..self }
+    }
+
+    /// Tells the controller the quorum's level of `kraft.version`.
+    #[doc(hidden)]
+    pub fn with_kraft_version(self, kraft_version: i16) -> Self {
+        Self { kraft_version, ..self }
     }
 
     /// Makes the controller reserve from `memory` before the metadata grows.

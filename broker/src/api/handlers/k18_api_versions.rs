@@ -1,6 +1,6 @@
 //! ApiVersions: the supported APIs and the finalized features.
 
-use weir_metadata::controller::SUPPORTED_FEATURES;
+use weir_metadata::controller::KRAFT_VERSION;
 use weir_metadata::metadata_version;
 use weir_net::ConnectionState;
 use weir_protocol::messages::api_key::VersionRange;
@@ -14,6 +14,7 @@ use crate::api::request::Request;
 use crate::api::response::{Response, ResponseHeader};
 use crate::api::table;
 use crate::broker::Broker;
+use crate::cluster::member::supported_features;
 
 /// Responds with every supported API.
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, ConnectionError> {
@@ -84,8 +85,10 @@ pub(crate) fn unsupported(broker: &Broker) -> ApiVersionsResponse {
 fn served(broker: &Broker, version: i16) -> ApiVersionsResponse {
     let image = broker.image();
     let levels = image.features().levels().iter().map(|(name, level)| (name.as_str(), *level));
-    let finalized =
-        std::iter::once((metadata_version::FEATURE_NAME, image.features().metadata_version())).chain(levels);
+    let of_quorum = Some((KRAFT_VERSION.name, broker.role.kraft_version())).filter(|(_, level)| *level > 0);
+    let finalized = std::iter::once((metadata_version::FEATURE_NAME, image.features().metadata_version()))
+        .chain(levels)
+        .chain(of_quorum);
     ApiVersionsResponse {
         api_keys: broker
             .network
@@ -93,8 +96,7 @@ fn served(broker: &Broker, version: i16) -> ApiVersionsResponse {
             .iter()
             .filter_map(|(api, range)| offered(broker, *api, *range))
             .collect(),
-        supported_features: SUPPORTED_FEATURES
-            .iter()
+        supported_features: supported_features()
             // Before ApiVersions v4, clients fail on a feature whose minimum level is 0, so such features are left out
             // (KAFKA-17492).
             .filter(|feature| feature.min_level > 0 || version >= 4)

@@ -22,9 +22,10 @@ pub(crate) async fn handle(
     let asked = request.decode(UpdateFeaturesRequest::decode)?;
     let bytes = asked.feature_updates.iter().map(|update| FEATURE_BYTES + 4 * update.feature.len()).sum();
     request.lease_more(bytes).await?;
-    let asked = request.share(asked);
-    let updated =
-        request.command(&role.controller, move |controller| controller.update_features(&asked)).await;
+    let (asked, kraft_version) = (request.share(asked), role.kraft_version);
+    let updated = request
+        .command(&role.controller, move |it| it.with_kraft_version(kraft_version).update_features(&asked))
+        .await;
     let response = updated.unwrap_or_else(|error| UpdateFeaturesResponse {
         error_code: controller_code(&error),
         error_message: Some(error.to_string()),

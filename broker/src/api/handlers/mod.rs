@@ -73,3 +73,4 @@ pub(super) mod k89_streams_group_describe;
 pub(super) mod k90_describe_share_group_offsets;
 pub(super) mod k91_alter_share_group_offsets;
 pub(super) mod k92_delete_share_group_offsets;
+pub(super) mod k93_streams_group_topology_description_update;

@@ -1,14 +1,10 @@
 //! The feature levels with which this broker can be a member of a cluster.
 
-use weir_metadata::controller::{SUPPORTED_FEATURES, SupportedFeature};
+use weir_metadata::controller::{KRAFT_VERSION, SUPPORTED_FEATURES, SupportedFeature};
 use weir_metadata::metadata_version::{self, FEATURE_NAME, MAXIMUM_LEVEL, MINIMUM_LEVEL};
 
-/// The supported levels of the `kraft.version` feature. The controllers implement it; a broker only has to cooperate.
-const KRAFT_VERSION: SupportedFeature =
-    SupportedFeature { name: "kraft.version", min_level: 0, max_level: 1 };
-
-/// The features that this broker advertises when it registers. While it is registered, the controllers refuse to enable any
-/// others.
+/// The features that this broker advertises in ApiVersions and when it registers. While it is registered, the controllers
+/// refuse to enable any others.
 pub(crate) fn supported_features() -> impl Iterator<Item = &'static SupportedFeature> {
     SUPPORTED_FEATURES.iter().chain([&KRAFT_VERSION])
 }

@@ -67,6 +67,7 @@ pub(crate) struct Status {
     pub(crate) image: MetadataImage,
     /// Whether this broker's metadata has caught up with the active controller's high watermark at least once.
     pub(crate) has_caught_up: bool,
+    kraft_version: i16,
     pub(crate) leader_id: Option<i32>,
     pub(crate) leader_epoch: i32,
     pub(crate) high_watermark: i64,
@@ -141,6 +142,10 @@ impl Member {
     /// Whether this broker has begun its controlled shutdown.
     pub(crate) fn is_shutting_down(&self) -> bool {
         self.is_shutting_down.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn kraft_version(&self) -> i16 {
+        self.status.borrow().kraft_version
     }
 
     pub(crate) fn status(&self) -> Status {

@@ -234,6 +234,7 @@ impl Observer {
         has_caught_up &= image.features().metadata_version() > 0;
         member.status.send_modify(|status| {
             status.image = image.clone();
+            status.kraft_version = self.log.kraft_version();
             status.has_caught_up |= has_caught_up;
             (status.leader_id, status.leader_epoch) = (Some(leader_id), self.discovery.epoch());
             status.high_watermark = self.high_watermark;

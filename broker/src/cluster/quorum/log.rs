@@ -305,6 +305,10 @@ impl MetadataLog {
         self.epoch
     }
 
+    pub(crate) fn kraft_version(&self) -> i16 {
+        self.quorum.kraft_version()
+    }
+
     /// The directory id of the quorum's only voter, if the quorum records one (kraft.version 1).
     pub(crate) fn voter_directory_id(&self) -> Uuid {
         self.quorum.voter_directory_id()

@@ -214,6 +214,10 @@ impl ObservedLog {
         self.quorum.endpoints(listener)
     }
 
+    pub(crate) fn kraft_version(&self) -> i16 {
+        self.quorum.kraft_version()
+    }
+
     /// Writes `quorum-state`. `static_voters` are those of `controller.quorum.voters`.
     pub(crate) fn store_leader(
         &self,

@@ -149,9 +149,8 @@ fn requests(replaced: Release, is_member: bool, report: &mut Report) {
             continue;
         };
         match table::versions(key, is_member) {
-            // These APIs are not reported as missing: the share groups of Kafka 3.9 were a preview, and a topology
-            // description needs a Java plug-in.
-            _ if key.name().contains("Share") || key == ApiKey::StreamsGroupTopologyDescriptionUpdate => {}
+            // The share groups of Kafka 3.9 were a preview, so their versions are not reported as missing.
+            _ if key.name().contains("Share") => {}
             Some(ours) if ours.min > kafkas.min => {
                 versions.push(format!("{} v{}-v{}", key.name(), kafkas.min, ours.min - 1));
             }

@@ -729,12 +729,6 @@ pub(crate) static INTENDED: &[Intended] = &[
     ),
     intended(
         (ApiKey::ApiVersions, ""),
-        "supported_features",
-        ("7 elements", "6 elements"),
-        "a feature is listed when it is served",
-    ),
-    intended(
-        (ApiKey::ApiVersions, "software "),
         "supported_features[].min_version",
         ("7", "21"),
         "served from 3.9 on",

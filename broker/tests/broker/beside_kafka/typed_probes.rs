@@ -94,6 +94,11 @@ fn administration(side: &mut Side, api: ApiKey, group: &str, topic: &str) -> boo
             })];
             send!(side, AlterShareGroupOffsetsResponse, AlterShareGroupOffsetsRequest { group_id, topics });
         }
+        ApiKey::StreamsGroupTopologyDescriptionUpdate => send!(
+            side,
+            StreamsGroupTopologyDescriptionUpdateResponse,
+            StreamsGroupTopologyDescriptionUpdateRequest { group_id }
+        ),
         ApiKey::DeleteShareGroupOffsets => {
             let topics = vec![new!(DeleteShareGroupOffsetsRequestTopic { topic_name })];
             send!(side, DeleteShareGroupOffsetsResponse, DeleteShareGroupOffsetsRequest { group_id, topics });

@@ -87,6 +87,7 @@ calls! {
     DescribeShareGroupOffsetsRequest => DescribeShareGroupOffsetsResponse;
     AlterShareGroupOffsetsRequest => AlterShareGroupOffsetsResponse;
     DeleteShareGroupOffsetsRequest => DeleteShareGroupOffsetsResponse;
+    StreamsGroupTopologyDescriptionUpdateRequest => StreamsGroupTopologyDescriptionUpdateResponse;
     AlterReplicaLogDirsRequest => AlterReplicaLogDirsResponse;
     DescribeLogDirsRequest => DescribeLogDirsResponse;
     DescribeProducersRequest => DescribeProducersResponse;
