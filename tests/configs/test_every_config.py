@@ -84,7 +84,7 @@ def test_every_config_is_in_one_of_these_tests(test):
     by_restart = {name for name, row in TABLES[BROKER].items() if row.needs_restart}
     # In test_providers.py, and for connections to other brokers in security/test_tls.py.
     others = {"config.providers", "ssl.endpoint.identification.algorithm"}
-    tested = {BROKER: {*OF_BROKER, *effects.ALONE, *REFUSED_BY_TLS, *APPLIED_BY_TLS, *of_sasl, *by_restart, *others},
+    tested = {BROKER: {*OF_BROKER, *effects.ALONE, *REFUSED_BY_TLS, *APPLIED_BY_TLS, *of_sasl, *by_restart, *others, *THROTTLES},
               TOPIC: set(effects.TOPIC), GROUP: set(effects.GROUP)}
     for kind, names in tested.items():
         equal(set(TABLES[kind]) ^ {*names, *ELSEWHERE[kind], *without_effect(kind)}, set(), "untested or unknown configs")
@@ -171,7 +171,8 @@ def test_no_probe_sees_an_effect_without_its_config(test):
 @pytest.mark.parametrize("way", WAYS)
 def test_configs_whose_effect_is_tested_elsewhere_are_in_force(test, way):
     values = {kind: {name: value for name, (value, _) in configs.items()} for kind, configs in ELSEWHERE.items()}
-    server = start_with(test, starter(test), way, values[BROKER] | ({} if way == FILE else dict.fromkeys(THROTTLES, 1000)))
+    values[BROKER] |= {"listener.name.plaintext.max.connection.creation.rate": 1000} | ({} if way == FILE else dict.fromkeys(THROTTLES, 1000))
+    server = start_with(test, starter(test), way, values[BROKER])
     client = server.wire()
     equal(client.create_topic("1", 1, values[TOPIC]), 0, "CreateTopics")
     accept(client, GROUP, "1", values[GROUP])

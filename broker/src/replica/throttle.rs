@@ -58,7 +58,7 @@ impl ReplicationThrottles {
     /// Applies the rates in the broker's dynamic configs.
     pub(crate) fn follow_rates(&self, config: &BrokerConfig) {
         for side in [&self.leader, &self.follower] {
-            let rate = config.dynamic_value(side.rate_property).and_then(|it| it.trim().parse().ok());
+            let rate = config.throttle_rate(side.rate_property).map(i64::unsigned_abs);
             side.bytes_per_second.store(rate.unwrap_or(UNLIMITED), Ordering::Relaxed);
         }
     }

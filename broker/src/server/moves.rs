@@ -144,7 +144,7 @@ fn copy_and_switch(broker: &Broker, planned: &Arc<PlannedMove>, movers: &Movers)
     let is_wanted = || !is_stopping(broker) && !planned.is_over();
     let unless_cancelled = |error| if planned.is_over() { MoveError::Cancelled } else { error };
     let pace = |bytes| loop {
-        let rate = broker.config.load().dynamic_value(RATE).and_then(|it| it.trim().parse().ok());
+        let rate = broker.config.load().throttle_rate(RATE);
         quota.set_rate(rate.unwrap_or(i64::MAX));
         if !is_wanted() {
             return false;

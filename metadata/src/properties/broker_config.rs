@@ -207,6 +207,12 @@ impl BrokerConfig {
         self.layers().into_iter().find_map(|layer| layer.applied(name))
     }
 
+    /// The bytes per second of the replication throttle `name`, if a dynamic config sets it.
+    #[doc(hidden)]
+    pub fn throttle_rate(&self, name: &str) -> Option<i64> {
+        self.dynamic_value(name).and_then(|_| i64::from_value(self.value(name)))
+    }
+
     /// The stored text of the dynamic config `name`, with its references unresolved, if part of its effective value came
     /// from a config provider.
     pub fn dynamic_reference(&self, name: &str) -> Option<&str> {

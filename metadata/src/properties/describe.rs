@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use super::broker_config::BrokerConfig;
 use super::group_config::{broker_property, group_value};
+use super::per_listener::overridden_property;
 use super::table::{Property, Scope, lookup, properties};
 use super::topic_config::topic_value;
-use super::value::Value;
+use super::value::{PropertyType, Value};
 use super::{ConfigMap, Release};
 
 /// Where a config's value comes from. The discriminants are the codes of Kafka's DescribeConfigs response.
@@ -105,6 +106,18 @@ impl Describe<'_> {
         }
     }
 
+    /// The entry for a broker config. Kafka reports a name with a listener's prefix as read-only, although it can be changed.
+    fn named_entry(
+        &self,
+        name: &str,
+        row: &Property,
+        value: Option<String>,
+        synonyms: Vec<ConfigSynonym>,
+    ) -> ConfigEntry {
+        let read_only = row.is_read_only() || name != row.name;
+        ConfigEntry { name: name.to_owned(), ..self.entry(row, value, read_only, synonyms) }
+    }
+
     /// The entry for an unknown config. Its value is hidden, because it may be a secret.
     fn hidden(&self, name: &str, sources: &[ConfigSource]) -> ConfigEntry {
         let synonym =
@@ -185,27 +198,9 @@ pub fn describe_broker(broker: &BrokerConfig, wanted: &Describe<'_>) -> Vec<Conf
             && wanted.wants(row.name)
             && shown(broker.release(), row, broker.is_set(row.name))
     });
-    let mut entries: Vec<_> = rows
-        .map(|row| {
-            let value = broker.value(row.name).map(ToString::to_string);
-            let synonyms = broker_synonyms(broker, &broker_names(row.name), row.name);
-            let mut entry = wanted.entry(row, value, row.is_read_only(), synonyms);
-            // Text from a config provider may be a secret. Numbers stay visible, because tools parse them.
-            let is_text = matches!(broker.value(row.name), Some(Value::String(_) | Value::List(_)));
-            if let Some(reference) =
-                broker.dynamic_reference(row.name).filter(|_| is_text && !entry.sensitive)
-            {
-                entry.value = Some(reference.to_owned());
-            }
-            if is_text && broker.written().is_provided(row.name) {
-                (entry.value, entry.sensitive) = (None, true);
-                entry.synonyms.iter_mut().for_each(|synonym| synonym.value = None);
-            }
-            entry
-        })
-        .collect();
-    // Names that Kafka does not know are shown without their value, which may be a secret.
-    let mut unknown: BTreeMap<&str, Vec<ConfigSource>> = BTreeMap::new();
+    let mut entries: Vec<_> =
+        rows.map(|row| broker_entry(broker, wanted, row, &broker_names(row.name), row.name)).collect();
+    let mut others: BTreeMap<&str, Vec<ConfigSource>> = BTreeMap::new();
     let layers: [(Vec<&str>, ConfigSource); 3] = [
         (broker.dynamic().keys().map(String::as_str).collect(), ConfigSource::DynamicBroker),
         (broker.dynamic_default().keys().map(String::as_str).collect(), ConfigSource::DynamicDefaultBroker),
@@ -213,23 +208,64 @@ pub fn describe_broker(broker: &BrokerConfig, wanted: &Describe<'_>) -> Vec<Conf
     ];
     for (names, source) in layers {
         for name in names.into_iter().filter(|name| lookup(Scope::Broker, name).is_none()) {
-            unknown.entry(name).or_default().push(source);
+            others.entry(name).or_default().push(source);
         }
     }
-    let unknown = unknown.iter().filter(|(name, _)| wanted.wants(name));
-    entries.extend(unknown.map(|(name, sources)| wanted.hidden(name, sources)));
+    for (name, sources) in others.into_iter().filter(|(name, _)| wanted.wants(name)) {
+        entries.push(match described_row(name) {
+            Some(row) => broker_entry(broker, wanted, row, &[name, row.name], name),
+            None => wanted.hidden(name, &sources),
+        });
+    }
     entries
+}
+
+fn is_text(row: &Property) -> bool {
+    matches!(row.kind, PropertyType::String | PropertyType::List | PropertyType::Class)
+}
+
+/// The row that gives the type of a broker config, which may have a listener's prefix. Free text under a longer prefix has
+/// none, as in Kafka: it may be a plug-in's secret.
+fn described_row(name: &str) -> Option<&'static Property> {
+    let base = name.strip_prefix("listener.name.").and_then(|rest| rest.split_once('.'));
+    lookup(Scope::Broker, base.map_or(name, |(_, base)| base)).or_else(|| {
+        overridden_property(name).filter(|row| !matches!(row.kind, PropertyType::String | PropertyType::List))
+    })
+}
+
+/// Describes the broker config `name`, which is the property `row` or a listener's value of it. `names` are its synonyms.
+fn broker_entry(
+    broker: &BrokerConfig,
+    wanted: &Describe<'_>,
+    row: &Property,
+    names: &[&str],
+    name: &str,
+) -> ConfigEntry {
+    let written = broker.written();
+    let value = match broker.dynamic_reference(name) {
+        // Text from a config provider may be a secret. Numbers stay visible, because tools parse them.
+        Some(reference) if is_text(row) => Some(reference.to_owned()),
+        _ if name == row.name => broker.value(name).map(ToString::to_string),
+        _ => broker.dynamic_value(name).or(written.get(name).map(|it| it.value.as_str())).map(str::to_owned),
+    };
+    let mut entry = wanted.named_entry(name, row, value, broker_synonyms(broker, names, name));
+    let is_secret = |name: &str| is_text(row) && written.is_provided(name);
+    if is_secret(name) {
+        (entry.value, entry.sensitive) = (None, true);
+    }
+    entry.synonyms.iter_mut().filter(|it| is_secret(&it.name)).for_each(|it| it.value = None);
+    entry
 }
 
 /// The dynamic configs of all brokers.
 pub fn describe_broker_defaults(broker: &BrokerConfig, wanted: &Describe<'_>) -> Vec<ConfigEntry> {
     let mut entries = Vec::new();
     for (name, text) in broker.dynamic_default().iter().filter(|(name, _)| wanted.wants(name)) {
-        entries.push(match lookup(Scope::Broker, name) {
+        entries.push(match described_row(name) {
             Some(row) => {
                 let synonyms =
-                    vec![synonym(row, row.name, Some(text.clone()), ConfigSource::DynamicDefaultBroker)];
-                wanted.entry(row, Some(text.clone()), row.is_read_only(), synonyms)
+                    vec![synonym(row, name, Some(text.clone()), ConfigSource::DynamicDefaultBroker)];
+                wanted.named_entry(name, row, Some(text.clone()), synonyms)
             }
             None => wanted.hidden(name, &[ConfigSource::DynamicDefaultBroker]),
         });
@@ -287,8 +323,8 @@ fn broker_names(name: &'static str) -> Vec<&'static str> {
 /// The synonyms of a broker property: each layer's values for `names` in order of precedence, starting at the
 /// first value for `own`. As in Kafka, a value that only an older name such as `log.retention.hours` supplies
 /// is not reported as the source.
-fn broker_synonyms(broker: &BrokerConfig, names: &[&'static str], own: &str) -> Vec<ConfigSynonym> {
-    let rows = || names.iter().filter_map(|name| lookup(Scope::Broker, name));
+fn broker_synonyms(broker: &BrokerConfig, names: &[&str], own: &str) -> Vec<ConfigSynonym> {
+    let rows = || names.iter().filter_map(|name| Some((*name, described_row(name)?)));
     let canonical = |row: &Property, text: &str| {
         Some(row.parse_stored(text).map_or_else(|_| text.to_owned(), |value| value.to_string()))
     };
@@ -297,15 +333,15 @@ fn broker_synonyms(broker: &BrokerConfig, names: &[&'static str], own: &str) -> 
         (broker.dynamic(), ConfigSource::DynamicBroker),
         (broker.dynamic_default(), ConfigSource::DynamicDefaultBroker),
     ] {
-        found.extend(rows().filter_map(|row| {
-            layer.get(row.name).map(|text| synonym(row, row.name, canonical(row, text), source))
+        found.extend(rows().filter_map(|(name, row)| {
+            layer.get(name).map(|text| synonym(row, name, canonical(row, text), source))
         }));
     }
-    found.extend(rows().filter_map(|row| {
-        let setting = broker.written().get(row.name)?;
-        Some(synonym(row, row.name, canonical(row, &setting.value), ConfigSource::StaticBroker))
+    found.extend(rows().filter_map(|(name, row)| {
+        let setting = broker.written().get(name)?;
+        Some(synonym(row, name, canonical(row, &setting.value), ConfigSource::StaticBroker))
     }));
-    found.extend(rows().filter_map(|row| {
+    found.extend(rows().filter(|(name, row)| *name == row.name).filter_map(|(_, row)| {
         Some(synonym(row, row.name, Some(broker.default_of(row)?.to_string()), ConfigSource::Default))
     }));
     let own = found.iter().position(|synonym| synonym.name == own).unwrap_or(found.len());

@@ -13,13 +13,6 @@ use super::value::Value;
 use super::{ConfigMap, Release, keys};
 use crate::MetadataError;
 
-/// The replication throttle rates. They exist only as dynamic configs, so the property table does not have
-/// them.
-pub(super) const THROTTLE_RATES: [&str; 3] = [
-    "leader.replication.throttled.rate",
-    "follower.replication.throttled.rate",
-    "replica.alter.log.dirs.io.max.bytes.per.second",
-];
 /// The listener properties that may be set for all brokers at once.
 const OF_ALL_LISTENERS: [&str; 3] =
     ["max.connections", "max.connection.creation.rate", "num.network.threads"];
@@ -34,7 +27,7 @@ fn row_of(name: &str) -> Option<&'static Property> {
 }
 
 fn is_known(name: &str) -> bool {
-    row_of(name).is_some() || THROTTLE_RATES.contains(&name)
+    row_of(name).is_some()
 }
 
 /// The stored values whose references [`Layer::new`] resolves.
@@ -67,13 +60,7 @@ pub(super) fn parse(release: Release, name: &str, text: &str) -> Result<Option<V
         value: text.to_owned(),
         reason: reason.to_owned(),
     };
-    if THROTTLE_RATES.contains(&name) {
-        return match text.trim().parse::<i64>() {
-            Ok(rate @ 0..) => Ok(Some(Value::Long(rate))),
-            Ok(_) => Err(invalid("value must be at least 0")),
-            Err(_) => Err(invalid("not a number of type LONG")),
-        };
-    } else if name == keys::MAX_CONNECTIONS_PER_IP_OVERRIDES.name && parse_ip_overrides(text).is_none() {
+    if name == keys::MAX_CONNECTIONS_PER_IP_OVERRIDES.name && parse_ip_overrides(text).is_none() {
         return Err(invalid("expected address:count,address:count"));
     }
     row_of(name).map(|row| release.parse(row, text)).transpose()

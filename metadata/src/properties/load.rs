@@ -8,7 +8,7 @@ use super::listeners::{ListenerProperties, Listeners};
 use super::note::{Note, NoteLevel, note};
 use super::per_listener::is_listener_override;
 use super::table::{Change, Handling, Scope, index_of, lookup, properties};
-use super::unhonoured::unknown;
+use super::unhonoured::{is_dynamic_only, unknown};
 use super::value::Value;
 use super::{check, keys};
 use crate::MetadataError;
@@ -68,7 +68,7 @@ impl BrokerConfig {
         let release = written.release();
         let mut values: Vec<Option<Value>> = properties().iter().map(|row| release.default_of(row)).collect();
         for (name, setting) in written.iter() {
-            match index_of(Scope::Broker, name) {
+            match index_of(Scope::Broker, name).filter(|_| !is_dynamic_only(name)) {
                 Some(index) => match release.parse(&properties()[index], &setting.value) {
                     Ok(value) => values[index] = Some(value),
                     Err(error) if given.get(name).is_none() => copied_errors.push(error),

@@ -110,6 +110,11 @@ impl Property {
         self.change == Change::ReadOnly || self.by_restart
     }
 
+    /// Whether only a dynamic value has an effect, as for Kafka's replication throttles.
+    pub(super) fn is_dynamic_only(&self) -> bool {
+        self.text.starts_with("Dynamic only")
+    }
+
     /// The property's default, parsed as a value of its type.
     pub fn default_value(&self) -> Option<Value> {
         // Parse a default without checking its range, because some of Kafka's defaults lie outside their own range. The
@@ -237,7 +242,7 @@ mod tests {
     fn every_row_parses_and_names_are_unique() {
         assert_eq!(TABLE.rows.len(), TABLE.by_name.len());
         let count = |scope, own| TABLE.rows.iter().filter(|row| row.scope == scope && row.own == own).count();
-        assert_eq!(count(Scope::Broker, false), 425);
+        assert_eq!(count(Scope::Broker, false), 428);
         assert_eq!(count(Scope::Topic, false), 41);
         assert_eq!(count(Scope::Group, false), 27);
         assert_eq!(count(Scope::ClientMetrics, false), 3);

@@ -1,7 +1,6 @@
 //! Settings that have an effect in Kafka, but none or a different one in weir.
 
 use super::broker_config::BrokerConfig;
-use super::layer::THROTTLE_RATES;
 use super::note::{Note, NoteLevel, note};
 use super::per_listener::{is_listener_override, overridden_property};
 use super::release::{Aspect, Release, differences_of_3_9};
@@ -41,12 +40,16 @@ fn is_cruise_control(class: &str) -> bool {
     class.trim().ends_with(".CruiseControlMetricsReporter")
 }
 
-/// Builds the note that is reported for a property which is not in the table of known properties.
+pub(super) fn is_dynamic_only(name: &str) -> bool {
+    lookup(Scope::Broker, name).is_some_and(Property::is_dynamic_only)
+}
+
+/// Builds the note that is reported for a name which is not a known property of the properties file.
 pub(super) fn unknown(name: &str, value: &str) -> Note {
     if let Some((_, text)) = FAMILIES.iter().find(|(family, _)| name.starts_with(family)) {
         return note(NoteLevel::Info, name, (*text).to_owned());
     }
-    if THROTTLE_RATES.contains(&name) {
+    if is_dynamic_only(name) {
         return note(
             NoteLevel::Warning,
             name,
@@ -135,7 +138,7 @@ impl BrokerConfig {
     /// How weir's handling of a static or dynamic broker property differs from Kafka's. The result never
     /// contains the value.
     pub fn unhonoured_property(&self, name: &str, text: &str) -> Option<String> {
-        let Some(row) = lookup(Scope::Broker, name) else {
+        let Some(row) = lookup(Scope::Broker, name).filter(|row| !row.is_dynamic_only()) else {
             let is_read = is_listener_override(name)
                 || super::authorization::is_of_the_authorizer(name)
                 || READ_FAMILIES.iter().any(|family| name.starts_with(family));
@@ -148,7 +151,7 @@ impl BrokerConfig {
     /// [`BrokerConfig::unhonoured_property`]. `None` if the config is not applied, which [`BrokerConfig::with_dynamic`]
     /// reports.
     pub fn unhonoured_dynamic(&self, name: &str) -> Option<String> {
-        let text = self.dynamic_value(name).filter(|_| !THROTTLE_RATES.contains(&name))?;
+        let text = self.dynamic_value(name).filter(|_| !is_dynamic_only(name))?;
         // Config providers can be set both in the file and dynamically, whereas the authorizer and the remote store are read
         // from the file only.
         if name.starts_with("config.providers") {
