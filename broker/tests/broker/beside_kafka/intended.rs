@@ -101,6 +101,7 @@ pub(crate) static MASKED: &[Place] = &[
 /// Lists whose order means nothing: Kafka's comes from its hash tables.
 pub(crate) static UNORDERED: &[Place] = &[
     place(ApiKey::AlterClientQuotas, "entries[].entity"),
+    place(ApiKey::ApiVersions, "supported_features"),
     place(ApiKey::DescribeClientQuotas, "entries[].entity"),
     place(ApiKey::DescribeClientQuotas, "entries"),
     place(ApiKey::AddPartitionsToTxn, "results_by_topic_v3_and_below[].results_by_partition"),
