@@ -250,6 +250,10 @@ pub(crate) fn validate_broker_change(
     )?;
     check_conflicts(&proposed, before, after, configs)
         .map_err(|error| without_secrets(&proposed, layer, error))?;
+    if !per_broker && broker.is_cluster_member() {
+        check_thread_counts(broker, &proposed, configs)
+            .map_err(|error| without_secrets(&proposed, layer, error))?;
+    }
     if !per_broker && !changes_providers {
         return Ok(());
     }
@@ -291,6 +295,45 @@ fn check_value(
     check_admits_clients(proposed, &ConfigMap::new(), name, &value)
 }
 
+/// The thread pools that Kafka resizes by at most a factor of two at a time.
+const THREAD_COUNTS: [&str; 10] = [
+    "background.threads",
+    "log.cleaner.threads",
+    "num.io.threads",
+    "num.network.threads",
+    "num.recovery.threads.per.data.dir",
+    "num.replica.fetchers",
+    "remote.log.manager.copier.thread.pool.size",
+    "remote.log.manager.expiration.thread.pool.size",
+    "remote.log.manager.follower.thread.pool.size",
+    "remote.log.reader.threads",
+];
+
+/// Refuses a cluster-wide thread count that Kafka's nodes would not apply. They would then ignore every later change of the
+/// cluster-wide configs too. A count of 0 is exempt, because it pauses weir's cleaner.
+fn check_thread_counts(
+    broker: &BrokerConfig,
+    proposed: &BrokerConfig,
+    set: &ConfigMap,
+) -> Result<(), MetadataError> {
+    for name in THREAD_COUNTS.into_iter().filter(|name| set.contains_key(*name)) {
+        let counts = [broker, proposed].map(|config| i32::from_value(config.value(name)));
+        let [Some(old @ 1..), Some(new @ 1..)] = counts else { continue };
+        let (min, max) = ((old / 2).max(1), old.saturating_mul(2));
+        if !(min..=max).contains(&new) {
+            let reason = format!(
+                "Kafka's nodes can go from {old} threads to between {min} and {max}; change it in steps"
+            );
+            return Err(MetadataError::InvalidValue {
+                name: name.to_owned(),
+                value: new.to_string(),
+                reason,
+            });
+        }
+    }
+    Ok(())
+}
+
 /// Checks for conflicts between properties. Only rules that involve a changed property are checked.
 fn check_conflicts(
     proposed: &BrokerConfig,
@@ -303,10 +346,27 @@ fn check_conflicts(
     }
     let is_changed = |name: &str| set.contains_key(name) || before.get(name) != after.get(name);
     let defaults = proposed.topic_defaults();
-    for (name, total_name, total) in [
-        ("log.local.retention.ms", "log.retention.ms", defaults.retention_ms),
-        ("log.local.retention.bytes", "log.retention.bytes", defaults.retention_bytes),
+    for (name, total_name, total, lag_name) in [
+        ("log.local.retention.ms", "log.retention.ms", defaults.retention_ms, "log.remote.copy.lag.ms"),
+        (
+            "log.local.retention.bytes",
+            "log.retention.bytes",
+            defaults.retention_bytes,
+            "log.remote.copy.lag.bytes",
+        ),
     ] {
+        let kept = i64::from_value(proposed.value(name)).filter(|local| *local != -2).unwrap_or(total);
+        if let Some(lag) = i64::from_value(proposed.value(lag_name))
+            && (0..lag).contains(&kept)
+            && [name, total_name, lag_name].into_iter().any(is_changed)
+        {
+            let reason = format!("it must be at most the local retention, which is {kept}; raise {name}");
+            return Err(MetadataError::InvalidValue {
+                name: lag_name.to_owned(),
+                value: lag.to_string(),
+                reason,
+            });
+        }
         let local =
             i64::from_value(proposed.value(name)).filter(|_| is_changed(name) || is_changed(total_name));
         let reason = match local {
