@@ -224,7 +224,7 @@ def test_what_would_be_ignored_is_refused(test):
     refused |= {f"listener.name.ssl.{name}": value for name, value in REFUSED_BY_TLS.items()}
     refused |= dict.fromkeys(THROTTLES, "10MB") | {
         "max.connections.per.ip.overrides": "nonsense", "listener.name.ssl.max.connection.creation.rate": "many",
-        "log.local.retention.ms": 1 << 40, "log.remote.copy.lag.ms": 1 << 40,
+        "log.local.retention.ms": 1 << 40, "log.remote.copy.lag.ms": 1 << 40, "log.retention.ms": 0, "log.roll.ms": 0, "log.roll.jitter.ms": -1,
         "group.share.assignment.interval.ms": 15_001, "cordoned.log.dirs": "/elsewhere"}
     for name, value in refused.items():
         for configs in ({name: value}, PROVIDER | references(test.scratch / "values", {name: value})):

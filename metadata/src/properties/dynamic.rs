@@ -251,7 +251,7 @@ pub(crate) fn validate_broker_change(
     check_conflicts(&proposed, before, after, configs)
         .map_err(|error| without_secrets(&proposed, layer, error))?;
     if !per_broker && broker.is_cluster_member() {
-        check_thread_counts(broker, &proposed, configs)
+        check_kafka_applies(broker, &proposed, configs)
             .map_err(|error| without_secrets(&proposed, layer, error))?;
     }
     if !per_broker && !changes_providers {
@@ -309,27 +309,39 @@ const THREAD_COUNTS: [&str; 10] = [
     "remote.log.reader.threads",
 ];
 
-/// Refuses a cluster-wide thread count that Kafka's nodes would not apply. They would then ignore every later change of the
-/// cluster-wide configs too. A count of 0 is exempt, because it pauses weir's cleaner.
-fn check_thread_counts(
+/// Refuses a cluster-wide config that weir could apply, but Kafka's nodes would not. They would then ignore every later change
+/// of the cluster-wide configs too. A thread count of 0 is exempt, because it pauses weir's cleaner.
+fn check_kafka_applies(
     broker: &BrokerConfig,
     proposed: &BrokerConfig,
     set: &ConfigMap,
 ) -> Result<(), MetadataError> {
+    let invalid = |name: &str, reason: String| {
+        let value = proposed.value(name).map(ToString::to_string).unwrap_or_default();
+        Err(MetadataError::InvalidValue { name: name.to_owned(), value, reason })
+    };
     for name in THREAD_COUNTS.into_iter().filter(|name| set.contains_key(*name)) {
         let counts = [broker, proposed].map(|config| i32::from_value(config.value(name)));
         let [Some(old @ 1..), Some(new @ 1..)] = counts else { continue };
         let (min, max) = ((old / 2).max(1), old.saturating_mul(2));
         if !(min..=max).contains(&new) {
-            let reason = format!(
-                "Kafka's nodes can go from {old} threads to between {min} and {max}; change it in steps"
+            return invalid(
+                name,
+                format!("Kafka can go from {old} threads to between {min} and {max}; change it in steps"),
             );
-            return Err(MetadataError::InvalidValue {
-                name: name.to_owned(),
-                value: new.to_string(),
-                reason,
-            });
         }
+    }
+    let (buffer, threads) = (keys::LOG_CLEANER_DEDUPE_BUFFER_SIZE.name, keys::LOG_CLEANER_THREADS.name);
+    let thread_count = i64::from(proposed.get(keys::LOG_CLEANER_THREADS).max(1));
+    if (set.contains_key(buffer) || set.contains_key(threads))
+        && proposed.get(keys::LOG_CLEANER_DEDUPE_BUFFER_SIZE) / thread_count <= 1 << 20
+    {
+        return invalid(buffer, format!("Kafka needs more than 1 MiB for each of {threads}"));
+    }
+    let overrides = keys::MAX_CONNECTIONS_PER_IP_OVERRIDES.name;
+    let is_host = |host: &String| host.chars().all(|c| c.is_ascii_alphanumeric() || "-%._:".contains(c));
+    if set.contains_key(overrides) && !proposed.max_connections_per_ip_overrides().keys().all(is_host) {
+        return invalid(overrides, "each entry must name one host or address".to_owned());
     }
     Ok(())
 }

@@ -55,15 +55,22 @@ pub(super) fn is_per_broker(name: &str) -> bool {
 
 /// Parses the value of a dynamic broker config; `None` for an unknown name. Input is untrusted.
 pub(super) fn parse(release: Release, name: &str, text: &str) -> Result<Option<Value>, MetadataError> {
-    let invalid = |reason: &str| MetadataError::InvalidValue {
+    let value = row_of(name).map(|row| release.parse(row, text)).transpose()?;
+    // Kafka checks these rules apart from its table of properties.
+    let reason = match (name, &value) {
+        ("log.retention.ms", Some(Value::Long(0))) => "it must be at least 1, or -1 for no limit",
+        ("log.roll.ms", Some(Value::Long(..=0))) => "it must be at least 1",
+        ("log.roll.jitter.ms", Some(Value::Long(..0))) => "it must be at least 0",
+        ("max.connections.per.ip.overrides", _) if parse_ip_overrides(text).is_none() => {
+            "expected address:count,address:count"
+        }
+        _ => return Ok(value),
+    };
+    Err(MetadataError::InvalidValue {
         name: name.to_owned(),
         value: text.to_owned(),
         reason: reason.to_owned(),
-    };
-    if name == keys::MAX_CONNECTIONS_PER_IP_OVERRIDES.name && parse_ip_overrides(text).is_none() {
-        return Err(invalid("expected address:count,address:count"));
-    }
-    row_of(name).map(|row| release.parse(row, text)).transpose()
+    })
 }
 
 /// One level of dynamic configs: this broker's, or the cluster-wide defaults. Values that came from a config provider are
