@@ -88,9 +88,8 @@ impl Turn<'_> {
                 return Some(Command::JoinGroup(request));
             }
             Command::JoinGroup(request) => {
-                let member_id = request.member_id.clone();
                 let joined = self.join_consumer_group(group, request, &context);
-                Reply::JoinGroup(joined.unwrap_or_else(|error| JoinGroupReply::refused(member_id, error)))
+                Reply::JoinGroup(joined.unwrap_or_else(|error| JoinGroupReply::refused("", error)))
             }
             Command::SyncGroup(request) => Reply::SyncGroup(
                 self.sync_consumer_group(consumer, request, &context).unwrap_or_else(SyncGroupReply::refused),
@@ -116,6 +115,9 @@ impl Turn<'_> {
         context: &Context<'_>,
     ) -> Result<JoinGroupReply, GroupError> {
         let consumer = group.consumer.as_mut().ok_or(GroupError::UnknownMemberId)?;
+        if !context.settings.allows_upgrade && !context.settings.allows_downgrade {
+            return Err(GroupError::InconsistentGroupProtocol);
+        }
         let mut names = BTreeSet::new();
         let distinct = request.protocols.iter().filter(|(name, _)| names.insert(name.as_str()));
         let protocols: Vec<Protocol> = distinct

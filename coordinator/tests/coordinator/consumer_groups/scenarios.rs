@@ -163,6 +163,12 @@ fn the_migration_policy_is_obeyed() {
     assert_eq!(code(world.heartbeat(beat("new", 0, &[]))), ErrorCode::GROUP_ID_NOT_FOUND);
 
     let (mut world, _) = with_a(disabled);
+    let Reply::JoinGroup(refused) = world.call(join("", Some("i"), &[])) else { panic!("not a JoinGroup") };
+    assert_eq!(refused.error, Some(GroupError::InconsistentGroupProtocol));
+
+    let mut upgrade_only = settings();
+    upgrade_only.allows_downgrade = false;
+    let (mut world, _) = with_a(upgrade_only);
     let (old, generation, _) = rejoin(&mut world, join("", None, &[]));
     world.heartbeat(beat("a", -1, &[])).unwrap();
     assert_eq!(world.call(classic_beat(&old, generation)), REJOIN);
