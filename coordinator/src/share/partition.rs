@@ -96,6 +96,17 @@ pub struct Acquisition {
     pub is_strict: bool,
     /// The maximum number of offset ranges that one acquisition of records may return.
     pub max_ranges: usize,
+    /// ShareFetch's `BatchSize`: a range of new records ends with the batch in which it reaches this many offsets, while
+    /// `max_ranges` allows another range. It has no effect if it is not positive, or if `is_strict` is set.
+    #[doc(hidden)]
+    pub batch_size: i32,
+}
+
+impl Acquisition {
+    fn is_full_range(&self, range: &StateBatch) -> bool {
+        let offsets = range.last_offset - range.first_offset + 1;
+        !self.is_strict && range.delivery_count == 1 && (1..=offsets).contains(&i64::from(self.batch_size))
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -322,7 +333,11 @@ impl SharePartition {
                 }
                 let portion = run.portion(settings);
                 let continues = acquired.last().is_some_and(|it: &StateBatch| {
-                    it.last_offset + 1 == run.first && it.delivery_count - 1 == run.deliveries
+                    it.last_offset + 1 == run.first
+                        && it.delivery_count - 1 == run.deliveries
+                        && !(run.first == first
+                            && fetch.is_full_range(it)
+                            && acquired.len() < fetch.max_ranges)
                 });
                 if !continues
                     && (acquired.len() >= fetch.max_ranges || (portion.is_some() && !acquired.is_empty()))

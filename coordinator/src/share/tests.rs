@@ -115,6 +115,7 @@ fn every_record_ends_and_none_returns_after_a_confirmed_acknowledgement() {
                         max_records: rng.i64(1..20),
                         is_strict: rng.bool(),
                         max_ranges: 4,
+                        batch_size: rng.i32(0..8),
                     };
                     let Some((from, last)) = leader.wanted(fetch.max_records, &settings) else { continue };
                     let rest = &log[log.partition_point(|it| it.1 < from)..];

@@ -5,6 +5,7 @@ use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use weir_coordinator::share::{Acquisition, DeliverySettings, SharePartition, ShareState};
 use weir_coordinator::{
     Assignment, ConsumerEnvironment, ConsumerSettings, CoordinatorRecord, Effects, Shard, StreamsSettings,
     Token, TopicCatalog,
@@ -167,6 +168,24 @@ fn only_added_partitions_start_at_0_however_often_the_coordinator_moves_between_
     }
     assert_eq!(initialized, 2_503 + PARTITIONS);
     assert_eq!(ADDED.replace(0), 3);
+}
+
+#[test]
+fn the_batch_size_divides_acquired_records_but_withholds_none() {
+    let batches = [(0, 1, false), (2, 3, false), (4, 6, false), (7, 7, false)];
+    for (batch_size, max_ranges, is_strict, expected) in [
+        (3, 9, false, vec![(0, 3), (4, 6), (7, 7)]),
+        (1, 2, false, vec![(0, 1), (2, 7)]),
+        (0, 9, false, vec![(0, 7)]),
+        (1, 9, true, vec![(0, 7)]),
+    ] {
+        let mut fetch = Acquisition::default();
+        (fetch.batch_size, fetch.max_ranges) = (batch_size, max_ranges);
+        (fetch.max_records, fetch.is_strict) = (100, is_strict);
+        let mut partition = SharePartition::new(&ShareState::default(), 0);
+        let ranges = partition.acquire(0, (0, &batches), &fetch, &DeliverySettings::default(), &mut |_| true);
+        assert_eq!(Vec::from_iter(ranges.iter().map(|it| (it.first_offset, it.last_offset))), expected);
+    }
 }
 
 fn streams_join(member: u8) -> StreamsGroupHeartbeatRequest {

@@ -197,6 +197,7 @@ impl Fetch {
         let mut acquisition = Acquisition::default();
         (acquisition.owner, acquisition.max_ranges) = (share.session.owner, MAX_ENTRIES);
         acquisition.max_records = asked.max_records.into();
+        acquisition.batch_size = asked.batch_size;
         acquisition.is_strict = asked.share_acquire_mode == RECORD_LIMIT_MODE;
         let max_bytes = quota_bytes
             .max(1)
