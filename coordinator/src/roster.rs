@@ -157,7 +157,7 @@ impl<P: GroupProtocol> Roster<P> {
 
     /// Whether the group's target assignment is outdated and may be recomputed now.
     pub(crate) fn is_assignment_due(&self, now_ms: i64) -> bool {
-        self.epoch != self.assignment_epoch && (now_ms >= self.next_assignment_ms || self.len() <= 1)
+        self.epoch != self.assignment_epoch && now_ms >= self.next_assignment_ms
     }
 
     pub(crate) fn next_epoch(&mut self) -> i32 {

@@ -97,6 +97,9 @@ impl Shard {
     ) -> Outcome<()> {
         self.change_share((now_ms, token), admin_target(group_id, false), |mut share| {
             share.group.busy_until_ms = i64::MIN;
+            if !done.is_empty() {
+                share.group.roster.next_assignment_ms = i64::MIN;
+            }
             Ok(share.edit_partitions(|it| {
                 let (finished, rest): (Vec<_>, Vec<_>) =
                     it.initializing.iter().partition(|partition| done.has(partition));
@@ -199,8 +202,11 @@ impl ShareTurn<'_, '_> {
             roster.touch(id, self.turn.after(membership.session_timeout_ms));
             roster.topics_version = None;
         }
-        if self.group.refresh(self.topics) || is_resubscribed {
+        let topics_changed = self.group.refresh(self.topics);
+        if is_resubscribed {
             self.group.bump_epoch();
+        } else if topics_changed {
+            self.follow_topics();
         }
         if self.group.roster.is_assignment_due(self.turn.now_ms)
             && let Ok(_for_assignor) = self.turn.scratch(&group_id, self.group.assign_bytes())
@@ -208,7 +214,7 @@ impl ShareTurn<'_, '_> {
             let targets = self.group.assign(self.topics);
             self.turn.set_typed_targets(&mut self.group.roster, targets, &membership)?;
         }
-        let has_changed = self.reconcile(id, is_resubscribed)?;
+        let has_changed = self.reconcile(id, is_resubscribed || topics_changed)?;
         let change = self.initialize_subscribed()?;
 
         let roster = &self.group.roster;
@@ -223,11 +229,25 @@ impl ShareTurn<'_, '_> {
         Ok((reply, change))
     }
 
-    /// Gives a share group member its target assignment, and returns whether its partitions have changed.
-    fn reconcile(&mut self, id: &str, is_resubscribed: bool) -> Result<bool, ConsumerError> {
+    /// Schedules an assignment after a change of the subscribed partitions, unless one is pending.
+    fn follow_topics(&mut self) {
+        if self.group.roster.epoch != self.group.roster.assignment_epoch {
+            return self.group.store_epoch();
+        }
+        self.group.bump_epoch();
+        if self.group.lacks_state {
+            // An assignment would omit the new partitions now, so it waits for their state for up to one interval.
+            self.group.roster.next_assignment_ms =
+                self.turn.after(self.settings.membership.assignment_interval_ms);
+        }
+    }
+
+    /// Gives a share group member its target assignment, and returns whether its partitions have changed. With
+    /// `checks_topics`, the member loses deleted and unsubscribed topics even before there is a new target.
+    fn reconcile(&mut self, id: &str, checks_topics: bool) -> Result<bool, ConsumerError> {
         let roster = &mut self.group.roster;
         let (member, epoch) = (roster.member(id)?, roster.assignment_epoch);
-        if member.current.epoch == epoch && !is_resubscribed {
+        if member.current.epoch == epoch && !checks_topics {
             return Ok(false);
         }
         let is_subscribed =

@@ -318,6 +318,10 @@ impl Heartbeat<'_, '_> {
         if group.refresh_settings(&self.settings) || needs_assignment {
             group.bump_epoch();
         }
+        if group.roster.len() <= 1 && group.roster.epoch != group.roster.assignment_epoch {
+            // The only member does not wait for the assignment interval.
+            group.roster.next_assignment_ms = i64::MIN;
+        }
         if now_ms >= group.delayed_until_ms
             && group.roster.is_assignment_due(now_ms)
             && let Ok(_for_assignor) =

@@ -211,11 +211,14 @@ impl ShareGroup {
     }
 
     pub(crate) fn bump_epoch(&mut self) {
-        let value = EpochValue {
-            epoch: self.roster.next_epoch(),
-            metadata_hash: self.metadata_hash,
-            ..Default::default()
-        };
+        self.roster.next_epoch();
+        self.store_epoch();
+    }
+
+    /// Writes the group epoch with the hash of the subscribed partitions.
+    pub(crate) fn store_epoch(&mut self) {
+        let value =
+            EpochValue { epoch: self.roster.epoch, metadata_hash: self.metadata_hash, ..Default::default() };
         self.roster.journal.push(record(EPOCH, &[&self.roster.id], |sink| value.encode(sink, 0)));
     }
 
@@ -227,6 +230,7 @@ impl ShareGroup {
         self.roster.topics_version = None;
         if self.roster.is_empty() {
             self.roster.set_targets(Vec::new(), 0);
+            self.roster.next_assignment_ms = i64::MIN;
         }
     }
 
@@ -247,20 +251,19 @@ impl ShareGroup {
         known.into_iter().flat_map(|(id, count)| (0..count).map(move |index| (id, index)))
     }
 
-    /// Checks the share group's subscriptions against the cluster's current topics, and returns whether the partitions that
-    /// can be assigned have changed.
+    /// Checks the share group's subscriptions against the cluster's current topics, and returns whether the subscribed
+    /// partitions have changed, or which of them are initialized.
     pub(crate) fn refresh(&mut self, topics: &dyn TopicCatalog) -> bool {
         if self.roster.topics_version.replace(topics.version()) == Some(topics.version()) {
             return false;
         }
         self.lacks_state = false;
-        let assignable = self.subscribed_partitions(topics).filter(|partition| {
-            let is_initialized = self.partitions.initialized.has(partition);
+        let hash = metadata_hash(self.subscribed_partitions(topics).flat_map(|(id, index)| {
+            let is_initialized = self.partitions.initialized.has(&(id, index));
             self.lacks_state |= !is_initialized;
-            is_initialized
-        });
-        let hash =
-            metadata_hash(assignable.flat_map(|(id, index)| id.0.into_iter().chain(index.to_be_bytes())));
+            let marked_index = if is_initialized { index } else { !index };
+            id.0.into_iter().chain(marked_index.to_be_bytes())
+        }));
         std::mem::replace(&mut self.metadata_hash, hash) != hash
     }
 
