@@ -276,3 +276,20 @@ fn streams_tasks_never_have_two_owners_and_end_up_even() {
     }
     world.expire_sessions();
 }
+
+#[test]
+fn a_streams_member_gets_its_tasks_again_after_a_lost_response() {
+    let (mut world, mut members) = (World::load(Vec::new(), 0), Vec::new());
+    for member in [0, 2] {
+        members.push(streams_join(member));
+        for index in (0..members.len()).cycle().take(10) {
+            let mut informed = members[index].clone();
+            streams_beat(&mut world, &mut informed);
+            // The repeated heartbeat arrives at the same time, so no timer changes the assignment in between.
+            world.now_ms -= 1_000;
+            streams_beat(&mut world, &mut members[index]);
+            assert_eq!(members[index], informed);
+        }
+        assert_eq!(world.shard.streams_group("g").unwrap().state(), "Stable");
+    }
+}

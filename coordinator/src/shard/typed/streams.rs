@@ -191,6 +191,8 @@ impl Heartbeat<'_, '_> {
                 return Err(fenced(epoch, current.epoch));
             }
         }
+        // A member that sends another epoch than its previous one has received the response with its last change.
+        let may_have_missed_tasks = before.is_some_and(|it| it.current.previous_epoch == epoch);
         let topology = self.new_topology()?;
         self.check_tasks(reported.as_ref())?;
         let metadata = updated(before.map(|it| it.metadata.clone()).unwrap_or_default(), request, client);
@@ -220,10 +222,10 @@ impl Heartbeat<'_, '_> {
         self.note_shutdown();
         self.update_target(needs_assignment)?;
         let has_changed = self.reconcile(reported.as_ref())?;
-        // After an error the member sends all fields again, and may have missed its last assignment.
+        // After an error the member sends all fields again, which shows whether it has missed its last assignment.
         let sends_tasks = has_changed
             || epoch == JOIN_EPOCH
-            || reported.as_ref().is_some_and(|it| self.differs_from_assigned(it));
+            || (may_have_missed_tasks && reported.as_ref().is_some_and(|it| self.differs_from_assigned(it)));
         let sends_endpoints = request.endpoint_information_epoch != self.group.endpoint_epoch;
         Ok(StreamsHeartbeatReply { response: self.response(api_version)?, sends_tasks, sends_endpoints })
     }
