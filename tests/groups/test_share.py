@@ -97,6 +97,23 @@ def test_transactions_and_dead_letters(test):
     test.prove("aborted and open transactions are not delivered; rejected and exhausted records reach the dead-letter topic")
 
 
+@pytest.mark.parametrize(("of_offsets", "of_state"), [(1, 2), (4, 3)])
+def test_compressed_coordinator_batches(test, of_offsets, of_state):
+    codecs = {"offsets.topic.compression.codec": of_offsets, "offsets.topic.num.partitions": 1,
+              "share.coordinator.state.topic.compression.codec": of_state, "share.coordinator.state.topic.num.partitions": 1}
+    with Server(test, 64, ENABLED | codecs) as server:
+        client, topic = prepare(server)
+        equal(client.commit("offsets", "t", 0, 7), 0, "OffsetCommit")
+        first_batches = [client.fetch(name, 0, 0)[-1] for name in ("__consumer_offsets", "__share_group_state")]
+        equal([batch[22] & 7 for batch in first_batches], [of_offsets, of_state], "the codecs")
+        server.kill()
+        server.start()
+        client = Connection(server.bootstrap)
+        wait_until(lambda: client.committed("offsets", "t", 0) == (0, 7), "the committed offset")
+        equal(len(acquired(Session(server.bootstrap, "g", "a", topic).take())), 10, "the records from the stored start offset")
+    test.prove("the group and share coordinators write and replay batches with the configured codecs")
+
+
 def test_remote_batches_and_the_reset_by_duration(test):
     with tiered.Tiered(test, stores.Directory(test.scratch / "store"), ENABLED) as server:
         client = Connection(server.bootstrap)

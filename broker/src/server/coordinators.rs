@@ -6,6 +6,7 @@ use arc_swap::ArcSwap;
 use weir_coordinator::transaction::TransactionConfig;
 use weir_metadata::image::MetadataImage;
 use weir_metadata::properties::{BrokerConfig, keys};
+use weir_protocol::records::Codec;
 
 use super::config::{group_config, group_limits};
 use crate::broker::{BrokerMemory, Coordinators, Replicas};
@@ -45,6 +46,7 @@ pub(super) fn build(dependencies: Dependencies<'_>) -> Coordinators {
         failure: Arc::clone(failure),
         skips_corrupt_batches: config.get(keys::SKIP_CORRUPT_COORDINATOR_BATCHES),
         free_memory: Arc::default(),
+        codec: Codec::None,
     };
     let groups = GroupCoordinator::new(
         group_config(config, &memory.layout.load()),
@@ -54,7 +56,7 @@ pub(super) fn build(dependencies: Dependencies<'_>) -> Coordinators {
         Arc::clone(topics),
         Arc::clone(telemetry),
     );
-    let groups = Groups::new(groups, services.clone());
+    let groups = Groups::new(groups, services.with_codec(config.get(keys::OFFSETS_TOPIC_COMPRESSION_CODEC)));
     let markers = LocalMarkers {
         topics: Arc::clone(topics),
         groups: Arc::clone(&groups),

@@ -10,10 +10,10 @@ use weir_budget::{Holder, Lease};
 use weir_coordinator::transaction::{Marker, Producer};
 use weir_coordinator::{Append, AppendError, AppendId, CoordinatorRecord, Token};
 use weir_protocol::messages::ErrorCode;
-use weir_protocol::records::{BatchBuilder, BatchError, Codec};
+use weir_protocol::records::{BatchBuilder, BatchError, Codec, compressor_memory_bytes};
 use weir_storage::{AppendInfo, StorageError};
 
-use super::{Coordinator, Load, MAX_SLEEP_MS, Runtime, Slot, SlotState};
+use super::{Coordinator, Load, MAX_SLEEP_MS, Runtime, Services, Slot, SlotState};
 use crate::replica::errors::storage_code;
 use crate::replica::{COMMIT_TIMEOUT, VerificationGuard};
 use crate::runtime::now_ms;
@@ -205,7 +205,7 @@ impl<C: Coordinator> Runtime<C> {
     async fn write_queued(self: Arc<Self>, slot: Arc<Slot<C>>, _counted: Arc<()>) {
         let mut next = slot.lock().unwritten.next();
         while let Some(mut queued) = next {
-            let appended = slot.partition.disk.write(|| slot.append(&mut queued)).await;
+            let appended = slot.partition.disk.write(|| slot.append(&mut queued, &self.services)).await;
             let synced = match &appended {
                 Ok(appended) => slot.partition.sync_if_needed(appended, now_ms()).await,
                 Err(_) => Ok(()),
@@ -258,16 +258,16 @@ impl<C: Coordinator> Runtime<C> {
 
 impl<C: Coordinator> Slot<C> {
     /// Writes one batch to the log. After an error, nothing of the batch is in the log, unless its directory has failed.
-    fn append(&self, queued: &mut Queued) -> Result<AppendInfo, StorageError> {
+    fn append(&self, queued: &mut Queued, services: &Services) -> Result<AppendInfo, StorageError> {
         let (_lease, records) = (queued.lease.take(), std::mem::take(&mut queued.records));
-        let (partition, batch, now_ms) = (&self.partition, BatchBuilder::new(Codec::None), now_ms());
+        let (partition, now_ms) = (&self.partition, now_ms());
         match queued.request.as_ref().map_or(&BatchKind::Plain, |(_, kind)| kind) {
             BatchKind::Plain => {
-                partition.append_built(build(batch, records, now_ms), None, self.epoch, now_ms)
+                partition.append_built(build(services, None, records, now_ms), None, self.epoch, now_ms)
             }
             BatchKind::Transactional(producer, guard) => {
-                let batch = batch.producer(producer.id, producer.epoch, 0).transactional();
-                partition.append_built(build(batch, records, now_ms), Some(guard), self.epoch, now_ms)
+                let batch = build(services, Some(producer), records, now_ms);
+                partition.append_built(batch, Some(guard), self.epoch, now_ms)
             }
             BatchKind::Marker { marker, coordinator_epoch } => {
                 partition.append_marker(*marker, *coordinator_epoch, self.epoch, now_ms)
@@ -276,14 +276,29 @@ impl<C: Coordinator> Slot<C> {
     }
 }
 
+/// Builds a batch, which is transactional if it has a `producer`. Without memory for the compressor, the batch stays
+/// uncompressed, so that a commit neither waits nor fails.
 fn build(
-    mut batch: BatchBuilder,
+    services: &Services,
+    producer: Option<&Producer>,
     records: Vec<CoordinatorRecord>,
     now_ms: i64,
 ) -> Result<Vec<u8>, BatchError> {
+    let for_compressor = Some(services.codec).filter(|codec| *codec != Codec::None).and_then(|codec| {
+        // The output grows by doubling.
+        let output_bytes = 2 * records.iter().map(CoordinatorRecord::size_bytes).sum::<usize>();
+        let bytes = compressor_memory_bytes(codec.into()) + output_bytes;
+        services.work.try_lease(bytes as u64, Holder::new("coordinator compression", 0)).ok()
+    });
+    let mut batch = BatchBuilder::new(if for_compressor.is_some() { services.codec } else { Codec::None });
+    if let Some(producer) = producer {
+        batch = batch.producer(producer.id, producer.epoch, 0).transactional();
+    }
     // Each record is freed as soon as it is in the batch.
     for record in records {
         batch.append(now_ms, Some(&record.key), record.value.as_deref(), &[])?;
     }
-    batch.build()
+    let mut bytes = batch.build()?;
+    bytes.shrink_to_fit();
+    Ok(bytes)
 }

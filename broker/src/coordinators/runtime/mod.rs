@@ -33,7 +33,7 @@ use weir_coordinator::{
 };
 use weir_metadata::image::MetadataImage;
 use weir_protocol::messages::ErrorCode;
-use weir_protocol::records::BatchHeader;
+use weir_protocol::records::{BatchHeader, Codec};
 
 pub(crate) use self::append::BatchKind;
 use self::append::Unwritten;
@@ -191,7 +191,7 @@ pub(crate) type FreeMemory = Box<dyn Fn() -> bool + Send + Sync>;
 /// The parts of the server that a coordinator runtime uses.
 #[derive(Clone)]
 pub(crate) struct Services {
-    /// The budget for large records while they are written to the log.
+    /// The budget for large records and compressors while a batch is written to the log.
     pub(crate) work: Budget,
     /// The memory budget for the batches that are read while a coordinator shard replays its log.
     pub(crate) receive: Budget,
@@ -203,6 +203,16 @@ pub(crate) struct Services {
     /// A callback that frees coordinator memory. It is set once both the group coordinator and the transaction coordinator
     /// exist.
     pub(crate) free_memory: Arc<OnceLock<FreeMemory>>,
+    /// The compression of the batches that the coordinator writes.
+    pub(crate) codec: Codec,
+}
+
+impl Services {
+    /// A copy that compresses with the codec of this id. An unknown id means no compression.
+    pub(crate) fn with_codec(&self, id: i32) -> Self {
+        let codec = Codec::ALL.into_iter().find(|codec| i32::from(codec.id()) == id);
+        Services { codec: codec.unwrap_or(Codec::None), ..self.clone() }
+    }
 }
 
 /// The numbers of a coordinator's partitions that are active, that are loading, and that failed to load.

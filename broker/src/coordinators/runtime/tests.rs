@@ -119,6 +119,7 @@ async fn responses_wait_for_the_high_watermark_and_a_shard_ends_with_its_leader_
         telemetry: Arc::new(Telemetry::new([], 1)),
         skips_corrupt_batches: false,
         free_memory: Arc::default(),
+        codec: weir_protocol::records::Codec::None,
     };
     let runtime = Runtime::new(Counting(Usage::default()), services);
     let ticking = Arc::clone(&runtime);

@@ -54,7 +54,7 @@ impl ShareStates {
             updates_per_snapshot: config.get(keys::SHARE_UPDATES_PER_SNAPSHOT).unsigned_abs(),
             snapshot_interval_ms: config.get(keys::SHARE_SNAPSHOT_INTERVAL_MS).into(),
         };
-        Runtime::new(coordinator, groups.services.clone())
+        Runtime::new(coordinator, groups.services.with_codec(config.get(keys::SHARE_STATE_COMPRESSION_CODEC)))
     }
 
     /// The connections to other brokers for share state requests; `None` on a standalone server.
