@@ -92,7 +92,9 @@ class Runner:
                 "suite.weir": self.weir or "",
                 "suite.continuing": ".*" if self.keep_going else expectations.continuing(self.expected, release),
             }
-            command = [*ISOLATED, "java", *JVM_OPTIONS, f"-javaagent:{releases.shim(release)}",
+            # Mockito cannot attach its own agent in the namespace.
+            agents = [releases.shim(release), *(jar for jar in releases.jars(release) if jar.name.startswith("byte-buddy-agent"))]
+            command = [*ISOLATED, "java", *JVM_OPTIONS, *(f"-javaagent:{agent}" for agent in agents),
                        *(f"-D{name}={value}" for name, value in properties.items()),
                        "-cp", ":".join(map(str, releases.jars(release))), "weir.suite.Main"]
             with subprocess.Popen(command, cwd=scratch, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as jvm:
