@@ -39,6 +39,7 @@ final class PluginHost {
         Thread.currentThread().setContextClassLoader(loader);
         Map<String, Object> configs = new HashMap<>(settings);
         configs.put("broker.id", Integer.valueOf(arguments.get(2)));
+        configs.put("node.id", configs.get("broker.id"));
         plugin.configure(configs);
         provideMetrics();
         Runtime.getRuntime().addShutdownHook(new Thread(() -> Utils.closeQuietly(plugin, "the storage plug-in")));
