@@ -434,6 +434,15 @@ impl Partition {
             .map(|remote| remote.copied_end(&self.log))
     }
 
+    /// The last offset that was copied to remote storage. It stays when the log start passes it.
+    pub(crate) fn latest_tiered_offset(&self) -> Option<i64> {
+        let (end, start) = (self.copied_end()?, self.log_start_offset().get());
+        if end > start {
+            return Some(end - 1);
+        }
+        self.remote.get()?.state.lock().table.highest_copied_offset().filter(|offset| *offset < start)
+    }
+
     pub(crate) fn epoch_for_offset(&self, offset: i64) -> Option<i32> {
         self.log.epoch_for_offset(offset)
     }

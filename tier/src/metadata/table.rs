@@ -46,6 +46,7 @@ pub struct SegmentTable {
     map_bytes: usize,
     /// An upper bound on the distance between any segment's start and end offsets.
     longest: i64,
+    highest_copied_offset: Option<i64>,
     lease: Lease,
 }
 
@@ -73,6 +74,7 @@ impl SegmentTable {
             annotations: None,
             map_bytes: 0,
             longest: 0,
+            highest_copied_offset: None,
             lease,
         }
     }
@@ -204,10 +206,18 @@ impl SegmentTable {
             return false;
         };
         self.segments[at].state = state;
-        if state == SegmentState::DeleteFinished {
+        if state == SegmentState::CopyFinished {
+            self.highest_copied_offset = self.highest_copied_offset.max(Some(self.segments[at].end_offset));
+        } else if state == SegmentState::DeleteFinished {
             self.remove_at(at);
         }
         true
+    }
+
+    /// The highest offset whose copy this table has seen finish, even if that segment has been deleted since.
+    #[doc(hidden)]
+    pub fn highest_copied_offset(&self) -> Option<i64> {
+        self.highest_copied_offset
     }
 
     /// Removes a remote segment from the table because its metadata record could not be written.

@@ -254,10 +254,9 @@ async fn find_offset(
             Ok(Found { offset: start, timestamp: NONE, leader_epoch })
         }
         EARLIEST_LOCAL => Ok(Found::at(&partition, partition.local_start_offset())),
-        LATEST_TIERED => {
-            let end = partition.copied_end().filter(|end| *end > partition.log_start_offset().get());
-            Ok(end.map_or(Found::NOTHING, |end| Found::at(&partition, end - 1)))
-        }
+        LATEST_TIERED => Ok(partition
+            .latest_tiered_offset()
+            .map_or(Found::NOTHING, |offset| Found::at(&partition, offset))),
         EARLIEST_PENDING_UPLOAD => {
             Ok(partition.copied_end().map_or(Found::NOTHING, |end| Found::at(&partition, end)))
         }
