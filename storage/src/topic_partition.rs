@@ -57,6 +57,13 @@ impl TopicPartition {
         Some(self.suffixed(unique, FUTURE_SUFFIX)).filter(|name| Self::of_future(name).as_ref() == Some(self))
     }
 
+    /// Whether the topic's name is short enough for the directory that records a move.
+    #[doc(hidden)]
+    pub fn fits_future_dir_name(&self) -> bool {
+        self.topic.len() + Self::new("", self.partition).suffixed(&[0; 16], FUTURE_SUFFIX).len()
+            <= MAX_FILE_NAME_BYTES
+    }
+
     /// Parses the topic and partition from the name of a future replica's directory ([`DirName::Future`]).
     pub(crate) fn of_future(dir_name: &str) -> Option<Self> {
         parse_plain(dir_name.strip_suffix(FUTURE_SUFFIX)?.rsplit_once('.')?.0)

@@ -15,7 +15,7 @@ from weirtest.weir import Mount
 
 pytestmark = pytest.mark.jvm
 
-STORAGE_ERROR, LOG_DIR_NOT_FOUND, REPLICA_NOT_AVAILABLE = 56, 57, 9
+STORAGE_ERROR, LOG_DIR_NOT_FOUND, UNKNOWN_TOPIC_OR_PARTITION = 56, 57, 3
 # Only a reported directory, not an expired session, may move a leader.
 LONG_SESSION = {"broker.session.timeout.ms": 3_600_000}
 DIRECTORY_ERRORS = ("log directory", "cannot (open|append|read|flush)", "cluster membership has failed", "unclean shutdown: the next startup")
@@ -63,7 +63,7 @@ def test_a_failed_directory_moves_its_leaders(test):
         kept, lost = ([index for index in range(4) if node.partition(topic, index).parent == path] for path in node.log_dirs)
         equal((len(kept), len(lost)), (2, 2), "partitions in each directory")
         equal(described(node, topic), [(0, dict.fromkeys(it, (len(batches[0]), 0))) for it in (kept, lost)], "DescribeLogDirs")
-        for path, index, code in ((first, kept[0], 0), (first / "x", kept[0], LOG_DIR_NOT_FOUND), (first, 99, REPLICA_NOT_AVAILABLE)):
+        for path, index, code in ((first, kept[0], 0), (first / "x", kept[0], LOG_DIR_NOT_FOUND), (first, 99, UNKNOWN_TOPIC_OR_PARTITION)):
             equal(log_dirs.alter(node, path, topic, index), code, f"the error of moving partition {index} to {path}")
         wait_assigned(node)
 

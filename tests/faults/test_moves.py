@@ -1,6 +1,7 @@
 """Moves between the log directories of a standalone server. storage/tests/storage/moves.rs crashes one at every step."""
 
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -11,7 +12,7 @@ from weirtest.kit import check, equal, wait_until
 from weirtest.load import IdempotentProducer
 from weirtest.tiered import await_offloaded, produce_all
 
-MIB, BROKER, INVALID_TOPIC = 1 << 20, 4, 17
+MIB, BROKER, UNKNOWN_TOPIC_OR_PARTITION, INVALID_TOPIC = 1 << 20, 4, 3, 17
 BATCH = wire.batch([bytes(MIB // 2)])
 
 
@@ -42,6 +43,20 @@ def test_every_kind_of_replica_moves_under_load(test):
         check_history(server.crash(), "tiered", 0, 123)
         wait_until(lambda: not list(test.scratch.glob("[ab]/*.*-*")), "no copy or record of a move is left")
         test.prove(f"{count} replicas moved there and back; {len(load.verify())} records and a tiered history are intact after kill -9")
+
+
+@pytest.mark.seconds(2)
+def test_a_replica_begins_where_it_was_requested_and_its_producer_needs_no_retry(test):
+    directories, properties = two_directories(test)
+    with Server(test, 64, properties) as server, ThreadPoolExecutor() as threads:
+        client = server.wire()
+        equal([log_dirs.alter(server, directories[1], "t"), client.create_topic("t")], [UNKNOWN_TOPIC_OR_PARTITION, 0], "the errors")
+        equal(log_dirs.places(server), {("t", 0): directories[1]}, "the new replica")
+        move, count = threads.submit(log_dirs.move_all, server, directories), 0
+        while not move.done():
+            equal(client.produce("t", 0, wire.batch([b"x"])), (0, count), "Produce during the move")
+            count += 1
+        test.prove(f"{move.result()} replica moved, and none of {count} batches was refused")
 
 
 @pytest.mark.seconds(6)

@@ -114,6 +114,7 @@ impl LogManager {
         for dir in &self.dirs {
             dir.check_presence();
         }
+        self.expire_preferred_dirs(now_ms);
         let began = Instant::now();
         for log in self.logs_for_tick(LOGS_PER_TICK).into_iter().filter(|log| !log.log_dir().is_hung()) {
             if self.is_replicated() && log.log_dir().is_online() && began.elapsed() < TOPIC_ID_SYNC_TIME {

@@ -16,6 +16,7 @@ mod maintenance;
 mod moving;
 mod placement;
 mod planned_moves;
+mod preferred_dirs;
 mod summary;
 mod threads;
 mod turns;
@@ -130,6 +131,7 @@ pub struct LogManager {
     unopened: Mutex<BTreeMap<TopicPartition, Box<Unopened>>, MANAGER_TABLE>,
     /// The planned moves between log directories. Each changes only in its partition's turn.
     moves: Mutex<BTreeMap<TopicPartition, Arc<PlannedMove>>, MANAGER_TABLE>,
+    preferred_dirs: Mutex<BTreeMap<TopicPartition, preferred_dirs::Preference>>,
     recovery_threads: usize,
     /// The threads that open logs at startup: in one directory, and in all of them.
     load_threads: (usize, usize),
@@ -207,6 +209,7 @@ impl LogManager {
             max_pending_deletes: config.max_pending_deletes.max(1),
             unopened: Mutex::default(),
             moves: Mutex::default(),
+            preferred_dirs: Mutex::default(),
             recovery_threads: config.recovery_threads.max(1),
             load_threads: (config.recovery_threads.max(1), config.recovery_threads.max(1)),
             metadata_dir: config.metadata_dir.clone(),

@@ -108,7 +108,7 @@ impl LogManager {
     }
 
     /// Chooses the log directory for a new log: its assigned `home`, else one in which a failed attempt left its directory,
-    /// else the uncordoned one with the fewest logs.
+    /// else the requested one, else the uncordoned one with the fewest logs.
     pub(crate) fn choose_dir(
         &self,
         name: &TopicPartition,
@@ -116,13 +116,14 @@ impl LogManager {
     ) -> Result<Arc<LogDir>, StorageError> {
         // A log directory may have vanished since the last periodic check. A log created in its place would be lost.
         self.partition_dirs().for_each(|dir| dir.check_presence());
+        let preferred = self.take_preferred_dir(name);
         if let Some(directory) = home {
             let offline = || StorageError::HomeOffline { topic_partition: name.clone(), directory };
             return self.dir_with_id(directory).cloned().ok_or_else(offline);
         }
         let dir_name = name.dir_name();
         let found = self.partition_dirs().find(|dir| dir.is_online() && dir.path().join(&dir_name).is_dir());
-        found.map_or_else(|| self.emptiest_dir(), |dir| Ok(Arc::clone(dir)))
+        found.cloned().or(preferred).map_or_else(|| self.emptiest_dir(), Ok)
     }
 
     fn emptiest_dir(&self) -> Result<Arc<LogDir>, StorageError> {

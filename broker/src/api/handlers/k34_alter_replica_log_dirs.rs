@@ -16,6 +16,7 @@ use crate::api::error::ConnectionError;
 use crate::api::request::Request;
 use crate::api::response::Response;
 use crate::broker::Broker;
+use crate::runtime::now_ms;
 
 /// How long a request waits for the controller to record a replica's previous move.
 const ASSIGNMENT_WAIT: Duration = Duration::from_secs(3);
@@ -32,9 +33,10 @@ pub(in crate::api) async fn respond(
     refusal: Option<ErrorCode>,
 ) -> Result<Option<Response>, ConnectionError> {
     let asked = request.decode(AlterReplicaLogDirsRequest::decode)?;
+    // The lists of results grow by doubling, and sorting copies them.
     let topic_bytes = |partitions: usize| {
-        3 * size_of::<AlterReplicaLogDirTopicResult>()
-            + partitions * size_of::<AlterReplicaLogDirPartitionResult>().max(size_of::<(i32, &String)>())
+        3 * (size_of::<AlterReplicaLogDirTopicResult>()
+            + partitions * size_of::<AlterReplicaLogDirPartitionResult>())
     };
     let topics = asked.dirs.iter().flat_map(|dir| &dir.topics);
     let dirs = request.broker.replicas.logs.dirs().len().min(asked.dirs.len());
@@ -54,7 +56,26 @@ pub(in crate::api) async fn respond(
         results.sort_unstable_by_key(|(index, _)| *index);
         response.results.extend(results.into_iter().flat_map(|(_, topics)| topics));
     }
+    merge(&mut response.results);
     Ok(Some(request.respond(|w| response.encode(w, request.version)).await?))
+}
+
+/// Leaves one entry for each topic, with the last result for each of its partitions.
+fn merge(topics: &mut Vec<AlterReplicaLogDirTopicResult>) {
+    topics.retain(|topic| !topic.partitions.is_empty());
+    topics.sort_by(|a, b| a.topic_name.cmp(&b.topic_name));
+    topics.dedup_by(|later, first| {
+        let is_same = later.topic_name == first.topic_name;
+        if is_same {
+            first.partitions.append(&mut later.partitions);
+        }
+        is_same
+    });
+    for topic in topics {
+        topic.partitions.reverse();
+        topic.partitions.sort_by_key(|it| it.partition_index);
+        topic.partitions.dedup_by_key(|it| it.partition_index);
+    }
 }
 
 fn has_duplicates(dirs: &[AlterReplicaLogDir]) -> bool {
@@ -97,18 +118,29 @@ async fn alter_all(
 }
 
 async fn alter(broker: &Broker, path: &str, name: &TopicPartition, deadline: Instant) -> ErrorCode {
+    if !name.fits_future_dir_name() {
+        return ErrorCode::INVALID_TOPIC_EXCEPTION;
+    }
     let is_named = |dir: &LogDir| std::path::absolute(dir.path()).is_ok_and(|it| it == Path::new(path));
     let Some(target) = broker.replicas.logs.partition_dirs().find(|dir| is_named(dir)) else {
         return ErrorCode::LOG_DIR_NOT_FOUND;
     };
-    if target.is_online() && target.is_cordoned() {
+    if !target.is_online() {
+        return ErrorCode::KAFKA_STORAGE_ERROR;
+    } else if target.is_cordoned() {
         return ErrorCode::INVALID_REPLICA_ASSIGNMENT;
     }
-    // Kafka's reassignment tool retries after REPLICA_NOT_AVAILABLE until a reassignment has created the replica.
+    let lease = broker.memory.budgets.partitions.empty_lease(Holder::new("move", 0));
     let Some(log) = broker.replicas.logs.get(name) else {
-        return ErrorCode::REPLICA_NOT_AVAILABLE;
+        broker.replicas.logs.prefer_dir(name, target, lease, now_ms());
+        return match broker.replicas.topics.by_name(name.topic()).map(|it| it.served(name.partition())) {
+            None => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+            // Kafka's reassignment tool retries after this error until a reassignment has created the replica.
+            Some(Ok(_) | Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)) => ErrorCode::REPLICA_NOT_AVAILABLE,
+            Some(Err(code)) => code,
+        };
     };
-    if !target.is_online() || !log.log_dir().is_online() {
+    if !log.log_dir().is_online() {
         return ErrorCode::KAFKA_STORAGE_ERROR;
     }
     while !Arc::ptr_eq(log.log_dir(), target) && broker.recorded_directory(&log) == target.id() {
@@ -117,10 +149,7 @@ async fn alter(broker: &Broker, path: &str, name: &TopicPartition, deadline: Ins
         }
         tokio::time::sleep(ASSIGNMENT_WAIT / 100).await;
     }
-    let (disk, lease) = (
-        broker.replicas.disks.of(target),
-        broker.memory.budgets.partitions.empty_lease(Holder::new("move", 0)),
-    );
+    let disk = broker.replicas.disks.of(target);
     let Err(error) = disk.syncs.run(|| broker.replicas.logs.plan_move(&log, target, lease)).await else {
         return ErrorCode::NONE;
     };
@@ -129,7 +158,6 @@ async fn alter(broker: &Broker, path: &str, name: &TopicPartition, deadline: Ins
         tracing::warn!(suppressed, "cannot move {name} to {}: {error}", target.path().display());
     }
     match error {
-        MoveError::NameTooLong => ErrorCode::INVALID_TOPIC_EXCEPTION,
         MoveError::Storage(_) => ErrorCode::KAFKA_STORAGE_ERROR,
         _ => ErrorCode::REPLICA_NOT_AVAILABLE,
     }
