@@ -60,6 +60,7 @@ waits! {
     TimestampLookups "timestamp_lookups" "Lookups of offsets by time wait for a disk.",
     ReplicaChanges "replica_changes" "Replica fetchers wait for a disk to truncate or sync a log.",
     DiskThreads "disk_threads" "Disk calls of any kind wait for a thread.",
+    ReplicaMoves "replica_moves" "Producers wait for a replica to switch to another log directory.",
 }
 
 /// The counters of one [`Wait`], for the whole process.

@@ -6,6 +6,8 @@ use std::time::Duration;
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use weir_storage::LogDir;
 
+use super::append::pause::ProducerGate;
+
 const CHECK_EVERY: Duration = Duration::from_millis(100);
 
 /// This broker's role for a partition, according to the metadata.
@@ -23,6 +25,7 @@ pub(super) struct LeadershipCell {
     led_since: AtomicI32,
     /// Read-locked for the duration of an append, so that a deposed leader appends nothing.
     appends: RwLock<()>,
+    pub(super) producers: ProducerGate,
 }
 
 impl LeadershipCell {

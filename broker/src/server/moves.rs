@@ -1,6 +1,6 @@
 //! Moves replicas between log directories, each on a thread that exists only for that move.
 //!
-//! A move copies files, not records. It then closes the log, copies the rest and reopens the partition.
+//! A move copies files, not records. It then pauses the producers, closes the log, copies the rest and reopens the partition.
 //! `manager/moving` in the storage crate has the order of the renames.
 //!
 //! The directories have equal shares of the plan's moves, as sources and as targets.
@@ -15,6 +15,7 @@ use weir_storage::{MoveError, PlannedMove};
 
 use crate::broker::Broker;
 use crate::plan::{THREAD_BYTES, Work};
+use crate::replica::append::pause::Pause;
 use crate::replica::quota::Quota;
 use crate::runtime::now_ms;
 use crate::runtime::task::on_own_thread;
@@ -170,7 +171,15 @@ fn copy_and_switch(broker: &Broker, planned: &Arc<PlannedMove>, movers: &Movers)
                 std::thread::sleep(POLL_EVERY)
             }
             Err(error) => return Err(unless_cancelled(error)),
+            // Producers are not paused while other work keeps the switch from beginning.
+            Ok(()) if broker.metadata.apply_lock.try_lock_for_switch(POLL_EVERY).is_none() => {}
             Ok(()) => {
+                let name = planned.log().topic_partition();
+                let _pause = broker
+                    .replicas
+                    .topics
+                    .by_name(name.topic())
+                    .and_then(|it| Pause::begin(it, name.partition()));
                 // Shutdown waits until the lock on `is_stopping` is released.
                 let is_stopping = broker.lifecycle.is_stopping.read();
                 // The log grows meanwhile, so a move that has waited for long catches up again.

@@ -365,7 +365,7 @@ impl Broker {
     }
 
     /// Takes a moving replica out of service while `replace` changes its log, and continues in the same leader epoch.
-    /// Meanwhile its clients get NOT_LEADER_OR_FOLLOWER. `None` if the replica is not in service.
+    /// Meanwhile requests that reach it get NOT_LEADER_OR_FOLLOWER. `None` if the replica is not in service.
     pub(super) fn reopen_partition<R>(
         &self,
         mut turn: Guard<'_>,

@@ -17,6 +17,7 @@ use weir_tier::segment::read_ranges;
 
 use crate::broker::Broker;
 use crate::net::peer::{Turn, produce};
+use crate::replica::append::pause::Producing;
 use crate::replica::append::{PendingBatch, Uncommitted};
 use crate::replica::replay::for_each_batch_in;
 use crate::replica::share::ShareLeader;
@@ -351,8 +352,14 @@ async fn append(
     let (header, body) = batch.split_first_chunk::<HEADER_SIZE_BYTES>().expect("a built batch has a header");
     let (header, is_replicated) = (BatchHeader::parse(header)?, broker.role.is_member());
     let settings = topic.settings.load_full();
-    let pending =
-        PendingBatch::new(&broker.replicas.appender, settings, partition, header, None, is_replicated);
+    let pending = PendingBatch::new(
+        &broker.replicas.appender,
+        settings,
+        Producing::new(partition),
+        header,
+        None,
+        is_replicated,
+    );
     let response = pending.append_own(body).await;
     match response.error_code {
         ErrorCode::NONE => Ok(response.uncommitted),

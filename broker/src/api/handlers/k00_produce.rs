@@ -25,6 +25,7 @@ use crate::api::transactional::{TransactionalId, verify};
 use crate::broker::Broker;
 use crate::net::Holding;
 use crate::replica::Topic;
+use crate::replica::append::pause::Producing;
 use crate::replica::append::{PartitionResponse, PendingBatch, Uncommitted};
 use crate::runtime::scheduling::yield_now;
 use crate::telemetry::metrics::Traffic;
@@ -267,7 +268,13 @@ async fn admit<'a>(
         Ok(topic) => topic,
         Err(code) => return Ok(Err(PartitionResponse::code(*code))),
     };
-    let partition = match topic.served(target.index) {
+    let partition = match topic.served(target.index).map(Producing::new) {
+        Ok(paused) if paused.is_paused() => {
+            Box::pin(broker.replicas.appender.wait_for_move(topic, paused, &frame.receiver().state)).await
+        }
+        served => served,
+    };
+    let partition = match partition {
         Ok(partition) => partition,
         Err(code) => return Ok(Err(PartitionResponse::code(code))),
     };

@@ -11,6 +11,7 @@
 //! quarters of the memory, so one that has arrived does not wait for those that have not.
 
 mod in_memory;
+pub(crate) mod pause;
 mod pending;
 mod response;
 mod scratch_cache;

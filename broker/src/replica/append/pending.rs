@@ -16,9 +16,10 @@ use weir_protocol::records::{
 };
 use weir_storage::{AppendInfo, AppendOrigin, StorageError};
 
+use super::pause::Producing;
 use super::{Appender, FUTURE_BYTES, MAX_IN_MEMORY_BYTES, PartitionResponse, Uncommitted};
 use crate::replica::jobs::JobError;
-use crate::replica::{Partition, TopicSettings, VerificationGuard};
+use crate::replica::{TopicSettings, VerificationGuard};
 use crate::runtime::{lease_or_retry, lease_with_timeout, now_ms};
 
 /// A request may wait this long for followers, however short its timeout is.
@@ -41,7 +42,7 @@ enum Destination {
 /// A produced batch that has passed the first checks, and of which only the header has been seen.
 pub(crate) struct PendingBatch<'a> {
     pub(super) appender: &'a Appender,
-    pub(super) partition: Arc<Partition>,
+    pub(super) partition: Producing,
     pub(super) header: BatchHeader,
     pub(super) received_ms: i64,
     /// The guard from verifying the producer's transaction. Set only for a transactional batch.
@@ -59,7 +60,7 @@ impl<'a> PendingBatch<'a> {
     pub(crate) fn new(
         appender: &'a Appender,
         settings: Arc<TopicSettings>,
-        partition: Arc<Partition>,
+        partition: Producing,
         header: BatchHeader,
         guard: Option<VerificationGuard>,
         awaits_replicas: bool,
@@ -280,7 +281,7 @@ impl<'a> PendingBatch<'a> {
 
     pub(super) fn append(&self, header: &BatchHeader, body: &[IoSlice<'_>]) -> Result<Appended, JobError> {
         let leader_epoch = self.epoch_to_commit();
-        let led = (&*self.partition, self.partition.leader_epoch());
+        let led = (&**self.partition, self.partition.leader_epoch());
         let info = VerificationGuard::protect(self.guard.as_ref(), header, || {
             self.partition.append(header, body, (AppendOrigin::Client, -1), self.received_ms)
         })?;

@@ -28,7 +28,11 @@ impl Uncommitted {
     pub(crate) fn outcome(&self) -> Option<ErrorCode> {
         let partition = &self.partition;
         let Some(epoch) = partition.leading_epoch(-1).ok().filter(|_| !partition.is_out_of_service()) else {
-            return Some(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+            // A move to another log directory closes the partition within its leader epoch. What was committed by then stays so.
+            let was_committed = partition.is_paused()
+                && partition.high_watermark().get() > self.last_offset
+                && partition.leader_epoch() == self.leader_epoch;
+            return Some(if was_committed { ErrorCode::NONE } else { ErrorCode::NOT_LEADER_OR_FOLLOWER });
         };
         if epoch != self.leader_epoch {
             // A reassignment raises the leader epoch without changing the leader. But this broker may instead have followed
