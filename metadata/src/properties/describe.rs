@@ -7,7 +7,7 @@ use super::group_config::{broker_property, group_value};
 use super::per_listener::overridden_property;
 use super::table::{Property, Scope, lookup, properties};
 use super::topic_config::topic_value;
-use super::value::{PropertyType, Value};
+use super::value::PropertyType;
 use super::{ConfigMap, Release};
 
 /// Where a config's value comes from. The discriminants are the codes of Kafka's DescribeConfigs response.
