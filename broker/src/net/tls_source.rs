@@ -9,6 +9,8 @@ use crate::plan::TlsBudgets;
 
 /// The memory needed per byte of a TLS key store or trust store, for the copies that exist while it is decoded.
 const LOADING_BYTES_PER_BYTE: u64 = 8;
+/// The memory for a parsed TLS private key and for rustls's own configuration structures.
+const TLS_CONFIG_BYTES: u64 = 16 * 1024;
 
 /// TLS settings and the versions of the files that they name. A version consists of inode, size and change time, so
 /// replacing a symbolic link counts as a change.
@@ -40,8 +42,13 @@ impl Source {
     }
 
     /// The total size of the TLS key store and trust store. A file larger than 1 MiB is refused.
-    pub(crate) fn file_bytes(&self) -> u64 {
+    fn file_bytes(&self) -> u64 {
         self.files.iter().flatten().map(|file| file.size_bytes.min(1 << 20)).sum()
+    }
+
+    /// The memory of a client's configuration with these stores.
+    pub(crate) fn client_bytes(&self) -> u64 {
+        TLS_CONFIG_BYTES + 4 * self.file_bytes()
     }
 
     /// Reads the TLS key store and trust store, which blocks. The returned memory lease covers `heap_bytes` of the result.

@@ -23,7 +23,7 @@ use weir_budget::{Budget, Lease};
 use weir_metadata::properties::{BrokerConfig, Listener, keys};
 use weir_net::Receiver;
 use weir_net::tls::{
-    Acceptor, Certificate, HandshakeLimits, ServerTls, TlsConfigError, TlsError, TlsSettings,
+    Acceptor, Certificate, ClientTls, HandshakeLimits, ServerTls, TlsConfigError, TlsError, TlsSettings,
 };
 
 use crate::net::registry::Registry;
@@ -48,7 +48,8 @@ pub fn check_tls(config: &BrokerConfig) -> Result<Vec<String>, String> {
     for listener in config.listeners().bind.iter().filter(|it| it.security_protocol.uses_tls()) {
         check_references(config, listener)?;
         let tls = load_checked(&settings(config, listener)).map_err(|error| about(listener, error))?;
-        warnings.extend(warnings_of(config, listener, &tls));
+        let peer = serves_brokers(config, listener).then(|| load_peer(&settings(config, listener)).ok());
+        warnings.extend(warnings_of(config, listener, &tls, peer.flatten().as_ref()));
     }
     Ok(warnings)
 }
@@ -74,6 +75,19 @@ fn load_checked(settings: &TlsSettings) -> Result<ServerTls, TlsConfigError> {
     Ok(tls)
 }
 
+/// Whether other brokers connect to the listener. None connects to a standalone server.
+fn serves_brokers(config: &BrokerConfig, listener: &Listener) -> bool {
+    config.is_cluster_member() && listener.name == config.listeners().inter_broker
+}
+
+/// The client's side of a listener's settings. It stands for the other brokers in trial handshakes.
+fn load_peer(settings: &TlsSettings) -> Result<ClientTls, TlsConfigError> {
+    const HOST_CHECK: &str = "ssl.endpoint.identification.algorithm";
+    let mut settings = settings.clone();
+    settings.set(HOST_CHECK, HOST_CHECK, "");
+    ClientTls::load(&settings)
+}
+
 fn about(listener: &Listener, what: impl std::fmt::Display) -> String {
     format!("listener {}: {what}", listener.name)
 }
@@ -95,27 +109,67 @@ fn is_ignored(listener: &Listener, name: &str) -> bool {
     listener.security_protocol.uses_sasl() && name == "ssl.client.auth"
 }
 
-fn warnings_of(config: &BrokerConfig, listener: &Listener, tls: &ServerTls) -> Vec<String> {
+fn warnings_of(
+    config: &BrokerConfig,
+    listener: &Listener,
+    tls: &ServerTls,
+    peer: Option<&ClientTls>,
+) -> Vec<String> {
     let client_auth = config.listener_setting(&listener.name, None, "ssl.client.auth");
     let ignored = client_auth.filter(|it| is_ignored(listener, &it.name) && it.value != "none").map(|_| {
         let name = listener.name.to_lowercase();
         format!("ssl.client.auth does not apply to SASL_SSL, as in Kafka; set listener.name.{name}.ssl.client.auth")
     });
-    tls.warnings().iter().map(ToString::to_string).chain(ignored).map(|text| about(listener, text)).collect()
+    let untrusted = peer.and_then(|peer| peer.try_handshake(tls).err());
+    let untrusted = untrusted
+        .map(|error| format!("brokers with these TLS settings cannot connect to each other: {error}"));
+    let warnings = tls.warnings().iter().map(ToString::to_string).chain(ignored).chain(untrusted);
+    warnings.map(|text| about(listener, text)).collect()
 }
 
 fn source_of(config: &BrokerConfig, listener: &Listener) -> Source {
     Source::of(settings(config, listener))
 }
 
-fn load(source: &Source, listener: &Listener, budgets: &TlsBudgets) -> Result<Loaded, String> {
-    let loaded = source.load(budgets, load_checked, ServerTls::heap_bytes);
-    loaded.map(|(tls, _lease)| Loaded { tls, _lease }).map_err(|error| about(listener, error))
+fn load(
+    config: &BrokerConfig,
+    source: &Source,
+    listener: &Listener,
+    budgets: &TlsBudgets,
+) -> Result<Loaded, String> {
+    let has_peer = serves_brokers(config, listener);
+    let loaded = source.load(
+        budgets,
+        |settings| Ok((load_checked(settings)?, has_peer.then(|| load_peer(settings)).transpose()?)),
+        |(tls, _)| tls.heap_bytes() + if has_peer { source.client_bytes() } else { 0 },
+    );
+    loaded.map(|((tls, peer), _lease)| Loaded { tls, peer, _lease }).map_err(|error| about(listener, error))
 }
 
 struct Loaded {
     tls: ServerTls,
+    /// Set for the inter-broker listener of a cluster; see [`load_peer`].
+    peer: Option<ClientTls>,
     _lease: Lease,
+}
+
+impl Loaded {
+    /// Checks that brokers can connect to each other while only some have replaced `old`, and when all have. Settings that
+    /// fail already, for example with an expired certificate, may always be replaced.
+    fn check_peers(&self, old: &Loaded) -> Result<(), String> {
+        let connect = |from: &Loaded, to: &Loaded| {
+            from.peer.as_ref().map_or(Ok(()), |peer| peer.try_handshake(&to.tls))
+        };
+        if connect(old, old).is_err() {
+            return Ok(());
+        }
+        let (old, new) = ((old, "current"), (self, "new"));
+        [(old, new), (new, old), (new, new)].into_iter().try_for_each(|((from, client), (to, server))| {
+            connect(from, to).map_err(|error| {
+                format!("a broker with the {client} TLS settings cannot connect to one with the {server} settings: {error}")
+            })
+        })
+    }
 }
 
 /// The last attempt to load a listener's TLS key store and trust store.
@@ -144,10 +198,10 @@ impl TlsListener {
     }
 
     fn announce(&self, config: &BrokerConfig) {
-        let tls = &self.current.load().tls;
+        let Loaded { tls, peer, .. } = &*self.current.load_full();
         let (listener, certificate) = (&self.listener.name, tls.certificate());
         tracing::info!(listener, subject = ?certificate.subject, expires = certificate.expiry(), "TLS certificate loaded");
-        for warning in warnings_of(config, &self.listener, tls) {
+        for warning in warnings_of(config, &self.listener, tls, peer.as_ref()) {
             tracing::warn!("{}", config.hide(&warning));
         }
     }
@@ -158,7 +212,7 @@ impl TlsListener {
         let source = source_of(&config, &self.listener);
         let is_changed = is_forced || source != attempt.source;
         if is_changed || self.is_stale.load(Ordering::Relaxed) && attempt.at.elapsed() >= RETRY_AFTER {
-            let loaded = load(&source, &self.listener, budgets);
+            let loaded = load(&config, &source, &self.listener, budgets);
             (attempt.source, attempt.at) = (source, Instant::now());
             self.is_stale.store(loaded.is_err(), Ordering::Relaxed);
             match loaded {
@@ -199,7 +253,7 @@ impl Tls {
             let source = source_of(config, listener);
             let loaded = TlsListener {
                 listener: listener.clone(),
-                current: ArcSwap::from_pointee(load(&source, listener, budgets)?),
+                current: ArcSwap::from_pointee(load(config, &source, listener, budgets)?),
                 attempt: Mutex::new(Attempt { source, at: Instant::now(), warned_of_expiry: None }),
                 is_stale: AtomicBool::new(false),
                 succeeded: AtomicU64::new(0),
@@ -261,15 +315,18 @@ impl Tls {
         }
     }
 
-    /// Refuses a dynamic config change from `current` to `proposed` if the resulting TLS configuration would not load. It
-    /// blocks.
+    /// Refuses a dynamic config change from `current` to `proposed` if the resulting TLS configuration would not load, or
+    /// would separate the brokers. It blocks.
     pub(crate) fn check_change(&self, current: &BrokerConfig, proposed: &BrokerConfig) -> Result<(), String> {
         for it in self.listeners() {
             let source = source_of(proposed, &it.listener);
             if source.settings != settings(current, &it.listener) {
-                let new = load(&source, &it.listener, &self.budgets)?;
-                let replaces = new.tls.check_replaces(&it.current.load().tls, &source.settings);
-                replaces.map_err(|error| about(&it.listener, error))?;
+                let new = load(proposed, &source, &it.listener, &self.budgets)?;
+                let old = it.current.load_full();
+                new.tls
+                    .check_replaces(&old.tls, &source.settings)
+                    .map_err(|error| about(&it.listener, error))?;
+                new.check_peers(&old).map_err(|error| about(&it.listener, error))?;
             }
         }
         Ok(())
@@ -369,7 +426,7 @@ impl InterBrokerTls {
         let limits = HandshakeLimits { count: usize::MAX, threads: 1, timeout: HANDSHAKE_TIMEOUT };
         Ok(Some(Self {
             listener: listener.name.clone(),
-            initial: Arc::new(load(&source_of(config, listener), listener, budgets)?),
+            initial: Arc::new(load(config, &source_of(config, listener), listener, budgets)?),
             acceptor: Acceptor::new(budgets.memory.clone(), budgets.handshakes.clone(), limits),
         }))
     }

@@ -168,7 +168,7 @@ impl ServerTls {
         let forbids =
             |property| !settings.get(property).is_some_and(|value| value.eq_ignore_ascii_case("true"));
         let reason = match lost {
-            _ if old.subject != new.subject && forbids("ssl.allow.dn.changes") => {
+            _ if !old.subject.eq_ignore_ascii_case(&new.subject) && forbids("ssl.allow.dn.changes") => {
                 format!(
                     "the subject changes from {:?} to {:?}; see ssl.allow.dn.changes",
                     old.subject, new.subject

@@ -23,6 +23,7 @@ mod session;
 mod settings;
 mod signatures;
 mod stores;
+mod trial;
 mod trust;
 mod verify;
 mod windows;

@@ -33,8 +33,6 @@ const LOGIN_PROPERTIES: [&str; 14] = [
     "sasl.oauthbearer.scope",
     "sasl.oauthbearer.token.endpoint.url",
 ];
-/// The memory for a parsed TLS private key and for rustls's own configuration structures.
-const TLS_CONFIG_BYTES: u64 = 16 * 1024;
 
 pub(super) fn inter_broker_listener(config: &BrokerConfig) -> Result<(String, SecurityProtocol), String> {
     let listeners = config.listeners();
@@ -134,7 +132,7 @@ impl Security {
         let (memory, stores) =
             self.tls_memory.as_ref().ok_or_else(|| self.about("the memory plan lacks TLS"))?;
         source.settings.check_jvm_revocation().map_err(|error| self.about(error))?;
-        let heap_bytes = |_: &ClientTls| TLS_CONFIG_BYTES + 4 * source.file_bytes();
+        let heap_bytes = |_: &ClientTls| source.client_bytes();
         let (tls, lease) =
             source.load(stores, ClientTls::load, heap_bytes).map_err(|error| self.about(error))?;
         Ok((tls.with_memory(memory.clone()), lease))
