@@ -7,8 +7,8 @@ use tokio::time::{sleep, timeout};
 use weir_net::sasl::{Identity, MAX_NAME_BYTES, Mechanism, Refusal, Step, oauthbearer};
 use weir_net::{Principal, ReceiveError, Receiver, SMALL_BYTES, foreign_protocol};
 use weir_protocol::messages::{
-    ApiKey, ApiVersionsRequest, ErrorCode, RequestHeader, SaslAuthenticateRequest, SaslAuthenticateResponse,
-    SaslHandshakeRequest, SaslHandshakeResponse,
+    ApiKey, ApiVersionsRequest, ApiVersionsResponse, ErrorCode, RequestHeader, SaslAuthenticateRequest,
+    SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
 };
 use weir_protocol::wire::{DecodeError, EncodeError, Reader, Sink};
 
@@ -244,13 +244,17 @@ impl<'a> Gate<'a> {
             return Ok((Some(header), request.decode(SaslAuthenticateRequest::decode)?.auth_bytes));
         }
         let error = self.unexpected(header.api).await;
-        if header.api == ApiKey::SaslHandshake {
-            let response =
-                SaslHandshakeResponse { error_code: ErrorCode::ILLEGAL_SASL_STATE, mechanisms: Vec::new() };
-            let frame =
-                self.encode(header, response.error_code, |out| response.encode(out, header.version))?;
-            self.send(&frame).await?;
-        }
+        let error_code = ErrorCode::ILLEGAL_SASL_STATE;
+        let frame = self.encode(header, error_code, |out| match header.api {
+            ApiKey::SaslHandshake => {
+                SaslHandshakeResponse { error_code, mechanisms: Vec::new() }.encode(out, header.version)
+            }
+            api => {
+                let version = if is_supported(api, header.version) { header.version } else { 0 };
+                ApiVersionsResponse { error_code, ..Default::default() }.encode(out, version)
+            }
+        })?;
+        self.send(&frame).await?;
         Err(error)
     }
 
