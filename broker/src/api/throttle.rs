@@ -32,13 +32,10 @@ pub(super) struct Throttle {
 }
 
 impl Throttle {
-    /// Starts metering a request. Requests that precede authentication are exempt.
+    /// Starts metering a request.
     #[inline]
     pub(super) fn begin(&mut self, broker: &Broker, context: &RequestContext) {
-        let is_exempt =
-            || matches!(context.api, ApiKey::ApiVersions | ApiKey::SaslHandshake | ApiKey::SaslAuthenticate);
-        self.client =
-            broker.security.quotas.client(&context.connection, &context.client_id).filter(|_| !is_exempt());
+        self.client = broker.security.quotas.client(&context.connection, &context.client_id);
     }
 
     /// Runs `work`, and counts the time in which it occupies a thread; waits do not count.
@@ -72,7 +69,9 @@ impl Throttle {
             ApiKey::Produce => broker.security.quotas.produced(client, size),
             _ => response.as_ref().map_or(0, |response| response.throttle_ms),
         };
-        let delay_ms = own_ms.max(broker.security.quotas.worked(client, busy));
+        // As in Kafka, a Produce request with acks=0 is exempt from the request quota.
+        let delay_ms =
+            if response.is_some() { broker.security.quotas.worked(client, busy, own_ms) } else { own_ms };
         self.delay_ms = self.delay_ms.max(delay_ms);
         if let Some(response) = response.as_mut().filter(|_| delay_ms > 0) {
             response.report_throttle(api, version, delay_ms);

@@ -128,15 +128,15 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
             waiting = may_wait(&request, needs);
         }
         if is_due || waiting.is_none() {
-            let delay_ms = match broker.security.quotas.fetch(client, plan.record_bytes) {
-                Ok(delay_ms) => delay_ms,
-                Err(delay_ms) => return Ok(Some(over_quota(&request, &context)?.throttled(delay_ms))),
-            };
+            if let Err(delay_ms) = broker.security.quotas.admit_fetch(client, plan.record_bytes) {
+                return Ok(Some(over_quota(&request, &context)?.throttled(delay_ms)));
+            }
             plan.count(&broker.telemetry.metrics);
             let throttle = if is_due { Duration::ZERO } else { params.throttle() };
             let throttle_ms = throttle.as_millis() as i32;
             let sending = Sending { throttle_ms, holding: needs.holding() };
             let response = plan.into_response(&request, &context, &params, sending)?;
+            let delay_ms = broker.security.quotas.fetched(client, response.frame_bytes());
             return Ok(Some(response.throttled(delay_ms)));
         }
         drop(plan);

@@ -101,11 +101,11 @@ pub(crate) async fn handle(mut request: Request) -> Responded {
         let is_last = waiting.is_none() || Instant::now() >= fetch.deadline;
         let is_due = Box::pin(fetch.attempt(&request, is_last)).await;
         if is_due || is_last {
-            let (response, record_bytes) = response::encode(&request, fetch.share, lease)?;
+            let response = response::encode(&request, fetch.share, lease)?;
             let pause_ms = if is_due || waiting.is_some() { 0 } else { pause_ms };
-            return Ok(Some(
-                response.throttled(broker.security.quotas.share_fetch(client, record_bytes).max(pause_ms)),
-            ));
+            // The records are already locked, so the quota cannot withhold them.
+            let delay_ms = broker.security.quotas.fetched(client, response.frame_bytes());
+            return Ok(Some(response.throttled(delay_ms.max(pause_ms))));
         }
         drop(lease);
         match &watch {

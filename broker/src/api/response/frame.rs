@@ -57,6 +57,11 @@ impl Response {
         Response::write(header, None, size, &encode)
     }
 
+    /// The size of the frame with its file ranges, or 0 if the response is encoded in parts.
+    pub(crate) fn frame_bytes(&self) -> u64 {
+        self.bytes.first_chunk().map_or(0, |prefix| u32::from_be_bytes(*prefix).into())
+    }
+
     /// Returns this response with a throttle delay of `throttle_ms` for the client.
     pub(crate) fn throttled(self, throttle_ms: u32) -> Response {
         Response { throttle_ms, ..self }

@@ -37,12 +37,22 @@ pub(super) fn report(frame: &mut [u8], api: ApiKey, version: i16, throttle_ms: u
         | ApiKey::DescribeDelegationToken => {
             frame.len().checked_sub(4 + usize::from(api.is_flexible(version)))
         }
+        ApiKey::ApiVersions if version >= 1 => after_api_keys(frame, body + 2, api.is_flexible(version)),
         ApiKey::OffsetDelete => Some(body + 2),
         _ => leads_from(api).filter(|first| version >= *first).map(|_| body),
     };
     if let Some(field) = position.and_then(|position| frame.get_mut(position..)?.first_chunk_mut()) {
         *field = throttle_ms.max(u32::from_be_bytes(*field)).to_be_bytes();
     }
+}
+
+/// The end of the list of APIs that begins at `start` of an ApiVersions response. It has fewer than 127 entries, so its
+/// compact length is one byte.
+fn after_api_keys(frame: &[u8], start: usize, is_flexible: bool) -> Option<usize> {
+    Some(match is_flexible {
+        true => start + 1 + 7 * usize::from(frame.get(start)?.checked_sub(1)?),
+        false => start + 4 + 6 * usize::from(*frame.get(start + 3)?),
+    })
 }
 
 /// The value of `throttle_time_ms` in a response that starts with that field.
@@ -62,6 +72,7 @@ mod tests {
         let text: String =
             schemas.map(|file| std::fs::read_to_string(file.unwrap().path()).unwrap()).collect();
         for (api, _) in crate::api::table::advertised(true) {
+            assert!(api.code() < 126, "after_api_keys reads a length of one byte");
             let title = format!("response {}Response ", api.name());
             let mut fields = text.lines().skip_while(|line| !line.starts_with(&title)).skip(1);
             let first = fields.find(|line| !line.trim_start().starts_with('#')).expect(&title);

@@ -160,14 +160,16 @@ impl Quotas {
         self.throttle(Kind::Produce, delay_ms.unwrap_or(0.0))
     }
 
-    /// Records the time that a thread worked for the client. Returns the throttle time in ms, which is at most one quota
-    /// window.
-    pub(crate) fn worked(&self, client: Client, busy: Duration) -> u32 {
+    /// Records the time that a thread worked for the client. Returns the throttle time in ms: this quota's, which is at
+    /// most one quota window, or another quota's `other_ms` if that is longer.
+    pub(crate) fn worked(&self, client: Client, busy: Duration, other_ms: u32) -> u32 {
         let delay_ms = self.with_meter(Kind::Request, client, |meter, percent, now_ms| {
             meter.record(busy.as_secs_f64() * 100.0, self.windows, now_ms);
             meter.delay_ms(0.0, percent, self.windows, now_ms).min(self.windows.size_ms as f64)
         });
-        self.throttle(Kind::Request, delay_ms.unwrap_or(0.0))
+        delay_ms
+            .filter(|ms| *ms > f64::from(other_ms))
+            .map_or(other_ms, |ms| self.throttle(Kind::Request, ms))
     }
 
     /// The largest fetch response that the client's quota can ever admit.
@@ -176,30 +178,23 @@ impl Quotas {
         rule.map_or(u64::MAX, |rule| (rule.per_second * self.windows.min_span_ms() as f64 / 1000.0) as u64)
     }
 
-    /// Checks whether the client's fetch quota allows sending `bytes` of records. With `Ok` they count as used; with `Err`
-    /// the response must be empty. Both hold the throttle time in ms.
-    pub(crate) fn fetch(&self, client: Option<Client>, bytes: u64) -> Result<u32, u32> {
-        let Some(client) = client else { return Ok(0) };
-        let outcome = self.with_meter(Kind::Fetch, client, |meter, quota, now_ms| {
+    /// Checks whether the client's fetch quota allows sending `bytes` of records. If not, the response must be empty, and
+    /// the error is its throttle time in ms.
+    pub(crate) fn admit_fetch(&self, client: Option<Client>, bytes: u64) -> Result<(), u32> {
+        let Some(client) = client else { return Ok(()) };
+        let refusal = self.with_meter(Kind::Fetch, client, |meter, quota, now_ms| {
             let delay_ms = meter.delay_ms(bytes as f64, quota, self.windows, now_ms);
             // A batch larger than the fetch quota could ever admit is still sent once the client has no recorded usage left.
             // Kafka never sends it.
-            let is_admitted = delay_ms < 1.0 || meter.sum(self.windows, now_ms) == 0.0;
-            if is_admitted {
-                meter.record(bytes as f64, self.windows, now_ms);
-                return (true, delay_ms);
-            }
+            let is_refused = delay_ms >= 1.0 && meter.sum(self.windows, now_ms) > 0.0;
             // Throttle the client no longer than until all of its recorded usage has expired.
-            (false, delay_ms.min(meter.expires_ms.saturating_sub(now_ms) as f64).max(1.0))
+            is_refused.then(|| delay_ms.min(meter.expires_ms.saturating_sub(now_ms) as f64).max(1.0))
         });
-        let (is_admitted, delay_ms) = outcome.unwrap_or((true, 0.0));
-        let delay_ms = self.throttle(Kind::Fetch, delay_ms);
-        if is_admitted { Ok(delay_ms) } else { Err(delay_ms) }
+        refusal.flatten().map_or(Ok(()), |delay_ms| Err(self.throttle(Kind::Fetch, delay_ms)))
     }
 
-    /// Counts a share fetch against the client's quota, and returns the throttle time. Its records are already locked, so
-    /// they cannot be withheld.
-    pub(crate) fn share_fetch(&self, client: Option<Client>, bytes: u64) -> u32 {
+    /// Records a Fetch or ShareFetch response of `bytes`. Returns the throttle time in ms.
+    pub(crate) fn fetched(&self, client: Option<Client>, bytes: u64) -> u32 {
         let Some(client) = client else { return 0 };
         let delay_ms = self.with_meter(Kind::Fetch, client, |meter, quota, now_ms| {
             let delay_ms = meter.delay_ms(bytes as f64, quota, self.windows, now_ms);

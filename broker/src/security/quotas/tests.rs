@@ -93,7 +93,10 @@ fn rotating_client_ids_gains_neither_memory_nor_quota() {
 fn a_refused_fetch_is_not_counted_and_an_oversized_batch_passes_alone() {
     let quotas =
         quotas_with(&Budget::root("sessions", 1 << 20), Kind::Fetch, &[(&[("client-id", None)], 1.0)]);
-    let fetch = |id, bytes: usize| quotas.fetch(client(&quotas, "u", id), bytes as u64);
+    let fetch = |id, bytes: usize| {
+        let client = client(&quotas, "u", id);
+        quotas.admit_fetch(client, bytes as u64).map(|()| quotas.fetched(client, bytes as u64))
+    };
     assert_eq!(fetch("a", BURST / 2), Ok(0));
     assert!(fetch("a", BURST).is_err());
     assert_eq!(fetch("a", BURST / 2), Ok(0));

@@ -15,12 +15,12 @@ use crate::net::Holding;
 /// The memory for the futures that acquire and send, and for the response's own fields.
 pub(super) const FIXED_BYTES: usize = 2048;
 
-/// Encodes the ShareFetch response, and returns it with the size of its records in bytes.
+/// Encodes the ShareFetch response.
 pub(super) fn encode(
     request: &Request,
     mut share: SessionRequest,
     mut lease: Lease,
-) -> Result<(Response, u64), ConnectionError> {
+) -> Result<Response, ConnectionError> {
     let endpoints = share.leader_endpoints(request);
     let first_error =
         share.results.iter().flat_map(|it| [it.fetch_code, it.acknowledge_code]).find(|code| !code.is_ok());
@@ -71,13 +71,5 @@ pub(super) fn encode(
     bytes[..4].copy_from_slice(&frame_bytes.to_be_bytes());
     drop(share);
     lease.shrink_to((FIXED_BYTES + bytes.capacity() + 2 * size_of_val(&*files)) as u64);
-    Ok((
-        Response::with_files(
-            bytes,
-            files,
-            (Some(lease), Holding::LargeFetch),
-            first_error.map(|code| code.0),
-        ),
-        record_bytes,
-    ))
+    Ok(Response::with_files(bytes, files, (Some(lease), Holding::LargeFetch), first_error.map(|code| code.0)))
 }
