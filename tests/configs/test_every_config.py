@@ -187,7 +187,7 @@ def test_configs_whose_effect_is_tested_elsewhere_are_in_force(test, way):
 def test_configs_without_effect_are_reported(test, way):
     configs = {name if way == FILE or not name.startswith("ssl.") else f"listener.name.ssl.{name}": value
                for name, value in without_effect(BROKER).items()}
-    configs |= {"no.such.config": 1, "listener.name.plaintext.max.connections": 100}
+    configs |= {"no.such.config": 1, "listener.name.plaintext.num.network.threads": 4}
     configs |= dict.fromkeys(THROTTLES, 1) if way == FILE else {"sasl.enabled.mechanisms": "PLAIN", "sasl.kerberos.service.name": "kafka"}
     server = start_with(test, starter(test), way, configs)
     if way in (REQUEST, STORED):

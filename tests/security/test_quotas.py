@@ -131,9 +131,24 @@ def test_connection_rates_of_an_address_and_of_a_listener(test):
             log_in(server, "alice")
         check(time.monotonic() - began >= 1, "five connections at two a second")
         manage(test, server, "quota --alter --ip-defaults --add-config connection_creation_rate=1")
-        served = [brokers.is_ready(server.bootstrap) for _ in range(100)]
-        check(all(served[:60]) and served.count(False) >= 30, served)
+        served = []
+        while False not in served:
+            began = time.monotonic()
+            served.append(brokers.is_ready(server.bootstrap))
+            check(len(served) <= 121, "no connection was refused")
+        check(len(served) > 60 and time.monotonic() - began >= 0.5, "a refusal came early", served)
         equal(throttled(server, "connection_creation_rate"), served.count(False), "refused connections")
+
+
+def test_a_listener_has_its_own_connection_limit(test):
+    limit = "listener.name.users.max.connections"
+    with opened(test, {limit: 1}) as server:
+        first = log_in(server, "alice")
+        address = "{}:{}".format(*first.socket.getpeername())
+        check(not brokers.is_ready(address), "a second connection was served")
+        equal(server.wire().alter("1", {limit: 2}, kind=4)[0], 0, "raising the limit over another listener")
+        for _ in range(3):
+            wait_until(lambda: brokers.is_ready(address), "the second place to be free")
 
 
 @pytest.mark.seconds(5)

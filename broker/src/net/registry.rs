@@ -1,6 +1,6 @@
 //! The registry of open connections: each one's peer, last activity and leased memory. It enforces the total,
-//! per-address and per-second connection limits. Its reaper closes idle connections and, while others wait for memory,
-//! stalled ones.
+//! per-listener, per-address and per-second connection limits. Its reaper closes idle connections and, while others wait
+//! for memory, stalled ones.
 //!
 //! Invariant: a connection is counted from before its task starts until after its last byte of state is dropped.
 
@@ -30,6 +30,8 @@ pub(crate) enum Refused {
     /// The limit on all connections is reached.
     #[error("{}", .1.explain(*.0))]
     Total(u32, Bound),
+    #[error("the listener's max.connections = {0}")]
+    PerListener(u32),
     /// The limit on connections from this address is reached.
     #[error("max.connections.per.ip or its overrides = {0}")]
     PerAddress(u32),
@@ -41,7 +43,7 @@ impl Refused {
     /// The name of the broker property whose limit caused the connection to be refused.
     pub(crate) fn property(&self) -> &'static str {
         match self {
-            Refused::Total(..) => "max.connections",
+            Refused::Total(..) | Refused::PerListener(_) => "max.connections",
             Refused::PerAddress(_) => "max.connections.per.ip",
             Refused::Memory => "memory.budget.bytes",
         }
@@ -75,6 +77,8 @@ pub(crate) struct ConnectionLimits {
     /// The limit on open connections: `max.connections`, but at most what the memory plan provides for.
     pub(crate) total: u32,
     pub(crate) bound: Bound,
+    /// The limits of the listeners that have their own `max.connections`, by listener index.
+    pub(crate) per_listener: HashMap<usize, u32>,
     /// The most connections from one IP address (`max.connections.per.ip`).
     pub(crate) per_address: u32,
     /// The connection limits of specific IP addresses (`max.connections.per.ip.overrides`).
@@ -132,6 +136,7 @@ struct Open {
     /// The memory lease for all open connections: [`CONNECTION_BYTES`] for each, plus its principal's name.
     lease: Lease,
     entries: HashMap<u64, Entry>,
+    per_listener: HashMap<usize, u32>,
     per_address: HashMap<IpAddr, u32>,
     software: SoftwareTable,
     /// The connection creation rates, indexed by listener.
@@ -141,6 +146,10 @@ struct Open {
 }
 
 impl Open {
+    fn count_of(&self, listener: usize) -> u32 {
+        self.per_listener.get(&listener).copied().unwrap_or(0)
+    }
+
     fn rates(&mut self, listener: usize) -> &Arc<ListenerRates> {
         self.rates.resize_with(self.rates.len().max(listener + 1), Arc::default);
         &self.rates[listener]
@@ -176,6 +185,7 @@ impl Registry {
             open: Mutex::new(Open {
                 lease: budget.empty_lease(Holder::new("connections", 0)),
                 entries: HashMap::new(),
+                per_listener: HashMap::new(),
                 per_address: HashMap::new(),
                 software: SoftwareTable::new(),
                 rates: Vec::new(),
@@ -207,9 +217,12 @@ impl Registry {
         let limits = self.limits.read();
         let (total, per_address) =
             (limits.total, limits.overrides.get(&address).copied().unwrap_or(limits.per_address));
-        let bound = limits.bound;
+        let (bound, per_listener) = (limits.bound, limits.per_listener.get(&listener).copied());
         drop(limits);
         let mut open = self.open.lock();
+        if let Some(limit) = per_listener.filter(|limit| open.count_of(listener) >= *limit) {
+            return Err(Refused::PerListener(limit));
+        }
         if open.entries.len() >= total as usize {
             return Err(Refused::Total(total, bound));
         }
@@ -219,6 +232,7 @@ impl Registry {
             return Err(Refused::PerAddress(per_address));
         }
         open.lease.try_grow(CONNECTION_BYTES).map_err(|_| Refused::Memory)?;
+        *open.per_listener.entry(listener).or_insert(0) += 1;
         *open.per_address.entry(address).or_insert(0) += 1;
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
         let state = Arc::new(ConnectionState::new(id, peer, listener));
@@ -302,15 +316,17 @@ impl Registry {
         self.limits.read().total
     }
 
+    /// Whether the broker and the listener each have fewer than half of the connections that they may have.
+    pub(crate) fn is_half_free(&self, listener: usize) -> bool {
+        let own = self.limits.read().per_listener.get(&listener).copied();
+        self.count() < self.limit() as usize / 2
+            && own.is_none_or(|own| self.open.lock().count_of(listener) < own / 2)
+    }
+
     /// The number of open connections on each of the first `listeners` listeners.
     pub(crate) fn count_by_listener(&self, listeners: usize) -> Vec<u64> {
-        let mut counts = vec![0; listeners];
-        for entry in self.open.lock().entries.values() {
-            if let Some(count) = counts.get_mut(entry.state.listener) {
-                *count += 1;
-            }
-        }
-        counts
+        let open = self.open.lock();
+        (0..listeners).map(|listener| open.count_of(listener).into()).collect()
     }
 
     /// Returns the peer's address of the connection `id`, or `None` if that connection is not open.
@@ -410,6 +426,7 @@ impl Drop for Registered {
         let entry = open.entries.remove(&self.state.id);
         open.software.leave(entry.as_ref().map_or(Place::Unknown, |it| it.software));
         open.rates(self.state.listener).closed.inc_by(1);
+        open.per_listener.entry(self.state.listener).and_modify(|count| *count -= 1);
         // The hash tables of open connections keep their capacity while there are many connections, and shrink after a flood
         // of connections has ended.
         if open.entries.capacity() > KEPT_ENTRIES && open.entries.len() < open.entries.capacity() / 8 {
@@ -485,8 +502,7 @@ mod tests {
     #[test]
     fn addresses_have_exceptions_and_refused_ones_leave_nothing_behind() {
         let overrides = HashMap::from([(peer(9).ip(), 1)]);
-        let limits =
-            ConnectionLimits { total: 10, per_address: 0, overrides, rate: 1, bound: Bound::Property };
+        let limits = ConnectionLimits { total: 10, per_address: 0, overrides, ..ConnectionLimits::default() };
         let registry = registry_with(limits);
         for last in 0..8 {
             assert_eq!(registry.register(peer(last), 0).unwrap_err(), Refused::PerAddress(0));

@@ -8,6 +8,7 @@ use tokio::net::{TcpListener, TcpStream};
 use weir_metadata::properties::{Key, keys};
 use weir_net::{ConnectionState, Transport};
 
+use super::config::listener_limit;
 use crate::api::connection;
 use crate::broker::Broker;
 use crate::net::listener::configure;
@@ -26,6 +27,9 @@ const IDLE_SEARCH_EVERY: Duration = Duration::from_millis(250);
 const LOGIN_BYTES: u64 = 16 * 1024;
 /// The most existing connections that are closed to free memory for one new connection's TLS session and login.
 const MAX_DISPLACED_PER_LOGIN: usize = 4;
+/// How long a connection over its address's quota stays open, and how many of a listener may do so at a time.
+const OVER_QUOTA_PAUSE: Duration = Duration::from_millis(500);
+const MAX_OVER_QUOTA: usize = 64;
 
 const RATE: Key<i32> = keys::MAX_CONNECTION_CREATION_RATE;
 
@@ -38,6 +42,7 @@ pub(crate) async fn accept_all(broker: Arc<Broker>, listener: TcpListener, index
         && broker.network.listeners.len() > 1
         && broker.listener_name(index) == broker.config.load().listeners().inter_broker;
     let mut next_idle_search = Instant::now();
+    let mut over_quota = Vec::new();
     loop {
         match listener.accept().await {
             Ok((stream, peer)) => {
@@ -50,6 +55,7 @@ pub(crate) async fn accept_all(broker: Arc<Broker>, listener: TcpListener, index
                          connection_creation_rate quota"
                     );
                     broker.telemetry.limit_reached(RATE.name, &what);
+                    close_later(&broker, stream, peer, index, &mut over_quota);
                     continue;
                 }
                 let arrived = Instant::now();
@@ -120,10 +126,24 @@ pub(crate) async fn accept_all(broker: Arc<Broker>, listener: TcpListener, index
     }
 }
 
-/// The connection creation rate that is set with the listener's prefix. It applies in addition to the broker-wide rate.
 fn listener_rate(broker: &Broker, index: usize) -> Option<u32> {
-    let setting = broker.config.load().listener_setting(broker.listener_name(index), None, RATE.name)?;
-    setting.value.parse().ok().filter(|_| setting.name != RATE.name)
+    listener_limit(&broker.config.load(), broker.listener_name(index), RATE.name)
+}
+
+/// Closes a connection over its address's quota after a pause, so that its client does not reconnect at once. Meanwhile it
+/// is charged like any connection. It is closed at once if others may need its place.
+fn close_later(broker: &Broker, stream: TcpStream, peer: SocketAddr, index: usize, held: &mut Vec<Task>) {
+    let registry = &broker.network.registry;
+    held.retain(|task| !task.is_finished());
+    if held.len() < MAX_OVER_QUOTA
+        && registry.is_half_free(index)
+        && let Ok(registered) = registry.register(peer, index)
+    {
+        held.push(Task::spawn(async move {
+            tokio::time::sleep(OVER_QUOTA_PAUSE).await;
+            drop((stream, registered));
+        }));
+    }
 }
 
 fn note_rate(broker: &Broker, peer: SocketAddr, rate: i64) {

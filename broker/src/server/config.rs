@@ -133,6 +133,12 @@ pub(super) fn log_manager_config(
     }
 }
 
+/// The limit that is set with the listener's prefix. It applies in addition to the broker-wide one.
+pub(super) fn listener_limit(config: &BrokerConfig, listener: &str, property: &str) -> Option<u32> {
+    let setting = config.listener_setting(listener, None, property)?;
+    setting.value.parse().ok().filter(|_| setting.name != property)
+}
+
 /// The connection limits from the current broker properties, capped at what the memory plan provides for.
 pub(crate) fn connection_limits(config: &BrokerConfig, layout: &Layout) -> ConnectionLimits {
     let planned = u32::try_from(layout.counts.connections).unwrap_or(u32::MAX);
@@ -163,9 +169,13 @@ pub(crate) fn connection_limits(config: &BrokerConfig, layout: &Layout) -> Conne
     } else {
         Bound::Memory
     };
+    let per_listener = config.listeners().bind.iter().enumerate().filter_map(|(index, listener)| {
+        Some((index, listener_limit(config, &listener.name, keys::MAX_CONNECTIONS.name)?))
+    });
     ConnectionLimits {
         total: wanted.min(planned),
         bound,
+        per_listener: per_listener.collect(),
         per_address: u32::try_from(config.get(keys::MAX_CONNECTIONS_PER_IP)).unwrap_or(0),
         overrides,
         rate: u32::try_from(config.get(keys::MAX_CONNECTION_CREATION_RATE)).unwrap_or(0),

@@ -510,14 +510,14 @@ mod tests {
 
     #[test]
     fn unknown_properties_warn_with_the_nearest_name() {
-        let loaded = load("num.partition=3\nretention.ms=5\nrsm.config.bucket=b\nlistener.name.plaintext.ssl.keystore.type=PEM\nlistener.name.plaintext.max.connections=5").unwrap();
+        let loaded = load("num.partition=3\nretention.ms=5\nrsm.config.bucket=b\nlistener.name.plaintext.ssl.keystore.type=PEM\nlistener.name.plaintext.num.partitions=5").unwrap();
         let text =
             |name: &str| loaded.notes.iter().find(|note| note.property == name).map(|note| note.text.clone());
         assert!(text("num.partition").unwrap().contains("did you mean num.partitions?"));
         assert!(text("retention.ms").unwrap().contains("the broker property is log.retention.ms"));
         assert!(text("rsm.config.bucket").unwrap().contains("remote log storage"));
         assert_eq!(text("listener.name.plaintext.ssl.keystore.type"), None);
-        assert!(text("listener.name.plaintext.max.connections").unwrap().contains("all listeners"));
+        assert!(text("listener.name.plaintext.num.partitions").unwrap().contains("all listeners"));
     }
 
     #[test]

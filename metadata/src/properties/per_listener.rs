@@ -32,6 +32,7 @@ pub(super) fn is_per_listener(property: &str) -> bool {
             "connection.failed.authentication.delay.ms",
             "connections.max.reauth.ms",
             "max.connection.creation.rate",
+            "max.connections",
         ]
         .contains(&property)
 }
