@@ -21,9 +21,9 @@ public final class ThrottleMetrics implements Extension {
 
     @Override
     public void always() {
-        // These APIs need a Java plug-in. weir does not advertise them, and they would hide the results of all others.
+        // Without a Java plug-in, neither broker advertises these APIs. They would hide the results of all others.
         Agent.edit(REQUESTS, type -> type.getDeclaredMethod("submitTest")
-            .insertBefore("if ($1.name().matches(\".*TELEMETRY.*|STREAMS_GROUP_TOPOLOGY_DESCRIPTION_UPDATE\")) return;"));
+            .insertBefore("if ($1.name().contains(\"TELEMETRY\")) return;"));
     }
 
     @Override
