@@ -1,13 +1,11 @@
 """The advice in a message names a setting of the place where the server runs."""
 
 import json
-import re
 
 import pytest
 
 from install.program import contains, run
 from weirtest import brokers
-from weirtest.kit import check, equal
 
 
 def refusal(test, deployment, *arguments, **options):
@@ -48,14 +46,7 @@ def test_real_errors_get_the_advice_of_the_image(test):
     test.prove("the errors for the budget and for file descriptors name the container's settings")
 
 
-def test_each_translated_phrase_is_still_in_its_message(test):
-    sources = {"raise the limit": "broker/src/server/container.rs", "ulimit -n": "broker/src/server/error.rs",
-               "sysctl -w": "broker/src/server/startup.rs", "restart with ": "broker/src/coordinators/runtime/load.rs",
-               "kafka.controller.enable": "broker/src/cluster/member/probe.rs", "--override ": "weir/src", "KAFKA_HOME": "jvm/src", "JAVA_HOME": "jvm/src"}
-    table = (brokers.ROOT / "broker/src/telemetry/advice.rs").read_text()
-    equal(set(re.findall(r'&\[[\w, ]+\],\s*"(.*?)",', table)), set(sources), "the phrases of the table")
-    for phrase, name in sources.items():
-        path = brokers.ROOT / name
-        code = "".join(it.read_text().partition("#[cfg(test)]")[0] for it in ([path] if path.is_file() else path.rglob("*.rs")))
-        check(phrase in re.sub(r"(?m)^\s*//.*|\\\n\s*", "", code), f"no message in {name} has {phrase!r}: change the table in advice.rs too")
-    test.prove("a message cannot be reworded without its translation")
+def test_an_error_that_names_a_flag_says_where_properties_go(test):
+    for deployment, place in {"chart": "the value `config`", "strimzi": "spec.kafka.config", "systemd": "/etc/weir/server.properties"}.items():
+        contains(refusal(test, deployment, "num.partitions=2", code=78), "--override num.partitions", place)
+    test.prove("three deployments without a command line name their own place for properties")

@@ -290,7 +290,7 @@ pub fn check_memory_limit(layout: &Layout) -> Option<String> {
     });
     Some(format!(
         "the memory plan exceeds the memory of {}, so the OOM killer may stop this broker: the limit is {} MiB, but the plan \
-         needs {} MiB ({} MiB of budget [{}], {} MiB of socket buffers [{}]{}); raise the limit, or lower these properties",
+         needs {} MiB ({} MiB of budget [{}], {} MiB of socket buffers [{}]{}); {}, or lower these properties",
         limit.of,
         limit.bytes / MIB,
         mib(layout.container_bytes()),
@@ -299,6 +299,7 @@ pub fn check_memory_limit(layout: &Layout) -> Option<String> {
         mib(layout.socket_buffer_bytes),
         keys::SOCKET_BUFFERS_MAX_BYTES.name,
         children.collect::<String>(),
+        advice::raise_limit(),
     ))
 }
 

@@ -33,14 +33,16 @@ impl Deployment {
 }
 
 const BUDGET: &str = keys::MEMORY_BUDGET_BYTES.name;
+const SKIP_CORRUPT: &str = keys::SKIP_CORRUPT_COORDINATOR_BATCHES.name;
 
-/// Each row has the deployments, the words of a message that need a translation there, and the translation.
+/// Each row has the deployments, the name of a setting, and what that setting is called there.
+///
+/// Messages of any crate may name these settings. A row never matches prose, which can be reworded:
+/// advice that names no setting comes from one of the functions below.
 const TRANSLATIONS: &[(&[Deployment], &str, &str)] = &[
     (&[Chart], BUDGET, "the budget follows from the chart's value `memory`"),
     (&[Strimzi], BUDGET, "the budget follows from the node pool's `resources` and `jvmOptions`"),
     (&[Image], BUDGET, "the budget's variable is KAFKA_MEMORY_BUDGET_BYTES"),
-    (&[Image], "raise the limit", "the limit is the container's --memory, or mem_limit in Compose"),
-    (&[Systemd], "raise the limit", "the unit's limit is MemoryMax="),
     (
         &[Chart, Strimzi],
         "ulimit -n",
@@ -54,11 +56,11 @@ const TRANSLATIONS: &[(&[Deployment], &str, &str)] = &[
         "set net.core.* on the host, and net.ipv4.* in the container's sysctls",
     ),
     (&[Chart], "--override ", "in the chart, properties go into the value `config`"),
-    (&[Chart], "restart with ", "in the chart, properties go into the value `config`"),
+    (&[Chart], SKIP_CORRUPT, "in the chart, properties go into the value `config`"),
     (&[Strimzi], "--override ", "under Strimzi, properties go into spec.kafka.config"),
-    (&[Strimzi], "restart with ", "under Strimzi, properties go into spec.kafka.config"),
+    (&[Strimzi], SKIP_CORRUPT, "under Strimzi, properties go into spec.kafka.config"),
     (&[Systemd], "--override ", "the service reads its properties from /etc/weir/server.properties"),
-    (&[Image], "kafka.controller.enable", "its variable is KAFKA_KAFKA_CONTROLLER_ENABLE"),
+    (&[Image], keys::KAFKA_CONTROLLER_ENABLE.name, "its variable is KAFKA_KAFKA_CONTROLLER_ENABLE"),
     (&[Chart, Image], "KAFKA_HOME", "the image that is built with --target jvm has Java and Kafka"),
     (&[Chart, Image], "JAVA_HOME", "the image that is built with --target jvm has Java and Kafka"),
 ];
@@ -72,7 +74,7 @@ pub fn local_advice(message: &str) -> Option<String> {
 fn translate(deployment: Deployment, message: &str) -> Option<String> {
     let rows = TRANSLATIONS
         .iter()
-        .filter(|(places, words, _)| places.contains(&deployment) && message.contains(words));
+        .filter(|(places, setting, _)| places.contains(&deployment) && message.contains(setting));
     let mut found: Vec<_> = rows.map(|(.., text)| *text).collect();
     found.dedup();
     (!found.is_empty()).then(|| found.join("; "))
@@ -97,6 +99,15 @@ pub(crate) fn raise_memory(mib: u64) -> String {
     match Deployment::current() {
         Chart => format!("set the chart's value `memory` to at least {mib}Mi"),
         _ => format!("raise it to at least {mib} MiB"),
+    }
+}
+
+/// How to raise the memory limit of this process.
+pub(crate) fn raise_limit() -> &'static str {
+    match Deployment::current() {
+        Image => "raise the limit (the container's --memory, or mem_limit in Compose)",
+        Systemd => "raise the limit (the unit's MemoryMax=)",
+        Chart | Strimzi | CommandLine => "raise the limit",
     }
 }
 
