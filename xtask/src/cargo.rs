@@ -27,11 +27,29 @@ pub(crate) fn profile() -> String {
     std::env::var("WEIR_PROFILE").unwrap_or_else(|_| "quick".to_owned())
 }
 
-/// Builds a Cargo command that runs `subcommand` on the whole workspace. Using `--package` would select other features, and
-/// so rebuild the dependencies.
+/// Builds a Cargo command that runs `subcommand` on the whole workspace.
 pub(crate) fn workspace(subcommand: &str) -> Command {
+    let mut command = with_profile(subcommand);
+    command.arg("--workspace");
+    command
+}
+
+/// Builds a Cargo command that recompiles the package `name` as quickly as possible after an edit.
+///
+/// Its dependencies are those that [`workspace`] builds, because the package `weir` is selected too.
+/// That package enables all their features, and has no library for `--lib` to build.
+pub(crate) fn package(subcommand: &str, name: &str) -> Command {
+    let mut command = with_profile(subcommand);
+    command.args(["--package", name, "--package", "weir"]);
+    for setting in ["opt-level=0", "incremental=true", "codegen-units=256", "debug-assertions=true"] {
+        command.arg(format!("--config=profile.{}.package.{name}.{setting}", profile()));
+    }
+    command
+}
+
+fn with_profile(subcommand: &str) -> Command {
     let mut command = cargo();
-    command.args([subcommand, "--profile", &profile(), "--workspace"]);
+    command.args([subcommand, "--profile", &profile()]);
     // Cargo rebuilds nothing when this variable changes, so a plain `cargo build --profile quick` shares the build.
     if std::env::var_os("RUSTC_WRAPPER").is_none() {
         command.env("RUSTC_WRAPPER", crate::generate::root().join("xtask/rustc.sh"));
@@ -78,4 +96,23 @@ pub(crate) fn run_matching(command: &mut Command, nothing_matched: Option<i32>) 
 
 pub(crate) fn run(command: &mut Command) -> Result<(), String> {
     run_matching(command, None).map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn the_package_weir_enables_the_features_of_the_workspace() {
+        let features = |selection| -> BTreeSet<String> {
+            let arguments = ["tree", "--locked", "--prefix=none", "--format={p} {f}", selection];
+            let output = cargo().args(arguments).output().unwrap();
+            assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+            String::from_utf8_lossy(&output.stdout).lines().map(|line| line.replace(" (*)", "")).collect()
+        };
+        let different = &features("--package=weir") - &features("--workspace");
+        assert!(different.is_empty(), "enable the other features in weir's dev-dependencies: {different:?}");
+    }
 }

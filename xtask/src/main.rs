@@ -8,6 +8,7 @@ usage: cargo xtask COMMAND
   run [ARGUMENT...]    build weir quickly and run it with these arguments, or as `weir server`
   test [WORD]          run the Rust tests and the process tests that need neither a JVM nor root;
                        with WORD, only those with that word in their name
+      -p CRATE         only the Rust tests of that crate, which is compiled incrementally and unoptimized
       --rust           only the Rust tests
       --all            also the doc tests and the Rust tests that need a JVM (tests/all.sh sets them up)
       --rest           only the tests that --all adds

@@ -23,9 +23,12 @@ pub(super) struct Test {
     pub(super) ignored: Option<String>,
 }
 
-/// Builds the test binaries that the Cargo flags `targets` select.
-pub(super) fn build(targets: impl IntoIterator<Item = String>) -> Result<Vec<Binary>, String> {
-    let mut build = cargo::workspace("test");
+/// Builds the test binaries that the Cargo flags `targets` select, in one package or in all.
+pub(super) fn build(
+    package: Option<&str>,
+    targets: impl IntoIterator<Item = String>,
+) -> Result<Vec<Binary>, String> {
+    let mut build = package.map_or_else(|| cargo::workspace("test"), |name| cargo::package("test", name));
     build.args(["--no-run", "--message-format=json-render-diagnostics"]).args(targets);
     Ok(output(&mut build)?.lines().filter_map(Binary::from_message).collect())
 }

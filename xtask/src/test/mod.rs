@@ -17,6 +17,7 @@ const SELF_CONTAINED: &str = "not jvm and not root and not full and not external
 #[derive(Debug, Default, Clone, Copy, PartialEq)]
 pub struct Options<'a> {
     word: Option<&'a str>,
+    package: Option<&'a str>,
     rust_only: bool,
     selection: Selection,
 }
@@ -35,8 +36,12 @@ impl<'a> Options<'a> {
     /// Parses the arguments after `test`.
     pub fn parse(arguments: &[&'a str]) -> Option<Self> {
         let mut options = Self::default();
-        for argument in arguments {
-            match *argument {
+        let mut arguments = arguments.iter().copied();
+        while let Some(argument) = arguments.next() {
+            match argument {
+                "-p" | "--package" if options.package.is_none() => {
+                    (options.package, options.rust_only) = (Some(arguments.next()?), true);
+                }
                 "--rust" => options.rust_only = true,
                 "--all" => options.selection = Selection::All,
                 "--rest" => (options.selection, options.rust_only) = (Selection::Rest, true),
@@ -61,7 +66,7 @@ pub fn run(options: Options<'_>) -> Result<(), String> {
         // This installs the Python packages, which can fail too.
         cargo::run(pytest().arg("--version").stdout(Stdio::null()))?;
     }
-    let has_doc_tests = options.selection != Selection::Quick && options.word.is_none();
+    let has_doc_tests = options.selection != Selection::Quick && options.word.or(options.package).is_none();
     let mut skipped = Vec::new();
     let steps: [(&str, bool, Step); 3] = [
         ("Rust tests", true, rust::run),
@@ -139,9 +144,12 @@ mod tests {
 
     #[test]
     fn arguments_are_flags_and_at_most_one_word() {
-        let all = Options { word: Some("fetch"), rust_only: true, selection: Selection::All };
+        let all = Options { word: Some("fetch"), package: None, rust_only: true, selection: Selection::All };
         assert_eq!(Options::parse(&["--rust", "fetch", "--all"]), Some(all));
         assert_eq!(Options::parse(&["fetch", "produce"]), None);
+        let one = Options { package: Some("net"), ..all };
+        assert_eq!(Options::parse(&["-p", "net", "fetch", "--all"]), Some(one));
+        assert_eq!(Options::parse(&["fetch", "-p"]), None);
         assert_eq!(Options::parse(&["--help"]), None);
     }
 

@@ -37,15 +37,20 @@ struct Job<'a> {
 
 /// Builds and runs the selected tests, adds what did not run to `skipped`, and returns whether any test matched.
 pub(super) fn run(options: Options<'_>, skipped: &mut Vec<String>) -> Result<bool, String> {
-    let targets = match options.word {
-        Some(word) => targets::matching(&generate::root(), word)
-            .map_err(|error| format!("cannot read the test sources: {error}"))?,
-        None => ["--tests".to_owned()].into(),
+    let unreadable = |error| format!("cannot read the test sources: {error}");
+    let packages = targets::packages(&generate::root()).map_err(unreadable)?;
+    let package = options.package.map(|name| targets::named(&packages, name)).transpose()?;
+    let targets = match (package, options.word) {
+        (Some(package), word) => {
+            targets::matching([package], word.unwrap_or_default()).map_err(unreadable)?
+        }
+        (None, Some(word)) => targets::matching(&packages, word).map_err(unreadable)?,
+        (None, None) => ["--tests".to_owned()].into(),
     };
     if targets.is_empty() {
         return Ok(false);
     }
-    let binaries = binaries::build(targets)?;
+    let binaries = binaries::build(package.map(|it| it.name.as_str()), targets)?;
     let jobs = select(&binaries, options, skipped)?;
     if jobs.is_empty() {
         return options.word.map(|_| false).ok_or_else(|| "Cargo has built no test".to_owned());

@@ -1,12 +1,45 @@
 //! Finds the test binaries that can have a test with a given word in its name, so that the others need not be built.
 
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::{fs, io};
+
+/// A member of the workspace.
+pub(super) struct Package {
+    pub(super) name: String,
+    directory: PathBuf,
+}
+
+pub(super) fn packages(root: &Path) -> io::Result<Vec<Package>> {
+    let mut packages = Vec::new();
+    for entry in fs::read_dir(root)?.chain(fs::read_dir(root.join("bindings"))?) {
+        let parent = entry?.path();
+        let directory = Some(parent.join("native")).filter(|it| it.exists()).unwrap_or(parent);
+        let manifest = fs::read_to_string(directory.join("Cargo.toml")).unwrap_or_default();
+        if let Some(name) = manifest.lines().find_map(|line| line.strip_prefix("name = ")) {
+            packages.push(Package { name: name.trim_matches('"').to_owned(), directory });
+        }
+    }
+    packages.sort_by(|a, b| a.name.cmp(&b.name));
+    Ok(packages)
+}
+
+/// Finds a package by its name, with or without `weir-`.
+pub(super) fn named<'a>(packages: &'a [Package], name: &str) -> Result<&'a Package, String> {
+    packages.iter().find(|it| it.name == name || it.name.strip_prefix("weir-") == Some(name)).ok_or_else(
+        || {
+            let names: Vec<_> = packages.iter().map(|it| it.name.trim_start_matches("weir-")).collect();
+            format!("there is no crate `{name}`; use one of {}", names.join(", "))
+        },
+    )
+}
 
 /// Returns the Cargo flags that select the test binaries that may contain a matching test. Selecting too many only costs
 /// time, so any module name counts as a match.
-pub(super) fn matching(root: &Path, word: &str) -> io::Result<BTreeSet<String>> {
+pub(super) fn matching<'a>(
+    packages: impl IntoIterator<Item = &'a Package>,
+    word: &str,
+) -> io::Result<BTreeSet<String>> {
     // Each `::`-separated part of a test filter must match within one module or test name.
     let parts: Vec<&str> = word.split(':').collect();
     let matches = |path: &Path| -> io::Result<bool> {
@@ -15,12 +48,7 @@ pub(super) fn matching(root: &Path, word: &str) -> io::Result<BTreeSet<String>> 
         Ok(parts.iter().all(|part| names.contains(part)))
     };
     let mut flags = BTreeSet::new();
-    for entry in fs::read_dir(root)?.chain(fs::read_dir(root.join("bindings"))?) {
-        let directory = entry?.path();
-        let package = Some(directory.join("native")).filter(|it| it.exists()).unwrap_or(directory);
-        if !package.join("Cargo.toml").exists() {
-            continue;
-        }
+    for package in packages.into_iter().map(|it| &it.directory) {
         if matches(&package.join("src"))? {
             flags.insert(if package.join("src/lib.rs").exists() { "--lib" } else { "--bins" }.to_owned());
         }
@@ -80,8 +108,18 @@ mod tests {
     }
 
     #[test]
+    fn a_crate_selects_only_its_own_binaries() {
+        let packages = packages(&crate::generate::root()).unwrap();
+        let flags = |name| named(&packages, name).map(|it| Vec::from_iter(matching([it], "").unwrap()));
+        assert_eq!(flags("rpc").unwrap(), ["--lib", "--test=rpc"]);
+        assert_eq!(flags("weir-rpc"), flags("rpc"));
+        assert!(flags("brokr").unwrap_err().contains("broker, "));
+    }
+
+    #[test]
     fn a_word_selects_the_binaries_that_have_it() {
-        let flags = |word| Vec::from_iter(matching(&crate::generate::root(), word).unwrap());
+        let packages = packages(&crate::generate::root()).unwrap();
+        let flags = |word| Vec::from_iter(matching(&packages, word).unwrap());
         assert_eq!(flags("tests::a_word_selects_the_binaries"), ["--lib"]);
         assert_eq!(flags("beside_kafka::"), ["--test=broker"]);
         assert_eq!(flags("log_dump::tests"), ["--bins"]);
