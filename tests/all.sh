@@ -1,7 +1,6 @@
 #!/usr/bin/env bash
-# The full run: installs what the tests need, then runs `cargo xtask test` and every test that it leaves out. A step that fails does
-# not stop the others, but sets the exit code. --full runs the long forms with a random WEIR_SEED, then cargo-semver-checks and the fuzzer.
-# --lint also runs clippy and rustdoc, beside the cluster tests.
+# Installs what the tests need, then runs `cargo xtask test` and every test that it leaves out. A failure of the build, a set-up or
+# the quick run ends the run. A later one only sets the exit code.
 set -euo pipefail
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 cd "$root"
@@ -9,16 +8,54 @@ exec </dev/null
 source tests/steps.sh
 source tests/environment.sh
 
-full=() lint=
+usage() {
+  cat >&2 <<END
+usage: $0 [OPTION...]
+
+  --changed [REV]      only the suites and set-ups for the paths changed since REV (default: the upstream branch, or main)
+  --without NAME,...   omit these steps or suites
+  --lint               also run clippy and rustdoc
+  --full               the long forms with a random WEIR_SEED, the simulations, cargo-semver-checks and the fuzzer;
+                       with the same sources and seed, it omits what has passed
+  --slice K/N          only the Kth of N parts
+END
+  exit 2
+}
+
+# omit_unchanged REV
+omit_unchanged() {
+  local base omitted
+  base=$(git merge-base HEAD "$1")
+  omitted=$({ git diff --name-only --no-renames "$base"; git ls-files --others --exclude-standard; } | tests/changed.py)
+  echo "omitted for the changes since $1: ${omitted:-nothing}"
+  without+=,$omitted
+}
+
+full=() lint='' slice=1 slices=1
 while [ $# -gt 0 ]; do
   case $1 in
-    --without) without=$2; shift ;;
+    --changed)
+      since=$(git rev-parse --abbrev-ref '@{upstream}' 2>/dev/null) || since=main
+      [[ ${2--} == -* ]] || { since=$2; shift; }
+      omit_unchanged "$since" ;;
+    --without) [ $# -gt 1 ] || usage; without+=,$2; shift ;;
     --lint) lint=1 ;;
     --full) full=(--full) ;;
-    *) echo "usage: $0 [--full] [--lint] [--without STEP|SUITE,...]" >&2; exit 2 ;;
+    --slice)
+      [[ ${2-} =~ ^[1-9][0-9]*/[1-9][0-9]*$ ]] || usage
+      slice=${2%/*} slices=${2#*/}
+      [ "$slice" -le "$slices" ] || usage
+      shift ;;
+    *) usage ;;
   esac
   shift
 done
+# These steps cannot be divided, so the slices take them in turn.
+whole=(quick 'Rust with Kafka' simulations semver fuzzing)
+for index in "${!whole[@]}"; do
+  [ $((index % slices + 1)) -eq "$slice" ] || without+=,${whole[index]}
+done
+
 # A test that skips fails, unless it is named here (CONTRIBUTING.md).
 export WEIR_ALLOWED_SKIPS=${WEIR_ALLOWED_SKIPS-}
 dir=$WEIR_INTEROP_DIR
@@ -31,7 +68,7 @@ fi
 
 # One build for everything that follows: optimised, with assertions.
 export WEIR_PROFILE=checked RUSTC_WRAPPER=${RUSTC_WRAPPER-$root/xtask/rustc.sh}
-export WEIR_BIN=$(realpath -m "${CARGO_TARGET_DIR:-$root/target}")/checked/weir
+WEIR_BIN=$(realpath -m "${CARGO_TARGET_DIR:-$root/target}")/checked/weir
 # Tests that compare with Apache Kafka's own classes find them here.
 export WEIR_KAFKA_LIBS=$dir/kafka-4.4.0/libs
 export WEIR_KAFKA_3_9_LIBS=$dir/kafka-3.9.2/libs
@@ -41,65 +78,92 @@ build() { step 'build' 2400 cargo build --profile checked --workspace --all-targ
 lints() {
   [ -n "$lint" ] || return 0
   # With the tests' profile, whose build scripts (an allocator and a codec in C) have run already.
-  step 'lints' 3600 nice -n 19 cargo clippy --jobs 2 --profile checked --workspace --all-targets -- -D warnings
-  step 'docs' 1800 nice -n 19 env RUSTDOCFLAGS='-D warnings' cargo doc --jobs 2 --profile checked --workspace --no-deps
+  local cargo=(nice -n 19 env CARGO_INCREMENTAL=0 RUSTC_WORKSPACE_WRAPPER="$root/.ci/clippy.sh" RUSTDOCFLAGS='-D warnings' cargo)
+  step 'lints' 3600 "${cargo[@]}" check --jobs 2 --profile checked --workspace --all-targets
+  # With an example among the targets, the dependencies have the same features as for clippy.
+  step 'docs' 1800 "${cargo[@]}" doc --jobs 2 --profile checked --workspace --no-deps --lib --bin weir --example properties
+}
+
+# needed_by SUITE,... NAME LIMIT COMMAND...: a set-up, unless all of those suites are omitted.
+needed_by() {
+  local users
+  IFS=, read -ra users <<<"$1"
+  if selected "${users[@]}"; then step "set-up: $2" "${@:3}"; fi
 }
 set_up() {
+  local servers='Rust with Kafka,benchmarks,cluster,compat,configs,deploy,faults,groups,install,kafka_suite,tier,workloads'
   step 'set-up: foreign clients' 1800 tests/setup.sh
-  step 'set-up: their test suites' 1800 tests/upstream/setup.sh
-  step 'set-up: doctor' 900 tests/doctor/setup.sh
-  step 'set-up: agent' 900 tests/agent/setup.sh "${full[@]}"
-  step 'set-up: remote stores' 900 tests/tier/setup.sh
-  step 'set-up: SASL' 900 tests/security/setup.sh
-  step 'set-up: TLS' 900 tests/security/setup_tls.sh
-  step 'set-up: Java consumer' 900 tests/java/setup.sh
-  step "set-up: Kafka's consumer tests" 900 tests/java/setup_acceptance.sh "${full[@]}"
-  step 'set-up: Python frameworks' 900 tests/python/setup.sh
-  step 'set-up: packaging' 1800 tests/install/setup.sh
-  [ ${#full[@]} -eq 0 ] || step 'set-up: cross builds' 1800 tests/deploy/setup_release.sh
-  step 'set-up: containers' 1800 tests/deploy/setup.sh
-  step 'set-up: Prometheus' 900 tests/operate/setup.sh
-  [ ${#full[@]} -eq 0 ] || step 'set-up: Datadog' 900 tests/deploy/setup_datadog.sh
-  step 'set-up: Kubernetes' 900 tests/deploy/setup_kubernetes.sh
-  step 'set-up: config providers' 900 tests/deploy/setup_providers.sh
-  step 'set-up: systemd and a virtual machine' 900 tests/deploy/setup_systemd.sh "${full[@]}"
+  needed_by upstream 'their test suites' 1800 tests/upstream/setup.sh
+  needed_by kafka_suite "Kafka's integration tests" 1800 tests/kafka_suite/setup.sh "${full[@]}"
+  needed_by 'Rust with Kafka,agent,client,doctor,java' doctor 900 tests/doctor/setup.sh
+  needed_by agent,benchmarks,compat,doctor,install,java agent 900 tests/agent/setup.sh "${full[@]}"
+  needed_by "$servers,agent,doctor" 'remote stores' 900 tests/tier/setup.sh
+  needed_by "$servers,client,java,python,security,upstream" SASL 900 tests/security/setup.sh
+  needed_by security TLS 900 tests/security/setup_tls.sh
+  needed_by benchmarks,client,compat,deploy,install,java 'Java consumer' 900 tests/java/setup.sh
+  needed_by java "Kafka's consumer tests" 900 tests/java/setup_acceptance.sh "${full[@]}"
+  needed_by python 'Python frameworks' 900 tests/python/setup.sh
+  needed_by deploy,install packaging 1800 tests/install/setup.sh
+  [ ${#full[@]} -eq 0 ] || needed_by deploy 'cross builds' 1800 tests/deploy/setup_release.sh
+  needed_by deploy containers 1800 tests/deploy/setup.sh
+  needed_by deploy,operate Prometheus 900 tests/operate/setup.sh
+  [ ${#full[@]} -eq 0 ] || needed_by deploy Datadog 900 tests/deploy/setup_datadog.sh
+  needed_by compat,deploy Kubernetes 900 tests/deploy/setup_kubernetes.sh
+  needed_by deploy 'config providers' 900 tests/deploy/setup_providers.sh
+  needed_by deploy 'systemd and a virtual machine' 900 tests/deploy/setup_systemd.sh "${full[@]}"
 }
 
-# What `cargo xtask test` leaves out.
-rest='jvm or root or external or slow'
-suites=() quiet=(tests/cluster)
-for suite in tests/*/; do
-  [[ ",$without,cluster," != *",$(basename "$suite"),"* ]] || suites+=(--ignore "$suite")
+# The quiet tests have sessions of a few seconds, which expire on a busy machine.
+quiet=() busy=()
+for file in tests/*/test_*.py; do
+  IFS=/ read -r _ suite _ <<<"$file"
+  selected "$suite" || continue
+  case $file in
+    tests/cluster/* | tests/kafka_suite/* | tests/upstream/test_kafka_python.py) quiet+=("$file") ;;
+    *) busy+=("$file") ;;
+  esac
 done
-# Its sessions of 3 s expire on a busy machine.
-if [[ ",$without," != *,cluster,* && ",$without," != *,upstream,* ]]; then
-  quiet+=(tests/upstream/test_kafka_python.py)
-  suites+=(--ignore tests/upstream/test_kafka_python.py)
-fi
+
+# Each state of the sources has its own seed, and a journal for each seed.
+open_journal() {
+  local home
+  home=$dir/full/$({ git rev-parse 'HEAD^{tree}'; git diff --binary HEAD; git ls-files -z --others --exclude-standard | xargs -0r sha256sum; } \
+    | sha256sum | cut -c -12)
+  mkdir -p "$home"
+  [ -s "$home/seed" ] || echo "${WEIR_SEED:-$((SRANDOM >> 1))}" >"$home/seed"
+  export WEIR_SEED=${WEIR_SEED:-$(<"$home/seed")}
+  journal=$home/journal-$WEIR_SEED.txt
+  echo "WEIR_SEED=$WEIR_SEED; the journal is $journal"
+}
+options=(--slice "$slice/$slices")
 if [ ${#full[@]} -gt 0 ]; then
-  export WEIR_SEED=${WEIR_SEED:-$((SRANDOM >> 1))}
-  echo "WEIR_SEED=$WEIR_SEED"
+  open_journal
   # Each long form may need much of the machine's memory and disk.
-  suites+=(--full -n 2) quiet+=(--full)
+  options+=(--full -n 2 --journal "$journal")
 else
-  suites+=(-m "$rest") quiet+=(-m "$rest")
+  # What `cargo xtask test` leaves out.
+  options+=(-m 'jvm or root or external or slow')
 fi
 
+# Without other tests. These mostly wait, so two compilers at the lowest priority use the idle time.
+quiet_tests() {
+  [ ${#quiet[@]} -eq 0 ] || step 'quiet tests' 28800 tests/pytest.sh "${quiet[@]}" "${options[@]}" -n 2 --junit-xml "$dir/cluster.xml"
+}
+
 in_parallel build set_up
-keep_going=1
 # Set-up may need them to reach the network; the JVMs of the tests print a line for each, where none is expected.
 unset JAVA_TOOL_OPTIONS _JAVA_OPTIONS JDK_JAVA_OPTIONS CLASSPATH
-step 'quick' 1800 cargo xtask test
-# Without other tests, because a controller fences a broker that waits four seconds for a core or the disk. These tests mostly
-# wait, so two compilers at the lowest priority use the idle time.
-cluster() { step 'cluster' 14400 tests/pytest.sh "${quiet[@]}" -n 2 --junit-xml "$dir/cluster.xml"; }
-in_parallel cluster lints
+resumable 'quick' 1800 cargo xtask test
+keep_going=1
+in_parallel quiet_tests lints
 # Not beside the process tests: the scheduler gives each of those, a session of its own, as much time as all Rust tests together.
-step 'Rust with Kafka' 3600 python3 tests/with_kafka.py cargo xtask test --rest
-step 'process tests' 28800 tests/pytest.sh "${suites[@]}" --durations 15 --junit-xml "$dir/suites.xml"
+resumable 'Rust with Kafka' 3600 python3 tests/with_kafka.py cargo xtask test --rest
+[ ${#busy[@]} -eq 0 ] || step 'process tests' 28800 tests/pytest.sh "${busy[@]}" "${options[@]}" --durations 15 --junit-xml "$dir/suites.xml"
 if [ ${#full[@]} -gt 0 ]; then
-  step 'simulations' 14400 tests/simulate.sh
-  step 'semver' 3600 tests/compat/semver.sh
-  step 'fuzzing' 7200 tests/fuzz/run.sh
+  resumable 'simulations' 14400 tests/simulate.sh
+  resumable 'semver' 3600 tests/compat/semver.sh
+  resumable 'fuzzing' 7200 tests/fuzz/run.sh
+  # A test that failed and then passed on the same sources is flaky, so its failure stays visible.
+  if earlier=$(grep -s '^failed ' "$journal"); then printf '\nAll failures with these sources and this seed:\n%s\n' "$earlier"; fi
 fi
 summary

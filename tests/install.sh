@@ -29,8 +29,10 @@ debian() {
   [ ${#missing[@]} -gt 0 ] || return 0
   say "installing Debian packages: ${missing[*]}"
   export DEBIAN_FRONTEND=noninteractive
+  # dpkg would sync each file. The lists are updated only if they are missing or stale, because many set-ups install packages.
+  local install=(apt-get -qq -y -o Dpkg::Options::=--force-unsafe-io install --no-install-recommends "${missing[@]}")
   # An update fails for one source of many that the machine may have; what counts is whether the packages come.
-  { again apt-get -qq update || true; again apt-get -qq -y install --no-install-recommends "${missing[@]}"; } >"$dir/apt.log" 2>&1 \
+  { "${install[@]}" || { again apt-get -qq update || true; again "${install[@]}"; }; } >"$dir/apt.log" 2>&1 \
     || { cat "$dir/apt.log" >&2; die "apt-get failed"; }
 }
 

@@ -13,7 +13,8 @@ source "$root/tests/install.sh"
 
 # --- Debian packages: tool chains, kcat, the C headers of librdkafka ---------------------------------------
 debian default-jdk-headless javac maven mvn python3-venv python3 nodejs node npm npm gcc gcc kcat kcat curl curl \
-  librdkafka-dev /usr/include/librdkafka/rdkafka.h iproute2 ss nbdkit nbdkit libnbd-bin nbdfuse fuse3 fusermount3 util-linux-extra fincore
+  librdkafka-dev /usr/include/librdkafka/rdkafka.h iproute2 ss nbdkit nbdkit libnbd-bin nbdfuse fuse3 fusermount3 util-linux-extra fincore \
+  strace strace
 # promtool checks the doctor's alert rules. It is unpacked, because installing its package would start a Prometheus server.
 if [ ! -x "$dir/bin/promtool" ]; then
   say "unpacking promtool"

@@ -1,12 +1,19 @@
 # Sourced: runs the steps of a check one after the other, each under a limit of its own, and says what each took.
-steps=() failures=() endings= running= without= lane= keep_going=
+steps=() failures=() endings= running= without= lane= keep_going= journal=
+
+# selected NAME...: true if `without` lacks one of these steps or suites.
+selected() {
+  local name
+  for name; do [[ ",$without," == *",$name,"* ]] || return 0; done
+  return 1
+}
 
 # step NAME LIMIT COMMAND...: runs a command for at most LIMIT seconds; the check ends with the step that fails.
 # The limits are several times what a step takes on two cores: they give a hang its name. The steps named by `without`,
 # with commas between them, are left out. With `keep_going` set, a failure is only recorded, for `summary`.
 step() {
   local name=$1 limit=$2 began=$SECONDS code=0 log
-  [[ ",$without," != *",$name,"* ]] || return 0
+  selected "$name" || return 0
   shift 2
   printf '\n==> %s\n' "$name"
   log=$(mktemp)
@@ -28,6 +35,21 @@ step() {
   [ -z "$keep_going" ] || endings+=$(printf '\n==> the end of %s\n' "$name"; tail -n 150 "$log" | cut -c -400)
   rm "$log"
   [ -n "$keep_going" ] || summary >&2
+}
+
+# resumable NAME LIMIT COMMAND...: a step that appends `OUTCOME SECONDS NAME` to the file `journal`, if that is set, and that is
+# left out once it has passed there.
+resumable() {
+  local began=$SECONDS failed_before=${#failures[@]} outcome=passed
+  selected "$1" || return 0
+  if [ -n "$journal" ] && grep -qsx "passed [0-9]* $1" "$journal"; then
+    steps+=("earlier  $1")
+    return
+  fi
+  keep_going=1 step "$@"
+  [ ${#failures[@]} -eq "$failed_before" ] || outcome=failed
+  [ -z "$journal" ] || echo "$outcome $((SECONDS - began)) $1" >>"$journal"
+  [ "$outcome" = passed ] || [ -n "$keep_going" ] || summary
 }
 
 # stop PID: ends a step or a lane, if there is one.

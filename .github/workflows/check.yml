@@ -20,6 +20,13 @@ jobs:
         with:
           init-shell: none
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE" && rustup component add clippy rustfmt
+      # Only the dependencies are reused, because a checkout gives the workspace's own files a new time.
+      - uses: actions/cache@v4
+        with:
+          key: check-${{ hashFiles('Cargo.lock', '**/Cargo.toml', '.cargo/config.toml', '.github/workflows/check.yml') }}
+          path: |
+            /usr/local/cargo/registry
+            target/quick
       - run: cargo fmt --all --check
       - run: .ci/lint
       - run: cargo clippy --profile quick --workspace --all-targets -- -D warnings

@@ -6,6 +6,8 @@ on:
 permissions:
   contents: read
 jobs:
+  tests:
+    uses: ./.github/workflows/nightly.yml
   build:
     runs-on: ubuntu-latest
     container: rust:1.95-bookworm
@@ -43,7 +45,7 @@ jobs:
           if-no-files-found: error
   # Only this job may write to the repository, and it runs no code of the project or of its dependencies.
   draft:
-    needs: [build, images]
+    needs: [tests, build, images]
     runs-on: ubuntu-latest
     permissions:
       contents: write

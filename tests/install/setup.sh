@@ -4,7 +4,7 @@ set -euo pipefail
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 source "$root/tests/install.sh"
 
-debian strace strace dpkg-dev dpkg-shlibdeps groff-base groff systemd systemd-analyze rpm rpmbuild python3-venv /usr/share/python-wheels
+debian dpkg-dev dpkg-shlibdeps groff-base groff systemd systemd-analyze rpm rpmbuild python3-venv /usr/share/python-wheels
 if ! done_with wheel-tools "$root/packaging/requirements.txt"; then
   python3 -m venv --clear "$dir/wheel-tools"
   again "$dir/wheel-tools/bin/pip" -q --disable-pip-version-check install -r "$root/packaging/requirements.txt"

@@ -14,7 +14,7 @@ if done_with upstream-franz-go "$root"/tests/interop/go/go.{mod,sum} && [ -x "$u
   say "the suite of franz-go is there"
 else
   say "building the suite of franz-go"
-  (cd "$root/tests/interop/go" && again go test -mod=readonly -c -o "$up/kgo.test" github.com/twmb/franz-go/pkg/kgo) || die "go test -c failed"
+  (cd "$root/tests/interop/go" && again go test -vet=off -mod=readonly -c -o "$up/kgo.test" github.com/twmb/franz-go/pkg/kgo) || die "go test -c failed"
   mark_done upstream-franz-go "$root"/tests/interop/go/go.{mod,sum}
 fi
 
@@ -63,7 +63,7 @@ else
   rm -rf "$up/kafka-python" "$up/venv" "$up/sdist"; mkdir -p "$up/kafka-python"
   (
     python3 -m venv "$up/venv"
-    again "$up/venv/bin/pip" -q --disable-pip-version-check install --no-cache-dir -r "$here/requirements.txt"
+    again "$up/venv/bin/pip" -q --disable-pip-version-check install --no-compile --no-cache-dir -r "$here/requirements.txt"
     again "$up/venv/bin/pip" -q --disable-pip-version-check download --no-deps --no-binary :all: -d "$up/sdist" "$(grep ^kafka-python== "$here/requirements.txt")"
     tar xzf "$up"/sdist/*.tar.gz -C "$up/kafka-python" --strip-components=1 --wildcards '*/test/*'
     cp "$here"/kafka-python/test/*.py "$up/kafka-python/test/"

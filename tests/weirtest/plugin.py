@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from weirtest import brokers, isolation, kit, markers, server_log, skips
+from weirtest.slices import seconds
 
 pytest_plugins = ["weirtest.target"]
 
@@ -41,10 +42,6 @@ def pytest_xdist_auto_num_workers(config):
     if len(config.option.file_or_dir) == 1 and "::" in config.option.file_or_dir[0]:
         return 0
     return 2 if config.option.keyword else min(2 * len(os.sched_getaffinity(0)) + 1, 8)
-
-
-def seconds(item):
-    return max((mark.args[0] for mark in item.iter_markers("seconds")), default=0)
 
 
 def pytest_itemcollected(item):
