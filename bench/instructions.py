@@ -15,10 +15,10 @@ from weirtest import measure
 measure.in_venv()
 
 import revisions
+from stepping import Step, Stepper
 from weirtest import brokers
 from weirtest.kit import Test, equal
 from weirtest.small_requests import Requests
-from weirtest.stepping import Step, Stepper
 from weirtest.weir import Weir
 
 GATED, GATE, GOAL = ("produce", "fetch", "commit"), 0.75, 0.5

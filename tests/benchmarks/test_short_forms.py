@@ -81,6 +81,7 @@ def test_every_group_of_the_end_to_end_load_gets_every_record():
 
 @pytest.mark.jvm
 @pytest.mark.seconds(30)
+@one_at_a_time
 def test_every_phase_of_the_overload_benchmark_runs():
     run("overload.py", "--short")
 
@@ -88,6 +89,7 @@ def test_every_phase_of_the_overload_benchmark_runs():
 @pytest.mark.jvm
 @pytest.mark.root
 @pytest.mark.seconds(110)
+@one_at_a_time
 def test_bystanders_make_progress_under_every_fault():
     run("isolation.py", "--short")
 

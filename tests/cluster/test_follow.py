@@ -192,7 +192,7 @@ def test_unclean_election(test, kind):
         cluster[2].start()
         cluster.wait_in_sync()
         equal(cluster.compare_replicas(topic), 2, "batches")
-        equal(cluster.compare_replicas(behind, start=1), 1, "batches of a follower that began anew at the divergence")
+        equal(cluster.compare_replicas(behind), 2, "batches of an emptied follower, which begins anew at its leader's log start")
         check(cluster[2].said(topic, "truncating committed records"), "the loss was not logged")
         test.prove("after an unclean election, the follower truncates below its high watermark and below its log start")
 

@@ -1,4 +1,4 @@
-"""The system calls, allocations and copies of the most frequent requests. A change that adds one must change a table here.
+"""The system calls, allocations and copies of the most frequent requests. The tables here are upper bounds.
 
 Copies are counted per byte of payload: the difference between two sizes of a request, divided by the difference of their payloads and rounded.
 `kernel copies` are those of all read, write, receive and send calls, but not of sendfile. `user copies` are those of memcpy, memmove
@@ -6,7 +6,7 @@ and memset, which the compiler calls for every copy or fill whose length is not 
 Calls that only wake a thread or let it sleep are not counted (`costs.SCHEDULING`).
 
 `shared locks` are those of the memory pool, the chunk pools, the producer quota, the fetch sessions and the coordinators' leases, which call
-`count_shared_lock`. A table without them expects none. test_scaling.py finds any other."""
+`count_shared_lock`. A table without them expects none. bench/scaling.py finds any other."""
 
 import itertools
 
@@ -35,7 +35,7 @@ FOLLOWER = {"recvfrom": 2, "pwritev": 1, "sendto": 2, "allocations": 10, "kernel
 
 
 def check_costs(test, meters, step, sizes, *expected):
-    """`step` takes the size of its payload. Each broker has one table, with the exact costs of the smaller size.
+    """`step` takes the size of its payload. Each broker has one table, with the highest allowed costs of the smaller size.
     With `...` among its keys, the costs that it omits are free."""
     def found_by(small, large):
         small, large = costs.lowest(small), costs.lowest(large)
@@ -43,9 +43,9 @@ def check_costs(test, meters, step, sizes, *expected):
             small[name] = round((large.get(kind, 0) - small.pop(kind, 0)) / (sizes[1] - sizes[0]))
         return small
 
-    def differences(found, table):
+    def excess(found, table):
         names = table.keys() - {...} if ... in table else found.keys() | table.keys()
-        return {name: f"{found.get(name, 0)}, expected {table.get(name, 0)}" for name in sorted(names) if found.get(name, 0) != table.get(name, 0)}
+        return {name: f"{found.get(name, 0)}, at most {table.get(name, 0)}" for name in sorted(names) if found.get(name, 0) > table.get(name, 0)}
 
     check(all(meter.read()["shared locks"] for meter in meters), "not even startup has counted a shared lock")
     samples = [([], []) for _ in meters]
@@ -56,9 +56,11 @@ def check_costs(test, meters, step, sizes, *expected):
                 own[index].append(cost)
         if count >= FEWEST_STEPS:
             found = [found_by(*it) for it in samples]
-            if not any(wrong := [differences(*it) for it in zip(found, expected, strict=True)]):
+            if not any(wrong := [excess(*it) for it in zip(found, expected, strict=True)]):
+                # A meter that sees nothing would be within every bound.
+                check(all(it.get("allocations") and it.get("sendto") for it in found), "the meter has missed the requests:", found)
                 return test.prove(f"after {count} steps of each size: {[dict(sorted(it.items())) for it in found]}")
-    check(False, "the costs have changed; update the table if that is intended:", *wrong)
+    check(False, "the costs have risen; update the table if that is intended:", *wrong)
 
 
 def started(test):

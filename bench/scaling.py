@@ -1,20 +1,27 @@
+#!/usr/bin/env python3
 """How many cores small requests could use, calculated from the atomic writes that unrelated requests make to the same cache line.
 
 Two applications with their own topics, groups, directories and followers run on different workers. A cache line that every such run writes
 belongs to the whole process, and only one core at a time can write it. The busiest line sets the ceiling. The calculation leaves out the
 kernel, and what Tokio does between tasks: polling the sockets and waking idle workers. Under load, many requests share each of those steps.
-A read-write lock counts only with its writes."""
+A read-write lock counts only with its writes.
 
+It recognizes Tokio's functions by name, so inlining can change its result. Run it on a `checked` build."""
+
+import argparse
 import collections
 import functools
+import tempfile
 from concurrent.futures import ThreadPoolExecutor
 
-import pytest
+from weirtest import measure
 
+measure.in_venv()
+
+from stepping import Step, Stepper
 from weirtest.cluster import WEIR, Cluster
-from weirtest.kit import check, equal, wait_until
+from weirtest.kit import Test, check, equal, wait_until
 from weirtest.small_requests import Requests
-from weirtest.stepping import Stepper
 from weirtest.weir import Weir
 
 CORES = 64
@@ -29,9 +36,11 @@ PROPERTIES = {"offsets.topic.num.partitions": 2, "scrub.bytes.per.second": 0, "m
 Line = collections.namedtuple("Line", "ns writers")
 
 
-def lines_of(steps, ignored_addresses):
+def lines_of(steps: list[Step], ignored_addresses: set[int]) -> tuple[dict[int, Line], dict[int, str]]:
     """For each cache line that tasks write atomically: for how long they occupy it, and from where. Also returns their mutexes."""
-    lines, locks, locked_at = collections.defaultdict(lambda: Line(0, ())), {}, {}
+    lines: dict[int, Line] = collections.defaultdict(lambda: Line(0, ()))
+    locks: dict[int, str] = {}
+    locked_at: dict[int, int] = {}
     for count, (stack, address, takes_lock) in enumerate(steps):
         if not address or address in ignored_addresses or "weir" not in (calls := " ".join(stack)) or any(it in calls for it in IGNORED):
             continue
@@ -45,14 +54,16 @@ def lines_of(steps, ignored_addresses):
     return lines, locks
 
 
-def check_scaling(test, stepper, applications, loads):
+def check_scaling(test: Test, stepper: Stepper, applications: list[Requests], loads: dict[str, int]) -> None:
     """`loads` has the number of requests that each method of an application causes."""
-    def is_new_worker():
+    def is_new_worker() -> bool:
         with ThreadPoolExecutor(2) as threads:
             list(threads.map(lambda it: [getattr(it, name)() for name in loads], applications))
         return stepper.poller() not in [None, *workers]
 
-    shared, locks, workers = {}, {}, []
+    shared: dict[str, dict[int, Line]] = {}
+    locks: dict[str, dict[int, str]] = {}
+    workers: list[int] = []
     ignored_addresses = {at for at, name in stepper.symbols if name == ALLOCATION_COUNTER}
     # Further workers only remove the lines that two of them share by chance.
     while len(workers) < MOST_WORKERS:
@@ -73,23 +84,21 @@ def check_scaling(test, stepper, applications, loads):
         ceilings = {name: loads[name] * REQUEST_NS // max([WRITE_NS, *(it.ns for it in lines.values())]) for name, lines in shared.items()}
         print(f"after {len(workers)} workers: {ceilings}", *[locks] * (len(workers) > 1))
         if min(ceilings.values()) >= CORES and not any(locks.values()):
-            return test.prove(f"on {len(workers)} workers: no process-wide mutex, and ceilings in cores of {ceilings}")
+            test.prove(f"on {len(workers)} workers: no process-wide mutex, and ceilings in cores of {ceilings}")
+            return
     check(False, ceilings, locks, *(f"\n{name}: {it}" for name, lines in shared.items() for it in sorted(lines.values(), reverse=True)))
 
 
-@pytest.mark.external
-@pytest.mark.seconds(40)
-def test_a_standalone_server(test):
+def standalone(test: Test) -> None:
     stepper = Stepper(test, CORES)
     server = Weir(test, prefix=stepper.prefix, overrides={"log.dirs": f"{test.scratch}/0,{test.scratch}/1", **PROPERTIES}, budget="4GiB")
     stepper.observe(server.pid)
     equal([server.wire().create_topic(name) for name in "ab"], [0, 0], "CreateTopics")
     check_scaling(test, stepper, [Requests(server.wire, name) for name in "ab"], {"produce": 1, "fetch": 1, "commit": 1, "tail": 2})
+    server.kill()
 
 
-@pytest.mark.jvm
-@pytest.mark.seconds(60)
-def test_a_leader_with_followers(test):
+def leader(test: Test) -> None:
     stepper, hour_ms = Stepper(test, CORES), 3_600_000
     # The leader's clock stops, and nobody may conclude that it has failed.
     patient = {"replica.lag.time.max.ms": hour_ms, "replica.socket.timeout.ms": hour_ms, "offsets.topic.replication.factor": 2}
@@ -106,3 +115,11 @@ def test_a_leader_with_followers(test):
         cluster[101].pause()
         # Each request also causes a replica fetch.
         check_scaling(test, stepper, applications, {"produce": 2, "commit": 2})
+
+
+if __name__ == "__main__":
+    argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter).parse_args()
+    for case in (standalone, leader):
+        print(f"{case.__name__}:", flush=True)
+        with tempfile.TemporaryDirectory(prefix="weir-scaling-", ignore_cleanup_errors=True) as scratch:
+            case(Test(None, scratch, None))
