@@ -36,7 +36,7 @@ def replace(path, text):
 @pytest.mark.parametrize("version", VERSIONS)
 def test_certificates_denials_and_metrics_of_the_controller(test, version):
     acls = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer", "allow.everyone.if.no.acl.found": "true"}
-    with Cluster(test, [WEIR], version, 0, properties=ALONE | acls, security="SSL") as cluster:
+    with Cluster(test, [WEIR], version, 0, properties=ALONE | acls, security="SSL", short_sessions=True) as cluster:
         node, client = cluster[1], ssl.create_default_context(cafile=cluster.authority.certificate)
         client.load_cert_chain(cluster.identity.pem)
 

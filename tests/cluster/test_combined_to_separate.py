@@ -76,7 +76,7 @@ def test_runbook_combined_nodes_with_a_static_quorum(test):
             newest = max(cluster.brokers.values(), key=last_batch)
             shutil.copytree(newest.data / METADATA, cluster[101].data / METADATA, ignore=shutil.ignore_patterns("quorum-state"))
 
-    with Cluster(test, [JVM] * 3, KAFKA_3, prepare=follow_runbook) as cluster:
+    with Cluster(test, [JVM] * 3, KAFKA_3, prepare=follow_runbook, short_sessions=True) as cluster:
         cluster.wait_serving("orders")
         equal(read_all(cluster, "orders"), records, "records")
         test.prove("weir brokers serve the records of three combined nodes under a new controller")
@@ -108,7 +108,7 @@ def test_runbook_combined_nodes_with_a_dynamic_quorum(test):
             # The kit starts it again.
             new.stop()
 
-    with Cluster(test, [JVM], KAFKA_4, dynamic_quorum=True, prepare=follow_runbook) as cluster:
+    with Cluster(test, [JVM], KAFKA_4, dynamic_quorum=True, prepare=follow_runbook, short_sessions=True) as cluster:
         cluster.wait_serving("orders")
         equal(read_all(cluster, "orders"), records, "records")
         test.prove("a weir broker serves the records of a combined node after a new controller has replaced its voter")

@@ -81,7 +81,7 @@ def test_below_the_minimum_isr(test):
 
 @pytest.mark.seconds(20)
 def test_groups_that_a_broker_would_inherit(test):
-    with Cluster(test, [WEIR, WEIR], properties={"offsets.topic.num.partitions": 2}, budget_mib=32) as cluster:
+    with Cluster(test, [WEIR, WEIR], properties={"offsets.topic.num.partitions": 2}, budget_mib=32, short_sessions=True) as cluster:
         one, two = cluster[1], cluster[2]
         wait_until(lambda: ask(one, lambda it: it.find_coordinator("g") == 0), "a group coordinator")
         cluster.wait_in_sync(OFFSETS)
@@ -124,7 +124,7 @@ def test_groups_that_a_broker_would_inherit(test):
 
 @pytest.mark.seconds(15)
 def test_idle_ids_yield_to_inherited_groups_below_the_minimum_isr(test):
-    with Cluster(test, [WEIR, WEIR], properties=ONE_PARTITION, budget_mib=32) as cluster:
+    with Cluster(test, [WEIR, WEIR], properties=ONE_PARTITION, budget_mib=32, short_sessions=True) as cluster:
         create_internal_topics(cluster)
         cluster.alter(TRANSACTIONS, {"min.insync.replicas": 2})
         one, two = cluster[1], cluster[2]

@@ -115,7 +115,7 @@ def hand_over(cluster, first, second, bumps_epoch):
 
 @pytest.mark.seconds(12)
 def test_hand_over(test):
-    with Cluster(test, [WEIR, WEIR], properties=ONE_PARTITION, budget_mib=32) as cluster:
+    with Cluster(test, [WEIR, WEIR], properties=ONE_PARTITION, budget_mib=32, short_sessions=True) as cluster:
         create_internal_topics(cluster)
         cluster.alter(OFFSETS, {"min.insync.replicas": 2})
         one, two = cluster[1], cluster[2]
@@ -145,7 +145,7 @@ def test_hand_over(test):
 @pytest.mark.seconds(40)
 @pytest.mark.parametrize("version", [KAFKA_3, KAFKA_4])
 def test_coordinators_beside_kafka(test, version):
-    with Cluster(test, [WEIR, JVM], version, properties=ONE_PARTITION) as cluster:
+    with Cluster(test, [WEIR, JVM], version, properties=ONE_PARTITION, short_sessions=True) as cluster:
         create_internal_topics(cluster)
         for bumps_epoch, (first, second) in itertools.product({False, version == KAFKA_4}, itertools.permutations(cluster.brokers.values())):
             hand_over(cluster, first, second, bumps_epoch)
@@ -156,7 +156,7 @@ def test_coordinators_beside_kafka(test, version):
 @pytest.mark.full
 @pytest.mark.seconds(40)
 def test_coordinators_with_a_frozen_broker(test):
-    with Cluster(test, properties=ONE_PARTITION | {"request.timeout.ms": 600_000}) as cluster:
+    with Cluster(test, properties=ONE_PARTITION | {"request.timeout.ms": 600_000}, short_sessions=True) as cluster:
         create_internal_topics(cluster)
         one, two, three = cluster.brokers.values()
         for internal in (OFFSETS, TRANSACTIONS):

@@ -180,7 +180,7 @@ def test_a_full_follower_leaves_the_isrs_that_can_spare_it(test):
             raise Skipped("cannot mount a tmpfs")
         overrides = {node_id: {"log.dirs": str(small.path / str(node_id))} for node_id in (2, 3)}
         properties = {"replica.lag.time.max.ms": 3_600_000, "log.initial.task.delay.ms": None}
-        with Cluster(test, [WEIR] * 3, KAFKA_3, properties=properties, overrides=overrides) as cluster:
+        with Cluster(test, [WEIR] * 3, KAFKA_3, properties=properties, overrides=overrides, short_sessions=True) as cluster:
             busy, quiet, needed = (cluster.create_topic([[1, 2, 3]], {"min.insync.replicas": count}) for count in (1, 1, 2))
             client, batch = cluster[1].wire(), batches.build([bytes(1_000_000)])
             equal({client.produce(topic, 0, batch)[0] for topic in [quiet] * 20 + [busy] * 12}, {0}, "acks=all while both followers fill")
@@ -206,7 +206,7 @@ def test_the_only_disk_is_full(test):
     with Mount(test.scratch / "small", "-t", "tmpfs", "-o", "size=4m", "none") as small:
         if not small.allowed:
             raise Skipped("cannot mount a tmpfs")
-        with Cluster(test, [WEIR, WEIR], overrides={1: {"log.dirs": str(small.path)}}) as cluster:
+        with Cluster(test, [WEIR, WEIR], overrides={1: {"log.dirs": str(small.path)}}, short_sessions=True) as cluster:
             load = IdempotentProducer(cluster, cluster.create_topic([[1, 2]]), 1, size=20_000).start()
             try:
                 wait_exit(cluster[1], "its disk is full, so restart the broker")
@@ -219,7 +219,7 @@ def test_the_only_disk_is_full(test):
 @pytest.mark.seconds(15)
 def test_a_failure_that_the_controller_does_not_acknowledge(test):
     test.expect_errors(*DIRECTORY_ERRORS)
-    with Cluster(test, [WEIR], log_dirs=2, properties={"log.dir.failure.timeout.ms": 1000}) as cluster:
+    with Cluster(test, [WEIR], log_dirs=2, properties={"log.dir.failure.timeout.ms": 1000}, short_sessions=True) as cluster:
         cluster.create_topic([[1]] * 2)
         cluster[101].pause()
         cluster[1].log_dirs[1].rename(test.scratch / "away")
@@ -231,7 +231,7 @@ def test_a_failure_that_the_controller_does_not_acknowledge(test):
 @pytest.mark.seconds(40)
 @pytest.mark.parametrize("version", [KAFKA_3, KAFKA_4])
 def test_kafka_reassign_partitions(test, version):
-    with Cluster(test, [WEIR] * 3, version, log_dirs=2) as cluster:
+    with Cluster(test, [WEIR] * 3, version, log_dirs=2, short_sessions=True) as cluster:
         topic, plan = cluster.create_topic([[1, 2]] * 2), test.scratch / "plan.json"
 
         def tool(*arguments, ok=True):

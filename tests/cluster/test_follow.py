@@ -174,7 +174,7 @@ def test_a_leader_of_kafka(test, version):
 @pytest.mark.seconds(25)
 @pytest.mark.parametrize("kind", [WEIR, JVM])
 def test_unclean_election(test, kind):
-    with Cluster(test, [kind, WEIR]) as cluster:
+    with Cluster(test, [kind, WEIR], short_sessions=True) as cluster:
         topic, behind = cluster.create_topic([[2, 1]]), cluster.create_topic([[1, 2]])
         for name, node in ((topic, cluster[2]), (behind, cluster[1])):
             produce(node, name, wire.batch([b"on both"]))
@@ -221,7 +221,7 @@ def test_a_partition_that_cannot_be_appended_to_stalls_no_other(test):
 @pytest.mark.full
 @pytest.mark.seconds(20)
 def test_a_log_without_leader_epochs_and_one_that_is_out_of_range(test):
-    with Cluster(test, [WEIR, WEIR], KAFKA_3, start=False) as cluster:
+    with Cluster(test, [WEIR, WEIR], KAFKA_3, start=False, short_sessions=True) as cluster:
         leader, follower, witness = cluster[1], cluster[2], Witness()
         internal = f"INTERNAL://127.0.0.1:{witness.proxy(leader, leader.ports['INTERNAL'])}"
         leader.properties["advertised.listeners"] = f"{internal},PLAINTEXT://{leader.bootstrap}"
@@ -249,7 +249,7 @@ def test_a_log_without_leader_epochs_and_one_that_is_out_of_range(test):
 
 @pytest.mark.seconds(15)
 def test_a_power_failure_leaves_no_hole_in_a_compacted_replica(test):
-    with Cluster(test, [WEIR, WEIR], properties={"log.cleaner.enable": "false"}) as cluster:
+    with Cluster(test, [WEIR, WEIR], properties={"log.cleaner.enable": "false"}, short_sessions=True) as cluster:
         follower, topic = cluster[2], cluster.create_topic([[1, 2]], {"cleanup.policy": "compact", "segment.bytes": MIB, **BOTH})
         for key in (b"a", b"b", b"c"):
             produce(cluster[1], topic, frames.batch([bytes(400_000)], wire.TIME, key=key))
@@ -270,7 +270,7 @@ def test_a_power_failure_leaves_no_hole_in_a_compacted_replica(test):
 def test_replica_socket_receive_buffer_bytes(test):
     """The kernel doubles each size. Its default net.core.rmem_max allows 208 KiB."""
     overrides = {2: {"replica.socket.receive.buffer.bytes": 150_000}, 3: {"replica.socket.receive.buffer.bytes": 80_000}}
-    with Cluster(test, [WEIR] * 4, properties={"socket.receive.buffer.bytes": 102_400}, overrides=overrides) as cluster:
+    with Cluster(test, [WEIR] * 4, properties={"socket.receive.buffer.bytes": 102_400}, overrides=overrides, short_sessions=True) as cluster:
         topic = cluster.create_topic([[1, 2, 3, 4]])
 
         def sizes():

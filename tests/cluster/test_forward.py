@@ -133,7 +133,7 @@ def test_admin(test, version):
 @pytest.mark.full
 @pytest.mark.seconds(20)
 def test_forward_without_a_controller(test):
-    with Cluster(test, [WEIR], properties={"request.timeout.ms": 2000}) as cluster:
+    with Cluster(test, [WEIR], properties={"request.timeout.ms": 2000}, short_sessions=True) as cluster:
         client = cluster[1].wire()
         cluster[101].pause()
         equal(client.create_topic("late"), REQUEST_TIMED_OUT, "CreateTopics")

@@ -196,7 +196,7 @@ def loses_the_controller(test, cluster, topic, stopped):
 @pytest.mark.seconds(20)
 @pytest.mark.parametrize("version", [KAFKA_3, pytest.param(KAFKA_4, marks=pytest.mark.full)])
 def test_lifecycle(test, version):
-    with Cluster(test, [WEIR, WEIR], version, properties={"broker.session.timeout.ms": 3000}) as cluster:
+    with Cluster(test, [WEIR, WEIR], version, properties={"broker.session.timeout.ms": 3000}, short_sessions=True) as cluster:
         topic = serves_its_own_replicas(test, cluster)
         admits_brokers_first(test, cluster)
         restarts(test, cluster, topic)
@@ -225,7 +225,7 @@ def test_join_with_an_old_metadata_version(test):
 @pytest.mark.seconds(30)
 def test_join_eligible_leaders(test):
     """The controller keeps a broker among the eligible leaders only if it registers with the epoch of a clean shutdown."""
-    with Cluster(test, [WEIR, WEIR, WEIR]) as cluster:
+    with Cluster(test, [WEIR, WEIR, WEIR], short_sessions=True) as cluster:
         topic = cluster.create_topic([[1, 2]], {"min.insync.replicas": 2})
 
         def describe():
@@ -258,7 +258,7 @@ def test_a_broker_lists_itself_while_all_brokers_are_fenced(test):
 @pytest.mark.full
 @pytest.mark.seconds(20)
 def test_join_fencing(test):
-    with Cluster(test, [WEIR, WEIR], proxies=True) as cluster:
+    with Cluster(test, [WEIR, WEIR], proxies=True, short_sessions=True) as cluster:
         topic = cluster.create_topic([[1]])
         cluster.isolate(1)
         cluster.wait_fenced(1)
@@ -321,7 +321,7 @@ def test_controller_failover(test, version, dynamic):
 @pytest.mark.parametrize("version, dynamic", [pytest.param(KAFKA_3, False, id="3.9.2"), pytest.param(KAFKA_4, True, id="4.4.0")])
 def test_snapshots(test, version, dynamic):
     own = {"metadata.log.max.record.bytes.between.snapshots": 300, "log.segment.delete.delay.ms": 0}
-    with Cluster(test, [JVM], version, dynamic_quorum=dynamic, properties=own, controller_properties=FORGETFUL) as cluster:
+    with Cluster(test, [JVM], version, dynamic_quorum=dynamic, properties=own, controller_properties=FORGETFUL, short_sessions=True) as cluster:
         node, controller = cluster[1], cluster[101]
         kept, deleted, absent = (cluster.create_topic([[1]]) for _ in range(3))
         for topic in (kept, deleted, absent):

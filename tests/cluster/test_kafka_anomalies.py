@@ -15,7 +15,7 @@ pytestmark = [pytest.mark.jvm, pytest.mark.full, pytest.mark.seconds(30)]
 
 @pytest.mark.parametrize("kind, version", [(WEIR, KAFKA_4), (JVM, KAFKA_3), (JVM, KAFKA_4)])
 def test_an_abort_while_a_partition_has_no_leader(test: Context, kind: str, version: str) -> None:
-    with Cluster(test, [kind, kind], version, properties=ONE_PARTITION) as cluster:
+    with Cluster(test, [kind, kind], version, properties=ONE_PARTITION, short_sessions=True) as cluster:
         cluster.create_topic([[1]], {"cleanup.policy": "compact"}, TRANSACTIONS)
         topic, session = cluster.create_topic([[2]]), Session(cluster[1], "id")
 
@@ -40,7 +40,7 @@ def test_an_abort_while_a_partition_has_no_leader(test: Context, kind: str, vers
 @pytest.mark.parametrize("change", ["min.insync.replicas", "eligible.leader.replicas.version"])
 def test_a_change_leaves_a_partition_without_a_leader(test: Context, change: str) -> None:
     is_upgrade = change.endswith("version")
-    with Cluster(test, [JVM], features={change: 0} if is_upgrade else None) as cluster:
+    with Cluster(test, [JVM], features={change: 0} if is_upgrade else None, short_sessions=True) as cluster:
         topic, other = (cluster.create_topic([[1]], {"min.insync.replicas": 2}) for _ in range(2))
         cluster[1].kill()
         cluster.start(cluster.add_broker(JVM).id)
@@ -59,7 +59,7 @@ def test_a_change_leaves_a_partition_without_a_leader(test: Context, change: str
 
 def test_a_deleted_topic_keeps_a_broker_from_registering(test: Context) -> None:
     """ClearElrRecord leaves the broker in the controller's index of eligible leader replicas, and so does the deletion."""
-    with Cluster(test, [JVM, JVM]) as cluster:
+    with Cluster(test, [JVM, JVM], short_sessions=True) as cluster:
         topic, controller = cluster.create_topic([[2, 1]], {"min.insync.replicas": 2}), cluster.controller()
         cluster[1].kill()
         cluster.wait_isr(topic, 0, [2])

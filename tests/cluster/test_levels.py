@@ -19,7 +19,7 @@ SNAPSHOTS = {"metadata.log.max.record.bytes.between.snapshots": 300}
 @pytest.mark.full
 @pytest.mark.seconds(90)
 def test_every_metadata_version(test):
-    with Cluster(test, [WEIR, WEIR], features={"metadata.version": LEVELS[0]}, properties=SNAPSHOTS) as cluster:
+    with Cluster(test, [WEIR, WEIR], features={"metadata.version": LEVELS[0]}, properties=SNAPSHOTS, short_sessions=True) as cluster:
         written = {}
         for level in LEVELS:
             node, other = cluster[1 + level % 2], cluster[2 - level % 2]

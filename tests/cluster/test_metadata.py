@@ -58,7 +58,7 @@ def misapply(node, topic, stamp):
 
 @pytest.mark.seconds(25)
 def test_partition_epochs(test):
-    with Cluster(test, [WEIR, WEIR], properties=SNAPSHOTS) as cluster:
+    with Cluster(test, [WEIR, WEIR], properties=SNAPSHOTS, short_sessions=True) as cluster:
         one, two = cluster[1], cluster[2]
         topic = cluster.create_topic([[1, 2]], {"min.insync.replicas": 2})
         equal(produce(one, topic), (0, 0), "Produce")
@@ -90,7 +90,7 @@ def test_partition_epochs(test):
 @pytest.mark.seconds(70)
 def test_a_refused_isr_change(test):
     test.expect_errors("the ISR of 1 partitions cannot change")
-    with Cluster(test, [WEIR, WEIR], KAFKA_3, properties=SNAPSHOTS) as cluster:
+    with Cluster(test, [WEIR, WEIR], KAFKA_3, properties=SNAPSHOTS, short_sessions=True) as cluster:
         one, two = cluster[1], cluster[2]
         topic = cluster.create_topic([[1, 2]])
         two.stop()
@@ -109,7 +109,7 @@ def test_a_refused_isr_change(test):
 
 @pytest.mark.seconds(30)
 def test_a_voters_id(test):
-    with Cluster(test, [WEIR], KAFKA_3, 3, start=False) as cluster:
+    with Cluster(test, [WEIR], KAFKA_3, 3, start=False, short_sessions=True) as cluster:
         node, leader = cluster[1], cluster.controller()
         followers = [it for it in cluster.controllers.values() if it is not leader]
         node.properties |= {"controller.quorum.voters": None,

@@ -26,7 +26,7 @@ def test_leaders_followers_and_coordinators_move_under_load(test):
 @pytest.mark.full
 @pytest.mark.parametrize("version", [KAFKA_3, KAFKA_4])
 def test_each_implementation_completes_the_move_of_the_other(test, version):
-    with Cluster(test, [WEIR], version, log_dirs=2) as cluster:
+    with Cluster(test, [WEIR], version, log_dirs=2, short_sessions=True) as cluster:
         node, topic = cluster[1], cluster.create_topic([[1]])
         written = fill(cluster, topic, 5000, 1000)
         for successor in (JVM, WEIR):

@@ -49,7 +49,7 @@ def wait_state(cluster, topic, leader, offline, index=0):
 @pytest.mark.seconds(15)
 @pytest.mark.parametrize("version", [KAFKA_4, pytest.param(KAFKA_3, marks=pytest.mark.full)])
 def test_leadership_moves_and_returns(test, version):
-    with Cluster(test, [WEIR, WEIR], version, overrides={1: {"max.partitions": 4}}) as cluster:
+    with Cluster(test, [WEIR, WEIR], version, overrides={1: {"max.partitions": 4}}, short_sessions=True) as cluster:
         node = cluster[1]
         filler, followed, only = (cluster.create_topic(it) for it in ([[1]] * 2, [[1, 2]], [[1]]))
         for topic in (followed, only):
@@ -85,7 +85,7 @@ def test_leadership_moves_and_returns(test, version):
 @pytest.mark.full
 @pytest.mark.seconds(60)
 def test_a_budget_that_is_too_small(test):
-    with Cluster(test, [WEIR, WEIR], budget_mib=64) as cluster:
+    with Cluster(test, [WEIR, WEIR], budget_mib=64, short_sessions=True) as cluster:
         node, many = cluster[1], cluster.create_topic([[1, 2]] * 3600)
         node.stop()
         node.properties["memory.budget.bytes"] = 32 * MIB
@@ -120,7 +120,7 @@ def test_a_raised_budget(test):
 @pytest.mark.full
 @pytest.mark.seconds(60)
 def test_offline_replicas_logs_that_fit_only_as_leaders(test):
-    with Cluster(test, [WEIR, WEIR], budget_mib=64, overrides={1: {"memory.budget.bytes": 32 * MIB}}) as cluster:
+    with Cluster(test, [WEIR, WEIR], budget_mib=64, overrides={1: {"memory.budget.bytes": 32 * MIB}}, short_sessions=True) as cluster:
         node = cluster[1]
         with urllib.request.urlopen(f"http://{node.http}/memory", timeout=WAIT) as page:
             [limit] = [use["limit"] for use in json.load(page)["pool"]["uses"] if use["name"] == "partitions"]
@@ -148,7 +148,7 @@ def test_offline_replicas_logs_that_fit_only_as_leaders(test):
 @pytest.mark.seconds(25)
 def test_logs_that_must_not_be_trusted(test):
     test.expect_errors("records are missing", "has an offset gap")
-    with Cluster(test, [WEIR, WEIR], KAFKA_3) as cluster:
+    with Cluster(test, [WEIR, WEIR], KAFKA_3, short_sessions=True) as cluster:
         one, two = cluster[1], cluster[2]
         emptied, recreated, only = (cluster.create_topic(it) for it in ([[1, 2]], [[1, 2]], [[2]]))
         gapped = cluster.create_topic([[1]], {"segment.bytes": 1024})
@@ -214,7 +214,7 @@ def test_changes_that_a_broker_sees_at_once(test):
 @pytest.mark.full
 @pytest.mark.seconds(40)
 def test_a_leaders_address_goes_to_another_broker(test):
-    with Cluster(test, proxies=True) as cluster:
+    with Cluster(test, proxies=True, short_sessions=True) as cluster:
         leader, follower, other = cluster[1], cluster[2], cluster[3]
         topic = cluster.create_topic([[1, 2]])
         write(leader, topic, b"old", [0])
@@ -239,7 +239,7 @@ def test_a_leaders_address_goes_to_another_broker(test):
 @pytest.mark.seconds(30)
 def test_a_log_empties_before_its_leader_is_reached(test):
     retention = {"log.initial.task.delay.ms": 0, "log.retention.check.interval.ms": 500}
-    with Cluster(test, [WEIR, WEIR], KAFKA_3, proxies=True, properties=retention) as cluster:
+    with Cluster(test, [WEIR, WEIR], KAFKA_3, proxies=True, properties=retention, short_sessions=True) as cluster:
         one, two, topic = cluster[1], cluster[2], cluster.create_topic([[1, 2]])
         write(one, topic, b"old", range(5))
         two.stop()
@@ -267,7 +267,7 @@ def test_a_log_empties_before_its_leader_is_reached(test):
 @pytest.mark.full
 @pytest.mark.seconds(40)
 def test_offline_replicas_swapped_back_to_kafka(test):
-    with Cluster(test, [WEIR, WEIR], KAFKA_3) as cluster:
+    with Cluster(test, [WEIR, WEIR], KAFKA_3, short_sessions=True) as cluster:
         node, _, topic = cluster[1], cluster.create_topic([[1]], name="first"), cluster.create_topic([[2, 1]], name="second")
         write(cluster[2], topic, b"old", [0])
         cluster[2].stop()

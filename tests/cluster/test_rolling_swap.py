@@ -17,7 +17,7 @@ pytestmark = pytest.mark.jvm
 def test_rolling_swap(test, version):
     chance = random.Random(test.seed)
     with Cluster(test, [JVM] * 3, version, properties=MIN_ISR, controller_properties=MIN_ISR, dynamic_quorum=version == KAFKA_4,
-                 witness=True) as cluster:
+                 witness=True, short_sessions=True) as cluster:
         load = Load(cluster)
         groups = [ShareGroup(cluster, load.plain).start(), StreamsGroup(cluster, load.plain).start()] if version == KAFKA_4 else []
         load.workers += groups

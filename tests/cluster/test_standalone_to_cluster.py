@@ -41,7 +41,7 @@ def test_standalone_to_cluster(test):
             shutil.copytree(server.data / METADATA, node.data / METADATA)
         cluster[1].properties["log.dirs"] = server.data
 
-    with Cluster(test, controllers=3 if test.full else 1, prepare=follow_runbook) as cluster:
+    with Cluster(test, controllers=3 if test.full else 1, prepare=follow_runbook, short_sessions=True) as cluster:
         equal(cluster[2].wire().topics(), topics, "topics, with their ids")
         for topic, index in cluster.wait_in_sync():
             cluster.reassign(topic, index, [1, 2, 3])

@@ -36,7 +36,7 @@ def tiered_cluster(test, kinds, copies=None, idle=(), **options):
     for node_id in idle:
         overrides[node_id]["remote.log.manager.task.interval.ms"] = 3_600_000
     cluster = Cluster(test, kinds, KAFKA_3, properties=properties, overrides=overrides, budget_mib=64, heap="320m",
-                      controller_properties={"remote.log.storage.system.enable": "true"}, **options)
+                      controller_properties={"remote.log.storage.system.enable": "true"}, **options, short_sessions=True)
     cluster.store = store
     return cluster
 

@@ -94,7 +94,8 @@ def observe(test, server):
 
 def cluster_on(test, recorded=None):
     """A Kafka 4.4.0 controller and two weir brokers, on copies of the directories in `recorded`. The brokers are not started."""
-    return Cluster(test, [WEIR, WEIR], properties=stored.PROPERTIES, budget_mib=64, start=False, prepare=lambda cluster: stored.restore(cluster, recorded))
+    return Cluster(test, [WEIR, WEIR], properties=stored.PROPERTIES, budget_mib=64, start=False, prepare=lambda cluster: stored.restore(cluster, recorded),
+                   short_sessions=True)
 
 
 def write_member(cluster):

@@ -86,7 +86,7 @@ def test_an_old_level_and_a_removed_directory(test):
 @pytest.mark.jvm
 @pytest.mark.seconds(8)
 def test_the_controller_places_no_replica_on_a_cordoned_member(test):
-    with Cluster(test, [WEIR] * 2, overrides={2: {NAME: "*"}}, log_dirs=2) as cluster:
+    with Cluster(test, [WEIR] * 2, overrides={2: {NAME: "*"}}, log_dirs=2, short_sessions=True) as cluster:
         node = cluster[2]
         equal([creation(node, count=2), creation(node, [2])], [INVALID_REPLICATION_FACTOR, INVALID_REPLICA_ASSIGNMENT], "with the file's value")
         accept(node.wire(), BROKER, 2, {NAME: node.log_dirs[0]})

@@ -217,7 +217,7 @@ def test_a_budget_that_transactional_ids_have_filled_is_the_same_after_a_restart
 @pytest.mark.seconds(15)
 @pytest.mark.parametrize("state", ["metadata", pytest.param("replicas", marks=pytest.mark.full)])
 def test_the_default_budget_of_an_empty_member_holds_what_its_cluster_has(test, state):
-    with memory_group(56 * MIB) as group, Cluster(test, [WEIR], start=state == "replicas") as cluster:
+    with memory_group(56 * MIB) as group, Cluster(test, [WEIR], start=state == "replicas", short_sessions=True) as cluster:
         node = cluster[1]
         if state == "replicas":
             cluster.create_topic([[1]] * 2000, name="t")

@@ -101,7 +101,7 @@ def test_stored_state_comes_before_the_page_cache_or_the_pod_is_not_ready(test):
 @pytest.mark.jvm
 def test_a_member_whose_state_does_not_fit_is_not_ready_and_names_enough_memory(test):
     test.expect_errors("a partition of __consumer_offsets is unavailable")
-    with Cluster(test, [WEIR], start=False) as cluster:
+    with Cluster(test, [WEIR], start=False, short_sessions=True) as cluster:
         properties = [f"--override={name}={value}" for name, value in cluster[1].properties.items()
                       if value is not None and "listener" not in name]
         properties.append("--override=controller.listener.names=CONTROLLER")

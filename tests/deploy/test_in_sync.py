@@ -25,7 +25,7 @@ def wait_for(node, expected):
 @pytest.mark.jvm
 @pytest.mark.seconds(20)
 def test_a_restarted_broker_waits_only_for_the_replicas_that_it_can_and_must_copy(test):
-    with Cluster(test, [WEIR] * 3, properties={"replica.fetch.max.bytes": 1024}) as cluster:
+    with Cluster(test, [WEIR] * 3, properties={"replica.fetch.max.bytes": 1024}, short_sessions=True) as cluster:
         node, throttle = cluster[2], "follower.replication.throttled.replicas"
         behind, moved, leaderless = (cluster.create_topic([ids], {throttle: "*"}) for ids in ([1, 2], [1], [3, 2]))
         cluster.alter(2, {"follower.replication.throttled.rate": 1}, kind=4)
@@ -59,7 +59,7 @@ def test_a_restarted_broker_waits_only_for_the_replicas_that_it_can_and_must_cop
 @pytest.mark.jvm
 @pytest.mark.seconds(40)
 def test_a_combined_node_waits_for_its_controller(test):
-    with Cluster(test, [WEIR] * 3, controllers=0) as cluster:
+    with Cluster(test, [WEIR] * 3, controllers=0, short_sessions=True) as cluster:
         active = cluster.controller()
         node = next(it for it in cluster.brokers.values() if it is not active)
         wait_until(lambda: total(node, "kafka_server_raftmetrics_current_state", current_state="follower"), "the controller's metrics")

@@ -243,7 +243,7 @@ def test_a_combined_node(test):
             "kafka.controller.enable": "true", "sasl.enabled.mechanisms": "SCRAM-SHA-256",
             "listeners": f"{cluster[1].properties['listeners']},SASL_PLAINTEXT://127.0.0.1:{brokers.free_port()}",
             "listener.security.protocol.map": f"{cluster[1].properties['listener.security.protocol.map']},SASL_PLAINTEXT:SASL_PLAINTEXT"}
-    with Cluster(test, kinds=(WEIR,), controllers=0, prepare=prepare) as cluster:
+    with Cluster(test, kinds=(WEIR,), controllers=0, prepare=prepare, short_sessions=True) as cluster:
         node = cluster[1]
         manager.wait_for("serving")
         steps = " ".join(it["STATUS"] for it in manager.messages)

@@ -222,7 +222,7 @@ def test_share_partitions_fill_their_budget_within_their_leases(test):
 @pytest.mark.full
 @pytest.mark.seconds(90)
 def test_dead_letters_on_another_broker_that_then_fails(test):
-    with Cluster(test, [WEIR] * 3) as cluster:
+    with Cluster(test, [WEIR] * 3, short_sessions=True) as cluster:
         cluster.create_topic([[1]], name="t")
         cluster.create_topic([[2]], {"errors.deadletterqueue.group.enable": "true"}, "dlq.g")
         client, group = Connection(cluster[1].bootstrap), "g"

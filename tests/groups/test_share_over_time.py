@@ -286,13 +286,14 @@ def test_a_reassignment_and_a_stalled_follower_leave_a_group_alone(test):
         sessions["noisy"].begin_fetch({index: [(0, 0, [REJECT])] for index in range(48)}, max_records=0)
         time.sleep(1)
         wait_until(lambda: float(cluster[1].metrics()['weir_memory_use_bytes{use="share calls"}']) > 0, "stalled writes in their own budget")
-        began = time.monotonic()
         equal(sessions["quiet"].acknowledge({0: [(0, 0, [REJECT])]}), {0: 0}, "the quiet group's acknowledgement")
         other = Connection(cluster[2].bootstrap)
         wait_until(lambda: other.offset_for("dlq.quiet", 0, -1) == (0, 1), "its dead letter")
-        # The stalled requests hold their connections for 10 s and for 30 s.
-        check((took := time.monotonic() - began) < 6, f"they took {took:.1f} s")
+        # A stalled request holds its connection until it times out.
+        timed_out = "a request to a share coordinator failed"
+        check(not cluster[1].said(timed_out), "the quiet group has waited for a stalled request")
+        wait_until(lambda: cluster[1].said(timed_out), "the timeout of a stalled request")
         equal(other.offset_for("dlq.noisy", 0, -1), (0, 0), "the noisy group's dead letters")
         cluster[3].resume()
         wait_until(lambda: other.offset_for("dlq.noisy", 0, -1)[1] >= 48, "the noisy group's dead letters")
-        test.prove(f"locks survive a new leader epoch; beside 48 stalled partitions, a rejection reaches its topic in {took:.1f} s")
+        test.prove("locks survive a new leader epoch; beside 48 stalled partitions, a rejection reaches its topic before any of them times out")

@@ -100,7 +100,7 @@ def test_directories_that_weir_formatted(test):
 @pytest.mark.seconds(30)
 @pytest.mark.jvm
 def test_a_broker_beside_kafka_3_9_2(test):
-    with Cluster(test, [JVM, WEIR], KAFKA_3, properties=OF_3_9) as cluster:
+    with Cluster(test, [JVM, WEIR], KAFKA_3, properties=OF_3_9, short_sessions=True) as cluster:
         def error_codes(node):
             plain, limited = (cluster.create_topic([[node.id]], config) for config in ({}, {DIFFERENCE: 24 * HOUR_MS}))
             return [produce(node.wire(), plain, 2), produce(node.wire(), limited, -48)]

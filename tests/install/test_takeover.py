@@ -169,7 +169,7 @@ def test_takeover_of_kafka_4_4_0_with_its_default_features(test):
 @pytest.mark.seconds(60)
 @pytest.mark.jvm
 def test_takeover_of_a_broker_in_a_cluster(test):
-    with Cluster(test, [JVM]) as cluster:
+    with Cluster(test, [JVM], short_sessions=True) as cluster:
         node = cluster[1]
         records = populate(node)
         found = read_only_report(test, node.file, node.data, node.process.pid)

@@ -150,7 +150,7 @@ def test_securing_a_broker(test):
 def test_migration_and_rollback(test):
     """The short form has one JVM broker beside two that were swapped before."""
     steps = sections(GUIDE / "migrate.md")
-    with Cluster(test, [JVM, JVM, JVM] if test.full else [JVM, WEIR, WEIR]) as cluster:
+    with Cluster(test, [JVM, JVM, JVM] if test.full else [JVM, WEIR, WEIR], short_sessions=True) as cluster:
         topic = cluster.create_topic(cluster.spread(3), {"min.insync.replicas": 2})
         written = fill(cluster, topic, 100)
         hosts = [BrokerHost(test, cluster, node) for node in cluster.brokers.values() if node.kind == JVM]

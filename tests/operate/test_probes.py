@@ -68,7 +68,7 @@ def test_a_member_without_controllers_is_live_and_not_ready(test):
 def test_a_cluster_member_that_is_fenced_cut_off_and_shut_down(test):
     # Broker 1's heartbeats are rarer than the controller's session timeout, so it is fenced between them.
     rare = {"broker.heartbeat.interval.ms": 8000, "broker.session.timeout.ms": 60_000}
-    with Cluster(test, [WEIR, WEIR], overrides={1: rare}, start=False) as cluster:
+    with Cluster(test, [WEIR, WEIR], overrides={1: rare}, start=False, short_sessions=True) as cluster:
         cluster.start(1)
         for expected in (READY, FENCED, READY):
             wait_for(cluster[1], expected)

@@ -45,9 +45,9 @@ BROKER_PROPERTIES = {
     "log.cleaner.dedupe.buffer.size": 4 * MIB,
     "log.index.size.max.bytes": MIB,
 }
+# Kafka's default, and a session for tests that wait for its end. A busy machine can exceed the short one.
+SESSION_MS, SHORT_SESSION_MS = 9000, 4000
 CONTROLLER_PROPERTIES = {
-    # A killed broker is fenced, and can register again, only when its session has expired.
-    "broker.session.timeout.ms": 4000,
     "broker.heartbeat.interval.ms": 500,
     "auto.leader.rebalance.enable": "false",
     "num.network.threads": 1,
@@ -69,7 +69,7 @@ class Cluster:
     def __init__(self, test, kinds=(WEIR, WEIR, WEIR), version=KAFKA_4, controllers=1, *, properties=None, overrides=None,
                  controller_properties=None, budget_mib=None, dynamic_quorum=False, features=None, format_options=(),
                  security="PLAINTEXT", mechanism="PLAIN", proxies=False, witness=False, log_dirs=1, heap="256m", start=True, name="cluster",
-                 prepare=None):
+                 prepare=None, short_sessions=False):
         """`kinds`: WEIR or JVM for each broker. `version`: of all JVMs. `controllers`: 1 or 3; with 0, the brokers are combined nodes.
         `properties`: of all brokers, where None removes one; `overrides`: {broker id: properties}. `budget_mib`: None for weir's default.
         `features`: {name: level} for the format. `format_options`: more flags for it.
@@ -77,7 +77,9 @@ class Cluster:
         CN=node. `mechanism`: INTERNAL's, PLAIN or SCRAM-SHA-*. Each broker also has a PLAINTEXT listener for clients.
         `proxies`: routes the traffic between nodes through `self.network`. `witness`: that of clients through `self.witness`.
         Without `start`, only the controllers are started; the brokers are formatted.
-        `prepare`: called with the cluster when its directories are formatted, before any node starts."""
+        `prepare`: called with the cluster when its directories are formatted, before any node starts.
+        `short_sessions`: for a test that waits until a broker is fenced, or restarts one. Kafka 4 lets a broker register again
+        only when its old session has expired."""
         self.test, self.version, self.directory = test, version, test.scratch / name
         self.budget_bytes, self.security, self.mechanism = (budget_mib or 256) * MIB, security, mechanism
         self.brokers, self.controllers, self.nodes = {}, {}, {}
@@ -94,7 +96,8 @@ class Cluster:
         arguments = [f"--feature={key}={level}" for key, level in (features or {}).items()]
         if mechanism != "PLAIN":
             arguments += ["--add-scram", f"{mechanism}=[name={USER},password={SECRET}]"]
-        self._add_voters(controllers, kinds, dynamic_quorum, controller_properties or {}, [*arguments, *format_options])
+        session = {"broker.session.timeout.ms": SHORT_SESSION_MS if short_sessions else SESSION_MS}
+        self._add_voters(controllers, kinds, dynamic_quorum, session | (controller_properties or {}), [*arguments, *format_options])
         for node_id, kind in enumerate(kinds, 1):
             if controllers:
                 self.add_broker(kind, (overrides or {}).get(node_id))
