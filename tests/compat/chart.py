@@ -8,7 +8,7 @@ from compat import format4
 from weirtest.kit import check
 from weirtest.kubernetes import BIN, helm
 
-RECORDED = Path(__file__).with_name(f"chart-{format4.RELEASE}.json")
+RECORDED = [Path(__file__).with_name(f"chart-{it}.json") for it in format4.RELEASES]
 
 
 def leaves(path, value):

@@ -12,12 +12,8 @@ from weirtest.kit import wait_until
 
 EVIDENCE = Path(__file__).resolve().parent / "evidence"
 RECORDED = EVIDENCE.with_name("interface.txt")
-# What the second release added.
-ADDED = EVIDENCE.with_name(f"interface-{format2.RELEASE}.txt")
-# What the third release added.
-THIRD = EVIDENCE.with_name(f"interface-{format3.RELEASE}.txt")
-# What the fourth release added.
-FOURTH = EVIDENCE.with_name(f"interface-{format4.RELEASE}.txt")
+# What each later release added, oldest first.
+ADDED = {it: EVIDENCE.with_name(f"interface-{it}.txt") for it in (format2.RELEASE, format3.RELEASE, *format4.RELEASES)}
 # Programs select the elements of these lists by name.
 NAMED = re.compile(r"\.(terms|budgets)\[\]\.name$|\.checks\[\]\.id$")
 # These depend on what the server is doing at that moment.
@@ -104,7 +100,8 @@ def added_facts(test):
                     "config --describe --topic new", "topic --delete --topic new", "group --list",
                     "group --describe --group billing", "group --describe --group billing --state",
                     "group --reset-offsets --group billing --all-topics --to-earliest", "group --delete --group ledger",
-                    "features --describe", "acl --list", "quota --describe", "user describe", "group --list --prefix bill"):
+                    "features --describe", "acl --list", "quota --describe", "user describe", "group --list --prefix bill",
+                    "topic create worded", "user --list"):
         yield from output(command, "-b", server.bootstrap)
     yield from routes(server, ("/livez", "/readyz", "/status/topics", "/status/lag", "/readyz/in-sync", "/status/disks",
                                "/status/history?range=1h", "/status/requests?range=1h"))

@@ -1,7 +1,7 @@
 """`PYTHONPATH=tests python3 -m compat.record RELEASE` writes that release's files in data/ and its list of interface facts.
 
-WEIR_BIN must be the binary of that commit, 4ab80aa, 915328a, ed2e3980 or 997fa519, never the one under test. From ed2e3980 on, the
-native libraries beside it, bindings/ and docs/ must be that commit's too. Record an earlier release with the scripts of its time."""
+WEIR_BIN must be the binary of that commit (CONTRIBUTING.md lists them), never the one under test. From ed2e3980 on, the
+native libraries beside it, agent/, bindings/ and docs/ must be that commit's too. Record an earlier release with the scripts of its time."""
 
 import json
 import sys
@@ -12,7 +12,7 @@ from weirtest import measure
 
 measure.in_venv()
 
-from compat import bindings, format2, format3, format4, interface, stored
+from compat import agent, bindings, format2, format3, format4, interface, stored
 from weirtest import jvm, kit
 
 
@@ -59,7 +59,7 @@ def record_second(test):
         cluster.controller().stop()
         save(f"{format2.RELEASE}-cluster", {str(node.id): node.data for node in cluster.nodes.values()}, expected)
     facts |= {*interface.facts(test), *interface.added_facts(test)}
-    save_facts(interface.ADDED, facts - set(interface.RECORDED.read_text().splitlines()))
+    save_facts(interface.ADDED[format2.RELEASE], facts - set(interface.RECORDED.read_text().splitlines()))
 
 
 def record_with_jvms(test, release, prefix):
@@ -88,9 +88,10 @@ def record_with_jvms(test, release, prefix):
     return facts
 
 
-def save_added_facts(test, file, facts, *earlier_files):
+def save_added_facts(test, release, facts):
+    files, file = [interface.RECORDED, *interface.ADDED.values()], interface.ADDED[release]
     facts = {*facts, *interface.facts(test), *interface.added_facts(test), *bindings.facts(test)}
-    earlier = {line for it in earlier_files for line in it.read_text().splitlines()}
+    earlier = {line for it in files[:files.index(file)] for line in it.read_text().splitlines()}
     # What a plain server or a member shows too is pinned once, for that server.
     shared = {f"{kind} {fact.removeprefix('member ')}" for fact in facts | earlier for kind in ("third", "combined", "documented")}
     shared |= {f"member {fact}" for fact in facts}
@@ -99,28 +100,29 @@ def save_added_facts(test, file, facts, *earlier_files):
 
 
 def record_third(test):
-    save_added_facts(test, interface.THIRD, record_with_jvms(test, format3.RELEASE, format3.RELEASE), interface.RECORDED, interface.ADDED)
+    save_added_facts(test, format3.RELEASE, record_with_jvms(test, format3.RELEASE, format3.RELEASE))
 
 
-def record_summarized(test):
+def record_summarized(test, release):
     for how in ("clean", "killed"):
         server = format2.serve(test, test.scratch / f"summarized-{how}")
         expected = {"producer": format4.write(test, server), "state": format2.observe(test, server)}
         end(server, how)
-        save(f"{format4.RELEASE}-{how}", {".": server.data.parent}, expected | {"summarized": format4.summarized(server.data)})
+        save(f"{release}-{how}", {".": server.data.parent}, expected | {"summarized": format4.summarized(server.data)})
 
 
-def record_fourth(test):
-    record_summarized(test)
-    facts = record_with_jvms(test, format4.RELEASE, f"{format4.RELEASE}-groups")
+def record_latest(test):
+    release = format4.RELEASES[-1]
+    record_summarized(test, release)
+    facts = record_with_jvms(test, release, f"{release}-groups") | set(agent.facts(test))
     with format2.cluster_on(test, stored.unpack(test, f"{format2.RELEASE}-cluster")) as cluster:
         cluster.start()
         format2.observe_member(cluster)
         facts |= set(interface.member_facts(cluster[1]))
-    save_added_facts(test, interface.FOURTH, facts, interface.RECORDED, interface.ADDED, interface.THIRD)
+    save_added_facts(test, release, facts)
 
 
 if __name__ == "__main__":
-    recorders = {"4ab80aa": record_first, format2.RELEASE: record_second, format3.RELEASE: record_third, format4.RELEASE: record_fourth}
+    recorders = {"4ab80aa": record_first, format2.RELEASE: record_second, format3.RELEASE: record_third, format4.RELEASES[-1]: record_latest}
     with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as scratch:
         recorders[sys.argv[1]](kit.Test(None, scratch, {}))

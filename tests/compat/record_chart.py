@@ -17,7 +17,7 @@ from weirtest import kit
 
 DEFAULTS = {"image": "weir:1"}
 # These change with each version of the chart.
-VERSIONED = re.compile(r"\.(app\.kubernetes\.io/version|helm\.sh/chart|weir/script-checksum) = |\.data\.start\.sh has ")
+VERSIONED = re.compile(r"\.(app\.kubernetes\.io/version|helm\.sh/chart|weir/(script|pod)-checksum) = |\.data\.start\.sh has ")
 
 
 def listener(name, kind, host, ports, **more):
@@ -50,6 +50,8 @@ CASES = {
         "sasl": {"secretName": "users"}, "tls": {"clientAuth": "none"}, "serviceMonitor": {"enabled": True}, "externalListeners": [
             listener("balanced", "LoadBalancer", "2001:db8::1", [9094], annotations={"all": "1"}, loadBalancerSourceRanges=["192.0.2.0/24"]),
             listener("proxied", "ClusterIP", "proxy.example.com", [443])]},
+    "grown cluster": {"replicas": 3, "brokers": 2, "rackLabel": "topology.kubernetes.io/zone", "formatVolume": "orders-weir-0-0123abcd"},
+    "listed racks": {"replicas": 3, "racks": ["a", "b", "c"]},
     "name": {"fullnameOverride": "events"},
 }
 
@@ -76,7 +78,7 @@ def record(test, released):
     for name, facts in found.items():
         present = facts - (set.intersection(*found.values()) if name == "defaults" else defaults)
         recorded[name] = {"values": cases[name], "present": sorted(present | facts & objects), "absent": sorted((defaults | objects) - facts)}
-    chart.RECORDED.write_text(json.dumps(recorded, indent=1) + "\n")
+    chart.RECORDED[-1].write_text(json.dumps(recorded, indent=1) + "\n")
 
 
 with tempfile.TemporaryDirectory() as scratch:

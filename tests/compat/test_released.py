@@ -5,12 +5,15 @@ import re
 
 import pytest
 
-from compat import bindings, format2, format3, format4, interface, stored, summary
+from compat import agent, bindings, format2, format3, format4, interface, stored, summary
 from weirtest.kit import check, equal, wait_until
 from weirtest.session import Session, is_settled
 
 # The beginnings of the facts that need more than a plain standalone server.
-MEMBER, THIRD, COMBINED, JAVA, PYTHON = KINDS = ("member ", "third ", "combined ", "java", "python")
+MEMBER, THIRD, COMBINED, JAVA, PYTHON, AGENT = KINDS = ("member ", "third ", "combined ", "java", "python", "agent")
+# The short run opens the oldest and the newest data of each kind.
+*EARLIER, LATEST = format4.RELEASES
+LATER_RELEASES = [*(pytest.param(it, marks=pytest.mark.full) for it in EARLIER), LATEST]
 
 
 def expected_of(name):
@@ -29,7 +32,7 @@ def check_state(state, expected):
 
 def recorded_facts(*kinds):
     """The facts of these kinds; without one, those of a plain standalone server."""
-    lines = "".join(file.read_text() for file in (interface.RECORDED, interface.ADDED, interface.THIRD, interface.FOURTH)).splitlines()
+    lines = "".join(file.read_text() for file in (interface.RECORDED, *interface.ADDED.values())).splitlines()
     return [line for line in lines if (line.startswith(kinds) if kinds else not line.startswith(KINDS))]
 
 
@@ -59,8 +62,9 @@ def test_released_data_opens(test, name):
 @pytest.mark.slow
 @pytest.mark.parametrize("how", ["clean", "killed"])
 @pytest.mark.parametrize("is_in_place", [True, pytest.param(False, marks=pytest.mark.full)], ids=["in-place", "copied"])
-def test_released_summary_and_reserve_open(test, how, is_in_place):
-    name = f"{format4.RELEASE}-{how}"
+@pytest.mark.parametrize("release", format4.RELEASES)
+def test_released_summary_and_reserve_open(test, release, how, is_in_place):
+    name = f"{release}-{how}"
     expected, home = expected_of(name), stored.unpack(test, name)
     file, reserve = home / "data" / summary.FILE, home / "data" / format4.RESERVE
     released, reserve_before = file.read_bytes(), reserve.stat()
@@ -110,9 +114,9 @@ def test_released_cluster_opens(test):
 @pytest.mark.seconds(8)
 @pytest.mark.jvm
 @pytest.mark.parametrize("how", ["clean", "killed"])
-@pytest.mark.parametrize("prefix", [format3.RELEASE, pytest.param(f"{format4.RELEASE}-groups", marks=pytest.mark.full)])
-def test_released_groups_tokens_moves_and_plugin_segments_open(test, prefix, how):
-    name = f"{prefix}-{how}"
+@pytest.mark.parametrize("release", [format3.RELEASE, *LATER_RELEASES])
+def test_released_groups_tokens_moves_and_plugin_segments_open(test, release, how):
+    name = f"{release}-{how}" if release == format3.RELEASE else f"{release}-groups-{how}"
     expected, server = expected_of(name), format3.serve(test, stored.unpack(test, name))
     for stop in (server.kill, server.stop, None):
         check_state(format3.observe(server, expected), expected)
@@ -127,7 +131,7 @@ def test_released_groups_tokens_moves_and_plugin_segments_open(test, prefix, how
 
 @pytest.mark.seconds(25)
 @pytest.mark.jvm
-@pytest.mark.parametrize("release", [format3.RELEASE, pytest.param(format4.RELEASE, marks=pytest.mark.full)])
+@pytest.mark.parametrize("release", [format3.RELEASE, *LATER_RELEASES])
 def test_released_combined_nodes_open(test, release):
     name = f"{release}-combined"
     with format3.combined_on(test, stored.unpack(test, name)) as cluster:
@@ -142,6 +146,14 @@ def test_nothing_is_removed_from_the_bindings(test):
     recorded = recorded_facts(JAVA, PYTHON)
     check_facts(recorded, bindings.facts(test))
     test.prove(f"{len(recorded)} facts about the classes, methods, arguments, flags and names of the Java and Python consumers hold")
+
+
+@pytest.mark.seconds(15)
+@pytest.mark.jvm
+def test_nothing_is_removed_from_the_agent(test):
+    recorded = recorded_facts(AGENT)
+    check_facts(recorded, agent.facts(test))
+    test.prove(f"{len(recorded)} facts about the agent's options, exit codes, output and MBeans hold")
 
 
 def test_nothing_is_removed(test):

@@ -5,7 +5,7 @@ import json
 from weirtest import brokers
 
 CHART = brokers.ROOT / "packaging" / "helm" / "weir"
-RELEASED_CHART = brokers.ROOT / "tests/compat/chart-997fa519.tgz"
+RELEASED_CHARTS = sorted((brokers.ROOT / "tests/compat").glob("chart-*.tgz"))
 
 
 def arguments(test, verb, namespace, values, release="weir", chart=CHART):

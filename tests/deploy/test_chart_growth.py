@@ -1,4 +1,4 @@
-"""The chart's cluster after its installation: an upgrade from 0.3.0, more brokers, a lost volume, and fewer brokers."""
+"""The chart's cluster after its installation: an upgrade from each release, more brokers, a lost volume, and fewer brokers."""
 
 import json
 import os
@@ -7,7 +7,7 @@ import shutil
 
 import pytest
 
-from deploy.chart import RELEASED_CHART, arguments
+from deploy.chart import RELEASED_CHARTS, arguments
 from deploy.test_chart_pods import BUSY_MACHINE, NAMESPACE, PARTITIONS, PASSWORDS, installed
 from install.program import contains
 from weirtest.kit import WAIT, check, equal, wait_until
@@ -24,8 +24,9 @@ sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule require
 
 
 @pytest.mark.seconds(300)
-def test_a_released_cluster_is_upgraded_grows_loses_a_volume_and_shrinks_under_load(test):
-    with installed(test, chart=RELEASED_CHART, image=image("jvm"), replicas=3, memory="1Gi", config=BUSY_MACHINE) as release:
+@pytest.mark.parametrize("released", RELEASED_CHARTS, ids=lambda it: it.stem)
+def test_a_released_cluster_is_upgraded_grows_loses_a_volume_and_shrinks_under_load(test, released):
+    with installed(test, chart=released, image=image("jvm"), replicas=3, memory="1Gi", config=BUSY_MACHINE) as release:
         pods, api = release.pods, release.api
         old = [pods.wait_ready(NAMESPACE, f"weir-{it}") for it in range(3)]
         admin = release.admin(log_level=0)
