@@ -52,6 +52,7 @@ include!("../../tests/compat/api/weir_jvm.pins");
 include!("../../tests/compat/api/weir_metadata.pins");
 include!("../../tests/compat/api/weir_net.pins");
 include!("../../tests/compat/api/weir_protocol.pins");
+include!("../../tests/compat/api/weir_queue.pins");
 include!("../../tests/compat/api/weir_replication.pins");
 include!("../../tests/compat/api/weir_rpc.pins");
 include!("../../tests/compat/api/weir_storage.pins");
