@@ -52,7 +52,8 @@ def integration_classes(release: str) -> list[str]:
         with zipfile.ZipFile(path) as jar:
             for entry in jar.namelist():
                 if entry.endswith(".class"):
-                    outer = entry.removesuffix(".class").partition("$")[0].replace("/", ".")
+                    # A nested class counts as a part of its outer class, unless it is a test class itself.
+                    outer = re.sub(r"\$(?!\w+Test$).*", "", entry.removesuffix(".class")).replace("/", ".")
                     names = set(re.findall(rb"kafka/[\w/]+", jar.read(entry)))
                     references.setdefault(outer, set()).update(name.decode().replace("/", ".") for name in names)
     found = set(filter(HARNESS.fullmatch, references))

@@ -84,7 +84,7 @@ public final class RecordViews implements Extension {
             producer.currentTransactionStartOffset())));
     }
 
-    private static <T> T ask(Node node, java.util.function.Function<Admin, KafkaFuture<T>> request) throws Exception {
+    static <T> T ask(Node node, java.util.function.Function<Admin, KafkaFuture<T>> request) throws Exception {
         try (Admin admin = Admin.create(Map.of("bootstrap.servers", "localhost:" + port(node)))) {
             return request.apply(admin).get();
         }
