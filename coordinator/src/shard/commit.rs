@@ -12,6 +12,7 @@ use crate::records;
 use crate::shard::Shard;
 use crate::shard::append::{FollowUp, Op};
 use crate::shard::turn::Turn;
+use crate::typed_group::TypedGroup;
 
 /// From this OffsetCommit version on, the error for an unknown group is GROUP_ID_NOT_FOUND.
 const GROUP_ID_NOT_FOUND_VERSION: i16 = 9;
@@ -29,6 +30,17 @@ fn refused(request: OffsetCommit, error: &GroupError) -> Reply {
 }
 
 impl Shard {
+    /// Whether the group has this member, and the member commits with an epoch instead of a classic generation.
+    #[doc(hidden)]
+    pub fn commits_with_epoch(&self, group_id: &str, member_id: &str) -> bool {
+        let Some(group) = self.groups.get(group_id).filter(|_| self.is_active()) else { return false };
+        match (&group.consumer, group.typed.as_deref()) {
+            (Some(consumer), _) => consumer.member(member_id).is_some_and(|it| !it.is_classic()),
+            (_, Some(TypedGroup::Streams(streams))) => streams.roster.get(member_id).is_some(),
+            _ => false,
+        }
+    }
+
     pub(crate) fn offset_commit(
         &mut self,
         now_ms: i64,

@@ -22,6 +22,7 @@ use crate::api::request::Request;
 use crate::api::response::Response;
 use crate::broker::Broker;
 use crate::coordinators::errors::group_result;
+use crate::coordinators::groups::Slot;
 use crate::security::authorizer::Access;
 
 /// From this version on, topics are identified by id.
@@ -47,6 +48,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
     if !command.is_empty() {
         let outcome = match request.broker.coordinators.groups.home(&asked.group_id) {
             Err(code) => Err(code),
+            Ok(slot) if is_too_old(&request, &slot, &asked) => Err(ErrorCode::UNSUPPORTED_VERSION),
             Ok(slot) => {
                 let retention_time_ms =
                     if version <= LAST_WITH_RETENTION { asked.retention_time_ms } else { -1 };
@@ -87,6 +89,14 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
     let response =
         OffsetCommitResponse { topics: merge(refused, accepted), ..OffsetCommitResponse::default() };
     Ok(Some(request.respond(|w| response.encode(w, version)).await?))
+}
+
+/// Whether the member has an epoch, which the request's version could not report as stale.
+fn is_too_old(request: &Request, slot: &Slot, asked: &OffsetCommitRequest) -> bool {
+    let groups = &request.broker.coordinators.groups;
+    request.version < FIRST_WITH_MEMBER_EPOCH
+        && !asked.member_id.is_empty()
+        && groups.look(slot, |shard| shard.commits_with_epoch(&asked.group_id, &asked.member_id))
 }
 
 /// After COORDINATOR_NOT_AVAILABLE a client drops its coordinator, and commits that keep failing can make it miss every
