@@ -338,10 +338,20 @@ impl Body {
             put_bool(w, is_internal(topic.name()));
         }
         put_array_len(w, flexible, Some(topic.partitions().len()))?;
+        // Version 0 omits the replicas on brokers that the response does not list.
+        let listed = |ids: &[i32]| {
+            let mut ids = ids.to_vec();
+            ids.retain(|id| version > 0 || self.broker.address_of(image, *id, self.listener).is_some());
+            ids
+        };
         for partition in topic.partitions() {
             let leader = self.broker.leader_of(image, partition, self.listener);
+            let replica_nodes = listed(&partition.replicas);
             MetadataResponsePartition {
                 error_code: match leader {
+                    Ok(_) if replica_nodes.len() < partition.replicas.len() => {
+                        ErrorCode::REPLICA_NOT_AVAILABLE
+                    }
                     Ok(_) => ErrorCode::NONE,
                     Err(_) if version < FIRST_WITH_LISTENER_ERROR => ErrorCode::LEADER_NOT_AVAILABLE,
                     Err(code) => code,
@@ -349,8 +359,8 @@ impl Body {
                 partition_index: partition.partition_id,
                 leader_id: leader.unwrap_or(NO_LEADER),
                 leader_epoch: partition.leader_epoch,
-                replica_nodes: partition.replicas.to_vec(),
-                isr_nodes: partition.isr.to_vec(),
+                replica_nodes,
+                isr_nodes: listed(&partition.isr),
                 offline_replicas: self.broker.offline_replicas(image, partition, self.listener),
                 ..MetadataResponsePartition::default()
             }
