@@ -132,9 +132,18 @@ pub struct Login {
 
 #[derive(Debug)]
 enum Credentials {
-    Password { name: String, password: Secret, is_token: bool },
-    Bearer { source: TokenSource, extensions: Vec<(String, Secret)> },
+    Password {
+        name: String,
+        password: Secret,
+        is_token: bool,
+    },
+    Bearer {
+        source: TokenSource,
+        extensions: Vec<(String, Secret)>,
+    },
     Kerberos(Initiator),
+    /// Every login fails for this reason.
+    Missing(String),
 }
 
 impl Login {
@@ -148,12 +157,26 @@ impl Login {
         Self::configure(settings, sections).map_err(|error| error.to_string())
     }
 
+    /// A login that always fails, if the settings have a login module that only accepts logins and has no credentials.
+    #[doc(hidden)]
+    pub fn without_credentials(settings: &Settings, sections: &[&str]) -> Option<Self> {
+        let mechanism = Self::mechanism_of(settings).ok()?;
+        let error = Self::configure(settings, sections).err()?;
+        let has_module = matches!(settings.module(mechanism, sections), Ok(Some(_)));
+        (has_module && matches!(error, ConfigError::NoPassword(_) | ConfigError::NoSubjectClaim(_)))
+            .then(|| Self { mechanism, credentials: Credentials::Missing(error.to_string()) })
+    }
+
+    fn mechanism_of(settings: &Settings) -> Result<Mechanism, ConfigError> {
+        Mechanism::parse(settings.get("sasl.mechanism").unwrap_or("GSSAPI"))
+            .map_err(|error| error.of("sasl.mechanism"))
+    }
+
     fn configure(settings: &Settings, sections: &[&str]) -> Result<Self, ConfigError> {
         for name in settings.0.keys().filter(|name| name.ends_with(".class")) {
             settings.get(name).map(require_built_in).transpose().map_err(|error| error.of(name))?;
         }
-        let mechanism = Mechanism::parse(settings.get("sasl.mechanism").unwrap_or("GSSAPI"))
-            .map_err(|error| error.of("sasl.mechanism"))?;
+        let mechanism = Self::mechanism_of(settings)?;
         let module = settings.module(mechanism, sections)?;
         let module = module.as_ref();
         let value =
@@ -209,6 +232,7 @@ impl Login {
             (Credentials::Bearer { source, extensions }, _) => {
                 (State::Bearer, oauthbearer::message(source.token(now_ms).await?.expose(), extensions))
             }
+            (Credentials::Missing(reason), _) => return Err(LoginError::fatal(reason)),
             (Credentials::Kerberos(initiator), _) => {
                 let (initiator, host) = (initiator.clone(), host.to_owned());
                 let started = tokio::task::spawn_blocking(move || initiator.start(&host)).await;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use weir_budget::{Budget, Lease};
-use weir_metadata::properties::{BrokerConfig, Key, ListenerSetting, SecurityProtocol};
+use weir_metadata::properties::{BrokerConfig, Key, ListenerSetting, SecurityProtocol, keys};
 use weir_net::sasl::client::{Login, Settings};
 use weir_net::tls::{ClientTls, TlsMemory, TlsSettings};
 
@@ -163,12 +163,22 @@ impl Security {
             settings.set(property, &setting.value);
         }
         let own_section = format!("{}.KafkaServer", self.listener.to_lowercase());
-        Login::with_sections(&settings, &[&own_section, "KafkaServer"]).map(Arc::new).map_err(|error| {
-            let (property, jaas) = (self.mechanism_property.name, self.jaas_property(mechanism));
-            self.about(format_args!(
-                "{error} ({property} is {mechanism:?}; its login module belongs in {jaas})"
-            ))
-        })
+        let sections = [own_section.as_str(), "KafkaServer"];
+        let error = match Login::with_sections(&settings, &sections) {
+            Ok(login) => return Ok(Arc::new(login)),
+            Err(error) => error,
+        };
+        let (property, jaas) = (self.mechanism_property.name, self.jaas_property(mechanism));
+        let error = self
+            .about(format_args!("{error} ({property} is {mechanism:?}; its login module belongs in {jaas})"));
+        // A broker needs its controller. As in Kafka, it starts without a login to other brokers, because it may have none.
+        match Login::without_credentials(&settings, &sections) {
+            Some(login) if property == keys::SASL_MECHANISM_INTER_BROKER_PROTOCOL.name => {
+                tracing::warn!("this broker cannot log in to other brokers: {error}");
+                Ok(Arc::new(login))
+            }
+            _ => Err(error),
+        }
     }
 }
 
