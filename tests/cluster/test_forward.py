@@ -8,6 +8,7 @@ import socket
 import pytest
 
 from weirtest import frames
+from weirtest.certificates import Authority
 from weirtest.cluster import JVM, KAFKA_3, KAFKA_4, WEIR, Cluster, errors_in
 from weirtest.encrypted import SECRET, USER
 from weirtest.kit import check, equal, wait_until
@@ -128,6 +129,23 @@ def test_admin(test, version):
             return sum(float(value) for name, value in broker.metrics().items() if word in name.replace("_", "").lower())
         wait_until(lambda: counted("successfulreauthentication") >= 2, "re-authentications on the inter-broker listener")
         test.prove(f"connections between nodes use SASL_SSL and re-authenticate; {cluster.peaks()}")
+
+
+@pytest.mark.seconds(6)
+def test_the_inter_broker_authority_changes_only_in_safe_steps(test):
+    with Cluster(test, [WEIR], security="SSL") as cluster:
+        broker, other, both = cluster[1], Authority(test.scratch, "other"), test.scratch / "both.pem"
+        both.write_text(cluster.authority.certificate.read_text() + other.certificate.read_text())
+        key, trust = (f"listener.name.internal.ssl.{store}.location" for store in ("keystore", "truststore"))
+        new_key, new_trust = {key: other.issue("node").pem}, {trust: other.certificate}
+        for change in (new_key, new_trust, new_key | new_trust):
+            error, message = broker.wire().alter("1", change, kind=BROKER)
+            check(error == INVALID_REQUEST and "cannot connect" in message, change, error, message)
+        # A step is refused until the broker has applied the one before it.
+        for change in ({trust: both}, new_key, new_trust):
+            wait_until(lambda change=change: broker.wire().alter("1", change, kind=BROKER)[0] == 0, f"the change {change}")
+        other.certificate.write_text(cluster.authority.certificate.read_text())
+        broker.said_soon("WARN", "cannot connect to each other")
 
 
 @pytest.mark.full
