@@ -24,6 +24,10 @@ public final class Harnesses implements Extension {
         Agent.edit(TEST_KIT + "junit.ClusterTestExtensions",
             type -> type.getDeclaredMethod("provideTestTemplateInvocationContexts").insertAfter("$_ = Harnesses.withoutCombined($_);"));
         Agent.edit(TEST_KIT + "TestKitNodes$Builder", type -> type.getDeclaredMethod("setCombined").insertBefore("$1 = false;"));
+        // A test for combined nodes leaves a separate controller with the default mechanism, which it has not enabled.
+        Agent.edit(TEST_KIT + "KafkaClusterTestKit$Builder", type -> type.getDeclaredMethod("setConfigProp").insertBefore("""
+            if ($1.equals("sasl.enabled.mechanisms") && $2.toString().contains("PLAIN"))
+                configProps.putIfAbsent("sasl.mechanism.inter.broker.protocol", "PLAIN");"""));
         // `Main` replaces a JVM with leaked threads instead.
         Agent.disable("kafka.server.QuorumTestHarness$", "verifyNoUnexpectedThreads");
         // These cost CPU time in every test.
