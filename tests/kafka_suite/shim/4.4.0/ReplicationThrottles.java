@@ -6,7 +6,7 @@ import kafka.server.BrokerServer;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.config.ConfigResource;
 
-/** The rates of throttled replication, from weir's metrics, and the throttles that the controller stores. */
+/** The rates of throttled replication, from weir's metrics, and the configured throttles. */
 public final class ReplicationThrottles implements Extension {
     @Override
     public void withWeir() {
@@ -31,6 +31,8 @@ public final class ReplicationThrottles implements Extension {
         var managers = call.node().controller().quotaManagers();
         String config = Map.of(managers.leader(), "leader.replication.throttled." + suffix, managers.follower(), "follower.replication.throttled." + suffix,
             managers.alterLogDirs(), "replica.alter.log.dirs.io.max.bytes.per.second").get(call.subject());
-        return call.node().catchUp().configs().configProperties(new ConfigResource(type, name)).getProperty(config);
+        String value = ConfigViews.stored(call.node(), type, name).getProperty(config);
+        call.node().catchUp();
+        return value;
     }
 }
