@@ -12,7 +12,7 @@ public final class QuotaViews implements Extension {
         Views.define("BrokerServer.quotaManagers KafkaApis.quotas", call -> managers(call.node()));
         Views.define("SocketServer.connectionQuotas", call -> call.view(call.node().controller().socketServer().connectionQuotas()));
         Views.define("ClientQuotaManager.quota ClientRequestQuotaManager.quota ControllerMutationQuotaManager.quota "
-            + "ConnectionQuotas.connectionRateForIp", call -> {
+            + "ConnectionQuotas.connectionRateForIp ConnectionQuotas.maxConnectionsPerIpForIp ConnectionQuotas.maxConnectionsPerIpOverrideForIp", call -> {
             Object quota = call.method().invoke(call.subject(), call.args());
             call.node().catchUp();
             return quota;
