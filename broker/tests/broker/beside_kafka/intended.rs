@@ -182,6 +182,12 @@ pub(crate) static INTENDED: &[Intended] = &[
         "one text for all types of group",
     ),
     intended(
+        (ApiKey::StreamsGroupTopologyDescriptionUpdate, "an absent group"),
+        "error_message",
+        (WORDS, WORDS),
+        "says that weir cannot load the plug-in",
+    ),
+    intended(
         (ApiKey::AlterShareGroupOffsets, "an empty group id"),
         "error_message",
         (WORDS, "null"),

@@ -54,6 +54,7 @@ fn absent_group(pair: &mut Pair) {
         vec![new!(DescribeShareGroupOffsetsRequestGroup { group_id: id(), topics: Some(Vec::new()) })];
     ask(pair, &new!(DescribeShareGroupOffsetsRequest { groups }));
     ask(pair, &new!(DeleteShareGroupOffsetsRequest { group_id: id() }));
+    ask(pair, &new!(StreamsGroupTopologyDescriptionUpdateRequest { group_id: id(), member_id: id() }));
     ask(pair, &new!(InitializeShareGroupStateRequest { group_id: id() }));
     ask(pair, &new!(ReadShareGroupStateRequest { group_id: id() }));
     ask(pair, &new!(WriteShareGroupStateRequest { group_id: id() }));
