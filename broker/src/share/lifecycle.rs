@@ -93,6 +93,7 @@ pub(crate) async fn delete(
     is_selected: impl Fn(Uuid) -> bool,
 ) -> Result<BTreeMap<Uuid, ErrorCode>, Refusal> {
     let groups = &broker.coordinators.groups;
+    groups.wait_for_share_state(slot, group_id).await;
     let change = groups
         .change(slot, |shard, now_ms, token| shard.delete_share_state(now_ms, token, group_id, is_selected))
         .await?;

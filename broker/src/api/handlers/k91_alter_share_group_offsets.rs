@@ -65,6 +65,7 @@ async fn alter(
     }
     let (slot, partitions) =
         (broker.coordinators.groups.home_of_named(group_id)?, offsets.keys().copied().collect());
+    broker.coordinators.groups.wait_for_share_state(&slot, group_id).await;
     let change = broker
         .coordinators
         .groups

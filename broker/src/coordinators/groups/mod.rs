@@ -233,6 +233,11 @@ impl Groups {
         }
     }
 
+    /// Waits briefly for the end of a change to an empty group's share state, during which the shard refuses another.
+    pub(crate) async fn wait_for_share_state(&self, slot: &Slot, group_id: &str) {
+        slot.wait_for_writes(|shard| !shard.is_share_state_busy(self.now_ms(), group_id)).await;
+    }
+
     pub(crate) fn configs(&self) -> &configs::GroupConfigs {
         &self.coordinator.consumers.configs
     }

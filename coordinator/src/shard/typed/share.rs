@@ -70,6 +70,13 @@ impl Shard {
         self.change_share((now_ms, token), to, |mut share| share.heartbeat(request, client))
     }
 
+    /// Whether the broker is still initializing or deleting the share state of this group, which has no members.
+    #[doc(hidden)]
+    pub fn is_share_state_busy(&self, now_ms: i64, group_id: &str) -> bool {
+        let typed = self.groups.get(group_id).and_then(|group| group.typed.as_deref());
+        matches!(typed, Some(TypedGroup::Share(it)) if it.roster.is_empty() && now_ms < it.busy_until_ms)
+    }
+
     /// Begins AlterShareGroupOffsets, creating the share group if necessary. The broker completes it in the same way as an
     /// initialization of share state.
     pub fn reset_share_state(
