@@ -16,7 +16,7 @@ conflicts=-DexcludeArtifactIds=hamcrest-core,slf4j-reload4j,logback-classic,logb
 
 fetch 4.4.0 "$conflicts" org.apache.kafka:{kafka_2.13,kafka-{tools,streams,test-common-runtime,test-common-internal-api}}:4.4.0 \
   org.apache.kafka:{kafka_2.13,kafka-{clients,server,storage,tools},connect-runtime}:4.4.0:test \
-  org.apache.kafka:{kafka-{server,clients,server-common,metadata,storage,raft,group-coordinator,streams},connect-runtime}:4.4.0:test-fixtures \
+  org.apache.kafka:{kafka-{server,clients,server-common,metadata,storage,storage-api,raft,group-coordinator,streams},connect-runtime}:4.4.0:test-fixtures \
   "${libraries[@]}" no.nav.security:mock-oauth2-server:2.2.1
 
 if [ "${1-}" = --full ]; then

@@ -1,8 +1,10 @@
 package weir.suite;
 
-import java.io.File;
+import java.io.*;
 import java.nio.file.*;
 import java.util.Map;
+import javassist.CannotCompileException;
+import javassist.expr.*;
 import org.apache.kafka.common.utils.Utils;
 
 /** Fails log directories by removing them, and reads their state from weir's metrics. */
@@ -14,11 +16,16 @@ public final class LogDirectories implements Extension {
         Views.define("LogManager.isLogDirOnline", call -> offlineGauge(call) == 0);
         Views.define("LogDirFailureChannel.hasOfflineLogDir", call -> offlineGauge(call) == 1);
         Views.define("LogDirFailureChannel.maybeAddOfflineLogDir ReplicaManager.handleLogDirFailure", call -> {
-            // The rename makes the whole directory vanish at once.
-            Utils.delete(Files.move(Path.of((String) call.args()[0]), Path.of(call.args()[0] + ".failed")).toFile());
+            remove(new File((String) call.args()[0]));
             for (long waitedMs = 0; waitedMs < WAIT_MS && offlineGauge(call) == 0; waitedMs += POLL_MS) Thread.sleep(POLL_MS);
             return null;
         });
+        Agent.edit("kafka.server.LogDirFailureTest", type -> type.instrument(new ExprEditor() {
+            @Override
+            public void edit(MethodCall call) throws CannotCompileException {
+                if (call.getMethodName().equals("delete")) call.replace("LogDirectories.remove($1);");
+            }
+        }));
         // A test calls this so that Kafka notices a removed directory. weir must notice that by itself.
         Views.define("ReplicaManager.checkpointHighWatermarks", call -> null);
         Views.define("ReplicaManager.getLogEndOffsetLag", call -> {
@@ -33,7 +40,16 @@ public final class LogDirectories implements Extension {
         });
     }
 
+    /** Renames the directory first, because weir may create files in it during the deletion. */
+    public static void remove(File directory) throws IOException {
+        Utils.delete(Files.move(directory.toPath(), Path.of(directory + ".failed")).toFile());
+    }
+
+    /** weir's label is the path as it is configured, which may be relative. */
     private static double offlineGauge(Views.Call call) {
-        return call.node().weir.metric("kafka_log_logmanager_logdirectoryoffline", Map.of("logDirectory", call.args()[0]));
+        String path = call.node().config.logDirs().stream().filter(it -> new File(it).getAbsolutePath().equals(call.args()[0])).findFirst().orElseThrow();
+        double gauge = call.node().weir.metric("kafka_log_logmanager_logdirectoryoffline", Map.of("logDirectory", path));
+        if (gauge < 0) throw new IllegalStateException("weir does not report " + path);
+        return gauge;
     }
 }

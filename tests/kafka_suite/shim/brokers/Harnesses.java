@@ -40,6 +40,8 @@ public final class Harnesses implements Extension {
     public void withWeir() {
         Main.CLEANUPS.add(Node::forgetAll);
         Agent.edit("kafka.server.ControllerServer", type -> type.getDeclaredMethod("startup").insertAfter("Node.addController(this);"));
+        // A stopped controller keeps its metadata for the views.
+        Agent.replace("kafka.server.ControllerServer", "metadataCache_$eq", "if ($1 != null) this.metadataCache = $1;");
         Agent.replace(BROKER, "startup", "Node.of(this).start();");
         Agent.replace(BROKER, "shutdown", "Node.of(this).stop();");
         Agent.edit(BROKER, type -> {
