@@ -11,6 +11,8 @@ import java.util.concurrent.atomic.AtomicInteger;
 final class WeirProcess {
     private static final Set<WeirProcess> ALL = ConcurrentHashMap.newKeySet();
     private static final AtomicInteger PORTS = new AtomicInteger();
+    /** The exit codes for SIGILL, SIGABRT, SIGBUS and SIGSEGV. */
+    private static final Set<Integer> CRASHES = Set.of(132, 134, 135, 139);
     private static final int TIMEOUT_SECONDS = 60, SHUTDOWN_SECONDS = 30;
 
     final Process process;
@@ -52,7 +54,8 @@ final class WeirProcess {
 
     private void killAndCheck() {
         ALL.remove(this);
-        process.destroyForcibly().onExit().join();
+        int exitCode = process.destroyForcibly().onExit().join().exitValue();
+        if (CRASHES.contains(exitCode)) Outcome.current.failures.add("weir crashed with exit code " + exitCode);
         output().lines().filter(line -> line.contains("panicked")).findFirst().ifPresent(Outcome.current.failures::add);
     }
 
