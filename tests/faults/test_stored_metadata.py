@@ -36,7 +36,7 @@ def test_a_corrupt_snapshot(test):
 def test_connection_limits_of_0(test):
     server = Weir(test)
     client = server.wire()
-    for name in ("max.connections", "max.connection.creation.rate", "max.connections.per.ip"):
+    for name in ("max.connections", "max.connection.creation.rate", "max.connections.per.ip", "listener.name.plaintext.max.connections"):
         error, message = client.alter("1", {name: 0}, kind=4)
         check(error != 0 and name in message, f"{name}=0: {error}, {message}")
     equal(client.alter("1", {"max.connections.per.ip": 0, "max.connections.per.ip.overrides": "127.0.0.2:1"}, kind=4)[0], 0, "with overrides")

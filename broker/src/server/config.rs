@@ -170,7 +170,10 @@ pub(crate) fn connection_limits(config: &BrokerConfig, layout: &Layout) -> Conne
         Bound::Memory
     };
     let per_listener = config.listeners().bind.iter().enumerate().filter_map(|(index, listener)| {
-        Some((index, listener_limit(config, &listener.name, keys::MAX_CONNECTIONS.name)?))
+        // A limit of 0 that an earlier release has stored must not lock the operator out.
+        let limit =
+            listener_limit(config, &listener.name, keys::MAX_CONNECTIONS.name).filter(|it| *it > 0)?;
+        Some((index, limit))
     });
     ConnectionLimits {
         total: wanted.min(planned),

@@ -461,7 +461,7 @@ pub(super) fn check_admits_clients(
     let overrides = keys::MAX_CONNECTIONS_PER_IP_OVERRIDES;
     let has_overrides =
         || !configs.get(overrides.name).cloned().unwrap_or_else(|| broker.get(overrides)).trim().is_empty();
-    let reason = match name {
+    let reason = match super::per_listener::overridden_property(name).map_or(name, |row| row.name) {
         _ if *value != Value::Int(0) => return Ok(()),
         "max.connections" | "max.connection.creation.rate" => {
             "it must be at least 1, or no client could connect"
