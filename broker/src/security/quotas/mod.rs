@@ -184,9 +184,10 @@ impl Quotas {
         let Some(client) = client else { return Ok(()) };
         let refusal = self.with_meter(Kind::Fetch, client, |meter, quota, now_ms| {
             let delay_ms = meter.delay_ms(bytes as f64, quota, self.windows, now_ms);
-            // A batch larger than the fetch quota could ever admit is still sent once the client has no recorded usage left.
-            // Kafka never sends it.
-            let is_refused = delay_ms >= 1.0 && meter.sum(self.windows, now_ms) > 0.0;
+            // A batch larger than the fetch quota could ever admit is still sent once the usage is below one window's
+            // quota, which leaves a margin for the empty responses of idle consumers. Kafka never sends it.
+            let window_bytes = quota * self.windows.size_ms as f64 / 1000.0;
+            let is_refused = delay_ms >= 1.0 && meter.sum(self.windows, now_ms) >= window_bytes;
             // Throttle the client no longer than until all of its recorded usage has expired.
             is_refused.then(|| delay_ms.min(meter.expires_ms.saturating_sub(now_ms) as f64).max(1.0))
         });

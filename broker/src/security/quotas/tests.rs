@@ -100,6 +100,7 @@ fn a_refused_fetch_is_not_counted_and_an_oversized_batch_passes_alone() {
     assert_eq!(fetch("a", BURST / 2), Ok(0));
     assert!(fetch("a", BURST).is_err());
     assert_eq!(fetch("a", BURST / 2), Ok(0));
+    assert_eq!(fetch("b", 20), Ok(0), "an empty response");
     assert!(fetch("b", 3 * BURST).unwrap() > 0);
     assert!(fetch("b", 1).is_err());
 }
