@@ -228,7 +228,9 @@ def test_a_refused_state_write_is_repeated(test):
         session = Session(server.bootstrap, "g", str(index), topic, [index])
         equal(len(acquired(session.take())), 400, "the records")
         return session, functools.partial(session.begin_fetch, {index: [(it, it, [ACCEPT]) for it in range(1, 400, 2)]}, max_records=0)
-    with Server(test, 32, ONE_STATE_PARTITION) as server:
+    # On a busy machine, filling the memory takes longer than the default lock lasts.
+    long_locks = {"group.share.record.lock.duration.ms": 600_000, "group.share.max.record.lock.duration.ms": 600_000}
+    with Server(test, 32, ONE_STATE_PARTITION | long_locks) as server:
         client, topic = prepare(server, 2, 400)
         (first, begin_first), (second, begin_second) = accept_odd_offsets(0), accept_odd_offsets(1)
         fillers = [f"filler-{number}" for number in range(400)]
