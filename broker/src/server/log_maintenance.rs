@@ -145,6 +145,10 @@ pub(super) async fn maintain_directories(broker: Arc<Broker>) {
 
 async fn maintain_directory(broker: Arc<Broker>, set: LogSet) {
     let (mut timer, mut schedule) = (delaying_interval(LOGS_EVERY), DirSchedule::begin(&broker));
+    // A short initial delay is not rounded up to the next round.
+    if schedule.retention < Instant::now() + LOGS_EVERY {
+        timer.reset_at(schedule.retention.into());
+    }
     loop {
         timer.tick().await;
         let (logs, now) = (&broker.replicas.logs, Instant::now());
