@@ -70,7 +70,9 @@ pub fn check_config_resources(
         if repeated.contains(&(resource.resource_type, resource.resource_name.as_str())) {
             return Err(ApiError::invalid_request("Each resource must appear at most once."));
         }
-        check_entries(resource)?;
+        check_config_entries(resource.configs.iter().map(|config| {
+            (config.name.as_str(), ConfigOp::from_id(config.config_operation), config.value.as_deref())
+        }))?;
         match resource.resource_type {
             resource_type::BROKER_LOGGER if mode == ConfigMode::Incremental => Ok(()),
             resource_type::TOPIC
@@ -84,14 +86,21 @@ pub fn check_config_resources(
 }
 
 /// Checks that no config is named twice, and that each has a value unless it is deleted.
-fn check_entries(resource: &ChangedResource) -> Result<(), ApiError> {
+/// Each entry is a name, its operation (`None`: unknown) and its value.
+///
+/// # Errors
+/// INVALID_REQUEST.
+#[doc(hidden)]
+pub fn check_config_entries<'a>(
+    entries: impl Iterator<Item = (&'a str, Option<ConfigOp>, Option<&'a str>)>,
+) -> Result<(), ApiError> {
     let (mut names, mut nulls) = (BTreeSet::new(), Vec::new());
-    for config in &resource.configs {
-        if !names.insert(&config.name) {
+    for (name, operation, value) in entries {
+        if !names.insert(name) {
             return Err(ApiError::invalid_request("Error due to duplicate config keys"));
         }
-        if config.value.is_none() && ConfigOp::from_id(config.config_operation) != Some(ConfigOp::Delete) {
-            nulls.push(config.name.as_str());
+        if value.is_none() && operation != Some(ConfigOp::Delete) {
+            nulls.push(name);
         }
     }
     if !nulls.is_empty() {

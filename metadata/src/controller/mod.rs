@@ -28,7 +28,7 @@ pub use batch::MAX_RECORDS_PER_USER_OP;
 pub use bootstrap::{activation_records, bootstrap_records, new_cluster_records};
 pub use brokers::{BrokerRegistration, PRODUCER_ID_BLOCK_SIZE, ProducerIdBlock};
 #[doc(hidden)]
-pub use configs::{ConfigMode, check_config_resources, to_incremental};
+pub use configs::{ConfigMode, check_config_entries, check_config_resources, to_incremental};
 #[doc(hidden)]
 pub use features::KRAFT_VERSION;
 pub use features::{
