@@ -5,11 +5,10 @@ import collections
 import sys
 from pathlib import Path
 
-from weirtest.brokers import BINARY
-
 from kafka_suite import expectations, releases
 from kafka_suite.results import Result, Selection, Store
 from kafka_suite.runner import Runner
+from weirtest.brokers import BINARY
 
 FAILURE_CHARACTERS = 700
 

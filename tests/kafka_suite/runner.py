@@ -11,10 +11,9 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from weirtest.jvm import metadata_home
-
 from kafka_suite import expectations, releases
 from kafka_suite.results import WHOLE_CLASS, Result, Selection, Store
+from weirtest.jvm import metadata_home
 
 # Most code runs only a few times, so the optimizing compiler and the verifier would cost more than they save.
 JVM_OPTIONS = [

@@ -20,7 +20,7 @@ public final class StreamsCluster implements Extension {
             @Override
             public void edit(MethodCall call) throws CannotCompileException {
                 if (call.getMethodName().equals("createServer")) call.replace("StreamsCluster.start(effectiveConfig); $_ = null;");
-                if (call.getMethodName().equals("awaitShutdown")) call.replace("{}");
+                else if (call.getMethodName().equals("awaitShutdown")) call.replace("{}");
             }
         }));
         Agent.replace(BROKER, "brokerList", "return StreamsCluster.address;");

@@ -22,7 +22,7 @@ public final class Node {
     private static final List<Preparation> PREPARATIONS = new ArrayList<>();
     private static final Pattern LISTENER = Pattern.compile("(\\w+)://([^,]*):(\\d+)");
     private static final Pattern METADATA_OFFSET = Pattern.compile("\"metadata_offset\":\\s*(\\d+)");
-    private static final long WAIT_MS = 10_000, POLL_MS = 40;
+    private static final long WAIT_MS = 20_000, POLL_MS = 40;
 
     final SharedServer shared;
     final KafkaConfig config;
@@ -148,9 +148,11 @@ public final class Node {
     MetadataImage catchUp() throws InterruptedException {
         MetadataImage image = controller().metadataCache().currentImage();
         for (long waitedMs = 0; waitedMs < WAIT_MS && ready && alive(); waitedMs += POLL_MS) {
-            if (appliedOffset >= image.offset() || metadataOffset() >= image.offset()) break;
+            if (appliedOffset >= image.offset() || metadataOffset() >= image.offset()) return image;
             Thread.sleep(POLL_MS);
         }
+        if (ready && alive() && controller().controller().isActive())
+            throw new IllegalStateException("weir's metadata is at offset " + appliedOffset + ", and the active controller's at " + image.offset());
         return image;
     }
 }
