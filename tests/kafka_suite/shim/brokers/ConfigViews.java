@@ -37,6 +37,11 @@ public final class ConfigViews implements Extension {
             return new LogConfig(call.node().config.extractLogConfigMap());
         });
         Views.define("LogManager.initialDefaultConfig", call -> new LogConfig(call.node().config.extractLogConfigMap()));
+        Views.define("LogManager.producerStateManagerConfig", call -> call.view(null));
+        Views.define("ProducerStateManagerConfig.producerIdExpirationMs", call -> {
+            refresh(call.node());
+            return call.node().config.getInt("producer.id.expiration.ms");
+        });
         Views.define("*.groupConfig", call -> {
             Properties group = stored(call.node(), ConfigResource.Type.GROUP, (String) call.args()[0]);
             call.node().catchUp();
