@@ -1,7 +1,5 @@
 package weir.suite;
 
-import java.util.Map;
-
 /** Adapts the clusters that KRaftClusterTest builds for itself. */
 public final class TestKit implements Extension {
     private static final String PACKAGE = "org.apache.kafka.common.test.";
@@ -19,19 +17,7 @@ public final class TestKit implements Extension {
         });
     }
 
-    @Override
-    public void withWeir() {
-        Agent.edit(PACKAGE + "KafkaClusterTestKit", type -> type.getDeclaredMethod("raftManagers").insertAfter("TestKit.addBrokers($_);"));
-    }
-
     public static boolean runs(String methods) {
         return Outcome.current.name.matches(".*\\.KRaftClusterTest#(" + methods + ")");
-    }
-
-    /** The tests wait until a broker knows the quorum's leader, as a ready weir does. */
-    public static void addBrokers(Map<Integer, Object> managers) throws InterruptedException {
-        if (!runs(".*")) return;
-        for (Node node : Node.ALL.values())
-            if (node.ready) managers.put(node.config.nodeId(), node.controller().sharedServer().raftManager());
     }
 }
