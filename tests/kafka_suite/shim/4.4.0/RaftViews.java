@@ -9,7 +9,8 @@ import org.apache.kafka.snapshot.*;
 public final class RaftViews implements Extension {
     @Override
     public void withWeir() {
-        Agent.edit("org.apache.kafka.common.test.KafkaClusterTestKit", type -> type.getDeclaredMethod("raftManagers").insertAfter("RaftViews.addBrokers($_);"));
+        Agent.edit("kafka.server.SharedServer",
+            type -> type.getDeclaredMethod("raftManager").insertAfter("if ($_ == null) $_ = ($r) RaftViews.manager(this);"));
         // Tests use it to wait until a broker knows the quorum's leader, as a ready weir does.
         Views.define("KafkaRaftManager.client", call -> call.node().controller().sharedServer().raftManager().client());
         Views.define("KafkaRaftManager.raftLog", call -> call.view(null));
@@ -17,9 +18,9 @@ public final class RaftViews implements Extension {
         Views.define("*.latestSnapshot", call -> latest(call.node()).map(file -> FileRawSnapshotReader.open(file.path().getParent(), file.snapshotId())));
     }
 
-    public static void addBrokers(Map<Integer, Object> managers) {
-        for (Node node : Node.ALL.values())
-            if (node.ready) managers.replace(node.config.nodeId(), Views.of(kafka.raft.KafkaRaftManager.class, node, null));
+    public static Object manager(Object shared) {
+        return Node.ALL.values().stream().filter(node -> node.ready && node.shared == shared).findFirst()
+            .map(node -> Views.of(kafka.raft.KafkaRaftManager.class, node, null)).orElse(null);
     }
 
     private static Optional<SnapshotPath> latest(Node node) throws IOException {
