@@ -109,7 +109,7 @@ def test_admin(test, version):
         wait_until(lambda: config_of(cluster[2], BROKER, "", "message.max.bytes") == str(2 << 20), "the default on the other broker")
         equal(config_of(broker, BROKER, "1", "log.retention.ms"), None, "the refused config")
         results = set_configs(client, (TOPIC, "open", "retention.ms", None), (BROKER, "", "num.io.threads", "64"),
-                              (BROKER, "1", "num.io.threads", "64"), *[(TOPIC, "twice", "retention.ms", "1")] * 2)
+                              (BROKER, "1", "log.roll.ms", "86400000"), *[(TOPIC, "twice", "retention.ms", "1")] * 2)
         equal(list(results.items()), [("open", INVALID_REQUEST), ("", INVALID_REQUEST), ("1", 0), ("twice", INVALID_REQUEST)], "the results in order")
         test.prove("configs are validated before they are forwarded, and the valid resources of the same request apply")
 

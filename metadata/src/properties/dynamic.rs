@@ -250,7 +250,7 @@ pub(crate) fn validate_broker_change(
     )?;
     check_conflicts(&proposed, before, after, configs)
         .map_err(|error| without_secrets(&proposed, layer, error))?;
-    if !per_broker && broker.is_cluster_member() {
+    if broker.is_cluster_member() {
         check_kafka_applies(broker, &proposed, configs)
             .map_err(|error| without_secrets(&proposed, layer, error))?;
     }
@@ -309,8 +309,8 @@ const THREAD_COUNTS: [&str; 10] = [
     "remote.log.reader.threads",
 ];
 
-/// Refuses a cluster-wide config that weir could apply, but Kafka's nodes would not. They would then ignore every later change
-/// of the cluster-wide configs too. A thread count of 0 is exempt, because it pauses weir's cleaner.
+/// Refuses a config that weir could apply, but a Kafka node in the same cluster or in this broker's place would not. That node
+/// would ignore the resource's other configs too. A thread count of 0 is exempt, because it pauses weir's cleaner.
 fn check_kafka_applies(
     broker: &BrokerConfig,
     proposed: &BrokerConfig,
