@@ -42,6 +42,7 @@ public final class LogViews implements Extension {
         Views.define("Partition.leaderReplicaIdOpt", call -> replica(call).registration().leader);
         Views.define("Partition.inSyncReplicaIds",
             call -> CollectionConverters.asScala(Arrays.stream(replica(call).registration().isr).boxed().toList()).toSet());
+        Views.define("Partition.leaderIdIfLocal", call -> replica(call).isLeader() ? call.node().config.nodeId() : null);
         Views.define("Partition.isLeader", call -> replica(call).isLeader());
         Views.define("Partition.leaderLogIfLocal", call -> replica(call).isLeader() ? call.view(call.subject()) : null);
     }

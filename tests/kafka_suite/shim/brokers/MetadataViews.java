@@ -10,6 +10,8 @@ public final class MetadataViews implements Extension {
     @Override
     public void withWeir() {
         Views.define("BrokerServer.brokerState BrokerLifecycleManager.state", call -> state(call.node()));
+        // A startup returns only when weir is ready.
+        Views.define("BrokerLifecycleManager.initialUnfenceFuture", call -> java.util.concurrent.CompletableFuture.completedFuture(null));
         Views.define("BrokerServer.isShutdown", call -> !call.node().alive());
         Views.define("SocketServer.boundPort", call -> call.node().ports.get(((ListenerName) call.args()[0]).value().toUpperCase()));
         Views.define("*.brokerId *.localBrokerId", call -> call.node().config.nodeId());
