@@ -93,9 +93,9 @@ def test_a_fetch_over_quota_is_empty(test):
     with opened(test, SLOW) as server:
         fill(server, "t", 20, 1000, one_by_one=True)
         manage(test, server, "quota --alter --user alice --add-config consumer_byte_rate=1")
-        alice = log_in(server, "alice")
-        first, second = fetch(alice, ["t"]), fetch(alice, ["t"], epoch=0)
-        check(first["throttle_ms"] == 0 and BURST / 2 < len(first["topics"][0]["partitions"][0]["records"]) <= BURST, first["throttle_ms"])
+        first, second = fetch(log_in(server, "alice"), ["t"]), fetch(log_in(server, "alice"), ["t"], epoch=0)
+        equal(len(first["topics"][0]["partitions"][0]["records"]), BURST, "the bytes of records")
+        check(0 < first["throttle_ms"] < 100_000, "the delay for the response's other bytes", first["throttle_ms"])
         check(second["throttle_ms"] > 0 and (second["session"], second["topics"]) == (0, []), second)
 
 
@@ -143,12 +143,18 @@ def test_connection_rates_of_an_address_and_of_a_listener(test):
 def test_a_listener_has_its_own_connection_limit(test):
     limit = "listener.name.users.max.connections"
     with opened(test, {limit: 1}) as server:
+        def is_served():
+            try:
+                log_in(server, "bob").close()
+            except frames.Unanswered:
+                return False
+            return True
         first = log_in(server, "alice")
-        address = "{}:{}".format(*first.socket.getpeername())
-        check(not brokers.is_ready(address), "a second connection was served")
+        check(not is_served(), "a second connection was served")
         equal(server.wire().alter("1", {limit: 2}, kind=4)[0], 0, "raising the limit over another listener")
         for _ in range(3):
-            wait_until(lambda: brokers.is_ready(address), "the second place to be free")
+            wait_until(is_served, "the second place to be free")
+        first.close()
 
 
 @pytest.mark.seconds(5)
