@@ -108,6 +108,7 @@ set_up() {
   needed_by deploy containers 1800 tests/deploy/setup.sh
   needed_by deploy,operate Prometheus 900 tests/operate/setup.sh
   [ ${#full[@]} -eq 0 ] || needed_by deploy Datadog 900 tests/deploy/setup_datadog.sh
+  [ ${#full[@]} -eq 0 ] || needed_by deploy 'Cruise Control' 900 tests/deploy/setup_cruise_control.sh
   needed_by compat,deploy Kubernetes 900 tests/deploy/setup_kubernetes.sh
   needed_by deploy 'config providers' 900 tests/deploy/setup_providers.sh
   needed_by deploy 'systemd and a virtual machine' 900 tests/deploy/setup_systemd.sh "${full[@]}"
