@@ -146,6 +146,7 @@ def test_the_inter_broker_authority_changes_only_in_safe_steps(test):
             wait_until(lambda change=change: broker.wire().alter("1", change, kind=BROKER)[0] == 0, f"the change {change}")
         other.certificate.write_text(cluster.authority.certificate.read_text())
         broker.said_soon("WARN", "cannot connect to each other")
+        test.prove("a store that would separate the brokers is refused as a config, and reported as a file")
 
 
 @pytest.mark.full

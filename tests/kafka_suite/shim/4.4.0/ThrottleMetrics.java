@@ -20,13 +20,6 @@ public final class ThrottleMetrics implements Extension {
     private static final long REFRESH_MS = 200;
 
     @Override
-    public void always() {
-        // Without a Java plug-in, neither broker advertises these APIs. They would hide the results of all others.
-        Agent.edit(REQUESTS, type -> type.getDeclaredMethod("submitTest")
-            .insertBefore("if ($1.name().contains(\"TELEMETRY\")) return;"));
-    }
-
-    @Override
     public void withWeir() {
         Main.CLEANUPS.add(SET_UP_MS::clear);
         Agent.replace(CLIENTS, "throttleMetric", "return ThrottleMetrics.metric(leaderNode, $1.name());");
