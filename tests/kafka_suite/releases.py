@@ -14,7 +14,7 @@ from weirtest.brokers import INTEROP
 HOME = INTEROP / "kafka-suite"
 LATEST = "4.4.0"
 # The directories of `shim` that each release uses.
-SHIMS = {LATEST: ("core", "brokers", LATEST), "4.0.2": ("core", "brokers"), "3.9.2": ("core", "3.9.2")}
+SHIMS = {LATEST: ("core", "brokers", LATEST), "4.0.2": ("core", "brokers", "4.0.2"), "3.9.2": ("core", "3.9.2")}
 HARNESS = re.compile(r".*\.(QuorumTestHarness|ClusterInstance|ClusterTest|KafkaClusterTestKit|EmbeddedKafkaCluster)")
 # The older releases supply the tests whose jars are no longer published.
 SCOPE = {
