@@ -6,6 +6,7 @@ import java.util.Map;
 import javassist.CannotCompileException;
 import javassist.expr.*;
 import org.apache.kafka.common.utils.Utils;
+import org.apache.kafka.server.config.ReplicationConfigs;
 
 /** Fails log directories by removing them, and reads their state from weir's metrics. */
 public final class LogDirectories implements Extension {
@@ -26,8 +27,11 @@ public final class LogDirectories implements Extension {
                 if (call.getMethodName().equals("delete")) call.replace("LogDirectories.remove($1);");
             }
         }));
-        // A test calls this so that Kafka notices a removed directory. weir must notice that by itself.
-        Views.define("ReplicaManager.checkpointHighWatermarks", call -> null);
+        // No request makes weir write a checkpoint, so this waits for one. weir must notice a removed directory by itself.
+        Views.define("ReplicaManager.checkpointHighWatermarks", call -> {
+            Thread.sleep(ReplicationConfigs.REPLICA_HIGH_WATERMARK_CHECKPOINT_INTERVAL_MS_DEFAULT + POLL_MS);
+            return null;
+        });
         Views.define("ReplicaManager.getLogEndOffsetLag", call -> {
             // The high watermark of a current replica is never beyond its own log end.
             if ((Boolean) call.args()[2]) throw Views.missing("the lag of a future replica");
