@@ -60,7 +60,10 @@ public final class Node {
     public synchronized void start() throws Exception {
         if (alive()) return;
         appliedOffset = -1;
-        weir = new WeirProcess(config.nodeId(), properties(), environment);
+        // A child has the JVM's sockets until it has started, so it would keep the port that another broker is releasing.
+        synchronized (Node.class) {
+            weir = new WeirProcess(config.nodeId(), properties(), environment);
+        }
         Evidence.PORTS.addAll(ports.values());
         weir.awaitReady();
         shared.loader_$eq((MetadataLoader) Views.of(MetadataLoader.class, this, null));
