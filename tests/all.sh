@@ -74,7 +74,7 @@ export WEIR_KAFKA_LIBS=$dir/kafka-4.4.0/libs
 export WEIR_KAFKA_3_9_LIBS=$dir/kafka-3.9.2/libs
 export WEIR_ORACLE_CLASSPATH=$WEIR_KAFKA_LIBS:$WEIR_KAFKA_3_9_LIBS
 
-build() { step 'build' 2400 cargo build --profile checked --workspace --all-targets; }
+build() { step 'build' 3600 cargo build --profile checked --workspace --all-targets; }
 lints() {
   [ -n "$lint" ] || return 0
   # With the tests' profile, whose build scripts (an allocator and a codec in C) have run already.
