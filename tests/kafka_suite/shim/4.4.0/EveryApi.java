@@ -14,7 +14,7 @@ public final class EveryApi implements Extension {
         Agent.edit("kafka.server.RequestQuotaTest", type -> type.instrument(new ExprEditor() {
             @Override
             public void edit(MethodCall call) throws CannotCompileException {
-                if (call.getMethodName().equals("brokerApis")) call.replace("$_ = EveryApi.advertised($proceed());");
+                if (call.getMethodName().equals("apisForListener")) call.replace("$_ = EveryApi.advertised($proceed($$));");
             }
 
             /** The default id is that of the running broker, and weir exits when it is unregistered. */
