@@ -13,13 +13,10 @@ import org.apache.kafka.common.utils.Time;
 
 /** The throttle times that the quota tests read. weir has one total for each kind of quota, which stands for the test's client. */
 public final class ThrottleMetrics implements Extension {
-    private record Reading(long beganNanos, double totalMs) {}
-
     private static final String CLIENTS = "kafka.api.QuotaTestClients", REQUESTS = "kafka.server.RequestQuotaTest";
     private static final Map<String, String> QUOTAS = Map.of("PRODUCE", "producer_byte_rate", "FETCH", "consumer_byte_rate", "REQUEST", "request_percentage");
     /** The delays that a test's set-up has caused, by the kind of quota. */
     private static final Map<String, Double> SET_UP_MS = new ConcurrentHashMap<>();
-    private static final Map<String, Reading> READINGS = new ConcurrentHashMap<>();
     private static final long REFRESH_MS = 200;
 
     @Override
@@ -31,8 +28,8 @@ public final class ThrottleMetrics implements Extension {
         Agent.replace(CLIENTS, "exemptRequestMetric", "return null;");
         Agent.edit(REQUESTS, type -> type.getDeclaredMethod("setUp").insertAfter("ThrottleMetrics.endSetUp(leaderNode);"));
         Agent.replace(REQUESTS, "kafka$server$RequestQuotaTest$$throttleTimeMetricValueForQuotaType", "return ThrottleMetrics.throttleMs(leaderNode, $2.name());");
-        // This value appears only in messages.
-        Agent.replace(REQUESTS, "kafka$server$RequestQuotaTest$$requestTimeMetricValue", "return Double.NaN;");
+        // Each of seventy threads would read four metrics for every message, also of an assertion that holds.
+        Agent.replace(REQUESTS + "$Client", "toString", "return clientId() + \" with \" + apiKey();");
         // These checks read nothing else, and a total would let one client pass for all.
         for (String check : new String[] {"checkUnauthorizedRequestThrottle", "checkExemptRequestMetric"})
             Agent.replace(REQUESTS, check, "throw ThrottleMetrics.missing();");
@@ -50,16 +47,9 @@ public final class ThrottleMetrics implements Extension {
         for (String kind : QUOTAS.keySet()) SET_UP_MS.put(kind, totalMs(broker, kind));
     }
 
-    /** Many threads ask at once, so they share any reading that began after their call. */
-    private static synchronized double totalMsSince(long calledNanos, Object broker, String kind) {
-        Reading last = READINGS.get(kind);
-        if (last == null || last.beganNanos < calledNanos) READINGS.put(kind, new Reading(System.nanoTime(), totalMs(broker, kind)));
-        return READINGS.get(kind).totalMs;
-    }
-
-    /** Kafka's metric is an average, which is NaN until the first delay. */
-    public static double throttleMs(Object broker, String kind) {
-        double ms = totalMsSince(System.nanoTime(), broker, kind) - SET_UP_MS.getOrDefault(kind, 0.0);
+    /** Kafka's metric is an average, which is NaN until the first delay. The lock keeps many threads within weir's HTTP connections. */
+    public static synchronized double throttleMs(Object broker, String kind) {
+        double ms = totalMs(broker, kind) - SET_UP_MS.getOrDefault(kind, 0.0);
         return ms == 0 ? Double.NaN : ms;
     }
 
