@@ -38,8 +38,8 @@ public final class MetadataViews implements Extension {
     }
 
     private static BrokerState state(Node node) {
-        // Kafka's broker stays in SHUTTING_DOWN after it has stopped by itself.
-        if (!node.alive()) return node.ready ? BrokerState.SHUTTING_DOWN : BrokerState.NOT_RUNNING;
+        // Kafka's broker stays in SHUTTING_DOWN after it has stopped.
+        if (!node.alive()) return node.weir != null ? BrokerState.SHUTTING_DOWN : BrokerState.NOT_RUNNING;
         return node.ready ? BrokerState.RUNNING : BrokerState.STARTING;
     }
 
