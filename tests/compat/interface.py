@@ -108,6 +108,9 @@ def added_facts(test):
     with urllib.request.urlopen(f"http://{state_address}/v1/broker-state", timeout=120) as page:
         yield from fields("/v1/broker-state: $", json.load(page))
     server.stop()
+    # A property without an effect gives the report a warning, whose fields are pinned.
+    with open(server.dir / "server.properties", "a") as properties:
+        properties.write("\nlog.preallocate=true\n")
     yield from output("plan --takeover", server.dir / "server.properties")
     for command in ("plan --container-limit 1GiB", "plan --container-limit 1MiB", "plan --default-budget 64MiB --ignore-environment",
                     "doctor heap.hprof", "doctor --compare heap.hprof heap.hprof"):
