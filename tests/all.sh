@@ -78,7 +78,7 @@ build() { step 'build' 3600 cargo build --profile checked --workspace --all-targ
 lints() {
   [ -n "$lint" ] || return 0
   # With the tests' profile, whose build scripts (an allocator and a codec in C) have run already.
-  local cargo=(nice -n 19 env CARGO_INCREMENTAL=0 RUSTC_WORKSPACE_WRAPPER="$root/.ci/clippy.sh" RUSTDOCFLAGS='-D warnings' cargo)
+  local cargo=(nice -n 19 env RUSTC_WORKSPACE_WRAPPER="$root/.ci/clippy.sh" RUSTDOCFLAGS='-D warnings' cargo)
   step 'lints' 3600 "${cargo[@]}" check --jobs 2 --profile checked --workspace --all-targets
   # With an example among the targets, the dependencies have the same features as for clippy.
   step 'docs' 1800 "${cargo[@]}" doc --jobs 2 --profile checked --workspace --no-deps --lib --bin weir --example properties
