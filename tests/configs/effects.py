@@ -16,7 +16,7 @@ from dataclasses import dataclass, field
 from weirtest import frames
 from weirtest.batches import now_ms
 from weirtest.budgeted import await_coordinator
-from weirtest.kit import equal
+from weirtest.kit import equal, wait_until
 from weirtest.sharing import REJECT, RELEASE, RENEW, Session, StreamsMember, acquired, start_at
 
 HOUR_MS = 3_600_000
@@ -225,7 +225,11 @@ def responds(protocol, name, value):
 
 def reassigns(protocol):
     def probe(site):
-        beats = [member(site, protocol, name) for name in "ab"]
+        first = member(site, protocol, "a")
+        if protocol == "share":
+            # The assignment that follows the initialization of the share state does not wait for the interval.
+            wait_until(lambda: first() and described(site, protocol)["members"][0]["assignment"]["topic_partitions"], "the first assignment")
+        beats = [first, member(site, protocol, "b")]
 
         def is_assigned():
             for beat in beats:
