@@ -147,7 +147,7 @@ class Replay:
             self.begin("the agent, attached" if attaches else "the agent, after a restart")
             if attaches:
                 statuses = [agent.run("attach", node.pid) for node in nodes]
-                self.report("cached at the attach", size_text(int(agent.rows(statuses[0], "cached")[0]["bytes"])))
+                self.report("freed by the attach", size_text(int(agent.rows(statuses[0], "freed")[0]["bytes"])))
             else:
                 for node in nodes:
                     node.java_options = [*(node.java_options or jvm.quick(cluster.version)), agent.flag()]

@@ -40,6 +40,8 @@ public final class Host {
                     try (FileChannel unsplit = FileChannel.open(Paths.get("data"), StandardOpenOption.WRITE, option)) {
                         response = thread.submit(() -> buffers.length == 1 ? unsplit.write(buffers[0]) : unsplit.write(buffers)).get();
                     }
+                } else if (words[0].equals("allocate")) {
+                    response = thread.submit(() -> ByteBuffer.allocateDirect(buffers[0].capacity()).capacity()).get();
                 } else if (words[0].equals("block")) {
                     blocked = thread.submit(() -> new String(buffers[0].array(), 0, pipe.source().read(buffers[0])));
                 } else if (words[0].equals("wake")) {

@@ -52,7 +52,7 @@ public final class Controller implements Consumer<String> {
         }
         for (Part part : parts) {
             // These two take new options while they run. Even a moment without the window would let the threads allocate large buffers.
-            if (ticker == null || part.hasFailed() || hasNewOptions && (part == window || part == requests)) {
+            if (ticker == null || part.hasFailed() || part == window || hasNewOptions && part == requests) {
                 part.turnOn(options);
             }
         }

@@ -9,6 +9,7 @@ public final class Options {
     /** Two such windows hold the 128 KiB that java.net.Socket transfers at a time. */
     public static final int MIN_WINDOW_BYTES = 64 << 10;
     private static final Pattern SIZE = Pattern.compile("\\+?([0-9]{1,18})\\s*(?:b|([kmg]|t(?=ib))(?:ib)?)?", Pattern.CASE_INSENSITIVE);
+    private boolean setsWindow;
     private int windowBytes = 1 << 20;
     private int requestBytes = 1 << 20;
 
@@ -16,6 +17,7 @@ public final class Options {
     public Options(String text) {
         for (String option : text.isEmpty() ? new String[0] : text.split(",", -1)) {
             if (option.startsWith("window=")) {
+                setsWindow = true;
                 windowBytes = size(option, MIN_WINDOW_BYTES, 64 << 20);
             } else if (option.startsWith("requests=")) {
                 requestBytes = size(option, 1 << 10, 1 << 30);
@@ -23,6 +25,11 @@ public final class Options {
                 throw new IllegalArgumentException("unknown option '" + Text.escape(option) + "': use window=SIZE,requests=SIZE");
             }
         }
+    }
+
+    /** False if {@link #windowBytes} is the default. */
+    public boolean setsWindow() {
+        return setsWindow;
     }
 
     /** The most bytes of heap buffers that one system call transfers, or 0 for no window. */
