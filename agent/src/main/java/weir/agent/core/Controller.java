@@ -7,6 +7,7 @@ import java.util.List;
 import java.util.Optional;
 import java.util.function.Consumer;
 import javax.management.MBeanServerFactory;
+import weir.agent.clients.WrongPortPart;
 import weir.agent.consumers.SoftLimitPart;
 import weir.agent.requests.RequestsPart;
 import weir.agent.window.WindowPart;
@@ -26,7 +27,7 @@ public final class Controller implements Consumer<String> {
     public Controller(Instrumentation jvm) {
         window = new WindowPart(jvm);
         requests = new RequestsPart(jvm);
-        parts = Arrays.asList(window, requests, new SoftLimitPart(jvm));
+        parts = Arrays.asList(window, requests, new SoftLimitPart(jvm), new WrongPortPart(jvm));
         try {
             StatusProperty.publish(jvm, this::status);
         } catch (Exception | LinkageError e) {
