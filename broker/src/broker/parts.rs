@@ -207,7 +207,7 @@ pub(crate) struct Lifecycle {
     pub(crate) is_stopping: RwLock<bool>,
     /// Records that an essential component of the server has failed.
     pub(crate) failure: Arc<Failure>,
-    pub(crate) _watchdog: Watchdog,
+    pub(crate) watchdog: Watchdog,
     /// The supervisor of Apache Kafka's controller process, which only a combined node (broker and controller) has.
     pub(crate) controller_process: Option<Supervisor>,
 }

@@ -121,17 +121,28 @@ impl<F: Future> Future for Watched<F> {
 
 /// The handle of the watchdog thread. Dropping it ends the thread.
 pub(crate) struct Watchdog {
-    _running: mpsc::Sender<()>,
+    checks: mpsc::Sender<(Duration, Check)>,
 }
+
+type Check = Box<dyn FnMut() + Send>;
 
 impl Watchdog {
     /// # Errors
     /// If the thread cannot be created.
     pub(crate) fn start(runtime: Handle) -> io::Result<Watchdog> {
-        let (_running, stopped) = mpsc::channel();
+        let (checks, added) = mpsc::channel::<(Duration, Check)>();
         std::thread::Builder::new().name("weir-watch".to_string()).spawn(move || {
             let mut last = runtime.spawn(async {});
-            while stopped.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
+            let (mut interval, mut checks) = (INTERVAL, Vec::new());
+            loop {
+                match added.recv_timeout(interval) {
+                    Ok((longest, check)) => {
+                        interval = interval.min(longest);
+                        checks.push(check);
+                    }
+                    Err(RecvTimeoutError::Timeout) => checks.iter_mut().for_each(|check| check()),
+                    Err(RecvTimeoutError::Disconnected) => return,
+                }
                 let yielded = std::mem::take(&mut *YIELDED.lock());
                 yielded.into_iter().for_each(Waker::wake);
                 // The empty tasks that the watchdog spawns must not pile up while all workers are stuck.
@@ -140,7 +151,13 @@ impl Watchdog {
                 }
             }
         })?;
-        Ok(Watchdog { _running })
+        Ok(Watchdog { checks })
+    }
+
+    /// Runs `check`, which must not block, on the watchdog's thread at least once in every `interval`.
+    pub(crate) fn also_run(&self, interval: Duration, check: impl FnMut() + Send + 'static) {
+        // The thread lives as long as this handle.
+        let _ = self.checks.send((interval, Box::new(check)));
     }
 }
 

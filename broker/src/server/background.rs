@@ -10,7 +10,7 @@ use tokio::task::JoinHandle;
 use tokio::time::interval;
 use weir_metadata::properties::keys;
 
-use super::{coordinator_health, directory_failure, fetchers, log_maintenance, pressure};
+use super::{coordinator_health, directory_failure, fetchers, log_maintenance, pressure, socket_queues};
 use crate::broker::{Broker, MemberRole, Role};
 use crate::cluster::alter_partition::IsrUpdates;
 use crate::http::process::process_memory;
@@ -27,6 +27,7 @@ const METRICS_WINDOW: Duration = Duration::from_secs(60);
 
 /// Starts all periodic tasks. Each runs until it is aborted.
 pub(crate) fn start(broker: &Arc<Broker>) -> Vec<JoinHandle<()>> {
+    socket_queues::watch_for_bursts(broker);
     let failure = &broker.lifecycle.failure;
     let mut tasks = vec![
         failure.watch("the connection reaper", reap(Arc::clone(broker))),
@@ -125,7 +126,7 @@ async fn reclaim(broker: Arc<Broker>) {
     loop {
         tokio::time::sleep(RECLAIM_EVERY).await;
         pressure::reclaim_idle_state(&broker);
-        pressure::limit_socket_buffers(&broker);
+        socket_queues::enforce(&broker);
     }
 }
 

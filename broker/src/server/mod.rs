@@ -42,6 +42,7 @@ mod recovery;
 mod references;
 mod refusal;
 mod release;
+mod socket_queues;
 mod sole_voter;
 mod source;
 mod standalone;
