@@ -24,6 +24,7 @@ public final class Main {
         "OPTIONS, separated by commas:",
         "  window=SIZE|off     the most heap bytes in one system call (default up to " + (new Options("").windowBytes() >> 20) + "MiB)",
         "  requests=SIZE|off   record a broker's requests and remote reads from this size (default 1MiB)",
+        "  heap=SIZE|off       limit a broker's large requests and remote reads; use a quarter of its heap (default off)",
         "",
         "The exit code is 1 if the command or a part of the agent has failed, and 2 for wrong arguments.");
 

@@ -12,17 +12,20 @@ public final class Options {
     private boolean setsWindow;
     private int windowBytes = 1 << 20;
     private int requestBytes = 1 << 20;
+    private long heapBytes;
 
     /** Throws an IllegalArgumentException that names the wrong option. */
     public Options(String text) {
         for (String option : text.isEmpty() ? new String[0] : text.split(",", -1)) {
             if (option.startsWith("window=")) {
                 setsWindow = true;
-                windowBytes = size(option, MIN_WINDOW_BYTES, 64 << 20);
+                windowBytes = (int) size(option, MIN_WINDOW_BYTES, 64 << 20);
             } else if (option.startsWith("requests=")) {
-                requestBytes = size(option, 1 << 10, 1 << 30);
+                requestBytes = (int) size(option, 1 << 10, 1 << 30);
+            } else if (option.startsWith("heap=")) {
+                heapBytes = size(option, 1 << 20, 1L << 40);
             } else {
-                throw new IllegalArgumentException("unknown option '" + Text.escape(option) + "': use window=SIZE,requests=SIZE");
+                throw new IllegalArgumentException("unknown option '" + Text.escape(option) + "': use window=SIZE,requests=SIZE,heap=SIZE");
             }
         }
     }
@@ -42,6 +45,11 @@ public final class Options {
         return requestBytes;
     }
 
+    /** The limit on a broker's large requests and remote reads, or 0 for none. */
+    public long heapBytes() {
+        return heapBytes;
+    }
+
     /** The bytes of a size such as 32MiB, in the forms that weir's native consumer accepts, or -1. */
     public static long parseSize(String text) {
         Matcher size = SIZE.matcher(text);
@@ -53,14 +61,14 @@ public final class Options {
         return number <= Long.MAX_VALUE >> shift ? number << shift : -1;
     }
 
-    private static int size(String option, int minBytes, int maxBytes) {
+    private static long size(String option, long minBytes, long maxBytes) {
         String value = option.substring(option.indexOf('=') + 1);
         if (value.equals("off")) {
             return 0;
         }
         long bytes = parseSize(value);
         if (bytes >= minBytes && bytes <= maxBytes) {
-            return (int) bytes;
+            return bytes;
         }
         throw new IllegalArgumentException(
             "invalid option '" + Text.escape(option) + "': use " + (minBytes >> 10) + "KiB to " + (maxBytes >> 20) + "MiB, or off");
