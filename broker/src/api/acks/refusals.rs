@@ -36,6 +36,11 @@ impl Refusals {
         self.recent[0] = 0;
     }
 
+    /// Whether a batch for this partition may have been in flight together with a refused one.
+    pub(in crate::api) fn is_recent(&self, topic: Uuid, index: i32) -> bool {
+        self.recent.iter().any(|refused| refused & bit_of(topic, index) != 0)
+    }
+
     /// Replaces OUT_OF_ORDER_SEQUENCE_NUMBER with a retriable error if the partition has had no such error for a while, or
     /// if the batch may have been in flight together with a refused one.
     pub(in crate::api) fn review(&mut self, topic: Uuid, index: i32, response: &mut PartitionResponse) {
@@ -51,7 +56,7 @@ impl Refusals {
         response: &mut PartitionResponse,
         now_ms: impl FnOnce() -> i64,
     ) {
-        let bit = 1 << (topic.0[15].wrapping_add(index as u8) % 32);
+        let bit = bit_of(topic, index);
         match response.error_code {
             ErrorCode::NOT_LEADER_OR_FOLLOWER
             | ErrorCode::NOT_ENOUGH_REPLICAS
@@ -63,7 +68,7 @@ impl Refusals {
                 }
                 self.recent[0] |= bit & !self.gaps;
                 self.gaps |= bit;
-                if self.recent.iter().any(|refused| refused & bit != 0) {
+                if self.is_recent(topic, index) {
                     let reason = "an earlier batch for this partition is missing; retry in order";
                     *response = PartitionResponse::error(ErrorCode::NOT_LEADER_OR_FOLLOWER, reason);
                 }
@@ -71,6 +76,10 @@ impl Refusals {
             _ => {}
         }
     }
+}
+
+fn bit_of(topic: Uuid, index: i32) -> u32 {
+    1 << (topic.0[15].wrapping_add(index as u8) % 32)
 }
 
 #[cfg(test)]

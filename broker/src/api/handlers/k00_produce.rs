@@ -128,7 +128,9 @@ pub(in crate::api) async fn stream(
             let index = frame.i32("partition index").await?;
             let length = frame.bytes_length("records", flexible).await?;
             turn_bytes += length.unwrap_or(0);
-            let target = Target { topic: &topic, index, version, acks, timeout_ms, transactional_id };
+            let follows_refusal = topic.as_ref().is_ok_and(|it| refusals.is_recent(it.id, index));
+            let target =
+                Target { topic: &topic, index, version, acks, timeout_ms, transactional_id, follows_refusal };
             let mut response = match length {
                 None => {
                     PartitionResponse::error(ErrorCode::INVALID_RECORD, "the partition's records are null")
@@ -220,6 +222,7 @@ struct Target<'a> {
     acks: i16,
     timeout_ms: i32,
     transactional_id: Option<&'a str>,
+    follows_refusal: bool,
 }
 
 impl Target<'_> {
@@ -349,6 +352,14 @@ async fn admit<'a>(
             Ok(verified) => guard = Some(verified),
             Err(response) => return Ok(Err(response)),
         }
+    }
+    if partition.may_overtake(&header, target.follows_refusal)
+        && !guard.as_ref().is_some_and(|it| it.bumps_epoch())
+        && Box::pin(partition.defers(header.producer_id, header.base_sequence)).await
+    {
+        // Every client retries after this error, and needs no new metadata for it.
+        let text = "an earlier batch for this partition may be missing; retry in order";
+        return refuse(ErrorCode::NOT_ENOUGH_REPLICAS, text.to_owned());
     }
     Ok(Ok(PendingBatch::new(&broker.replicas.appender, settings, partition, header, guard, awaits_replicas)))
 }

@@ -11,6 +11,7 @@
 //! quarters of the memory, so one that has arrived does not wait for those that have not.
 
 mod in_memory;
+mod overtaking;
 pub(crate) mod pause;
 mod pending;
 mod response;
@@ -28,6 +29,7 @@ use weir_protocol::records::InflateLimits;
 use weir_queue::{Queue, Wait};
 use weir_storage::LogShared;
 
+pub(super) use self::overtaking::DeferredBatches;
 pub(crate) use self::pending::PendingBatch;
 pub(crate) use self::response::PartitionResponse;
 use self::scratch_cache::ScratchCache;
