@@ -20,6 +20,7 @@ use weir_storage::{Log, LogManager};
 use super::apply_lock::ApplyLock;
 use crate::cluster::Assignment;
 use crate::coordinators::groups::Groups;
+use crate::coordinators::runtime::PartitionCounts;
 use crate::coordinators::share::ShareStates;
 use crate::coordinators::transactions::{LocalMarkers, Transactions};
 use crate::net::registry::Registry;
@@ -125,6 +126,17 @@ pub(crate) struct Coordinators {
     /// The writer of transaction markers to the partitions that this broker leads.
     pub(crate) markers: LocalMarkers,
     pub(crate) share_states: Arc<ShareStates>,
+}
+
+impl Coordinators {
+    /// How many shards of each coordinator are loading, active and failed.
+    pub(crate) fn partitions_by_state(&self) -> [PartitionCounts; 3] {
+        [
+            self.groups.partitions_by_state(),
+            self.transactions.partitions_by_state(),
+            self.share_states.partitions_by_state(),
+        ]
+    }
 }
 
 /// The local replicas, and the services that write, read, clean and tier their logs.

@@ -48,6 +48,7 @@ pub(crate) fn start(broker: &Arc<Broker>) -> Vec<JoinHandle<()>> {
         failure.watch("the share group timers", crate::share::run(Arc::clone(broker))),
         failure.watch("coordinator reclamation", pressure::reclaim_coordinator_state(Arc::clone(broker))),
         failure.watch("the coordinator monitor", coordinator_health::watch_shards(Arc::clone(broker))),
+        failure.watch("the coordinator monitor", coordinator_health::watch_sizes(Arc::clone(broker))),
     ];
     if let Role::Member(member) = &broker.role {
         tasks.extend(start_for_member(broker, member));
@@ -66,7 +67,7 @@ pub(crate) fn start(broker: &Arc<Broker>) -> Vec<JoinHandle<()>> {
     tasks
 }
 
-fn start_for_member(broker: &Arc<Broker>, member: &Arc<MemberRole>) -> [JoinHandle<()>; 5] {
+fn start_for_member(broker: &Arc<Broker>, member: &Arc<MemberRole>) -> [JoinHandle<()>; 4] {
     let (failure, cluster) = (&broker.lifecycle.failure, Arc::clone(&member.cluster));
     [
         failure.watch("the replica fetchers", fetchers::run(Arc::clone(broker), Arc::clone(member))),
@@ -76,7 +77,6 @@ fn start_for_member(broker: &Arc<Broker>, member: &Arc<MemberRole>) -> [JoinHand
             super::full_directory::run(Arc::clone(broker), Arc::clone(member)),
         ),
         failure.watch("the ISR updates", update_isrs(Arc::clone(broker), Arc::clone(member))),
-        failure.watch("the coordinator monitor", coordinator_health::watch_failover(Arc::clone(broker))),
     ]
 }
 

@@ -14,6 +14,7 @@ mod combined;
 mod config;
 mod container;
 mod coordinator_health;
+mod coordinator_sizes;
 mod coordinators;
 mod cordon;
 mod cruise_control;
