@@ -9,20 +9,20 @@ import sys
 KIB, MIB = 1 << 10, 1 << 20
 LIMIT_BYTES = 32 * MIB
 PATTERNS = ("steady", "workers", "aligned", "seeking", "idling", "restarting")
-# Together, the stock consumers of an application fetch about this many MiB at once at most.
-MAX_HOT_PARTITIONS = 600
+# These bound the memory of the stock consumers, and the time to write the backlog.
+MAX_HOT_PARTITIONS, MAX_BATCHES = 600, 30_000
 
 
 @dataclasses.dataclass(frozen=True)
 class Application:
     """Each consumer reads all partitions of one topic. Partition n is on broker n % brokers, and consumer n on thread n % threads.
 
-    steady:     works for `poll_ms` after each poll with records.
-    workers:    instead pauses each partition that gave records for `poll_ms`.
+    steady:     works for `poll_ms` on each full poll, and in proportion on a shorter one.
+    workers:    instead pauses each partition for the time of its records.
     aligned:    pauses the partitions that are more than a poll ahead of the slowest one, as Flink and Streams do.
-    seeking:    after each `period_polls` polls, rewinds one partition by a poll.
+    seeking:    after each `period_polls` full polls, rewinds one partition by a poll.
     idling:     the consumers read their whole backlog one after another, and go on polling.
-    restarting: after each `period_polls` polls, closes the consumer and continues with a new one."""
+    restarting: after each `period_polls` full polls, closes the consumer and continues with a new one."""
 
     seed: int
     consumers: int
@@ -60,13 +60,19 @@ class Application:
         """The guide's sizing rule for the hard limit."""
         return max(3 * self.batch_bytes * (self.consumers + self.paused_partitions), 8 * self.record_bytes)
 
+    @property
+    def stock_bytes(self) -> int:
+        """One fetch of each partition with a backlog by each stock consumer."""
+        return self.consumers * self.hot_partitions * min(MIB, self.backlog_batches * self.batch_bytes)
+
     def __str__(self) -> str:
         return " ".join(f"{name}={value}" for name, value in dataclasses.asdict(self).items())
 
 
 def generate(seed: int) -> Application:
-    """An application within both sizing rules. Consecutive seeds take the patterns in turn."""
+    """An application within both sizing rules. Consecutive seeds take the patterns in turn, and three of four rounds need the limit."""
     choose, pattern = random.Random(seed).choice, PATTERNS[seed % len(PATTERNS)]
+    needs_limit = seed // len(PATTERNS) % 4 < 3
     while True:
         consumers, partitions = choose((1, 2, 4, 10, 24, 50)), choose((1, 6, 12, 24, 96, 150))
         codec = choose(("none", choose(("gzip", "snappy", "lz4", "zstd"))))
@@ -80,7 +86,10 @@ def generate(seed: int) -> Application:
             backlog_batches=backlog_bytes // (batch_records * record_bytes), batch_records=batch_records, record_bytes=record_bytes,
             ratio=ratio, codec=codec, poll_records=500 if pattern == "idling" else choose((5, 50, 500)), pattern=pattern,
             poll_ms=choose({"workers": (100, 500), "idling": (0,)}.get(pattern, (5, 20, 100))), period_polls=choose((20, 100)))
-        if max(application.soft_bytes, application.hard_bytes) <= LIMIT_BYTES and consumers * application.hot_partitions <= MAX_HOT_PARTITIONS:
+        hot = application.hot_partitions
+        is_affordable = consumers * hot <= MAX_HOT_PARTITIONS and hot * application.backlog_batches <= MAX_BATCHES
+        fits = max(application.soft_bytes, application.hard_bytes) <= LIMIT_BYTES
+        if is_affordable and fits and needs_limit == (application.stock_bytes > 2 * LIMIT_BYTES):
             return application
 
 
