@@ -116,12 +116,22 @@ def test_windows_cause_no_failure_where_the_jdk_would_cache_nothing(test, releas
     test.prove(f"on JDK {release}, the default window follows the limit, and cached windows yield to any allocation")
 
 
+def test_an_attach_skips_a_thread_that_is_within_its_cache(test):
+    host = Host(test, 8)
+    host("write first", MIB, MIB)
+    equal(host("stall first", 2 * MIB), "stalled", "the thread")
+    status = agent.run("attach", host.pid)
+    equal([figure(status, "freed"), figure(status, "cached")], [0, MIB], "the bytes that were freed and that remain")
+    equal(host("resume"), str(2 * MIB), "the stalled write")
+    test.prove("a cache that its thread is using stays, and the attach reports it")
+
+
 @each_release
 def test_freeing_the_caches_of_busy_threads_corrupts_nothing(test, release):
     # glibc then overwrites what is freed.
     poison = ("env", "GLIBC_TUNABLES=glibc.malloc.perturb=165:glibc.malloc.tcache_count=0")
     options = [agent.flag("window=64KiB"), *["-XX:TieredStopAtLevel=4"] * test.full]
-    output = test.run(*poison, *command(release, *options), "Reclaiming", test.seed, 2000 if test.full else 100)
+    output = test.run(*poison, *command(release, *options), "Reclaiming", test.seed, 30_000 if test.full else 5000)
     test.prove(f"{output.strip()} on JDK {release} with seed {test.seed}")
 
 

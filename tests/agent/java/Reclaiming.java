@@ -10,7 +10,7 @@ import java.util.concurrent.ThreadFactory;
 import java.util.concurrent.atomic.AtomicLong;
 import weir.agent.Agent;
 
-/** Frees the caches again and again, while short-lived platform and virtual threads check what they write and read. Arguments: seed, rounds. */
+/** Frees the caches again and again, while short-lived platform and virtual threads check what they write and read. Arguments: seed, transfers. */
 public final class Reclaiming {
     private static final int WRITERS = 4;
     private static final AtomicLong TRANSFERS = new AtomicLong();
@@ -23,16 +23,14 @@ public final class Reclaiming {
         Random seeds = new Random(arguments[0].hashCode());
         ThreadFactory[] factories = {Executors.defaultThreadFactory(), virtualThreadsIfAny()};
         Thread[] writers = new Thread[WRITERS];
-        int rounds = Integer.parseInt(arguments[1]);
-        for (int round = 0; round < rounds; round++) {
-            for (long before = TRANSFERS.get(); TRANSFERS.get() == before; Thread.yield()) {
-                for (int i = 0; i < WRITERS; i++) {
-                    if (writers[i] == null || !writers[i].isAlive()) {
-                        String name = "data" + i;
-                        Random random = new Random(seeds.nextLong());
-                        writers[i] = factories[i % 2].newThread(() -> transfer(name, random));
-                        writers[i].start();
-                    }
+        int rounds = 0;
+        for (; TRANSFERS.get() < Integer.parseInt(arguments[1]); rounds++) {
+            for (int i = 0; i < WRITERS; i++) {
+                if (writers[i] == null || !writers[i].isAlive()) {
+                    String name = "data" + i;
+                    Random random = new Random(seeds.nextLong());
+                    writers[i] = factories[i % 2].newThread(() -> transfer(name, random));
+                    writers[i].start();
                 }
             }
             Agent.agentmain("", null);
@@ -40,7 +38,7 @@ public final class Reclaiming {
         for (Thread writer : writers) {
             writer.join();
         }
-        System.out.println(TRANSFERS + " transfers are intact");
+        System.out.println(TRANSFERS + " transfers are intact after " + rounds + " attaches");
     }
 
     private static ThreadFactory virtualThreadsIfAny() throws ReflectiveOperationException {

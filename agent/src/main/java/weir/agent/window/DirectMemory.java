@@ -3,7 +3,7 @@ package weir.agent.window;
 import java.util.concurrent.atomic.AtomicLong;
 import weir.agent.core.Internals;
 
-/** The JVM's limit of direct memory and its use. On JDK 25, temporary buffers do not count towards it. */
+/** The JVM's limit of direct memory and its use. From JDK 24 on, temporary buffers do not count towards it. */
 final class DirectMemory {
     final long limitBytes;
     private final AtomicLong usedBytes;
