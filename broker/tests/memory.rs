@@ -29,11 +29,12 @@ const MIB: u64 = 1 << 20;
 /// The number of partitions to create. One request can create this many, because the controller accepts 10,000 records at
 /// once, as Kafka does.
 const PARTITIONS: i32 = 9_900;
+/// No periodic checkpoint runs beside a load. Its memory is part of the partitions' charge, and is measured by itself.
 const PROPERTIES: &str = "memory.budget.bytes=64MiB\nmax.partitions=10100\noffsets.topic.num.partitions=5\n\
                           offsets.topic.replication.factor=1\nsocket.request.max.bytes=104857600\n\
                           group.initial.rebalance.delay.ms=0\nsocket.listen.backlog.size=2000\n\
-                          receive.stall.timeout.ms=500\nlog.flush.offset.checkpoint.interval.ms=200\n\
-                          log.initial.task.delay.ms=86400000";
+                          receive.stall.timeout.ms=500\nlog.flush.offset.checkpoint.interval.ms=86400000\n\
+                          log.initial.task.delay.ms=86400000\nlog.segment.delete.delay.ms=86400000";
 /// The memory outside any lease that a test may use beyond the planned cost of its connections. It covers the async runtime,
 /// the buffers of the test's clients, and one small unit of work.
 const SLACK: u64 = 3 * MIB / 2;
@@ -103,9 +104,11 @@ fn attack_and_read(server: &Running, name: &str, connections: usize, bytes: &[u8
     let allowed = SLACK + more;
     println!("{name}: {} KiB without a lease, {} KiB allowed", grown / KIB, allowed / KIB);
     assert!(grown <= allowed, "{name}: {grown} bytes without a lease, {allowed} allowed");
+    // This connection is accepted after all those of the load, some of which may still have been in the backlog.
+    assert_eq!(server.client().call(&ApiVersionsRequest::default(), 0).error_code, ErrorCode::NONE, "{name}");
     assert_at_rest(server, name);
-    let mut client = server.client();
-    assert_eq!(client.call(&ApiVersionsRequest::default(), 0).error_code, ErrorCode::NONE, "{name}");
+    // Empty the caches of idle buffers, whose leases would hide memory in the next load or shrink during it.
+    drop(server.exhaust_receive());
 }
 
 /// The memory of the groups stays allocated after the load; all other memory must be released.
@@ -158,8 +161,15 @@ fn partitions(server: &Running, runtime: &Handle) {
     );
     let allowed = SLACK;
     assert!(peak <= allowed, "{peak} bytes at most for {PARTITIONS} partitions, {allowed} allowed");
-    // Wait for a checkpoint, which lists all partitions, and check its memory use.
-    let (peak, ()) = unleased(|| std::thread::sleep(Duration::from_millis(600)));
+    // A topic that takes the name of a deleted one causes a checkpoint, which lists all partitions.
+    assert_eq!(create(&mut client, vec![topic("again", 1)]), [ErrorCode::NONE]);
+    delete(&mut client, vec!["again".to_owned()]);
+    let (peak, codes) = unleased(|| create(&mut client, vec![topic("again", 1)]));
+    assert_eq!(codes, [ErrorCode::NONE]);
+    println!("a checkpoint: {} KiB", peak / KIB);
+    let checkpoint =
+        std::fs::read_to_string(server.log_dir().join("recovery-point-offset-checkpoint")).unwrap();
+    assert!(checkpoint.lines().count() > PARTITIONS as usize, "no checkpoint was written");
     assert!(peak <= 2 * MIB + SLACK, "{peak} bytes for a checkpoint");
 }
 
@@ -288,11 +298,15 @@ fn fetch(name: &str, partitions: i32, max_wait_ms: i32, session_epoch: i32) -> F
 fn fetches(server: &Running) {
     attack(server, "Fetch without a session", 200, &bytes_of(&fetch("wide", 3000, 0, -1), 11));
     attack(server, "Fetch of too many partitions", 50, &bytes_of(&fetch("wide", 100_000, 0, -1), 11));
-    attack(server, "Fetch with sessions", 200, &bytes_of(&fetch("wide", 1000, 0, 0), 11));
     attack(server, "Fetch that waits", 200, &bytes_of(&fetch("wide", 60, 3_000, -1), 11));
     let long = frame_of(&"c".repeat(30_000), &fetch("wide", 1, 3_000, -1), 11, 1, &[]);
     attack(server, "Fetch that waits, of a client with a long name", 200, &long);
     attack(server, "Fetch that waits, many partitions", 200, &bytes_of(&fetch("wide", 2000, 3_000, -1), 11));
+}
+
+/// Run this late. Idle sessions are evicted after two minutes, and the unused part of their leases would then count as growth.
+fn fetch_sessions(server: &Running) {
+    attack(server, "Fetch with sessions", 200, &bytes_of(&fetch("wide", 1000, 0, 0), 11));
     let mut unknown = fetch("", 1, 0, 0);
     let one = unknown.topics.remove(0);
     unknown.topics =
@@ -592,5 +606,6 @@ fn unleased_memory_stays_within_the_fixed_terms_of_the_plan() {
     large_lz4_blocks(&server);
     commands(&server);
     errors_that_repeat_a_name(&server);
+    fetch_sessions(&server);
     groups(&server);
 }
