@@ -121,26 +121,25 @@ impl<F: Future> Future for Watched<F> {
 
 /// The handle of the watchdog thread. Dropping it ends the thread.
 pub(crate) struct Watchdog {
-    checks: mpsc::Sender<(Duration, Check)>,
+    checks: mpsc::Sender<Check>,
 }
 
-type Check = Box<dyn FnMut() + Send>;
+type Check = Box<dyn FnMut() -> Duration + Send>;
 
 impl Watchdog {
     /// # Errors
     /// If the thread cannot be created.
     pub(crate) fn start(runtime: Handle) -> io::Result<Watchdog> {
-        let (checks, added) = mpsc::channel::<(Duration, Check)>();
+        let (checks, added) = mpsc::channel::<Check>();
         std::thread::Builder::new().name("weir-watch".to_string()).spawn(move || {
             let mut last = runtime.spawn(async {});
             let (mut interval, mut checks) = (INTERVAL, Vec::new());
             loop {
                 match added.recv_timeout(interval) {
-                    Ok((longest, check)) => {
-                        interval = interval.min(longest);
-                        checks.push(check);
+                    Ok(check) => checks.push(check),
+                    Err(RecvTimeoutError::Timeout) => {
+                        interval = checks.iter_mut().map(|check| check()).fold(INTERVAL, Duration::min);
                     }
-                    Err(RecvTimeoutError::Timeout) => checks.iter_mut().for_each(|check| check()),
                     Err(RecvTimeoutError::Disconnected) => return,
                 }
                 let yielded = std::mem::take(&mut *YIELDED.lock());
@@ -154,10 +153,10 @@ impl Watchdog {
         Ok(Watchdog { checks })
     }
 
-    /// Runs `check`, which must not block, on the watchdog's thread at least once in every `interval`.
-    pub(crate) fn also_run(&self, interval: Duration, check: impl FnMut() + Send + 'static) {
+    /// Runs `check`, which must not block, whenever the watchdog's thread wakes. It returns the longest time until its next run.
+    pub(crate) fn also_run(&self, check: impl FnMut() -> Duration + Send + 'static) {
         // The thread lives as long as this handle.
-        let _ = self.checks.send((interval, Box::new(check)));
+        let _ = self.checks.send(Box::new(check));
     }
 }
 

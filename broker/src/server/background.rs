@@ -27,11 +27,11 @@ const METRICS_WINDOW: Duration = Duration::from_secs(60);
 
 /// Starts all periodic tasks. Each runs until it is aborted.
 pub(crate) fn start(broker: &Arc<Broker>) -> Vec<JoinHandle<()>> {
-    socket_queues::watch_for_bursts(broker);
     let failure = &broker.lifecycle.failure;
     let mut tasks = vec![
         failure.watch("the connection reaper", reap(Arc::clone(broker))),
         failure.watch("memory reclamation", reclaim(Arc::clone(broker))),
+        failure.watch("the socket monitor", socket_queues::run(Arc::clone(broker))),
         failure.watch("memory trimming", trim(Arc::clone(broker))),
         failure.watch("the metrics timer", rotate_metric_windows(Arc::clone(broker))),
         failure.watch("the config providers", super::broker_configs::run(Arc::clone(broker))),
@@ -126,7 +126,6 @@ async fn reclaim(broker: Arc<Broker>) {
     loop {
         tokio::time::sleep(RECLAIM_EVERY).await;
         pressure::reclaim_idle_state(&broker);
-        socket_queues::enforce(&broker);
     }
 }
 

@@ -11,18 +11,35 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use weir_metadata::properties::keys;
-use weir_net::{ConnectionState, SocketBuffers, Transport};
+use weir_net::{SocketBuffers, Transport};
 
 use crate::broker::Broker;
 
+const MEASURE_EVERY: Duration = Duration::from_millis(500);
+/// Nobody is closed after this many measurements that find the queues full, because a broker that was paused soon reads them.
+const PATIENT_ROUNDS: u64 = 2;
 /// A connection that has made progress within this time is never closed to free the memory of its socket queues.
 const STALLED: Duration = Duration::from_secs(1);
 /// The margin above the threshold holds what arrives at this rate, 40 Gbit/s, between two looks at the indicators.
 const BURST_BYTES_PER_MS: u64 = 5_000_000;
 const SHORTEST_INTERVAL: Duration = Duration::from_millis(5);
 
+pub(super) async fn run(broker: Arc<Broker>) {
+    watch_for_bursts(&broker);
+    let (total, mut full_rounds) = (&broker.network.socket_buffers, 0);
+    loop {
+        tokio::time::sleep(MEASURE_EVERY).await;
+        measure(&broker);
+        let is_full = total.granted() > total.limit() || total.take_shortage() > 0;
+        full_rounds = if is_full { full_rounds + 1 } else { 0 };
+        if full_rounds > PATIENT_ROUNDS {
+            close_stalled(&broker);
+        }
+    }
+}
+
 /// Measures all sockets, and gives them their ceilings or lifts those.
-pub(super) fn enforce(broker: &Broker) {
+fn measure(broker: &Broker) {
     let (total, connections) = (&broker.network.socket_buffers, broker.network.registry.states());
     let to_brokers = broker.role.member().map(|role| role.cluster.peers.dialer().transports());
     let accepted = connections.iter().filter_map(|connection| connection.transport());
@@ -35,15 +52,12 @@ pub(super) fn enforce(broker: &Broker) {
             format_args!("shrinking socket buffers: sockets hold {queued_bytes} of {} bytes", total.limit());
         broker.telemetry.limit_reached(keys::SOCKET_BUFFERS_MAX_BYTES.name, &what);
     }
-    if total.granted() > total.limit() || total.take_shortage() > 0 {
-        close_stalled(broker, &connections);
-    }
 }
 
 /// While the queues exceed their limit, closes the stalled connections that hold the most. If they only leave too little for
 /// busy connections, it closes those that have been stalled for `receive.stall.timeout.ms`.
-fn close_stalled(broker: &Broker, connections: &[Arc<ConnectionState>]) {
-    let mut stalled: Vec<_> = (connections.iter())
+fn close_stalled(broker: &Broker) {
+    let mut stalled: Vec<_> = (broker.network.registry.states().into_iter())
         // An idle client whose next request has just arrived is not stalled.
         .filter(|connection| connection.idle() >= STALLED && !connection.is_ready_to_read())
         .map(|connection| (connection.transport().as_deref().map_or(0, Transport::queued_bytes), connection))
@@ -72,20 +86,24 @@ fn close_stalled(broker: &Broker, connections: &[Arc<ConnectionState>]) {
 }
 
 /// Watches the indicators on the watchdog's thread, because a burst can keep all workers busy.
-pub(super) fn watch_for_bursts(broker: &Arc<Broker>) {
+fn watch_for_bursts(broker: &Arc<Broker>) {
     let (total, weak) = (Arc::clone(&broker.network.socket_buffers), Arc::downgrade(broker));
     let margin_bytes = total.limit() - total.threshold_bytes();
     let interval = Duration::from_millis(margin_bytes / BURST_BYTES_PER_MS).max(SHORTEST_INTERVAL);
     let statistics = File::open("/proc/self/net/sockstat").ok();
     let mut lowest = Indicators::default();
-    broker.lifecycle.watchdog.also_run(interval, move || {
+    broker.lifecycle.watchdog.also_run(move || {
+        if !total.is_overcommitted(total.sockets()) {
+            return Duration::MAX;
+        }
         let machine_bytes = statistics.as_ref().and_then(read_tcp_bytes).unwrap_or(0);
         if lowest.rises_to(Indicators { machine_bytes, own_bytes: total.granted() }, &total)
             && let Some(broker) = weak.upgrade()
         {
-            enforce(&broker);
+            measure(&broker);
             lowest = Indicators { machine_bytes, own_bytes: total.granted() };
         }
+        interval
     });
 }
 

@@ -25,8 +25,6 @@ const KIB: u32 = 1024;
 const INITIAL_BYTES: u32 = 256 * KIB;
 /// The lowest ceiling for each direction. The kernel allows no smaller send buffer.
 const MIN_BYTES: [u32; 2] = [16 * KIB, 4 * KIB];
-/// The highest ceiling of a buffer whose size the operator has not chosen.
-const MAX_BYTES: u32 = 8 * KIB * KIB;
 /// A sender stalls on a window below its segment size, which is 64 KiB on loopback. A busy receive buffer has room for this many.
 const MIN_SEGMENTS: u32 = 2;
 /// A socket measures its own queues whenever this much has passed through them.
@@ -100,7 +98,7 @@ impl Buffers {
     pub(crate) fn received(&self, socket: &TcpStream, bytes: usize) {
         let state = &mut *self.lock();
         self.record(socket, state, Direction::Receive, bytes);
-        state.is_read_in_shortage = self.total.is_short();
+        state.is_read_in_shortage = self.total.is_short(Direction::Receive);
         self.apply_rule(socket, state, Direction::Receive);
     }
 
@@ -108,7 +106,7 @@ impl Buffers {
     /// the buffer by a segment of up to 64 KiB.
     pub(crate) fn admit(&self, socket: &TcpStream) -> bool {
         let state = &mut *self.lock();
-        if self.total.is_short() {
+        if self.total.is_short(Direction::Send) {
             self.measure(socket, state);
         }
         self.apply_rule(socket, state, Direction::Send);
@@ -156,16 +154,22 @@ impl Buffers {
     }
 
     fn measure(&self, socket: &TcpStream, state: &mut State) -> u64 {
-        let (mut old_bytes, mut new_bytes) = (0, 0);
-        for (queue, bytes) in state.queues.iter_mut().zip(sockopt::queued_bytes(socket)) {
-            old_bytes += u64::from(std::mem::replace(&mut queue.queued_bytes, bytes));
-            new_bytes += u64::from(bytes);
-        }
+        let (measured, receive_size) = sockopt::queued_bytes_and_receive_size(socket);
         state.unmeasured_bytes = 0;
-        if new_bytes != old_bytes {
-            self.total.account.queued_bytes.fetch_add(new_bytes.wrapping_sub(old_bytes), Relaxed);
+        for (at, bytes) in measured.into_iter().enumerate() {
+            let old_bytes = std::mem::replace(&mut state.queues[at].queued_bytes, bytes);
+            if bytes != old_bytes {
+                self.total.account.queued_bytes[at]
+                    .fetch_add(u64::from(bytes).wrapping_sub(old_bytes.into()), Relaxed);
+            }
         }
-        new_bytes
+        // One batch can make the kernel choose 32 MiB, which a throttled producer then fills. The kernel grows a buffer during
+        // a read and its window only later, so this takes back nothing that the peer was offered.
+        let largest_bytes = self.total.largest_bytes(Direction::Receive);
+        if receive_size > largest_bytes.max(INITIAL_BYTES) {
+            kernel::set_size(socket, Direction::Receive, largest_bytes);
+        }
+        measured.into_iter().map(u64::from).sum()
     }
 
     /// Counts a queue as busy or quiet in the total, and returns the bytes that it has recently moved.
@@ -183,7 +187,8 @@ impl Buffers {
     }
 
     fn apply_rule(&self, socket: &TcpStream, state: &mut State, direction: Direction) {
-        let ceiling_bytes = if self.total.is_short() { self.ceiling(socket, state, direction) } else { 0 };
+        let ceiling_bytes =
+            if self.total.is_short(direction) { self.ceiling(socket, state, direction) } else { 0 };
         let (queue, ceiling_kib) = (&mut state.queues[direction as usize], kib(ceiling_bytes));
         // Changes of less than an eighth are not worth their system calls.
         if ceiling_kib.abs_diff(queue.ceiling_kib) <= ceiling_kib / 8 {
@@ -205,7 +210,7 @@ impl Buffers {
         if direction == Direction::Receive && state.is_busy[at] && state.is_read_in_shortage {
             least_bytes = least_bytes.max(MIN_SEGMENTS * SockRef::from(socket).tcp_mss().unwrap_or(0));
         }
-        let most_bytes = self.total.fixed_bytes[at].unwrap_or(MAX_BYTES);
+        let most_bytes = self.total.largest_bytes(direction);
         let share_bytes = self.total.usage().ceiling_bytes(moved_bytes, state.is_replication);
         share_bytes.max(least_bytes.into()).min(most_bytes.into()) as u32
     }
@@ -226,9 +231,9 @@ fn kib(bytes: u32) -> u16 {
 impl Drop for Buffers {
     fn drop(&mut self) {
         let state = self.lock();
-        for (queue, is_busy) in state.queues.iter().zip(state.is_busy) {
-            self.total.account.queued_bytes.fetch_sub(queue.queued_bytes.into(), Relaxed);
-            self.counter(state.is_replication, is_busy).fetch_sub(1, Relaxed);
+        for (at, queue) in state.queues.iter().enumerate() {
+            self.total.account.queued_bytes[at].fetch_sub(queue.queued_bytes.into(), Relaxed);
+            self.counter(state.is_replication, state.is_busy[at]).fetch_sub(1, Relaxed);
         }
     }
 }
@@ -249,13 +254,23 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_receive_buffer_stops_growing_at_its_largest_size() {
+        let (transport, _peer) = connect(&SocketBuffers::new(32 << 20, -1, -1)).await;
+        let size = || kernel::size(transport.socket(), Direction::Receive);
+        kernel::make_room(transport.socket(), 3 << 20);
+        assert!(size() > 2 << 20);
+        transport.queued_bytes();
+        assert!((1 << 20..=2 << 20).contains(&size()), "{}", size());
+    }
+
+    #[tokio::test]
     async fn a_buffer_shrinks_only_during_a_shortage_and_replication_keeps_its_reserve() {
         for (option, locks) in [(-1, 0), (100_000, 3)] {
             let total = SocketBuffers::new(8 << 20, option, option);
             let pairs = [connect(&total).await, connect(&total).await];
             pairs[1].0.prefer_buffers();
             let sizes_at = |queued_bytes| {
-                total.account.queued_bytes.store(queued_bytes, Relaxed);
+                total.account.queued_bytes[Direction::Receive as usize].store(queued_bytes, Relaxed);
                 pairs.each_ref().map(|(transport, _)| {
                     transport.rebalance_buffers();
                     kernel::size(transport.socket(), Direction::Receive)

@@ -21,14 +21,23 @@ pub(super) struct Usage {
     pub(super) replication: Counts,
 }
 
-/// The queued bytes at which a shortage begins. The other half of the limit is the margin for what is already on its way.
-pub(super) fn shortage_begins(limit_bytes: u64) -> u64 {
+/// A shortage lasts while this multiple of the queued bytes would begin one, because the ceilings keep the queues low.
+const LASTING_FACTOR: u64 = 2;
+
+/// The queued bytes at which a shortage can begin. The other half of the limit is the margin for what is already on its way.
+pub(super) fn threshold_bytes(limit_bytes: u64) -> u64 {
     limit_bytes / 2
 }
 
-/// The queued bytes below which a shortage can end. Queues that are all at their ceilings hold more than this.
-pub(super) fn shortage_ends(limit_bytes: u64) -> u64 {
-    limit_bytes / 4
+/// For the receive queues and for the send queues, whether they need ceilings. Queues that hold less than a quarter of the
+/// unused bytes need none, so that paused consumers do not cost producers their windows.
+pub(super) fn is_short(limit_bytes: u64, queued_bytes: [u64; 2], was_short: [bool; 2]) -> [bool; 2] {
+    let all_bytes = queued_bytes[0] + queued_bytes[1];
+    let harmless_bytes = limit_bytes.saturating_sub(all_bytes) / 4;
+    [0, 1].map(|at| {
+        let factor = if was_short[at] { LASTING_FACTOR } else { 1 };
+        factor * all_bytes >= threshold_bytes(limit_bytes) && factor * queued_bytes[at] >= harmless_bytes
+    })
 }
 
 impl Usage {
@@ -73,6 +82,21 @@ mod tests {
     }
 
     #[test]
+    fn a_shortage_needs_half_of_the_limit_and_spares_nearly_empty_queues() {
+        let cases = [
+            ([249, 250], false, [false, false]),
+            ([250, 250], false, [true, true]),
+            ([10, 800], false, [false, true]),
+            ([40, 800], false, [true, true]),
+            ([10, 240], true, [false, true]),
+            ([10, 239], true, [false, false]),
+        ];
+        for (queued_bytes, was_short, expected) in cases {
+            assert_eq!(is_short(1000, queued_bytes, [was_short; 2]), expected, "{queued_bytes:?}");
+        }
+    }
+
+    #[test]
     fn all_ceilings_fit_in_what_is_free_and_quiet_queues_do_not_starve_busy_ones() {
         for seed in 0..500 {
             let mut random = fastrand::Rng::with_seed(seed);
@@ -82,7 +106,7 @@ mod tests {
                 .collect();
             let usage = Usage {
                 limit_bytes,
-                queued_bytes: random.u64(shortage_ends(limit_bytes)..limit_bytes / 4 * 5),
+                queued_bytes: random.u64(..limit_bytes / 4 * 5),
                 all: counts(queues.iter()),
                 replication: counts(queues.iter().filter(|(_, is_replication)| *is_replication)),
             };

@@ -6,11 +6,13 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Instant;
 
+use super::Direction;
 use super::rule::{self, Counts, Usage};
-use super::{Direction, INITIAL_BYTES};
 
 /// A shortage ends when the queues have been low for this long.
 const CALM_SECONDS: u64 = 5;
+/// One buffer may grow to a sixteenth of the limit, but to at least the first of these sizes and at most the second.
+const LARGEST_BYTES: (u64, u64) = (2 << 20, 8 << 20);
 
 /// A memory limit that the kernel socket buffers of many connections share.
 #[derive(Debug)]
@@ -24,13 +26,13 @@ pub struct SocketBuffers {
 #[derive(Debug)]
 pub(super) struct Account {
     clock: Instant,
-    /// The sum of each queue's last measurement.
-    pub(super) queued_bytes: AtomicU64,
+    /// For each direction, the sum of the queues' last measurements.
+    pub(super) queued_bytes: [AtomicU64; 2],
     /// The numbers of queues, indexed by whether they carry replication and by whether they are busy.
     pub(super) queues: [[AtomicU64; 2]; 2],
-    /// Whether a measurement of all queues has found a shortage, which has not ended yet.
-    is_short: AtomicBool,
-    last_high_second: AtomicU64,
+    /// For each direction, whether a measurement of all queues has found a shortage, which has not ended yet.
+    is_short: [AtomicBool; 2],
+    last_short_second: [AtomicU64; 2],
 }
 
 impl SocketBuffers {
@@ -39,10 +41,10 @@ impl SocketBuffers {
     pub fn new(limit: u64, receive: i32, send: i32) -> Arc<Self> {
         let account = Arc::new(Account {
             clock: Instant::now(),
-            queued_bytes: AtomicU64::new(0),
+            queued_bytes: Default::default(),
             queues: Default::default(),
-            is_short: AtomicBool::new(false),
-            last_high_second: AtomicU64::new(0),
+            is_short: Default::default(),
+            last_short_second: Default::default(),
         });
         Arc::new(SocketBuffers { limit, fixed_bytes: [receive, send].map(fixed_bytes), account })
     }
@@ -63,12 +65,19 @@ impl SocketBuffers {
 
     /// The bytes in the queues of all sockets, as last measured.
     pub fn granted(&self) -> u64 {
-        self.account.queued_bytes.load(Relaxed)
+        self.queued_bytes().iter().sum()
     }
 
-    /// Whether `connections` connections would exceed the limit if all of them filled their initial receive buffers.
+    /// Whether `connections` connections would exceed the limit if all of them filled buffers of the largest size.
     pub fn is_overcommitted(&self, connections: usize) -> bool {
-        self.granted() + connections as u64 * u64::from(INITIAL_BYTES) > self.limit
+        let largest_bytes = [Direction::Receive, Direction::Send].map(|it| u64::from(self.largest_bytes(it)));
+        connections as u64 * (largest_bytes[0] + largest_bytes[1]) > self.limit
+    }
+
+    /// The number of sockets that share the limit.
+    #[doc(hidden)]
+    pub fn sockets(&self) -> usize {
+        self.usage().all.queues as usize / 2
     }
 
     /// Returns `None`, because the kernel tunes the buffers without any setting.
@@ -84,24 +93,38 @@ impl SocketBuffers {
     /// The queued bytes at which a shortage begins.
     #[doc(hidden)]
     pub fn threshold_bytes(&self) -> u64 {
-        rule::shortage_begins(self.limit)
+        rule::threshold_bytes(self.limit)
     }
 
     /// Begins or ends a shortage. Call it when all sockets have just been measured. Returns whether a shortage has begun.
     #[doc(hidden)]
     pub fn review(&self) -> bool {
-        let (account, queued_bytes, second) = (&self.account, self.granted(), self.second());
-        if queued_bytes >= rule::shortage_ends(self.limit) {
-            account.last_high_second.store(second, Relaxed);
-        } else if second >= account.last_high_second.load(Relaxed) + CALM_SECONDS {
-            account.is_short.store(false, Relaxed);
+        let (account, second) = (&self.account, self.second());
+        let was_short = account.is_short.each_ref().map(|it| it.load(Relaxed));
+        let is_short = rule::is_short(self.limit, self.queued_bytes(), was_short);
+        for (at, last_short_second) in account.last_short_second.iter().enumerate() {
+            if is_short[at] {
+                last_short_second.store(second, Relaxed);
+            }
+            let is_recent = was_short[at] && second < last_short_second.load(Relaxed) + CALM_SECONDS;
+            account.is_short[at].store(is_short[at] || is_recent, Relaxed);
         }
-        queued_bytes >= self.threshold_bytes() && !account.is_short.swap(true, Relaxed)
+        is_short.contains(&true) && !was_short.contains(&true)
     }
 
-    /// Whether the queues have ceilings. Sockets that pass the threshold do not wait for the next review.
-    pub(super) fn is_short(&self) -> bool {
-        self.account.is_short.load(Relaxed) || self.granted() >= self.threshold_bytes()
+    /// Whether the queues of a direction have ceilings. Sockets that pass the threshold do not wait for the next review.
+    pub(super) fn is_short(&self, direction: Direction) -> bool {
+        self.account.is_short[direction as usize].load(Relaxed)
+            || rule::is_short(self.limit, self.queued_bytes(), [false; 2])[direction as usize]
+    }
+
+    pub(super) fn largest_bytes(&self, direction: Direction) -> u32 {
+        let (least, most) = LARGEST_BYTES;
+        self.fixed_bytes[direction as usize].unwrap_or((self.limit / 16).clamp(least, most) as u32)
+    }
+
+    fn queued_bytes(&self) -> [u64; 2] {
+        self.account.queued_bytes.each_ref().map(|it| it.load(Relaxed))
     }
 
     pub(super) fn second(&self) -> u64 {
