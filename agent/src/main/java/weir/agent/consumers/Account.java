@@ -187,16 +187,15 @@ final class Account {
         for (Item item : request.items) {
             Partition partition = partitions.get(item.partition);
             if (partition != null) {
-                // Offsets for which a broker returns nothing, as after compaction, are no backlog.
-                partition.endOffset = bytes == 0 ? Math.min(partition.endOffset, item.offset) : partition.endOffset;
                 boolean isResponseCut = request.maxBytes < settings.maxBytes && !partition.isReserved;
                 partition.isCut = partition.hasBacklog() && (isResponseCut || item.maxBytes < settings.partitionBytes);
                 stream.cutMs = partition.isCut ? nowMs : stream.cutMs;
             }
         }
         settle(stream);
+        // A broker that withholds a backlog, as under a quota or during a remote read, must not use up the turns of the others.
+        stream.isSlow = bytes == 0 && stream.isKnown && stream.needsTurn();
         stream.isKnown = true;
-        stream.isSlow = false;
         stream.tailBytes = Math.max(2 * tailBytes, stream.tailBytes / 2);
         count();
     }
