@@ -113,6 +113,8 @@ def check_senders(test, kafka, segment_bytes):
     with kafka.begin_upload("gone", 79 * MIB, "TLS") as connection:
         connection.sendall(bytes(6 * MIB))
     frames.Client.produce(kafka.client, {**{(f"other{n}", 0): SMALL for n in range(9)}, ("local", 0): batches.build([bytes(13 * MIB)])})
+    kafka.client.call("Produce", transactional_id="unknown", acks=-1, timeout_ms=1000 * WAIT,
+                      topics=[{"name": "local", "partitions": [{"index": 0, "records": batches.build([bytes(2 * MIB)])}]}])
     with kafka.begin_upload("malformed", 2 * MIB) as connection, contextlib.suppress(ConnectionError):
         # Kafka never releases the buffer of a request that it cannot parse.
         connection.sendall(b"\x7f" * (2 * MIB))
@@ -141,6 +143,8 @@ def check_queue(test, kafka, huge_bytes):
 
 def check_stalled_upload(test, kafka):
     stalled = [kafka.begin_upload("stalled", 79 * MIB) for _ in range(40)]
+    # The last one stops exactly where the agent stops reading a request that waits.
+    stalled[-1].sendall(bytes((16 << 10) - 10 - len("stalled")))
     wait_until(lambda: "client=stalled" in kafka.agent("status"), "the uploads have arrived")
     # One after another, their timeouts would exceed this client's.
     kafka.produce("TLS").result()

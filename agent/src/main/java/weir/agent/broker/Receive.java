@@ -146,7 +146,7 @@ final class Receive extends Transfer implements Pool.Holder {
             if (!poller.isFetcher && !isRecorded) {
                 traffic.table.add(sender(), bytes, "", System.currentTimeMillis());
             }
-        } else if (lease != null && !isComplete && (buffer != null || isReadingAhead || lacksHeap)) {
+        } else if (lease != null && !isComplete && (isReadingAhead || lacksHeap || !(Boolean) Members.get(channel, "isMuted"))) {
             int ownWaits = lease.isGranted() ? 0 : 1;
             if (hasStalled(buffer == null ? 0 : buffer.position(), STALL_TICKS) && pool.waitingCount() > ownWaits) {
                 disconnect(channel);

@@ -34,7 +34,8 @@ final class Release {
         new Shape("org/apache/kafka/common/protocol/ApiKeys").has("id", "clusterAction"),
         new Shape(NETWORK + "Selector").calls("polling", "muteWaiting").has("channels", "maxReceiveSize"),
         new Shape(NETWORK + "NetworkReceive").calls("atReceive").has("memoryPool", "buffer"),
-        new Shape(NETWORK + "KafkaChannel").has("id", "receive", "send", "selectionKey", "principal", "mute", "maybeUnmute", "muteState"),
+        new Shape(NETWORK + "KafkaChannel").has("id", "receive", "send", "selectionKey", "principal")
+            .has("mute", "maybeUnmute", "isMuted", "muteState"),
         new Shape(NETWORK + "KafkaChannel$ChannelMuteState").has("MUTED_AND_RESPONSE_PENDING"));
     private static final Shape READER =
         new Shape(REMOTE_3 + "RemoteLogReader", REMOTE_4 + "RemoteLogReader").calls("submitting", "atRead");

@@ -109,12 +109,16 @@ final class Traffic extends Probe {
         try {
             Object context = Members.get(request, "context");
             Receive receive = receives.isEmpty() ? null : receives.get(Members.get(context, "connectionId"));
-            handlers.put(Thread.currentThread(), new Handling(apis, request, receive));
+            Handling handling = new Handling(apis, request);
+            handlers.put(Thread.currentThread(), handling);
             Object body = Members.get(request, "bodyAndSize");
             int bytes = (Integer) Members.get(body, "size");
             if (receive != null) {
                 bytes = receive.bytes;
                 receive.isRecorded = true;
+                // A transactional batch outlives its handler while the coordinator verifies it, so it is charged until its response.
+                boolean isTransactional = Members.first(Members.get(body, "request"), "transactionalId") != null;
+                handling.receive = isTransactional ? null : receive;
             }
             if (bytes >= table.minBytes) {
                 String sender = Senders.of(Members.get(Members.get(context, "header"), "apiKey"), context);
@@ -215,13 +219,13 @@ final class Traffic extends Probe {
     private static final class Handling {
         final Object apis;
         final Object request;
-        final Receive receive;
+        /** It ends when the handler returns. */
+        Receive receive;
         RemoteFetch fetch;
 
-        Handling(Object apis, Object request, Receive receive) {
+        Handling(Object apis, Object request) {
             this.apis = apis;
             this.request = request;
-            this.receive = receive;
         }
     }
 }
