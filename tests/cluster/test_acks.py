@@ -122,7 +122,7 @@ def responses_wait_in_order(test, cluster):
 
 
 def a_late_batch_without_a_producer_id_stops_its_connection(test, cluster):
-    leader, topic = cluster[1], cluster.create_topic([[1, 2]])
+    leader, topic = cluster[1], cluster.create_topic([[1, 2]] * 2)
     cluster[2].pause()
     client = Pipelined(leader.bootstrap).send_produce(topic)
     wait_until(lambda: waiting(leader) == 1, "a request waits")
@@ -130,7 +130,13 @@ def a_late_batch_without_a_producer_id_stops_its_connection(test, cluster):
         check(client.is_silent(), "a response came before the follower had the batch")
         client.send_produce(topic)
     equal(of_partition(leader, "kafka_log_log_logendoffset", topic), 1, "the batches that a change of leader would store twice")
+    burst = Pipelined(leader.bootstrap)
+    for _ in range(MAX_RESPONSES):
+        burst.send_produce(topic, indexes=[1])
+    wait_until(lambda: waiting(leader) > 1, "the burst waits")
+    check(burst.is_silent() and of_partition(leader, "kafka_log_log_logendoffset", topic, 1) <= 5, "more than five requests of a burst wait")
     cluster[2].resume()
+    equal([burst.results() for _ in range(MAX_RESPONSES)], [[(0, offset)] for offset in range(MAX_RESPONSES)], "the burst's responses")
     equal([client.results() for _ in range(4)], [[(0, offset)] for offset in range(4)], "the responses")
     test.prove("nothing is appended after a late batch whose retry would be a duplicate")
 

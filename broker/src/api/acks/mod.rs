@@ -22,7 +22,7 @@
 //! A waiting request holds 2.5 KiB of the `streams` budget, and up to 200 bytes for each partition beyond the first few.
 //! The connection's later produce requests are appended meanwhile, up to 64, or one at a time while half of the budget is
 //! in use. Responses keep their order, and any other request on the connection waits for them. So does a produce request
-//! once a batch without a producer id has waited for 20 ms.
+//! once a batch without a producer id has waited for 20 ms, or is the fifth that waits.
 
 mod delayed;
 mod leader_hints;

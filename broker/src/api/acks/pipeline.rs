@@ -24,6 +24,8 @@ const MAX_RESPONSES: u16 = 64;
 /// How long a connection reads on after a batch without a producer id that awaits its replicas. If the leader changes, all that
 /// it has appended meanwhile is stored twice.
 const READ_AHEAD: Duration = Duration::from_millis(20);
+/// The same limit in requests, for a burst. It is the default `max.in.flight.requests.per.connection` of Java's producer.
+const READ_AHEAD_REQUESTS: u16 = 5;
 /// How long responses are still sent after the peer's last request, for a client that has closed only its sending side.
 const LINGER: Duration = Duration::from_secs(5);
 
@@ -98,8 +100,10 @@ impl Pipeline {
         receiver: &Receiver,
         delayed: Box<DelayedProduce>,
     ) {
+        let risks_duplicates_since = delayed.risks_duplicates_since().map(ShortInstant::of);
+        let most = if risks_duplicates_since.is_some() { READ_AHEAD_REQUESTS } else { MAX_RESPONSES };
         let resume_at =
-            if delayed.occupies_replies() { 0 } else { depth(&broker.memory.budgets.streams) - 1 };
+            if delayed.occupies_replies() { 0 } else { depth(&broker.memory.budgets.streams).min(most) - 1 };
         if let Some(shared) = &self.0 {
             let mut queue = shared.queue.lock();
             if queue.unsent > 0 {
@@ -112,7 +116,7 @@ impl Pipeline {
             waiting: VecDeque::new(),
             unsent: 1,
             resume_at,
-            risks_duplicates_since: delayed.risks_duplicates_since().map(ShortInstant::of),
+            risks_duplicates_since,
             task: None,
         });
         let shared = Arc::new(Shared { queue, sent: Notify::new() });
