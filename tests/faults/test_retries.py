@@ -39,7 +39,7 @@ ERRORS = [
     ("Metadata.close.0", "produce", []),
     ("Produce.close.0", "produce", []),
     ("Fetch.close.0", "consume", []),
-    ("OffsetCommit.close.0", "commit", [LIBRDKAFKA]),
+    ("OffsetCommit.close.0", "commit", [LIBRDKAFKA, FRANZ]),
 ]
 
 

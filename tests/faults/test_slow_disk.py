@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import select
 import urllib.request
 
 import pytest
@@ -151,6 +152,22 @@ def test_requests_stop_waiting_for_a_hung_directory_when_memory_is_short(test):
         equal({result(it, "OffsetCommit")["error"] for it in commits}, {COORDINATOR_LOAD_IN_PROGRESS}, "the commits")
         use_the_other_directory(server)
         test.prove("commits that fill the memory for small requests are refused long before the timeout")
+
+
+@pytest.mark.full
+@pytest.mark.seconds(15)
+def test_a_new_partition_waits_for_a_hung_directory(test):
+    with Volume(test.scratch / "volume") as volume:
+        server = Weir(test, data=volume.path / "logs", overrides={"metadata.log.dir": test.scratch / "metadata"})
+        volume.callback(server.kill)
+        client = server.wire()
+        with volume.frozen():
+            wait_until(lambda: server.metric("weir_storage_hung") == 1, "the directory is hung")
+            topic = {"name": "t", "partitions": 1, "replication": 1, "assignments": [], "configs": []}
+            client.send("CreateTopics", topics=[topic], timeout_ms=60_000, validate=False)
+            equal(select.select([client.socket], [], [], 2)[0], [], "a response before the thaw")
+        equal((client.receive("CreateTopics")["topics"][0]["error"], client.produce("t", 0, SMALL)), (0, (0, 0)), "the new topic")
+        test.prove("a topic is created after the pause, without an error")
 
 
 @pytest.mark.seconds(11)
