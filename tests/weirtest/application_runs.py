@@ -28,6 +28,7 @@ class Run:
     least_records: int
     received_bytes: int
     samples: list[list[int]]  # The growth of the live heap and the limit's UsedBytes. An idling application is idle at the last one.
+    emptied: list[int]  # The same after the consumers have discarded their records.
 
     @property
     def heap_bytes(self) -> int:
@@ -95,21 +96,18 @@ def run(test, application: Application, bootstrap: str, jar: Path | None, versio
     return Run(**json.loads(out))
 
 
-def memory_faults(kind: str, limited: Run) -> list[str]:
-    """`kind` is soft or hard."""
-    faults = {
-        "the live heap exceeds 1.5 times the limit": kind == "soft" and limited.heap_bytes > 1.5 * LIMIT_BYTES,
-        "UsedBytes is not the live heap": kind == "soft" and any(abs(heap - used) > LIMIT_BYTES / 4 for heap, used in limited.samples),
-        "the limit is exceeded": kind == "hard" and limited.used_bytes > LIMIT_BYTES}
-    return [name for name, applies in faults.items() if applies]
-
-
 def faults(application: Application, kind: str, limited: Run, stock: Run) -> list[str]:
-    """Everything that does not concern speed."""
+    """Everything that does not concern speed. `kind` is soft or hard."""
     is_idle = application.pattern == "idling"
+    # Kafka creates the metrics of brokers and partitions after the start. No limit counts them, and they remain without any record.
+    metrics_bytes = max(0, min(heap - used for heap, used in (limited.emptied, stock.emptied)))
+    error_bytes = max(max(used - heap, heap - metrics_bytes - used) for heap, used in limited.samples)
     found = {
+        "the live heap exceeds 1.5 times the limit": kind == "soft" and limited.heap_bytes > 1.5 * LIMIT_BYTES,
+        "UsedBytes is not the live heap": kind == "soft" and error_bytes > LIMIT_BYTES / 4,
+        "the limit is exceeded": kind == "hard" and limited.used_bytes > LIMIT_BYTES,
         "a partition starves": limited.least_records < stock.least_records // 2,
         "too many bytes are received": limited.received_bytes > 1.25 * stock.received_bytes,
         "idle consumers hold more than stock ones": is_idle and limited.samples[-1][0] > stock.samples[-1][0] + NOISE_BYTES,
         "a small application holds more": not is_idle and stock.heap_bytes <= LIMIT_BYTES / 2 and limited.heap_bytes > stock.heap_bytes + NOISE_BYTES}
-    return memory_faults(kind, limited) + [name for name, applies in found.items() if applies]
+    return [name for name, applies in found.items() if applies]

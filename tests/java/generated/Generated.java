@@ -77,8 +77,10 @@ public final class Generated {
         STEPS.writeLock().lock();
         long least = IntStream.range(0, number("hot_partitions"))
             .mapToLong(partition -> ALL.stream().mapToLong(it -> it.offsets[partition]).sum()).min().getAsLong();
-        System.out.printf("{\"ms\": %d, \"records\": %d, \"least_records\": %d, \"received_bytes\": %d, \"samples\": %s}%n",
-            ms, RECORDS.get(), least, ALL.stream().mapToLong(Generated::receivedBytes).sum(), samples);
+        long receivedBytes = ALL.stream().mapToLong(Generated::receivedBytes).sum();
+        ALL.forEach(Generated::skipBacklog);
+        System.out.printf("{\"ms\": %d, \"records\": %d, \"least_records\": %d, \"received_bytes\": %d, \"samples\": %s, \"emptied\": %s}%n",
+            ms, RECORDS.get(), least, receivedBytes, samples, sample(baseBytes));
         Runtime.getRuntime().halt(0);
     }
 
@@ -185,6 +187,18 @@ public final class Generated {
             polled = null;
             open();
         }
+    }
+
+    /** Makes the consumer discard its records. */
+    private void skipBacklog() {
+        polled = null;
+        consumer.assign(partitions);
+        consumer.resume(partitions);
+        for (TopicPartition partition : partitions) {
+            int batches = partition.partition() < number("hot_partitions") ? number("backlog_batches") : 1;
+            consumer.seek(partition, (long) batches * number("batch_records"));
+        }
+        consumer.poll(Duration.ofMillis(10));
     }
 
     private long receivedBytes() {
