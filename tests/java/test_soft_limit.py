@@ -11,6 +11,7 @@ import zipfile
 from pathlib import Path
 
 import pytest
+import snappy
 
 from java.test_consumer import JARS
 from java.test_frameworks import relocated_jar
@@ -101,6 +102,14 @@ def test_the_limit_is_divided_by_demand(test, classes, release, version, protoco
     log, lines = app.run(release, [agent.flag(), LIMIT], app.jars(version), "limited,polls,paused,backlog,minBytes,neighbours",
                          *[f"group.protocol={protocol}"] * bool(protocol))
     check(LOG_LINE in log and not re.search(WARNING, log) and not lines, lines, log[-2000:])
+
+
+@pytest.mark.parametrize("version", ["3.9.2", full("2.8.2"), full("4.4.0")])
+def test_memory_that_is_freed_without_a_poll(test, classes, version):
+    app = Application(test, classes)
+    client, block = app.nodes[0].wire(), batches.build([bytes(10_000)] * 400, codec="snappy", compress=snappy.compress)
+    equal([client.create_topic("block"), client.produce("block", 0, block)[0]], [0, 0], "the errors")
+    app.run(17, [agent.flag(), LIMIT], [*app.jars(version), *brokers.INTEROP.glob("kafka-3.9.2/libs/snappy-java-*.jar")], "unsubscribed")
 
 
 def test_a_limit_that_cannot_hold_names_one_that_does(test, classes):

@@ -150,6 +150,18 @@ public final class SoftChecks {
         return "a poll ends when its decompressed records reach half of the share";
     }
 
+    /** The topic "block" has one snappy block of 4 MB. */
+    static String unsubscribed() throws Exception {
+        Reader reader = new Reader("block", 1, "max.poll.records", "1").read(1);
+        check((Long) bean("UsedBytes") > 4_000_000, "UsedBytes is " + bean("UsedBytes"));
+        reader.consumer.unsubscribe();
+        while ((Long) bean("UsedBytes") > 100_000) {
+            Thread.sleep(100);
+        }
+        reader.close();
+        return "a decompressed snappy block counts until its consumer unsubscribes";
+    }
+
     /** It needs a limit of 2 MiB. */
     static String overflow() {
         List<Reader> readers = new ArrayList<>();

@@ -107,7 +107,8 @@ final class Model {
         }
         buffer.addAll(skipped);
         if (account != null) {
-            account.endPoll(pollBytes, records, heldBytes(), world.nowMs);
+            account.heldBytes = heldBytes();
+            account.endPoll(pollBytes, records, world.nowMs);
         }
         return counts;
     }

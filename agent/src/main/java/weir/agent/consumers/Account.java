@@ -39,7 +39,7 @@ final class Account {
 
     /** Responses and decompressors. */
     long heldBytes;
-    /** The buffers of responses that were partly received at the last poll. */
+    /** The buffers of responses that were partly received at the last count. */
     long arrivingBytes;
     /** The records of the last poll, or what the current one may reach. */
     long pollBytes;
@@ -57,6 +57,7 @@ final class Account {
     private long batchBytes;
     private long recordBytes;
     private boolean isCompressed;
+    private long blockBytes;
     private long turns;
     private long activeMs;
     private long waitingSinceMs = NOT_WAITING;
@@ -82,7 +83,7 @@ final class Account {
     /** The guide's sizing rule. */
     long sufficientBytes() {
         long largestBytes = partitions.values().stream().mapToLong(partition -> partition.batchBytes).max().orElse(0);
-        long readerBytes = SUFFICIENT_BATCHES * largestBytes + (isCompressed ? SUFFICIENT_DECOMPRESSOR_BYTES : 0);
+        long readerBytes = SUFFICIENT_BATCHES * Math.max(largestBytes, blockBytes) + (isCompressed ? SUFFICIENT_DECOMPRESSOR_BYTES : 0);
         return readerBytes * (1 + (pauses ? partitions.size() : 0)) + recordBytes;
     }
 
@@ -100,10 +101,9 @@ final class Account {
         });
     }
 
-    /** A poll has ended with {@code bytes} of decompressed records, and the consumer still holds {@code restBytes}. */
-    void endPoll(long bytes, int records, long restBytes, long nowMs) {
+    /** A poll has ended with {@code bytes} of decompressed records. */
+    void endPoll(long bytes, int records, long nowMs) {
         pollBytes = bytes;
-        heldBytes = restBytes;
         if (records > 0) {
             recordBytes = bytes / records;
             activeMs = nowMs;
@@ -179,9 +179,10 @@ final class Account {
         for (Result result : results) {
             Partition partition = partitions.get(result.partition);
             if (partition != null) {
-                partition.receive(result, ++turns, nowMs);
                 tailBytes += partition.hasBacklog() ? 0 : result.bytes;
+                partition.receive(result, ++turns, nowMs);
                 isCompressed |= result.isCompressed;
+                blockBytes = Math.max(blockBytes, result.blockBytes);
             }
         }
         for (Item item : request.items) {
@@ -324,7 +325,7 @@ final class Account {
         Request request;
         long sentMs;
         long expectedBytes;
-        /** Twice the recent records of partitions that reached their end. */
+        /** Twice the recent records of partitions that had no known backlog. */
         long tailBytes;
         /** The oldest turn of the partitions of its latest request that may have a backlog. */
         long turn;

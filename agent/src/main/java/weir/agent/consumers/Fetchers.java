@@ -45,6 +45,11 @@ final class Fetchers {
         return paused > 0 && paused < (Integer) Members.get(subscriptions, "numAssignedPartitions");
     }
 
+    /** It takes no lock of the consumer, because another consumer's thread asks. */
+    static boolean isUnassigned(Object fetcher) throws ReflectiveOperationException {
+        return (Integer) Members.get(Members.get(subscriptions(fetcher), "assignment"), "size") == 0;
+    }
+
     /** The FetchRequest.PartitionData of each partition of a FetchSessionHandler.Builder. */
     @SuppressWarnings("unchecked")
     static Map<Object, Object> partitions(Object builder) throws ReflectiveOperationException {
@@ -140,6 +145,15 @@ final class Fetchers {
                 int codec = ((Enum<?>) Members.get(Members.get(fetch, "currentBatch"), "compressionType")).ordinal();
                 bytes += DECOMPRESSOR_KIB[Math.min(codec, DECOMPRESSOR_KIB.length - 1)] << 10;
             }
+        }
+        return bytes;
+    }
+
+    static long blockBytes(List<Object> fetches) throws ReflectiveOperationException {
+        long bytes = 0;
+        for (Object fetch : fetches) {
+            ByteBuffer batch = (ByteBuffer) Members.first(Members.get(fetch, "currentBatch"), "buffer");
+            bytes += batch == null ? 0 : Batches.blockBytes(batch, 0, batch.limit());
         }
         return bytes;
     }

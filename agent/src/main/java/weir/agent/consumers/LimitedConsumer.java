@@ -2,6 +2,7 @@ package weir.agent.consumers;
 
 import java.lang.ref.WeakReference;
 import java.util.ArrayList;
+import java.util.Collections;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
@@ -13,8 +14,12 @@ import weir.agent.core.Members;
  * Kafka serializes the events of fetches, and those of polls, but the two kinds can run on different threads.
  */
 final class LimitedConsumer {
+    /** Other threads count for a consumer that has not done so for this long. */
+    static final long ABSENT_MS = 1000;
     /** A ConsumerRecord, its headers and the headers of its arrays. */
     private static final int RECORD_OVERHEAD_BYTES = 160;
+    /** A poll that neither starts nor finishes a fetch frees nothing, except after a seek. Such polls count only this often. */
+    private static final long COUNT_MS = 100;
 
     private final Shares shares;
     private final Account account;
@@ -25,13 +30,18 @@ final class LimitedConsumer {
     /** The requests that Kafka is building, by broker. */
     private final Map<Object, Request> planned = new HashMap<>();
     private Object assignmentId;
+    /** While this equals {@link #counts}, the consumer is still reading the records for which all its requests were deferred. */
+    private long deferredCounts = -1;
 
     private long pollBytes;
     private long grantedBytes;
     private int pollRecords;
     private int bytesReadBefore;
     /** The most that were open at once, because Kafka caches their buffers. */
-    private long decompressorBytes;
+    private volatile long decompressorBytes;
+    private boolean mustCount;
+    private volatile long counts;
+    private volatile long countedMs = nowMs();
     /** It tells whether the application still has the last poll. */
     private volatile WeakReference<Object> lastRecord = new WeakReference<>(null);
 
@@ -84,6 +94,30 @@ final class LimitedConsumer {
         }
     }
 
+    /** A consumer also frees memory without a poll, when it unsubscribes or the application drops its records. */
+    void countIfAbsent() throws ReflectiveOperationException {
+        Object fetcher = owner.get();
+        if (fetcher != null && nowMs() - countedMs > ABSENT_MS) {
+            count(Fetchers.buffered(fetcher));
+            boolean isUnassigned = Fetchers.isUnassigned(fetcher);
+            synchronized (shares) {
+                account.pollBytes = lastRecord.get() == null ? 0 : account.pollBytes;
+                if (isUnassigned) {
+                    account.retainPending(Collections.emptySet());
+                }
+            }
+        }
+    }
+
+    private void count(List<Object> fetches) throws ReflectiveOperationException {
+        long heldBytes = Fetchers.responseBytes(fetches) + Fetchers.blockBytes(fetches) + decompressorBytes;
+        long arrivingBytes = arrivingBytes();
+        synchronized (shares) {
+            account.heldBytes = heldBytes;
+            account.arrivingBytes = arrivingBytes;
+        }
+    }
+
     private long arrivingBytes() throws ReflectiveOperationException {
         long bytes = 0;
         List<Integer> brokers;
@@ -102,7 +136,9 @@ final class LimitedConsumer {
 
     private void plan(Object fetcher, Map<?, ?> builders) throws ReflectiveOperationException {
         planned.clear();
-        if (builders.isEmpty()) {
+        long seenCounts = counts;
+        if (builders.isEmpty() || deferredCounts == seenCounts) {
+            builders.clear();
             return;
         }
         List<Request> requests = new ArrayList<>();
@@ -120,6 +156,7 @@ final class LimitedConsumer {
             account.retainPending(pending);
             shares.plan(account, requests, readable, nowMs()).forEach(request -> planned.put(request.broker, request));
         }
+        deferredCounts = planned.isEmpty() && !readable.isEmpty() ? seenCounts : -1;
         for (Object node : new ArrayList<>(builders.keySet())) {
             Request request = planned.get(Members.get(node, "id"));
             if (request == null) {
@@ -155,6 +192,7 @@ final class LimitedConsumer {
     private void receive(Object fetcher, int broker, Map<?, ?> partitions) throws ReflectiveOperationException {
         followSubscriptions(fetcher);
         Fetchers.dropParsed(fetcher);
+        deferredCounts = -1;
         List<Request.Result> results = new ArrayList<>();
         for (Map.Entry<?, ?> partition : partitions.entrySet()) {
             Request.Result result = Batches.summarize(Fetchers.records(partition.getValue()));
@@ -181,6 +219,7 @@ final class LimitedConsumer {
     }
 
     private void endRead(Object fetch, List<?> records) throws ReflectiveOperationException {
+        mustCount |= bytesReadBefore == 0 || (Boolean) Members.get(fetch, "isConsumed");
         if (!records.isEmpty()) {
             pollRecords += records.size();
             pollBytes += (Integer) Members.get(fetch, "bytesRead") - bytesReadBefore + (long) records.size() * RECORD_OVERHEAD_BYTES;
@@ -189,17 +228,20 @@ final class LimitedConsumer {
         }
     }
 
-    /** Only here does the buffer have all fetches, because a poll takes out the paused ones while it runs. */
+    /** The buffer has all fetches again here. A poll takes out the paused ones while it runs. */
     private void endPoll(Object fetcher) throws ReflectiveOperationException {
         Fetchers.dropConsumed(fetcher);
-        List<Object> fetches = Fetchers.buffered(fetcher);
-        decompressorBytes = Math.max(decompressorBytes, Fetchers.decompressorBytes(fetches));
-        long restBytes = Fetchers.responseBytes(fetches) + decompressorBytes;
-        long arrivingBytes = arrivingBytes();
+        if (mustCount || pollRecords == 0 || nowMs() - countedMs > COUNT_MS) {
+            List<Object> fetches = Fetchers.buffered(fetcher);
+            decompressorBytes = Math.max(decompressorBytes, Fetchers.decompressorBytes(fetches));
+            count(fetches);
+            countedMs = nowMs();
+            counts++;
+            mustCount = false;
+        }
         long adviceMib;
         synchronized (shares) {
-            account.arrivingBytes = arrivingBytes;
-            account.endPoll(pollBytes, pollRecords, restBytes, nowMs());
+            account.endPoll(pollBytes, pollRecords, nowMs());
             adviceMib = pollRecords > 0 ? shares.takeAdviceMib() : 0;
         }
         pollBytes = 0;
@@ -211,7 +253,7 @@ final class LimitedConsumer {
         }
     }
 
-    private static long nowMs() {
+    static long nowMs() {
         return System.nanoTime() / 1_000_000;
     }
 }

@@ -44,6 +44,8 @@ final class Request {
         /** The largest whole batch, or 0. */
         int batchBytes;
         boolean isCompressed;
+        /** The largest {@link Batches#blockBytes}. */
+        int blockBytes;
         /** The offset after the last whole batch. */
         long nextOffset;
         /** The offset up to which the consumer may read. */

@@ -23,6 +23,7 @@ final class SoftLimit implements SoftLimitMXBean {
     private final Map<Object, LimitedConsumer> consumers = Collections.synchronizedMap(new WeakHashMap<>());
     private final AtomicBoolean isBeanPending = new AtomicBoolean(true);
     private volatile boolean hasBean;
+    private volatile long sweptMs = LimitedConsumer.nowMs();
 
     SoftLimit(long limitBytes, Consumer<String> onFailure) {
         this.limitBytes = limitBytes;
@@ -55,6 +56,12 @@ final class SoftLimit implements SoftLimitMXBean {
             registerBean();
             Fetchers.log(caller, "info",
                 "Lowering fetch sizes to a share of weir.memory=" + limitBytes + ", a soft limit for all consumers");
+        }
+        if (event == Event.REQUESTS && LimitedConsumer.nowMs() - sweptMs > LimitedConsumer.ABSENT_MS) {
+            sweptMs = LimitedConsumer.nowMs();
+            for (LimitedConsumer other : openConsumers()) {
+                other.countIfAbsent();
+            }
         }
         LimitedConsumer consumer = consumers.get(key);
         return consumer == null ? value : consumer.handle(event, caller, value, argument);
@@ -98,6 +105,7 @@ final class SoftLimit implements SoftLimitMXBean {
         long bytes = 0;
         try {
             for (LimitedConsumer consumer : openConsumers()) {
+                consumer.countIfAbsent();
                 bytes += consumer.usedBytes();
             }
         } catch (ReflectiveOperationException e) {
