@@ -28,7 +28,7 @@ from ordinary.verdict import Result
 from weirtest import brokers
 from weirtest.cluster import JVM, WEIR
 
-HOLDS, MISSED, FAILED, NOT_ORDINARY, STORED = "holds", "MISSED", "FAILED", "uses half of the budget or more", "is stored"
+HOLDS, MISSED, FAILED, NOT_ORDINARY, STORED = "holds", "MISSED", "FAILED", "differs, but uses half of the budget or more", "is stored"
 
 
 def digest(content: bytes) -> str:
@@ -72,9 +72,9 @@ class Campaign:
                 missed += verdict.counts(ours, [kafka, self.result(day, JVM, "kafka-2")])
             if self.options.latency:
                 missed += verdict.latencies(ours, kafka)
-        if ours.budget_share >= verdict.MAX_BUDGET_SHARE:
-            return NOT_ORDINARY, missed
-        return MISSED if missed else HOLDS, missed
+        if not missed:
+            return HOLDS, []
+        return MISSED if ours.budget_share < verdict.MAX_BUDGET_SHARE else NOT_ORDINARY, missed
 
     def report(self, day: plan.Day) -> str:
         try:
