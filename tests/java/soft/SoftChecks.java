@@ -135,9 +135,9 @@ public final class SoftChecks {
         check(heap <= 1.25 * LIMIT && used > 0 && Math.abs(heap - used) <= LIMIT / 4, "the live heap is " + heap + ", and UsedBytes " + used);
         for (Reader reader : readers) {
             reader.consumer.resume(reader.consumer.assignment());
-            reader.read(PARTITIONS * RECORDS).poll(0);
+            reader.read(PARTITIONS * RECORDS);
         }
-        check((Long) bean("UsedBytes") < 4096, "idle consumers hold " + bean("UsedBytes"));
+        awaitRelease(readers);
         readers.forEach(Reader::close);
         return "consumers that pause partitions hold " + heap / MIB + " MiB, and nothing once they are idle";
     }
@@ -195,10 +195,11 @@ public final class SoftChecks {
     static String limited() throws Exception {
         Reader reader = new Reader("backlog", PARTITIONS, "max.poll.records", "10000").read(1);
         check(reader.count <= RECORDS / 2, "the first poll has " + reader.count + " records");
-        reader.read(PARTITIONS * RECORDS).poll(0);
+        reader.read(PARTITIONS * RECORDS);
+        awaitRelease(Collections.singletonList(reader));
         check(reader.metric("fetch-size-max") > 2 * MIB, "the largest fetch has " + reader.metric("fetch-size-max"));
         List<Object> attributes = Arrays.asList(bean("Kind"), bean("LimitBytes"), bean("Consumers"));
-        check(attributes.equals(Arrays.asList("soft", LIMIT, 1L)) && (Long) bean("UsedBytes") < 4096, "the MBean has " + attributes);
+        check(attributes.equals(Arrays.asList("soft", LIMIT, 1L)), "the MBean has " + attributes);
         reader.close();
         check(bean("Consumers").equals(0L) && bean("UsedBytes").equals(0L), "the MBean counts a closed consumer");
         return "fetches start small and grow, and the MBean shows a soft limit";
@@ -239,6 +240,14 @@ public final class SoftChecks {
             System.out.println(firstPoll);
         } while (System.in.read() >= 0);
         return "done";
+    }
+
+    /** With group.protocol=consumer, a short poll can return before it looks at its fetches. */
+    private static void awaitRelease(List<Reader> idle) throws Exception {
+        for (int round = 0; (Long) bean("UsedBytes") > 4096; round++) {
+            check(round < 6000, "idle consumers hold " + bean("UsedBytes"));
+            idle.forEach(it -> it.poll(10));
+        }
     }
 
     private static Object bean(String attribute) throws Exception {
