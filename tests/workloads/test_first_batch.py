@@ -18,9 +18,11 @@ def test_later_batches_wait_for_the_first(test):
     def produce(producer, *sequences):
         return [client.produce("t", 0, wire.batch([b"x"], producer=(producer, 0, it)))[0] for it in sequences]
     equal(produce(7, 1, 2), [NOT_ENOUGH_REPLICAS] * 2, "later batches in a new partition")
-    equal(produce(8, 0), [0], "another producer")
+    others = range(100, 150)
+    equal({produce(it, 1)[0] for it in others}, {NOT_ENOUGH_REPLICAS}, "the second batches of other producers")
+    equal({produce(it, 0)[0] for it in others}, {0}, "their first batches")
     equal(produce(7, 3, 0, 1, 2, 3), [NOT_ENOUGH_REPLICAS, 0, 0, 0, 0], "the last batch in flight, and the retries")
-    client.delete_records("t", 0, 5)
+    client.delete_records("t", 0, 4 + len(others))
     equal(produce(9, 40), [0], "an unknown producer after all records were deleted")
     test.prove("batches that arrive before the first one are retried, and all are stored in order")
 

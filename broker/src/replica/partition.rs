@@ -18,7 +18,6 @@ use weir_storage::{
 };
 
 use super::Watch;
-use super::append::DeferredBatches;
 use super::disk::DiskQueues;
 use super::leader::Replication;
 use super::leadership::{Leadership, LeadershipCell};
@@ -50,7 +49,6 @@ pub(crate) struct Partition {
     pub(crate) traffic: Arc<Traffic>,
     pub(super) watchers: Watchers,
     pub(super) guards: Guards,
-    pub(super) deferred: DeferredBatches,
     /// The partition's replication state. `None` on a standalone server, where an append moves the high watermark.
     pub(super) replication: Option<Box<Replication>>,
     log: Arc<Log>,
@@ -97,7 +95,6 @@ impl Partition {
             traffic,
             watchers: Watchers::default(),
             guards: Guards::default(),
-            deferred: DeferredBatches::default(),
             replication,
             log,
             remote: OnceLock::new(),

@@ -137,6 +137,7 @@ async fn trim(broker: Arc<Broker>) {
         broker.memory.chunk_pool.trim();
         broker.replicas.appender.scratches.trim();
         broker.replicas.appender.tails.trim();
+        broker.replicas.appender.deferred.expire(crate::runtime::now_ms());
         broker.memory.window_pool.trim();
         broker.security.quotas.expire();
         broker.replicas.fetch_sessions.unsubscribe_idle(Instant::now());

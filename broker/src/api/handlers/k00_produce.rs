@@ -128,7 +128,7 @@ pub(in crate::api) async fn stream(
             let index = frame.i32("partition index").await?;
             let length = frame.bytes_length("records", flexible).await?;
             turn_bytes += length.unwrap_or(0);
-            let follows_refusal = topic.as_ref().is_ok_and(|it| refusals.is_recent(it.id, index));
+            let follows_refusal = topic.as_ref().is_ok_and(|it| refusals.follows_refusal(it.id, index));
             let target =
                 Target { topic: &topic, index, version, acks, timeout_ms, transactional_id, follows_refusal };
             let mut response = match length {
@@ -141,10 +141,8 @@ pub(in crate::api) async fn stream(
                     response?
                 }
             };
-            if broker.role.is_member()
-                && let Ok(topic) = &topic
-            {
-                refusals.review(topic.id, index, &mut response);
+            if broker.role.is_member() {
+                refusals.review(topic.as_ref().map(|it| it.id).unwrap_or_default(), index, &mut response);
             }
             if let Some(uncommitted) = response.uncommitted.take().or_else(|| target.redirected(&response)) {
                 match (uncommitted.outcome(), &mut delayed, responses.out()) {
@@ -353,9 +351,13 @@ async fn admit<'a>(
             Err(response) => return Ok(Err(response)),
         }
     }
-    if partition.may_overtake(&header, target.follows_refusal)
-        && !guard.as_ref().is_some_and(|it| it.bumps_epoch())
-        && Box::pin(partition.defers(header.producer_id, header.base_sequence)).await
+    if !guard.as_ref().is_some_and(|it| it.bumps_epoch())
+        && broker
+            .replicas
+            .appender
+            .deferred
+            .defers(topic.id, &partition, &header, target.follows_refusal)
+            .await
     {
         // Every client retries after this error, and needs no new metadata for it.
         let text = "an earlier batch for this partition may be missing; retry in order";
