@@ -141,7 +141,7 @@ pub(super) async fn run(shared: Arc<Shared>, broker: i32, address: Address) {
 
 impl Fetcher<'_> {
     fn plan(&self) -> Plan {
-        let now = Instant::now();
+        let (config, now) = (&self.shared.config, Instant::now());
         let mut state = self.shared.state.lock();
         let max_queued_bytes = if state.keeps_one_fetch { SMALL_FETCH_BYTES } else { usize::MAX };
         let (shares, loads) =
@@ -169,7 +169,14 @@ impl Fetcher<'_> {
             } else {
                 let (offset, leader_epoch) = (partition.fetch_offset, partition.leadership.epoch);
                 let in_session = self.session.partitions.get(id).filter(|old| old.offset == offset);
-                let max_bytes = shares.fetch_bytes(load, in_session.map(|old| old.max_bytes));
+                // At the end of its log, one partition must be able to supply all that a long poll waits for.
+                let awaited_bytes = if load.is_fetched {
+                    config.fetch_min_bytes.min(config.max_partition_fetch_bytes)
+                } else {
+                    0
+                };
+                let max_bytes =
+                    shares.fetch_bytes(load, in_session.map(|old| old.max_bytes)).max(awaited_bytes);
                 let (topic_id, version) = (partition.topic_id, partition.version);
                 wanted.push((
                     partition.served,
@@ -259,13 +266,13 @@ impl Fetcher<'_> {
         check(code, || format!("fetching from {}", self.address))
             .map_err(|error| shared.cluster.interpret(Response::Fetch, error))?;
         if summary.has_progress {
-            self.note_misses(max_bytes.saturating_sub(summary.records_bytes), summary.first_bytes);
+            self.note_misses(max_bytes.saturating_sub(summary.records_bytes), summary.first_batch_bytes);
         }
         Ok(summary)
     }
 
     /// Finds the partitions with a backlog that got no batch, although the response's `unused_bytes` had space for them.
-    fn note_misses(&self, unused_bytes: usize, first_bytes: usize) {
+    fn note_misses(&self, unused_bytes: usize, first_batch_bytes: usize) {
         let mut state = self.shared.state.lock();
         for (id, partition) in state.assignment.partitions.iter_mut().filter(|(_, it)| !it.is_fetched()) {
             if let Some(wanted) = self.session.partitions.get(id)
@@ -273,7 +280,7 @@ impl Fetcher<'_> {
                 && partition.failure.is_none()
                 && wanted.max_bytes <= unused_bytes
             {
-                partition.history.miss(wanted.max_bytes, first_bytes);
+                partition.history.miss(wanted.max_bytes, first_batch_bytes);
             }
         }
     }

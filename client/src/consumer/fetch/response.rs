@@ -25,9 +25,9 @@ pub(in crate::consumer) struct Summary {
     pub(super) session_id: i32,
     /// Whether the fetch offset of any partition advanced.
     pub(super) has_progress: bool,
-    /// The size of all records, and of the records of the first partition that has any.
+    /// The size of all records, and of a batch of the first partition that has any.
     pub(super) records_bytes: usize,
-    pub(super) first_bytes: usize,
+    pub(super) first_batch_bytes: usize,
 }
 
 pub(in crate::consumer) struct ResponseParser<'a, 'g> {
@@ -54,13 +54,13 @@ impl ResponseParser<'_, '_> {
             let topic = names.get(&stream.topic_id).copied().or(stream.topic.as_ref());
             let id = TopicPartition::new(topic.cloned().unwrap_or_default(), header.index);
             let is_first = summary.records_bytes == 0;
-            if is_first {
-                summary.first_bytes = header.records_bytes;
-            }
             summary.records_bytes += header.records_bytes;
             if let Some((id, wanted)) = self.wanted.get_key_value(&id) {
                 let fetched = fetched.entry(id.topic.clone()).or_default();
                 summary.has_progress |= self.partition(frame, id, wanted, header, is_first, fetched).await?;
+                if is_first {
+                    summary.first_batch_bytes = self.link.batch_bytes;
+                }
             }
             stream.end_partition(frame, self.watchdog).await?;
         }

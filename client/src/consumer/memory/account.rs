@@ -232,13 +232,15 @@ impl Account {
         self.set_caught_up(false);
         let _turn = self.admission_turn.acquire().await;
         let mut waiter: Option<(Waiter<'_>, Instant)> = None;
+        // The first attempt usually succeeds without a scan for the paused partitions.
+        let mut is_first = true;
         loop {
             let changed = self.pool.changed();
             if waiter.as_ref().is_some_and(|(waiter, _)| !is_wanted(waiter.has_demand)) {
                 return None;
             }
             let is_needed = self.shares_limit() && self.needs_batch();
-            let paused = self.paused();
+            let paused = if is_first { Paused::default() } else { self.paused() };
             let (waited, is_starved, is_refused) = {
                 let mut ledger = self.ledger();
                 let balance = self.balance(&ledger);
@@ -256,6 +258,9 @@ impl Account {
                     self.update(&mut ledger, |balance| balance.granted -= spent);
                     ledger.add(self.id, Use::Prefetched, bytes);
                     return Some(Charge::new(&self.pool, self.id, Use::Prefetched, bytes));
+                }
+                if std::mem::take(&mut is_first) {
+                    continue;
                 }
                 let (waiter, since) =
                     waiter.get_or_insert_with(|| (self.begin_wait(&mut ledger), Instant::now()));

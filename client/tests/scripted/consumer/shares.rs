@@ -88,6 +88,17 @@ async fn a_full_share_ends_a_long_poll_for_more_bytes() {
 }
 
 #[tokio::test]
+async fn at_the_ends_of_the_logs_a_long_poll_waits_for_the_configured_bytes() {
+    let cluster = cluster(1, 100);
+    let mut consumer =
+        assigned(&cluster, with(config(&cluster, 4 * MIB), &[("fetch.min.bytes", "200000")])).await;
+    let last_min_bytes =
+        || cluster.requests(ApiKey::Fetch).last().map(|it| it.decode::<FetchRequest>().min_bytes);
+    poll_until(&mut consumer, "a fetch waits for all of them", |_| last_min_bytes() == Some(200_000)).await;
+    finish(consumer).await;
+}
+
+#[tokio::test]
 async fn consumers_that_began_with_larger_shares_give_their_surplus_to_later_ones() {
     let cluster = cluster(1, 4);
     Data::new(4, 4000).fill(&cluster, 20);

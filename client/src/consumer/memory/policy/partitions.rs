@@ -72,12 +72,11 @@ impl History {
         self.next_batch_bytes = receipt.next_batch_bytes;
     }
 
-    /// Notes that the next batch is larger than `asked_bytes`. A broker returns such a batch only for the first partition of
-    /// a response (KIP-74), and does not tell its size. `first_batch_bytes`, the size of that partition's, is the best guess.
+    /// Notes that a fetch of `asked_bytes` has returned nothing. A broker returns a larger batch only for the first partition of
+    /// a response (KIP-74), and does not tell the others' sizes. If that partition had one, this one probably has the like.
     pub(in crate::consumer) fn miss(&mut self, asked_bytes: usize, first_batch_bytes: usize) {
-        if self.min_fetch_bytes() <= asked_bytes {
-            let guess = if first_batch_bytes > asked_bytes { first_batch_bytes } else { 2 * asked_bytes };
-            self.next_batch_bytes = Some(with_tolerance(guess));
+        if first_batch_bytes > asked_bytes {
+            self.next_batch_bytes = Some(with_tolerance(first_batch_bytes));
         }
     }
 
