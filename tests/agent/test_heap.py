@@ -243,7 +243,7 @@ def test_replica_fetchers_have_a_pool_of_their_own(test):
     test.prove(f"four fetchers take turns ({replicas['waits']} waits) while the clients' pool is full")
 
 
-def run_load(kafka, listener, topic, timeout_s):
+def run_load(kafka, listener, topic, timeout_s=600):
     """Forty readers of 50 MiB and 16 producers of 79 MiB start together on slow links. Returns their errors."""
     batch, deadline = memoryview(batches.build([bytes(79 * MIB)])), time.monotonic() + timeout_s
 
@@ -291,14 +291,19 @@ def test_an_attach_rescues_a_full_heap(test, version, listener):
         kafka = Kafka(test, stack, version, properties, heap="1g", java_options=["-XX:TieredStopAtLevel=1"] * (listener != "TLS"))
         kafka.tier("tiered", MIB // 4, 224)
         kafka.tier("huge", 50 * MIB, 1)
-        check(run_load(kafka, listener, "tiered", 20) and "OutOfMemoryError" in kafka.broker.log.read_text(), "Kafka alone serves the load")
+        producers = [kafka.listeners.connect(listener) for _ in range(24)]
+        for producer in producers:
+            producer.socket.sendall(batches.produce_prefix("local", 0, 79 * MIB) + bytes(32 << 10))
+        wait_until(lambda: "OutOfMemoryError" in kafka.broker.log.read_text(), "Kafka alone runs out of memory")
+        for producer in producers:
+            producer.close()
         kafka.agent("attach", "heap=256MiB")
         for _ in range(properties["num.network.threads"]):
             equal(kafka.listeners.connect(listener).produce("local", 0, SMALL)[0], 0, "the error of a small request")
         kafka.await_rows(held=0, waiting=0)
         errors = kafka.broker.log.read_text().count("OutOfMemoryError")
         for topic in ("tiered", "huge"):
-            equal(run_load(kafka, listener, topic, 600), [], "the errors of the clients")
+            equal(run_load(kafka, listener, topic), [], "the errors of the clients")
             equal(kafka.broker.log.read_text().count("OutOfMemoryError"), errors, "the broker's OutOfMemoryErrors")
             status = kafka.await_rows(held=0, waiting=0)
             test.prove(f"all 56 clients are served with the topic {topic}: {agent.rows(status, 'pool')[0]}, {agent.rows(status, 'limited')[0]}")
