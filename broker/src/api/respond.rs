@@ -159,7 +159,6 @@ impl Request {
         let encode = Box::new(encode);
         let header = self.header();
         let parts = Parts {
-            image_bytes: broker.metadata.image.load().memory_bytes() as u64,
             broker,
             image_changes_at_start,
             work,

@@ -29,7 +29,6 @@ mod quota;
 mod record;
 mod returned;
 mod shared;
-mod shares;
 mod status;
 mod stored;
 mod turns;

@@ -61,7 +61,7 @@ impl LogManager {
             }
             None => self.choose_dir(name, home)?,
         };
-        dir.check_not_timed_out()?;
+        dir.check_responsive()?;
         let new = LogOptions {
             topic_partition: name.clone(),
             topic_id,

@@ -300,7 +300,7 @@ impl<'a> PendingBatch<'a> {
                 partition: Arc::clone(&self.partition),
                 last_offset: info.last_offset,
                 leader_epoch,
-                retry_duplicates: !self.header.has_producer_id(),
+                min_insync_replicas: self.settings.config.min_insync_replicas,
             }),
             ..PartitionResponse::code(ErrorCode::NONE)
         }

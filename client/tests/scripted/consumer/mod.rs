@@ -18,7 +18,6 @@ mod model;
 mod pauses;
 mod positions;
 mod sessions;
-mod shares;
 mod status;
 mod support;
 mod transactions;
