@@ -56,6 +56,8 @@ STEPS = {
     "start-100k": Step(3, "bench/start.py --only weir --partitions 100000 --budget 1GiB --check", "startup with 100,000 partitions"),
     "overload": Step(25, "bench/overload.py --check --turns 12 --max-seconds 850", "overload"),
     "isolation": Step(60, "bench/isolation.py --check", "healthy clients beside one faulty part; needs root"),
+    "days": Step(200, "bench/days.py --check", "counts on 60 ordinary days; needs root"),
+    "days-latency": Step(45, "bench/days.py 1-8 --latency --check", "latencies on eight of them; needs root"),
     "copies": Step(7, "bench/replay.py --copies", "plain copies of the incident's bytes"),
     "replay": Step(6, "bench/replay.py --check", "the incident, and its chart"),
     "replay-2": Step(6, "bench/replay.py --check", "the second of three replays in a row"),

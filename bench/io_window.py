@@ -2,7 +2,7 @@
 """Compares Kafka 3.9.2 alone, with jdk.nio.maxCachedBufferSize, and with the agent's windows: direct memory, CPU time and system calls.
 
 The brokers take turns with batches of 79 MiB, remote reads of 55 MiB, and small requests. The time of the JIT compilers is subtracted.
-The system calls are the reads and writes that /proc counts. The gates apply to the default window.
+The system calls are the reads and writes that /proc counts. The gates apply to the default window, and to the option heap while its pool is not short.
 Needs tests/setup.sh, tests/tier/setup.sh, 2 GiB of memory for each broker, and a net.core.rmem_max of at least 1 MiB."""
 
 import argparse
@@ -29,9 +29,9 @@ from weirtest.kit import equal, wait_until
 from weirtest.measure import MIB
 from weirtest.wire import Wire
 
-ALONE, DEFAULT = "alone", "window=default"
-CONTENDERS = [ALONE, "flag=1", "flag=4", "flag=16", "window=64KiB", "window=256KiB", DEFAULT, "window=4MiB"]
-CPU_GATE = paired.Gate(1, goal=2)
+ALONE, DEFAULT, HEAP = "alone", "window=default", "heap=192MiB"
+CONTENDERS = [ALONE, "flag=1", "flag=4", "flag=16", "window=64KiB", "window=256KiB", DEFAULT, "window=4MiB", HEAP]
+CPU_GATES = {DEFAULT: paired.Gate(1, goal=2), HEAP: paired.Gate(1 / 1.05)}
 SEGMENT_MIB, SMALL_PAIRS = 55, 300
 # One large request is too short for a turn: /proc counts the compilers' time in steps of 10 ms, and only some requests cause a collection.
 REPEATS = 4
@@ -107,13 +107,13 @@ def direct_mib(pid: int) -> str:
 
 
 def cpu_comparisons(load: str, results: paired.Results) -> list[paired.Comparison]:
-    return [results.compare(f"{load}: CPU time alone / {name}", "ms", ALONE, name, CPU_GATE if name == DEFAULT else paired.NO_GATE,
+    return [results.compare(f"{load}: CPU time alone / {name}", "ms", ALONE, name, CPU_GATES.get(name, paired.NO_GATE),
                             sole_peer=None if name == DEFAULT else name) for name in results.turns if name != ALONE]
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--only", nargs="*", default=CONTENDERS, metavar="NAME", help="flag=MIB or window=SIZE, beside Kafka alone and the default")
+    parser.add_argument("--only", nargs="*", default=CONTENDERS, metavar="NAME", help="flag=MIB, window=SIZE or heap=SIZE, beside Kafka alone and the default")
     parser.add_argument("--socket-bytes", type=int, default=MIB, help="the brokers' socket buffers (default %(default)s; Kafka's is 102400)")
     paired.add_flags(parser, "--turns")
     options = parser.parse_args()
@@ -129,6 +129,10 @@ def main() -> int:
                      for name, broker in running.items()}
             if load is small_requests:
                 results[title] = paired.take(turns, paired.Limits(3, 3))
+                if HEAP in turns:
+                    pair = {name: functools.partial(turn, load, running[name], REPEATS) for name in (ALONE, HEAP)}
+                    timed = paired.take(pair, limits, functools.partial(cpu_comparisons, title), warm_share=paired.WARM_SHARE)
+                    verdicts += paired.report(timed.comparisons)
                 continue
             # Each of Kafka's eight handlers and ten readers first allocates its buffer.
             for name in [ALONE, DEFAULT] * (12 // REPEATS):

@@ -6,15 +6,18 @@
 3. weir takes over the directories, properties and HDFS files, and serves the full load in 64 MiB per broker.
 4. Kafka's own producers and consumers repeat a part of the load, at their default timeouts.
 5. Kafka takes the cluster back, and reads what either has tiered.
+6. A new cluster of Kafka, with the incident's settings and the agent's option heap, serves the load of step 3. --short omits this step.
 
 With --tuned, a Kafka 3.9.2 that is tuned for memory gets the load of step 3 instead, and no other step runs.
 With --agent, step 1 is followed by its own load again, on the same Kafka with weir-agent.jar: after a restart, or attached without one.
+With --agent heap, only step 6 runs.
 
 Prints a table, writes docs/images/replay.svg, and exits with 1 if a step does not hold. bench/replay.md describes the method.
 Needs tests/setup.sh and tests/tier/setup.sh, 10 GiB of memory and 24 GB in TMPDIR. WEIR_BIN names the binary."""
 
 import argparse
 import contextlib
+import functools
 import json
 import os
 import re
@@ -25,7 +28,7 @@ import sys
 import tempfile
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor, wait
 from pathlib import Path
 from typing import Any
@@ -54,6 +57,7 @@ CHART = ROOT / "docs" / "images" / "replay.svg"
 FAILURE = re.compile(r"OutOfMemoryError: (Cannot reserve (\d+) bytes of direct buffer memory.*)\n(?:\tat .*\n)*?\tat kafka\.network\.Processor\.poll")
 THREAD_GROUPS = ("remote-log readers", f"network {CLIENT_LISTENER}", "request handlers", "replica fetchers")
 FIX = "java -jar weir-agent.jar attach PID"
+HADOOP_METRICS_CACHE_S = 10
 COUNTERS = ("bytesin", "replicationbytesin", "replicationbytesout", "remotefetchbytes")
 
 
@@ -101,43 +105,70 @@ class Replay:
         self.say(f"  {what}: {result}")
 
     @contextlib.contextmanager
-    def deployed(self, is_tuned: bool = False) -> Iterator[tuple[Cluster, stores.Hdfs]]:
+    def deployed(self, remedy: Callable[[Node], None] | None = None) -> Iterator[tuple[Cluster, stores.Hdfs]]:
         """A cluster of Kafka that has offloaded the tiered topic."""
         with contextlib.ExitStack() as running:
             hdfs = stores.Hdfs(self.scratch / "hdfs")
             running.callback(hdfs.stop)
             plugin = plugins.on_hdfs(hdfs) | {
                 "kafka.libs": None, "rsm.config.staging.dir": self.scratch, "remote.log.metadata.manager.listener.name": "BROKER"}
-            cluster = running.enter_context(deployment.new_cluster(self.test, self.form, plugin, is_tuned))
+            cluster = running.enter_context(deployment.new_cluster(self.test, self.form, plugin, remedy))
             self.fill(cluster)
             yield cluster, hdfs
 
     def run_tuned(self) -> None:
-        """Starts all clients together, as `serve` does. Their errors are a result, and do not fail the run."""
+        """The clients' errors are a result, and do not fail the run."""
         self.begin("tuned Kafka 3.9.2")
-        with self.deployed(is_tuned=True) as (cluster, _):
-            # No producer holds back its last byte for a reader, because its request would keep that reader's out of Kafka's memory pool.
-            load = Load(cluster, self.form, self.history, 1)
-            for client in load.clients:
-                client.connect()
-            start = threading.Barrier(len(load.clients))
-            with sampling([node.pid for node in cluster.brokers.values()]) as samples, ThreadPoolExecutor(len(load.clients)) as pool:
-                try:
-                    runs = [pool.submit(client.run, start) for client in load.clients]
-                    wait(runs[:len(load.producers)])
-                    load.enough.set()
-                    for run in runs:
-                        run.result()
-                finally:
-                    start.abort()
-                    load.abort()
-            waits = [it.longest_wait_s for it in load.producers if it.offset is not None]
-            errors = [it.error for it in load.clients if it.error]
-            self.report("batches", f"{len(waits)} of {len(load.producers)} acknowledged"
-                                   + (f"; median {statistics.median(waits):.0f} s, slowest {max(waits):.0f} s" if waits else ""))
-            self.report("remote reads", f"{size_text(load.read_bytes())}; longest wait of a reader {max(it.longest_wait_s for it in load.readers):.0f} s")
-            self.report("client errors", "; ".join([f"{len(errors)} in {samples[-1][0]:.0f} s", *errors[:3]]))
-            self.report("peak RssAnon", f"{', '.join(measure.mib(max(it)) for it in zip(*(sizes for _, sizes in samples), strict=True))} MiB")
+        with self.deployed(deployment.tune) as (cluster, hdfs):
+            self.serve_on_kafka(cluster, hdfs)
+
+    def run_with_heap_limit(self, heap_mib: int) -> None:
+        self.begin("6 Kafka with the agent")
+        self.scratch /= "agent"
+        self.scratch.mkdir()
+        self.test = Test(None, self.scratch, {})
+        with self.deployed(functools.partial(deployment.add_agent, heap_mib)) as (cluster, hdfs):
+            self.report("heaps", size_text(heap_mib * MIB))
+            leaders = leaderships(cluster)
+            errors = self.serve_on_kafka(cluster, hdfs)
+            for node in cluster.brokers.values():
+                status = agent.run("status", node.pid)
+                pools = [f"{it['name']} at most {size_text(int(it['peak']))}" for it in agent.rows(status, "pool")]
+                counts = [f"{count} {name.replace('_', ' ')}" for name, count in agent.rows(status, "limited")[0].items()]
+                self.report(f"pools of broker {node.id}", ", ".join(pools + counts))
+                equal(node.log.read_bytes().count(b"OutOfMemoryError"), 0, f"the OutOfMemoryErrors of broker {node.id}")
+            equal(errors, [], "the errors of the clients")
+            equal(leaderships(cluster), leaders, "(leader, epoch) of the partitions")
+            equal(cluster.compare_replicas(LARGE), len(self.form.leaders), "identical batches on all replicas")
+
+    def serve_on_kafka(self, cluster: Cluster, hdfs: stores.Hdfs) -> list[str]:
+        """Starts all clients together, as `serve` does, and returns their errors."""
+        # No producer holds back its last byte for a reader, because its request would keep that reader's out of Kafka's memory pool.
+        load, pids = Load(cluster, self.form, self.history, 1), [node.pid for node in cluster.brokers.values()]
+        for client in load.clients:
+            client.connect()
+        start, opened = threading.Barrier(len(load.clients)), hdfs.opened_files()
+        with measure.CpuTime(*pids) as cpu, sampling(pids) as samples, ThreadPoolExecutor(len(load.clients)) as pool:
+            try:
+                runs = [pool.submit(client.run, start) for client in load.clients]
+                wait(runs[:len(load.producers)])
+                load.enough.set()
+                for run in runs:
+                    run.result()
+            finally:
+                start.abort()
+                load.abort()
+        waits = [it.longest_wait_s for it in load.producers if it.offset is not None]
+        errors = [it.error for it in load.clients if it.error]
+        self.report("batches", f"{len(waits)} of {len(load.producers)} acknowledged"
+                               + (f"; median {statistics.median(waits):.0f} s, slowest {max(waits):.0f} s" if waits else ""))
+        self.report("remote reads", f"{size_text(load.read_bytes())}; longest wait of a reader {max(it.longest_wait_s for it in load.readers):.0f} s")
+        self.report("client errors", "; ".join([f"{len(errors)} in {samples[-1][0]:.0f} s", *errors[:3]]))
+        self.report("peak RssAnon", f"{', '.join(measure.mib(max(it)) for it in zip(*(sizes for _, sizes in samples), strict=True))} MiB")
+        self.report("CPU time", f"{cpu.total:.0f} s in the three brokers, or {cpu.working:.0f} s without their compilers")
+        time.sleep(HADOOP_METRICS_CACHE_S)
+        self.report("calls to the store", f"{hdfs.opened_files() - opened:,}")
+        return errors
 
     def run_with_agent(self, attaches: bool) -> None:
         self.begin("1 Kafka 3.9.2")
@@ -147,7 +178,7 @@ class Replay:
             self.begin("the agent, attached" if attaches else "the agent, after a restart")
             if attaches:
                 statuses = [agent.run("attach", node.pid) for node in nodes]
-                self.report("cached at the attach", size_text(int(agent.rows(statuses[0], "cached")[0]["bytes"])))
+                self.report("freed by the attach", size_text(int(agent.rows(statuses[0], "freed")[0]["bytes"])))
             else:
                 for node in nodes:
                     node.java_options = [*(node.java_options or jvm.quick(cluster.version)), agent.flag()]
@@ -370,12 +401,14 @@ class Replay:
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--short", action="store_true", help="all steps with 8 batches, 25 readers, and a smaller heap and history; writes no chart")
+    parser.add_argument("--short", action="store_true", help="steps 1 to 5 with 8 batches, 25 readers, and a smaller heap and history; writes no chart")
     parser.add_argument("--keep", action="store_true", help="keep the doctor's report, and the logs and data of the last step")
     parser.add_argument("--check", action="store_true", help="has no effect, because every step is always checked")
     parser.add_argument("--copies", action="store_true", help="first time plain copies of the same bytes beside the same readers")
     parser.add_argument("--tuned", action="store_true", help="only run the load of step 3 on a Kafka that is tuned for memory; writes no chart")
-    parser.add_argument("--agent", choices=["restart", "attach"], help="after step 1, only repeat its load with the agent; writes no chart")
+    parser.add_argument("--agent", choices=["restart", "attach", "heap"],
+                        help="after step 1, only repeat its load with the agent; heap runs only step 6; writes no chart")
+    parser.add_argument("--heap-mib", type=int, default=deployment.FULL.heap_mib, help="the brokers' heaps in step 6 (default %(default)s)")
     options = parser.parse_args()
     if options.agent and (options.tuned or options.check or options.copies):
         parser.error("--agent does not run weir: omit --tuned, --check and --copies")
@@ -387,10 +420,17 @@ def main() -> int:
         if options.tuned:
             replay.run_tuned()
             return 0
+        if options.agent == "heap":
+            replay.run_with_heap_limit(options.heap_mib)
+            return 0
         if options.agent:
             replay.run_with_agent(options.agent == "attach")
             return 0
         samples = replay.run()
+        if not options.short:
+            # Each cluster stores 17 GiB.
+            shutil.rmtree(scratch / "cluster")
+            replay.run_with_heap_limit(options.heap_mib)
     except Failed as failure:
         print(f"FAIL in step {replay.step}: {failure}", file=sys.stderr)
         return 1

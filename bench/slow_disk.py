@@ -173,7 +173,9 @@ def main() -> int:
             latencies = [f"{it.median(kind, probe):.1f}" if probe in turns[0] else "-" for probe in (*NO_DISK, TAIL)]
             rows.append([load, kind, *latencies, str(sum(it.values(kind, "rebalances"))), f"{it.median(kind, 'rate'):.0f}"])
     measure.print_table(rows)
-    missed = [f"{load}: the group rebalanced" for load, it in loads.items() if any(it.values("weir", "rebalances"))]
+    # A member whose commit waits for the frozen file system ends its own session, on any broker.
+    allowed = {"frozen": sum(loads["frozen"].values(KAFKA, "rebalances"))}
+    missed = [f"{load}: the group rebalanced" for load, it in loads.items() if sum(it.values("weir", "rebalances")) > allowed.get(load, 0)]
     missed += [f"frozen: the p99 of {probe} is not below {GATE_MS} ms" for probe in NO_DISK if loads["frozen"].median("weir", probe) >= GATE_MS]
     verdicts = [*paired.report([each for it in loads.values() for each in it.comparisons]), Verdict.of(not missed)]
     for line in missed:

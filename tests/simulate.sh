@@ -7,4 +7,4 @@ run() { cargo test --profile checked --workspace "$@" --nocapture; }
 
 WEIR_ROUNDS=70 run --test storage -- simulation::a_log_
 run --test storage -- every_sync_is_needed --ignored
-WEIR_ROUNDS=25 run --tests -- schedules:: power_failures:: simulation::tests::
+WEIR_ROUNDS=25 run --tests -- schedules:: power_failures:: simulation::tests:: policy::generated::

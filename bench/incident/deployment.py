@@ -1,8 +1,9 @@
 """The incident's cluster: its properties, listeners and topics, and the two sizes in which it is replayed."""
 
+from collections.abc import Callable
 from dataclasses import dataclass
 
-from weirtest import brokers, jvm
+from weirtest import agent, brokers, jvm
 from weirtest.cluster import JVM, KAFKA_3, Cluster
 from weirtest.kit import Test
 from weirtest.node import Node
@@ -55,8 +56,18 @@ FULL = Form((40, 16, 16), 200, 4, 2, 128 * MIB, 2048, 1024, 8, (8, 24), 3)
 SHORT = Form((6, 1, 1), 25, 1, 1, 64 * MIB, 1024, 640, 4, (1, 3), 1)
 
 
-def new_cluster(test: Test, form: Form, store: dict[str, object], is_tuned: bool = False) -> Cluster:
-    """A controller and three running brokers of Kafka 3.9.2, with the incident's settings or tuned for memory."""
+def tune(node: Node) -> None:
+    node.properties |= brokers.TUNED_TIERED_PROPERTIES
+    node.heap, node.java_options = f"{FULL.heap_mib}m", brokers.JVM_TUNED
+
+
+def add_agent(heap_mib: int, node: Node) -> None:
+    """The incident's properties and Kafka's own JVM options stay, and the agent has the size that its guide advises."""
+    node.heap, node.java_options = f"{heap_mib}m", [*brokers.JVM_PERFORMANCE, agent.flag(f"heap={heap_mib // 4}MiB")]
+
+
+def new_cluster(test: Test, form: Form, store: dict[str, object], remedy: Callable[[Node], None] | None = None) -> Cluster:
+    """A controller and three running brokers of Kafka 3.9.2, with the incident's settings, which `remedy` changes."""
     def add_brokers(cluster: Cluster) -> None:
         for node_id in (1, 2, 3):
             # The last listener is the one that the test kit uses.
@@ -70,9 +81,8 @@ def new_cluster(test: Test, form: Form, store: dict[str, object], is_tuned: bool
                 "listener.name.sasl_plaintext.plain.sasl.jaas.config":
                     f'org.apache.kafka.common.security.plain.PlainLoginModule required user_{USER}="{PASSWORD}";',
                 **INCIDENT, **HARNESS, **store}
-            if is_tuned:
-                node.properties |= brokers.TUNED_TIERED_PROPERTIES
-                node.heap, node.java_options = f"{FULL.heap_mib}m", brokers.JVM_TUNED
+            if remedy:
+                remedy(node)
             elif node_id == 1:
                 quick = [option for option in jvm.QUICK if option != "-XX:+UseSerialGC"]
                 node.java_options = [*brokers.JVM_PERFORMANCE, *quick, f"-XX:SharedArchiveFile={jvm.archive(KAFKA_3)}"]

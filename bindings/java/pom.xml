@@ -94,6 +94,7 @@
                 <include>weir/hook/**</include>
                 <include>org/**</include>
                 <include>weir/agent/FetchProbe.java</include>
+                <include>weir/agent/clients/**</include>
                 <include>weir/agent/consumers/**</include>
                 <include>weir/agent/core/Internals.java</include>
                 <include>weir/agent/core/Members.java</include>

@@ -529,8 +529,8 @@ fn connections(server: &Running) {
     }
 }
 
-/// An unread response keeps the metadata snapshot that it was built from, but must not keep it for long after the metadata
-/// has changed.
+/// An unread response keeps the metadata snapshot that it was built from, but soon after the metadata has changed, it must
+/// lease that snapshot or be closed. `tests/faults/test_slow_readers.py` forces each outcome.
 fn metadata_that_change(server: &Running) {
     const REPLIES: usize = 30;
     let request = bytes_of(&MetadataRequest { topics: None, ..MetadataRequest::default() }, 12);
@@ -539,7 +539,8 @@ fn metadata_that_change(server: &Running) {
         (0..REPLIES).for_each(|_| stream.write_all(&request).unwrap());
         stream
     };
-    let held = || server.budgets().into_iter().find(|it| it.name == "memory/replies").unwrap().used;
+    let used = |name: &str| server.budgets().into_iter().find(|it| it.name == name).unwrap().used;
+    let held = || used("memory/replies");
     // Waits until the sockets are full, so that the server holds a response and no more bytes arrive.
     let stuck = |stream: &TcpStream| {
         let (mut came, mut since) = (0, Instant::now());
@@ -554,7 +555,8 @@ fn metadata_that_change(server: &Running) {
     let before = ask();
     stuck(&before);
     assert_eq!(create(&mut server.client(), vec![topic("changes-all", 1)]), [ErrorCode::NONE]);
-    server.wait_until("old metadata are held for as long as a client likes", || held() == 0);
+    server.wait_until("old metadata are held without a lease", || held() == 0 || used("memory/waiting") > 0);
+    let is_leased = used("memory/waiting") > 0;
     let after = ask();
     stuck(&after);
     std::thread::sleep(Duration::from_secs(7));
@@ -571,7 +573,7 @@ fn metadata_that_change(server: &Running) {
         count
     };
     assert_eq!(replies(after), REPLIES, "metadata that are those of now may be read slowly");
-    assert!(replies(before) < REPLIES, "old metadata are held for as long as a client likes");
+    assert_eq!(replies(before) == REPLIES, is_leased, "old metadata may be read slowly only under a lease");
     delete(&mut server.client(), vec!["changes-all".to_string()]);
 }
 

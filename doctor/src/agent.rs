@@ -36,12 +36,12 @@ pub fn windowed(mut plan: JvmPlan, window_bytes: Option<u64>) -> JvmPlan {
     plan
 }
 
-/// Says that the window does not bound the heap, and which settings do.
+/// Says that the window does not bound the heap, and which option does.
 pub fn heap_caution() -> Text {
     text!(
-        "the window does not bound the heap; on a broker, queued.max.request.bytes, fetch.max.bytes and \
-         remote.log.reader.threads limit its buffers",
-        "窗口不限制堆内存；在 Broker 上，堆中的缓冲区由 queued.max.request.bytes、fetch.max.bytes 和 remote.log.reader.threads 限制"
+        "the window does not bound the heap; on a broker, the agent's option heap=SIZE limits large requests and remote \
+         reads without a restart (start with a quarter of -Xmx)",
+        "窗口不限制堆内存；在 Broker 上，agent 的选项 heap=SIZE 可限制大请求和远程读取，无需重启（建议先设为 -Xmx 的四分之一）"
     )
 }
 
@@ -50,9 +50,11 @@ pub(crate) fn fix(facts: &Facts<'_>) -> Option<Remedy> {
     let heap = heap_caution();
     let action = text!("run java -jar weir-agent.jar attach PID", "运行 java -jar weir-agent.jar attach PID");
     let caution = text!(
-        "each thread then frees its large buffers at its next I/O, and uses a small window; add \
-         -javaagent:weir-agent.jar for the next startup; {heap}",
-        "此后每个线程在下一次 I/O 时释放其大缓冲区，改用一个小窗口；下次启动时请加上 -javaagent:weir-agent.jar；{heap}"; heap
+        "the agent frees the cached buffers, and each thread then uses a small window; on JDK 8 to 21, the first attach \
+         discards the JVM's compiled code, which multiplies its CPU time until it has warmed up again, so attach to one \
+         broker at a time; add -javaagent:weir-agent.jar for the next startup; {heap}",
+        "agent 会释放缓存的缓冲区，此后每个线程改用一个小窗口；在 JDK 8 至 21 上，首次 attach 会丢弃 JVM 已编译的代码，\
+         重新预热前 CPU 时间会成倍增加，因此请逐台 Broker 执行；下次启动时请加上 -javaagent:weir-agent.jar；{heap}"; heap
     );
     window(facts).is_none().then(|| Remedy::new(action, false).caution(caution))
 }

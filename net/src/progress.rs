@@ -304,41 +304,30 @@ mod tests {
     use std::io::Write;
 
     use super::*;
-    use crate::buffers::{Buffers, SocketBuffers};
+    use crate::buffers::SocketBuffers;
 
     #[tokio::test]
     async fn a_peer_gets_time_to_retransmit_what_a_shrunk_buffer_may_have_dropped() {
-        for busy_sockets in [0, 20] {
-            let total = SocketBuffers::new(4 << 20, -1, -1);
+        for (limit_bytes, is_short) in [(1 << 30, false), (64 << 10, true)] {
+            let total = SocketBuffers::new(limit_bytes, -1, -1);
             let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
             let mut peer = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
             let (socket, address) = listener.accept().await.unwrap();
             let transport = Arc::new(Transport::plaintext(socket).with_buffers(&total));
-            transport.received(1 << 20, 1 << 20);
-            let mut others = Vec::new();
-            for _ in 0..busy_sockets {
-                let socket = tokio::net::TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-                let buffers = Buffers::new(&total, &socket);
-                buffers.received(&socket, 1 << 20, 1 << 20);
-                others.push(buffers);
-            }
-            // The reader takes a megabyte, so that the offered window grows to the buffer's size.
             peer.set_nonblocking(true).unwrap();
-            let (mut bytes, mut read) = (vec![0; 1 << 16], 0);
-            while read < 1 << 20 {
-                let _ = peer.write(&bytes);
-                transport.socket().readable().await.unwrap();
-                read += transport.try_read(&mut bytes).unwrap_or(0);
-            }
+            while peer.write(&[0; 1 << 16]).is_ok() {}
+            weir_testkit::wait_until_or(
+                || transport.queued_bytes() >= 32 << 10,
+                || "too little has arrived".to_owned(),
+            );
             transport.rebalance_buffers();
-            while peer.write(&bytes).is_ok() {}
 
             let state = Arc::new(ConnectionState::new(1, address, 0));
             state.reads_from(&transport);
             std::thread::sleep(Duration::from_millis(LONG_PAUSE_MS));
             let _holding = state.holds(1_u32);
             let excused_until_ms = state.excused_until_ms.load(Ordering::Relaxed);
-            assert_eq!(excused_until_ms >= 2 * LONG_PAUSE_MS, busy_sockets > 0);
+            assert_eq!(excused_until_ms >= 2 * LONG_PAUSE_MS, is_short);
         }
     }
 }

@@ -16,7 +16,6 @@ use std::time::Duration;
 
 use weir_budget::{Budget, Chunk, ChunkChain, ChunkPool, Holder, Lease};
 
-use crate::buffers::BULK_BYTES;
 use crate::progress::{Awaited, ConnectionState};
 use crate::transport::Transport;
 
@@ -310,9 +309,6 @@ impl Receiver {
                 Ok(0) => return Err(ReceiveError::Closed),
                 Ok(_) => {
                     awaited.record_read(chain.len() - before);
-                    // A sender that paces its packets fills the chain in small reads, which alone would keep the buffer small.
-                    let uncounted = Some(chain.len() - before).filter(|count| *count < BULK_BYTES);
-                    transport.received(uncounted.unwrap_or(0), chain.len());
                     on_bytes(chain);
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
@@ -513,25 +509,6 @@ pub(super) mod tests {
                 .unwrap();
             Receiving { peer, receiver, chain: ChunkChain::new(&ChunkPool::new(), lease, body) }
         }
-    }
-
-    #[tokio::test]
-    async fn a_batch_that_arrives_in_small_portions_makes_the_socket_buffer_grow() {
-        let Receiving { mut peer, mut receiver, mut chain } = Receiving::begin(500_000).await;
-        let total = crate::SocketBuffers::new(64 << 20, -1, -1);
-        receiver.transport =
-            Arc::new(Arc::into_inner(receiver.transport).expect("one owner").with_buffers(&total));
-        let socket = Arc::clone(&receiver.transport);
-        let mut reading = Box::pin(receiver.read_chain(&mut chain, |_| ()));
-        let mut granted_kib = Vec::new();
-        for _ in 0..50 {
-            peer.write_all(&[1; 3000]).unwrap();
-            wait_for_unread(&socket, 3000);
-            read_what_came(&socket, reading.as_mut()).await;
-            granted_kib.push(total.granted() >> 10);
-        }
-        granted_kib.dedup();
-        assert_eq!(granted_kib, [0, 256 - 16, 512 - 16, 1024 - 16]);
     }
 
     #[tokio::test]

@@ -18,7 +18,7 @@ use rustix::net::{RecvFlags, SendFlags, Shutdown};
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 
-use crate::buffers::{BULK_BYTES, Buffers, SocketBuffers};
+use crate::buffers::{Buffers, SocketBuffers};
 use crate::progress::ConnectionState;
 use crate::tls::Session;
 use crate::{arrival, sockopt};
@@ -76,15 +76,14 @@ impl Transport {
         }
     }
 
-    /// Makes the socket's kernel buffers take their sizes from the shared memory limit `total`, instead of from the kernel's
-    /// autotuning.
+    /// Counts the socket's queues against the shared memory limit `total`.
     pub fn with_buffers(mut self, total: &Arc<SocketBuffers>) -> Self {
         self.buffers = Some(Buffers::new(total, &self.stream));
         self
     }
 
-    /// Resizes the socket's kernel buffers toward their share of the memory limit for all socket buffers. Call it a few
-    /// times a second.
+    /// Gives the socket's buffers their ceilings while the memory for all sockets is short, and lifts those afterwards. Call it
+    /// a few times a second, after [`Transport::queued_bytes`] of all sockets.
     pub fn rebalance_buffers(&self) {
         if let Some(buffers) = &self.buffers {
             buffers.rebalance(&self.stream);
@@ -96,9 +95,12 @@ impl Transport {
         self.buffers.as_ref().is_some_and(|buffers| buffers.may_have_dropped(&self.stream))
     }
 
-    /// Kernel memory in the socket's queues, in bytes.
+    /// Measures the kernel memory in the socket's queues, in bytes.
     pub fn queued_bytes(&self) -> u64 {
-        sockopt::queued_bytes(&self.stream).into_iter().map(u64::from).sum()
+        match &self.buffers {
+            Some(buffers) => buffers.queued_bytes(&self.stream),
+            None => sockopt::queued_bytes(&self.stream).into_iter().map(u64::from).sum(),
+        }
     }
 
     /// Makes closing reset the connection, so that the kernel drops unsent data at once.
@@ -114,13 +116,6 @@ impl Transport {
         }
     }
 
-    /// Records a read of `bytes`, which are part of a transfer of `whole_bytes`.
-    pub(crate) fn received(&self, bytes: usize, whole_bytes: usize) {
-        if let Some(buffers) = self.buffers.as_ref().filter(|_| whole_bytes >= BULK_BYTES) {
-            buffers.received(&self.stream, bytes, whole_bytes);
-        }
-    }
-
     /// Calls `send` with as many of `length` bytes as the limit on all socket buffers admits, and with whether the send is
     /// metered. The kernel must not hold back a metered send, because its bytes could keep the socket from becoming writable.
     fn send_admitted(
@@ -129,7 +124,7 @@ impl Transport {
         send: impl FnOnce(usize, bool) -> io::Result<usize>,
     ) -> io::Result<usize> {
         let Some(buffers) = &self.buffers else { return send(length, false) };
-        let sent = if buffers.admit(&self.stream, length) {
+        let sent = if buffers.admit(&self.stream) {
             let fitting =
                 |free: usize| free.saturating_sub(SEGMENT_OVERHEAD_BYTES).max(SEGMENT_OVERHEAD_BYTES);
             self.send_capacity(length + SEGMENT_OVERHEAD_BYTES, None)
@@ -137,8 +132,7 @@ impl Transport {
         } else {
             send(length, false)
         };
-        buffers.sent(*sent.as_ref().unwrap_or(&0));
-        sent
+        sent.inspect(|count| buffers.sent(&self.stream, *count))
     }
 
     pub(crate) fn poll_readable(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -182,7 +176,11 @@ impl Transport {
     }
 
     fn read_with(&self, capacity: usize, read: impl FnOnce() -> io::Result<usize>) -> io::Result<usize> {
-        try_read(&self.stream, capacity, read).inspect(|count| self.received(*count, *count))
+        let count = try_read(&self.stream, capacity, read)?;
+        if let Some(buffers) = &self.buffers {
+            buffers.received(&self.stream, count);
+        }
+        Ok(count)
     }
 
     /// Whether `bytes` bytes can be read without waiting.
@@ -222,11 +220,6 @@ impl Transport {
 
     /// After a send has returned `WouldBlock`, waits until another attempt may succeed.
     pub async fn writable(&self) -> io::Result<()> {
-        if let Some(buffers) = &self.buffers {
-            // Small sends that have filled the buffer count as a large one.
-            buffers.admit(&self.stream, BULK_BYTES);
-            buffers.sent(0);
-        }
         self.send_blocked.store(true, Ordering::Relaxed);
         let ready = std::future::poll_fn(|context| self.stream.poll_write_ready(context)).await;
         self.send_blocked.store(false, Ordering::Relaxed);

@@ -2,7 +2,9 @@
 
 import os
 import random
+import re
 import shutil
+import signal
 import subprocess
 import zipfile
 from pathlib import Path
@@ -19,6 +21,10 @@ each_release = pytest.mark.parametrize("release", [8, 25, *(pytest.param(it, mar
 
 def command(release, *options):
     return [agent.java(release), *agent.QUICK, "-ea", "-esa", *options, "-cp", f"{agent.jar().parent}/tests:{agent.jar()}"]
+
+
+def figure(status, kind):
+    return int(agent.rows(status, kind)[0]["bytes"])
 
 
 class Host:
@@ -52,7 +58,7 @@ def test_channels_behave_as_without_the_agent(test, release):
 
 
 @each_release
-def test_attach_frees_each_cache_at_its_next_io_and_detach_restores_the_classes(test, release):
+def test_attach_frees_idle_caches_and_detach_restores_the_classes(test, release):
     host = Host(test, release, *["--illegal-access=deny"] * (release == 11))
 
     def run(name, *options, code=0):
@@ -61,42 +67,85 @@ def test_attach_frees_each_cache_at_its_next_io_and_detach_restores_the_classes(
         host("write", name, 8 * MIB, 4 * MIB)
     host("block blocked", 40 * MIB)
     check("not loaded" in run("status", code=1))
-    equal(agent.threads(run("attach", "window=64KiB"))["busy-1"], 12 * MIB, "the cache before the next I/O")
-    equal(host("read busy-1 10"), "10", "a read")
+    status = run("attach", "window=64KiB")
+    equal([figure(status, "freed") // MIB, figure(status, "cached")], [36, 0], "the MiB that were freed, and the bytes that remain")
     equal(host("wake intact"), "intact", "the read that was in progress during the attach")
     status = run("attach")
-    check(f"window: {WINDOW} bytes" in status and host.is_patched(), status)
-    equal({name for name, size in agent.threads(status).items() if size > 2 * WINDOW}, {"idle-1", "idle-2"}, "the large caches")
-    wait_until(lambda: f"key=idle-N, value={24 * MIB}" in host("bean CachedBytesByThreadGroup"), "the MBean")
+    check(f"window: {WINDOW} bytes" in status and host.is_patched() and figure(status, "freed") + figure(status, "direct") < MIB, status)
+    equal([host("write", it, MIB) for it in ("idle-1", "idle-2")], [str(MIB)] * 2, "the writes of the threads that were idle")
+    wait_until(lambda: f"key=idle-N, value={2 * WINDOW}" in host("bean CachedBytesByThreadGroup"), "the MBean")
+    equal([host(f"bean Heap{it}") for it in ("LimitBytes", "HeldBytes", "Waiting")], ["0"] * 3, "the MBean without the option heap")
     check(release == 8 or "InaccessibleObjectException" in host("open sun.nio.ch.Util"), "the application has gained access to the JDK")
     check("detached" in run("detach") and not host.is_patched() and "InstanceNotFound" in host("bean Status"), "the agent is still active")
     host("write busy-1", 8 * MIB)
-    check(agent.threads(run("attach", "window=1MiB"))["busy-1"] >= 8 * MIB and host.is_patched())
+    check(figure(run("attach", "window=1MiB"), "freed") >= 8 * MIB and host.is_patched())
     check("weir-agent:" not in host.errors.read_text(), host.errors.read_text())
     test.prove(f"attach, status and detach work on JDK {release}")
 
 
 @pytest.mark.parametrize("release", [17, *(pytest.param(it, marks=pytest.mark.full) for it in (8, 11, 21))])
 def test_attach_ends_the_errors_while_idle_threads_hold_all_direct_memory(test, release):
-    host = Host(test, release, f"-XX:MaxDirectMemorySize={16 * MIB + WINDOW}")
+    host = Host(test, release, f"-XX:MaxDirectMemorySize={16 * MIB + WINDOW}", "-XX:+DisableExplicitGC")
     host("block blocked", 8 * MIB)
     host("write idle", 8 * MIB)
     wait_until(lambda: int(host("direct -")) >= 16 * MIB, "both threads have their buffers")
     check("OutOfMemoryError" in host("write new", MIB))
     agent.run("attach", host.pid)
-    equal(host("write new", MIB), str(MIB), "a write after the attach")
-    equal(int(host("direct -")) // MIB, 9, "the MiB of the blocked read and one window")
+    equal(int(host("direct -")) // MIB, 8, "the MiB of the blocked read")
+    equal([host("allocate library", MIB), host("write new", MIB)], [str(MIB)] * 2, "a library's buffer and a write after the attach")
     equal([host("wake intact"), host("write idle", MIB)], ["intact", str(MIB)], "the I/O of the other threads")
-    test.prove(f"on JDK {release}, a window that does not fit takes the memory of idle caches, and of no buffer in use")
+    test.prove(f"on JDK {release}, an attach frees idle caches without a garbage collection, and no buffer in use")
 
 
-def test_without_explicit_collections_a_thread_still_frees_its_own_cache(test):
-    host = Host(test, 17, f"-XX:MaxDirectMemorySize={8 * MIB + WINDOW}", "-XX:+DisableExplicitGC")
-    host("write idle", 8 * MIB)
-    agent.run("attach", host.pid)
-    check("Cannot reserve" in host("write new", MIB))
-    equal([host("read idle 1"), host("write new", MIB)], ["1", str(MIB)], "the I/O once the idle thread is active")
-    test.prove("no cache is left to a garbage collector that would not run")
+@pytest.mark.parametrize("release", [8, 17, *(pytest.param(it, marks=pytest.mark.full) for it in (11, 21, 25))])
+def test_windows_cause_no_failure_where_the_jdk_would_cache_nothing(test, release):
+    host = Host(test, release, agent.flag(), "-XX:MaxDirectMemorySize=16m", f"-Djdk.nio.maxCachedBufferSize={MIB}", "-XX:+DisableExplicitGC")
+
+    def write_on_threads(count):
+        equal({host("write", f"task-{it}", MIB + 1) for it in range(count)}, {str(MIB + 1)}, "the results of the writes")
+    check(f"window: {16 * MIB // 128} bytes" in agent.run("status", host.pid))
+    write_on_threads(140)
+    check(f"window: {MIB} bytes" in agent.run("attach", host.pid, "window=1MiB"))
+    write_on_threads(12)
+    equal(host("APPEND task-0", 16 * MIB - WINDOW), str(16 * MIB - WINDOW), "a write that also needs its own thread's window")
+    write_on_threads(12)
+    held = host("direct -")
+    check("OutOfMemoryError" in host("allocate library", 17 * MIB) and host("direct -") == held, "a hopeless allocation has freed caches")
+    equal(host("allocate library", 8 * MIB), str(8 * MIB), "a library's buffer")
+    write_on_threads(7)
+    equal(figure(agent.run("detach", host.pid), "cached"), 0, "the bytes that a detach leaves")
+    test.prove(f"on JDK {release}, the default window follows the limit, and cached windows yield to any allocation")
+
+
+def test_an_attach_skips_a_thread_that_is_within_its_cache(test):
+    host = Host(test, 8)
+    host("write first", MIB, MIB)
+    equal(host("stall first", 2 * MIB), "stalled", "the thread")
+    status = agent.run("attach", host.pid)
+    equal([figure(status, "freed"), figure(status, "cached")], [0, MIB], "the bytes that were freed and that remain")
+    equal(host("resume"), str(2 * MIB), "the stalled write")
+    test.prove("a cache that its thread is using stays, and the attach reports it")
+
+
+@each_release
+def test_freeing_the_caches_of_busy_threads_corrupts_nothing(test, release):
+    # glibc then overwrites what is freed.
+    poison = ("env", "GLIBC_TUNABLES=glibc.malloc.perturb=165:glibc.malloc.tcache_count=0")
+    options = [agent.flag("window=64KiB"), *["-XX:TieredStopAtLevel=4"] * test.full]
+    output = test.run(*poison, *command(release, *options), "Reclaiming", test.seed, 30_000 if test.full else 5000)
+    test.prove(f"{output.strip()} on JDK {release} with seed {test.seed}")
+
+
+@each_release
+def test_the_jar_can_be_overwritten_while_the_jvm_runs(test, release):
+    installed = Path(shutil.copy(agent.jar(), test.scratch))
+    host = Host(test, release, f"-javaagent:{installed}=window=off,requests=off")
+    installed.write_bytes(b"")
+    check(re.match(r"weir-agent [\d.]+ attached", agent.run("attach", host.pid, "window=64KiB")) and host.is_patched())
+    wait_until(lambda: host("bean WindowBytes") == str(WINDOW), "the MBean")
+    shutil.copy(agent.jar(), installed)
+    check("detached" in agent.run("detach", host.pid, copy=installed) and not host.is_patched())
+    test.prove(f"on JDK {release}, the agent reads nothing from its jar after its startup")
 
 
 def test_calls_that_are_not_split_free_their_buffers(test):
@@ -149,6 +198,53 @@ def test_a_jre_is_enough_to_attach(test, release):
     agent.run("attach", host.pid, launcher=(launcher, *modules))
     check(host.is_patched())
     test.prove(f"Java {release} attaches without the attach API")
+
+
+def test_a_jdk_attaches_without_perl(test):
+    (test.scratch / "sh").symlink_to("/bin/sh")
+    host = Host(test, 8)
+    agent.run("attach", host.pid, launcher=("env", f"PATH={test.scratch}", agent.java(8)))
+    check(host.is_patched())
+    test.prove("Java 8 falls back to the attach API")
+
+
+def check_refused(host, advice, release=8):
+    output = agent.run("attach", host.pid, launcher=(agent.java(release),), code=1)
+    check(advice in output and "Exception" not in output, output)
+    host.process.send_signal(signal.SIGCONT)
+    equal(host.process.communicate("write first 1\n")[0], "1\n", "the JVM's output, which would have any thread dump")
+
+
+@pytest.mark.root
+def test_root_attaches_to_another_user_or_learns_whom_to_become(test):
+    def user(uid, gid):
+        # The capability lets that user reach the test's files.
+        return "setpriv", f"--reuid={uid}", f"--regid={gid}", "--clear-groups", "--inh-caps=+dac_override", "--ambient-caps=+dac_override"
+    check_refused(Host(test, 8, prefix=user(65534, 65534)), "as user nobody (setpriv --reuid=65534 --regid=65534 ")
+    check_refused(Host(test, 8, prefix=user(0, 65534)), "--reuid=0 --regid=65534 ", release=17)
+    host = Host(test, 17, prefix=user(65534, 65534))
+    agent.run("attach", host.pid, launcher=(agent.java(8),))
+    check(host.is_patched())
+    host.process.communicate()
+    test.prove("the release of the JVM, not that of the command, decides whether root may attach")
+
+
+@pytest.mark.root
+def test_a_read_only_tmp_is_explained(test):
+    read_only = ("unshare", "--mount", "sh", "-c", 'mount --rbind /tmp /tmp && mount -o remount,bind,ro /tmp && exec "$@"', "-")
+    check_refused(Host(test, 17, "-XX:-UsePerfData", prefix=read_only), "needs a writable /tmp")
+    test.prove("a JVM that cannot create its socket gets no signal")
+
+
+def test_a_jvm_that_cannot_respond_gets_no_signal(test):
+    flag = "-XX:+DisableAttachMechanism"
+    check_refused(Host(test, 8, flag), f"runs with {flag}")
+    check_refused(Host(test, 17, prefix=("env", f"JAVA_TOOL_OPTIONS={flag}")), f"runs with {flag}")
+    host = Host(test, 8)
+    host.process.send_signal(signal.SIGSTOP)
+    os.waitid(os.P_PID, host.pid, os.WSTOPPED)
+    check_refused(host, "is stopped")
+    test.prove("a disabled attach mechanism and a stopped process are named at once")
 
 
 @pytest.mark.root

@@ -94,6 +94,21 @@ def test_bystanders_make_progress_under_every_fault():
     run("isolation.py", "--short")
 
 
+@pytest.mark.jvm
+@pytest.mark.root
+@pytest.mark.seconds(65)
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("seed", ["6027", "27"])
+def test_no_limit_acts_on_an_ordinary_day(tmp_path, capfd, seed):
+    """A snapshot on one small broker with 2,000 clients, and an election in a cluster. All requests of their light clients together are
+    under half of the budget, so a broker that waits for a CPU has no real shortage."""
+    try:
+        run("days.py", seed, "--only", "weir", "--check", "--out", tmp_path)
+        assert "holds: 1 of 1 days" in capfd.readouterr().out
+    finally:
+        print(*(it.read_text() for it in tmp_path.glob("*/*.log")))
+
+
 def test_all_py_resumes_only_with_the_same_binary(tmp_path):
     binary, calls = tmp_path / "weir", tmp_path / "calls"
 

@@ -101,8 +101,8 @@ def responses_wait_in_order(test, cluster):
     equal(Pipelined(leader.bootstrap).send_produce(topic, large, timeout_ms=200).results(), [(TIMED_OUT, 0)], "a duplicate of the first batch")
 
     deep = Pipelined(leader.bootstrap)
-    for _ in range(100):
-        deep.send_produce(topic, indexes=[1])
+    for sequence in range(100):
+        deep.send_produce(topic, wire.batch([b"x"], producer=(*producer[:2], sequence)), indexes=[1])
     wait_end(leader, topic, MAX_RESPONSES, 1)
     check(deep.is_silent(), "a response to the pipelined requests")
     wait_end(leader, topic, MAX_RESPONSES, 1)
@@ -119,6 +119,26 @@ def responses_wait_in_order(test, cluster):
     equal(client.results(), [(0, 0)], "the duplicate, from a client that has closed its sending side")
     wait_until(lambda: used(leader, "streams") == waiting(leader) == 0, "all leases are returned")
     test.prove(f"responses wait in order without batch memory, at most {MAX_RESPONSES} on a connection; a duplicate waits too")
+
+
+def a_late_batch_without_a_producer_id_stops_its_connection(test, cluster):
+    leader, topic = cluster[1], cluster.create_topic([[1, 2]] * 2)
+    cluster[2].pause()
+    client = Pipelined(leader.bootstrap).send_produce(topic)
+    wait_until(lambda: waiting(leader) == 1, "a request waits")
+    for _ in range(3):
+        check(client.is_silent(), "a response came before the follower had the batch")
+        client.send_produce(topic)
+    equal(of_partition(leader, "kafka_log_log_logendoffset", topic), 1, "the batches that a change of leader would store twice")
+    burst = Pipelined(leader.bootstrap)
+    for _ in range(MAX_RESPONSES):
+        burst.send_produce(topic, indexes=[1])
+    wait_until(lambda: waiting(leader) > 1, "the burst waits")
+    check(burst.is_silent() and of_partition(leader, "kafka_log_log_logendoffset", topic, 1) <= 5, "more than five requests of a burst wait")
+    cluster[2].resume()
+    equal([burst.results() for _ in range(MAX_RESPONSES)], [[(0, offset)] for offset in range(MAX_RESPONSES)], "the burst's responses")
+    equal([client.results() for _ in range(4)], [[(0, offset)] for offset in range(4)], "the responses")
+    test.prove("nothing is appended after a late batch whose retry would be a duplicate")
 
 
 def delete_records_waits(test, cluster):
@@ -195,12 +215,15 @@ def too_few_replicas(test, cluster):
         equal([series(node, REPLICAS + name) for name in ("partitioncount", "leadercount")], counts, f"replicas and leaders of {node}")
 
     cluster[2].kill()
-    client = Pipelined(leader.bootstrap).send_produce(topic)
+    client = Pipelined(leader.bootstrap).send_produce(topic, wire.batch([b"x"], producer=(*leader.wire().new_producer(), 0)))
     wait_until(lambda: waiting(leader) == 1, "a request waits")
+    without_id = Pipelined(leader.bootstrap).send_produce(topic)
+    wait_until(lambda: waiting(leader) == 2, "a request without a producer id waits")
     equal(cluster.admin(kafka("UnregisterBroker", 0), broker_id=2)["error_code"], 0, "UnregisterBroker")
     equal(client.results(), [(NOT_ENOUGH_REPLICAS_AFTER_APPEND, 0)], "the waiting request")
     equal(client.send_produce(topic).results(), [(NOT_ENOUGH_REPLICAS, -1)], "the next request")
-    equal(client.send_produce(topic, acks=1).results(), [(0, 1)], "acks=1")
+    equal(client.send_produce(topic, acks=1).results(), [(0, 2)], "acks=1")
+    check(without_id.is_silent(), "an early error for a batch whose retry would be a duplicate")
     wait_until(lambda: series(leader, names[1]) == 1 and series(leader, names[0]) > 40, "under-replicated partitions")
     gauges = [of_partition(leader, f"kafka_cluster_partition_{name}", topic) for name in ("underminisr", "insyncreplicascount", "replicascount")]
     equal(gauges, [1, 1, 2], "the partition's gauges")
@@ -209,6 +232,7 @@ def too_few_replicas(test, cluster):
                                     ("", 4, 2, NOT_ENOUGH_REPLICAS), ("", 4, 1, 0)):
         cluster.alter(name, {"min.insync.replicas": value}, kind=kind)
         wait_until(lambda code=code: client.send_produce(topic).results()[0][0] == code, f"error {code} with {value} for {name!r}")
+    equal(without_id.results(), [(0, 1)], "the request that waited until the ISR was large enough")
     test.prove("NOT_ENOUGH_REPLICAS before and after the append; the metrics and dynamic changes follow")
 
 
@@ -216,6 +240,7 @@ def too_few_replicas(test, cluster):
 def test_waiting_for_a_follower(test):
     with Cluster(test, [WEIR, WEIR], **PATIENT) as cluster:
         responses_wait_in_order(test, cluster)
+        a_late_batch_without_a_producer_id_stops_its_connection(test, cluster)
         delete_records_waits(test, cluster)
         for side in ("leader", "follower"):
             throttles_hold_a_reassignment_back(test, cluster, side)
@@ -244,10 +269,11 @@ def test_acks_waiting_producers_do_not_starve_replication(test):
     with Cluster(test, budget_mib=64, **PATIENT) as cluster:
         leader, stalled, healthy = cluster[1], cluster.create_topic([[1, 3]]), cluster.create_topic([[1, 2]])
         cluster[3].pause()
-        clients, batch = [Pipelined(leader.bootstrap) for _ in range(300)], wire.batch([b"x"])
+        clients, ids = [Pipelined(leader.bootstrap) for _ in range(300)], leader.wire()
         for client in clients:
-            for _ in range(MAX_RESPONSES):
-                client.send_produce(stalled, batch)
+            producer = ids.new_producer()
+            for sequence in range(MAX_RESPONSES):
+                client.send_produce(stalled, wire.batch([b"x"], producer=(*producer, sequence)))
         limit = next(float(value) for name, value in leader.metrics().items() if name.startswith("weir_budget_limit_bytes") and "streams" in name)
         wait_until(lambda: used(leader, "streams") > limit / 2, "waiting requests fill half of their budget")
         equal({leader.wire().produce(healthy, 0, wire.batch([bytes(500_000)]))[0] for _ in range(20)}, {0}, "Produce to a healthy partition")

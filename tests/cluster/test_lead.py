@@ -201,6 +201,14 @@ def sequence_gaps(cluster):
     equal([produce(new, 1), produce(new, 2)], [0, 0], "the retries in order")
     other = cluster[1].wire()
     equal([produce(other, 4) for _ in range(7)], five_retries, "a gap without a refusal")
+    # A new producer's first batch is refused, and its second arrives just after the election.
+    first, second = (wire.batch([b"x"], producer=(8, 0, it)) for it in range(2))
+    equal(old.produce(topic, 0, first)[0], NOT_LEADER, "a first batch at a follower")
+    cluster.move_leader(topic, 0, 3)
+    equal([old.produce(topic, 0, it)[0] for it in (second, first, second)], [NOT_ENOUGH_REPLICAS, 0, 0], "the second batch, and both retries")
+    client, (first, second) = cluster[3].wire(), (wire.batch([b"x"], producer=(9, 0, it)) for it in range(2))
+    check(client.produce("not-known-yet", 0, first)[0] != 0, "an unknown topic takes a batch")
+    equal([client.produce(topic, 0, it)[0] for it in (second, first, second)], [NOT_ENOUGH_REPLICAS, 0, 0], "batches after an unknown topic")
 
 
 def racks(cluster):

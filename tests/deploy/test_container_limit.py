@@ -5,6 +5,7 @@ import re
 import subprocess
 import urllib.error
 import urllib.request
+from pathlib import Path
 
 import pytest
 
@@ -94,6 +95,34 @@ def test_stored_state_comes_before_the_page_cache_or_the_pod_is_not_ready(test):
         client = server.wire()
         equal({client.committed(it, "t", 0) for it in groups}, {(0, 7)}, "the offsets")
     test.prove(f"40 MB of offsets load in 512 MiB; in 128 MiB the probe fails and names {needed} MiB, which is enough")
+
+
+def test_a_restart_reads_old_commits_once_and_in_large_reads(test):
+    data, commits = test.scratch / "data", 40_000
+    variables = {"KAFKA_LOG_DIRS": data, "KAFKA_OFFSETS_TOPIC_NUM_PARTITIONS": 1, "KAFKA_SCRUB_BYTES_PER_SECOND": 0}
+    server = Container(test, variables, ["--container-limit=2GiB"])
+    client, sizes, segment = server.wire(), data / "weir-coordinator-sizes", data / f"__consumer_offsets-0/{0:020}.log"
+    client.create_topic("t")
+    client.find_coordinator("g")
+    wait_until(lambda: client.commit("g", "t", 0, 7) == 0, "a commit")
+    wait_until(sizes.exists, "the recorded sizes")
+    server.kill()
+    commit, of_first_run = segment.read_bytes()[8:], sizes.read_text()
+    segment.write_bytes(b"".join(offset.to_bytes(8, "big") + commit for offset in range(commits)))
+
+    def passes_of_a_run():
+        before = sizes.read_text()
+        server.start()
+        wait_until(lambda: in_sync(server) == "in sync\n" and sizes.read_text() != before, "the loaded state and its record")
+        io = dict(line.split(": ") for line in Path(f"/proc/{server.process.pid}/io").read_text().splitlines())
+        server.stop()
+        check(int(io["syscr"]) < commits / 4, "too many reads:", io)
+        return int(io["rchar"]) // segment.stat().st_size
+    passes_of_a_run()
+    equal(passes_of_a_run(), 1, "the passes over the log")
+    sizes.write_text(of_first_run)
+    check(passes_of_a_run() > 1, "startup relies on sizes that are not from the last run")
+    test.prove("only the coordinator reads the log, unless the recorded sizes are outdated")
 
 
 @pytest.mark.full

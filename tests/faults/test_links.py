@@ -4,6 +4,8 @@ import os
 import re
 import socket
 import subprocess
+import time
+from pathlib import Path
 
 import pytest
 
@@ -61,17 +63,34 @@ def test_socket_buffers_under_the_limits_of_a_stock_kernel(test):
             it.send("Fetch", replica=-1, max_wait_ms=0, min_bytes=1, max_bytes=MIB, isolation=0, session=0, epoch=-1, rack="", forgotten=[],
                     topics=[{"name": "t", "partitions": [{"index": 0, "leader_epoch": -1, "offset": 0, "log_start": -1, "max_bytes": MIB}]}])
         wait_until(lambda: sum(it > 2000 for it in socket_figures("w", port)) == len(consumers), "all responses have begun, and none was reset")
+        queued = sum(socket_figures("w", port))
         reader = Wire(f"{ROUTER}:{port}")
         own = ("and", "dport", "=", f":{reader.socket.getsockname()[1]}")
         wait_until(lambda: reader.fetch("t", 0, 0)[0] == 0 and socket_figures("tb", port, *own)[0] >= 128 << 10, "a new consumer gets a buffer")
-        queued = sum(socket_figures("w", port))
+        queued = max(queued, sum(socket_figures("w", port)))
         check(queued <= total, f"the send queues hold {queued} bytes")
         test.prove(f"a busy socket passes rmem_max, and {len(consumers)} silent consumers hold {queued / MIB:.1f} of {total // MIB} MiB")
 
 
+def receive_queue_drops():
+    names, values = (line.split() for line in Path("/proc/thread-self/net/netstat").read_text().splitlines()[:2])
+    return int(values[names.index("TCPRcvQDrop")])
+
+
 @pytest.mark.root
 @pytest.mark.external
-def test_startup_names_the_sysctl_that_tuned_send_buffers_need(test):
-    with Server(test, 64, {"socket.send.buffer.bytes": -1}, prefix=Router(test.scratch).prefix) as server:
-        check(server.said("sysctl -w", "net.core.wmem_max=4194304"), "no warning names the sysctl")
-        test.prove("a broker with Kafka's tuning of -1 warns under the limits of a stock kernel")
+@pytest.mark.seconds(15)
+def test_producers_that_send_now_and_then_lose_no_packet(test):
+    router, port = Router(test.scratch), 9099
+    listeners = {"listeners": f"PLAINTEXT://0.0.0.0:{port},CONTROLLER://127.0.0.1:{port + 1}", "advertised.listeners": f"PLAINTEXT://{ROUTER}:{port}"}
+    with Server(test, 32, listeners, prefix=router.prefix, ports=(port, port + 1)) as server:
+        with Host(router).entered():
+            producers = [Wire(f"{ROUTER}:{port}") for _ in range(200)]
+        create(producers[0], "t")
+        batch = batches.build([bytes(200_000)])
+        for pause in (0, 10):
+            time.sleep(pause)
+            equal({it.produce("t", 0, batch)[0] for it in producers}, {0}, "the errors")
+        check(sum(socket_figures("rb", port)) > server.budget, "the buffers have not kept sizes whose sum exceeds the total")
+        equal(receive_queue_drops(), 0, "the packets that were dropped at a full receive buffer")
+        test.prove("200 producers keep their windows over a pause of 10 s, although all windows together exceed the total")

@@ -2,12 +2,14 @@
 
 import contextlib
 import json
+import select
 import urllib.request
 
 import pytest
 
 from weirtest import frames, wire
 from weirtest.kit import equal, wait_until
+from weirtest.messages import kafka
 from weirtest.slow_disk import Volume
 from weirtest.weir import Mount, Weir, preloaded
 
@@ -68,6 +70,14 @@ def problems(server):
         return json.load(page)["problems"]
 
 
+def join(client, group, session_ms):
+    joined = client.call("JoinGroup", group=group, session_ms=session_ms, rebalance_ms=60_000, member="", type="consumer",
+                         protocols=[{"name": "range", "metadata": b""}])
+    member = {"group": group, "generation": joined["generation"], "member": joined["member"]}
+    equal(client.call("SyncGroup", assignments=[], **member)["error"], 0, "SyncGroup")
+    return member
+
+
 def use_the_other_directory(server):
     client = server.wire()
     for batch in (SMALL, MEDIUM, SPOOLED):
@@ -83,10 +93,7 @@ def test_a_frozen_file_system_stalls_only_its_writes(test, cpus):
     with two_directories(test, prefix=preloaded(test, REPORTS_64_CPUS) if cpus == "64" else ()) as (server, volume):
         client = server.wire()
         equal(client.produce("slow", 0, SMALL), (0, 0), "Produce")
-        joined = client.call("JoinGroup", group="members", session_ms=300_000, rebalance_ms=60_000, member="", type="consumer",
-                             protocols=[{"name": "range", "metadata": b""}])
-        member = {"group": "members", "generation": joined["generation"], "member": joined["member"]}
-        equal(client.call("SyncGroup", assignments=[], **member)["error"], 0, "SyncGroup")
+        member = join(client, "members", 300_000)
         with volume.frozen():
             commit = {"offset": 2, "leader_epoch": -1, "metadata": ""}
             commits = [sent(server, "OffsetCommit", commit, group="g", generation=-1, member="") for _ in range(CLIENTS)]
@@ -113,7 +120,57 @@ def test_a_frozen_file_system_stalls_only_its_writes(test, cpus):
         test.prove("after the thaw, the log has exactly the acknowledged batches")
 
 
-@pytest.mark.seconds(7)
+@pytest.mark.seconds(15)
+def test_requests_and_sessions_outlast_a_pause(test):
+    with two_directories(test, overrides={"log.dir.hang.timeout.ms": 3_600_000}) as (server, volume):
+        client = server.wire()
+        equal([client.produce("slow", 0, MEDIUM)[0] for _ in range(2)], [0, 0], "Produce")
+        volume.evict("*.log")
+        # The session is shorter than the 10 s after which the directory is reported.
+        member = join(client, "members", 9000)
+        with volume.frozen():
+            commit = sent(server, "OffsetCommit", {"offset": 2, "leader_epoch": -1, "metadata": ""}, **member)
+            producers = [sent(server, "Produce", {"records": SMALL}, transactional_id=None, acks=-1, timeout_ms=60_000) for _ in range(CLIENTS)]
+            wait_until(lambda: server.metric("weir_storage_hung") == 1, "the directory is hung")
+            deletion = sent(server, "DeleteRecords", {"offset": 1}, timeout_ms=60_000)
+            equal(client.fetch("slow", 0, 1, 1)[4][16:], MEDIUM[16:], "an uncached batch")
+            equal([it["error_code"] for it in client.call(kafka("DescribeLogDirs", 4), topics=None)["results"]], [0, 0], "DescribeLogDirs")
+            use_the_other_directory(server)
+            equal(client.call("Heartbeat", **member)["error"], 0, "a heartbeat after the session timeout")
+        equal([result(commit, "OffsetCommit")["error"], result(deletion, "DeleteRecords")["error"]], [0, 0], "the commit and the deletion")
+        equal({result(it, "Produce")["error"] for it in producers}, {0}, "the appends")
+        test.prove("no request fails, and a member whose commit waits keeps its session")
+
+
+@pytest.mark.full
+@pytest.mark.seconds(15)
+def test_requests_stop_waiting_for_a_hung_directory_when_memory_is_short(test):
+    test.expect_errors("the disk does not respond")
+    with two_directories(test, overrides={"log.dir.hang.timeout.ms": 3_600_000, "max.waiting.requests": 1}) as (server, volume), volume.frozen():
+        commits = [sent(server, "OffsetCommit", {"offset": 2, "leader_epoch": -1, "metadata": ""}, group="g", generation=-1, member="")
+                   for _ in range(500)]
+        equal({result(it, "OffsetCommit")["error"] for it in commits}, {COORDINATOR_LOAD_IN_PROGRESS}, "the commits")
+        use_the_other_directory(server)
+        test.prove("commits that fill the memory for small requests are refused long before the timeout")
+
+
+@pytest.mark.full
+@pytest.mark.seconds(15)
+def test_a_new_partition_waits_for_a_hung_directory(test):
+    with Volume(test.scratch / "volume") as volume:
+        server = Weir(test, data=volume.path / "logs", overrides={"metadata.log.dir": test.scratch / "metadata"})
+        volume.callback(server.kill)
+        client = server.wire()
+        with volume.frozen():
+            wait_until(lambda: server.metric("weir_storage_hung") == 1, "the directory is hung")
+            topic = {"name": "t", "partitions": 1, "replication": 1, "assignments": [], "configs": []}
+            client.send("CreateTopics", topics=[topic], timeout_ms=60_000, validate=False)
+            equal(select.select([client.socket], [], [], 2)[0], [], "a response before the thaw")
+        equal((client.receive("CreateTopics")["topics"][0]["error"], client.produce("t", 0, SMALL)), (0, (0, 0)), "the new topic")
+        test.prove("a topic is created after the pause, without an error")
+
+
+@pytest.mark.seconds(11)
 def test_a_commit_that_a_hung_directory_refuses_keeps_the_client_connected(test):
     test.expect_errors("the disk does not respond")
     with two_directories(test) as (server, volume), volume.frozen():
@@ -154,7 +211,7 @@ def test_a_hung_device_stalls_only_uncached_reads(test):
             readers = [sent(server, "Fetch", wanted(offset, 1), **fetch_request(MIB)) for offset in range(CLIENTS)]
             use_the_other_directory(server)
             equal(len(client.fetch("slow", 0, tail)[4]), len(SMALL), "the tail of the log")
-            wait_until(lambda: str(volume.path) in problems(server).get("hung_log_dir", ""), "/health names the directory")
+            server.said_soon("requests no longer wait", "log.dir.hang.timeout.ms")
             equal(client.fetch("slow", 0, CLIENTS)[0], wire.STORAGE, "an uncached read of a hung directory")
         for reader in readers:
             reader.close()

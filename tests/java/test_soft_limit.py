@@ -2,16 +2,20 @@
 
 import fcntl
 import hashlib
+import re
 import shutil
+import socketserver
 import subprocess
+import threading
 import zipfile
 from pathlib import Path
 
 import pytest
+import snappy
 
 from java.test_consumer import JARS
 from java.test_frameworks import relocated_jar
-from weirtest import agent, batches, brokers, jvm
+from weirtest import agent, applications, batches, brokers, jvm
 from weirtest.cluster import Cluster
 from weirtest.kit import WAIT, check, equal, wait_until
 from weirtest.weir import Weir
@@ -23,6 +27,8 @@ SOURCES = [Path(__file__).parent / "soft/SoftChecks.java", Path(__file__).parent
 LIMIT = "-Dweir.memory=32MiB"
 LOG_LINE = "a share of weir.memory=33554432, a soft limit"
 SOFT = "weir: -Dweir.memory is a soft limit for the consumer "
+WARNING = r"WARN .* exceed the soft limit .* set (-Dweir.memory=\d+MiB)"
+TLS_ALERT = bytes([21, 3, 3, 0, 2, 2, 80])
 PARTITIONS, BATCHES = 16, 32
 
 
@@ -78,8 +84,10 @@ class Application:
 
 
 def test_the_policy(test):
-    test.driver(agent.java(17), *agent.QUICK, "-ea", "-cp", f"{agent.jar().parent}/tests:{agent.jar()}", "weir.agent.consumers.Simulation",
-                test.seed, 30 if test.full else 4, timeout=500)
+    java = [agent.java(17), *agent.QUICK, "-ea", "-cp", f"{agent.jar().parent}/tests:{agent.jar()}"]
+    count = 120 if test.full else len(applications.PATTERNS)
+    test.driver(*java, "weir.agent.consumers.Scenarios", test.seed, timeout=500)
+    test.driver(*java, "weir.agent.consumers.Simulation", *map(applications.generate, range(test.seed, test.seed + count)), timeout=500)
 
 
 @pytest.mark.seconds(10)
@@ -88,9 +96,53 @@ def test_the_policy(test):
     *(full(17, version, None) for version in ("3.1.2", "3.3.2", "3.4.0", "3.5.2", "3.6.2", "3.7.0", "3.8.1", "4.0.0", "4.1.0", "4.2.0", "4.3.1"))])
 def test_the_limit_is_divided_by_demand(test, classes, release, version, protocol):
     app = Application(test, classes)
-    log, lines = app.run(release, [agent.flag(), LIMIT], app.jars(version), "limited,backlog,minBytes,neighbours",
+    client = app.nodes[0].wire()
+    equal(client.create_topic("packed"), 0, "the error of CreateTopics")
+    equal(client.produce("packed", 0, batches.build([b"a"] * 100 + [bytes(200_000)] * 120, codec="gzip"))[0], 0, "the error of Produce")
+    log, lines = app.run(release, [agent.flag(), LIMIT], app.jars(version), "limited,polls,paused,backlog,minBytes,neighbours",
                          *[f"group.protocol={protocol}"] * bool(protocol))
-    check(LOG_LINE in log and not lines, lines, log[-2000:])
+    check(LOG_LINE in log and not re.search(WARNING, log) and not lines, lines, log[-2000:])
+
+
+@pytest.mark.parametrize("version", ["3.9.2", full("2.8.2"), full("4.4.0")])
+def test_memory_that_is_freed_without_a_poll(test, classes, version):
+    app = Application(test, classes)
+    client, block = app.nodes[0].wire(), batches.build([bytes(10_000)] * 400, codec="snappy", compress=snappy.compress)
+    equal([client.create_topic("block"), client.produce("block", 0, block)[0]], [0, 0], "the errors")
+    app.run(17, [agent.flag(), LIMIT], [*app.jars(version), *brokers.INTEROP.glob("kafka-3.9.2/libs/snappy-java-*.jar")], "unsubscribed")
+
+
+def test_a_limit_that_cannot_hold_names_one_that_does(test, classes):
+    app = Application(test, classes)
+
+    def advice(limit):
+        return re.findall(WARNING, app.run(17, [agent.flag(), limit], app.jars("3.9.2"), "overflow")[0])
+    [advised] = advice("-Dweir.memory=2MiB")
+    equal(advice(advised), [], f"the warnings with {advised}")
+
+
+@pytest.mark.parametrize(("jar", "version", "response", "advice"), [
+    ("agent", "3.9.2", TLS_ALERT, "set security.protocol"), ("consumer", "2.8.2", TLS_ALERT, "set security.protocol"),
+    full("agent", "4.4.0", b"HTTP/1.1 400 Bad Request\r\n", "check bootstrap.servers")], ids=["agent", "consumer", "http"])
+def test_another_protocol_is_not_read_as_a_size(test, weir_jar, classes, jar, version, response, advice):
+    class Refusal(socketserver.StreamRequestHandler):
+        def handle(self):
+            self.request.recv(4096)
+            self.wfile.write(response)
+
+    log, path = test.scratch / "errors", [classes / "checks", JARS / f"kafka-clients-{version}.jar", *JARS.glob("slf4j-*.jar")]
+    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Refusal) as server, log.open("w") as errors:
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        command = [*brokers.DIE_WITH_PARENT, "java", *agent.QUICK, "-Xmx64m", agent.flag() if jar == "agent" else f"-javaagent:{weir_jar}",
+                   "-cp", ":".join(map(str, path)), "SoftChecks", "connect", f"bootstrap.servers=127.0.0.1:{server.server_address[1]}"]
+        try:
+            with subprocess.Popen(command, stdin=subprocess.PIPE, stderr=errors):
+                wait_until(lambda: len(set(re.findall(rf"WARN .*\[(\w+) clientId.*\n.*{advice}", log.read_text()))) == 3,
+                           lambda: f"the advice from each client: {log.read_text()[-2000:]}", 2 * WAIT)
+        finally:
+            server.shutdown()
+    check("OutOfMemoryError" not in log.read_text())
+    test.prove(f"a consumer, a producer and an admin client in a heap of 64 MiB each log: {advice}")
 
 
 @pytest.mark.full

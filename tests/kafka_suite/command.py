@@ -8,6 +8,7 @@ from pathlib import Path
 from kafka_suite import expectations, releases
 from kafka_suite.results import Result, Selection, Store
 from kafka_suite.runner import Runner
+from weirtest import agent
 from weirtest.brokers import BINARY
 
 FAILURE_CHARACTERS = 700
@@ -17,6 +18,7 @@ def arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="tests/kafka_suite/run.sh", description=__doc__)
     parser.add_argument("tests", nargs="*", metavar="[RELEASE:]CLASS[#METHOD_PATTERN]", help="the default is the whole suite")
     parser.add_argument("--kafka", action="store_true", help="run the control, on Kafka's broker")
+    parser.add_argument("--agent", metavar="OPTIONS", help="with --kafka: add weir-agent.jar with these options, such as heap=256MiB")
     parser.add_argument("--keep-going", action="store_true", help="continue every test after a failed comparison")
     parser.add_argument("--jobs", type=int, default=1, help="the number of JVMs")
     parser.add_argument("--results", type=Path, help="the directory of results and logs")
@@ -37,7 +39,10 @@ def main() -> int:
         return 0
     if not (args.kafka or args.report or Path(BINARY).is_file()):
         raise releases.UsageError(f"{BINARY} does not exist: run `cargo build --profile checked`, or set WEIR_BIN")
-    store = Store((args.results or releases.HOME / ("control" if args.kafka else "results")).absolute())
+    if args.agent and not args.kafka:
+        raise releases.UsageError("--agent needs --kafka")
+    store = Store((args.results or releases.HOME / ("agent" if args.agent else "control" if args.kafka else "results")).absolute())
+    java_options = (agent.flag(args.agent),) if args.agent else ()
     expected = [] if args.kafka else expectations.parse(expectations.FILE.read_text())
 
     def unexpected(selection: Selection) -> list[Result]:
@@ -51,7 +56,7 @@ def main() -> int:
         pending = [it.only({result.method for result in failed}) for it in selections if (failed := unexpected(it))]
     elif args.resume:
         pending = [it.without({result.method for result in store.load(it)}) for it in selections]
-    Runner(None if args.kafka else Path(BINARY), store, expected, show, args.keep_going).run(pending, args.jobs)
+    Runner(None if args.kafka else Path(BINARY), store, expected, show, args.keep_going, java_options).run(pending, args.jobs)
 
     problems = [result for selection in selections for result in unexpected(selection)]
     for result in problems:

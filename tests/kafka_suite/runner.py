@@ -34,6 +34,7 @@ class Runner:
     expected: list[expectations.Expectation]
     report: Callable[[Result], None]
     keep_going: bool = False
+    java_options: tuple[str, ...] = ()
 
     def run(self, selections: list[Selection], jobs: int) -> None:
         queues = {release: collections.deque(it for it in selections if it.release == release) for release in releases.SHIMS}
@@ -93,7 +94,7 @@ class Runner:
             }
             # Mockito cannot attach its own agent in the namespace.
             agents = [releases.shim(release), *(jar for jar in releases.jars(release) if jar.name.startswith("byte-buddy-agent"))]
-            command = [*ISOLATED, "java", *JVM_OPTIONS, *(f"-javaagent:{agent}" for agent in agents),
+            command = [*ISOLATED, "java", *JVM_OPTIONS, *(f"-javaagent:{agent}" for agent in agents), *self.java_options,
                        *(f"-D{name}={value}" for name, value in properties.items()),
                        "-cp", ":".join(map(str, releases.jars(release))), "weir.suite.Main"]
             with subprocess.Popen(command, cwd=scratch, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as jvm:

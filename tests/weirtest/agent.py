@@ -30,9 +30,9 @@ def java(release: int) -> Path:
     raise Skipped(f"JDK {release} is missing: run tests/doctor/setup.sh and tests/agent/setup.sh --full")
 
 
-def run(*arguments: object, launcher: tuple[object, ...] = ("java",), code: int = 0) -> str:
-    done = subprocess.run([str(it) for it in (*launcher, *QUICK, "-jar", jar(), *arguments)], stdin=subprocess.DEVNULL, capture_output=True,
-                          text=True, timeout=2 * WAIT, check=False)
+def run(*arguments: object, launcher: tuple[object, ...] = ("java",), code: int = 0, copy: Path | None = None) -> str:
+    done = subprocess.run([str(it) for it in (*launcher, *QUICK, "-jar", copy or jar(), *arguments)], stdin=subprocess.DEVNULL,
+                          capture_output=True, text=True, timeout=2 * WAIT, check=False)
     check(done.returncode == code, f"weir-agent {arguments} exited with {done.returncode}:\n{done.stdout}{done.stderr}")
     return done.stdout + done.stderr
 

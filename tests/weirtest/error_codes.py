@@ -1,5 +1,6 @@
 """A proxy in front of one broker, which puts an error code into one response of each client."""
 
+import collections
 import contextlib
 import socket
 import struct
@@ -14,9 +15,12 @@ ADDRESSED = {3: "Metadata", 10: "FindCoordinator"}
 
 class ErrorInjector:
     """A client chooses its error with the client id `API.LEVEL.CODE.ANYTHING`. LEVEL is `top`, `topics` or `partitions`, and CODE a
-    number. The first response of that API which has such a level gets the code. `injected` has the ids of the clients that got theirs."""
+    number. The first response of that API which has such a level gets the code. `injected` has the ids of the clients that got theirs.
 
-    def __init__(self, target_port):
+    Each client gets its error in `times` responses. The LEVEL `close` closes the connection instead of responding."""
+
+    def __init__(self, target_port, times=1):
+        self.times, self.counts = times, collections.Counter()
         self.target, self.port, self.injected, self.lock = ("127.0.0.1", target_port), free_port(), set(), threading.Lock()
         self.address = f"127.0.0.1:{self.port}"
         self.listener = socket.create_server(("127.0.0.1", self.port))
@@ -41,11 +45,21 @@ class ErrorInjector:
                 _send(server, request)
                 _send(client, self._edit(request, _receive(server)))
 
+    def _take_turn(self, client_id):
+        """Whether this response gets the client's error."""
+        with self.lock:
+            self.injected.add(client_id)
+            self.counts[client_id] += 1
+            return self.counts[client_id] <= self.times
+
     def _edit(self, request, response):
         key, version, _, length = struct.unpack_from(">hhih", request)
         client_id = request[10:10 + length].decode()
         api, level, code, _ = client_id.split(".", 3)
         is_wanted = key == messages.definition(f"{api}Request")["apiKey"]
+        if is_wanted and level == "close" and self._take_turn(client_id):
+            raise ConnectionError("injected")
+        is_wanted &= level != "close"
         if not is_wanted and key not in ADDRESSED:
             return response
         _, _, flexible, _, kind = frames.APIS[messages.kafka(api if is_wanted else ADDRESSED[key], version)]
@@ -54,13 +68,11 @@ class ErrorInjector:
         if key in ADDRESSED:
             for node in body.get("brokers") or body.get("coordinators") or [body]:
                 node["port"] = self.port
-        with self.lock:
-            if is_wanted and client_id not in self.injected:
-                for entry in _entries(body, level):
-                    self.injected.add(client_id)
-                    # As from a broker, an entry with an error has no results.
-                    entry |= {name: type(entry[name])() for name in ("records", "responses", "partitions", "topics") if entry.get(name)}
-                    entry["error_code"] = int(code)
+        if is_wanted and (entries := _entries(body, level)) and self._take_turn(client_id):
+            for entry in entries:
+                # As from a broker, an entry with an error has no results.
+                entry |= {name: type(entry[name])() for name in ("records", "responses", "partitions", "topics") if entry.get(name)}
+                entry["error_code"] = int(code)
         return header + frames.encode(body, kind, flexible)
 
 
@@ -68,7 +80,8 @@ def _entries(body, level):
     """The structures of one level. Since a version that batches groups, the top level is that of the group."""
     tops = body.get("groups") or body.get("coordinators") or [body]
     topics = [topic for top in tops for topic in top.get("topics") or top.get("responses") or ()]
-    return {"top": tops, "topics": topics, "partitions": [partition for topic in topics for partition in topic["partitions"]]}[level]
+    partitions = [partition for topic in topics for partition in topic.get("partitions") or topic.get("partition_responses") or ()]
+    return {"top": tops, "topics": topics, "partitions": partitions}[level]
 
 
 def _receive(source):

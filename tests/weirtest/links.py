@@ -4,14 +4,17 @@ import contextlib
 import ctypes
 import os
 import re
+import socket
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from weirtest.cluster import Cluster
 from weirtest.kit import Skipped, check
 
 LIBC, CLONE_NEWNET, ROUTER = ctypes.CDLL(None, use_errno=True), 0x40000000, "192.0.2.254"
+# At 1 Gbit/s, a frame of this size takes half a millisecond. Its EtherType is the one for local experiments.
+BALLAST_BYTES, BALLAST_TYPE = 62_500, 0x88B5
 STOCK_SYSCTLS = {"tcp_rmem": "4096 131072 6291456", "tcp_wmem": "4096 16384 4194304"}
 # net.core.rmem_max and wmem_max cannot be set for a namespace, so a preloaded library applies their usual value.
 STOCK_LIMITS = """
@@ -65,6 +68,24 @@ class Router:
                                 for name, value in node.properties.items() if isinstance(value, str)}
             node.prefix = ["nsenter", f"--net={self.nodes[node.id].path}", *self.prefix]
         os.environ["no_proxy"] = "*"
+
+    def delay(self, hosts: Iterable["Host"], round_trip_ms: int) -> None:
+        """Puts these hosts behind a shared link of 1 Gbit/s with this round trip. Call it only once.
+
+        Not every kernel has netem, and a process that holds packets causes retransmissions whenever it waits for a CPU. So the link has a
+        standing queue: ballast frames circle through it, and each packet waits behind all of them."""
+        ends, options = ("near", "far"), "address 02:00:00:00:00:01 mtu 65535"
+        _run(f"ip link add name near {options} type veth peer name far {options}", *(f"ip link set {it} arp off up" for it in ends),
+             "tc qdisc add dev near root tbf rate 1gbit burst 128k limit 256m", "tc qdisc add dev far ingress",
+             # Only copies may circle. The original frame refers to its socket, which would keep the namespace and the loop alive for ever.
+             f"tc filter add dev far ingress protocol {BALLAST_TYPE} u32 match u32 0 0 action mirred egress mirror dev near",
+             "ip route add 192.0.2.0/24 dev near table 1", "ip rule add priority 1 iif far table main",
+             *(f"ip rule add priority 2 {direction} {it.address} table 1" for it in hosts for direction in ("from", "to")))
+        for setting in Path("/proc/sys/net/ipv4/conf").glob("*/rp_filter"):
+            setting.write_text("0")
+        with socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM) as sender:
+            for _ in range(round_trip_ms):
+                sender.sendto(bytes(BALLAST_BYTES), ("near", BALLAST_TYPE, 0, 0, bytes(6)))
 
 
 class Host:

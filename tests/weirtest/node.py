@@ -28,7 +28,7 @@ class Node(Weir):
         self.bootstrap = self.addresses[listeners[-1]]
         self.http = f"127.0.0.1:{brokers.free_port()}"
         self.properties, self.prefix, self.process, self.paused, self.stopped = {}, [], None, False, False
-        self.binary = brokers.BINARY
+        self.binary, self.flags = brokers.BINARY, []
         self.java_options = None  # replaces the options that make a JVM start quickly
         self.peaks, self.sampling = [], contextlib.ExitStack()
 
@@ -70,7 +70,7 @@ class Node(Weir):
         check(not self.running, f"{self} is running")
         self.write_properties()
         if self.kind == WEIR:
-            self.command = [*self.prefix, self.binary, "server", self.file]
+            self.command = [*self.prefix, self.binary, "server", self.file, *self.flags]
         else:
             self.command = [*self.prefix, *jvm.command(self.cluster.version, self.heap, self.java_options), "kafka.Kafka", self.file]
         self.log_before, self.paused = self.log.stat().st_size if self.log.exists() else 0, False

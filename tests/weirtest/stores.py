@@ -215,6 +215,10 @@ class Hdfs(Store):
     def properties(self):
         return {"remote.log.storage.url": f"hdfs://127.0.0.1:{self.port}/{PREFIX}", "rsm.config.hdfs.user": "weirtest"}
 
+    def opened_files(self):
+        """Each read of a segment or an index asks the NameNode once."""
+        return json.loads(http("GET", f"http://{self.web}/jmx?qry=Hadoop:service=NameNode,name=NameNodeActivity"))["beans"][0]["GetBlockLocations"]
+
     def sent_packets(self):
         """Of at most 64 KiB each. The DataNode's count of bytes omits the streams that a client closes early."""
         beans = json.loads(http("GET", f"http://{self.datanode_web}/jmx?qry=Hadoop:service=DataNode,name=DataNodeActivity*"))["beans"]

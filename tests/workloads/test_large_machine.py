@@ -68,7 +68,9 @@ def test_the_socket_size_follows_the_budget_and_a_plugins_downloads_its_heap():
     def limit(name, *properties):
         command = [brokers.BINARY, "plan", "--format", "json", *(f"--override={it}" for it in properties)]
         return {it["name"]: it["value"] for it in json.loads(subprocess.check_output(command))["concurrency"]}[name]
-    equal([limit("socket KiB", f"memory.budget.bytes={it}MiB") for it in (256, 2048)], [8192, 16384], "the socket sizes")
+    with open("/proc/sys/net/ipv4/tcp_wmem") as sizes:
+        tuned_kib = int(sizes.read().split()[-1]) // 1024
+    equal([limit("socket KiB", f"socket.send.buffer.bytes={it}") for it in (-1, 102400)], [tuned_kib, 200], "the socket sizes")
     plugin = ["remote.log.storage.system.enable=true", "remote.log.storage.manager.class.name=org.example.Store", "remote.log.reader.threads=20"]
     equal([limit("downloads", *plugin, f"remote.log.storage.plugin.heap.bytes={it << 20}") for it in (424, 552, 2048)], [8, 12, 20], "the downloads")
 

@@ -1,10 +1,10 @@
 """All kinds of state at once in the default budget, and the totals of the kernel's socket buffers and file descriptors."""
 
-import contextlib
 import json
 import select
 import socket
 import subprocess
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -48,12 +48,15 @@ def test_everything_at_once_on_defaults(test):
                    "producer entries, before and after kill -9")
 
 
-@pytest.mark.parametrize("properties, total", [
-    pytest.param({}, 64 * MIB, id="socket_buffers_default_total", marks=pytest.mark.seconds(10)),
-    pytest.param({"socket.buffers.max.bytes": "32MiB"}, 32 * MIB, id="socket_buffers_total_of_32_mib", marks=pytest.mark.seconds(10)),
+@pytest.mark.parametrize("properties, total, is_sudden", [
+    pytest.param({}, 64 * MIB, False, id="socket_buffers_default_total"),
+    pytest.param({"socket.buffers.max.bytes": "32MiB"}, 32 * MIB, False, id="socket_buffers_total_of_32_mib"),
+    pytest.param({"socket.buffers.max.bytes": "16MiB"}, 16 * MIB, True, id="socket_buffers_burst_beyond_the_margin"),
 ])
+@pytest.mark.seconds(10)
 @pytest.mark.external
-def test_socket_buffers(test, properties, total):
+def test_socket_buffers(test, properties, total, is_sudden):
+    """Unless the burst is sudden, it has about 1 Gbit/s, so that the margin also covers a broker that waits for a CPU."""
     batch = build([bytes(1_000_000)])
 
     def grow_buffers(client):
@@ -77,11 +80,18 @@ def test_socket_buffers(test, properties, total):
         unsent = dict.fromkeys((client.socket for client in clients), memoryview((produce_prefix("t", 0, len(batch)) + batch) * 40))
         while writable := select.select([], [s for s, rest in unsent.items() if rest], [], 1)[1]:
             for s in writable:
-                with contextlib.suppress(BlockingIOError):
-                    unsent[s] = unsent[s][s.send(unsent[s]):]
+                try:
+                    unsent[s] = unsent[s][s.send(unsent[s] if is_sudden else unsent[s][:16384]):]
+                except BlockingIOError:
+                    pass
+                except ConnectionError:
+                    del unsent[s]
+                time.sleep(0 if is_sudden else 0.0001)
+        if is_sudden:
+            wait_until(lambda: sum(socket_memory(server.bootstrap, "established")) <= total, "enough stalled connections are closed")
         used = socket_memory(server.bootstrap, "established")
-        equal(len(used), 200, "open connections")
-        figure = f"200 blocked connections hold {sum(used) / MIB:.1f} of {total // MIB} MiB in the kernel"
+        check(len(used) == 200 or is_sudden, f"{len(used)} connections are open")
+        figure = f"{len(used)} blocked connections hold {sum(used) / MIB:.1f} of {total // MIB} MiB in the kernel"
         check(0 < sum(used) <= total, figure)
         test.prove(figure)
 

@@ -184,7 +184,7 @@ fn run(
             let mut is_late = receiver.available().len() < size;
             receiver.ensure(if size <= SMALL_BYTES { size } else { FIXED_HEADER_BYTES }).await?;
             let (api, version, correlation_id) = route(receiver.available(), size, broker.role.is_member())?;
-            if pipeline.is_busy() && api.key != ApiKey::Produce {
+            if pipeline.is_busy() && (api.key != ApiKey::Produce || pipeline.is_late()) {
                 pipeline.drain().await;
                 is_late = true;
             }

@@ -68,7 +68,9 @@ pub(crate) enum ConnectionError {
     #[error("{0:?} response size differs from its length prefix")]
     ResponseChanged(ApiKey),
     /// The client reads a response slowly, and the metadata image that it is encoded from has been replaced.
-    #[error("the client is not reading its {0:?} response, and the metadata in it is outdated")]
+    #[error(
+        "the client is not reading its {0:?} response, and there is no memory to keep its outdated metadata"
+    )]
     Outdated(ApiKey),
 }
 

@@ -254,8 +254,14 @@ impl Request {
     }
 
     /// Like [`Request::may_wait_for_peers`], but reports a refusal as COORDINATOR_LOAD_IN_PROGRESS, which makes the client
-    /// retry.
+    /// retry. On a standalone server the request waits only for a disk write, which needs none of the request's budgets. It
+    /// may therefore keep its own lease if the budget of waiting requests is full.
     pub(crate) fn prepare_to_replicate(&mut self) -> Result<(), ErrorCode> {
+        if !self.broker.role.is_member()
+            && self.lease.budget().name() != self.broker.memory.budgets.waiting.name()
+        {
+            self.may_wait();
+        }
         self.may_wait_for_peers().then_some(()).ok_or(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS)
     }
 
@@ -303,13 +309,10 @@ impl Request {
             Err(pending) => pending,
         };
         match self.broker.role {
-            Role::Member(_) => self.prepare_to_replicate()?,
             // Release the request's memory during the wait: the memory charged for the group member covers its waiting
             // request.
             Role::Standalone(_) if waits_for_members => self.park(),
-            // On a standalone server the request waits only for a disk write, which needs none of the request's budgets. It
-            // may therefore keep its own lease if the budget of waiting requests is full.
-            Role::Standalone(_) => _ = self.may_wait(),
+            _ => self.prepare_to_replicate()?,
         }
         let began = Instant::now();
         let response = pending.response().await;

@@ -159,6 +159,7 @@ impl Request {
         let encode = Box::new(encode);
         let header = self.header();
         let parts = Parts {
+            image_bytes: broker.metadata.image.load().memory_bytes() as u64,
             broker,
             image_changes_at_start,
             work,

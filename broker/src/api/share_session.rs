@@ -16,8 +16,8 @@ use crate::replica::share::{Delivery, FINAL_EPOCH, INITIAL_EPOCH, PartitionId, S
 use crate::security::authorizer::Access;
 use crate::share::is_disconnected;
 
-/// How long an acknowledgement waits for the share coordinator; less than a client's request timeout.
-const WRITE_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long an acknowledgement waits for the share coordinator; just under a client's default request timeout.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(28);
 
 /// One partition's result in a ShareFetch or ShareAcknowledge response.
 #[derive(Default)]

@@ -20,6 +20,7 @@ use weir_storage::{Log, LogManager};
 use super::apply_lock::ApplyLock;
 use crate::cluster::Assignment;
 use crate::coordinators::groups::Groups;
+use crate::coordinators::runtime::PartitionCounts;
 use crate::coordinators::share::ShareStates;
 use crate::coordinators::transactions::{LocalMarkers, Transactions};
 use crate::net::registry::Registry;
@@ -127,6 +128,17 @@ pub(crate) struct Coordinators {
     pub(crate) share_states: Arc<ShareStates>,
 }
 
+impl Coordinators {
+    /// How many shards of each coordinator are loading, active and failed.
+    pub(crate) fn partitions_by_state(&self) -> [PartitionCounts; 3] {
+        [
+            self.groups.partitions_by_state(),
+            self.transactions.partitions_by_state(),
+            self.share_states.partitions_by_state(),
+        ]
+    }
+}
+
 /// The local replicas, and the services that write, read, clean and tier their logs.
 ///
 /// Invariant: a partition's log is open in `logs` before `topics` serves the partition. Partitions are added to `topics`
@@ -207,7 +219,7 @@ pub(crate) struct Lifecycle {
     pub(crate) is_stopping: RwLock<bool>,
     /// Records that an essential component of the server has failed.
     pub(crate) failure: Arc<Failure>,
-    pub(crate) _watchdog: Watchdog,
+    pub(crate) watchdog: Watchdog,
     /// The supervisor of Apache Kafka's controller process, which only a combined node (broker and controller) has.
     pub(crate) controller_process: Option<Supervisor>,
 }

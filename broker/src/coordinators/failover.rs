@@ -27,6 +27,8 @@ const HOLDER: Holder = Holder::new("failover estimate", 0);
 struct Followed {
     partition: Weak<Partition>,
     next_offset: i64,
+    /// Whether reading has ever reached the high watermark.
+    has_caught_up: bool,
     estimate: StateEstimate,
     _lease: Lease,
 }
@@ -76,7 +78,13 @@ impl Forecast {
                     let lease =
                         budget.try_lease(StateEstimate::memory_bytes(capacity) as u64, HOLDER).ok()?;
                     let (partition, estimate) = (Arc::downgrade(partition), StateEstimate::new(capacity));
-                    Some(Followed { partition, next_offset: 0, estimate, _lease: lease })
+                    Some(Followed {
+                        partition,
+                        next_offset: 0,
+                        has_caught_up: false,
+                        estimate,
+                        _lease: lease,
+                    })
                 });
                 self.unestimated += usize::from(followed.is_none());
                 self.followed.extend(followed.map(|it| (key, it)));
@@ -101,6 +109,19 @@ impl Forecast {
     /// read yet.
     pub(crate) fn is_behind(&self) -> bool {
         self.followed.values().any(|it| it.unread().is_some())
+    }
+
+    /// Whether the estimates lack at most the latest records.
+    pub(crate) fn has_caught_up(&self) -> bool {
+        self.followed.values().all(|it| it.has_caught_up || it.unread().is_none())
+    }
+
+    /// The estimated state of all followed partitions: that of groups and share partitions, and that of transactions.
+    pub(crate) fn followed_bytes(&self) -> (u64, u64) {
+        let of = |topic| -> u64 {
+            self.followed.range((topic, 0)..=(topic, i32::MAX)).map(|(_, it)| it.estimate.bytes()).sum()
+        };
+        (of(OFFSETS_TOPIC) + of(SHARE_STATE_TOPIC), of(TRANSACTION_STATE_TOPIC))
     }
 
     /// Reads new records until `deadline`, with batches leased from `budget`. Blocks.
@@ -181,6 +202,7 @@ impl Followed {
                     offset_after_corruption(&error, self.next_offset).unwrap_or(self.next_offset);
             }
         }
+        self.has_caught_up |= self.next_offset >= end;
     }
 }
 

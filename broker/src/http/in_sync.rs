@@ -41,11 +41,7 @@ impl CatchUp {
 /// until it gets its leaderships back, so for a member the measurement at startup counts too.
 fn check_state(broker: &Broker) -> Result<(), Cow<'static, str>> {
     let (all, is_member) = (&broker.coordinators, broker.role.is_member());
-    let counts = [
-        all.groups.partitions_by_state(),
-        all.transactions.partitions_by_state(),
-        all.share_states.partitions_by_state(),
-    ];
+    let counts = all.partitions_by_state();
     let lacks_memory =
         all.groups.lacks_memory() || all.transactions.lacks_memory() || all.share_states.lacks_memory();
     let shortage = SHORTAGE.lock().clone();

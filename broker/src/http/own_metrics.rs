@@ -156,7 +156,7 @@ async fn pool(page: &mut Page, broker: &Broker) -> Written {
             broker.memory.budgets.reclaimable_bytes(),
         ),
         ("weir_socket_buffers_limit_bytes", "socket.buffers.max.bytes", sockets.limit()),
-        ("weir_socket_buffers_granted_bytes", "Socket buffer bytes above the minimum", sockets.granted()),
+        ("weir_socket_buffers_granted_bytes", "Bytes in the queues of all sockets", sockets.granted()),
     ] {
         page.gauge(name, help, value).await?;
     }

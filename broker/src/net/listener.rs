@@ -8,7 +8,6 @@ use std::net::{Ipv6Addr, SocketAddr};
 
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
 use tokio::net::{TcpListener, TcpStream};
-use weir_net::SocketBuffers;
 
 /// The maximum unsent bytes in a send buffer (`TCP_NOTSENT_LOWAT`), so that a slow reader does not fill it.
 const UNSENT_BYTES: u32 = 128 * 1024;
@@ -20,6 +19,15 @@ pub(crate) fn configure(stream: &TcpStream) {
     // Keepalive uses the system's timers, as in Kafka, because operators tune those for their load balancers.
     let _ = socket.set_keepalive(true);
     let _ = socket.set_tcp_notsent_lowat(UNSENT_BYTES);
+}
+
+/// Keeps the TCP handshake from offering a larger window than an `SO_RCVBUF` of `bytes` holds, if that is positive.
+pub(crate) fn limit_first_window(listener: &TcpListener, bytes: i32) -> io::Result<()> {
+    let socket = SockRef::from(listener);
+    match usize::try_from(bytes) {
+        Ok(bytes @ 1..) if bytes < socket.recv_buffer_size()? / 2 => socket.set_recv_buffer_size(bytes),
+        _ => Ok(()),
+    }
 }
 
 /// Binds `host`, which is an address or a name. An empty host means all interfaces, both IPv4 and IPv6 if the
@@ -52,7 +60,6 @@ fn bind_address(address: SocketAddr, backlog: i32) -> io::Result<TcpListener> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
     socket.set_reuse_address(true)?;
     socket.set_nonblocking(true)?;
-    SocketBuffers::prepare_listener(&socket);
     if address.ip() == Ipv6Addr::UNSPECIFIED {
         // Accept IPv4 too, regardless of the system's default, as Java does.
         socket.set_only_v6(false)?;

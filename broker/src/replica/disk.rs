@@ -1,7 +1,7 @@
 //! Admits disk calls per log directory, so that a slow disk blocks a bounded number of threads.
 //!
 //! Appends run on the worker that received them, and the runtime has more workers than are admitted. Other calls take a
-//! blocking thread. Further callers wait without a thread, and get an error once the directory is hung.
+//! blocking thread. Further callers wait without a thread, and get an error once the directory has timed out.
 //!
 //! A task waits in only one queue at a time. A fetch first looks its records up in a mode that gives up instead of
 //! waiting (`fs/no_wait.rs` in the storage crate), and repeats a miss in the queue.
@@ -34,7 +34,7 @@ use crate::runtime::machine;
 use crate::runtime::scheduling::{release_lifo_slot, yield_now};
 use crate::runtime::task::block_in_place;
 
-/// How often a waiting caller checks whether the directory is hung.
+/// How often a waiting caller checks whether it must give up.
 const CHECK_EVERY: Duration = Duration::from_millis(100);
 
 /// The queues in which blocking disk calls wait, for each log directory.
@@ -57,6 +57,7 @@ impl Disks {
             let queue = |limits| DiskQueue {
                 dir: Arc::clone(dir),
                 limits,
+                check: LogDir::check_not_timed_out,
                 spare: spare.clone(),
                 waiting: AtomicU64::new(0),
             };
@@ -71,7 +72,10 @@ impl Disks {
                 bulk_writes: queue([bulk_writes].into_iter().chain(workers.clone()).collect()),
                 writes: queue(workers),
                 reads: on_threads(Wait::Reads, blocking.per_dir * 3 / 4),
-                follower_reads: on_threads(Wait::FollowerReads, blocking.per_dir / 2),
+                follower_reads: DiskQueue {
+                    check: LogDir::check_responsive,
+                    ..on_threads(Wait::FollowerReads, blocking.per_dir / 2)
+                },
                 syncs: on_threads(Wait::Syncs, blocking.per_dir * 3 / 4),
                 spool_writes: on_threads(Wait::SpoolWrites, limit_of(Work::SpoolWrites)),
                 spooled_batches: on_threads(Wait::SpooledAppends, limit_of(Work::SpooledAppends)),
@@ -109,7 +113,8 @@ pub(crate) struct DiskQueues {
     bulk_writes: DiskQueue,
     /// The queue for lookups and sends whose data is not in the page cache.
     pub(crate) reads: DiskQueue,
-    /// The same for followers, which must not wait behind consumers that read a backlog.
+    /// The same for followers, which must not wait behind consumers that read a backlog. It gives up as soon as the
+    /// directory is hung, because the same fetch keeps the partitions of other directories in their ISRs.
     pub(super) follower_reads: DiskQueue,
     pub(crate) syncs: DiskQueue,
     /// The queue for copies from sockets to spool files, which the kernel may throttle.
@@ -202,12 +207,12 @@ impl DiskQueues {
         self.bulk_writes.admit().await.map(drop)
     }
 
-    /// Waits for a lock that is held across a disk call, and fails if the log directory is hung.
-    pub(super) fn unless_hung<T>(
+    /// Waits for a lock that is held across a disk call, and fails if the log directory times out.
+    pub(super) fn unless_timed_out<T>(
         &self,
         lock: impl Future<Output = T>,
     ) -> impl Future<Output = Result<T, StorageError>> {
-        Box::pin(unless_hung(self.dir(), lock))
+        Box::pin(self.writes.unless_given_up(lock))
     }
 
     /// Lets other Tokio workers steal the task that this worker woke last, if this worker's previous write was to another
@@ -228,6 +233,7 @@ pub(crate) struct DiskQueue {
     dir: Arc<LogDir>,
     /// A disk call needs a permit from each of these queues. The one with the narrowest scope is acquired first.
     limits: Vec<Queue>,
+    check: fn(&LogDir) -> Result<(), StorageError>,
     /// The spare calls of this directory and of all. Together they replace the last of `limits`, which all directories share.
     spare: Option<[Queue; 2]>,
     waiting: AtomicU64,
@@ -249,12 +255,17 @@ impl Drop for Permit<'_> {
 }
 
 impl DiskQueue {
-    /// Runs `call` while this worker's other tasks move to other workers. Fails if the directory is hung.
+    /// Fails if this queue has given up waiting for its directory.
+    pub(super) fn check(&self) -> Result<(), StorageError> {
+        (self.check)(&self.dir)
+    }
+
+    /// Runs `call` while this worker's other tasks move to other workers. Fails if [`DiskQueue::check`] does.
     pub(crate) async fn run<T, E: From<StorageError>>(
         &self,
         call: impl FnOnce() -> Result<T, E>,
     ) -> Result<T, E> {
-        self.dir.check_responsive()?;
+        self.check()?;
         let _permit = self.admit().await?;
         block_in_place(call)
     }
@@ -262,7 +273,7 @@ impl DiskQueue {
     /// Waits for a permit to make one disk call.
     ///
     /// # Errors
-    /// No permit is free, and the log directory is hung.
+    /// No permit is free, and [`DiskQueue::check`] fails.
     pub(crate) async fn admit(&self) -> Result<Permit<'_>, StorageError> {
         if let Some(permit) = self.try_admit() {
             return Ok(permit);
@@ -293,7 +304,7 @@ impl DiskQueue {
             };
             tokio::select! {
                 biased;
-                acquired = unless_hung(&self.dir, limit.acquire(1)) => {
+                acquired = self.unless_given_up(limit.acquire(1)) => {
                     acquired?.forget();
                     permit.held = &self.limits[..=index];
                 }
@@ -305,14 +316,14 @@ impl DiskQueue {
         }
         Ok(permit)
     }
-}
 
-async fn unless_hung<T>(dir: &LogDir, wait: impl Future<Output = T>) -> Result<T, StorageError> {
-    let mut wait = std::pin::pin!(wait);
-    loop {
-        dir.check_responsive()?;
-        if let Ok(done) = tokio::time::timeout(CHECK_EVERY, &mut wait).await {
-            return Ok(done);
+    async fn unless_given_up<T>(&self, wait: impl Future<Output = T>) -> Result<T, StorageError> {
+        let mut wait = std::pin::pin!(wait);
+        loop {
+            self.check()?;
+            if let Ok(done) = tokio::time::timeout(CHECK_EVERY, &mut wait).await {
+                return Ok(done);
+            }
         }
     }
 }
@@ -324,7 +335,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_full_directory_delays_only_its_own_calls_and_refuses_them_once_it_is_hung() {
+    async fn a_full_directory_delays_only_its_own_calls_and_refuses_them_once_it_times_out() {
         let root = tempfile::tempdir().unwrap();
         let dirs = ["a", "b", "c"]
             .map(|name| Arc::new(LogDir::lock(&Disk::new(), &root.path().join(name)).unwrap()));
@@ -338,10 +349,12 @@ mod tests {
         assert_eq!(b.try_write(|| c.try_write(|| ())), Some(None), "the total holds too");
         assert_eq!(c.try_write(|| ()), Some(()));
 
+        dirs[0].set_hung(true);
         let mut waiting = std::pin::pin!(a.wait_for_writes());
         assert!(tokio::time::timeout(Duration::from_secs(60), &mut waiting).await.is_err());
         assert_eq!(a.waiting(), 1);
-        dirs[0].set_hung(true);
+        assert!(a.follower_reads.admit().await.is_err());
+        dirs[0].set_timed_out(true);
         assert!(waiting.await.unwrap_err().is_disk_failure());
         drop(stuck);
         assert_eq!((a.waiting(), a.try_write(|| ())), (0, Some(())));

@@ -205,7 +205,7 @@ impl Partition {
         if let Ok(guard) = self.copying.try_read() {
             return Ok(guard);
         }
-        self.disk.unless_hung(self.copying.read()).await
+        self.disk.unless_timed_out(self.copying.read()).await
     }
 
     pub(super) async fn begin_copy(&self) -> RwLockWriteGuard<'_, ()> {
@@ -253,6 +253,12 @@ impl Partition {
         self.high_watermark().get() > offset && self.check_leader(epoch).is_ok()
     }
 
+    /// Whether this broker leads the partition, and its ISR is below the current `min.insync.replicas`.
+    pub(crate) fn is_below_min_isr(&self) -> bool {
+        let status = self.replication_status();
+        status.is_leader && status.isr_size < status.min_isr
+    }
+
     /// Waits for [`Partition::is_committed`], at most [`COMMIT_TIMEOUT`].
     pub(crate) async fn committed(self: &Arc<Self>, offset: i64, epoch: i32) -> Result<(), ErrorCode> {
         if self.is_committed(offset, epoch) {
@@ -293,7 +299,7 @@ impl Partition {
         now_ms: i64,
         counters: &StorageCounters,
     ) -> Result<(), StorageError> {
-        let _turn = self.disk.unless_hung(self.syncing.lock()).await?;
+        let _turn = self.disk.unless_timed_out(self.syncing.lock()).await?;
         if self.log.recovery_point().get() > appended.last_offset {
             counters.flushes_joined.fetch_add(1, Ordering::Relaxed);
             self.publish_sync();
@@ -370,7 +376,7 @@ impl Partition {
 
     /// Raises the log start offset in memory; [`Partition::persist_log_start`] makes it durable.
     pub(crate) fn move_log_start(&self, offset: i64) -> Result<MovedLogStart, StorageError> {
-        self.disk.dir().check_responsive()?;
+        self.disk.dir().check_not_timed_out()?;
         let moved = self.log.move_log_start(offset);
         // Wake the delayed fetches, because one below the new log start offset is now out of range.
         self.wake();

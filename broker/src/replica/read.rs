@@ -457,9 +457,9 @@ impl FetchPlan {
             Ok(read) => read,
             Err(code) => return result.fail(code),
         };
-        // If the log directory is hung, refuse records that are not in the page cache. A failed send would close the
+        // If the disk queue has given up, refuse records that are not in the page cache. A failed send would close the
         // connection, and so lose the other partitions' records too.
-        if let Some(records) = read.records.as_ref().filter(|_| partition.disk.dir().is_hung())
+        if let Some(records) = read.records.as_ref().filter(|records| records.queue().check().is_err())
             && !records.ranges().iter().all(|it| records.is_cached(it, it.position, it.length.into()))
         {
             return result.fail(ErrorCode::KAFKA_STORAGE_ERROR);

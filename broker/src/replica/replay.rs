@@ -123,6 +123,34 @@ impl StoredBatch<'_> {
     }
 }
 
+/// The bytes of a source that were read last, so that one read serves many small batches.
+#[derive(Default)]
+struct Window {
+    position: u64,
+    bytes: Vec<u8>,
+}
+
+impl Window {
+    fn get(&self, position: u64, length: usize) -> Option<&[u8]> {
+        self.bytes.get(usize::try_from(position.checked_sub(self.position)?).ok()?..)?.get(..length)
+    }
+
+    /// Returns the `length` bytes at `position`, which must fit in both the window and the source.
+    fn read(
+        &mut self,
+        (source, size): (&ReadAt<'_>, u64),
+        position: u64,
+        length: usize,
+    ) -> io::Result<&[u8]> {
+        if self.get(position, length).is_none() {
+            self.bytes.resize((size - position).min(READ_WINDOW_BYTES as u64) as usize, 0);
+            self.position = position;
+            source(&mut self.bytes, position)?;
+        }
+        self.get(position, length).ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
+    }
+}
+
 /// Calls `each` for the whole batches in the `size` bytes of `source`, and advances `offset` past them. Returns the number
 /// of bytes after the last whole batch.
 fn read_batches<E: From<ReplayError>>(
@@ -133,24 +161,34 @@ fn read_batches<E: From<ReplayError>>(
     each: &mut impl FnMut(&StoredBatch) -> Result<(), E>,
 ) -> Result<u64, E> {
     let io_error = |error| ReplayError::Io { what: what.to_string(), error };
-    let mut position = 0;
+    let (mut position, mut window) = (0, Window::default());
     while size - position >= HEADER_SIZE_BYTES as u64 {
         let failed = |error| ReplayError::in_batch(what, *offset, error);
         let mut bytes = [0; HEADER_SIZE_BYTES];
-        source(&mut bytes, position).map_err(io_error)?;
+        match window.get(position, HEADER_SIZE_BYTES) {
+            Some(buffered) => bytes.copy_from_slice(buffered),
+            None => source(&mut bytes, position).map_err(io_error)?,
+        }
         let header = BatchHeader::parse(&bytes).map_err(failed)?;
         if header.size_bytes() as u64 > size - position {
             break;
         }
         reserve(READ_WINDOW_BYTES as u64)?;
-        let read = move |out: &mut [u8], at| source(out, position + HEADER_SIZE_BYTES as u64 + at);
+        let body_position = position + HEADER_SIZE_BYTES as u64;
+        let read = move |out: &mut [u8], at| source(out, body_position + at);
         let body_bytes = header.body_size_bytes();
         // A batch that fits the read buffer, as most do, is read only once, and its records are used in that buffer.
         let is_small = body_bytes <= READ_WINDOW_BYTES;
-        let mut window = vec![0; if is_small { body_bytes } else { 0 }];
-        read(&mut window, 0).map_err(io_error)?;
-        let slices = [IoSlice::new(&window)];
-        let body = if is_small { Body::from_slices(&slices) } else { Body::from_reader(&read, body_bytes) };
+        let slices;
+        let body = if is_small {
+            slices =
+                [IoSlice::new(window.read((source, size), body_position, body_bytes).map_err(io_error)?)];
+            Body::from_slices(&slices)
+        } else {
+            // The reserved memory is needed for the reader's own window.
+            window = Window::default();
+            Body::from_reader(&read, body_bytes)
+        };
         let mut batch = StoredBatch { header, body, scratch_bytes: 0 };
         batch.check_crc().map_err(failed)?;
         if !is_small || header.compression() != Ok(Codec::None) {
@@ -249,6 +287,21 @@ mod tests {
         };
         let left = read_batches((&source, bytes.len() as u64), "t", &mut 0, &mut reserve, &mut each)?;
         Ok((records, most, left))
+    }
+
+    #[test]
+    fn batches_of_any_size_are_replayed_across_windows() {
+        for seed in weir_testkit::seeds(10) {
+            let (mut random, mut bytes) = (weir_testkit::Rng::with_seed(seed), Vec::new());
+            for _ in 0..200 {
+                let mut batch = BatchBuilder::new(Codec::None);
+                let value = vec![7; random.usize(..2 * READ_WINDOW_BYTES) >> random.u32(..16)];
+                batch.append(1, None, Some(&value), &[]).unwrap();
+                bytes.extend(batch.build().unwrap());
+            }
+            assert!(matches!(replay(&bytes, 1 << 20), Ok((200, _, 0))));
+            assert!(matches!(replay(&bytes[..bytes.len() - 1], 1 << 20), Ok((199, _, 1..))));
+        }
     }
 
     #[test]

@@ -80,6 +80,11 @@ impl VerificationGuard {
                 .is_some_and(|it| it.current_txn_start_offset >= 0 && it.producer_epoch == epoch)
     }
 
+    /// Whether each transaction has a new epoch (KIP-890), so that an unknown producer must begin with sequence 0.
+    pub(crate) fn bumps_epoch(&self) -> bool {
+        self.permit.bumps_epoch
+    }
+
     /// Whether a transaction marker has arrived since this verification guard was taken.
     pub(crate) fn is_revoked(&self) -> bool {
         !*self.permit.is_valid.lock()

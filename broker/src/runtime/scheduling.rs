@@ -121,17 +121,27 @@ impl<F: Future> Future for Watched<F> {
 
 /// The handle of the watchdog thread. Dropping it ends the thread.
 pub(crate) struct Watchdog {
-    _running: mpsc::Sender<()>,
+    checks: mpsc::Sender<Check>,
 }
+
+type Check = Box<dyn FnMut() -> Duration + Send>;
 
 impl Watchdog {
     /// # Errors
     /// If the thread cannot be created.
     pub(crate) fn start(runtime: Handle) -> io::Result<Watchdog> {
-        let (_running, stopped) = mpsc::channel();
+        let (checks, added) = mpsc::channel::<Check>();
         std::thread::Builder::new().name("weir-watch".to_string()).spawn(move || {
             let mut last = runtime.spawn(async {});
-            while stopped.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
+            let (mut interval, mut checks) = (INTERVAL, Vec::new());
+            loop {
+                match added.recv_timeout(interval) {
+                    Ok(check) => checks.push(check),
+                    Err(RecvTimeoutError::Timeout) => {
+                        interval = checks.iter_mut().map(|check| check()).fold(INTERVAL, Duration::min);
+                    }
+                    Err(RecvTimeoutError::Disconnected) => return,
+                }
                 let yielded = std::mem::take(&mut *YIELDED.lock());
                 yielded.into_iter().for_each(Waker::wake);
                 // The empty tasks that the watchdog spawns must not pile up while all workers are stuck.
@@ -140,7 +150,13 @@ impl Watchdog {
                 }
             }
         })?;
-        Ok(Watchdog { _running })
+        Ok(Watchdog { checks })
+    }
+
+    /// Runs `check`, which must not block, whenever the watchdog's thread wakes. It returns the longest time until its next run.
+    pub(crate) fn also_run(&self, check: impl FnMut() -> Duration + Send + 'static) {
+        // The thread lives as long as this handle.
+        let _ = self.checks.send(Box::new(check));
     }
 }
 

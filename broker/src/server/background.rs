@@ -10,7 +10,7 @@ use tokio::task::JoinHandle;
 use tokio::time::interval;
 use weir_metadata::properties::keys;
 
-use super::{coordinator_health, directory_failure, fetchers, log_maintenance, pressure};
+use super::{coordinator_health, directory_failure, fetchers, log_maintenance, pressure, socket_queues};
 use crate::broker::{Broker, MemberRole, Role};
 use crate::cluster::alter_partition::IsrUpdates;
 use crate::http::process::process_memory;
@@ -31,6 +31,7 @@ pub(crate) fn start(broker: &Arc<Broker>) -> Vec<JoinHandle<()>> {
     let mut tasks = vec![
         failure.watch("the connection reaper", reap(Arc::clone(broker))),
         failure.watch("memory reclamation", reclaim(Arc::clone(broker))),
+        failure.watch("the socket monitor", socket_queues::run(Arc::clone(broker))),
         failure.watch("memory trimming", trim(Arc::clone(broker))),
         failure.watch("the metrics timer", rotate_metric_windows(Arc::clone(broker))),
         failure.watch("the config providers", super::broker_configs::run(Arc::clone(broker))),
@@ -47,6 +48,7 @@ pub(crate) fn start(broker: &Arc<Broker>) -> Vec<JoinHandle<()>> {
         failure.watch("the share group timers", crate::share::run(Arc::clone(broker))),
         failure.watch("coordinator reclamation", pressure::reclaim_coordinator_state(Arc::clone(broker))),
         failure.watch("the coordinator monitor", coordinator_health::watch_shards(Arc::clone(broker))),
+        failure.watch("the coordinator monitor", coordinator_health::watch_sizes(Arc::clone(broker))),
     ];
     if let Role::Member(member) = &broker.role {
         tasks.extend(start_for_member(broker, member));
@@ -65,7 +67,7 @@ pub(crate) fn start(broker: &Arc<Broker>) -> Vec<JoinHandle<()>> {
     tasks
 }
 
-fn start_for_member(broker: &Arc<Broker>, member: &Arc<MemberRole>) -> [JoinHandle<()>; 5] {
+fn start_for_member(broker: &Arc<Broker>, member: &Arc<MemberRole>) -> [JoinHandle<()>; 4] {
     let (failure, cluster) = (&broker.lifecycle.failure, Arc::clone(&member.cluster));
     [
         failure.watch("the replica fetchers", fetchers::run(Arc::clone(broker), Arc::clone(member))),
@@ -75,7 +77,6 @@ fn start_for_member(broker: &Arc<Broker>, member: &Arc<MemberRole>) -> [JoinHand
             super::full_directory::run(Arc::clone(broker), Arc::clone(member)),
         ),
         failure.watch("the ISR updates", update_isrs(Arc::clone(broker), Arc::clone(member))),
-        failure.watch("the coordinator monitor", coordinator_health::watch_failover(Arc::clone(broker))),
     ]
 }
 
@@ -125,7 +126,6 @@ async fn reclaim(broker: Arc<Broker>) {
     loop {
         tokio::time::sleep(RECLAIM_EVERY).await;
         pressure::reclaim_idle_state(&broker);
-        pressure::limit_socket_buffers(&broker);
     }
 }
 
@@ -137,6 +137,7 @@ async fn trim(broker: Arc<Broker>) {
         broker.memory.chunk_pool.trim();
         broker.replicas.appender.scratches.trim();
         broker.replicas.appender.tails.trim();
+        broker.replicas.appender.deferred.expire(crate::runtime::now_ms());
         broker.memory.window_pool.trim();
         broker.security.quotas.expire();
         broker.replicas.fetch_sessions.unsubscribe_idle(Instant::now());

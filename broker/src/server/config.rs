@@ -72,18 +72,19 @@ pub(super) fn raised_plan(config: &BrokerConfig, raised_bytes: u64) -> Result<La
     if let Ok(descriptors) = Descriptors::of(config, &layout, descriptor_limit) {
         layout.concurrency.set(Work::OpenFiles, descriptors.cached_files() as usize);
     }
-    // The kernel doubles the size.
-    layout.concurrency.set(Work::SocketKib, send_buffer_bytes(config, &layout) as usize / 512);
+    layout.concurrency.set(Work::SocketKib, largest_send_buffer_bytes(config) / 1024);
     layout.children = super::children::plans(config);
     Ok(layout)
 }
 
-/// The largest `SO_SNDBUF`. By default, one connection's buffer may have 1/128 of all socket memory, from 8 to 64 MiB.
-pub(super) fn send_buffer_bytes(config: &BrokerConfig, layout: &Layout) -> i32 {
-    match config.get(keys::SOCKET_SEND_BUFFER_BYTES) {
-        bytes @ 1.. => bytes,
-        _ => (layout.socket_buffer_bytes / 128).clamp(8 << 20, 64 << 20) as i32 / 2,
+/// The size of a send buffer that the operator has chosen, which the kernel doubles, or else the limit of the kernel's tuning.
+fn largest_send_buffer_bytes(config: &BrokerConfig) -> usize {
+    const USUAL_BYTES: usize = 4 << 20;
+    if let bytes @ 1.. = config.get(keys::SOCKET_SEND_BUFFER_BYTES) {
+        return bytes as usize * 2;
     }
+    let sizes = std::fs::read_to_string("/proc/sys/net/ipv4/tcp_wmem").unwrap_or_default();
+    sizes.split_whitespace().last().and_then(|it| it.parse().ok()).unwrap_or(USUAL_BYTES)
 }
 
 /// Returns all log directories that the server must lock, and separately the metadata log's directory if it is not one of

@@ -11,6 +11,7 @@ use weir_budget::PlanError;
 use weir_metadata::image::MetadataImage;
 use weir_metadata::properties::{BrokerConfig, Note, NoteLevel, keys};
 
+use super::coordinator_sizes::CoordinatorSizes;
 use super::takeover::StoredState;
 use super::{children, plan_of};
 use crate::broker::Broker;
@@ -112,9 +113,22 @@ impl<'a> Sizing<'a> {
         Self { config, image, children }
     }
 
+    /// Reads the coordinators' logs only if the sizes from the last run do not show that the state fits in `budget_bytes`.
+    fn measure(&self, budget_bytes: u64) -> Result<StoredState, String> {
+        let measure_with = |recorded| StoredState::measure(self.config, self.image.clone(), recorded);
+        if let Some(image) = &self.image
+            && let Some(recorded) = CoordinatorSizes::of_last_run(self.config, image, budget_bytes)
+            && let Ok(state) = measure_with(Some(recorded))
+            && first_plan_from(self.config, budget_bytes).is_ok_and(|plan| state.fits(&plan))
+        {
+            return Ok(state);
+        }
+        measure_with(None)
+    }
+
     fn choose(&self, preferred_bytes: u64, min_bytes: u64) -> Choice {
         let (config, least_bytes) = (self.config, preferred_bytes.max(min_bytes).next_multiple_of(MIB));
-        let measured = StoredState::measure(config, self.image.clone()).and_then(|state| {
+        let measured = self.measure(least_bytes).and_then(|state| {
             let mut plan = first_plan_from(config, least_bytes);
             if plan.as_ref().is_ok_and(|it| !state.fits(it)) {
                 let too_small = largest_plan(config, MAX_BUDGET_BYTES, |it| {
@@ -228,8 +242,8 @@ fn page_cache_bytes(layout: &Layout) -> u64 {
 
 /// Returns `config` with a default for `memory.budget.bytes` whose whole plan fits in the memory of this process's cgroup and
 /// machine, and a note that explains it. The default is never raised, and never lowered below `min_bytes` or below what the
-/// state in the log directories needs. To measure that state, this reads the metadata log and the coordinators' logs, which
-/// blocks.
+/// state in the log directories needs. To measure that state, this reads the metadata log and perhaps the coordinators' logs,
+/// which blocks.
 pub fn fit_default_budget(config: &BrokerConfig, min_bytes: u64) -> (BrokerConfig, Option<Note>) {
     let (property, default_bytes) = (keys::MEMORY_BUDGET_BYTES.name, config.memory_budget_bytes());
     let limit = machine::memory_limit().filter(|_| config.written().get(property).is_none());

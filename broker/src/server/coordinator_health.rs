@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use weir_metadata::properties::keys;
 
+use super::coordinator_sizes::Recorder;
 use crate::broker::Broker;
 use crate::coordinators::failover::Forecast;
 use crate::runtime::{delaying_interval, now_ms};
@@ -25,26 +26,32 @@ pub(super) async fn watch_shards(broker: Arc<Broker>) {
     }
 }
 
-/// Checks whether the coordinator state that this cluster member would inherit in a failover fits in memory. Runs until it
-/// is aborted.
-pub(super) async fn watch_failover(broker: Arc<Broker>) {
+/// Records the size of the coordinator state, and checks whether what a cluster member would inherit in a failover fits in
+/// memory. The returned task runs until it is aborted.
+pub(super) fn watch_sizes(broker: Arc<Broker>) -> impl Future<Output = ()> {
+    let mut recorder = Recorder::open(&broker.node.static_config);
     let (mut timer, mut forecast) = (delaying_interval(CHECK_EVERY), Forecast::default());
-    loop {
-        timer.tick().await;
-        forecast.follow(&broker.replicas.topics, &broker.memory.budgets.failover);
-        if forecast.is_behind() {
-            let budget = broker.memory.budgets.receive.clone();
-            let reading = tokio::task::spawn_blocking(move || {
-                forecast.read(&budget, Instant::now() + READ_FOR);
-                forecast
-            });
-            forecast = reading.await.unwrap_or_default();
+    async move {
+        loop {
+            timer.tick().await;
+            if broker.role.is_member() {
+                forecast.follow(&broker.replicas.topics, &broker.memory.budgets.failover);
+            }
+            recorder.update(&broker, &forecast).await;
+            if forecast.is_behind() {
+                let budget = broker.memory.budgets.receive.clone();
+                let reading = tokio::task::spawn_blocking(move || {
+                    forecast.read(&budget, Instant::now() + READ_FOR);
+                    forecast
+                });
+                forecast = reading.await.unwrap_or_default();
+            }
+            report(
+                &broker,
+                "coordinator_failover",
+                failover_shortage(&broker, &forecast).or_else(|| forecast.gap()),
+            );
         }
-        report(
-            &broker,
-            "coordinator_failover",
-            failover_shortage(&broker, &forecast).or_else(|| forecast.gap()),
-        );
     }
 }
 

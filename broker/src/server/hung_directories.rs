@@ -3,7 +3,8 @@
 //! Each directory has a thread that probes it. Timing other calls would not work: a large sync or an index rebuild takes
 //! long on a healthy disk too.
 //!
-//! A maintenance round or a fetcher that may be stuck in a hung directory is replaced.
+//! A maintenance round or a fetcher that may be stuck in a hung directory is replaced. Requests keep waiting, as in Kafka,
+//! until the directory times out: after `log.dir.hang.timeout.ms`, or when other requests lack the memory that they hold.
 //!
 //! Every 2 s, weir writes 4 KiB of an unlinked file in each directory, past the page cache. That call blocks on a frozen
 //! file system and on a hung device.
@@ -17,6 +18,7 @@ use weir_metadata::properties::keys;
 use weir_storage::{LogDir, probe_device};
 
 use crate::broker::Broker;
+use crate::net::Holding;
 
 const PROBLEM: &str = "hung_log_dir";
 const TICK: Duration = Duration::from_millis(250);
@@ -81,6 +83,17 @@ pub(super) async fn watch(broker: Arc<Broker>, mut probes: Vec<Probe>) {
                 _ => {}
             }
             dir.set_hung(is_hung);
+            if !is_hung {
+                dir.set_timed_out(false);
+            } else if !dir.is_timed_out() && (silence >= timeout || is_memory_short(&broker)) {
+                let property = if silence >= timeout {
+                    keys::LOG_DIR_HANG_TIMEOUT_MS.name
+                } else {
+                    keys::MEMORY_BUDGET_BYTES.name
+                };
+                tracing::warn!(dir = %path, property, "requests no longer wait for a hung log directory");
+                dir.set_timed_out(true);
+            }
             hung.extend(is_hung.then(|| format!("the disk of {path} has not responded for {seconds} s")));
             if silence >= timeout && dir.is_online() && broker.role.is_member() {
                 let property = keys::LOG_DIR_HANG_TIMEOUT_MS.name;
@@ -92,6 +105,12 @@ pub(super) async fn watch(broker: Arc<Broker>, mut probes: Vec<Probe>) {
             false => broker.telemetry.problems.set(PROBLEM, hung.join("; ")),
         };
     }
+}
+
+/// Whether requests wait for a budget that is also held during a wait for the disk.
+fn is_memory_short(broker: &Broker) -> bool {
+    let budgets = &broker.memory.budgets;
+    !Holding::contended(budgets).is_empty() || budgets.small.is_contended() || budgets.work.is_contended()
 }
 
 /// Waits for `round`, a pass of log maintenance over all log directories, but stops waiting if one of them becomes hung. The

@@ -14,7 +14,7 @@ use weir_storage::LogManager;
 
 use super::error::ServerError;
 use crate::http::{self, HttpServer};
-use crate::net::listener::bind;
+use crate::net::listener::{bind, limit_first_window};
 use crate::plan::Memory;
 use crate::runtime::failure::Failure;
 use crate::security::tls::InterBrokerTls;
@@ -44,6 +44,7 @@ pub(super) async fn bind_listeners(
         };
         let backlog = config.get(keys::SOCKET_LISTEN_BACKLOG_SIZE);
         let socket = bind(address, listener.port, backlog).await.map_err(fail)?;
+        limit_first_window(&socket, config.get(keys::SOCKET_RECEIVE_BUFFER_BYTES)).map_err(fail)?;
         if known.port == 0 {
             known.port = socket.local_addr().map_err(fail)?.port();
         }

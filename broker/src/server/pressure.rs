@@ -1,5 +1,4 @@
-//! Frees memory before it runs out, by evicting idle state from the shared memory pool and by limiting the kernel's socket
-//! queues.
+//! Frees memory before it runs out, by evicting idle state from the shared memory pool.
 //!
 //! Once state passes 3/4 of its limit, fetch sessions that have been idle for 2 minutes and producer entries that have
 //! been idle for 5 minutes are evicted.
@@ -11,12 +10,9 @@
 //! - Fetch sessions and quota meters may hold 1/8 of the pool. Beyond that, the clients of one user share a meter.
 //! - There may be 10,000 member ids that nobody has joined with, and 16 in each group beyond that.
 
-use std::cmp::Reverse;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
-
-use weir_metadata::properties::keys;
 
 use crate::broker::Broker;
 use crate::runtime::now_ms;
@@ -24,8 +20,6 @@ use crate::runtime::task::block_in_place;
 
 /// A producer that has been idle this long has no retry left with the default delivery timeout of Java or librdkafka.
 const PRODUCER_IDLE_MS: i64 = 5 * 60 * 1000;
-/// A connection that has made progress within this time is never closed to free the memory of its socket queues.
-const STALLED: Duration = Duration::from_secs(1);
 const EVICT_IDS_EVERY: Duration = Duration::from_millis(250);
 /// Reclaiming group memory visits all groups, so it then pauses for this multiple of the time that it took.
 const RECLAIM_GROUPS_EVERY: (Duration, u32) = (Duration::from_secs(2), 50);
@@ -69,44 +63,5 @@ pub(super) async fn reclaim_coordinator_state(broker: Arc<Broker>) {
             block_in_place(|| broker.coordinators.groups.report_abandoned());
             report_due = began + REPORT_GROUPS_EVERY;
         }
-    }
-}
-
-/// Redistributes the kernel's socket buffer memory among connections. If the socket queues still exceed their total limit,
-/// closes the stalled connections that hold the most. If they only leave too little for a busy connection, it closes those
-/// that have been stalled for `receive.stall.timeout.ms`.
-pub(super) fn limit_socket_buffers(broker: &Broker) {
-    let connections = broker.network.registry.states();
-    let mut shortage = broker.network.socket_buffers.take_shortage();
-    let must_measure = shortage > 0 || broker.network.socket_buffers.is_overcommitted(connections.len());
-    let (mut total, mut stalled) = (0, Vec::new());
-    for connection in connections {
-        let Some(transport) = connection.transport() else { continue };
-        transport.rebalance_buffers();
-        let queued = if must_measure { transport.queued_bytes() } else { 0 };
-        total += queued;
-        // An idle client whose next request has just arrived is not stalled.
-        if queued > 0 && !connection.is_ready_to_read() && connection.idle() >= STALLED {
-            stalled.push((queued, connection));
-        }
-    }
-    stalled.sort_unstable_by_key(|(queued, _)| Reverse(*queued));
-    let limit = broker.network.socket_buffers.limit();
-    let timeout =
-        Duration::from_millis(broker.config.load().get(keys::RECEIVE_STALL_TIMEOUT_MS).unsigned_abs());
-    for (queued, connection) in stalled {
-        if total <= limit && (shortage == 0 || connection.idle() < timeout) {
-            continue;
-        }
-        let (id, peer) = (connection.id, connection.peer);
-        let what = format_args!(
-            "closing stalled connection {id} from {peer}: sockets hold {total} of {limit} bytes"
-        );
-        broker.telemetry.limit_reached(keys::SOCKET_BUFFERS_MAX_BYTES.name, &what);
-        // Close the connection with a TCP reset. Without that, the kernel frees the socket's queue only when its own timeout
-        // ends.
-        let _ = connection.transport().map(|transport| transport.reset_on_close());
-        broker.network.registry.close(id);
-        (total, shortage) = (total - queued, shortage.saturating_sub(queued));
     }
 }

@@ -266,22 +266,11 @@ impl Planned {
         start_broker_state(config, &mut http, &logs, budgets).await?;
         log_free_space(&logs);
         recovery::check_segments(&logs, config)?;
-        let buffers = |send| {
-            SocketBuffers::new(
-                layout.socket_buffer_bytes,
-                config.get(keys::SOCKET_RECEIVE_BUFFER_BYTES),
-                send,
-            )
-        };
-        let socket_buffers = buffers(config::send_buffer_bytes(config, layout));
-        // Kafka's default send buffer is below any usual cap, so only those who have set it to -1 can lose.
-        let is_tuned = config.is_set(keys::SOCKET_SEND_BUFFER_BYTES.name);
-        if let Some(settings) = buffers(config.get(keys::SOCKET_SEND_BUFFER_BYTES)).missing_sysctls(is_tuned)
-        {
-            tracing::warn!(
-                "the kernel's limits on socket buffers slow distant clients; run: sysctl -w {settings}"
-            );
-        }
+        let socket_buffers = SocketBuffers::new(
+            layout.socket_buffer_bytes,
+            config.get(keys::SOCKET_RECEIVE_BUFFER_BYTES),
+            config.get(keys::SOCKET_SEND_BUFFER_BYTES),
+        );
         Ok(Locked {
             controller: None,
             socket_buffers,
@@ -406,7 +395,7 @@ impl Recovered {
             lifecycle: Lifecycle {
                 is_stopping: false.into(),
                 failure,
-                _watchdog: watchdog,
+                watchdog,
                 controller_process: controller,
             },
         });

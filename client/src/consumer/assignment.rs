@@ -50,8 +50,6 @@ pub(super) struct Assignment {
     pub(super) longest_break: Duration,
     /// The longest pause that has ended since the last poll. It counts as a break if the next poll finds the partition resumed.
     pub(super) resumed_after: Duration,
-    /// When the application last went back to a partition whose data was halved in a long pause.
-    pub(super) rotated_at: Option<Instant>,
     /// Paused partitions that the current rebalance has revoked. They are paused again if it assigns them
     /// back.
     pub(super) paused_when_revoked: BTreeSet<TopicPartition>,
@@ -87,7 +85,6 @@ impl Assignment {
             has_paused_data: false,
             longest_break: Duration::ZERO,
             resumed_after: Duration::ZERO,
-            rotated_at: None,
             paused_when_revoked: BTreeSet::new(),
             sought: BTreeSet::new(),
             lookups: Lookups::AtOnce,
@@ -198,9 +195,13 @@ impl Assignment {
     }
 
     pub(super) fn set_paused(&mut self, id: &TopicPartition, is_paused: bool) {
+        let has_data = self.partitions.get(id).is_some_and(|partition| self.has_data(id, partition));
         let Some(partition) = self.partitions.get_mut(id) else { return };
         if let Some(since) = partition.paused_since.filter(|_| !is_paused) {
             self.resumed_after = self.resumed_after.max(since.elapsed());
+            if has_data {
+                partition.history.resume(since.elapsed());
+            }
         } else if is_paused {
             self.resumed_after = Duration::ZERO;
         }
@@ -242,19 +243,6 @@ impl Assignment {
     pub(super) fn has_active_partition(&self) -> bool {
         (self.partitions.values())
             .any(|partition| partition.phase == Phase::Fetching && partition.paused_since.is_none())
-    }
-
-    /// Whether all prefetched data belongs to paused partitions while others need data. Polling then frees no memory for
-    /// those others.
-    pub(super) fn is_blocked_by_pause(&self) -> bool {
-        self.has_paused_data
-            && self
-                .partitions
-                .values()
-                .all(|partition| partition.queued_bytes == 0 || partition.paused_since.is_some())
-            && self.has_active_partition()
-            && (self.partitions.iter())
-                .any(|(id, partition)| partition.paused_since.is_some() && self.has_data(id, partition))
     }
 
     pub(super) fn has_data(&self, id: &TopicPartition, partition: &Partition) -> bool {

@@ -1,7 +1,5 @@
 //! Chooses the partition whose records are delivered next: a deficit round robin in bytes.
 
-use tokio::time::Instant;
-
 use super::assignment::Assignment;
 use super::decode::{Outcome, Sink};
 use super::memory::{Account, Shortage};
@@ -85,8 +83,7 @@ impl Assignment {
             match outcome {
                 Outcome::Finished => {
                     (self.may_have_end, effects.has_finished_chunk) = (true, true);
-                    effects.needs_requests |=
-                        partition.queue.is_empty() && std::mem::take(&mut partition.is_halved);
+                    effects.needs_requests |= partition.rejoins();
                 }
                 Outcome::Full => {}
                 Outcome::TurnEnded => {
@@ -143,15 +140,11 @@ impl Assignment {
                 partition.credit += QUANTUM_BYTES;
                 self.ready.push_back(id);
             } else if let Some(chunk) = partition.queue.pop_front() {
-                if std::mem::take(&mut partition.has_given_way) {
-                    self.rotated_at = Some(Instant::now());
-                }
                 let bytes = chunk.charged_bytes();
                 partition.queued_bytes -= bytes;
                 partition.credit = (partition.credit - bytes as isize).max(-MAX_DEBT_TURNS * QUANTUM_BYTES);
-                let queued_bytes = partition.queued_bytes;
-                effects.needs_requests |=
-                    partition.rejoin_below.take_if(|below| queued_bytes < *below).is_some();
+                partition.taken_bytes = bytes;
+                effects.needs_requests |= partition.rejoins();
                 if partition.queue.is_empty() {
                     partition.queue.shrink_to(4);
                 }

@@ -1,23 +1,12 @@
 //! Frees the batches that a consumer has received and not delivered. They are fetched again later.
 
-use std::time::Duration;
-
 use super::assignment::Assignment;
 use super::decode::Decoder;
-use super::memory::Account;
+use super::memory::{Account, Load};
 use super::partition::Partition;
 use crate::TopicPartition;
 
-/// How long an application is expected to keep reading its partitions in turn.
-const ROTATION_LASTS: Duration = Duration::from_secs(10);
-
 impl Assignment {
-    /// Whether the application reads more partitions in turn than memory holds. It then resumes a partition only after it has
-    /// read from the others, so they must not wait for that.
-    pub(super) fn is_rotating(&self) -> bool {
-        self.rotated_at.is_some_and(|at| at.elapsed() < ROTATION_LASTS)
-    }
-
     /// Discards the data of all partitions. Returns whether there was any.
     pub(super) fn evict_all(&mut self) -> bool {
         let with_data = self.partitions.iter().filter(|(id, partition)| self.has_data(id, partition));
@@ -44,13 +33,18 @@ impl Assignment {
     ///
     /// The partition keeps its next records. An application that reads a few records from each partition in turn would
     /// otherwise fetch a whole batch for each of those reads.
-    pub(super) fn halve_largest(&mut self, account: &Account, select: impl Fn(&Partition) -> bool) -> bool {
+    pub(super) fn halve_largest(
+        &mut self,
+        account: &Account,
+        select: impl Fn(&Partition, &Load) -> bool,
+    ) -> bool {
         let decoded_bytes = |id| if self.is_decoding(id) { self.decoder.unread_bytes() } else { 0 };
         let largest = (self.partitions.iter())
-            .filter(|(id, partition)| self.has_data(id, partition) && select(partition))
+            .filter(|(id, partition)| {
+                self.has_data(id, partition) && select(partition, &self.load(id, partition))
+            })
             .max_by_key(|(id, partition)| partition.queued_bytes + decoded_bytes(id));
         let Some(id) = largest.map(|(id, _)| id.clone()) else { return false };
-        self.partitions.entry(id.clone()).and_modify(|it| it.has_given_way |= it.is_paused_for_long());
         if self.is_decoding(&id) {
             self.put_back(&id);
         }
@@ -80,7 +74,6 @@ impl Assignment {
         let has_lost_records = end < partition.fetch_offset;
         if has_lost_records {
             partition.rewind(end, version);
-            partition.is_halved = true;
         }
         (partition.queue, partition.queued_bytes) = Default::default();
         kept.into_iter().for_each(|chunk| partition.push(chunk));

@@ -91,7 +91,13 @@ pub fn fuzz_fetch_response(bytes: &[u8]) {
         let wanted = shared.update(|assignment| {
             assignment.add(&ids);
             ids.iter().for_each(|id| assignment.seek(id, START));
-            let wanted = |version| Wanted { topic_id: Uuid([1; 16]), offset: 0, leader_epoch: -1, version };
+            let wanted = |version| Wanted {
+                topic_id: Uuid([1; 16]),
+                offset: 0,
+                leader_epoch: -1,
+                max_bytes: LIMIT_BYTES,
+                version,
+            };
             assignment
                 .partitions
                 .iter()

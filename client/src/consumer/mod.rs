@@ -29,6 +29,7 @@ mod quota;
 mod record;
 mod returned;
 mod shared;
+mod shares;
 mod status;
 mod stored;
 mod turns;

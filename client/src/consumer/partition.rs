@@ -8,11 +8,12 @@ use weir_protocol::messages::ErrorCode;
 use weir_protocol::wire::Uuid;
 
 use super::decode::{Chunk, Position};
+use super::memory::History;
 use crate::cluster::{Backoff, Leadership};
 use crate::{Error, OffsetAndMetadata, OffsetSpec};
 
 /// A partition that has been paused for at most this long is expected to resume soon, so other partitions wait for its
-/// memory instead of evicting its data.
+/// share of the memory instead of evicting its data.
 pub(super) const SHORT_PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -97,10 +98,9 @@ pub(super) struct Partition {
     /// Set if the partition was left out of a fetch because it had more than its share of prefetched data. It is fetched
     /// again when its queued bytes fall below this value.
     pub(super) rejoin_below: Option<usize>,
-    /// Whether the end of the queue was evicted. The partition is then not fetched until the rest has been read.
-    pub(super) is_halved: bool,
-    /// Whether its data was halved in a long pause, and it has not been read since.
-    pub(super) has_given_way: bool,
+    /// The memory of the batches that the decoder last took from the queue.
+    pub(super) taken_bytes: usize,
+    pub(super) history: History,
     /// A sequence number for when the partition last received data. Fetches list the least recently served partition first.
     pub(super) served: u64,
     /// Whether the partition is in the round-robin queue of partitions with records to deliver.
@@ -140,8 +140,8 @@ impl Partition {
             queued_bytes: 0,
             stop: None,
             rejoin_below: None,
-            is_halved: false,
-            has_given_way: false,
+            taken_bytes: 0,
+            history: History::default(),
             served: 0,
             is_ready: false,
             credit: 0,
@@ -170,6 +170,16 @@ impl Partition {
     /// Whether the position has reached the end offset of the last fetch.
     pub(super) fn is_caught_up(&self) -> bool {
         self.position.zip(self.end_offset).is_some_and(|(position, end_offset)| position.offset >= end_offset)
+    }
+
+    /// Whether everything up to the end offset of the last fetch has been received.
+    pub(super) fn is_fetched(&self) -> bool {
+        self.end_offset.is_some_and(|end_offset| self.fetch_offset >= end_offset)
+    }
+
+    /// Returns true once when a partition that was left out of a fetch has few enough bytes queued to be fetched again.
+    pub(super) fn rejoins(&mut self) -> bool {
+        self.rejoin_below.take_if(|below| self.queued_bytes < *below).is_some()
     }
 
     pub(super) fn has_deliverable(&self) -> bool {
@@ -232,7 +242,7 @@ impl Partition {
         self.queue = VecDeque::new();
         self.queued_bytes = 0;
         self.rejoin_below = None;
-        self.is_halved = false;
+        self.history.rewind();
         if self.stop.take().is_some() {
             self.phase = Phase::Fetching;
         }

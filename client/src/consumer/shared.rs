@@ -11,8 +11,8 @@ use super::ConsumerConfig;
 use super::assignment::Assignment;
 use super::changes::Slot;
 use super::decode::Position;
-use super::memory::{Account, Holding, MemoryPool, Reclaim, Release, Urgency};
-use super::partition::Partition;
+use super::memory::{Account, Holding, Load, MemoryPool, Paused, Reclaim, Release, Urgency};
+use super::partition::{Partition, SHORT_PAUSE};
 use super::turns::Caller;
 use crate::cluster::{Backoff, Cluster};
 use crate::{OffsetAndMetadata, Offsets};
@@ -223,8 +223,23 @@ impl Reclaim for Shared {
         self.state.lock().needs_batch()
     }
 
-    fn is_blocked_by_pause(&self) -> bool {
-        self.state.lock().assignment.is_blocked_by_pause()
+    fn paused(&self) -> Paused {
+        self.state.lock().assignment.paused()
+    }
+
+    fn halve_paused(&self, waited: Duration) {
+        let mut state = self.state.lock();
+        let shares = self.shares(&state.assignment);
+        let select = |it: &Partition, load: &Load| {
+            shares.is_exceeded(load) || waited >= SHORT_PAUSE && it.is_paused_for_long()
+        };
+        if state.assignment.halve_largest(&self.account, select) {
+            let backlogs = state.assignment.loads().filter(|load| load.has_backlog);
+            let bytes = backlogs.map(|load| load.history.min_fetch_bytes()).sum();
+            drop(state);
+            self.account.report_crowding(bytes);
+            self.update(|_| ());
+        }
     }
 
     fn holding(&self) -> Holding {
@@ -237,20 +252,6 @@ impl Reclaim for Shared {
 
     fn reclaim(&self, urgency: Urgency) {
         let mut state = self.state.lock();
-        if urgency == Urgency::Paused {
-            let is_rotating = state.assignment.is_rotating();
-            let is_urgent = is_rotating && state.needs_batch();
-            let select = |it: &Partition| it.is_paused_for_long() || is_urgent && it.paused_since.is_some();
-            if state.assignment.halve_largest(&self.account, select) {
-                let partitions = state.assignment.partitions.values().filter(|it| !it.is_caught_up()).count();
-                drop(state);
-                if is_rotating {
-                    self.account.report_rotation(partitions);
-                }
-                self.update(|_| ());
-            }
-            return;
-        }
         // Evict all of this consumer's prefetched data only if it has delivered records since its last eviction, or cannot
         // deliver any now. Otherwise consumers that each need a long time to read one batch would evict each other's data
         // forever.
@@ -262,7 +263,7 @@ impl Reclaim for Shared {
         let assignment = &mut state.assignment;
         let has_evicted = is_all && assignment.evict_all()
             || assignment.has_paused_data
-                && assignment.halve_largest(&self.account, |it| it.paused_since.is_some());
+                && assignment.halve_largest(&self.account, |_, load| load.is_paused);
         assignment.has_paused_data &= has_evicted;
         assignment.decoder.release_unused();
         drop(state);

@@ -73,6 +73,10 @@ impl Shared {
         let current_wait = age(caller.waiting_since.filter(|_| state.idle_since.is_none()));
         Holding {
             has_batches: paused_for.is_some(),
+            has_surplus: assignment.has_paused_data && {
+                let shares = self.shares(assignment);
+                assignment.loads().any(|load| shares.has_surplus(&load))
+            },
             has_unused_state: assignment.decoder.has_unused_state(),
             restart_bytes: assignment.decoder.restart_bytes(),
             is_blocked: self.account.is_decoder_waiting(),
@@ -104,10 +108,14 @@ impl Shared {
                 }
                 None => false,
             },
-            Release::Paused(time) => assignment.halve_largest(&self.account, |partition| {
+            Release::Surplus => {
+                let shares = self.shares(assignment);
+                assignment.halve_largest(&self.account, |_, load| shares.has_surplus(load))
+            }
+            Release::Paused(time) => assignment.halve_largest(&self.account, |partition, _| {
                 partition.paused_since.is_some_and(|since| since.elapsed() >= time)
             }),
-            Release::Half => assignment.halve_largest(&self.account, |_| true),
+            Release::Half => assignment.halve_largest(&self.account, |_, _| true),
             Release::Batches => assignment.evict_all(),
         };
         state.assignment.decoder.release_unused();

@@ -11,7 +11,7 @@ use crate::pattern::pattern;
 const SMALL_FETCH_BYTES: u64 = 4 << 20;
 const DEFAULT_FETCH_BYTES: u64 = 50 << 20;
 const DEFAULT_PARTITION_BYTES: u64 = 1 << 20;
-/// The `buffer.memory` to recommend for weir's Java consumer.
+/// The `-Dweir.memory` to recommend for the consumers of a JVM.
 const BOUNDED_BYTES: u64 = 32 << 20;
 /// The number of brokers that is assumed when the evidence does not give one.
 const ASSUMED_BROKERS: u64 = 3;
@@ -149,18 +149,18 @@ impl Fetches {
         )))
     }
 
-    /// Recommends weir's Java consumer, unless that saves little memory or the response that failed would not fit in its
-    /// buffer.
+    /// Recommends a hard or a soft limit, unless that saves little memory or the response that failed would not fit in it.
     pub(super) fn bound(&self, failed: Option<u64>) -> Option<Remedy> {
         let fits = !self.is_one_batch(failed) || failed < Some(BOUNDED_BYTES / 2);
         (fits && self.worst > 2 * BOUNDED_BYTES).then(|| {
             let action = text!(
-                "start the application with -javaagent:weir-consumer.jar and set buffer.memory={BOUNDED_BYTES} in the consumer",
-                "用 -javaagent:weir-consumer.jar 启动应用，并在消费者中设置 buffer.memory={BOUNDED_BYTES}"
+                "start the application with -javaagent:weir-consumer.jar -Dweir.memory={BOUNDED_BYTES}, which limits all its consumers together",
+                "用 -javaagent:weir-consumer.jar -Dweir.memory={BOUNDED_BYTES} 启动应用，以限制其所有消费者的内存总量"
             );
             Remedy::new(action, true).caution(text!(
-                "it needs kafka-clients 3.7 to 4.4; the buffer is outside the heap, and every record must fit in it",
-                "需要 kafka-clients 3.7 至 4.4；该缓冲区位于堆外，且每条记录都必须放得下"
+                "that hard limit needs Linux and kafka-clients 3.4 to 4.4, is mostly outside the heap, and must hold every record; \
+                 elsewhere, or with weir-agent.jar instead, the property is a soft limit for Kafka's own consumer",
+                "该硬限制需要 Linux 和 kafka-clients 3.4 至 4.4，主要位于堆外，且每条记录都必须放得下；在其他环境中或改用 weir-agent.jar 时，该属性是 Kafka 自带消费者的软限制"
             ))
         })
     }

@@ -23,8 +23,11 @@ fn the_agent_precedes_the_flag_unless_its_window_is_on() {
         for part in [
             FIX_1,
             "fix 2 start the JVM with -Djdk.nio",
+            "discards the JVM's compiled code",
+            "one broker at a time",
             "times the CPU time",
             "does not bound the heap",
+            "heap=SIZE",
             "plan-over-limit",
         ] {
             assert!(text.contains(part), "{part}: {text}");

@@ -39,6 +39,7 @@ fn report(input: &str) -> String {
             "rsm.",
             "s3.",
             "buffer.memory",
+            "weir.memory",
             "max.queue.",
             "useCursor",
             "selectMethod",
@@ -150,7 +151,7 @@ fn the_java_agent_is_a_fix_only_if_it_saves_memory() {
              \tat org.apache.kafka.clients.consumer.KafkaConsumer.poll(KafkaConsumer.java:1)\n\n\
              group.id=a\nfetch.max.bytes={fetch_bytes}\n"
         ));
-        text.contains("-javaagent:weir-consumer.jar and set buffer.memory=33554432")
+        text.contains("-javaagent:weir-consumer.jar -Dweir.memory=33554432") && text.contains("soft limit")
     };
     assert!(offers_agent(200 << 20));
     assert!(!offers_agent(8 << 20));

@@ -44,10 +44,11 @@ pub(crate) fn send_file(
     Ok(rustix::fs::sendfile(socket, file, Some(offset), bytes)?)
 }
 
-/// Kernel memory in the receive queue and in the send queue: `r` and `w` of `ss -m`. Zero if the kernel does not report it.
-pub(crate) fn queued_bytes(socket: &impl AsFd) -> [u32; 2] {
-    let [receive, _, _, _, _, send] = memory_info(socket);
-    [receive, send]
+/// Kernel memory in the receive queue and in the send queue: `r` and `w` of `ss -m`. The second value is `rb`. All are zero if
+/// the kernel does not report them.
+pub(crate) fn queued_bytes_and_receive_size(socket: &impl AsFd) -> ([u32; 2], u32) {
+    let [receive, receive_size, _, _, _, send] = memory_info(socket);
+    ([receive, send], receive_size)
 }
 
 /// The free space in the socket's send buffer, in bytes. Zero if the kernel does not report it.

@@ -11,9 +11,14 @@ use std::os::fd::{AsFd, AsRawFd};
 use libc::{c_int, socklen_t};
 
 pub(crate) use self::system::{
-    MORE, NO_SIGNAL, buffer_locks, clamp_window, free_send_bytes, lock_buffers, queued_bytes, send_file,
-    unsent_bytes, unsent_limit,
+    MORE, NO_SIGNAL, buffer_locks, clamp_window, free_send_bytes, lock_buffers,
+    queued_bytes_and_receive_size, send_file, unsent_bytes, unsent_limit,
 };
+
+/// Kernel memory in the receive queue and in the send queue.
+pub(crate) fn queued_bytes(socket: &impl AsFd) -> [u32; 2] {
+    queued_bytes_and_receive_size(socket).0
+}
 
 /// Sets an integer option.
 pub(crate) fn set(socket: &impl AsFd, level: c_int, name: c_int, value: usize) -> io::Result<()> {

@@ -39,8 +39,8 @@ pub(crate) fn send_file(
     Ok(sent)
 }
 
-pub(crate) fn queued_bytes(_: &impl AsFd) -> [u32; 2] {
-    [0, 0]
+pub(crate) fn queued_bytes_and_receive_size(_: &impl AsFd) -> ([u32; 2], u32) {
+    ([0, 0], 0)
 }
 
 pub(crate) fn free_send_bytes(_: &impl AsFd) -> usize {

@@ -319,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restarted_follower_is_awaited_while_it_holds_back_the_high_watermark() {
+    fn a_joining_follower_is_awaited_while_it_holds_back_the_high_watermark() {
         let state = |partition_epoch, isr| PartitionState {
             leader_epoch: 0,
             partition_epoch,
@@ -328,10 +328,11 @@ mod tests {
             is_recovering: false,
         };
         let mut leader = Leader::new(1, state(0, &[1, 2]), 1, 0, 0, 0);
-        fetch(&mut leader, 0, at(0, 0));
         leader.update(state(1, &[1]), 0);
+        leader.advance(50);
+        fetch(&mut leader, 0, at(50, 0));
         assert_eq!((leader.advance(100), leader.is_awaited(2, 120)), (Some(100), false));
-        fetch(&mut leader, 0, at(100, 10_000));
+        fetch(&mut leader, 50, at(100, 10_000));
         assert!(!leader.is_awaited(2, 100), "nobody has written since");
         assert_eq!((leader.advance(120), leader.is_awaited(2, 120)), (None, true));
         leader.check_lag(at(120, 31_000), |_| Some(0));

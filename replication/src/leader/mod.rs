@@ -133,6 +133,12 @@ impl Follower {
         self.last_fetch_ms
     }
 
+    /// Makes the follower catch up again before the high watermark waits for it outside the ISR. Kafka remembers that it was
+    /// caught up before an outage, and so stops consumers until it has copied its backlog.
+    fn forget_progress(&mut self) {
+        (self.caught_up_ms, self.leader_end_at_last_fetch) = (NEVER, i64::MAX);
+    }
+
     fn keeps_up(&self, at: Moment) -> bool {
         self.log_end >= at.log_end || at.now_ms.saturating_sub(self.caught_up_ms) <= at.max_lag_ms
     }
@@ -236,6 +242,8 @@ impl Leader {
             let is_in_isr = isr.contains(&follower.id);
             if is_in_isr && !follower.is_in_isr {
                 follower.caught_up_ms = now_ms;
+            } else if !is_in_isr && follower.is_in_isr {
+                follower.forget_progress();
             }
             follower.is_joining &= !is_in_isr;
             follower.is_in_isr = is_in_isr;
@@ -269,6 +277,10 @@ impl Leader {
         let follower = &mut self.followers[index];
         if broker_epoch != UNKNOWN && broker_epoch < follower.broker_epoch {
             return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+        }
+        // During a controlled shutdown, a follower still catches up after it has left the ISR.
+        if broker_epoch != follower.broker_epoch && !follower.is_in_isr {
+            follower.forget_progress();
         }
         // Under steady load a follower never reaches the current log end, so it also counts as caught up if it reaches the log
         // end as of its previous fetch.
@@ -330,8 +342,8 @@ impl Leader {
         })
     }
 
-    /// Whether clients wait for this follower's records. Outside the ISR, they do if it was caught up lately, as after a short
-    /// restart, and so holds back the high watermark.
+    /// Whether clients wait for this follower's records. Outside the ISR, they do if it is about to join, and so holds back
+    /// the high watermark.
     pub fn is_awaited(&self, replica_id: i32, log_end: i64) -> bool {
         let is_held_back = self.high_watermark < log_end && self.has_min_isr();
         self.follower(replica_id).is_some_and(|it| it.is_in_isr || (is_held_back && self.waits_for(it)))

@@ -124,6 +124,27 @@ fn the_high_watermark_waits_for_a_follower_that_is_about_to_join_but_not_for_eve
 }
 
 #[test]
+fn the_high_watermark_does_not_wait_for_the_backlog_of_a_fenced_or_restarted_follower() {
+    for restarts in [false, true] {
+        let mut leader = elected(&[1, 3], 1);
+        fetch(&mut leader, 3, 10, at(10, 0));
+        leader.update(state(21, &[1]), 1);
+        if restarts {
+            leader.fetched(position(3, 10), at(10, 2), || None).unwrap();
+        }
+        leader.advance(100);
+        let broker_epoch = BROKER_EPOCH + i64::from(restarts);
+        let mut fetch = |offset, log_end| {
+            let position = Position { broker_epoch, ..position(3, offset) };
+            let joins = leader.fetched(position, at(log_end, 3), || Some(broker_epoch)).unwrap();
+            (leader.advance(log_end + 5), joins)
+        };
+        assert_eq!([fetch(10, 100), fetch(60, 110)], [(Some(105), false), (Some(115), false)]);
+        assert_eq!([fetch(110, 120), fetch(120, 130)], [(None, false), (Some(120), true)]);
+    }
+}
+
+#[test]
 fn only_a_certain_refusal_returns_to_the_committed_isr() {
     for (code, is_resent, is_awaited) in [
         (ErrorCode::INELIGIBLE_REPLICA, false, false),

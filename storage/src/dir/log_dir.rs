@@ -232,6 +232,7 @@ pub struct LogDir {
     vanished: AtomicBool,
     is_lock_lent: AtomicBool,
     hung: AtomicBool,
+    timed_out: AtomicBool,
     cordoned: AtomicBool,
     /// If set, an offline directory never comes back online, because the controller has moved its partitions' leadership.
     pub(crate) stays_offline: AtomicBool,
@@ -367,6 +368,7 @@ impl LogDir {
             vanished: AtomicBool::new(false),
             is_lock_lent: AtomicBool::new(false),
             hung: AtomicBool::new(false),
+            timed_out: AtomicBool::new(false),
             cordoned: AtomicBool::new(false),
             stays_offline: AtomicBool::new(false),
             failed_opens: AtomicU64::new(0),
@@ -451,6 +453,27 @@ impl LogDir {
     /// Sets [`Self::is_hung`], by the result of [`probe_device`](crate::probe_device).
     pub fn set_hung(&self, is_hung: bool) {
         self.hung.store(is_hung, Ordering::Relaxed);
+    }
+
+    /// Whether requests no longer wait for this hung directory.
+    #[doc(hidden)]
+    pub fn is_timed_out(&self) -> bool {
+        self.timed_out.load(Ordering::Relaxed)
+    }
+
+    /// Sets [`Self::is_timed_out`].
+    #[doc(hidden)]
+    pub fn set_timed_out(&self, is_timed_out: bool) {
+        self.timed_out.store(is_timed_out, Ordering::Relaxed);
+    }
+
+    /// Like [`Self::check_responsive`], for work that a client has requested and that therefore outlasts a pause of the disk.
+    ///
+    /// # Errors
+    /// [`StorageError::Io`] while the directory is hung and has timed out.
+    #[doc(hidden)]
+    pub fn check_not_timed_out(&self) -> Result<(), StorageError> {
+        if self.is_timed_out() { self.check_responsive() } else { Ok(()) }
     }
 
     /// Whether this directory is cordoned: it gets new logs only if no other directory can take them (KIP-1066).

@@ -206,7 +206,7 @@ impl Log {
             .map_err(|error| self.note_failure(writer, "roll", error, now_ms))
     }
 
-    fn replace_active(
+    pub(super) fn replace_active(
         &self,
         writer: &mut Writer,
         counted: Counted,

@@ -17,7 +17,7 @@ use crate::error::StorageError;
 use crate::fs::file_handles::Access;
 use crate::log::{Damage, Log};
 use crate::segment::index_file::Place;
-use crate::segment::offset_index::OffsetPosition;
+use crate::segment::offset_index::{OFFSET_ENTRY_BYTES, OffsetPosition};
 use crate::segment::scan::{SCAN_WINDOW_BYTES, ScanError, Scanner, StoredBatch};
 use crate::segment::transaction_index;
 use crate::segment::{LONGEST_WALK_BYTES, Segment};
@@ -56,6 +56,8 @@ struct Cursor {
     position: u64,
     expected: i64,
     next_slot: u32,
+    /// The offset index entry in `next_slot`, once it was read. Many small batches can precede its batch.
+    next_entry: Option<[u8; OFFSET_ENTRY_BYTES]>,
     last_entry: u64,
     /// The record offset in the offset index entry that the scrub read last.
     entry_offset: Option<i64>,
@@ -157,6 +159,10 @@ impl Scrubber {
         }
         // Retention runs on another thread, and the indexes that it has removed would look corrupt.
         let _no_removal = log.lifecycle.lock_removal();
+        if log.lifecycle.is_out_of_service() {
+            // The log was deleted or moved to another directory since it was listed, so its paths are no longer its own.
+            return Ok(true);
+        }
         let _no_swap = log.pin_files();
         let segments: Vec<Arc<Segment>> = {
             let all = log.segments.read();
@@ -371,7 +377,11 @@ fn check_entry(
         Some(pending) if last > pending => cursor.is_index_corrupt = true,
         _ => {}
     }
-    match segment.offset_index.0.entry(place, cursor.next_slot) {
+    let next_entry = match cursor.next_entry.take() {
+        None => segment.offset_index.0.entry(place, cursor.next_slot),
+        known => Ok(known),
+    };
+    match next_entry {
         Ok(None) => {}
         Ok(Some(bytes)) => {
             let entry = OffsetPosition::decode(&bytes, segment.base_offset);
@@ -385,6 +395,8 @@ fn check_entry(
                 cursor.last_entry = position;
             } else if position <= batch.position {
                 cursor.is_index_corrupt = true;
+            } else {
+                cursor.next_entry = Some(bytes);
             }
         }
         Err(_) => cursor.is_index_corrupt = true,

@@ -17,6 +17,7 @@ use crate::log::partial::Excess;
 use crate::log::roll::jitter;
 use crate::log::{Log, Writer};
 use crate::producer::loader::ProducerLoader;
+use crate::segment::quota::RollReason;
 use crate::segment::scan::LOOKUP_WINDOW_BYTES;
 use crate::segment::time_index::TimestampOffset;
 use crate::segment::transaction_index;
@@ -104,11 +105,12 @@ impl Log {
                 if removes_files {
                     self.remove_files_after(&mut writer, end_offset)?;
                 }
-                self.cut(&mut writer, end_offset, position, now_ms)?;
+                let ends_in_gap = self.cut(&mut writer, end_offset, position, now_ms)?;
                 drop(no_lookups);
                 self.sync_cut(&mut writer, now_ms)?;
                 self.truncate_epochs(&mut writer, end_offset)?;
-                self.reload_producers(&mut writer, end_offset, now_ms)
+                self.reload_producers(&mut writer, end_offset, now_ms)?;
+                if ends_in_gap { self.roll_after_gap(&mut writer, end_offset, now_ms) } else { Ok(()) }
             }
             _ => self.restart_empty(&mut writer, end_offset, now_ms),
         });
@@ -189,14 +191,15 @@ impl Log {
         self.shared.handles.disk().sync_dir(&self.dir).context("sync", &self.dir)
     }
 
-    /// Truncates the last segment to `end_offset`. `position` is the byte position of that offset in its segment file.
+    /// Truncates the last segment to `end_offset`. `position` is the byte position of that offset in its segment file. Returns
+    /// whether the remaining batches end before `end_offset`, as they can after compaction.
     fn cut(
         &self,
         writer: &mut Writer,
         end_offset: i64,
         position: u64,
         now_ms: i64,
-    ) -> Result<(), StorageError> {
+    ) -> Result<bool, StorageError> {
         self.recent.lock().clear();
         let segment = self.segment_for(end_offset).0;
         writer.active = Arc::clone(&segment);
@@ -224,7 +227,9 @@ impl Log {
             .last(place)
             .map_err(failed)?
             .unwrap_or(TimestampOffset { timestamp: -1, offset: -1 });
-        match segment.find_end(place, position, false, &mut [0; LOOKUP_WINDOW_BYTES]) {
+        let found = segment.find_end(place, position, false, &mut [0; LOOKUP_WINDOW_BYTES]);
+        let ends_in_gap = found.as_ref().is_ok_and(|end| end.next_offset < end_offset);
+        match found {
             Ok(end) if end.largest.timestamp > writer.index.largest.timestamp => {
                 writer.index.largest = end.largest
             }
@@ -236,7 +241,14 @@ impl Log {
         segment.set_max_timestamp(writer.index.largest);
         writer.first_timestamp = None;
         writer.segment_created_ms = now_ms;
-        Ok(())
+        Ok(ends_in_gap)
+    }
+
+    /// Begins an empty segment at `end_offset`, because only its name can tell the next startup that the log ends there. At the
+    /// limit on segments, the next append has to record the end instead.
+    fn roll_after_gap(&self, writer: &mut Writer, end_offset: i64, now_ms: i64) -> Result<(), StorageError> {
+        let Some(counted) = self.segment_account.try_add(RollReason::Retention) else { return Ok(()) };
+        self.replace_active(writer, counted, end_offset, now_ms, &self.config())
     }
 
     /// Makes the last segment's new length durable. Otherwise a power failure could bring its removed batches back and keep a

@@ -61,7 +61,7 @@ impl LogManager {
             }
             None => self.choose_dir(name, home)?,
         };
-        dir.check_responsive()?;
+        dir.check_not_timed_out()?;
         let new = LogOptions {
             topic_partition: name.clone(),
             topic_id,

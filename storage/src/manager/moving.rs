@@ -102,7 +102,7 @@ impl MovingLog<'_> {
     fn check_directories(&self) -> Result<(), StorageError> {
         [self.planned.log.log_dir(), &self.planned.target].into_iter().try_for_each(|dir| {
             dir.offline_reason()
-                .map_or_else(|| dir.check_responsive(), |reason| Err(StorageError::NoLogDir { reason }))
+                .map_or_else(|| dir.check_not_timed_out(), |reason| Err(StorageError::NoLogDir { reason }))
         })
     }
 

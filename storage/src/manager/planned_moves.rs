@@ -218,7 +218,7 @@ impl LogManager {
     }
 
     pub(super) fn remove_record(&self, planned: &PlannedMove) -> Result<(), MoveError> {
-        planned.target.check_responsive()?;
+        planned.target.check_not_timed_out()?;
         Ok(self.discard(&planned.target, &planned.record()?, planned.log.topic_partition())?)
     }
 

@@ -139,3 +139,23 @@ fn only_followers_read_past_missing_segments() {
         assert_eq!((read.base_offset, read.range.is_some()), (3, true));
     }
 }
+
+#[test]
+fn a_log_that_is_truncated_into_a_gap_keeps_its_end_across_a_restart() {
+    // The gaps are before the first batch, between two batches, and between two segments.
+    for (end, is_clean) in [2, 7, 15].into_iter().flat_map(|end| [(end, true), (end, false)]) {
+        let mut home = Home { compacted: true, ..Home::default() };
+        let batch = Batch::new(1, 20, NOW);
+        home.write_segment(0, &[batch.stored(4, 0), batch.stored(10, 0)].concat());
+        home.write_segment(20, &batch.stored(20, 0));
+        let log = home.open(false);
+        assert_eq!(log.truncate_to(end, NOW).unwrap(), end);
+        log.read(0, 1000, true, Isolation::LogEnd).unwrap();
+        if is_clean {
+            log.close(NOW, true).unwrap();
+        }
+        drop(log);
+        home.recovery_point = end;
+        assert_eq!(batch.append(&home.open(is_clean)).unwrap().first_offset, end);
+    }
+}

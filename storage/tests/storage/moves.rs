@@ -9,7 +9,8 @@ use weir_protocol::wire::Uuid;
 use weir_storage::disk::{Attempt, Disk, FaultHook, Op, Verdict};
 use weir_storage::faults::Faults;
 use weir_storage::{
-    Claim, Log, LogConfig, LogManager, LogManagerConfig, LogTopics, MetaProperties, MoveError, TopicPartition,
+    Claim, Log, LogConfig, LogManager, LogManagerConfig, LogTopics, MetaProperties, MoveError, Scrubber,
+    TopicPartition,
 };
 
 use crate::common::{Batch, NOW, read_all};
@@ -221,4 +222,14 @@ fn a_moved_log_does_not_begin_anew_while_its_target_is_missing() {
     );
     drop(manager);
     assert!(state(&open(root.path(), &Disk::new(), 0).1) == expected);
+}
+
+#[test]
+fn the_scrubber_skips_a_log_that_has_moved_since_it_was_listed() {
+    let root = tempfile::tempdir().unwrap();
+    let (manager, log) = open(root.path(), &Disk::new(), 0);
+    fill(&log);
+    move_log(&manager, &log, 1 << 20, || {}).unwrap();
+    let report = Scrubber::new().step_over(&[log], u64::MAX).unwrap();
+    assert_eq!((report.bytes, report.rebuilt, report.pass_finished), (0, 0, true));
 }

@@ -40,8 +40,23 @@ public final class Host {
                     try (FileChannel unsplit = FileChannel.open(Paths.get("data"), StandardOpenOption.WRITE, option)) {
                         response = thread.submit(() -> buffers.length == 1 ? unsplit.write(buffers[0]) : unsplit.write(buffers)).get();
                     }
+                } else if (words[0].equals("allocate")) {
+                    response = thread.submit(() -> ByteBuffer.allocateDirect(buffers[0].capacity()).capacity()).get();
                 } else if (words[0].equals("block")) {
                     blocked = thread.submit(() -> new String(buffers[0].array(), 0, pipe.source().read(buffers[0])));
+                } else if (words[0].equals("stall")) {
+                    // Until the next line, the thread waits within Java 8's Util, which frees a cached buffer that is too small.
+                    Thread writer = thread.submit(Thread::currentThread).get();
+                    Future<Integer> write;
+                    synchronized (Class.forName("sun.misc.Cleaner")) {
+                        write = thread.submit(() -> file.write(buffers[0]));
+                        while (!Arrays.toString(writer.getStackTrace()).contains("Util.free")) {
+                            Thread.sleep(10);
+                        }
+                        System.out.println("stalled");
+                        input.readLine();
+                    }
+                    response = write.get();
                 } else if (words[0].equals("wake")) {
                     pipe.sink().write(ByteBuffer.wrap(words[1].getBytes()));
                     response = blocked.get();

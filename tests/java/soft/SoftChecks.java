@@ -11,17 +11,20 @@ import java.util.UUID;
 import java.util.stream.Collectors;
 import java.util.stream.IntStream;
 import javax.management.ObjectName;
+import org.apache.kafka.clients.admin.Admin;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
+import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.common.KafkaException;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
+import org.apache.kafka.common.serialization.ByteArraySerializer;
 
 /** Kafka's own consumers under a soft limit of 32 MiB, in Java 8: `CHECK[,CHECK...] PROPERTY=VALUE...`. */
 public final class SoftChecks {
     private static final int MIB = 1 << 20;
     private static final long LIMIT = 32 * MIB;
-    /** The topic "backlog" has 2 MiB in each partition, and "empty" has nothing. */
+    /** The topic "backlog" has 2 MiB in each partition, "empty" has nothing, and "packed" has 100 tiny records and then 120 of 200 kB. */
     private static final int PARTITIONS = 16;
     private static final int RECORDS = 128;
     private static final Properties SETTINGS = new Properties();
@@ -111,6 +114,77 @@ public final class SoftChecks {
         return "a busy consumer keeps its fetch size beside 49 idle ones, and closed, paused and leaked ones";
     }
 
+    /** One partition after another is paused with unread records, which would keep their whole responses on the heap. */
+    static String paused() throws Exception {
+        List<Reader> readers = new ArrayList<>();
+        for (int i = 0; i < 4; i++) {
+            readers.add(new Reader("backlog", PARTITIONS, "max.poll.records", "3"));
+        }
+        long base = liveHeap();
+        for (int partition = 0; partition < PARTITIONS; partition++) {
+            for (Reader reader : readers) {
+                while (reader.offsets[partition] <= partition * RECORDS / PARTITIONS) {
+                    reader.poll(100);
+                }
+                reader.consumer.pause(Collections.singleton(new TopicPartition("backlog", partition)));
+            }
+        }
+        readers.forEach(it -> it.poll(0));
+        long heap = liveHeap() - base;
+        long used = (Long) bean("UsedBytes");
+        check(heap <= 1.25 * LIMIT && used > 0 && Math.abs(heap - used) <= LIMIT / 4, "the live heap is " + heap + ", and UsedBytes " + used);
+        for (Reader reader : readers) {
+            reader.consumer.resume(reader.consumer.assignment());
+            reader.read(PARTITIONS * RECORDS);
+        }
+        awaitRelease(readers);
+        readers.forEach(Reader::close);
+        return "consumers that pause partitions hold " + heap / MIB + " MiB, and nothing once they are idle";
+    }
+
+    static String polls() throws Exception {
+        Reader reader = new Reader("packed", 1).read(1);
+        long bytes = (reader.count - 100) * 200_000L;
+        check(Math.abs(bytes - LIMIT / 2) < MIB, "the first poll has " + bytes + " bytes");
+        reader.read(220).close();
+        return "a poll ends when its decompressed records reach half of the share";
+    }
+
+    /** The topic "block" has one snappy block of 4 MB. */
+    static String unsubscribed() throws Exception {
+        Reader reader = new Reader("block", 1, "max.poll.records", "1").read(1);
+        check((Long) bean("UsedBytes") > 4_000_000, "UsedBytes is " + bean("UsedBytes"));
+        reader.consumer.unsubscribe();
+        while ((Long) bean("UsedBytes") > 100_000) {
+            Thread.sleep(100);
+        }
+        reader.close();
+        return "a decompressed snappy block counts until its consumer unsubscribes";
+    }
+
+    /** It needs a limit of 2 MiB. */
+    static String overflow() {
+        List<Reader> readers = new ArrayList<>();
+        for (int i = 0; i < 4; i++) {
+            Reader reader = new Reader("backlog", PARTITIONS, "max.poll.records", "1");
+            readers.add(reader);
+            while (reader.consumer.paused().size() < PARTITIONS) {
+                reader.consumer.pause(reader.consumer.poll(Duration.ofMillis(100)).partitions());
+            }
+        }
+        readers.forEach(Reader::close);
+        return "every partition is read, although their batches do not fit";
+    }
+
+    /** The clients connect until the input ends. */
+    static String connect() throws Exception {
+        Admin.create(SETTINGS).listTopics();
+        new KafkaProducer<>(SETTINGS, new ByteArraySerializer(), new ByteArraySerializer());
+        new Thread(() -> new Reader("empty", 1).read(1)).start();
+        System.in.read();
+        return "done";
+    }
+
     static String minBytes() throws Exception {
         new Reader("backlog", PARTITIONS, "fetch.min.bytes", "" + 12 * MIB, "fetch.max.wait.ms", "600000", "request.timeout.ms", "700000")
             .read(4 * RECORDS).close();
@@ -122,9 +196,10 @@ public final class SoftChecks {
         Reader reader = new Reader("backlog", PARTITIONS, "max.poll.records", "10000").read(1);
         check(reader.count <= RECORDS / 2, "the first poll has " + reader.count + " records");
         reader.read(PARTITIONS * RECORDS);
+        awaitRelease(Collections.singletonList(reader));
         check(reader.metric("fetch-size-max") > 2 * MIB, "the largest fetch has " + reader.metric("fetch-size-max"));
         List<Object> attributes = Arrays.asList(bean("Kind"), bean("LimitBytes"), bean("Consumers"));
-        check(attributes.equals(Arrays.asList("soft", LIMIT, 1L)) && (Long) bean("UsedBytes") > 0, "the MBean has " + attributes);
+        check(attributes.equals(Arrays.asList("soft", LIMIT, 1L)), "the MBean has " + attributes);
         reader.close();
         check(bean("Consumers").equals(0L) && bean("UsedBytes").equals(0L), "the MBean counts a closed consumer");
         return "fetches start small and grow, and the MBean shows a soft limit";
@@ -165,6 +240,14 @@ public final class SoftChecks {
             System.out.println(firstPoll);
         } while (System.in.read() >= 0);
         return "done";
+    }
+
+    /** With group.protocol=consumer, a short poll can return before it looks at its fetches. */
+    private static void awaitRelease(List<Reader> idle) throws Exception {
+        for (int round = 0; (Long) bean("UsedBytes") > 4096; round++) {
+            check(round < 6000, "idle consumers hold " + bean("UsedBytes"));
+            idle.forEach(it -> it.poll(10));
+        }
     }
 
     private static Object bean(String attribute) throws Exception {

@@ -143,6 +143,9 @@ fn plan_server(arguments: &Arguments) -> Result<ExitCode, String> {
                 child.property
             ))?;
         }
+        print(
+            "Socket buffers are limited once they hold half of their total. The other half is the margin for bursts.\n",
+        )?;
         print(&format!(
             "Page cache: add {} MiB to that limit, or 30 s of peak writes if that is more. Without it, consumers and\n\
              followers read from the disk even when they are caught up, and producers wait for write-back.\n",

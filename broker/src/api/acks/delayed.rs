@@ -103,6 +103,11 @@ impl DelayedProduce {
         !self.batches.is_empty()
     }
 
+    /// When the request began to wait, if its retry would store a batch again.
+    pub(super) fn risks_duplicates_since(&self) -> Option<Instant> {
+        self.batches.iter().any(|batch| batch.uncommitted.retry_duplicates).then_some(self.began)
+    }
+
     /// Starts the Produce request's replication timeout. Call it once the request has been read and appended.
     pub(in crate::api) fn begin(&mut self, broker: &Broker, response: Response, took: RequestTimes) {
         (self.response, self.took, self.began) = (response, took, Instant::now());

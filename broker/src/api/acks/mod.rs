@@ -7,7 +7,7 @@
 //!
 //! - The ISR is below `min.insync.replicas`: `NOT_ENOUGH_REPLICAS`; nothing is appended.
 //! - The ISR falls below that while the request waits: `NOT_ENOUGH_REPLICAS_AFTER_APPEND`, at once. The batch stays in the
-//!   log.
+//!   log. A batch without a producer id keeps waiting, as in Kafka.
 //! - The request's timeout passes: `REQUEST_TIMED_OUT`. The batch stays in the log.
 //! - The broker is not, or no longer, the leader: `NOT_LEADER_OR_FOLLOWER`, from Produce v10 with the leader's address if
 //!   it is known (KIP-951).
@@ -21,7 +21,8 @@
 //!
 //! A waiting request holds 2.5 KiB of the `streams` budget, and up to 200 bytes for each partition beyond the first few.
 //! The connection's later produce requests are appended meanwhile, up to 64, or one at a time while half of the budget is
-//! in use. Responses keep their order, and any other request on the connection waits for them.
+//! in use. Responses keep their order, and any other request on the connection waits for them. So does a produce request
+//! once a batch without a producer id has waited for 20 ms, or is the fifth that waits.
 
 mod delayed;
 mod leader_hints;

@@ -3,7 +3,8 @@
 //! Invariant: the connection's own task sends nothing while the pipeline is busy.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
+use std::num::NonZeroU32;
+use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -20,6 +21,11 @@ use crate::runtime::task::Task;
 /// Responses that one connection may have outstanding. Idempotent producers need 5; librdkafka sends a request for each
 /// partition.
 const MAX_RESPONSES: u16 = 64;
+/// How long a connection reads on after a batch without a producer id that awaits its replicas. If the leader changes, all that
+/// it has appended meanwhile is stored twice.
+const READ_AHEAD: Duration = Duration::from_millis(20);
+/// The same limit in requests, for a burst. It is the default `max.in.flight.requests.per.connection` of Java's producer.
+const READ_AHEAD_REQUESTS: u16 = 5;
 /// How long responses are still sent after the peer's last request, for a client that has closed only its sending side.
 const LINGER: Duration = Duration::from_secs(5);
 
@@ -47,9 +53,26 @@ struct Queue {
     unsent: u16,
     /// The connection resumes reading once at most this many responses are unsent.
     resume_at: u16,
+    /// [`DelayedProduce::risks_duplicates_since`] of the oldest unsent response.
+    risks_duplicates_since: Option<ShortInstant>,
     /// The task that sends the delayed responses. It is removed with the last response, so that an idle connection keeps no
     /// memory for it.
     task: Option<Task>,
+}
+
+/// An [`Instant`] in four bytes, because the queue is part of every connection's charge. It counts odd milliseconds, and wraps.
+#[derive(Clone, Copy)]
+struct ShortInstant(NonZeroU32);
+
+impl ShortInstant {
+    fn of(instant: Instant) -> Self {
+        static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
+        Self(NonZeroU32::MIN | instant.saturating_duration_since(*ORIGIN).as_millis() as u32)
+    }
+
+    fn elapsed(self) -> Duration {
+        Duration::from_millis(Self::of(Instant::now()).0.get().wrapping_sub(self.0.get()).into())
+    }
 }
 
 impl Pipeline {
@@ -64,6 +87,12 @@ impl Pipeline {
         self.0.is_some()
     }
 
+    /// Whether the next Produce request must wait for the outstanding responses: see [`READ_AHEAD`].
+    pub(in crate::api) fn is_late(&self) -> bool {
+        let since = self.0.as_ref().and_then(|shared| shared.queue.lock().risks_duplicates_since);
+        since.is_some_and(|since| since.elapsed() >= READ_AHEAD)
+    }
+
     /// Queues a delayed Produce response. It is sent once it is complete and all earlier responses are sent.
     pub(in crate::api) fn push(
         &mut self,
@@ -71,8 +100,10 @@ impl Pipeline {
         receiver: &Receiver,
         delayed: Box<DelayedProduce>,
     ) {
+        let risks_duplicates_since = delayed.risks_duplicates_since().map(ShortInstant::of);
+        let most = if risks_duplicates_since.is_some() { READ_AHEAD_REQUESTS } else { MAX_RESPONSES };
         let resume_at =
-            if delayed.occupies_replies() { 0 } else { depth(&broker.memory.budgets.streams) - 1 };
+            if delayed.occupies_replies() { 0 } else { depth(&broker.memory.budgets.streams).min(most) - 1 };
         if let Some(shared) = &self.0 {
             let mut queue = shared.queue.lock();
             if queue.unsent > 0 {
@@ -81,7 +112,13 @@ impl Pipeline {
                 return queue.waiting.push_back(delayed);
             }
         }
-        let queue = Mutex::new(Queue { waiting: VecDeque::new(), unsent: 1, resume_at, task: None });
+        let queue = Mutex::new(Queue {
+            waiting: VecDeque::new(),
+            unsent: 1,
+            resume_at,
+            risks_duplicates_since,
+            task: None,
+        });
         let shared = Arc::new(Shared { queue, sent: Notify::new() });
         let responder = Responder {
             broker: Arc::clone(broker),
@@ -143,6 +180,8 @@ impl Shared {
             queue.task = None;
         }
         let next = taken.or_else(|| queue.waiting.pop_front());
+        queue.risks_duplicates_since =
+            next.as_ref().and_then(|next| next.risks_duplicates_since()).map(ShortInstant::of);
         if next.is_none() {
             queue.waiting = VecDeque::new();
         }

@@ -27,6 +27,8 @@ pub(in crate::api) struct Refusals {
     /// `gaps_since_seconds`.
     gaps: u32,
     gaps_since_seconds: u32,
+    /// Counts down the requests that may have been in flight together with one for an unknown topic or partition.
+    after_unknown_topic: u8,
 }
 
 impl Refusals {
@@ -34,6 +36,16 @@ impl Refusals {
     pub(in crate::api) fn begin_request(&mut self) {
         self.recent.copy_within(..IN_FLIGHT - 1, 1);
         self.recent[0] = 0;
+        self.after_unknown_topic = self.after_unknown_topic.saturating_sub(1);
+    }
+
+    /// Whether a batch for this partition may have been in flight together with a refused one.
+    pub(in crate::api) fn follows_refusal(&self, topic: Uuid, index: i32) -> bool {
+        self.after_unknown_topic > 0 || self.is_recent(topic, index)
+    }
+
+    fn is_recent(&self, topic: Uuid, index: i32) -> bool {
+        self.recent.iter().any(|refused| refused & bit_of(topic, index) != 0)
     }
 
     /// Replaces OUT_OF_ORDER_SEQUENCE_NUMBER with a retriable error if the partition has had no such error for a while, or
@@ -51,11 +63,14 @@ impl Refusals {
         response: &mut PartitionResponse,
         now_ms: impl FnOnce() -> i64,
     ) {
-        let bit = 1 << (topic.0[15].wrapping_add(index as u8) % 32);
+        let bit = bit_of(topic, index);
         match response.error_code {
             ErrorCode::NOT_LEADER_OR_FOLLOWER
             | ErrorCode::NOT_ENOUGH_REPLICAS
             | ErrorCode::KAFKA_STORAGE_ERROR => self.recent[0] |= bit,
+            ErrorCode::UNKNOWN_TOPIC_OR_PARTITION | ErrorCode::UNKNOWN_TOPIC_ID => {
+                self.after_unknown_topic = IN_FLIGHT as u8;
+            }
             ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER => {
                 let now_seconds = (now_ms() / 1000) as u32;
                 if now_seconds.wrapping_sub(self.gaps_since_seconds) > GAP_MEMORY_SECONDS {
@@ -63,7 +78,7 @@ impl Refusals {
                 }
                 self.recent[0] |= bit & !self.gaps;
                 self.gaps |= bit;
-                if self.recent.iter().any(|refused| refused & bit != 0) {
+                if self.is_recent(topic, index) {
                     let reason = "an earlier batch for this partition is missing; retry in order";
                     *response = PartitionResponse::error(ErrorCode::NOT_LEADER_OR_FOLLOWER, reason);
                 }
@@ -71,6 +86,10 @@ impl Refusals {
             _ => {}
         }
     }
+}
+
+fn bit_of(topic: Uuid, index: i32) -> u32 {
+    1 << (topic.0[15].wrapping_add(index as u8) % 32)
 }
 
 #[cfg(test)]

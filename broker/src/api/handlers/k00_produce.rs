@@ -128,7 +128,9 @@ pub(in crate::api) async fn stream(
             let index = frame.i32("partition index").await?;
             let length = frame.bytes_length("records", flexible).await?;
             turn_bytes += length.unwrap_or(0);
-            let target = Target { topic: &topic, index, version, acks, timeout_ms, transactional_id };
+            let follows_refusal = topic.as_ref().is_ok_and(|it| refusals.follows_refusal(it.id, index));
+            let target =
+                Target { topic: &topic, index, version, acks, timeout_ms, transactional_id, follows_refusal };
             let mut response = match length {
                 None => {
                     PartitionResponse::error(ErrorCode::INVALID_RECORD, "the partition's records are null")
@@ -139,10 +141,8 @@ pub(in crate::api) async fn stream(
                     response?
                 }
             };
-            if broker.role.is_member()
-                && let Ok(topic) = &topic
-            {
-                refusals.review(topic.id, index, &mut response);
+            if broker.role.is_member() {
+                refusals.review(topic.as_ref().map(|it| it.id).unwrap_or_default(), index, &mut response);
             }
             if let Some(uncommitted) = response.uncommitted.take().or_else(|| target.redirected(&response)) {
                 match (uncommitted.outcome(), &mut delayed, responses.out()) {
@@ -220,6 +220,7 @@ struct Target<'a> {
     acks: i16,
     timeout_ms: i32,
     transactional_id: Option<&'a str>,
+    follows_refusal: bool,
 }
 
 impl Target<'_> {
@@ -349,6 +350,18 @@ async fn admit<'a>(
             Ok(verified) => guard = Some(verified),
             Err(response) => return Ok(Err(response)),
         }
+    }
+    if !guard.as_ref().is_some_and(|it| it.bumps_epoch())
+        && broker
+            .replicas
+            .appender
+            .deferred
+            .defers(topic.id, &partition, &header, target.follows_refusal)
+            .await
+    {
+        // Every client retries after this error, and needs no new metadata for it.
+        let text = "an earlier batch for this partition may be missing; retry in order";
+        return refuse(ErrorCode::NOT_ENOUGH_REPLICAS, text.to_owned());
     }
     Ok(Ok(PendingBatch::new(&broker.replicas.appender, settings, partition, header, guard, awaits_replicas)))
 }

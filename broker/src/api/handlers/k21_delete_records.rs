@@ -47,8 +47,8 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
     let timeout = Duration::from_millis(asked.timeout_ms.max(0) as u64);
     let broker = Arc::clone(&request.broker);
     let disk = first_disk(&broker, &asked);
-    // If no permit for a disk call is granted, the log directory is hung. The deletion then fails for the partitions in that
-    // directory.
+    // If no permit for a disk call is granted, the log directory has timed out. The deletion then fails for the partitions in
+    // that directory.
     let permit = OptionFuture::from(disk.as_ref().map(|disk| disk.syncs.admit())).await.and_then(Result::ok);
     let (access, caller) = (request.access(), Caller::of(&request.connection));
     let mut response = request.block(move || delete(&broker, &access, &caller, &asked)).await?;

@@ -89,8 +89,8 @@ enum Piece {
 /// The state of a log directory at the time of the request.
 struct Dir {
     path: String,
-    /// The total and free bytes of the directory's file system.
-    space: Result<(u64, u64), ErrorCode>,
+    /// The total and free bytes of the directory's file system. They are unknown while its disk does not respond.
+    space: Result<Option<(u64, u64)>, ErrorCode>,
     is_cordoned: bool,
 }
 
@@ -196,8 +196,8 @@ impl Described {
             Some(Piece::End { place }) => {
                 let space = self.dirs.get(*place).and_then(|dir| dir.space.ok());
                 if version >= FIRST_WITH_SPACE {
-                    put_i64(w, space.map_or(-1, |(total, _)| signed(total)));
-                    put_i64(w, space.map_or(-1, |(_, usable)| signed(usable)));
+                    put_i64(w, space.flatten().map_or(-1, |(total, _)| signed(total)));
+                    put_i64(w, space.flatten().map_or(-1, |(_, usable)| signed(usable)));
                 }
                 if version >= FIRST_WITH_CORDONED {
                     put_bool(w, space.is_some() && self.dirs.get(*place).is_some_and(|dir| dir.is_cordoned));
@@ -231,7 +231,8 @@ impl Dir {
     fn of(dir: &LogDir, has_cordons: bool) -> Self {
         let path = std::path::absolute(dir.path()).unwrap_or_else(|_| dir.path().to_path_buf());
         let space = match dir.is_online() {
-            true => dir.space_bytes().map_err(|error| storage_code(&error)),
+            true if dir.is_hung() && !dir.is_timed_out() => Ok(None),
+            true => dir.space_bytes().map(Some).map_err(|error| storage_code(&error)),
             false => Err(ErrorCode::KAFKA_STORAGE_ERROR),
         };
         Dir {

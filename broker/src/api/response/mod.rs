@@ -1,8 +1,8 @@
 //! Responses. Each is counted before it is encoded, and leased if it exceeds what any connection may hold.
 //!
 //! Responses about metadata are encoded while they are sent (`Request::respond_in_parts`). Such a response pins one
-//! metadata image, so a slow reader is disconnected soon after the image is replaced. Responses about groups are built
-//! whole, under a lease.
+//! metadata image, so soon after the image is replaced, a slow reader needs a lease for it. Responses about groups are
+//! built whole, under a lease.
 //!
 //! In a fetch response with large batches, a file range ends at a batch boundary, because clients discard a partial
 //! batch and request it again. Cached ranges of up to 64 KiB in all are copied into the response while memory is free,

@@ -53,8 +53,7 @@ impl Turn {
     }
 }
 
-/// How long a response may continue after its metadata image has been replaced. The memory plan reserves nothing for the old
-/// image that the response keeps alive.
+/// How long a response may keep a replaced metadata image alive without a lease.
 const OUTDATED_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often a response that is encoded part by part is checked while the client is not reading it.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -91,6 +90,7 @@ pub(in crate::api) struct Parts {
     pub(in crate::api) broker: Arc<Broker>,
     /// The value of `Broker::image_changes` for the metadata image that the response is encoded from.
     pub(in crate::api) image_changes_at_start: u64,
+    pub(in crate::api) image_bytes: u64,
     pub(in crate::api) work: Budget,
     pub(in crate::api) replies: Budget,
     pub(in crate::api) header: ResponseHeader,
@@ -215,15 +215,20 @@ impl Parts {
         Ok(())
     }
 
-    /// Fails if the response's metadata image has been outdated for `OUTDATED_TIMEOUT`.
-    fn check_age(&self, outdated: &mut Option<Instant>) -> Result<(), ConnectionError> {
+    /// Fails if the response's metadata image has been outdated for `OUTDATED_TIMEOUT`, and there is no memory to keep it.
+    /// Old images leave half of the `waiting` budget to delayed fetches.
+    fn check_age(&self, outdated: &mut Option<Box<(Instant, Lease)>>) -> Result<(), ConnectionError> {
         if self.broker.metadata.image_changes.load(Ordering::Relaxed) == self.image_changes_at_start {
             return Ok(());
         }
-        match outdated.get_or_insert_with(Instant::now).elapsed() >= OUTDATED_TIMEOUT {
-            true => Err(ConnectionError::Outdated(self.header.api)),
-            false => Ok(()),
-        }
+        let waiting = &self.broker.memory.budgets.waiting;
+        let (since, lease) = &mut **outdated
+            .get_or_insert_with(|| Box::new((Instant::now(), waiting.empty_lease(self.holder()))));
+        let missing_bytes = self.image_bytes - lease.bytes();
+        let may_continue = since.elapsed() < OUTDATED_TIMEOUT
+            || (waiting.stays_within(missing_bytes, waiting.limit() / 2)
+                && lease.try_cover(self.image_bytes).is_ok());
+        may_continue.then_some(()).ok_or(ConnectionError::Outdated(self.header.api))
     }
 
     /// Encodes the response from position `place` on into the buffer `window`, until that holds `most` bytes or the response

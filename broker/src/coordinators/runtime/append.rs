@@ -1,6 +1,7 @@
 //! Writes a shard's batches to its log, in order and outside its lock, so that heartbeats and reads never wait for the disk.
 //!
 //! A shard has one task while it has batches to write. Tokio runs that task next on the worker that queued the batch.
+//! Requests wait for a paused disk until its directory times out, because librdkafka gives a commit only two retries.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -9,11 +10,12 @@ use std::time::Duration;
 use weir_budget::{Holder, Lease};
 use weir_coordinator::transaction::{Marker, Producer};
 use weir_coordinator::{Append, AppendError, AppendId, CoordinatorRecord, Token};
+use weir_metadata::properties::keys;
 use weir_protocol::messages::ErrorCode;
 use weir_protocol::records::{BatchBuilder, BatchError, Codec, compressor_memory_bytes};
 use weir_storage::{AppendInfo, StorageError};
 
-use super::{Coordinator, Load, MAX_SLEEP_MS, Runtime, Services, Slot, SlotState};
+use super::{Coordinator, Load, MAX_SLEEP_MS, PAUSE_MS, Runtime, Services, Slot, SlotState};
 use crate::replica::errors::storage_code;
 use crate::replica::{COMMIT_TIMEOUT, VerificationGuard};
 use crate::runtime::now_ms;
@@ -23,9 +25,8 @@ use crate::runtime::scheduling::yield_now;
 /// plan.
 const LARGE_RECORD_BYTES: usize = 128 * 1024;
 
-/// After one batch has waited this long for the disk, the shard's requests get a retriable error. A member's heartbeats queue
-/// after its commit, so this and a sleep of the ticker must be well within the shortest session timeout, 6 s.
-const DISK_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a request waits for the writes of others, before it goes on with the shard as it is.
+const OTHER_WRITES_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The kind of record batch in which a coordinator's records are written.
 pub(crate) enum BatchKind {
@@ -52,14 +53,15 @@ pub(super) struct Queued {
     /// The request that waits for this append. Set only on the last append of a request.
     request: Option<(Token, BatchKind)>,
     lease: Option<Lease>,
+    queued_ms: i64,
 }
 
 /// A shard's appends that are not in the log yet.
 #[derive(Default)]
 pub(super) struct Unwritten {
     queue: VecDeque<Queued>,
-    /// When the append in progress began. Set while the shard's task exists.
-    writing_since_ms: Option<i64>,
+    /// When the append in progress was queued. Set while the shard's task exists.
+    pub(super) writing_since_ms: Option<i64>,
     /// The last time, in milliseconds, at which this shard failed the requests that were queued behind an append stalled on
     /// the disk.
     swept_ms: i64,
@@ -67,14 +69,15 @@ pub(super) struct Unwritten {
 
 impl Unwritten {
     fn is_stalled(&self, now_ms: i64) -> bool {
-        self.writing_since_ms.is_some_and(|since_ms| now_ms - since_ms >= DISK_TIMEOUT.as_millis() as i64)
+        self.writing_since_ms.is_some_and(|since_ms| now_ms - since_ms >= PAUSE_MS)
     }
 
     /// The next append for the shard's task, which ends if there is none.
     fn next(&mut self) -> Option<Queued> {
         let next = self.queue.pop_front();
+        self.writing_since_ms = next.as_ref().map(|it| it.queued_ms);
         if next.is_none() {
-            (self.queue, self.writing_since_ms) = (VecDeque::new(), None);
+            self.queue = VecDeque::new();
         }
         next
     }
@@ -86,7 +89,12 @@ impl Unwritten {
 }
 
 impl<C: Coordinator> Slot<C> {
-    /// Waits until writes to the coordinator shard have made `is_done` true, for at most [`DISK_TIMEOUT`].
+    /// Whether the shard's requests no longer wait for its stalled append.
+    pub(super) fn is_disk_timed_out(&self, state: &SlotState<C>, now_ms: i64) -> bool {
+        state.unwritten.is_stalled(now_ms) && self.partition.disk.dir().is_timed_out()
+    }
+
+    /// Waits until writes to the coordinator shard have made `is_done` true, for at most [`OTHER_WRITES_TIMEOUT`].
     pub(in crate::coordinators) async fn wait_for_writes(&self, is_done: impl Fn(&C::Shard) -> bool) {
         let wait = async {
             loop {
@@ -97,7 +105,7 @@ impl<C: Coordinator> Slot<C> {
                 wrote.await;
             }
         };
-        let _ = Box::pin(tokio::time::timeout(DISK_TIMEOUT, wait)).await;
+        let _ = Box::pin(tokio::time::timeout(OTHER_WRITES_TIMEOUT, wait)).await;
     }
 }
 
@@ -107,7 +115,7 @@ impl<C: Coordinator> Runtime<C> {
         Arc::strong_count(&self.writers) > 1
     }
 
-    /// Whether the shard refuses appends because its disk does not respond.
+    /// Whether the shard's disk does not respond.
     pub(crate) fn is_stalled(&self, slot: &Slot<C>) -> bool {
         slot.partition.disk.dir().is_hung() || slot.lock().unwritten.is_stalled(self.now_ms())
     }
@@ -120,7 +128,8 @@ impl<C: Coordinator> Runtime<C> {
         Append { id, records }: Append,
         request: Option<(Token, BatchKind)>,
     ) -> Option<C::Effects> {
-        let (mut queued, now_ms) = (Queued { id, records, request, lease: None }, self.now_ms());
+        let now_ms = self.now_ms();
+        let mut queued = Queued { id, records, request, lease: None, queued_ms: now_ms };
         match self.admit_append(slot, state, &queued.records, now_ms) {
             Ok(lease) => queued.lease = lease,
             Err(refusal) => return Some(self.refuse(state, queued, refusal)),
@@ -145,11 +154,11 @@ impl<C: Coordinator> Runtime<C> {
         records: &[CoordinatorRecord],
         now_ms: i64,
     ) -> Result<Option<Lease>, Refusal> {
-        // Refuse new appends while replication or the disk is stalled. Pending appends hold memory, and nothing else limits
+        // Refuse new appends once replication or the disk has timed out. Pending appends hold memory, and nothing else limits
         // their number once their requests time out.
         if state.has_waited(now_ms, COMMIT_TIMEOUT) {
             return Err((AppendError::NotAvailable, ErrorCode::NOT_ENOUGH_REPLICAS));
-        } else if state.unwritten.is_stalled(now_ms) {
+        } else if slot.is_disk_timed_out(state, now_ms) {
             return Err(UNAVAILABLE);
         }
         let partition = &slot.partition;
@@ -163,9 +172,20 @@ impl<C: Coordinator> Runtime<C> {
         // memory for other records. A large record is in memory three times: as the record, in the batch builder and in the
         // batch.
         let sizes = records.iter().map(|record| record.value.as_ref().map_or(0, Vec::len));
-        let large_bytes = 3 * sizes.filter(|size| *size > LARGE_RECORD_BYTES).sum::<usize>() as u64;
-        let lease = || self.services.work.try_lease(large_bytes, Holder::new("coordinator record", 0));
-        (large_bytes > 0).then(lease).transpose().map_err(|_| UNAVAILABLE)
+        let mut bytes = 3 * sizes.filter(|size| *size > LARGE_RECORD_BYTES).sum::<usize>() as u64;
+        let work = &self.services.work;
+        // After a stalled append, records can outlive their requests and pile up. They leave half of the budget to others.
+        if state.unwritten.is_stalled(now_ms) {
+            let encoded_bytes: usize = records.iter().map(CoordinatorRecord::size_bytes).sum();
+            bytes += (size_of::<Queued>() + size_of_val(records) + encoded_bytes) as u64;
+            if !work.stays_within(bytes, work.limit() / 2) {
+                let what = format_args!("no memory to wait for the disk of {}", partition.name());
+                self.services.telemetry.limit_reached(keys::MEMORY_BUDGET_BYTES.name, &what);
+                return Err(UNAVAILABLE);
+            }
+        }
+        let lease = || work.try_lease(bytes, Holder::new("coordinator record", 0));
+        (bytes > 0).then(lease).transpose().map_err(|_| UNAVAILABLE)
     }
 
     fn refuse(&self, state: &mut SlotState<C>, queued: Queued, (error, code): Refusal) -> C::Effects {
@@ -184,11 +204,11 @@ impl<C: Coordinator> Runtime<C> {
         C::append_done(&mut state.shard, self.now_ms(), queued.id, Err(error))
     }
 
-    /// Refuses the appends that are queued after a stalled one, and fails the requests that wait for them.
+    /// Once the disk has timed out, refuses the queued appends and fails the requests that wait for them.
     pub(super) fn time_out_appends(&self, slot: &Slot<C>, state: &mut SlotState<C>, now_ms: i64) {
         // Limit how often stalled appends are failed: failing them wakes the timer task, which calls this function again at
         // once.
-        if !state.unwritten.is_stalled(now_ms) || now_ms - state.unwritten.swept_ms < MAX_SLEEP_MS {
+        if !slot.is_disk_timed_out(state, now_ms) || now_ms - state.unwritten.swept_ms < MAX_SLEEP_MS {
             return;
         }
         state.unwritten.swept_ms = now_ms;
@@ -196,7 +216,7 @@ impl<C: Coordinator> Runtime<C> {
             let effects = self.refuse(state, queued, UNAVAILABLE);
             self.apply_effects(slot, state, effects, None);
         }
-        self.cancel_requests(slot, state, now_ms, DISK_TIMEOUT);
+        self.cancel_requests(slot, state, now_ms, Duration::from_millis(PAUSE_MS as u64));
         if let Some(effects) = C::fail_held_responses(&mut state.shard) {
             self.apply_effects(slot, state, effects, None);
         }

@@ -125,6 +125,7 @@ impl<C: Coordinator> Runtime<C> {
                 unwritten: Default::default(),
                 uncommitted: Default::default(),
                 is_watched: false,
+                grace_end_ms: i64::MIN,
                 load: Load::Wanted,
                 failure: None,
             };
@@ -410,7 +411,8 @@ impl<C: Coordinator> Slot<C> {
     fn watch_pause(&self) -> bool {
         let state = &mut *self.lock();
         let Load::Paused(pause) = &mut state.load else { return false };
-        if !pause.is_stalled && (pause.since.elapsed() >= STALLED_AFTER || self.is_below_min_isr()) {
+        if !pause.is_stalled && (pause.since.elapsed() >= STALLED_AFTER || self.partition.is_below_min_isr())
+        {
             pause.is_stalled = true;
             C::replication_stalled(&mut state.shard);
         }

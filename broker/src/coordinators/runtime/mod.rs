@@ -40,7 +40,7 @@ use self::append::Unwritten;
 pub(super) use self::load::offset_after_corruption;
 use self::load::{Load, LoadFailure};
 use self::write::Uncommitted;
-use crate::replica::Partition;
+use crate::replica::{COMMIT_TIMEOUT, Partition};
 use crate::runtime::failure::Failure;
 use crate::runtime::now_ms;
 use crate::runtime::task::block_in_place;
@@ -48,9 +48,9 @@ use crate::telemetry::Telemetry;
 
 /// The longest sleep of the task that runs the coordinator's timers, in milliseconds.
 const MAX_SLEEP_MS: i64 = 1_000;
-/// If the coordinator's timer task wakes this many milliseconds late, the coordinator assumes that the process was paused.
+/// A delay of this many milliseconds, of the timer task or of an append, counts as a pause.
 const PAUSE_MS: i64 = 2_000;
-/// After a pause of the process, how long clients get to make contact before timeouts apply again.
+/// After a pause, how long clients get to make contact before timeouts apply again.
 const GRACE: Duration = Duration::from_secs(5);
 /// How long a Tokio worker thread waits for a coordinator shard's lock before it hands its other tasks to other workers.
 const LOCK_TIMEOUT: Duration = Duration::from_millis(1);
@@ -138,6 +138,8 @@ struct SlotState<C: Coordinator> {
     uncommitted: VecDeque<Uncommitted>,
     /// Whether a task waits for the high watermark to pass them.
     is_watched: bool,
+    /// The shard's timers do not fire before this time.
+    grace_end_ms: i64,
     load: Load,
     /// Why the last load failed, until one succeeds.
     failure: Option<LoadFailure>,
@@ -157,14 +159,28 @@ impl<C: Coordinator> Slot<C> {
         self.epoch
     }
 
-    fn is_below_min_isr(&self) -> bool {
-        let status = self.partition.replication_status();
-        status.is_leader && status.isr_size < status.min_isr
-    }
-
     /// Whether the shard is loaded and its appends can be committed.
     pub(super) fn is_writable(&self) -> bool {
-        !self.is_below_min_isr() && self.lock().load == Load::Done
+        !self.partition.is_below_min_isr() && self.lock().load == Load::Done
+    }
+
+    /// Postpones a due timer while requests wait for a paused append, because a member's heartbeats queue after its commit.
+    /// Only an append from before the deadline counts, so members still expire on a disk that is always slow.
+    fn postpone_timers(&self, state: &mut SlotState<C>, now_ms: i64) {
+        let Some(due_ms) = C::next_deadline_ms(&state.shard).filter(|due_ms| *due_ms <= now_ms) else {
+            return;
+        };
+        let oldest_ms = state
+            .uncommitted
+            .front()
+            .map(|it| it.appended_ms)
+            .into_iter()
+            .chain(state.unwritten.writing_since_ms)
+            .min();
+        let is_paused = oldest_ms.is_some_and(|since_ms| since_ms < due_ms && now_ms - since_ms >= PAUSE_MS);
+        if is_paused && !state.has_waited(now_ms, COMMIT_TIMEOUT) && !self.is_disk_timed_out(state, now_ms) {
+            state.begin_grace(now_ms);
+        }
     }
 
     /// Locks the shard. Another request may hold the lock for as long as a large assignment takes.
@@ -430,7 +446,6 @@ impl<C: Coordinator> Runtime<C> {
 
     /// Runs the coordinator shards whenever one of their deadlines is reached. Never returns.
     pub(crate) async fn tick(&self) {
-        let mut grace_end_ms = i64::MIN;
         loop {
             let now_ms = self.now_ms();
             // While this loop visits the shards, make every new deadline wake this timer task again, because the loop may
@@ -440,16 +455,16 @@ impl<C: Coordinator> Runtime<C> {
             for slot in self.all() {
                 let mut state = slot.lock();
                 self.time_out_appends(&slot, &mut state, now_ms);
-                if C::next_deadline_ms(&state.shard).is_some_and(|due_ms| due_ms.max(grace_end_ms) <= now_ms)
-                {
+                slot.postpone_timers(&mut state, now_ms);
+                if state.next_tick_ms() <= now_ms {
                     let effects = self.coordinator.tick(&mut state.shard, now_ms);
                     self.apply_effects(&slot, &mut state, effects, None);
                 }
-                next_ms = next_ms.min(C::next_deadline_ms(&state.shard).unwrap_or(i64::MAX));
+                next_ms = next_ms.min(state.next_tick_ms());
             }
             self.next_tick_ms.store(next_ms, Ordering::SeqCst);
             let began_ms = self.now_ms();
-            let rest_ms = next_ms.max(grace_end_ms).saturating_sub(began_ms).clamp(1, MAX_SLEEP_MS);
+            let rest_ms = next_ms.saturating_sub(began_ms).clamp(1, MAX_SLEEP_MS);
             tokio::select! {
                 () = tokio::time::sleep(Duration::from_millis(rest_ms as u64)) => {}
                 () = self.wake.notified() => {}
@@ -463,13 +478,23 @@ impl<C: Coordinator> Runtime<C> {
                     "process pause detected; delaying session expiry by {} ms",
                     GRACE.as_millis()
                 );
-                grace_end_ms = self.now_ms() + GRACE.as_millis() as i64;
+                for slot in self.all() {
+                    slot.lock().begin_grace(self.now_ms());
+                }
             }
         }
     }
 }
 
 impl<C: Coordinator> SlotState<C> {
+    fn next_tick_ms(&self) -> i64 {
+        C::next_deadline_ms(&self.shard).map_or(i64::MAX, |due_ms| due_ms.max(self.grace_end_ms))
+    }
+
+    fn begin_grace(&mut self, now_ms: i64) {
+        self.grace_end_ms = now_ms + GRACE.as_millis() as i64;
+    }
+
     fn respond(&mut self, replies: Vec<(Token, C::Response)>) {
         for (token, response) in replies {
             if let Some((sender, _)) = self.waiting.remove(&token) {

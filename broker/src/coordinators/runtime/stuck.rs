@@ -18,7 +18,8 @@ impl<C: Coordinator> Runtime<C> {
     }
 
     fn why_stuck(&self, slot: &Slot<C>) -> Option<String> {
-        let (status, is_below_min_isr) = (slot.partition.replication_status(), slot.is_below_min_isr());
+        let (status, is_below_min_isr) =
+            (slot.partition.replication_status(), slot.partition.is_below_min_isr());
         let (state, now_ms) = (slot.lock(), self.now_ms());
         let (committed, end) = (slot.partition.high_watermark().get(), slot.partition.log_end_offset().get());
         let lagging =

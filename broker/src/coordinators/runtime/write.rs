@@ -21,7 +21,7 @@ pub(super) struct Uncommitted {
     id: AppendId,
     first_offset: i64,
     last_offset: i64,
-    appended_ms: i64,
+    pub(super) appended_ms: i64,
     /// When the requests that wait for this uncommitted append were last failed for waiting too long.
     swept_ms: i64,
 }
@@ -53,7 +53,7 @@ impl<C: Coordinator> Runtime<C> {
                 queue.extend(self.enqueue(slot, state, append, request));
             }
         }
-        if C::next_deadline_ms(&state.shard).unwrap_or(i64::MAX) < self.next_tick_ms.load(Ordering::SeqCst) {
+        if state.next_tick_ms() < self.next_tick_ms.load(Ordering::SeqCst) {
             self.wake.notify_one();
         }
         self.coordinator.settle();
@@ -122,7 +122,7 @@ impl<C: Coordinator> Runtime<C> {
         if !state.has_waited(now_ms, BELOW_MIN_ISR_TIMEOUT) {
             return;
         }
-        let timeout = if slot.is_below_min_isr() { BELOW_MIN_ISR_TIMEOUT } else { COMMIT_TIMEOUT };
+        let timeout = if slot.partition.is_below_min_isr() { BELOW_MIN_ISR_TIMEOUT } else { COMMIT_TIMEOUT };
         if !state.has_waited(now_ms, timeout) {
             return;
         }

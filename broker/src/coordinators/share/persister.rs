@@ -13,6 +13,7 @@ use weir_protocol::messages::*;
 use super::{SHARE_STATE_TOPIC, ShareStates};
 use crate::coordinators::runtime::coordinator_of;
 use crate::net::peer::{PeerError, Peers, Turn};
+use crate::replica::COMMIT_TIMEOUT;
 use crate::replica::share::PartitionId;
 
 /// How many commands of one request are under way at a time.
@@ -61,7 +62,7 @@ impl ShareStates {
         partitions: &[PartitionId],
         command: impl Fn(PartitionId) -> StateCommand,
     ) -> Vec<Outcome> {
-        let deadline = Some(Instant::now() + CALL_TIMEOUT);
+        let deadline = Some(Instant::now() + COMMIT_TIMEOUT);
         let call = |index: usize| {
             let (key, command) = (ShareKey::new(group_id, partitions[index]), command(partitions[index]));
             async move { self.call(&key, &command, deadline).await }

@@ -1,7 +1,7 @@
 //! One authenticated connection to a peer, with one request in flight, whose messages are leased and counted.
 
 use std::ops::{Deref, DerefMut, RangeInclusive};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use weir_budget::{Budget, BudgetError, Holder, Lease};
 use weir_net::{Frame, FrameError};
@@ -22,7 +22,6 @@ const HEADER_BYTES: usize = 128;
 /// The bytes first leased for a response and its decoded form, per byte on the wire. The lease grows if that is too
 /// little.
 const LEASED_PER_BYTE: usize = 3;
-const REBALANCE_EVERY: Duration = Duration::from_millis(250);
 
 /// A decoded response from a peer, with the lease that covers its memory.
 #[derive(Debug)]
@@ -51,13 +50,12 @@ pub(crate) struct PeerConnection {
     raw: Connection,
     dialer: Dialer,
     endpoint: Endpoint,
-    rebalanced_at: Instant,
     _lease: Lease,
 }
 
 impl PeerConnection {
     pub(super) fn new(raw: Connection, dialer: Dialer, endpoint: Endpoint, lease: Lease) -> Self {
-        Self { raw, dialer, endpoint, rebalanced_at: Instant::now(), _lease: lease }
+        Self { raw, dialer, endpoint, _lease: lease }
     }
 
     pub(crate) fn endpoint(&self) -> &Endpoint {
@@ -165,10 +163,6 @@ impl PeerConnection {
     ) -> Result<Sent, PeerError> {
         if self.raw.writer.is_renewal_due() {
             Box::pin(self.dialer.log_in(&mut self.raw)).await?;
-        }
-        if self.rebalanced_at.elapsed() >= REBALANCE_EVERY {
-            self.raw.writer.rebalance_buffers();
-            self.rebalanced_at = Instant::now();
         }
         let unencodable = |error: EncodeError| {
             PeerError::Protocol(format!("cannot encode {} v{version}: {error}", R::KEY.name()))

@@ -1,13 +1,14 @@
 //! Opens connections to one listener of other nodes, using that listener's security settings and leasing their memory from
 //! budgets.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use weir_budget::{Budget, ChunkPool, Holder};
 use weir_metadata::properties::cluster::controller_listener;
 use weir_metadata::properties::{BrokerConfig, keys};
-use weir_net::{SocketBuffers, WINDOW_BYTES};
+use weir_net::{SocketBuffers, Transport, WINDOW_BYTES};
 use weir_rpc::{Connection, Options, address_of};
 
 use super::connection::CONNECTION_BYTES;
@@ -36,6 +37,7 @@ struct Shared {
     windows: Budget,
     chunks: ChunkPool,
     sockets: Option<Arc<SocketBuffers>>,
+    transports: Mutex<Vec<Weak<Transport>>>,
 }
 
 impl Dialer {
@@ -82,6 +84,7 @@ impl Dialer {
             windows: messages.clone(),
             chunks: ChunkPool::cached(WINDOW_BYTES, &memory.pool, &memory.cache),
             sockets,
+            transports: Mutex::default(),
         };
         let client_id = format!("broker-{}", shared.node_id).into();
         Self { shared: Arc::new(shared), client_id, messages: messages.clone(), metrics: None }
@@ -141,9 +144,21 @@ impl Dialer {
             let mut raw =
                 Connection::open(&address_of(&endpoint.host, endpoint.port.into()), &options).await?;
             self.log_in(&mut raw).await?;
+            self.remember(raw.writer.transport());
             Ok(PeerConnection::new(raw, self.clone(), endpoint.clone(), lease))
         };
         Box::pin(within(shared.timeout, open)).await
+    }
+
+    fn remember(&self, transport: &Arc<Transport>) {
+        let mut transports = self.shared.transports.lock();
+        transports.retain(|it| it.strong_count() > 0);
+        transports.push(Arc::downgrade(transport));
+    }
+
+    /// The open sockets of this dialer and its clones.
+    pub(crate) fn transports(&self) -> Vec<Arc<Transport>> {
+        self.shared.transports.lock().iter().filter_map(Weak::upgrade).collect()
     }
 
     pub(super) async fn log_in(&self, raw: &mut Connection) -> Result<(), PeerError> {

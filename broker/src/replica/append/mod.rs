@@ -11,6 +11,7 @@
 //! quarters of the memory, so one that has arrived does not wait for those that have not.
 
 mod in_memory;
+mod overtaking;
 pub(crate) mod pause;
 mod pending;
 mod response;
@@ -28,6 +29,7 @@ use weir_protocol::records::InflateLimits;
 use weir_queue::{Queue, Wait};
 use weir_storage::LogShared;
 
+use self::overtaking::DeferredBatches;
 pub(crate) use self::pending::PendingBatch;
 pub(crate) use self::response::PartitionResponse;
 use self::scratch_cache::ScratchCache;
@@ -49,6 +51,7 @@ pub(crate) struct Appender {
     pub(crate) spool_space: SpoolSpace,
     pub(crate) scratches: Arc<ScratchCache>,
     pub(crate) tails: Arc<TailCache>,
+    pub(crate) deferred: DeferredBatches,
     receive: Budget,
     streams: Budget,
     chunks: ChunkPool,
@@ -76,6 +79,7 @@ impl Appender {
             spool_space: SpoolSpace::new(config.get(keys::MAX_SPOOL_BYTES) as u64, spool_files as usize),
             scratches: ScratchCache::new(budgets),
             tails: TailCache::new(budgets, concurrency.of(Work::TailCaches)),
+            deferred: DeferredBatches::new(&budgets.producers),
             receive: budgets.receive.clone(),
             streams: budgets.streams.clone(),
             chunks,

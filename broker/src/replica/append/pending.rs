@@ -300,7 +300,7 @@ impl<'a> PendingBatch<'a> {
                 partition: Arc::clone(&self.partition),
                 last_offset: info.last_offset,
                 leader_epoch,
-                min_insync_replicas: self.settings.config.min_insync_replicas,
+                retry_duplicates: !self.header.has_producer_id(),
             }),
             ..PartitionResponse::code(ErrorCode::NONE)
         }

@@ -14,14 +14,15 @@ pub(crate) struct Uncommitted {
     pub(super) last_offset: i64,
     /// A leader epoch in which this broker led the partition and had the batch in its log.
     pub(super) leader_epoch: i32,
-    pub(super) min_insync_replicas: i32,
+    /// Whether a retry would store the batch again, because it has no producer id.
+    pub(crate) retry_duplicates: bool,
 }
 
 impl Uncommitted {
     /// Creates the pending result of a produced batch that this broker refused because it no longer leads the partition. Its
     /// outcome is always NOT_LEADER_OR_FOLLOWER.
     pub(crate) fn refused(partition: Arc<Partition>) -> Self {
-        Self { partition, last_offset: i64::MAX, leader_epoch: -1, min_insync_replicas: 0 }
+        Self { partition, last_offset: i64::MAX, leader_epoch: -1, retry_duplicates: false }
     }
 
     /// The result to send to the producer, or `None` if it is not known yet and needs a further change of the partition.
@@ -42,10 +43,12 @@ impl Uncommitted {
                 return Some(ErrorCode::NOT_LEADER_OR_FOLLOWER);
             }
         }
-        if partition.check_min_isr(self.min_insync_replicas) == Err(ErrorCode::NOT_ENOUGH_REPLICAS) {
+        let is_committed = partition.is_committed(self.last_offset, epoch);
+        // Kafka waits for the ISR to recover. An early error frees the connection for other partitions, if its retry is harmless.
+        if (is_committed || !self.retry_duplicates) && partition.is_below_min_isr() {
             return Some(ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND);
         }
-        partition.is_committed(self.last_offset, epoch).then_some(ErrorCode::NONE)
+        is_committed.then_some(ErrorCode::NONE)
     }
 }
 
@@ -67,14 +70,14 @@ mod tests {
             LogManager::lock(&Disk::new(), &[root.to_path_buf()], &LogManagerConfig::default()).unwrap();
         let log = logs.get_or_create(&TopicPartition::new("t", 0), None, None, Arc::default(), 0).unwrap();
         let partition = Arc::new(Partition::test_replica(log));
-        let batch = Uncommitted { partition, last_offset: 0, leader_epoch: 1, min_insync_replicas };
-        apply(&batch, true, 1, &[1, 2]);
+        let batch = Uncommitted { partition, last_offset: 0, leader_epoch: 1, retry_duplicates: false };
+        apply(&batch, true, 1, &[1, 2], min_insync_replicas);
         append(&batch.partition);
         assert_eq!(batch.outcome(), None);
         (logs, batch)
     }
 
-    fn apply(batch: &Uncommitted, is_leader: bool, epoch: i32, isr: &[i32]) {
+    fn apply(batch: &Uncommitted, is_leader: bool, epoch: i32, isr: &[i32], min_insync_replicas: i32) {
         let state = PartitionState {
             leader_epoch: epoch,
             partition_epoch: epoch,
@@ -82,7 +85,7 @@ mod tests {
             isr,
             is_recovering: false,
         };
-        batch.partition.apply(1, Leadership { is_leader, epoch }, state, batch.min_insync_replicas);
+        batch.partition.apply(1, Leadership { is_leader, epoch }, state, min_insync_replicas);
     }
 
     fn append(partition: &Partition) {
@@ -99,9 +102,9 @@ mod tests {
     fn a_leader_that_was_deposed_and_wrote_the_offset_again_does_not_acknowledge_the_old_batch() {
         let root = tempfile::tempdir().unwrap();
         let (_logs, batch) = waiting(root.path(), 1);
-        apply(&batch, false, 2, &[1, 2]);
+        apply(&batch, false, 2, &[1, 2], 1);
         batch.partition.with_follower_role(2, |log| log.truncate_to(0, 0).unwrap()).unwrap();
-        apply(&batch, true, 3, &[1]);
+        apply(&batch, true, 3, &[1], 1);
         append(&batch.partition);
         assert_eq!(batch.partition.high_watermark().get(), 1);
         assert_eq!(batch.outcome(), Some(ErrorCode::NOT_LEADER_OR_FOLLOWER));
@@ -112,9 +115,9 @@ mod tests {
         for (min, code) in [(1, ErrorCode::NONE), (2, ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND)] {
             let root = tempfile::tempdir().unwrap();
             let (_logs, batch) = waiting(root.path(), min);
-            apply(&batch, true, 2, &[1, 2]);
+            apply(&batch, true, 2, &[1, 2], min);
             assert_eq!(batch.outcome(), None);
-            apply(&batch, true, 3, &[1]);
+            apply(&batch, true, 3, &[1], min);
             assert_eq!(batch.outcome(), Some(code));
         }
     }

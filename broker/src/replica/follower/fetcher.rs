@@ -303,8 +303,10 @@ impl Fetcher<'_> {
         if replica.failures >= LOGGED_FAILURES {
             self.partition_error = Some(format!("{name}: {failure}"));
         }
+        // A paused disk has not failed, and its directory is reported as hung.
+        let is_paused = replica.assignment.partition.disk.dir().is_hung();
         match failure {
-            Failure::Halted(StopReason::Storage(error)) if is_news && error.is_retriable() => {
+            Failure::Halted(StopReason::Storage(error)) if is_news && error.is_retriable() && !is_paused => {
                 telemetry.storage_failed("replicate", name, error);
             }
             _ if is_news || replica.failures == LOGGED_FAILURES => {

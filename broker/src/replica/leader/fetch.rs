@@ -5,7 +5,7 @@
 //! adds those to the ISR that have become eligible.
 //!
 //! Partitions whose high watermark waits for the follower come first, so that a reassignment or a restart does not delay their
-//! clients. These are the ones in whose ISR it is, and after a short restart also those that have new records. If they leave
+//! clients. These are the ones in whose ISR it is, and those with new records whose ISR it is about to join. If they leave
 //! no room for the next of the others, those come first in the next response. Only about as many bytes of the others follow
 //! them, because `acks=all` waits until the follower has the whole response.
 

@@ -172,7 +172,7 @@ pub fn check(config: &BrokerConfig) -> Report {
         topics: image.topics().len() as u64,
         ..Node::default()
     };
-    let charged_segments = survey::partitions(config, &image, &mut node, &mut report);
+    let charged_segments = survey::partitions(config, &image, None, &mut node, &mut report);
     sizing::size(config, &sizing::State { image: &image, node: &node, charged_segments }, &mut report);
     report.node = Some(node);
     report

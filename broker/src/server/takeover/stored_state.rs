@@ -10,6 +10,7 @@ use super::sizing::{Demand, State};
 use super::{Node, Report, read_metadata, survey};
 use crate::cluster::quorum;
 use crate::plan::Layout;
+use crate::server::coordinator_sizes::CoordinatorSizes;
 
 /// The metadata, partitions, segments, producers and coordinator state in a node's log directories.
 pub(in crate::server) struct StoredState {
@@ -33,10 +34,11 @@ impl StoredState {
     }
 
     /// Reads the log directories, which need not exist. `image` is from [`Self::read_image`]. The error says what could not be
-    /// read.
+    /// read. `recorded` stands in for the coordinators' logs.
     pub(in crate::server) fn measure(
         config: &BrokerConfig,
         image: Option<MetadataImage>,
+        recorded: Option<CoordinatorSizes>,
     ) -> Result<Self, String> {
         let mut node =
             Node { node_id: config.node_id(), is_member: config.is_cluster_member(), ..Node::default() };
@@ -51,7 +53,7 @@ impl StoredState {
         if image.topics().by_name(tiering::METADATA_TOPIC).is_some() {
             return Err("it includes remote segments".to_owned());
         }
-        let charged_segments = survey::partitions(config, &image, &mut node, &mut report);
+        let charged_segments = survey::partitions(config, &image, recorded, &mut node, &mut report);
         // A directory that cannot be listed is no obstacle, because the broker cannot load its state either.
         match report.blockers.into_iter().find(|finding| finding.id == "partitions") {
             Some(finding) => Err(finding.text),

@@ -16,6 +16,7 @@ use crate::cluster::quorum;
 use crate::replica::replay::ReplayError;
 use crate::replica::segment_files;
 use crate::runtime::now_ms;
+use crate::server::coordinator_sizes::CoordinatorSizes;
 use crate::telemetry::progress;
 
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
@@ -28,10 +29,11 @@ const PREPAID_SEGMENTS: u64 = 2;
 const SAMPLES: usize = 8192;
 
 /// Adds the counts and sizes of the node's partitions to `node`. Returns the number of segments that need memory beyond the
-/// fixed cost of their partitions.
+/// fixed cost of their partitions. With `recorded` sizes, no log is read.
 pub(super) fn partitions(
     config: &BrokerConfig,
     image: &MetadataImage,
+    recorded: Option<CoordinatorSizes>,
     node: &mut Node,
     report: &mut Report,
 ) -> u64 {
@@ -71,20 +73,21 @@ pub(super) fn partitions(
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
                 Err(error) => unreadable.push(format!("{} ({error})", dir.display())),
             }
-            if [OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC].contains(&partition.topic()) {
+            if recorded.is_none()
+                && [OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC].contains(&partition.topic())
+            {
                 let estimate = || coordinator_state(&dir, partition.topic());
                 match (1..ATTEMPTS).fold(estimate(), |result, _| result.or_else(|_| estimate())) {
                     Ok(state) => {
-                        // Add the safety margin that the coordinators include when they lease memory for their state.
                         let (all, pinned) = (state.bytes(), state.pinned_bytes(idle_before_ms));
-                        node.coordinator_bytes += all + all / 8;
+                        node.coordinator_bytes += with_margin(all);
                         node.evictable_id_bytes += all - pinned;
                         let assigned = image.topics().by_name(partition.topic());
                         let assigned = assigned.and_then(|topic| topic.partition(partition.partition()));
                         let is_led = assigned.is_some_and(|it| it.replicas.first() == Some(&node.node_id));
                         match partition.topic() {
                             TRANSACTIONS_TOPIC if is_led => node.led_id_bytes += all,
-                            OFFSETS_TOPIC if is_led => node.led_group_bytes += all + all / 8,
+                            OFFSETS_TOPIC if is_led => node.led_group_bytes += with_margin(all),
                             _ => {}
                         }
                     }
@@ -94,6 +97,11 @@ pub(super) fn partitions(
                 }
             }
         }
+    }
+    if let Some(CoordinatorSizes { group_bytes, transaction_bytes, .. }) = recorded {
+        // Assume the worst: this node leads every partition, and no transactional id is idle.
+        node.coordinator_bytes = with_margin(group_bytes + transaction_bytes);
+        (node.led_group_bytes, node.led_id_bytes) = (with_margin(group_bytes), transaction_bytes);
     }
     if !unreadable.is_empty() {
         report.block(
@@ -114,6 +122,11 @@ pub(super) fn partitions(
         }
     }
     charged_segments
+}
+
+/// Adds the safety margin that the coordinators include when they lease memory for their state.
+fn with_margin(bytes: u64) -> u64 {
+    bytes + bytes / 8
 }
 
 /// Returns the partition's segments. A file that has just been deleted counts as empty.
@@ -138,11 +151,12 @@ fn coordinator_state(dir: &Path, topic: &str) -> Result<StateEstimate, ReplayErr
         SHARE_STATE_TOPIC => StateEstimate::add_share_record,
         _ => StateEstimate::add_transaction_record,
     };
+    let what = dir.display().to_string();
     segment_files::for_each_batch(dir, 0, |batch| {
         if batch.header.is_control() {
             return Ok(());
         }
-        batch.for_each_record(&dir.display().to_string(), |record| {
+        batch.for_each_record(&what, |record| {
             add(&mut estimate, record.key.unwrap_or_default(), record.value);
             Ok::<(), ReplayError>(())
         })

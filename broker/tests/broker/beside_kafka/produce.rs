@@ -378,7 +378,9 @@ fn idempotence(pair: &mut Pair) {
     let ask = |pair: &mut Pair, producer, epoch, sequence, count| {
         ask_in(pair, 11, 0, producer, epoch, sequence, count)
     };
-    // The first batch that a partition sees from a producer may have any sequence number.
+    // Once a partition has records, the first batch that it sees from a producer may have any sequence number.
+    let earlier = producer(pair);
+    ask(pair, earlier, 0, 0, 1);
     ask(pair, first, 0, 7, 1);
     ask(pair, first, 0, 8, 3);
     ask(pair, first, 0, 8, 2);

@@ -13,7 +13,7 @@ use weir_rpc::fetch::Watchdog;
 use super::aborted::Aborted;
 use super::session::Wanted;
 use crate::consumer::decode::{Chunk, Position};
-use crate::consumer::memory::{Block, Charge, Grant, Link, MemoryPool, Transfer};
+use crate::consumer::memory::{Block, Charge, Grant, Link, MemoryPool, Receipt, Transfer};
 use crate::consumer::partition::{SHORT_PAUSE, Stop};
 use crate::consumer::record::Span;
 use crate::consumer::shared::Shared;
@@ -41,6 +41,7 @@ pub(super) struct BatchReader<'a, 'g> {
     /// The number of records in the batches that were not skipped, and their size as compressed.
     pub(super) records: u64,
     pub(super) record_bytes: u64,
+    pub(super) receipt: Receipt,
 }
 
 /// Why the rest of a partition's records is not read.
@@ -88,6 +89,7 @@ impl<'a, 'g> BatchReader<'a, 'g> {
             queued_offset: wanted.offset,
             records: 0,
             record_bytes: 0,
+            receipt: Receipt::default(),
         }
     }
 
@@ -139,9 +141,15 @@ impl<'a, 'g> BatchReader<'a, 'g> {
         while frame.remaining() - after > MAGIC_POSITION {
             let left = frame.remaining() - after;
             let bytes = frame.peek("batch header", left.min(HEADER_SIZE_BYTES)).await?;
-            let Some(header) = self.parse_header(bytes)?.filter(|header| header.size_bytes() <= left) else {
+            let Some(header) = self.parse_header(bytes)? else { break };
+            if header.size_bytes() > left {
+                self.receipt.next_batch_bytes = Some(header.size_bytes());
                 break;
-            };
+            }
+            if !header.is_control() {
+                self.receipt.batches += 1;
+                self.receipt.bytes += header.size_bytes();
+            }
             let is_aborted = aborted.contains(&header);
             let is_compressed = !matches!(header.compression(), Ok(Codec::None));
             if is_aborted

@@ -9,10 +9,10 @@
 //! memory.
 //!
 //! - Brokers get memory in turn. Partitions are delivered in turns of about 128 KiB as received, 1 MiB decompressed, or
-//!   one batch. One with more than its share queued is omitted from fetches.
-//! - A paused partition keeps its data, so `resume` needs no fetch. After a second of pause, the data is halved if
-//!   batches of other partitions have arrived and cannot be admitted otherwise. It is halved at once if decompression or
-//!   another consumer of the pool cannot progress. A revoked partition frees its data at once.
+//!   one batch. A fetch asks each for the free part of its share, and omits one whose share is full.
+//! - A paused partition keeps its data, so `resume` needs no fetch. If batches of other partitions have arrived and
+//!   cannot be admitted otherwise, data beyond its share is halved, and after a second any data. It is halved at once if
+//!   decompression or another consumer of the pool cannot progress. A revoked partition frees its data at once.
 //! - A batch is decompressed only as `poll` needs its records, so it may expand far beyond the limit.
 
 mod aborted;
@@ -141,16 +141,13 @@ pub(super) async fn run(shared: Arc<Shared>, broker: i32, address: Address) {
 
 impl Fetcher<'_> {
     fn plan(&self) -> Plan {
-        let allowance = self.shared.account.allowance();
-        let now = Instant::now();
+        let (config, now) = (&self.shared.config, Instant::now());
         let mut state = self.shared.state.lock();
-        let max_share = if state.keeps_one_fetch { SMALL_FETCH_BYTES } else { usize::MAX };
-        let partitions = &mut state.assignment.partitions;
-        let share =
-            allowance / (1 + partitions.values().filter(|partition| partition.queued_bytes > 0).count());
-        let share = share.min(max_share);
+        let max_queued_bytes = if state.keeps_one_fetch { SMALL_FETCH_BYTES } else { usize::MAX };
+        let (shares, loads) =
+            (self.shared.shares(&state.assignment), Vec::from_iter(state.assignment.loads()));
         let (mut plan, mut brokers, mut wanted) = (Plan::default(), BTreeSet::new(), Vec::new());
-        for (id, partition) in partitions {
+        for ((id, partition), load) in state.assignment.partitions.iter_mut().zip(&loads) {
             if partition.phase != Phase::Fetching {
                 continue;
             }
@@ -162,17 +159,29 @@ impl Fetcher<'_> {
             if partition.source() != self.broker {
                 continue;
             }
-            partition.rejoin_below = (partition.queued_bytes > share).then_some(share + 1);
+            let refill_bytes = shares.refill_bytes(load);
+            let is_full = load.held_bytes > refill_bytes || partition.queued_bytes > max_queued_bytes;
+            partition.rejoin_below = is_full.then_some(refill_bytes.min(max_queued_bytes) + 1);
             if let Some(retry_at) = partition.retry_at.filter(|at| *at > now) {
                 plan.retry_at = Some(plan.retry_at.map_or(retry_at, |other| other.min(retry_at)));
-            } else if partition.rejoin_below.is_some() || partition.is_halved {
+            } else if is_full {
                 plan.is_partial = true;
             } else {
                 let (offset, leader_epoch) = (partition.fetch_offset, partition.leadership.epoch);
+                let in_session = self.session.partitions.get(id).filter(|old| old.offset == offset);
+                // At the end of its log, one partition must be able to supply all that a long poll waits for.
+                let awaited_bytes = if load.is_fetched {
+                    config.fetch_min_bytes.min(config.max_partition_fetch_bytes)
+                } else {
+                    0
+                };
+                let max_bytes =
+                    shares.fetch_bytes(load, in_session.map(|old| old.max_bytes)).max(awaited_bytes);
+                let (topic_id, version) = (partition.topic_id, partition.version);
                 wanted.push((
                     partition.served,
                     id.clone(),
-                    Wanted { topic_id: partition.topic_id, offset, leader_epoch, version: partition.version },
+                    Wanted { topic_id, offset, leader_epoch, max_bytes, version },
                 ));
             }
         }
@@ -205,14 +214,18 @@ impl Fetcher<'_> {
         let supports_ids = versions.is_some_and(|versions| versions.contains(&TOPIC_ID_VERSION));
         let is_lowered = shared.account.shares_limit() && grant.bytes < config.fetch_max_bytes;
         let max_bytes = if is_lowered { self.link.whole_batches(grant.bytes) } else { grant.bytes };
+        // A broker counts a partition only up to its size, so a lowered size must be enough to end a long poll.
+        let sizes = wanted.iter().map(|(_, wanted)| wanted.max_bytes);
+        let lowered = sizes.filter(|size| *size < config.max_partition_fetch_bytes);
+        let min_bytes = lowered.fold(config.fetch_min_bytes.min(max_bytes), usize::min);
         let request = FetchRequest {
             replica_id: -1,
             max_wait_ms: millis(max_wait),
-            min_bytes: bytes(config.fetch_min_bytes.min(max_bytes)),
+            min_bytes: bytes(min_bytes),
             max_bytes: bytes(max_bytes),
             isolation_level: config.isolation_level as i8,
             rack_id: config.client_rack.clone().unwrap_or_default(),
-            ..self.session.request(wanted, bytes(config.max_partition_fetch_bytes), supports_ids)
+            ..self.session.request(wanted, supports_ids)
         };
         // Return a failure to connect only now that the Fetch request is built, because the error must be applied to that
         // request's partitions.
@@ -252,7 +265,24 @@ impl Fetcher<'_> {
         let code = self.session.epoch.advance(summary.error, summary.session_id);
         check(code, || format!("fetching from {}", self.address))
             .map_err(|error| shared.cluster.interpret(Response::Fetch, error))?;
+        if summary.has_progress {
+            self.note_misses(max_bytes.saturating_sub(summary.records_bytes), summary.first_batch_bytes);
+        }
         Ok(summary)
+    }
+
+    /// Finds the partitions with a backlog that got no batch, although the response's `unused_bytes` had space for them.
+    fn note_misses(&self, unused_bytes: usize, first_batch_bytes: usize) {
+        let mut state = self.shared.state.lock();
+        for (id, partition) in state.assignment.partitions.iter_mut().filter(|(_, it)| !it.is_fetched()) {
+            if let Some(wanted) = self.session.partitions.get(id)
+                && (partition.version, partition.fetch_offset) == (wanted.version, wanted.offset)
+                && partition.failure.is_none()
+                && wanted.max_bytes <= unused_bytes
+            {
+                partition.history.miss(wanted.max_bytes, first_batch_bytes);
+            }
+        }
     }
 
     fn fail(&mut self, error: &Error, is_first: bool) {

@@ -25,6 +25,9 @@ pub(in crate::consumer) struct Summary {
     pub(super) session_id: i32,
     /// Whether the fetch offset of any partition advanced.
     pub(super) has_progress: bool,
+    /// The size of all records, and of a batch of the first partition that has any.
+    pub(super) records_bytes: usize,
+    pub(super) first_batch_bytes: usize,
 }
 
 pub(in crate::consumer) struct ResponseParser<'a, 'g> {
@@ -40,9 +43,8 @@ impl ResponseParser<'_, '_> {
     pub(in crate::consumer) async fn parse(mut self, frame: &mut Frame<'_>) -> Result<Summary, FrameError> {
         let mut stream = ResponseStream::begin(frame, self.version).await?;
         let ResponseStream { throttle_time_ms, error, session_id, .. } = stream;
-        let mut summary = Summary { throttle_time_ms, error, session_id, has_progress: false };
+        let mut summary = Summary { throttle_time_ms, error, session_id, ..Summary::default() };
         let max_aborted = if self.is_committed() { MAX_ABORTED } else { 0 };
-        let mut has_records = false;
         let mut fetched = BTreeMap::<Arc<str>, (u64, u64)>::new();
         let mut names = BTreeMap::new();
         for (id, wanted) in self.wanted.iter().filter(|_| self.version >= TOPIC_ID_VERSION) {
@@ -51,11 +53,14 @@ impl ResponseParser<'_, '_> {
         while let Some(header) = stream.next_partition(frame, max_aborted).await? {
             let topic = names.get(&stream.topic_id).copied().or(stream.topic.as_ref());
             let id = TopicPartition::new(topic.cloned().unwrap_or_default(), header.index);
-            let is_first = !has_records;
-            has_records |= header.records_bytes > 0;
+            let is_first = summary.records_bytes == 0;
+            summary.records_bytes += header.records_bytes;
             if let Some((id, wanted)) = self.wanted.get_key_value(&id) {
                 let fetched = fetched.entry(id.topic.clone()).or_default();
                 summary.has_progress |= self.partition(frame, id, wanted, header, is_first, fetched).await?;
+                if is_first {
+                    summary.first_batch_bytes = self.link.batch_bytes;
+                }
             }
             stream.end_partition(frame, self.watchdog).await?;
         }
@@ -90,8 +95,15 @@ impl ResponseParser<'_, '_> {
         let mut reader = BatchReader::new(self.shared, id, wanted, self.grant, self.watchdog, self.link);
         match aborted.map(Aborted::new) {
             Some(aborted) => {
+                let was_empty = {
+                    let assignment = &self.shared.state.lock().assignment;
+                    assignment.partitions.get(id).is_some_and(|it| assignment.load(id, it).held_bytes == 0)
+                };
                 let result = reader.read(frame, header.records_bytes, aborted, is_first).await;
                 *fetched = (fetched.0 + reader.record_bytes, fetched.1 + reader.records);
+                if let Some(partition) = self.shared.state.lock().assignment.current(id, wanted.version) {
+                    partition.history.receive(reader.receipt, was_empty, partition.is_fetched());
+                }
                 result
             }
             None => {

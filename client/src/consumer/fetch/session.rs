@@ -19,6 +19,7 @@ pub(in crate::consumer) struct Wanted {
     pub(in crate::consumer) topic_id: Uuid,
     pub(in crate::consumer) offset: i64,
     pub(in crate::consumer) leader_epoch: i32,
+    pub(in crate::consumer) max_bytes: usize,
     /// The version of the consumer's state for this partition, which detects an outdated response. It is not sent to the
     /// broker.
     pub(in crate::consumer) version: u64,
@@ -40,7 +41,6 @@ impl Session {
     pub(super) fn request(
         &mut self,
         wanted: Vec<(TopicPartition, Wanted)>,
-        partition_max_bytes: i32,
         supports_ids: bool,
     ) -> FetchRequest {
         let mut known = std::mem::take(&mut self.partitions);
@@ -62,17 +62,16 @@ impl Session {
         // Only adjacent partitions share a topic entry, because the order decides who is served first.
         let (mut topics, mut last_topic) = (Vec::<FetchTopic>::new(), None);
         for (id, new) in &wanted {
-            if known
-                .remove(id)
-                .is_some_and(|old| (old.offset, old.leader_epoch) == (new.offset, new.leader_epoch))
-            {
+            if known.remove(id).is_some_and(|old| {
+                (old.offset, old.leader_epoch, old.max_bytes) == (new.offset, new.leader_epoch, new.max_bytes)
+            }) {
                 continue;
             }
             let partition = FetchPartition {
                 partition: id.partition,
                 current_leader_epoch: new.leader_epoch,
                 fetch_offset: new.offset,
-                partition_max_bytes,
+                partition_max_bytes: i32::try_from(new.max_bytes).unwrap_or(i32::MAX),
                 ..Default::default()
             };
             let is_adjacent =

@@ -8,12 +8,12 @@ use tokio::sync::Semaphore;
 
 use super::ledger::{Balance, Ledger, Use};
 use super::limit::FAR_RETRY;
-use super::policy::{Holding, Purpose, Release};
+use super::policy::{Allowance, Holding, Paused, Purpose, Release};
 use super::{Block, Charge, MemoryPool};
 use crate::Error;
 
-/// The smallest `max_bytes` of a fetch.
-const MIN_GRANT_BYTES: usize = 64 << 10;
+/// How long a batch waits for paused partitions to be resumed and read, before it takes what they hold beyond their shares.
+const CROWDING_DELAY: Duration = Duration::from_millis(50);
 /// How long a consumer that lacks the memory to progress waits before it evicts what other consumers of the same memory pool
 /// have prefetched.
 const EVICTION_DELAY: Duration = Duration::from_millis(500);
@@ -25,9 +25,6 @@ pub(in crate::consumer) struct Shortage(pub(in crate::consumer) usize);
 /// How much memory a consumer is asked to free for others. Each level includes those before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::consumer) enum Urgency {
-    /// Give back half of one paused partition's data, if it has been paused for a while and keeps the consumer's other partitions
-    /// from receiving any.
-    Paused,
     /// Free half of one paused partition's data, however short the pause, and decompression state that is not in use.
     Unused,
     /// Give back all prefetched data, which can be fetched again.
@@ -41,8 +38,10 @@ pub(in crate::consumer) trait Reclaim: Send + Sync {
     /// Whether the consumer's next poll would have to wait for a fetch.
     fn needs_batch(&self) -> bool;
 
-    /// Whether paused partitions hold all prefetched data while others need some.
-    fn is_blocked_by_pause(&self) -> bool;
+    fn paused(&self) -> Paused;
+
+    /// Frees half of one paused partition's data for a batch of the same consumer, which has `waited` for memory.
+    fn halve_paused(&self, waited: Duration);
 
     fn holding(&self) -> Holding;
 
@@ -121,7 +120,7 @@ impl Account {
         self.pool.wake();
     }
 
-    pub(in crate::consumer) fn allowance(&self) -> usize {
+    pub(in crate::consumer) fn allowance(&self) -> Allowance {
         self.ledger().allowance()
     }
 
@@ -162,8 +161,8 @@ impl Account {
         self.consumer.upgrade().is_some_and(|consumer| consumer.needs_batch())
     }
 
-    fn is_blocked_by_pause(&self) -> bool {
-        self.consumer.upgrade().is_some_and(|consumer| consumer.is_blocked_by_pause())
+    fn paused(&self) -> Paused {
+        self.consumer.upgrade().map(|consumer| consumer.paused()).unwrap_or_default()
     }
 
     /// Withdraws a refused request for memory to decode, unless a poll made it.
@@ -173,10 +172,10 @@ impl Account {
         }
     }
 
-    /// Notes that the consumer has evicted a paused partition's batches for those of another, and has this many partitions
-    /// with a backlog.
-    pub(in crate::consumer) fn report_rotation(&self, partitions: usize) {
-        self.pool.0.loan.iter().for_each(|loan| loan.report_rotation(partitions));
+    /// Notes that the consumer has evicted a paused partition's batches for those of another. `bytes` would hold one
+    /// batch of each partition with a backlog.
+    pub(in crate::consumer) fn report_crowding(&self, bytes: usize) {
+        self.pool.0.loan.iter().for_each(|loan| loan.report_crowding(bytes));
     }
 
     pub(super) fn count_slow(&self, change: impl FnOnce(&mut usize)) {
@@ -192,25 +191,22 @@ impl Account {
         }
     }
 
-    /// Waits until there is memory for a fetch from one broker. Fetches are sized so that the prefetch limit holds two for
-    /// each of the `brokers` brokers: one can be received while the other is consumed.
-    ///
-    /// It does not wait if paused partitions hold all prefetched data, because their data is evicted
-    /// only for batches that have actually arrived.
+    /// Waits until there is memory for a fetch from one of `brokers` brokers. It does not wait for the data of paused
+    /// partitions, which is evicted only for batches that have actually arrived.
     pub(in crate::consumer) async fn grant(&self, brokers: usize, max_bytes: usize) -> Grant<'_> {
         let _turn = self.grant_turn.acquire().await;
         let mut waiter = None;
         loop {
             let changed = self.pool.changed();
-            let is_blocked = self.is_blocked_by_pause();
+            let paused = self.paused();
             let is_delayed =
                 self.pool.0.loan.as_ref().is_some_and(|loan| loan.delays_fetch()) && !self.needs_batch();
             {
                 let mut ledger = self.ledger();
                 let (balance, allowance) = (self.balance(&ledger), ledger.allowance());
-                let bytes = (allowance / 2 / brokers.max(1)).max(MIN_GRANT_BYTES).min(max_bytes);
-                let fits = balance.queued() == 0 || balance.queued() + balance.granted + bytes <= allowance;
-                if (fits || is_blocked) && !is_delayed && self.demand(&ledger).is_none() {
+                let bytes = allowance.grant_bytes(brokers).min(max_bytes);
+                let fits = allowance.allows(paused.readable_bytes(balance.queued()), balance.granted + bytes);
+                if fits && !is_delayed && self.demand(&ledger).is_none() {
                     self.update(&mut ledger, |balance| balance.granted += bytes);
                     return Grant { account: self, bytes };
                 }
@@ -236,20 +232,23 @@ impl Account {
         self.set_caught_up(false);
         let _turn = self.admission_turn.acquire().await;
         let mut waiter: Option<(Waiter<'_>, Instant)> = None;
+        // The first attempt usually succeeds without a scan for the paused partitions.
+        let mut is_first = true;
         loop {
             let changed = self.pool.changed();
             if waiter.as_ref().is_some_and(|(waiter, _)| !is_wanted(waiter.has_demand)) {
                 return None;
             }
             let is_needed = self.shares_limit() && self.needs_batch();
-            let is_blocked = self.is_blocked_by_pause();
-            let (starved_for, is_refused) = {
+            let paused = if is_first { Paused::default() } else { self.paused() };
+            let (waited, is_starved, is_refused) = {
                 let mut ledger = self.ledger();
                 let balance = self.balance(&ledger);
                 let promised = self.promised(&ledger);
-                let is_allowed = balance.queued() == 0
-                    || balance.queued() + bytes <= ledger.allowance()
-                    || is_blocked && ledger.used + bytes <= ledger.limit / 4 * 3;
+                let allowance = ledger.allowance();
+                let is_allowed = allowance.allows(balance.queued(), bytes)
+                    || allowance.allows(paused.readable_bytes(balance.queued()), bytes)
+                        && Paused::may_fill(ledger.used + bytes, ledger.limit);
                 let fits_pool =
                     !balance.is_decoder_waiting && is_allowed && bytes + promised <= ledger.free();
                 let purpose = if is_needed { Purpose::Batch } else { Purpose::Prefetch };
@@ -259,6 +258,9 @@ impl Account {
                     self.update(&mut ledger, |balance| balance.granted -= spent);
                     ledger.add(self.id, Use::Prefetched, bytes);
                     return Some(Charge::new(&self.pool, self.id, Use::Prefetched, bytes));
+                }
+                if std::mem::take(&mut is_first) {
+                    continue;
                 }
                 let (waiter, since) =
                     waiter.get_or_insert_with(|| (self.begin_wait(&mut ledger), Instant::now()));
@@ -270,24 +272,25 @@ impl Account {
                     self.set_demand(&mut ledger, has_demand.then_some(bytes));
                 }
                 waiter.has_demand = has_demand;
-                (has_demand.then(|| since.elapsed()), is_refused)
+                (since.elapsed(), has_demand, is_refused)
             };
             // The partition may have been paused or revoked while this fetch was queued for memory.
-            if !is_wanted(starved_for.is_some()) {
+            if !is_wanted(is_starved) {
                 return None;
             }
-            match starved_for {
-                Some(duration) => self.relieve(duration, changed).await,
-                None => {
-                    if is_blocked && (is_needed || !is_refused) {
-                        self.reclaim(Urgency::Paused, None);
-                    }
-                    match is_refused {
-                        true if is_needed => self.wait_for_others(changed).await,
-                        true => drop(tokio::time::timeout(FAR_RETRY, changed).await),
-                        false => changed.await,
-                    }
-                }
+            if is_starved {
+                self.relieve(waited, changed).await;
+                continue;
+            }
+            let is_crowded = paused.is_blocking && (is_needed || !is_refused);
+            if is_crowded && waited >= CROWDING_DELAY {
+                self.consumer.upgrade()?.halve_paused(waited);
+            }
+            match is_refused {
+                true if is_needed => self.wait_for_others(changed).await,
+                true => drop(tokio::time::timeout(FAR_RETRY, changed).await),
+                false if is_crowded => drop(tokio::time::timeout(CROWDING_DELAY, changed).await),
+                false => changed.await,
             }
         }
     }
@@ -305,7 +308,7 @@ impl Account {
             Urgency::Unused
         };
         if !self.shares_limit() || starved_for >= EVICTION_DELAY || self.lacks_own_memory() {
-            self.reclaim(Urgency::Unused, Some(others));
+            self.reclaim(others);
         }
         self.wait_for_others(changed).await;
     }
@@ -358,7 +361,7 @@ impl Account {
         self.balance(&self.ledger()).is_decoder_waiting
     }
 
-    fn reclaim(&self, own: Urgency, others: Option<Urgency>) {
+    fn reclaim(&self, others: Urgency) {
         let consumers: Vec<(u64, Arc<dyn Reclaim>)> = self
             .pool
             .0
@@ -368,10 +371,7 @@ impl Account {
             .filter_map(|(id, consumer)| Some((*id, consumer.upgrade()?)))
             .collect();
         for (id, consumer) in consumers {
-            let urgency = if id == self.id { Some(own) } else { others };
-            if let Some(urgency) = urgency {
-                consumer.reclaim(urgency);
-            }
+            consumer.reclaim(if id == self.id { Urgency::Unused } else { others });
         }
     }
 

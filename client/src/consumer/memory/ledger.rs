@@ -8,7 +8,7 @@ use memmap2::MmapMut;
 
 use super::PoolMetrics;
 use super::limit::Loan;
-use super::policy::{Purpose, Usage};
+use super::policy::{Allowance, Purpose, Usage};
 
 /// What the bytes that are charged to a consumer's memory pool are used for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -110,10 +110,12 @@ impl Ledger {
     }
 
     /// The most bytes that one consumer of this memory pool may prefetch.
-    pub(super) fn allowance(&self) -> usize {
-        let share = self.loan.as_ref().map_or(usize::MAX, |loan| loan.prefetch_share());
-        (((self.free() + self.prefetched) / 2).min(share) / self.accounts.len().max(1))
-            .min(self.max_allowance)
+    pub(super) fn allowance(&self) -> Allowance {
+        let own_bytes = (self.free() + self.prefetched) / 2;
+        let alone = Allowance { bytes: own_bytes, equal_bytes: own_bytes };
+        let pool = self.loan.as_ref().map_or(alone, |loan| loan.allowance());
+        let part = |bytes: usize| (bytes.min(own_bytes) / self.accounts.len().max(1)).min(self.max_allowance);
+        Allowance { bytes: part(pool.bytes), equal_bytes: part(pool.equal_bytes) }
     }
 
     /// Reserves `bytes` in the limit that this memory pool shares with other pools, if there is one. The bytes must be free

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use tokio::sync::Notify;
 
-use super::policy::{Policy, Purpose, SlowTransfers, Usage};
+use super::policy::{Allowance, Policy, Purpose, SlowTransfers, Usage};
 use super::{Inner, MIN_LIMIT_BYTES, MemoryPool, Reclaim};
 use crate::Result;
 use crate::config::at_least;
@@ -159,8 +159,8 @@ impl Loan {
         self.policy().reserve()
     }
 
-    pub(super) fn prefetch_share(&self) -> usize {
-        self.policy().prefetch_share(self.id, Instant::now())
+    pub(super) fn allowance(&self) -> Allowance {
+        self.policy().allowance(self.id, Instant::now())
     }
 
     pub(super) fn delays_fetch(&self) -> bool {
@@ -198,8 +198,8 @@ impl Loan {
         self.policy().withdraw_decoding(self.id);
     }
 
-    pub(super) fn report_rotation(&self, partitions: usize) {
-        self.policy().report_rotation(self.id, partitions, Instant::now());
+    pub(super) fn report_crowding(&self, bytes: usize) {
+        self.policy().report_crowding(self.id, bytes);
         self.warn_if_too_low();
     }
 

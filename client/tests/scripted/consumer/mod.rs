@@ -18,6 +18,7 @@ mod model;
 mod pauses;
 mod positions;
 mod sessions;
+mod shares;
 mod status;
 mod support;
 mod transactions;

@@ -114,12 +114,16 @@ async fn paused_partitions_keep_more_than_the_prefetch_share_while_the_limit_is_
 async fn paused_partitions_that_exceed_the_limit_keep_their_next_records() {
     crate::warnings::record();
     let shapes = [(Codec::None, 1), (Codec::None, 25), (Codec::Lz4, 1), (Codec::Gzip, 1), (Codec::Gzip, 25)];
-    futures_util::future::join_all(shapes.map(|(codec, batches)| async move {
+    futures_util::future::join_all(shapes.map(|(codec, batches)| {
+        // All logs are filled before any consumer connects, because that blocks the thread.
         let cluster = cluster(1, 16);
         Data::new(50 / batches, 5000).codec(codec).random().fill(&cluster, batches);
-        let pool = MemoryLimit::new(4 * MIB).unwrap().pool(4 * MIB).unwrap();
-        let (discarded, fetched) = (read_in_rotation(&cluster, pool, 1).await, fetched_bytes(&cluster));
-        assert!(discarded > 0 && fetched < 3 * 16 * 250_000, "{codec:?}: {discarded} of {fetched} bytes");
+        async move {
+            let pool = MemoryLimit::new(4 * MIB).unwrap().pool(4 * MIB).unwrap();
+            let (discarded, fetched) = (read_in_rotation(&cluster, pool, 1).await, fetched_bytes(&cluster));
+            assert!(fetched < 3 * 16 * 250_000, "{codec:?}: {discarded} of {fetched} bytes");
+            assert_eq!(discarded > 0, batches == 1, "{codec:?}: only a batch above its share is halved");
+        }
     }))
     .await;
     crate::warnings::logged(&["a consumer's partitions take turns", "MiB would suffice"]).await;

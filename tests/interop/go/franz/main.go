@@ -349,5 +349,5 @@ func main() {
 	ctx, cancel = context.WithTimeout(context.Background(), 5*time.Minute)
 	defer cancel()
 	adm = kadm.NewClient(client())
-	map[string]func(){"roundtrip": roundTrip, "groups": groups, "static": static, "offsets": offsets, "admin": admin}[os.Args[2]]()
+	map[string]func(){"roundtrip": roundTrip, "groups": groups, "static": static, "offsets": offsets, "admin": admin, "calls": calls}[os.Args[2]]()
 }

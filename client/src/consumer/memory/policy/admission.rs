@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::{FIRST_TICKET, MAX_TURN, Pace, Policy, Purpose, Want};
+use super::{Allowance, FIRST_TICKET, MAX_TURN, Pace, Policy, Purpose, Want};
 
 /// A pool that has needed no memory for this long takes no share from others. It may be paused, or its broker silent.
 const QUIET_AFTER: Duration = Duration::from_secs(2);
@@ -47,13 +47,13 @@ impl Policy {
     }
 
     /// The most that a pool may prefetch. Pools that are idle or slow do not lower the share of a fast one.
-    pub(in crate::consumer::memory) fn prefetch_share(&self, id: u64, now: Instant) -> usize {
+    pub(in crate::consumer::memory) fn allowance(&self, id: u64, now: Instant) -> Allowance {
         let member = &self.members[&id];
         let uncounted = usize::from(!member.usage.is_reading);
-        match member.pace(now) {
-            Pace::Slow => self.limit / 2 / (self.reading + uncounted).max(2),
-            _ => self.limit / 2 / (self.demand(now).fast_readers + uncounted).max(2),
-        }
+        let divided = |readers: usize| self.limit / 2 / (readers + uncounted).max(2);
+        let rivals =
+            if member.pace(now) == Pace::Slow { self.reading } else { self.demand(now).fast_readers };
+        Allowance { bytes: divided(rivals), equal_bytes: divided(self.reading) }
     }
 
     /// Whether a pool should fetch only when it has nothing to deliver, because the response would wait for long or be

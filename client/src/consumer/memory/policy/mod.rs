@@ -9,8 +9,12 @@
 //! - Slow consumers and slow connections each get only a part of the limit, so that fast ones do not queue behind them.
 //!
 //! `admission` decides who gets memory, `reclaim` who gives it back, and `transfers` confines slow connections.
+//! `partitions` divides what one consumer gets.
 
 mod admission;
+#[cfg(test)]
+mod generated;
+mod partitions;
 mod reclaim;
 #[cfg(test)]
 mod simulation;
@@ -19,6 +23,7 @@ mod transfers;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+pub(in crate::consumer) use self::partitions::{Allowance, History, Load, Paused, Receipt, Shares};
 pub(in crate::consumer) use self::reclaim::{Holding, Release};
 pub(in crate::consumer) use self::transfers::Link;
 pub(super) use self::transfers::{CHECK_INTERVAL, Progress, SlowTransfers};
@@ -107,8 +112,8 @@ struct Member {
     /// The most that the pool has needed for one batch, and for decompression, since it last had nothing to read.
     batch_bytes: usize,
     decoding_bytes: usize,
-    /// The partitions that need a batch each, because the application pauses them in turn.
-    rotating_partitions: usize,
+    /// The bytes of one batch of each partition, if the paused ones have left the others no memory.
+    crowded_bytes: usize,
     /// When the pool, or another of its thread, last had to give up half of a partition's data.
     halved_at: Option<Instant>,
 }
@@ -186,7 +191,7 @@ impl Policy {
             state_since: now,
             batch_bytes: 0,
             decoding_bytes: 0,
-            rotating_partitions: 0,
+            crowded_bytes: 0,
             halved_at: None,
         };
         self.members.insert(self.next_number, member);
@@ -287,7 +292,7 @@ impl Policy {
             member.reading_since = now;
         }
         if !usage.is_reading {
-            (member.batch_bytes, member.decoding_bytes, member.rotating_partitions) = (0, 0, 0);
+            (member.batch_bytes, member.decoding_bytes, member.crowded_bytes) = (0, 0, 0);
         }
         let total = &mut self.total;
         total.prefetched = total.prefetched - old.prefetched + usage.prefetched;
@@ -321,10 +326,9 @@ impl Policy {
     }
 
     /// Records that a pool has evicted a paused partition's batches for those of another. Ten such evictions cause a warning.
-    pub(super) fn report_rotation(&mut self, id: u64, partitions: usize, now: Instant) {
-        self.members
-            .entry(id)
-            .and_modify(|it| (it.rotating_partitions, it.halved_at) = (partitions, Some(now)));
+    /// `bytes` would hold one batch of each of its partitions.
+    pub(super) fn report_crowding(&mut self, id: u64, bytes: usize) {
+        self.members.entry(id).and_modify(|it| it.crowded_bytes = bytes);
         self.contended_for += WARN_AFTER / 10;
     }
 
@@ -334,8 +338,7 @@ impl Policy {
 
     /// A limit under which the pools that are reading would not wait for each other: each has two batches, and decompresses.
     pub(super) fn sufficient_bytes(&self) -> usize {
-        let bytes =
-            |it: &Member| 2 * it.batch_bytes * it.rotating_partitions.max(1) + it.decoding_bytes / 3 * 4;
+        let bytes = |it: &Member| 2 * it.batch_bytes.max(it.crowded_bytes) + it.decoding_bytes / 3 * 4;
         self.members.values().map(bytes).sum()
     }
 

@@ -33,6 +33,8 @@ pub(in crate::consumer) struct Holding {
     pub(in crate::consumer) has_batches: bool,
     /// The bytes of its batches that it has yet to read.
     pub(in crate::consumer) unread_bytes: usize,
+    /// Whether a paused partition has whole batches beyond its share.
+    pub(in crate::consumer) has_surplus: bool,
     /// Whether it has a codec's state that no batch is using.
     pub(in crate::consumer) has_unused_state: bool,
     /// The bytes that it would decompress again without its codec's state, if it can do that without a fetch.
@@ -66,6 +68,8 @@ pub(in crate::consumer) enum Release {
     Unused,
     /// The codec's state, but not the batch.
     State,
+    /// Half of the data of a partition that has a surplus.
+    Surplus,
     /// Half of the data of a partition that has been paused for this long.
     Paused(Duration),
     /// Half of one partition's data.
@@ -79,6 +83,7 @@ enum Reason {
     Unused,
     StateTurn,
     Abandoned,
+    Surplus,
     Paused,
     Deadlock,
     SameThread,
@@ -142,6 +147,8 @@ impl Policy {
                 (Reason::StateTurn, Release::State)
             } else if may_discard && (holding.is_suspended || holding.idle_for >= ABANDONED_AFTER + grace) {
                 (Reason::Abandoned, Release::Batches)
+            } else if may_discard && holding.has_surplus {
+                (Reason::Surplus, Release::Surplus)
             } else if may_discard && holding.paused_for >= PAUSED_AFTER + grace {
                 (Reason::Paused, Release::Paused(PAUSED_AFTER + grace))
             } else if holding.has_batches && holding.is_blocked && is_deadlocked && !is_protected {
@@ -166,7 +173,7 @@ impl Policy {
             let is_small = member.usage.working() <= self.reserve();
             let turn = (reason == Reason::BatchTurn).then_some(member.turn_began);
             // Halving costs nothing once half has been read, and otherwise costs least for the largest holder.
-            let loss = matches!(release, Release::Half | Release::Paused(_)).then(|| {
+            let loss = matches!(release, Release::Half | Release::Surplus | Release::Paused(_)).then(|| {
                 let bytes = member.usage.batches();
                 (member.usage.is_compressed || 2 * holding.unread_bytes > bytes, bytes.leading_zeros())
             });

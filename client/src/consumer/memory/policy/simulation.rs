@@ -290,7 +290,7 @@ impl World {
             let queued = it.usage(now).prefetched;
             it.has_response = it.spec.habit != Habit::Idle
                 && !it.has_stopped(Habit::Pauses)
-                && (queued == 0 || queued + bytes <= self.policy.prefetch_share(it.id, now))
+                && (queued == 0 || queued + bytes <= self.policy.allowance(it.id, now).bytes)
                 && (it.batches == 0 || !self.policy.delays_fetch(it.id, now));
             return;
         }

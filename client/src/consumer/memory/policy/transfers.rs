@@ -7,6 +7,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use super::partitions::with_tolerance;
+
 /// How often an unfinished transfer is checked.
 pub(in crate::consumer::memory) const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// A transfer is slow at this check, and a connection after this many slow transfers. One could be a pause of either process.
@@ -117,7 +119,7 @@ impl Link {
     /// batch, which has to be fetched again.
     pub(in crate::consumer) fn whole_batches(&self, max_bytes: usize) -> usize {
         match max_bytes.checked_div(self.batch_bytes) {
-            Some(count @ 1..8) => max_bytes.min(count * (self.batch_bytes + self.batch_bytes / 32)),
+            Some(count @ 1..8) => max_bytes.min(count * with_tolerance(self.batch_bytes)),
             _ => max_bytes,
         }
     }

@@ -1,9 +1,19 @@
 package weir.agent;
 
+import java.io.ByteArrayInputStream;
+import java.io.DataInputStream;
+import java.io.File;
+import java.io.IOException;
+import java.io.InputStream;
 import java.lang.instrument.Instrumentation;
-import java.net.URL;
-import java.net.URLClassLoader;
+import java.net.URISyntaxException;
+import java.security.ProtectionDomain;
+import java.util.Collections;
+import java.util.HashMap;
+import java.util.Map;
 import java.util.function.Consumer;
+import java.util.jar.JarEntry;
+import java.util.jar.JarFile;
 
 /** The JVM's entry points, which load the rest of the agent in a class loader of its own. */
 public final class Agent {
@@ -29,18 +39,58 @@ public final class Agent {
         }
     }
 
-    /** The JDK's packages are opened only to this loader's module, so the application gains no access to them. */
-    private static final class Loader extends URLClassLoader {
-        Loader() {
-            super(new URL[] {Agent.class.getProtectionDomain().getCodeSource().getLocation()}, null);
+    /**
+     * Reads the jar once, because an operator may overwrite or delete it while the JVM runs.
+     *
+     * <p>The JDK's packages are opened only to this loader's module, so the application gains no access to them.
+     */
+    private static final class Loader extends ClassLoader {
+        private static final String ROOT = "weir/agent/";
+        private static final String SUFFIX = ".class";
+        private final ProtectionDomain domain = Agent.class.getProtectionDomain();
+        private final Map<String, byte[]> filesByPath = new HashMap<>();
+        /** The classes of this package, which Kafka's patched classes must see too. */
+        private final Map<String, Class<?>> sharedByName = new HashMap<>();
+
+        Loader() throws IOException, URISyntaxException, ClassNotFoundException {
+            super(null);
+            // Unlike a channel, a JarFile needs no direct memory, which may be exhausted.
+            try (JarFile jar = new JarFile(new File(domain.getCodeSource().getLocation().toURI()))) {
+                for (JarEntry entry : Collections.list(jar.entries())) {
+                    if (entry.getName().startsWith(ROOT) && entry.getName().endsWith(SUFFIX)) {
+                        add(jar, entry);
+                    }
+                }
+            }
+            definePackage("weir.agent.core", null, null, null, null, Agent.class.getPackage().getImplementationVersion(), null, null);
+        }
+
+        private void add(JarFile jar, JarEntry entry) throws IOException, ClassNotFoundException {
+            String path = entry.getName();
+            if (path.indexOf('/', ROOT.length()) < 0) {
+                String name = path.substring(0, path.length() - SUFFIX.length()).replace('/', '.');
+                sharedByName.put(name, Class.forName(name));
+            }
+            byte[] bytes = new byte[(int) entry.getSize()];
+            try (DataInputStream input = new DataInputStream(jar.getInputStream(entry))) {
+                input.readFully(bytes);
+            }
+            filesByPath.put(path, bytes);
         }
 
         @Override
         protected Class<?> findClass(String name) throws ClassNotFoundException {
-            if (name.equals(FetchProbe.class.getName())) {
-                return FetchProbe.class;
+            byte[] bytes = filesByPath.get(name.replace('.', '/') + SUFFIX);
+            if (bytes == null) {
+                throw new ClassNotFoundException(name);
             }
-            return name.equals(Probe.class.getName()) ? Probe.class : super.findClass(name);
+            return sharedByName.containsKey(name) ? sharedByName.get(name) : defineClass(name, bytes, 0, bytes.length, domain);
+        }
+
+        @Override
+        public InputStream getResourceAsStream(String path) {
+            byte[] bytes = filesByPath.get(path);
+            return bytes == null ? null : new ByteArrayInputStream(bytes);
         }
     }
 }

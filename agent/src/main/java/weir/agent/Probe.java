@@ -1,26 +1,68 @@
 package weir.agent;
 
-import java.util.function.BiConsumer;
-import java.util.function.BiFunction;
-import java.util.function.Consumer;
+import java.io.IOException;
+import java.lang.invoke.MethodHandle;
+import java.nio.ByteBuffer;
 
-/** What Kafka's patched classes call. The listeners are null while the agent is detached, and never throw. */
-public final class Probe {
-    public static volatile BiConsumer<Object, Object> onRequest;
-    public static volatile BiFunction<Object, Consumer<Object>, Consumer<Object>> onRemoteRead;
+/** What a broker's patched classes call. This class behaves as Kafka does, and the running agent replaces it with a subclass. */
+public class Probe {
+    public static volatile Probe active = new Probe();
 
-    private Probe() {}
+    /** Selector.poll begins. */
+    public void polling(Object selector) {}
 
-    public static void request(Object apis, Object request) {
-        BiConsumer<Object, Object> listener = onRequest;
-        if (listener != null) {
-            listener.accept(apis, request);
-        }
+    /** Selector.poll has unmuted the channels that lacked memory. Returns whether any is muted again. */
+    public boolean muteWaiting() {
+        return false;
     }
 
-    /** Returns the callback that Kafka uses in place of its own. */
-    public static Consumer<Object> remoteRead(Object fetchInfo, Consumer<Object> callback) {
-        BiFunction<Object, Consumer<Object>, Consumer<Object>> listener = onRemoteRead;
-        return listener == null ? callback : listener.apply(fetchInfo, callback);
+    /** Returns the MemoryPool from which a NetworkReceive allocates. */
+    public Object poolFor(Object receive, Object transport, Object pool, int bytes) throws IOException {
+        return pool;
+    }
+
+    /** KafkaApis.handle begins. */
+    public void handling(Object apis, Object request) {}
+
+    /** KafkaApis.handle returns. */
+    public void handled() {}
+
+    /** A replica fetcher has appended its response. */
+    public void replicated() {}
+
+    /** A RemoteLogReader has been created. */
+    public void submitting(Object reader) {}
+
+    /** Calls RemoteLogManager.read. */
+    public Object read(Object reader, Object manager, Object fetchInfo, MethodHandle read) throws Throwable {
+        return read.invoke(manager, fetchInfo);
+    }
+
+    /** Allocates the buffer for one batch of a RemoteLogInputStream. */
+    public ByteBuffer allocateBatch(Object stream, int bytes) {
+        return ByteBuffer.allocate(bytes);
+    }
+
+    /** Allocates the buffer that RemoteLogManager.read fills and returns. */
+    public ByteBuffer allocateRecords(int bytes) {
+        return ByteBuffer.allocate(bytes);
+    }
+
+    // These forms take their first arguments from the operand stack of the call that they replace.
+
+    public static Object atReceive(Object pool, int bytes, Object receive, Object transport) throws IOException {
+        return active.poolFor(receive, transport, pool, bytes);
+    }
+
+    public static Object atRead(Object manager, Object fetchInfo, Object reader, MethodHandle read) throws Throwable {
+        return active.read(reader, manager, fetchInfo, read);
+    }
+
+    public static ByteBuffer atBatch(int bytes, Object stream) {
+        return active.allocateBatch(stream, bytes);
+    }
+
+    public static ByteBuffer atRecords(int bytes) {
+        return active.allocateRecords(bytes);
     }
 }

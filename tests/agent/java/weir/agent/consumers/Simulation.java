@@ -1,155 +1,173 @@
 package weir.agent.consumers;
 
-import java.util.ArrayDeque;
 import java.util.ArrayList;
-import java.util.Deque;
+import java.util.Arrays;
+import java.util.HashMap;
 import java.util.List;
+import java.util.Map;
 import java.util.Random;
 import java.util.stream.IntStream;
 
-/** Drives the soft limit's policy with models of consumers that fetch whenever it allows. Arguments: SEED ROUNDS. */
-public final class Simulation {
-    private static final int MIB = 1 << 20;
-    private static final int LIMIT = 32 * MIB;
-    private static final int MAX_BYTES = 50 * MIB;
-    private static final int STEP_MS = 100;
+/** Runs applications on {@link Model}s, with and without the soft limit. Each argument is a line of weirtest/applications.py. */
+final class Simulation {
+    static final int LIMIT = 32 << 20;
+    private static final int DURATION_MS = 8000;
+    /** A consumer's first fetch is small, so its first backlog takes another round trip and the wait for the next poll. */
+    private static final int FIRST_FETCH_MS = 4;
+    /** A thread polls again after this time if it got nothing. */
+    private static final int IDLE_MICROS = 2000;
+    /** A thread copies records at 200 MB/s. */
+    private static final int BYTES_PER_MICRO = 200;
 
-    private final Shares shares = new Shares(LIMIT);
-    private final List<Model> models = new ArrayList<>();
-    private final Random random;
-    private long nowMs;
-    private long peakBytes;
+    final int partitions;
+    final int brokers;
+    final int batchRecords;
+    final int recordBytes;
+    final int pollRecords;
+    final int decompressorBytes;
+    final boolean isKafka4;
+    final int[] roundTripMs;
+    final Shares shares;
+    final List<Model> models = new ArrayList<>();
+    long nowMs;
+    long peakBytes;
+    long adviceMib;
 
-    private Simulation(Random random) {
-        this.random = random;
+    private final Map<String, String> words = new HashMap<>();
+    private final String pattern;
+    private final int hotPartitions;
+    private final long hotRecords;
+    private final int[] batchSizes;
+    private final long[] records;
+    private final long[][] busyUntilMicros;
+    private long elapsedMs;
+    /** The idling consumers that have processed their backlog. */
+    private int finished;
+
+    /** A limit of 0 is the stock consumer. A later word of the description replaces an earlier one. */
+    Simulation(String description, long limitBytes) {
+        Arrays.stream(description.split(" ")).map(it -> it.split("=")).forEach(it -> words.put(it[0], it[1]));
+        pattern = words.get("pattern");
+        partitions = number("partitions");
+        hotPartitions = number("hot_partitions");
+        brokers = number("brokers");
+        batchRecords = number("batch_records");
+        recordBytes = number("record_bytes");
+        pollRecords = number("poll_records");
+        hotRecords = pattern.equals("idling") ? number("backlog_batches") * batchRecords : Long.MAX_VALUE;
+        boolean isCompressed = !words.get("codec").equals("none");
+        decompressorBytes = isCompressed ? 144 << 10 : 0;
+        Random random = new Random(Long.parseLong(words.get("seed")));
+        batchSizes = random.ints(101, isCompressed ? 70 : 100, 101).map(it -> batchRecords * recordBytes / number("ratio") * it / 100).toArray();
+        isKafka4 = random.nextBoolean();
+        roundTripMs = random.ints(brokers, 1, 3).toArray();
         // System.nanoTime has no fixed origin.
         nowMs = random.nextInt();
+        shares = limitBytes == 0 ? null : new Shares(limitBytes);
+        IntStream.range(0, number("consumers")).forEach(it -> models.add(new Model(this, shares)));
+        records = new long[models.size()];
+        busyUntilMicros = new long[models.size()][partitions];
+        Arrays.stream(busyUntilMicros).forEach(it -> Arrays.fill(it, Long.MIN_VALUE));
     }
 
-    public static void main(String[] arguments) {
-        Random random = new Random(Long.parseLong(arguments[0]));
-        for (int i = 0; i < Integer.parseInt(arguments[1]); i++) {
-            new Simulation(random).backlog();
-            new Simulation(random).neighbours();
-        }
-        System.out.println("proved: fast and slow consumers of up to 5 brokers all progress within 1.5 times the limit");
-        System.out.println("proved: idle, closed, paused and leaked consumers leave a busy one large fetches");
-    }
-
-    private void backlog() {
-        int brokers = 1 + random.nextInt(5);
-        int slowestMs = 1 << random.nextInt(15);
-        for (int count = 1 + random.nextInt(50); count > 0; count--) {
-            Model model = add(brokers, Long.MAX_VALUE);
-            model.pauseMs = random.nextInt(slowestMs);
-            model.pollBytes = 64 << 10 << random.nextInt(8);
-            model.minBytes = random.nextBoolean() ? 1 : random.nextInt(MAX_BYTES);
-        }
-        run(60_000);
-        models.forEach(model -> model.readBytes = 0);
-        run(60_000);
-        assert peakBytes <= 1.5 * LIMIT : peakBytes;
-        assert models.stream().allMatch(model -> model.readBytes > 0);
-    }
-
-    private void neighbours() {
-        IntStream.range(0, 49).forEach(i -> add(1 + random.nextInt(3), 0));
-        Model busy = add(1, Long.MAX_VALUE);
-        run(6000);
-        assert busy.sizeBytes > 0.45 * LIMIT : busy.sizeBytes;
-
-        List<Model> others = new ArrayList<>();
-        IntStream.range(0, 15).forEach(i -> others.add(add(1, Long.MAX_VALUE)));
-        run(5000);
-        assert busy.sizeBytes <= LIMIT / 2 / 16 : busy.sizeBytes;
-        boolean closes = random.nextBoolean();
-        for (Model other : others) {
-            other.isPaused = true;
-            if (closes) {
-                shares.close(other);
-            }
-            if (closes || random.nextBoolean()) {
-                models.remove(other);
+    public static void main(String[] descriptions) {
+        List<String> failures = new ArrayList<>();
+        for (String description : descriptions) {
+            Simulation stock = new Simulation(description, 0).run(DURATION_MS);
+            Simulation soft = new Simulation(description, LIMIT).run(DURATION_MS);
+            double heap = (double) soft.peakBytes / LIMIT;
+            double progress = (double) soft.records() / stock.records();
+            double speed = progress * stock.elapsedMs / (soft.elapsedMs - soft.finished * FIRST_FETCH_MS);
+            double least = (soft.leastRecords() + 1.0) / (stock.leastRecords() + 1);
+            double received = soft.receivedBytes() / Math.max(1, progress) / stock.receivedBytes();
+            if (heap > 1.5 || soft.adviceMib > 0 || speed < (stock.peakBytes <= LIMIT / 2 ? 0.97 : 0.8) || least < 0.5 || received > 1.25) {
+                failures.add(String.format("heap %.2f, advice %d, speed %.2f, least %.2f, received %.2f, Kafka 4 %b: %s",
+                    heap, soft.adviceMib, speed, least, received, soft.isKafka4, description));
             }
         }
-        run(closes ? 2500 : Shares.STALL_MS + 2500);
-        assert busy.sizeBytes >= (closes ? 0.45 * LIMIT : LIMIT / 8) : busy.sizeBytes;
-        // This also keeps the leaked consumers from being collected.
-        assert shares.consumers() == 50 + (closes ? 0 : others.size());
+        assert failures.isEmpty() : "\n" + String.join("\n", failures);
+        System.out.println("proved: " + descriptions.length + " generated applications keep the limit, and are served as without it");
     }
 
-    private Model add(int brokers, long backlogBytes) {
-        models.add(new Model(brokers, backlogBytes));
-        return models.get(models.size() - 1);
+    long endOffset(int partition) {
+        return partition < hotPartitions ? hotRecords : batchRecords;
     }
 
-    private void run(long durationMs) {
-        for (long endMs = nowMs + durationMs; nowMs < endMs; nowMs += STEP_MS) {
-            models.forEach(Model::step);
-            peakBytes = Math.max(peakBytes, models.stream().mapToLong(model -> model.heldBytes).sum());
-        }
+    int batchBytes(int partition, long batch) {
+        return batchSizes[(int) ((31 * partition + batch) % batchSizes.length)];
     }
 
-    private final class Model {
-        final int batchBytes = 1 + random.nextInt(32 << 10);
-        final long backlogBytes;
-        final long[] inFlightBytes;
-        final long[] arrivalMs;
-        /** The size of each response and its unread bytes. The first stays until another is read. */
-        final Deque<long[]> responses = new ArrayDeque<>();
-        long nextPollMs = nowMs + random.nextInt(500);
-        int pauseMs;
-        int pollBytes = MAX_BYTES;
-        int minBytes = 1;
-        boolean isPaused;
-        long heldBytes;
-        long readBytes;
-        int sizeBytes;
+    long records() {
+        return Arrays.stream(records).sum();
+    }
 
-        Model(int brokers, long backlogBytes) {
-            this.backlogBytes = backlogBytes;
-            inFlightBytes = IntStream.range(0, brokers).mapToLong(it -> -1).toArray();
-            arrivalMs = new long[brokers];
-        }
-
-        void step() {
-            for (int broker = 0; broker < arrivalMs.length; broker++) {
-                if (inFlightBytes[broker] >= 0 && nowMs >= arrivalMs[broker]) {
-                    shares.receive(this, broker, inFlightBytes[broker]);
-                    responses.add(new long[] {inFlightBytes[broker], inFlightBytes[broker]});
-                    heldBytes += inFlightBytes[broker];
-                    inFlightBytes[broker] = -1;
+    Simulation run(long durationMs) {
+        int threads = Math.min(number("threads"), models.size());
+        long[] nextMicros = new long[threads];
+        Arrays.fill(nextMicros, 1000 * nowMs);
+        for (long endMs = nowMs + durationMs; nowMs < endMs; nowMs++, elapsedMs++) {
+            for (int thread = 0; thread < threads; thread++) {
+                while (nextMicros[thread] <= 1000 * nowMs) {
+                    long micros = 0;
+                    for (int index = thread; index < models.size(); index += threads) {
+                        micros += step(index);
+                    }
+                    nextMicros[thread] += micros > 0 ? micros : IDLE_MICROS;
                 }
             }
-            if (nowMs >= nextPollMs) {
-                nextPollMs = nowMs + pauseMs;
-                read();
-                boolean mustRead = shares.hold(this, heldBytes) && responses.stream().anyMatch(it -> it[1] > 0);
-                IntStream.range(0, isPaused || mustRead ? 0 : arrivalMs.length).filter(it -> inFlightBytes[it] < 0).forEach(this::fetch);
+            if (nowMs % 7 == 0) {
+                peakBytes = Math.max(peakBytes, models.stream().mapToLong(Model::heapBytes).sum());
+                adviceMib = Math.max(adviceMib, shares == null ? 0 : shares.takeAdviceMib());
+            }
+            if (pattern.equals("idling") && finished == models.size()) {
+                break;
             }
         }
+        return this;
+    }
 
-        private void read() {
-            for (long rest = isPaused ? 0 : pollBytes; rest > 0 && !responses.isEmpty();) {
-                long bytes = Math.min(rest, responses.peek()[1]);
-                responses.peek()[1] -= bytes;
-                readBytes += bytes;
-                rest -= bytes;
-                if (rest > 0 && responses.size() == 1) {
-                    return;
-                } else if (rest > 0) {
-                    heldBytes -= responses.remove()[0];
-                }
+    /** Polls one consumer, and returns the microseconds for which its thread is busy. */
+    private long step(int index) {
+        if (pattern.equals("idling") && index > finished) {
+            return 0;
+        }
+        if (pattern.equals("idling") && index == finished && records[index] == IntStream.range(0, partitions).mapToLong(this::endOffset).sum()) {
+            finished++;
+        }
+        Model model = models.get(index);
+        int[] counts = model.poll();
+        long count = 0;
+        long recordMicros = 1000L * number("poll_ms") / pollRecords;
+        boolean hasWorkers = pattern.equals("workers");
+        long aheadOffset = pattern.equals("aligned") ? Arrays.stream(model.offsets, 0, hotPartitions).min().getAsLong() + pollRecords : Long.MAX_VALUE;
+        for (int partition = 0; partition < partitions; partition++) {
+            count += counts[partition];
+            if (hasWorkers && counts[partition] > 0) {
+                busyUntilMicros[index][partition] = 1000 * nowMs + counts[partition] * recordMicros;
             }
+            model.paused[partition] = busyUntilMicros[index][partition] > 1000 * nowMs || model.offsets[partition] > aheadOffset;
         }
+        records[index] += count;
+        int periodRecords = number("period_polls") * pollRecords;
+        boolean isPeriodOver = records[index] % periodRecords < count;
+        if (isPeriodOver && pattern.equals("seeking")) {
+            int partition = (int) (records[index] / periodRecords % hotPartitions);
+            model.offsets[partition] = Math.max(0, model.offsets[partition] - pollRecords);
+        } else if (isPeriodOver && pattern.equals("restarting")) {
+            model.close();
+        }
+        return count * (recordBytes / BYTES_PER_MICRO + (hasWorkers ? 0 : recordMicros));
+    }
 
-        private void fetch(int broker) {
-            sizeBytes = shares.request(this, broker, minBytes, MAX_BYTES, nowMs);
-            long bytes = Math.min(backlogBytes, Math.max(1, sizeBytes / batchBytes) * batchBytes);
-            assert sizeBytes >= Shares.MIN_FETCH_BYTES && sizeBytes <= LIMIT / 2 : sizeBytes;
-            assert backlogBytes == 0 || bytes >= Shares.minBytes(minBytes, MAX_BYTES, sizeBytes) : "the broker would wait";
-            inFlightBytes[broker] = bytes;
-            arrivalMs[broker] = nowMs + (bytes == 0 ? 500 : random.nextInt(3 * STEP_MS));
-        }
+    private long leastRecords() {
+        return IntStream.range(0, hotPartitions).mapToLong(it -> models.stream().mapToLong(model -> model.offsets[it]).sum()).min().getAsLong();
+    }
+
+    private long receivedBytes() {
+        return models.stream().mapToLong(model -> model.receivedBytes).sum();
+    }
+
+    private int number(String name) {
+        return Integer.parseInt(words.get(name));
     }
 }

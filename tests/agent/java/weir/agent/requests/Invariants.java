@@ -1,6 +1,7 @@
 package weir.agent.requests;
 
 import java.io.IOException;
+import java.nio.ByteBuffer;
 import java.util.Arrays;
 import java.util.List;
 import java.util.Random;
@@ -15,12 +16,15 @@ public final class Invariants {
         for (int i = 0; i < 3000; i++) {
             options(random);
             escapes(random);
+            header(random);
         }
         assert window("window=65535") < 0 && window("window=64k") == 65536 && window("window=64MiB") > 0 && window("window=67108865") < 0;
         assert window("requests=1023") < 0 && window("requests=1k") > 0 && window("requests=1g") > 0 && window("requests=1025m") < 0;
+        assert window("heap=1023k") < 0 && window("heap=1m") > 0 && window("heap=1TiB") > 0 && window("heap=1025g") < 0;
+        assert new Options("heap=4GiB").heapBytes() == 4L << 30 && new Options("").heapBytes() == 0;
         System.out.println("proved: options are within their limits or refused, and any string becomes one bounded, inert word");
         table(random);
-        System.out.println("proved: the table keeps the 32 largest of 5,000 senders, and logs once a minute");
+        System.out.println("proved: the table keeps the largest and the most recent of 5,000 senders, and logs once a minute");
     }
 
     private static int window(String text) {
@@ -44,7 +48,7 @@ public final class Invariants {
         double bytes = number * Math.pow(1024, unit);
         String text = "window=" + number + new String[] {"", "KiB", "m", "G"}[unit];
         assert window(text) == (bytes >= 64 << 10 && bytes <= 64 << 20 ? bytes : -1) : text;
-        int any = window(join(random, random.nextInt(6), "window=", "requests=", "off", ",", "64", "99999", "k", "MiB", "-", "\n", "="));
+        int any = window(join(random, random.nextInt(6), "window=", "requests=", "heap=", "off", ",", "64", "99999", "k", "MiB", "-", "\n", "="));
         assert any <= 0 || any >= 64 << 10 && any <= 64 << 20;
     }
 
@@ -55,8 +59,19 @@ public final class Invariants {
         assert word.endsWith("...") ? word.length() > 256 : java.net.URLDecoder.decode(word, "UTF-8").equals(text) : word;
     }
 
+    private static void header(Random random) {
+        ByteBuffer request = ByteBuffer.allocate(Header.MAX_BYTES);
+        random.nextBytes(request.array());
+        assert Header.parse(request, Header.MAX_BYTES).apiKey == request.getShort(0);
+        String id = join(random, random.nextInt(400), "a", "7", " ");
+        request.putLong(0).putShort((short) id.length()).put(id.getBytes(), 0, Math.min(id.length(), request.remaining()));
+        int arrived = random.nextInt(Header.MAX_BYTES + 1);
+        Header header = Header.parse(request, arrived);
+        assert arrived < request.position() ? header == null : Text.escape(header.clientId).equals(Text.escape(id)) : id;
+    }
+
     private static void table(Random random) {
-        Table table = new Table();
+        Table table = new Table(0);
         int[] largest = new int[5000];
         int lines = 0;
         assert table.takeLogLine(0) == null;
@@ -64,15 +79,20 @@ public final class Invariants {
             int sender = random.nextInt(largest.length);
             int bytes = random.nextInt(1 << 30);
             largest[sender] = Math.max(largest[sender], bytes);
-            table.add("client=" + sender, bytes, "t", 1000L * second);
+            table.add("client=" + sender, bytes, "t", second);
+            assert second % 100 != 0 || table.rows().toString().contains("client=" + sender + " ");
             String line = table.takeLogLine(TimeUnit.SECONDS.toNanos(second));
             assert line == null || line.endsWith(lines++ == 0 ? "suppressed=0" : "suppressed=59") : line;
         }
         Arrays.sort(largest);
         List<String> rows = table.rows();
         assert lines == 200 && rows.size() == 32;
-        for (int i = 0; i < rows.size(); i++) {
+        for (int i = 0; i < Table.LARGEST_ROWS; i++) {
             assert rows.get(i).startsWith("bytes=" + largest[largest.length - 1 - i] + " ");
         }
+        for (int i = 0; i < Table.MAX_ROWS; i++) {
+            table.add("later=" + i, 1, "t", 2 * Table.LARGEST_AGE_MS);
+        }
+        assert table.rows().stream().allMatch(row -> row.contains("later="));
     }
 }

@@ -8,7 +8,6 @@ import java.util.concurrent.FutureTask;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
 import java.util.regex.Pattern;
-import weir.agent.core.Internals;
 import weir.agent.core.Options;
 import weir.agent.core.StatusProperty;
 import weir.agent.core.Text;
@@ -23,8 +22,9 @@ public final class Main {
         "       java -javaagent:weir-agent.jar[=OPTIONS] ...    start a JVM with the agent",
         "",
         "OPTIONS, separated by commas:",
-        "  window=SIZE|off     the most heap bytes in one system call (default " + (new Options("").windowBytes() >> 20) + "MiB)",
+        "  window=SIZE|off     the most heap bytes in one system call (default up to " + (new Options("").windowBytes() >> 20) + "MiB)",
         "  requests=SIZE|off   record a broker's requests and remote reads from this size (default 1MiB)",
+        "  heap=SIZE|off       limit a broker's large requests and remote reads; use a quarter of its heap (default off)",
         "",
         "The exit code is 1 if the command or a part of the agent has failed, and 2 for wrong arguments.");
 
@@ -55,11 +55,7 @@ public final class Main {
 
     private static int run(String command, String pid, String options) throws Exception {
         Target target = new Target(pid);
-        // Java has Unix domain sockets from release 16 on. The attach API of older releases may look in the wrong /tmp.
-        Connection connection = Internals.release() < 16 && target.isInOwnContainer() ? AttachApi.connect(pid) : null;
-        if (connection == null) {
-            connection = new AttachSocket(target);
-        }
+        Connection connection = connect(target, pid);
         String status = connection.agentProperties().getProperty(StatusProperty.NAME);
         if (command.equals("attach") || command.equals("detach") && status != null) {
             Path jar = Paths.get(Main.class.getProtectionDomain().getCodeSource().getLocation().toURI());
@@ -76,6 +72,21 @@ public final class Main {
         }
         System.out.println(status.replaceAll("[^\\n\\p{Print}]", "?"));
         return Pattern.compile("(?m)^\\w+: failed").matcher(status).find() ? 1 : 0;
+    }
+
+    /** The attach API is the last choice: it signals repeatedly, hides the causes of errors, and may look in the wrong /tmp. */
+    private static Connection connect(Target target, String pid) throws Exception {
+        if (target.isHotSpot()) {
+            Path socket = target.startListener();
+            if (AttachSocket.isAvailable()) {
+                return new AttachSocket(socket);
+            }
+        }
+        Connection api = target.isInOwnContainer() ? AttachApi.connect(pid) : null;
+        if (api == null) {
+            throw new IOException("this command needs the JVM's own JDK in its container or, for HotSpot, Java 16 or later, or perl");
+        }
+        return api;
     }
 
     private static void exit(int code, String message) {

@@ -1,14 +1,20 @@
 package weir.agent.consumers;
 
-/** The points at which a patched fetcher calls the probe. */
+/** The points at which Kafka's patched classes call the probe. */
 enum Event {
-    /** The value is the list of partitions to fetch. */
-    PARTITIONS,
-    /** The value is fetch.min.bytes, and the argument is the broker's Node. */
+    /** The value maps each Node that is about to get a fetch to its FetchSessionHandler.Builder. */
+    REQUESTS,
+    /** The value is fetch.max.wait.ms. The argument is the broker's Node, as for the next two. */
+    MAX_WAIT,
     MIN_BYTES,
-    /** The value is fetch.max.bytes. It follows MIN_BYTES for the same request. */
     MAX_BYTES,
-    /** The argument is the ClientResponse of a fetch. */
+    /** The value maps each partition of a response to its data, and the argument is the ClientResponse. */
     RESPONSE,
-    CLOSE
+    CLOSE,
+    /** A poll starts to read a CompletedFetch. The value is the decompressed bytes after which it stops. */
+    READ,
+    READ_END,
+    /** The value is the number of records that the poll may still add. */
+    REMAINING,
+    POLL_END
 }

@@ -11,21 +11,20 @@ import weir.agent.FetchProbe;
 import weir.agent.core.Patcher;
 
 /**
- * Makes the consumer's fetcher call the probe at each {@link Event}. The code is in AbstractFetch from release 3.5 on, and before that in
- * Fetcher and its anonymous listener. A broker's replica fetchers use none of these classes. The new code has no branch and no member.
+ * Makes Kafka's consumer call the probe at each {@link Event}. The code is in Fetcher and its inner classes before release 3.5, and has
+ * since moved to AbstractFetch, FetchCollector and CompletedFetch. A broker's replica fetchers use none of these. No member is added.
  */
 final class FetcherPatch extends ClassVisitor implements Opcodes {
     /** A shaded jar has another prefix. */
     private static final String PACKAGE = "/clients/consumer/internals/";
-    private static final Pattern CLASSES = Pattern.compile(".*" + PACKAGE + "(AbstractFetch|Fetcher(\\$[0-9]+)?)");
+    private static final Pattern CLASSES =
+        Pattern.compile(".*" + PACKAGE + "(AbstractFetch|FetchCollector|Fetcher(\\$[0-9]+)?|(Fetcher\\$)?CompletedFetch)");
     private static final String NODE = "/common/Node";
-    private static final String OBJECT = "java/lang/Object";
-    private static final String INTEGER = "java/lang/Integer";
-    private static final String PROBE = Type.getInternalName(FetchProbe.class);
 
     private final boolean seesProbe;
-    private final Set<Event> missing = EnumSet.noneOf(Event.class);
-    private boolean isFetcher;
+    private final Set<Event> required = EnumSet.noneOf(Event.class);
+    private final Set<Event> written = EnumSet.noneOf(Event.class);
+    private String className;
 
     FetcherPatch(ClassLoader loader, ClassVisitor next) {
         super(ASM9, next);
@@ -38,12 +37,15 @@ final class FetcherPatch extends ClassVisitor implements Opcodes {
 
     @Override
     public void visit(int version, int access, String name, String signature, String parent, String[] interfaces) {
-        isFetcher = !name.contains("/Fetcher$") && !parent.endsWith("/AbstractFetch");
-        if (isFetcher) {
-            missing.addAll(EnumSet.allOf(Event.class));
-        }
-        if (name.endsWith("/Fetcher")) {
-            missing.remove(Event.RESPONSE);
+        className = name;
+        if (name.endsWith("CompletedFetch")) {
+            required.add(Event.READ);
+        } else if (name.endsWith("/FetchCollector")) {
+            required.add(Event.POLL_END);
+        } else if (name.endsWith("/AbstractFetch")) {
+            required.addAll(EnumSet.range(Event.REQUESTS, Event.CLOSE));
+        } else if (name.endsWith("/Fetcher") && !parent.endsWith("/AbstractFetch")) {
+            required.addAll(EnumSet.complementOf(EnumSet.of(Event.RESPONSE, Event.READ, Event.READ_END)));
         }
         super.visit(version, access, name, signature, parent, interfaces);
     }
@@ -51,13 +53,19 @@ final class FetcherPatch extends ClassVisitor implements Opcodes {
     @Override
     public MethodVisitor visitMethod(int access, String name, String descriptor, String signature, String[] exceptions) {
         MethodVisitor next = super.visitMethod(access, name, descriptor, signature, exceptions);
-        return (access & ACC_STATIC) != 0 ? next : new Calls(next, name, descriptor);
+        if ((access & ACC_STATIC) != 0) {
+            return next;
+        } else if (required.contains(Event.READ) && name.equals("fetchRecords") && descriptor.matches("\\((L[^;]+;)*I\\)L.*")) {
+            return new ReadLoop(next, seesProbe, written, className, Type.getArgumentCount(descriptor));
+        }
+        return name.equals("collectFetch") || name.equals("fetchedRecords") ? new PollCalls(next) : new FetchCalls(next, name, descriptor);
     }
 
     @Override
     public void visitEnd() {
-        if (!missing.isEmpty()) {
-            throw new UnsupportedOperationException("it has no code for " + missing + " (supported: kafka-clients 2.8 to 4.4)");
+        required.removeAll(written);
+        if (!required.isEmpty()) {
+            throw new UnsupportedOperationException("it has no code for " + required + " (supported: kafka-clients 2.8 to 4.4)");
         }
         super.visitEnd();
     }
@@ -74,14 +82,32 @@ final class FetcherPatch extends ClassVisitor implements Opcodes {
         return -1;
     }
 
-    private final class Calls extends MethodVisitor {
+    /** The method's only subtraction counts down max.poll.records. A method without one only delegates. */
+    private final class PollCalls extends ProbeCalls {
+        PollCalls(MethodVisitor next) {
+            super(next, seesProbe, written);
+        }
+
+        @Override
+        public void visitInsn(int opcode) {
+            if (opcode == ARETURN && written.contains(Event.REMAINING)) {
+                announce(Event.POLL_END);
+            }
+            super.visitInsn(opcode);
+            if (opcode == ISUB) {
+                replaceInt(Event.REMAINING, 0);
+            }
+        }
+    }
+
+    private final class FetchCalls extends ProbeCalls {
         private final String method;
         private final int responseSlot;
         private int nodeSlot;
         private boolean hasCastNode;
 
-        Calls(MethodVisitor next, String method, String descriptor) {
-            super(ASM9, next);
+        FetchCalls(MethodVisitor next, String method, String descriptor) {
+            super(next, seesProbe, written);
             this.method = method;
             responseSlot = parameter(descriptor, "/clients/ClientResponse");
             nodeSlot = parameter(descriptor, NODE);
@@ -90,8 +116,8 @@ final class FetcherPatch extends ClassVisitor implements Opcodes {
         @Override
         public void visitCode() {
             super.visitCode();
-            if (isFetcher && method.equals("close")) {
-                announce(Event.CLOSE, 0);
+            if (required.contains(Event.CLOSE) && method.equals("close")) {
+                announce(Event.CLOSE);
             }
         }
 
@@ -114,64 +140,27 @@ final class FetcherPatch extends ClassVisitor implements Opcodes {
         @Override
         public void visitFieldInsn(int opcode, String owner, String name, String descriptor) {
             super.visitFieldInsn(opcode, owner, name, descriptor);
-            boolean buildsRequest = isFetcher && nodeSlot > 0 && (method.equals("createFetchRequest") || method.equals("sendFetches"));
-            if (buildsRequest && opcode == GETFIELD && descriptor.equals("I") && (name.equals("minBytes") || name.equals("maxBytes"))) {
-                mv.visitMethodInsn(INVOKESTATIC, INTEGER, "valueOf", "(I)L" + INTEGER + ";", false);
-                replace(name.equals("minBytes") ? Event.MIN_BYTES : Event.MAX_BYTES, nodeSlot);
-                mv.visitTypeInsn(CHECKCAST, INTEGER);
-                mv.visitMethodInsn(INVOKEVIRTUAL, INTEGER, "intValue", "()I", false);
+            boolean buildsRequest = nodeSlot > 0 && (method.equals("createFetchRequest") || method.equals("sendFetches"));
+            if (buildsRequest && opcode == GETFIELD && descriptor.equals("I")) {
+                if (name.equals("maxWaitMs")) {
+                    replaceInt(Event.MAX_WAIT, nodeSlot);
+                } else if (name.equals("minBytes")) {
+                    replaceInt(Event.MIN_BYTES, nodeSlot);
+                } else if (name.equals("maxBytes")) {
+                    replaceInt(Event.MAX_BYTES, nodeSlot);
+                }
             }
         }
 
         @Override
         public void visitMethodInsn(int opcode, String owner, String name, String descriptor, boolean isInterface) {
+            if (method.equals("prepareFetchRequests") && (name.equals("entrySet") || name.equals("convert"))) {
+                show(Event.REQUESTS, 0);
+            }
             super.visitMethodInsn(opcode, owner, name, descriptor, isInterface);
-            if (responseSlot > 0 && owner.endsWith("/FetchSessionHandler") && name.equals("handleResponse")) {
-                announce(Event.RESPONSE, responseSlot);
-            } else if (isFetcher && owner.endsWith("/SubscriptionState") && name.equals("fetchablePartitions")
-                    && descriptor.endsWith(")Ljava/util/List;")) {
-                replace(Event.PARTITIONS, 0);
-                mv.visitTypeInsn(CHECKCAST, "java/util/List");
-            }
-        }
-
-        private void announce(Event event, int argumentSlot) {
-            mv.visitInsn(ACONST_NULL);
-            replace(event, argumentSlot);
-            mv.visitInsn(POP);
-        }
-
-        /** Replaces the object on top of the stack with the probe's result. */
-        private void replace(Event event, int argumentSlot) {
-            missing.remove(event);
-            pushProbe();
-            mv.visitInsn(SWAP);
-            mv.visitInsn(ICONST_3);
-            mv.visitTypeInsn(ANEWARRAY, OBJECT);
-            for (int index = 0; index < 3; index++) {
-                mv.visitInsn(DUP);
-                mv.visitInsn(ICONST_0 + index);
-                if (index == 0) {
-                    mv.visitLdcInsn(event.name());
-                } else {
-                    mv.visitVarInsn(ALOAD, index == 1 ? 0 : argumentSlot);
-                }
-                mv.visitInsn(AASTORE);
-            }
-            String descriptor = "(L" + OBJECT + ";L" + OBJECT + ";)L" + OBJECT + ";";
-            mv.visitMethodInsn(INVOKEINTERFACE, "java/util/function/BiFunction", "apply", descriptor, true);
-        }
-
-        private void pushProbe() {
-            if (seesProbe) {
-                mv.visitTypeInsn(NEW, PROBE);
-                mv.visitInsn(DUP);
-                mv.visitMethodInsn(INVOKESPECIAL, PROBE, "<init>", "()V", false);
-            } else {
-                mv.visitMethodInsn(INVOKESTATIC, "java/lang/ClassLoader", "getSystemClassLoader", "()Ljava/lang/ClassLoader;", false);
-                mv.visitLdcInsn(FetchProbe.class.getName());
-                mv.visitMethodInsn(INVOKEVIRTUAL, "java/lang/ClassLoader", "loadClass", "(Ljava/lang/String;)Ljava/lang/Class;", false);
-                mv.visitMethodInsn(INVOKEVIRTUAL, "java/lang/Class", "newInstance", "()L" + OBJECT + ";", false);
+            // Release 2.8 asks for the same map twice.
+            if (responseSlot > 0 && owner.endsWith("/FetchResponse") && name.equals("responseData") && !written.contains(Event.RESPONSE)) {
+                show(Event.RESPONSE, responseSlot);
             }
         }
     }

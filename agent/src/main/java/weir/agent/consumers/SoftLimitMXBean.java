@@ -7,7 +7,7 @@ public interface SoftLimitMXBean {
 
     long getLimitBytes();
 
-    /** The fetch responses that the consumers refer to, as of the last poll or response of each. */
+    /** The responses that the consumers hold or are receiving, their decompressors, and the records of their last polls. */
     long getUsedBytes();
 
     /** The consumers that have fetched, and have been neither closed nor collected. */

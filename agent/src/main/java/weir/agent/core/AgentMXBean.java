@@ -16,5 +16,17 @@ public interface AgentMXBean {
     /** The rows of the status, with the largest request first. */
     List<String> getLargestRequests();
 
+    /** The size of each of the two pools, or 0 if the option heap is off. */
+    long getHeapLimitBytes();
+
+    /** The sum of both pools. */
+    long getHeapHeldBytes();
+
+    /** The number of requests, remote reads and replica fetchers that wait for memory. */
+    int getHeapWaiting();
+
+    /** The rows of the status: each pool, who holds its bytes, and who waits. */
+    List<String> getHeapRows();
+
     String getStatus();
 }

@@ -6,7 +6,8 @@ import java.util.Map;
 import java.util.function.Supplier;
 import javax.management.JMException;
 import javax.management.ObjectName;
-import weir.agent.requests.RequestsPart;
+import weir.agent.broker.HeapPart;
+import weir.agent.broker.RequestsPart;
 import weir.agent.window.WindowPart;
 
 /** Shows the parts' figures through JMX. */
@@ -14,11 +15,13 @@ final class Bean implements AgentMXBean {
     private static final String NAME = "weir:type=Agent";
     private final WindowPart window;
     private final RequestsPart requests;
+    private final HeapPart heap;
     private final Supplier<String> status;
 
-    Bean(WindowPart window, RequestsPart requests, Supplier<String> status) {
+    Bean(WindowPart window, RequestsPart requests, HeapPart heap, Supplier<String> status) {
         this.window = window;
         this.requests = requests;
+        this.heap = heap;
         this.status = status;
     }
 
@@ -53,6 +56,26 @@ final class Bean implements AgentMXBean {
     @Override
     public List<String> getLargestRequests() {
         return requests.rows();
+    }
+
+    @Override
+    public long getHeapLimitBytes() {
+        return heap.budget().limitBytes();
+    }
+
+    @Override
+    public long getHeapHeldBytes() {
+        return heap.budget().clients.heldBytes() + heap.budget().replicas.heldBytes();
+    }
+
+    @Override
+    public int getHeapWaiting() {
+        return heap.budget().clients.waitingCount() + heap.budget().replicas.waitingCount();
+    }
+
+    @Override
+    public List<String> getHeapRows() {
+        return heap.budget().rows();
     }
 
     @Override

@@ -7,14 +7,18 @@ import java.util.List;
 import java.util.Optional;
 import java.util.function.Consumer;
 import javax.management.MBeanServerFactory;
+import weir.agent.broker.HeapPart;
+import weir.agent.broker.Hooks;
+import weir.agent.broker.RequestsPart;
+import weir.agent.clients.WrongPortPart;
 import weir.agent.consumers.SoftLimitPart;
-import weir.agent.requests.RequestsPart;
 import weir.agent.window.WindowPart;
 
 /** Starts and stops the parts, for the JVM's flag and for each attach or detach. */
 public final class Controller implements Consumer<String> {
     private final WindowPart window;
     private final RequestsPart requests;
+    private final HeapPart heap;
     private final List<Part> parts;
     private Options options;
     private volatile String optionsFailure;
@@ -25,8 +29,10 @@ public final class Controller implements Consumer<String> {
 
     public Controller(Instrumentation jvm) {
         window = new WindowPart(jvm);
-        requests = new RequestsPart(jvm);
-        parts = Arrays.asList(window, requests, new SoftLimitPart(jvm));
+        Hooks broker = new Hooks(jvm);
+        requests = new RequestsPart(broker);
+        heap = new HeapPart(broker);
+        parts = Arrays.asList(window, requests, heap, new SoftLimitPart(jvm), new WrongPortPart(jvm));
         try {
             StatusProperty.publish(jvm, this::status);
         } catch (Exception | LinkageError e) {
@@ -51,8 +57,8 @@ public final class Controller implements Consumer<String> {
             return;
         }
         for (Part part : parts) {
-            // These two take new options while they run. Even a moment without the window would let the threads allocate large buffers.
-            if (ticker == null || part.hasFailed() || hasNewOptions && (part == window || part == requests)) {
+            // These take new options while they run. Even a moment without the window would let the threads allocate large buffers.
+            if (ticker == null || part.hasFailed() || part == window || hasNewOptions && (part == requests || part == heap)) {
                 part.turnOn(options);
             }
         }
@@ -92,7 +98,7 @@ public final class Controller implements Consumer<String> {
         try {
             // Creating the MBean server would fix its builder and the log manager before the application has chosen them.
             if (beanPending && !MBeanServerFactory.findMBeanServer(null).isEmpty()) {
-                bean = new Bean(window, requests, this::status).register();
+                bean = new Bean(window, requests, heap, this::status).register();
                 beanPending = false;
             }
         } catch (Exception | LinkageError e) {

@@ -27,6 +27,14 @@ public final class Members {
         return member instanceof Field ? ((Field) member).get(owner) : ((Method) member).invoke(owner);
     }
 
+    public static void set(Object owner, String name, Object value) throws ReflectiveOperationException {
+        AccessibleObject member = member(owner.getClass(), name);
+        if (!(member instanceof Field)) {
+            throw new UnsupportedOperationException(owner.getClass().getName() + " has no field " + name);
+        }
+        ((Field) member).set(owner, value);
+    }
+
     /** The first of these members that exists. Null if none does, or if the owner is null. */
     public static Object first(Object owner, String... names) throws ReflectiveOperationException {
         for (String name : names) {

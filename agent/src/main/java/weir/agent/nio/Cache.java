@@ -3,7 +3,6 @@ package weir.agent.nio;
 import java.lang.reflect.Field;
 import java.lang.reflect.Method;
 import java.nio.ByteBuffer;
-import java.util.concurrent.Callable;
 import weir.agent.nio.Jdk.BufferCache;
 import weir.agent.nio.Jdk.DirectBuffer;
 
@@ -13,10 +12,6 @@ final class Cache {
     static Field buffers;
     static Field start;
     static Method free;
-    /** Returns whether it has left any cache to the garbage collector. */
-    static Callable<Boolean> dropLargeCaches;
-    /** Several threads may fail at once. Each tries again, although only the first finds caches to drop. */
-    private static volatile int reclaims;
 
     private Cache() {}
 
@@ -49,30 +44,6 @@ final class Cache {
     static ByteBuffer owner(ByteBuffer buffer) {
         Object owner = ((DirectBuffer) buffer).attachment();
         return owner instanceof ByteBuffer ? (ByteBuffer) owner : buffer;
-    }
-
-    /** Allocates a temporary buffer. After an attach, idle threads may hold so much that not even a window fits. */
-    static ByteBuffer allocateDirect(int sizeBytes) {
-        int before = reclaims;
-        try {
-            return ByteBuffer.allocateDirect(sizeBytes);
-        } catch (OutOfMemoryError e) {
-            reclaim();
-            if (reclaims == before) {
-                throw e;
-            }
-            return ByteBuffer.allocateDirect(sizeBytes);
-        }
-    }
-
-    private static synchronized void reclaim() {
-        try {
-            if (dropLargeCaches.call()) {
-                reclaims++;
-            }
-        } catch (Throwable e) {
-            // The caller gets the JDK's own error.
-        }
     }
 
     private static long cachedBytes(int maxBuffers) throws IllegalAccessException {

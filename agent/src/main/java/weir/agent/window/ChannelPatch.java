@@ -6,7 +6,7 @@ import org.objectweb.asm.ClassVisitor;
 import org.objectweb.asm.MethodVisitor;
 import org.objectweb.asm.Opcodes;
 
-/** Redirects a channel's calls of IOUtil to weir.agent.nio.Calls, and hooks Cache into Util and IOUtil. It adds no branch. */
+/** Redirects a channel's calls of IOUtil to Calls, and hooks Cache into Util and IOUtil, and Shortage into Bits. It adds no branch. */
 final class ChannelPatch extends ClassVisitor {
     private final Set<String> knownCalls;
     private final Set<String> patched = new HashSet<>();
@@ -20,7 +20,7 @@ final class ChannelPatch extends ClassVisitor {
 
     @Override
     public void visit(int version, int access, String name, String signature, String parent, String[] interfaces) {
-        className = name.substring(Injection.JDK.length());
+        className = name;
         super.visit(version, access, name, signature, parent, interfaces);
     }
 
@@ -59,11 +59,13 @@ final class ChannelPatch extends ClassVisitor {
             @Override
             public void visitMethodInsn(int opcode, String owner, String name, String type, boolean isInterface) {
                 returnsSeveralBuffers |= name.equals("offerLastTemporaryDirectBuffer");
-                if (className.equals("Util") && (owner + "." + name).equals("java/nio/ByteBuffer.allocateDirect")) {
-                    // JDK 25 lacks this call, because its temporary buffers have no limit.
-                    super.visitMethodInsn(opcode, Injection.PREFIX + "Cache", name, type, false);
+                if (method.equals("reserveMemory") && descriptor.startsWith("(J") && name.equals("sleep")) {
+                    super.visitMethodInsn(opcode, owner, name, type, isInterface);
+                    super.visitVarInsn(Opcodes.LLOAD, 0);
+                    super.visitMethodInsn(Opcodes.INVOKESTATIC, Injection.PREFIX + "Shortage", "report", "(J)V", false);
+                    patched.add(method);
                     return;
-                } else if (className.equals("IOUtil") || !owner.equals(Injection.JDK + "IOUtil") || !name.matches("read|write")) {
+                } else if (owner.equals(className) || !owner.equals(Injection.JDK + "IOUtil") || !name.matches("read|write")) {
                     super.visitMethodInsn(opcode, owner, name, type, isInterface);
                     return;
                 }

@@ -8,7 +8,7 @@ import java.lang.reflect.Method;
 import java.lang.reflect.Modifier;
 import java.nio.ByteBuffer;
 import java.util.Arrays;
-import java.util.concurrent.Callable;
+import java.util.function.LongConsumer;
 import org.objectweb.asm.ClassReader;
 import org.objectweb.asm.ClassWriter;
 import org.objectweb.asm.Opcodes;
@@ -29,7 +29,7 @@ final class Injection {
     }
 
     /** Returns the field that sets the window's size. */
-    static Field inject(Callable<Boolean> dropLargeCaches) throws ReflectiveOperationException, IOException {
+    static Field inject(LongConsumer onShortage) throws ReflectiveOperationException, IOException {
         Class<?> util = jdkClass("Util");
         Class<?> cache = jdkClass("Util$BufferCache");
         for (String name : Arrays.asList("read", "write")) {
@@ -47,6 +47,7 @@ final class Injection {
         Class<?> window = define("Window");
         Class<?> trimmer = define("Cache");
         Class<?> flags = define("OpenFlags");
+        Class<?> shortage = define("Shortage");
         define("Transfer");
         define("Calls");
         Internals.field(flags, "append").set(null, append != null ? append : Internals.field(FileDescriptor.class, "append"));
@@ -57,7 +58,7 @@ final class Injection {
         Internals.field(trimmer, "buffers").set(null, Internals.field(cache, "buffers"));
         Internals.field(trimmer, "start").set(null, Internals.field(cache, "start"));
         Internals.field(trimmer, "free").set(null, Internals.method(util, "free", ByteBuffer.class));
-        Internals.field(trimmer, "dropLargeCaches").set(null, dropLargeCaches);
+        Internals.field(shortage, "listener").set(null, onShortage);
         return Internals.field(window, "sizeBytes");
     }
 

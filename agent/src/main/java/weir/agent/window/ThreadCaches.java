@@ -1,7 +1,5 @@
 package weir.agent.window;
 
-import java.lang.ref.WeakReference;
-import java.lang.reflect.Constructor;
 import java.lang.reflect.Field;
 import java.nio.ByteBuffer;
 import java.util.ArrayList;
@@ -24,18 +22,14 @@ public final class ThreadCaches {
     private final Field table = Internals.field(locals.getType(), "table");
     private final Field value = Internals.field(table.getType().getComponentType(), "value");
     private final List<Holder> threads = new ArrayList<>();
-    /** The keys are the entries of the threads' ThreadLocalMaps that hold a cache. */
-    private final Map<Object, Long> bytesByEntry = new HashMap<>();
+    private final List<Slot> slots = new ArrayList<>();
 
     ThreadCaches() throws ReflectiveOperationException {
         // JDK 25 keeps the cache in a second map.
         Field holder = Internals.optionalField(Thread.class, "holder");
         Field terminating = holder == null ? null : Internals.optionalField(holder.getType(), "terminatingThreadLocals");
         for (Thread thread : allThreads()) {
-            long bytes = cachedBytes(terminating == null ? locals.get(thread) : terminating.get(holder.get(thread)));
-            if (bytes > 0) {
-                threads.add(new Holder(thread.getName(), bytes, 1));
-            }
+            add(thread, terminating == null ? locals.get(thread) : terminating.get(holder.get(thread)));
         }
         threads.sort(Holder.LARGEST_FIRST);
     }
@@ -50,36 +44,9 @@ public final class ThreadCaches {
         return bytes;
     }
 
-    /**
-     * Replaces each larger cache with an empty one, and returns whether there was any.
-     *
-     * <p>It frees nothing, because a thread may be taking a buffer at this moment. The garbage collection that the JDK requests for
-     * the next allocation frees the buffers that no thread refers to.
-     */
-    boolean dropAbove(long limitBytes) throws ReflectiveOperationException {
-        Constructor<?> constructor = cacheClass.getDeclaredConstructor();
-        constructor.setAccessible(true);
-        Map<Object, Object> emptyByEntry = new HashMap<>();
-        for (Map.Entry<Object, Long> cache : bytesByEntry.entrySet()) {
-            if (cache.getValue() > limitBytes) {
-                emptyByEntry.put(cache.getKey(), constructor.newInstance());
-            }
-        }
-        // The collection's safepoint also makes the fields of the empty caches visible to all threads.
-        if (emptyByEntry.isEmpty() || !collectsOnRequest()) {
-            return false;
-        }
-        for (Map.Entry<Object, Object> empty : emptyByEntry.entrySet()) {
-            value.set(empty.getKey(), empty.getValue());
-        }
-        return true;
-    }
-
-    /** With -XX:+DisableExplicitGC, a dropped cache could outlive its thread's next I/O by hours. */
-    private static boolean collectsOnRequest() {
-        WeakReference<Object> garbage = new WeakReference<>(new Object());
-        System.gc();
-        return garbage.get() == null;
+    /** The places of the caches that hold any bytes. */
+    List<Slot> slots() {
+        return slots;
     }
 
     void describe(List<String> lines) {
@@ -102,16 +69,22 @@ public final class ThreadCaches {
         return groups;
     }
 
-    private long cachedBytes(Object map) throws IllegalAccessException {
-        long bytes = 0;
+    private void add(Thread thread, Object map) throws IllegalAccessException {
         for (Object entry : elements(table, map)) {
             Object cache = entry == null ? null : value.get(entry);
-            if (cacheClass.isInstance(cache)) {
-                for (Object buffer : elements(buffers, cache)) {
-                    bytes += buffer == null ? 0 : ((ByteBuffer) buffer).capacity();
-                }
-                bytesByEntry.put(entry, bytes);
+            long bytes = cacheClass.isInstance(cache) ? cachedBytes(cache) : 0;
+            if (bytes > 0) {
+                threads.add(new Holder(thread.getName(), bytes, 1));
+                slots.add(new Slot(thread, entry, cache));
+                return;
             }
+        }
+    }
+
+    private long cachedBytes(Object cache) throws IllegalAccessException {
+        long bytes = 0;
+        for (Object buffer : elements(buffers, cache)) {
+            bytes += buffer == null ? 0 : ((ByteBuffer) buffer).capacity();
         }
         return bytes;
     }
@@ -129,6 +102,25 @@ public final class ThreadCaches {
         }
         Thread[] all = new Thread[2 * root.activeCount() + 16];
         return Arrays.copyOf(all, root.enumerate(all));
+    }
+
+    /** The entry of a thread's ThreadLocalMap that holds its cache. */
+    final class Slot {
+        final Thread thread;
+        private final Object entry;
+        private final Object cache;
+
+        Slot(Thread thread, Object entry, Object cache) {
+            this.thread = thread;
+            this.entry = entry;
+            this.cache = cache;
+        }
+
+        /** Returns the old cache, which the thread may still be using. */
+        Object replace(Object emptyCache) throws IllegalAccessException {
+            value.set(entry, emptyCache);
+            return cache;
+        }
     }
 
     private static final class Holder {

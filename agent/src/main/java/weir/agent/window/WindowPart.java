@@ -14,31 +14,38 @@ import weir.agent.core.Internals;
 import weir.agent.core.Options;
 import weir.agent.core.Part;
 import weir.agent.core.Patcher;
+import weir.agent.core.Text;
 
 /** Turns the I/O window on and off. */
 public final class WindowPart extends Part {
     /** The classes to patch, with the number of distinct calls in each. DatagramChannelImpl is absent: a datagram must not be split. */
     static final Map<String, Integer> HOOKS_BY_CLASS = new HashMap<>();
-    /** Raise this after reading that release's IOUtil, Util and channels: a wrong assumption about them can corrupt memory. */
+    /** Raise this after reading that release's Bits, IOUtil, Util and channels: a wrong assumption about them can corrupt memory. */
     private static final int NEWEST_RELEASE = 25;
+    /** The default window shrinks until the JVM's limit of direct memory holds so many. */
+    private static final int MIN_WINDOWS_IN_LIMIT = 128;
     /** Tells the doctor that the agent is loaded, and the size of its window. */
     private static final String PROPERTY = "weir.agent.window.bytes";
 
     static {
-        HOOKS_BY_CLASS.put("Util", 3);
-        HOOKS_BY_CLASS.put("IOUtil", 2);
-        HOOKS_BY_CLASS.put("FileChannelImpl", 4);
-        HOOKS_BY_CLASS.put("SocketChannelImpl", 4);
-        HOOKS_BY_CLASS.put("UnixAsynchronousSocketChannelImpl", 4);
-        HOOKS_BY_CLASS.put("SourceChannelImpl", 2);
-        HOOKS_BY_CLASS.put("SinkChannelImpl", 2);
-        HOOKS_BY_CLASS.put("SimpleAsynchronousFileChannelImpl$2", 1);
-        HOOKS_BY_CLASS.put("SimpleAsynchronousFileChannelImpl$3", 1);
+        HOOKS_BY_CLASS.put("java/nio/Bits", 1);
+        HOOKS_BY_CLASS.put(Injection.JDK + "Util", 3);
+        HOOKS_BY_CLASS.put(Injection.JDK + "IOUtil", 2);
+        HOOKS_BY_CLASS.put(Injection.JDK + "FileChannelImpl", 4);
+        HOOKS_BY_CLASS.put(Injection.JDK + "SocketChannelImpl", 4);
+        HOOKS_BY_CLASS.put(Injection.JDK + "UnixAsynchronousSocketChannelImpl", 4);
+        HOOKS_BY_CLASS.put(Injection.JDK + "SourceChannelImpl", 2);
+        HOOKS_BY_CLASS.put(Injection.JDK + "SinkChannelImpl", 2);
+        HOOKS_BY_CLASS.put(Injection.JDK + "SimpleAsynchronousFileChannelImpl$2", 1);
+        HOOKS_BY_CLASS.put(Injection.JDK + "SimpleAsynchronousFileChannelImpl$3", 1);
     }
 
     private final Instrumentation jvm;
     private Patcher patcher;
     private Field size;
+    private DirectMemory memory;
+    private Reclaimer reclaimer;
+    private volatile long freedBeforeAttachBytes;
     private volatile int sizeBytes;
 
     public WindowPart(Instrumentation jvm) {
@@ -66,26 +73,50 @@ public final class WindowPart extends Part {
             throw new UnsupportedOperationException(
                 "unrecognized Java " + Internals.release() + " on " + system + " (supported: 8 to " + NEWEST_RELEASE + " on Linux)");
         }
-        Internals.open(jvm, "java.io", "sun.nio.ch");
+        Internals.open(jvm, "java.io", "java.lang", "java.nio", "jdk.internal.misc", "sun.nio.ch");
         if (patcher == null) {
-            size = Injection.inject(this::dropLargeCaches);
+            memory = new DirectMemory();
+            reclaimer = new Reclaimer();
+            size = Injection.inject(this::onShortage);
             patcher = newPatcher();
         }
-        // The JDK would allocate and free a window above jdk.nio.maxCachedBufferSize for every call.
-        long cacheableBytes = Internals.field(Injection.jdkClass("Util"), "MAX_CACHED_BUFFER_SIZE").getLong(null);
         // The patches do nothing until all of them are in place and the size is set.
         if (sizeBytes == 0) {
             patcher.install();
         }
-        sizeBytes = (int) Math.max(Options.MIN_WINDOW_BYTES, Math.min(options.windowBytes(), cacheableBytes));
+        sizeBytes = chooseSizeBytes(options);
         size.setInt(null, sizeBytes);
         System.setProperty(PROPERTY, Integer.toString(sizeBytes));
+        freedBeforeAttachBytes = reclaimer.freedBytes();
+        freeIdleCaches();
         return sizeBytes + " bytes";
     }
 
-    private boolean dropLargeCaches() throws ReflectiveOperationException {
-        long limitBytes = 2L * sizeBytes;
-        return limitBytes > 0 && caches().dropAbove(limitBytes);
+    private int chooseSizeBytes(Options options) throws ReflectiveOperationException {
+        // The JDK would allocate and free a window above jdk.nio.maxCachedBufferSize for every call.
+        long cacheableBytes = Internals.field(Injection.jdkClass("Util"), "MAX_CACHED_BUFFER_SIZE").getLong(null);
+        long bytes = Math.min(options.windowBytes(), cacheableBytes);
+        if (!options.setsWindow()) {
+            bytes = Math.min(bytes, Long.highestOneBit(memory.limitBytes / MIN_WINDOWS_IN_LIMIT));
+        }
+        return (int) Math.max(Options.MIN_WINDOW_BYTES, bytes);
+    }
+
+    private void freeIdleCaches() {
+        try {
+            reclaimer.freeIdle();
+        } catch (ReflectiveOperationException | RuntimeException | OutOfMemoryError e) {
+            // A full heap must keep the window neither from starting nor from stopping.
+            System.err.println("weir-agent: window: idle threads keep their buffers: " + Text.reason(e));
+        }
+    }
+
+    private void onShortage(long wantedBytes) {
+        try {
+            reclaimer.freeFor(wantedBytes, memory);
+        } catch (Throwable e) {
+            // The caller gets the JDK's own error.
+        }
     }
 
     private Patcher newPatcher() throws ClassNotFoundException {
@@ -96,7 +127,7 @@ public final class WindowPart extends Part {
         List<String> names = new ArrayList<>();
         for (String name : HOOKS_BY_CLASS.keySet()) {
             // Loading each class now shows at once whether all of them are recognized.
-            names.add(Type.getInternalName(Injection.jdkClass(name)));
+            names.add(Type.getInternalName(Class.forName(name.replace('/', '.'), false, null)));
         }
         return new Patcher(jvm, names, (loader, next) -> new ChannelPatch(next, calls));
     }
@@ -104,23 +135,32 @@ public final class WindowPart extends Part {
     @Override
     protected void stop() throws Exception {
         System.setProperty(PROPERTY, "0");
-        if (patcher != null) {
+        if (sizeBytes > 0) {
             sizeBytes = 0;
             size.setInt(null, 0);
+            // Without the patches, nothing would free the threads' windows for an allocation that needs their memory.
+            freeIdleCaches();
+        }
+        if (patcher != null) {
             patcher.remove();
         }
     }
 
     @Override
-    protected void tick() {
-        // Another agent may have changed a class since the start.
-        if (patcher != null) {
+    protected void tick() throws ReflectiveOperationException {
+        if (sizeBytes > 0) {
+            // Another agent may have changed a class since the start.
             patcher.check();
+            reclaimer.freeRetired();
         }
     }
 
     @Override
     protected void describe(List<String> lines) throws ReflectiveOperationException {
+        if (sizeBytes > 0) {
+            lines.add("  freed bytes=" + (reclaimer.freedBytes() - freedBeforeAttachBytes));
+            lines.add("  direct bytes=" + memory.usedBytes() + " limit=" + memory.limitBytes);
+        }
         caches().describe(lines);
     }
 }

@@ -1,10 +1,11 @@
 package weir.hook;
 
 import java.lang.instrument.Instrumentation;
+import weir.agent.clients.WrongPortPart;
 import weir.agent.consumers.SoftLimitPart;
 import weir.agent.core.Options;
 
-/** Not for applications. It runs the soft limit of weir-agent.jar for the consumers that remain Kafka's. */
+/** Not for applications. It runs the soft limit and the port check of weir-agent.jar for the clients that remain Kafka's. */
 public final class SoftFallback {
     /** Null after the start, and if this jar is only on the class path. */
     private static Instrumentation pending;
@@ -13,6 +14,7 @@ public final class SoftFallback {
     }
 
     static synchronized void install(Instrumentation jvm) {
+        new WrongPortPart(jvm).turnOn(new Options(""));
         pending = jvm;
         start();
     }

@@ -1,0 +1,187 @@
+//! Runs generated applications in simulated time, with the policy and with a model of Kafka's consumer, and compares them.
+//!
+//! `simulation` has the consumers that exceed the limit, their codecs and slow connections. This one has their partitions.
+
+mod application;
+mod consumer;
+
+use std::time::{Duration, Instant};
+
+use self::application::{Application, Pattern};
+use self::consumer::{Consumer, Kind};
+use super::{Policy, Purpose};
+
+/// The pools' part of a process's 32 MiB.
+const LIMIT_BYTES: usize = 24 << 20;
+/// One step of the simulation, which is also the round trip to a broker.
+const TICK: Duration = Duration::from_millis(10);
+const NETWORK_BYTES_PER_TICK: usize = 1 << 20;
+const MIN_TICKS: usize = 200;
+const MAX_TICKS: usize = 1000;
+
+struct World<'a> {
+    application: &'a Application,
+    kind: Kind,
+    policy: Policy,
+    now: Instant,
+    ticks: usize,
+    consumers: Vec<Consumer<'a>>,
+    /// For each thread, when it polls next and how many polls it has made.
+    threads: Vec<(Instant, usize)>,
+    /// The bytes that the network has yet to carry, and the consumer that has its next turn.
+    network_debt: usize,
+    next_consumer: usize,
+}
+
+impl<'a> World<'a> {
+    fn new(application: &'a Application, kind: Kind) -> Self {
+        let now = Instant::now();
+        let (policy, threads) = (Policy::new(LIMIT_BYTES, now), vec![(now, 0); application.threads]);
+        Self {
+            application,
+            kind,
+            policy,
+            now,
+            ticks: 0,
+            consumers: Vec::new(),
+            threads,
+            network_debt: 0,
+            next_consumer: 0,
+        }
+    }
+
+    fn step(&mut self) {
+        (self.now, self.ticks) = (self.now + TICK, self.ticks + 1);
+        // The consumers start one after another, so that the first ones size their fetches for too few readers.
+        let is_due = match self.application.pattern {
+            Pattern::Idling => self.consumers.iter().all(Consumer::is_done),
+            _ => self.ticks > self.consumers.len() * MIN_TICKS / 2 / self.application.consumers,
+        };
+        if is_due && self.consumers.len() < self.application.consumers {
+            self.consumers.push(Consumer::new(self.application, self.kind, &mut self.policy, self.now));
+        }
+        self.run_network();
+        (0..self.threads.len()).for_each(|thread| self.run_thread(thread));
+        self.consumers.iter_mut().for_each(|it| it.fetch(&self.policy, self.now));
+        let held_bytes: usize = self.consumers.iter().map(Consumer::held_bytes).sum();
+        assert!(self.kind == Kind::Stock || held_bytes <= LIMIT_BYTES, "{:?}", self.application);
+    }
+
+    fn run_network(&mut self) {
+        let mut idle = 0;
+        self.network_debt = self.network_debt.saturating_sub(NETWORK_BYTES_PER_TICK);
+        while idle < self.consumers.len() && self.network_debt < NETWORK_BYTES_PER_TICK {
+            self.next_consumer = (self.next_consumer + 1) % self.consumers.len();
+            let index = self.next_consumer;
+            idle += 1;
+            if self.consumers[index].next_buffer_bytes().is_some_and(|bytes| self.admit(index, bytes)) {
+                self.network_debt += self.consumers[index].receive();
+                idle = 0;
+            }
+        }
+    }
+
+    /// Asks for a buffer's memory, and takes from the other consumers what the policy allows.
+    fn admit(&mut self, index: usize, bytes: usize) -> bool {
+        let (it, now) = (&self.consumers[index], self.now);
+        if self.kind == Kind::Stock {
+            return true;
+        }
+        if !it.may_prefetch(&self.policy, bytes, now) {
+            return false;
+        }
+        let (id, purpose) = (it.id, if it.has_records() { Purpose::Prefetch } else { Purpose::Batch });
+        while !self.policy.borrow(id, purpose, bytes, now) {
+            if !self.policy.is_near_head(id, now) {
+                return false;
+            }
+            let others = self.consumers.iter().filter(|other| other.id != id);
+            let holdings = Vec::from_iter(others.map(|other| (other.id, other.holding(&self.policy, now))));
+            let Some((at, release)) = self.policy.next_release(id, None, &holdings, now) else {
+                return false;
+            };
+            self.consumers[at + usize::from(at >= index)].release(release, &mut self.policy, now);
+        }
+        true
+    }
+
+    fn run_thread(&mut self, thread: usize) {
+        let mut own = Vec::from_iter(self.consumers.iter_mut().skip(thread).step_by(self.threads.len()));
+        let ((poll_at, polls), count, mut empty_polls) = (&mut self.threads[thread], own.len(), 0);
+        *poll_at = self.now.max(*poll_at);
+        while *poll_at < self.now + TICK && empty_polls < count {
+            *polls += 1;
+            match own[*polls % count].poll(&mut self.policy, self.now) {
+                Some(work) => (*poll_at, empty_polls) = (*poll_at + work, 0),
+                None => empty_polls += 1,
+            }
+        }
+    }
+
+    fn is_done(&self) -> bool {
+        self.consumers.len() == self.application.consumers && self.consumers.iter().all(Consumer::is_done)
+    }
+
+    fn outcome(&self) -> Outcome {
+        let hot = self.consumers.iter().flat_map(|it| it.positions().take(self.application.hot_partitions));
+        Outcome {
+            least_served: hot.min().unwrap_or(0),
+            records: self.consumers.iter().flat_map(Consumer::positions).sum(),
+            received_bytes: self.consumers.iter().map(|it| it.received_bytes).sum(),
+            pending_bytes: self.consumers.iter().map(Consumer::pending_bytes).sum(),
+        }
+    }
+}
+
+#[derive(Debug)]
+struct Outcome {
+    least_served: usize,
+    records: usize,
+    received_bytes: usize,
+    /// The part of `received_bytes` that only the end of the run has kept from being delivered.
+    pending_bytes: usize,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Fault {
+    UnreadPartition,
+    Unfair,
+    Slow,
+    Wasteful,
+}
+
+/// How `kind` falls short of Kafka's consumer in the same time.
+fn fault(application: &Application, kind: Kind) -> Option<Fault> {
+    let mut worlds = [Kind::Stock, kind].map(|kind| World::new(application, kind));
+    while worlds[0].ticks < if worlds[0].is_done() { MIN_TICKS } else { MAX_TICKS } {
+        worlds.iter_mut().for_each(World::step);
+    }
+    let [stock, own] = worlds.map(|world| world.outcome());
+    // The consumer whose turn has just begun has read little with any policy.
+    let is_unfair = application.pattern != Pattern::Idling && own.least_served * 2 < stock.least_served;
+    let fault = if is_unfair {
+        if own.least_served == 0 { Fault::UnreadPartition } else { Fault::Unfair }
+    } else if own.records * 5 < stock.records * 4 {
+        Fault::Slow
+    } else if (own.received_bytes - own.pending_bytes) * 4 > stock.received_bytes * 5 {
+        Fault::Wasteful
+    } else {
+        return None;
+    };
+    println!("{fault:?}: {own:?} against {stock:?} in {application:?}");
+    Some(fault)
+}
+
+#[test]
+fn every_partition_is_served_as_by_kafkas_consumer() {
+    let applications = Application::generate(weir_testkit::seed(), weir_testkit::rounds(18));
+    let faults =
+        Vec::from_iter(applications.iter().filter_map(|it| Some((it.seed, fault(it, Kind::Divided)?))));
+    assert_eq!(faults, []);
+}
+
+#[test]
+fn the_applications_find_that_undivided_fetches_leave_partitions_unread() {
+    let applications = Application::generate(0, 100);
+    assert!(applications.iter().any(|it| fault(it, Kind::Undivided) == Some(Fault::UnreadPartition)));
+}

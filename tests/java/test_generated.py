@@ -1,0 +1,24 @@
+"""Generated applications on the stock consumer, and under the soft and the hard limit. bench/generated_consumers.py adds their speed."""
+
+import pytest
+
+from weirtest import agent, application_runs, applications
+from weirtest.kit import equal
+
+pytestmark = [pytest.mark.jvm, pytest.mark.full]
+
+CLIENTS = [("3.9.2", "classic"), ("4.4.0", "classic"), ("4.4.0", "consumer")]
+
+
+@pytest.mark.seconds(60)
+@pytest.mark.parametrize("number", range(4 * len(applications.PATTERNS)))
+def test_both_limits_serve_as_the_stock_consumer(test, weir_jar, number):
+    application, client = applications.generate(test.seed + number), CLIENTS[number // len(applications.PATTERNS) % len(CLIENTS)]
+    print(application, *client)
+    with application_runs.deployed(test, application) as bootstrap:
+        runs = {kind: application_runs.run(test, application, bootstrap, jar, *client)
+                for kind, jar in {"stock": None, "soft": agent.jar(), "hard": weir_jar}.items()}
+    figures = "; ".join(f"{kind}: {run}" for kind, run in runs.items())
+    faults = [f"{kind}: {fault}" for kind in ("soft", "hard") for fault in application_runs.faults(application, kind, runs[kind], runs["stock"])]
+    equal(faults, [], f"the faults ({figures})")
+    test.prove(figures)

@@ -1,0 +1,113 @@
+"""Runs generated applications on the stock Java consumer and under either limit, and compares the runs at the same number of records."""
+
+import contextlib
+import dataclasses
+import json
+import random
+from collections.abc import Iterator
+from pathlib import Path
+
+from weirtest import agent, batches, brokers
+from weirtest.applications import LIMIT_BYTES, MIB, Application
+from weirtest.cluster import WEIR, Cluster
+from weirtest.kit import WAIT, equal
+from weirtest.weir import Weir
+
+SOURCE = brokers.ROOT / "tests/java/generated/Generated.java"
+TOPIC = "generated"
+WORK_MS = 4000
+MAX_READ_BYTES = 600 * MIB
+# What two runs of the same program may differ by, with the classes of an agent.
+NOISE_BYTES = 3 * MIB
+
+
+@dataclasses.dataclass(frozen=True)
+class Run:
+    ms: int
+    records: int
+    least_records: int
+    received_bytes: int
+    samples: list[list[int]]  # The growth of the live heap and the limit's UsedBytes. An idling application is idle at the last one.
+    emptied: list[int]  # The same after the consumers have discarded their records.
+
+    @property
+    def heap_bytes(self) -> int:
+        return max(heap for heap, _ in self.samples)
+
+    @property
+    def used_bytes(self) -> int:
+        return max(used for _, used in self.samples)
+
+    def __str__(self) -> str:
+        return (f"heap {self.heap_bytes // MIB} MiB (finally {self.samples[-1][0] // MIB}), UsedBytes {self.used_bytes // MIB} MiB, "
+                f"{self.records} records in {self.ms} ms, least-served {self.least_records}, received {self.received_bytes // MIB} MiB")
+
+
+def goal_records(application: Application) -> int:
+    """All records for an idling application. The others stop while there is a backlog."""
+    hot = application.consumers * application.hot_partitions
+    backlog = hot * application.backlog_batches * application.batch_records
+    if application.pattern == "idling":
+        return backlog + (application.consumers * application.partitions - hot) * application.batch_records
+    workers = hot if application.pattern == "workers" else application.threads
+    return min(backlog * 3 // 4, workers * application.poll_records * WORK_MS // application.poll_ms, MAX_READ_BYTES // application.record_bytes)
+
+
+def fill(application: Application, leaders: list) -> None:
+    """`leaders` has a Wire for each of the application's brokers. Compressed batches vary in size."""
+    source = random.Random(application.seed)
+
+    def batch(percent: int) -> bytes:
+        random_bytes = application.record_bytes // application.ratio * percent // 100
+        values = [source.randbytes(random_bytes).ljust(application.record_bytes) for _ in range(application.batch_records)]
+        return batches.build(values, codec=application.codec)
+    choices = [batch(percent) for percent in (70, 80, 90, 100)]
+    for partition in range(application.partitions):
+        for _ in range(application.backlog_batches if partition < application.hot_partitions else 1):
+            equal(leaders[partition % application.brokers].produce(TOPIC, partition, source.choice(choices))[0], 0, "the error of Produce")
+
+
+@contextlib.contextmanager
+def deployed(test, application: Application) -> Iterator[str]:
+    """The address of brokers that have the application's backlog."""
+    with contextlib.ExitStack() as stack:
+        if application.brokers == 1:
+            nodes = [Weir(test)]
+            stack.callback(nodes[0].stop)
+            equal(nodes[0].wire().create_topic(TOPIC, application.partitions), 0, "the error of CreateTopics")
+        else:
+            cluster = stack.enter_context(Cluster(test, [WEIR] * application.brokers))
+            nodes = list(cluster.brokers.values())
+            cluster.create_topic(cluster.spread(application.partitions, copies=1), name=TOPIC)
+        fill(application, [it.wire() for it in nodes])
+        yield nodes[0].bootstrap
+
+
+def run(test, application: Application, bootstrap: str, jar: Path | None, version: str, protocol: str = "classic") -> Run:
+    """`jar` is the agent, or None for the stock consumer."""
+    libraries = brokers.INTEROP / f"kafka-{version}/libs"
+    names = ("kafka-clients", "slf4j-api", "zstd-jni", "lz4-java", "snappy-java")
+    path = ":".join(str(it) for name in names for it in libraries.glob(f"{name}-*.jar"))
+    if not (test.scratch / "Generated.class").exists():
+        test.run("javac", *(f"-J{it}" for it in agent.QUICK), "-proc:none", "-cp", path, "-d", ".", SOURCE)
+    limit = [f"-javaagent:{jar}", f"-Dweir.memory={LIMIT_BYTES}"] if jar else []
+    out = test.run("java", *agent.QUICK, "-XX:MarkSweepDeadRatio=0", "-Xmx3g", *limit, "-cp", f".:{path}", "Generated", *str(application).split(),
+                   f"bootstrap={bootstrap}", f"topic={TOPIC}", f"protocol={protocol}", f"goal={goal_records(application)}", timeout=4 * WAIT)
+    return Run(**json.loads(out))
+
+
+def faults(application: Application, kind: str, limited: Run, stock: Run) -> list[str]:
+    """Everything that does not concern speed. `kind` is soft or hard."""
+    is_idle = application.pattern == "idling"
+    # Kafka creates the metrics of brokers and partitions after the start. No limit counts them, and they remain without any record.
+    metrics_bytes = max(0, min(heap - used for heap, used in (limited.emptied, stock.emptied)))
+    error_bytes = max(max(used - heap, heap - metrics_bytes - used) for heap, used in limited.samples)
+    found = {
+        "the live heap exceeds 1.5 times the limit": kind == "soft" and limited.heap_bytes > 1.5 * LIMIT_BYTES,
+        "UsedBytes is not the live heap": kind == "soft" and error_bytes > LIMIT_BYTES / 4,
+        "the limit is exceeded": kind == "hard" and limited.used_bytes > LIMIT_BYTES,
+        "a partition starves": limited.least_records < stock.least_records // 2,
+        "too many bytes are received": limited.received_bytes > 1.25 * stock.received_bytes,
+        "idle consumers hold more than stock ones": is_idle and limited.samples[-1][0] > stock.samples[-1][0] + NOISE_BYTES,
+        "a small application holds more": not is_idle and stock.heap_bytes <= LIMIT_BYTES / 2 and limited.heap_bytes > stock.heap_bytes + NOISE_BYTES}
+    return [name for name, applies in found.items() if applies]

@@ -1,0 +1,98 @@
+"""Generates applications of consumers from seeds. `python3 applications.py FIRST_SEED COUNT` prints one on each line.
+
+The simulations of the memory policies and the runs on real consumers read the same lines."""
+
+import dataclasses
+import random
+import sys
+
+KIB, MIB = 1 << 10, 1 << 20
+LIMIT_BYTES = 32 * MIB
+PATTERNS = ("steady", "workers", "aligned", "seeking", "idling", "restarting")
+# These bound the memory of the stock consumers, and the time to write the backlog.
+MAX_HOT_PARTITIONS, MAX_BATCHES = 600, 30_000
+
+
+@dataclasses.dataclass(frozen=True)
+class Application:
+    """Each consumer reads all partitions of one topic. Partition n is on broker n % brokers, and consumer n on thread n % threads.
+
+    steady:     works for `poll_ms` on each full poll, and in proportion on a shorter one.
+    workers:    instead pauses each partition for the time of its records.
+    aligned:    pauses the partitions that are more than a poll ahead of the slowest one, as Flink and Streams do.
+    seeking:    after each `period_polls` full polls, rewinds one partition by a poll.
+    idling:     the consumers read their whole backlog one after another, and go on polling.
+    restarting: after each `period_polls` full polls, closes the consumer and continues with a new one."""
+
+    seed: int
+    consumers: int
+    threads: int
+    brokers: int
+    partitions: int
+    hot_partitions: int  # The first partitions have `backlog_batches` each, and the others have one batch.
+    backlog_batches: int
+    batch_records: int
+    record_bytes: int
+    ratio: int
+    codec: str
+    poll_records: int
+    pattern: str
+    poll_ms: int
+    period_polls: int
+
+    @property
+    def batch_bytes(self) -> int:
+        """As compressed."""
+        return self.batch_records * self.record_bytes // self.ratio
+
+    @property
+    def paused_partitions(self) -> int:
+        return self.consumers * self.partitions * (self.pattern in ("workers", "aligned"))
+
+    @property
+    def soft_bytes(self) -> int:
+        """The guide's sizing rule for the soft limit."""
+        readers = self.consumers + self.paused_partitions
+        return readers * (3 * self.batch_bytes + 300 * KIB * (self.codec != "none")) + self.consumers * self.record_bytes
+
+    @property
+    def hard_bytes(self) -> int:
+        """The guide's sizing rule for the hard limit."""
+        return max(3 * self.batch_bytes * (self.consumers + self.paused_partitions), 8 * self.record_bytes)
+
+    @property
+    def stock_bytes(self) -> int:
+        """One fetch of each partition with a backlog by each stock consumer."""
+        return self.consumers * self.hot_partitions * min(MIB, self.backlog_batches * self.batch_bytes)
+
+    def __str__(self) -> str:
+        return " ".join(f"{name}={value}" for name, value in dataclasses.asdict(self).items())
+
+
+def generate(seed: int) -> Application:
+    """An application within both sizing rules. Consecutive seeds take the patterns in turn, and three of four rounds need the limit."""
+    choose, pattern = random.Random(seed).choice, PATTERNS[seed % len(PATTERNS)]
+    needs_limit = seed // len(PATTERNS) % 4 < 3
+    while True:
+        consumers, partitions = choose((1, 2, 4, 10, 24, 50)), choose((1, 6, 12, 24, 96, 150))
+        codec = choose(("none", choose(("gzip", "snappy", "lz4", "zstd"))))
+        ratio = 1 if codec == "none" else choose((2, 4, 100 if codec == "zstd" else 10))
+        record_bytes = choose((200, 1000, 1000, 10_000, 200_000))
+        batch_records = max(1, choose((16_000, 16_000, 100_000, 900_000)) // record_bytes)
+        backlog_bytes = MIB if pattern == "idling" else 3 * MIB * min(ratio, 10)
+        application = Application(
+            seed=seed, consumers=consumers, threads=choose((consumers, consumers, 1 + consumers // 4)), brokers=choose((1, 1, 3, 6)),
+            partitions=partitions, hot_partitions=choose((partitions, partitions, 1 + partitions // 8)),
+            backlog_batches=backlog_bytes // (batch_records * record_bytes), batch_records=batch_records, record_bytes=record_bytes,
+            ratio=ratio, codec=codec, poll_records=500 if pattern == "idling" else choose((5, 50, 500)), pattern=pattern,
+            poll_ms=choose({"workers": (100, 500), "idling": (0,)}.get(pattern, (5, 20, 100))), period_polls=choose((20, 100)))
+        hot = application.hot_partitions
+        is_affordable = consumers * hot <= MAX_HOT_PARTITIONS and hot * application.backlog_batches <= MAX_BATCHES
+        fits = max(application.soft_bytes, application.hard_bytes) <= LIMIT_BYTES
+        if is_affordable and fits and needs_limit == (application.stock_bytes > 2 * LIMIT_BYTES):
+            return application
+
+
+if __name__ == "__main__":
+    first, count = map(int, sys.argv[1:])
+    print(*map(generate, range(first, first + count)), sep="\n")
