@@ -5,6 +5,7 @@ The pages' addresses are replaced with free ports. A command that builds weir or
 import os
 import re
 import subprocess
+import textwrap
 
 import pytest
 
@@ -20,7 +21,9 @@ NOT_RUN = ("cargo xtask test", "export PATH=$PWD/target/quick:$PATH")
 
 
 def blocks(text):
-    return re.findall(r"^```(\w+)\n(.*?)^```", text, re.MULTILINE | re.DOTALL)
+    """(language, content) for each code block, also within a numbered step."""
+    found = re.findall(r"^ *```(\w+)\n(.*?)^ *```", text, re.MULTILINE | re.DOTALL)
+    return [(kind, textwrap.dedent(block)) for kind, block in found]
 
 
 def commands(kind, block):
