@@ -14,12 +14,14 @@ use std::ops::Range;
 use std::sync::{Arc, Barrier};
 use std::time::{Duration, Instant};
 
+use socket2::SockRef;
 use support::{Call, Client, Running, frame, frame_of};
 use tokio::runtime::{Builder, Handle};
 use weir_broker::plan::{PARTITION_BYTES, SEGMENT_BYTES};
 use weir_budget::{CountingAllocator, accounted_bytes, allocated_bytes, peak_unaccounted_bytes, reset_peaks};
 use weir_protocol::messages::*;
 use weir_protocol::records::{BatchBuilder, BatchHeader, Codec, HEADER_SIZE_BYTES, MIN_BATCH_LENGTH, crc_of};
+use weir_storage::checkpoint::{RECOVERY_POINT_CHECKPOINT, parse_offsets};
 
 #[global_allocator]
 static ALLOCATOR: CountingAllocator<System> = CountingAllocator::new(System);
@@ -42,7 +44,9 @@ const SLACK: u64 = 3 * MIB / 2;
 const BLOCKING_THREADS: usize = 64;
 
 /// Runs `work` and returns the peak growth of the memory that no lease covers.
-fn unleased<R>(work: impl FnOnce() -> R) -> (u64, R) {
+fn unleased<R>(server: &Running, work: impl FnOnce() -> R) -> (u64, R) {
+    // Empty the caches of idle buffers, whose leases would hide memory or shrink during `work`.
+    drop(server.exhaust_receive());
     // The memory leased for long-lived state is an upper bound. The unused part of those leases must not hide what the
     // measured `work` allocates.
     let _surplus =
@@ -80,10 +84,12 @@ fn attack(server: &Running, name: &str, connections: usize, bytes: &[u8]) {
 /// Runs a test load and checks its memory use. `more` is the memory that it may take from other parts of the memory plan.
 fn attack_and_read(server: &Running, name: &str, connections: usize, bytes: &[u8], reads: bool, more: u64) {
     let mut streams = Vec::with_capacity(connections);
-    let (grown, ()) = unleased(|| {
+    let (grown, ()) = unleased(server, || {
         for _ in 0..connections {
             let stream = TcpStream::connect(server.address()).unwrap();
             stream.set_nonblocking(true).unwrap();
+            // The load ends with a reset. After a normal close, the kernel would go on sending it, at the pace of TCP's backoff.
+            SockRef::from(&stream).set_linger(Some(Duration::ZERO)).unwrap();
             streams.push((stream, 0_usize));
         }
         let end = Instant::now() + Duration::from_secs(1);
@@ -107,8 +113,6 @@ fn attack_and_read(server: &Running, name: &str, connections: usize, bytes: &[u8
     // This connection is accepted after all those of the load, some of which may still have been in the backlog.
     assert_eq!(server.client().call(&ApiVersionsRequest::default(), 0).error_code, ErrorCode::NONE, "{name}");
     assert_at_rest(server, name);
-    // Empty the caches of idle buffers, whose leases would hide memory in the next load or shrink during it.
-    drop(server.exhaust_receive());
 }
 
 /// The memory of the groups stays allocated after the load; all other memory must be released.
@@ -152,7 +156,7 @@ fn delete(client: &mut Client, names: Vec<String>) {
 fn partitions(server: &Running, runtime: &Handle) {
     let mut client = server.client();
     let before = bytes_between_jobs(runtime);
-    let (peak, codes) = unleased(|| create(&mut client, vec![topic("wide", PARTITIONS)]));
+    let (peak, codes) = unleased(server, || create(&mut client, vec![topic("wide", PARTITIONS)]));
     assert_eq!(codes, [ErrorCode::NONE]);
     let each = (bytes_between_jobs(runtime) - before) / PARTITIONS as u64;
     println!(
@@ -164,12 +168,12 @@ fn partitions(server: &Running, runtime: &Handle) {
     // A topic that takes the name of a deleted one causes a checkpoint, which lists all partitions.
     assert_eq!(create(&mut client, vec![topic("again", 1)]), [ErrorCode::NONE]);
     delete(&mut client, vec!["again".to_owned()]);
-    let (peak, codes) = unleased(|| create(&mut client, vec![topic("again", 1)]));
+    let (peak, codes) = unleased(server, || create(&mut client, vec![topic("again", 1)]));
     assert_eq!(codes, [ErrorCode::NONE]);
     println!("a checkpoint: {} KiB", peak / KIB);
-    let checkpoint =
-        std::fs::read_to_string(server.log_dir().join("recovery-point-offset-checkpoint")).unwrap();
-    assert!(checkpoint.lines().count() > PARTITIONS as usize, "no checkpoint was written");
+    let path = server.log_dir().join(RECOVERY_POINT_CHECKPOINT);
+    let checkpoint = parse_offsets(&std::fs::read(&path).unwrap(), &path).unwrap();
+    assert!(checkpoint.len() >= PARTITIONS as usize, "no checkpoint was written");
     assert!(peak <= 2 * MIB + SLACK, "{peak} bytes for a checkpoint");
 }
 
@@ -462,7 +466,7 @@ fn groups(server: &Running) {
     };
     // JoinGroup v3 creates a member at once, without asking it to rejoin with a member id.
     let bytes = bytes_of(&join, 3);
-    let (grown, ()) = unleased(|| {
+    let (grown, ()) = unleased(server, || {
         let streams: Vec<_> = (0..50)
             .map(|_| {
                 let mut stream = TcpStream::connect(server.address()).unwrap();
@@ -494,7 +498,7 @@ fn groups(server: &Running) {
         ..OffsetCommitRequest::default()
     };
     let bytes = bytes_of(&request, 7);
-    let (grown, ()) = unleased(|| {
+    let (grown, ()) = unleased(server, || {
         let mut streams: Vec<_> = (0..50).map(|_| TcpStream::connect(server.address()).unwrap()).collect();
         for stream in &mut streams {
             stream.set_write_timeout(Some(Duration::from_millis(500))).unwrap();
@@ -509,7 +513,7 @@ fn groups(server: &Running) {
 /// A connection must use no more memory than the plan says, even with part of a frame in its buffer.
 fn connections(server: &Running) {
     const COUNT: u64 = 1000;
-    let (grown, streams) = unleased(|| {
+    let (grown, streams) = unleased(server, || {
         let mut streams = Vec::with_capacity(COUNT as usize);
         for _ in 0..COUNT {
             let mut stream = TcpStream::connect(server.address()).unwrap();
