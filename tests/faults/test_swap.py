@@ -170,6 +170,7 @@ def test_transactions_that_kafka_wrote(test):
                "can still read the log")
 
 
+@pytest.mark.full
 @pytest.mark.seconds(40)
 def test_several_directories(test):
     test.expect_errors("a log directory is missing", "log directory is offline")
@@ -212,6 +213,7 @@ def test_several_directories(test):
                "weir ran without one directory, Kafka serves all partitions")
 
 
+@pytest.mark.full
 @pytest.mark.seconds(60)
 def test_formatted_by_kafka_storage_sh(test):
     """With `--standalone` and `controller.quorum.bootstrap.servers`, as Kafka's quick start does: the voters are in the log."""

@@ -419,6 +419,7 @@ def compare(test, host, weir, kafka):
     test.prove(f"seed {test.seed}: {count} outcomes of {len(scenarios)} scenarios are Kafka's")
 
 
+@pytest.mark.full
 @pytest.mark.seconds(70)
 def test_applications_get_the_same_from_a_cluster(test):
     host = ClientHost(test)

@@ -126,7 +126,7 @@ def many_readers(test, server, cache_bytes, layout, count, needs_uploads=True):
 @pytest.mark.parametrize("kind", [
     pytest.param("file", id="file_life_cycle_and_200_readers", marks=pytest.mark.seconds(10)),
     pytest.param("MinIO", id="minio_life_cycle_and_200_readers", marks=pytest.mark.seconds(15)),
-    pytest.param("HDFS", id="hdfs_life_cycle_and_200_readers", marks=[pytest.mark.jvm, pytest.mark.seconds(40)]),
+    pytest.param("HDFS", id="hdfs_life_cycle_and_200_readers", marks=[pytest.mark.full, pytest.mark.jvm, pytest.mark.seconds(40)]),
 ])
 @pytest.mark.external
 def test_life_cycle_and_200_readers(test, kind):

@@ -10,6 +10,8 @@ printf '%s\n' '[ca]' default_ca=own '[own]' database=index new_certs_dir=. rand_
   '[part]' issuingDistributionPoint=critical,@point '[point]' fullname=URI:http://127.0.0.1:1/a.crl \
   '[leaves]' issuingDistributionPoint=critical,onlyuser:TRUE '[authorities]' issuingDistributionPoint=critical,onlyCA:TRUE > openssl.cnf
 export MASK=utf8only
+# Each call of openssl would otherwise spend most of its time on parsing the system's trusted certificates.
+export SSL_CERT_FILE=/dev/null
 : > index
 quiet() { openssl "$@" 2> error > /dev/null || { cat error >&2; echo "openssl $*" >&2; exit 1; }; }
 day() { date -u -d "$1 days" +%Y%m%d%H%M%SZ; }

@@ -34,6 +34,7 @@ impl Kafka {
         let mut command = Command::new("java");
         // Turn off log4j's status logger, which complains if the machine's host name does not resolve.
         command
+            .args(["-XX:+UseSerialGC", "-XX:+UnlockDiagnosticVMOptions", "-XX:-BytecodeVerificationRemote"])
             .args(["-Xmx512m", "-XX:TieredStopAtLevel=1", "-Dlog4j2.statusLoggerLevel=OFF", "-cp"])
             .arg(self.libs.join("*"))
             .args(args);
