@@ -18,6 +18,7 @@ from weirtest.wire import Wire
 
 MIB = 1 << 20
 GROUPS = 200
+OTHER_USER = 54321
 READS = ("open", "openat", "statx", "newfstatat", "stat", "access", "faccessat", "faccessat2", "readlink", "execve", "fcntl")
 
 
@@ -121,6 +122,33 @@ def test_kafka_3_9_2(test):
     # The lease is the state, rounded up to 64 KiB.
     check(0 < used < node["coordinator_bytes"] + (64 << 10), f"groups use {used} bytes, and the estimate was {node['coordinator_bytes']}")
     test.prove("no write, lock or connection while Kafka runs; blockers are named; weir then serves the data within the minimum budget")
+
+
+@pytest.mark.root
+def test_root_is_warned_of_the_data_of_another_user(test):
+    server = Weir(test)
+    server.stop()
+    file, remedy = server.dir / "server.properties", f"`chown -R {OTHER_USER} {server.data.resolve()}`"
+    check(not server.said("chown"), "a warning about the user's own directory")
+    for of_directory, of_file in [(0, 0), (OTHER_USER, 0), (0, OTHER_USER), (OTHER_USER, OTHER_USER)]:
+        os.chown(server.data, of_directory, -1)
+        os.chown(server.data / "meta.properties", of_file, -1)
+        found = [it["id"] for it in report(test, file)["warnings"] if remedy in it["text"]]
+        equal(found, ["directories"] if of_directory or of_file else [], f"the warnings for the owners {of_directory} and {of_file}")
+
+    # The lock is the first file that startup creates, so a startup that fails there has written nothing.
+    lock = server.data / ".lock"
+    lock.unlink(missing_ok=True)
+    lock.mkdir()
+    before = state_of(server.data)
+    test.expect_errors("Is a directory")
+    said = server.start_fails()
+    equal(state_of(server.data), before, "the directory after the failed startup")
+    contains(said, "runs as user root", remedy)
+    lock.rmdir()
+    server.start()
+    server.said_soon("WARN", remedy)
+    test.prove("the check and the startup name the owner and the remedy before anything is written, and neither refuses")
 
 
 def test_stored_throttles_are_not_called_unknown(test):

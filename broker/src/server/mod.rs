@@ -34,6 +34,7 @@ mod moves;
 mod offline;
 mod offline_replicas;
 mod own_quorum;
+mod ownership;
 mod parts;
 #[cfg(test)]
 mod power_failures;

@@ -15,6 +15,7 @@ use weir_storage::StorageError;
 
 use super::directories::{is_first_start, refuse_doubtful_first_start};
 use super::error::ServerError;
+use super::ownership::user_name;
 use super::{check_remote_store, children, combined, config, is_provider_misconfigured, plan_of};
 use crate::net::peer::Dialer;
 use crate::runtime::machine;
@@ -94,13 +95,6 @@ fn obstacle(dir: &Path) -> Option<String> {
         user_name(owner),
         advice::grant_access(&dir, &user, owner)
     ))
-}
-
-/// The name of a local user, or else the number.
-fn user_name(uid: u32) -> String {
-    let (users, uid) = (std::fs::read_to_string("/etc/passwd").unwrap_or_default(), uid.to_string());
-    let entry = users.lines().find(|line| line.split(':').nth(2) == Some(uid.as_str()));
-    entry.and_then(|line| line.split(':').next()).map_or(uid, str::to_owned)
 }
 
 /// Whether a log directory looks as it would before its disk is mounted: it is unformatted, and startup may not format it.

@@ -30,7 +30,7 @@ use super::source::{MetadataSource, PendingSource, Registered};
 use super::takeover::StoredState;
 use super::{
     Server, background, budget, combined, container, coordinators, cordon, hung_directories, membership,
-    own_quorum, recovery, references, release, tiering, tls,
+    own_quorum, ownership, recovery, references, release, tiering, tls,
 };
 use crate::api::table;
 use crate::broker::{Broker, BrokerMemory, Lifecycle, MetadataState, Role};
@@ -248,6 +248,9 @@ impl Planned {
         progress::begin("locking the log directories");
         let sasl = Sasl::new(config, budgets).await.map_err(ServerError::Sasl)?;
         let (paths, metadata_dir) = config::directories(config);
+        for warning in paths.iter().filter_map(|path| ownership::warning(path)) {
+            tracing::warn!("{warning}");
+        }
         directories::refuse_doubtful_first_start(&paths, config)?;
         own_quorum::check(config)?;
         tls::check_first_start(&paths, config)?;

@@ -28,7 +28,7 @@ use weir_storage::log_dir::META_PROPERTIES;
 pub use self::plugin::{decline_plugin, try_plugin};
 pub use self::sizing::Budget;
 pub(super) use self::stored_state::StoredState;
-use super::{children, config, plan_of, references, release, tiering};
+use super::{children, config, ownership, plan_of, references, release, tiering};
 use crate::cluster::member::check_features;
 use crate::cluster::quorum::{self, Inspected};
 use crate::net::peer::Dialer;
@@ -226,6 +226,9 @@ fn identify(config: &BrokerConfig, report: &mut Report) -> Option<String> {
                         "directories",
                         format!("this user cannot write to {dir} ({error}); weir's user must"),
                     );
+                }
+                if let Some(warning) = ownership::warning(path) {
+                    report.warn("directories", warning);
                 }
                 clusters.push((found.cluster_id, path));
             }
