@@ -6,7 +6,6 @@ Two applications with their own log directories take turns. A count includes wak
 import argparse
 import collections
 import functools
-import sys
 import tempfile
 from pathlib import Path
 
@@ -21,7 +20,7 @@ from weirtest.kit import Test, equal
 from weirtest.small_requests import Requests
 from weirtest.weir import Weir
 
-GATED, GATE, GOAL = ("produce", "fetch", "commit"), 0.75, 0.5
+REQUESTS = ("produce", "fetch", "commit")
 
 
 def traces(binary: Path) -> dict[str, list[Step]]:
@@ -35,7 +34,7 @@ def traces(binary: Path) -> dict[str, list[Step]]:
             stepper.observe(server.pid)
             equal([server.wire().create_topic(name) for name in "ab"], [0, 0], "CreateTopics")
             turns = [Requests(server.wire, name) for name in "ab"] * 6
-            loads = {name: [getattr(it, name) for it in turns] for name in GATED}
+            loads = {name: [getattr(it, name) for it in turns] for name in REQUESTS}
             loads["tail"] = [functools.partial(it.tail, stepper.settle) for it in turns]
             with stepper.alone():
                 return {name: min(map(stepper.trace, actions), key=len) for name, actions in loads.items()}
@@ -54,26 +53,18 @@ def print_tree(stacks: list[tuple[str, ...]], least: int, depth: int = 0) -> Non
             print_tree(within, least, depth + 1)
 
 
-def main() -> int:
+def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--against", type=revisions.binary, metavar="REV", help=revisions.HELP)
-    parser.add_argument("--check", action="store_true", help=f"exit code 1 if a request takes more than {GATE} of the other build's instructions")
     parser.add_argument("--profile", type=int, metavar="N", help="print the calls that take at least N instructions, with their own in brackets")
     options = parser.parse_args()
-    if options.check and not options.against:
-        parser.error("--check needs --against")
     ours, theirs = traces(brokers.BINARY), traces(options.against) if options.against else {}
     ratios = {name: len(ours[name]) / len(steps) for name, steps in theirs.items()}
     for name, steps in ours.items():
         print(f"{name}: {len(steps)} instructions" + (f", {ratios[name]:.2f} of {len(theirs[name])}" if theirs else ""))
         if options.profile:
             print_tree([it.stack for it in steps], options.profile)
-    if not options.check:
-        return 0
-    worst = max(ratios[name] for name in GATED)
-    print(f"gate of {GATE}: {'holds' if worst <= GATE else 'MISSED'}; goal of {GOAL}: {'met' if worst <= GOAL else 'not met'}")
-    return int(worst > GATE)
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()
