@@ -69,6 +69,8 @@ class Kafka:
 
         def upload():
             with self.begin_upload("slow", 99 * MIB) as connection:
+                # With more than a quarter of the pool, it is not suspended.
+                connection.sendall(bytes(3 * MIB))
                 while not done.wait(0.5):
                     connection.sendall(bytes(MIB // 4))
         sending = self.threads.submit(upload)
@@ -154,6 +156,37 @@ def check_stalled_upload(test, kafka):
     test.prove("stalled uploads are disconnected for a request that waits, also those in the queue")
 
 
+def check_suspended_uploads(test, kafka):
+    """Each upload needs the whole pool, and stops beyond what the agent reads of a request that waits."""
+    batch, sent_bytes = batches.build([random.randbytes(9 * MIB)]), 40_000
+    clients = [kafka.listeners.connect(it) for it in ("TLS", "PLAINTEXT")]
+    for client in clients:
+        client.socket.sendall(batches.produce_prefix("local", 0, len(batch)) + batch[:sent_bytes])
+    held = agent.rows(kafka.await_rows(held=2, waiting=0), "held")
+    equal([int(it["bytes"]) // MIB for it in held], [9, 0], "MiB of the upload that has the buffer, and of the suspended one")
+    # While nobody waits, no upload is disconnected, however long this test takes.
+    kafka.agent("attach", "heap=32MiB")
+    for client in clients:
+        client.socket.sendall(batch[sent_bytes:])
+        result = client.receive("Produce")["topics"][0]["partitions"][0]
+        equal(result["error"], 0, "the error of a resumed upload, whose checksum Kafka verifies")
+        client.close()
+    kafka.await_rows(held=0)
+    test.prove("an idle upload leaves its buffer to the next one, and resumes intact")
+
+
+def check_searches(test, kafka):
+    # A new size resets the peak.
+    kafka.agent("attach", "heap=7MiB")
+    searches = [kafka.threads.submit(Wire(kafka.broker.bootstrap).offset_for, "huge", 0, 0) for _ in range(6)]
+    equal({it.result()[0] for it in searches}, {0}, "the errors of ListOffsets")
+    status = kafka.agent("attach", "window=256KiB")
+    check(f"heap: {7 * MIB} bytes" in status, f"another option has changed the limit:\n{status}")
+    pool = agent.rows(status, "pool")[0]
+    equal((int(pool["peak"]) // MIB, int(pool["bytes"])), (6, 0), "the peak in MiB, and the bytes that remain")
+    test.prove("searches by timestamp take turns with their large batches, and an attach with other options keeps the limit")
+
+
 def check_unread_response(test, kafka, huge_bytes):
     kafka.await_rows(held=0)
     with contextlib.closing(Wire(kafka.broker.bootstrap)) as stalled:
@@ -185,6 +218,8 @@ def test_large_buffers_come_from_a_pool(test, version, queued_bytes):
                       heap="512m", java_options=[*jvm.quick(version), agent.flag("heap=8MiB")])
         segment_bytes, huge_bytes = kafka.tier("tiered", MIB // 4, 16), kafka.tier("huge", 6 * MIB, 1)
         check_senders(test, kafka, segment_bytes)
+        check_suspended_uploads(test, kafka)
+        check_searches(test, kafka)
         check_queue(test, kafka, huge_bytes)
         check_stalled_upload(test, kafka)
         check_unread_response(test, kafka, huge_bytes)
@@ -219,9 +254,9 @@ def test_a_fork_with_other_remote_reads_is_refused(test):
         fork.writestr(name, jar.read(name).replace(b"nextBatch", b"readBatch"))
     options = ["-XX:-UseG1GC", *agent.QUICK, f"-Xbootclasspath/a:{test.scratch}/fork.jar"]
     with brokers.shared(f"kafka-{KAFKA_3}", {}, test.scratch / "broker", heap="512m", java_options=options) as broker:
-        status = agent.run("attach", broker.pid, "heap=8MiB,requests=off", code=1)
+        status = agent.run("attach", broker.pid, "heap=8MiB", code=1)
         check("heap: failed, and changes nothing: unrecognized Kafka release" in status and "RemoteLogInputStream" in status, status)
-        equal(broker.log.read_text().count("weir-agent: heap"), 1, "the agent's lines")
+        equal(broker.log.read_text().count("weir-agent: "), 1, "the agent's lines")
         equal(Wire(broker.bootstrap).create_topic("works"), 0, "CreateTopics")
     test.prove("a difference in a class that is not loaded yet gives one line and exit code 1")
 

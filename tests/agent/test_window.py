@@ -266,7 +266,7 @@ def test_an_unrecognized_host_gets_one_line_and_no_change(test):
         host = Host(test, 17, *options)
         [line] = host.errors.read_text().splitlines()
         check(expected in line and not host.is_patched(), line)
-    host = Host(test, 17, agent.flag())
+    host = Host(test, 17, agent.flag("heap=8MiB"))
     equal([host("fork -"), host("fork -")], ["handled"] * 2, "the requests of an unknown broker")
     [line] = wait_until(lambda: host.errors.read_text().splitlines(), "the agent's line")
     check("unrecognized Kafka release" in line and host.is_patched() and "requests: failed" in agent.run("status", host.pid, code=1), line)

@@ -38,6 +38,12 @@ public class Probe {
         return read.invoke(manager, fetchInfo);
     }
 
+    /** RemoteLogManager.lookupTimestamp opens its stream. */
+    public void searching() {}
+
+    /** RemoteLogManager.lookupTimestamp closes its stream, which it also does after a failure. */
+    public void searched() {}
+
     /** Allocates the buffer for one batch of a RemoteLogInputStream. */
     public ByteBuffer allocateBatch(Object stream, int bytes) {
         return ByteBuffer.allocate(bytes);

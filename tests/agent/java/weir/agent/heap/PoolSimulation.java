@@ -24,6 +24,7 @@ public final class PoolSimulation {
         for (int step = 0; step < 500; step++) {
             if (clients.isEmpty() || random.nextInt(5) < 3) {
                 clients.add(new Client(pool, Use.values()[random.nextInt(Use.values().length)], 1 + random.nextInt(MAX_LEASE_BYTES)));
+                clients.removeIf(client -> client.lease == null);
             } else {
                 Pool.Lease lease = clients.remove(random.nextInt(clients.size())).lease;
                 lease.release();
@@ -56,7 +57,8 @@ public final class PoolSimulation {
                 waiting.add(client.use);
             }
         }
-        long reserveBytes = 3 * MAX_LEASE_BYTES + Math.max(MAX_LEASE_BYTES, limitBytes / 4);
+        long reserveBytes = 4 * MAX_LEASE_BYTES + Math.max(MAX_LEASE_BYTES, limitBytes / 4) + limitBytes / 4;
+        assert clients.stream().filter(it -> it.use == Use.SUSPENDED).mapToLong(it -> it.lease.bytes()).sum() <= limitBytes / 4;
         assert heldBytes == pool.heldBytes() && heldBytes <= limitBytes + reserveBytes;
     }
 
@@ -67,8 +69,9 @@ public final class PoolSimulation {
 
         Client(Pool pool, Use use, int bytes) {
             this.use = use;
-            lease = use == Use.SPARE ? pool.takeSpare(this, bytes) : pool.request(this, use, bytes, pool.ticket());
-            isAwake = lease.isGranted();
+            lease = use == Use.SPARE ? pool.takeSpare(this, bytes)
+                : use == Use.SUSPENDED ? pool.trySuspend(this, bytes) : pool.request(this, use, bytes, pool.ticket());
+            isAwake = lease != null && lease.isGranted();
         }
 
         @Override

@@ -39,12 +39,14 @@ final class BrokerPatch extends ClassVisitor implements Opcodes {
         private final String method;
         private final boolean isHandle;
         private final boolean isPoll;
+        private final boolean isSearch;
 
         Sites(String method, MethodVisitor next) {
             super(ASM9, next);
             this.method = method;
             isHandle = method.startsWith("KafkaApis.handle(") && method.matches("[^;]*\\(L[^;]*Request;.*");
             isPoll = method.equals("Selector.poll(J)V");
+            isSearch = method.startsWith("RemoteLogManager.lookupTimestamp(");
         }
 
         @Override
@@ -100,6 +102,10 @@ final class BrokerPatch extends ClassVisitor implements Opcodes {
                     call("atReceive", 0, 1);
                     super.visitTypeInsn(CHECKCAST, owner);
                     super.visitInsn(SWAP);
+                } else if (isSearch && name.equals("fetchLogSegment")) {
+                    call("searching");
+                } else if (isSearch && name.equals("closeQuietly")) {
+                    call("searched");
                 }
                 super.visitMethodInsn(opcode, owner, name, descriptor, isInterface);
             }

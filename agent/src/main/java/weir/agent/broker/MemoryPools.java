@@ -27,14 +27,31 @@ final class MemoryPools {
 
     /** Prepares a receive for a later allocation. Returns the buffer for the bytes that are read until then. */
     static ByteBuffer defer(Object receive, Object channel, int startBytes) throws ReflectiveOperationException {
+        Deferred deferred = deferred(receive, channel);
+        if (deferred.start == null) {
+            deferred.start = ByteBuffer.allocate(startBytes);
+        }
+        return deferred.start;
+    }
+
+    /** Undoes the allocation of an incomplete receive. Its bytes move to the buffer that {@link #defer} returns. */
+    static void deallocate(Object receive, Object channel, ByteBuffer buffer, int startBytes) throws ReflectiveOperationException {
+        ByteBuffer start = ByteBuffer.allocate(startBytes).put((ByteBuffer) buffer.duplicate().flip());
+        Deferred deferred = deferred(receive, channel);
+        call(poolField(receive).getType().getMethod("release", ByteBuffer.class), deferred.pool, buffer);
+        Members.set(receive, "buffer", null);
+        deferred.start = start;
+    }
+
+    private static Deferred deferred(Object receive, Object channel) throws ReflectiveOperationException {
         Field field = poolField(receive);
         Object pool = field.get(receive);
         if (pool instanceof Proxy && Proxy.getInvocationHandler(pool) instanceof Deferred) {
-            return ((Deferred) Proxy.getInvocationHandler(pool)).start;
+            return (Deferred) Proxy.getInvocationHandler(pool);
         }
-        Deferred deferred = new Deferred(pool, channel, startBytes);
+        Deferred deferred = new Deferred(pool, channel);
         field.set(receive, proxy(field, deferred));
-        return deferred.start;
+        return deferred;
     }
 
     private static Field poolField(Object receive) throws NoSuchFieldException {
@@ -58,12 +75,12 @@ final class MemoryPools {
 
     /** The pool of one receive that has waited. The receive itself refers to it, so it also works after a detach. */
     private static final class Deferred implements InvocationHandler {
-        final ByteBuffer start;
-        private final Object pool;
+        final Object pool;
+        /** The bytes that have arrived before the allocation, or null. */
+        ByteBuffer start;
         private final Object channel;
 
-        Deferred(Object pool, Object channel, int startBytes) {
-            start = ByteBuffer.allocate(startBytes);
+        Deferred(Object pool, Object channel) {
             this.pool = pool;
             this.channel = channel;
         }
@@ -71,8 +88,9 @@ final class MemoryPools {
         @Override
         public Object invoke(Object proxy, Method method, Object[] arguments) throws ReflectiveOperationException {
             Object result = call(method, pool, arguments);
-            if (result != null && method.getName().equals(ALLOCATE)) {
+            if (result != null && start != null && method.getName().equals(ALLOCATE)) {
                 ((ByteBuffer) result).put(start.array(), 0, start.position());
+                start = null;
                 // The selector also reads a muted TLS channel that has buffered bytes, and never unmutes a channel that has its buffer.
                 Members.get(channel, "maybeUnmute");
             }

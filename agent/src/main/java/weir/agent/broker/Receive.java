@@ -8,6 +8,7 @@ import java.nio.ByteBuffer;
 import java.nio.channels.ReadableByteChannel;
 import java.nio.channels.SelectionKey;
 import java.nio.channels.SocketChannel;
+import java.util.concurrent.TimeUnit;
 import weir.agent.core.Members;
 import weir.agent.heap.Budget;
 import weir.agent.heap.Pool;
@@ -21,6 +22,8 @@ final class Receive extends Transfer implements Pool.Holder {
     private static final int PAUSE_TICKS = 2;
     /** A request that waits is read this far, which shows its sender and whether that sender is still sending. */
     private static final int READ_AHEAD_BYTES = 16 << 10;
+    /** An upload that needs longer for READ_AHEAD_BYTES is about as slow as one that stalls. */
+    private static final long IDLE_NS = TimeUnit.MILLISECONDS.toNanos(250);
     final Object networkReceive;
     final int bytes;
     /** The handler has recorded this request. */
@@ -31,11 +34,17 @@ final class Receive extends Transfer implements Pool.Holder {
     private final InetAddress address;
     /** Null if the request is small, and is only recorded. */
     private volatile Pool.Lease lease;
+    /** The charge for the received bytes of a suspended upload. It stays set, because an upload is suspended only once. */
+    private volatile Pool.Lease kept;
     private volatile String sender;
     private boolean lacksHeader;
     private boolean isReadingAhead;
     private boolean lacksHeap;
+    private boolean isSuspended;
     private ByteBuffer buffer;
+    private int activePosition;
+    private long activeNs = System.nanoTime();
+    private boolean wasIdle;
 
     Receive(Poller poller, Object id, Object channel, Object networkReceive, int bytes) throws ReflectiveOperationException {
         super(poller);
@@ -62,11 +71,23 @@ final class Receive extends Transfer implements Pool.Holder {
         if (lease == null && bytes > Budget.SMALL_BYTES) {
             lease = pool.request(this, Pool.Use.RECEIVE, bytes, pool.ticket());
         }
+        if (isSuspended) {
+            readAhead(transport);
+            if (isReadingAhead) {
+                return null;
+            }
+            lease = pool.request(this, lease.use, bytes, lease.ticket);
+            isSuspended = false;
+        }
         if (!mustWait()) {
             try {
                 isReadingAhead = false;
                 lacksHeap = false;
                 buffer = MemoryPools.tryAllocate(networkReceive, bytes);
+                activeNs = System.nanoTime();
+                if (buffer != null && kept != null) {
+                    kept.release();
+                }
                 return buffer;
             } catch (OutOfMemoryError e) {
                 if (lease == null || !traffic.budget.isOn()) {
@@ -148,9 +169,35 @@ final class Receive extends Transfer implements Pool.Holder {
             }
         } else if (lease != null && !isComplete && (isReadingAhead || lacksHeap || !(Boolean) Members.get(channel, "isMuted"))) {
             int ownWaits = lease.isGranted() ? 0 : 1;
-            if (hasStalled(buffer == null ? 0 : buffer.position(), STALL_TICKS) && pool.waitingCount() > ownWaits) {
+            if (hasStalled(buffer == null ? activePosition : buffer.position(), STALL_TICKS) && pool.waitingCount() > ownWaits) {
                 disconnect(channel);
+            } else if (buffer != null && kept == null && !poller.isFetcher && isIdle() && pool.waitingCount() > 0) {
+                suspend();
             }
+        }
+    }
+
+    /** A whole poll must follow the idle time, so a peer is not blamed for a pause of this thread. */
+    private boolean isIdle() {
+        if (buffer.position() - activePosition >= READ_AHEAD_BYTES) {
+            activePosition = buffer.position();
+            activeNs = System.nanoTime();
+        }
+        boolean hasPolled = wasIdle;
+        wasIdle = System.nanoTime() - activeNs >= IDLE_NS;
+        return wasIdle && hasPolled;
+    }
+
+    /** Returns the buffer until the peer sends again, so that the timeouts of several stalled uploads run at the same time. */
+    private void suspend() throws ReflectiveOperationException {
+        int keptBytes = buffer.position() + Math.min(READ_AHEAD_BYTES, buffer.remaining() / 2);
+        kept = pool.trySuspend(this, keptBytes);
+        if (kept != null) {
+            MemoryPools.deallocate(networkReceive, channel, buffer, keptBytes);
+            buffer = null;
+            isSuspended = true;
+            isReadingAhead = true;
+            lease.release();
         }
     }
 
@@ -160,6 +207,9 @@ final class Receive extends Transfer implements Pool.Holder {
         poller.transfers.remove(this);
         if (lease != null) {
             lease.release();
+        }
+        if (kept != null) {
+            kept.release();
         }
     }
 

@@ -43,7 +43,8 @@ final class Release {
     private static final List<Shape> REMOTE_READS = Arrays.asList(
         READER,
         FETCH_INFO,
-        new Shape(REMOTE_3 + "RemoteLogManager", REMOTE_4 + "RemoteLogManager").calls("atRecords").has("remoteStorageReaderThreadPool"),
+        new Shape(REMOTE_3 + "RemoteLogManager", REMOTE_4 + "RemoteLogManager").calls("atRecords", "searching", "searched")
+            .has("remoteStorageReaderThreadPool"),
         new Shape(RECORD + "RemoteLogInputStream", RECORD + "internal/RemoteLogInputStream").calls("atBatch").has("inputStream"),
         new Shape(LOG + "FetchDataInfo").has("empty"),
         new Shape(APIS).has("requestChannel"),

@@ -36,6 +36,7 @@ final class Traffic extends Probe {
     /** A ThreadLocal would keep a request's buffer alive after a detach. */
     private final Map<Thread, Handling> handlers = new ConcurrentHashMap<>();
     private final ThreadLocal<RemoteRead> currentRead = new ThreadLocal<>();
+    private final ThreadLocal<RemoteSearch> currentSearch = new ThreadLocal<>();
 
     void tick() {
         ticks++;
@@ -204,7 +205,25 @@ final class Traffic extends Probe {
     }
 
     @Override
+    public void searching() {
+        currentSearch.set(new RemoteSearch(budget.clients));
+    }
+
+    @Override
+    public void searched() {
+        RemoteSearch search = currentSearch.get();
+        if (search != null) {
+            currentSearch.remove();
+            search.release();
+        }
+    }
+
+    @Override
     public ByteBuffer allocateBatch(Object stream, int bytes) {
+        RemoteSearch search = currentSearch.get();
+        if (search != null) {
+            search.awaitBatch(bytes);
+        }
         RemoteRead read = currentRead.get();
         return read == null ? super.allocateBatch(stream, bytes) : read.allocateBatch(stream, bytes);
     }

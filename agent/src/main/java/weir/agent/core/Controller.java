@@ -50,18 +50,20 @@ public final class Controller implements Consumer<String> {
         }
         boolean hasNewOptions = ticker == null || !text.isEmpty();
         try {
-            options = hasNewOptions ? new Options(text) : options;
+            options = hasNewOptions ? new Options(text, heap.budget().limitBytes()) : options;
         } catch (IllegalArgumentException e) {
             optionsFailure = "options: failed, and changes nothing: " + e.getMessage();
             System.err.println("weir-agent: " + optionsFailure);
             return;
         }
+        List<Part> starting = new ArrayList<>();
         for (Part part : parts) {
             // These take new options while they run. Even a moment without the window would let the threads allocate large buffers.
             if (ticker == null || part.hasFailed() || part == window || hasNewOptions && (part == requests || part == heap)) {
-                part.turnOn(options);
+                starting.add(part);
             }
         }
+        Part.runAll(starting, part -> part.tryStart(options));
         if (ticker == null) {
             beanPending = true;
             ticker = new Thread(this::tickUntilDetached, "weir-agent");
@@ -85,7 +87,7 @@ public final class Controller implements Consumer<String> {
             try {
                 wait(1000);
                 if (ticker == Thread.currentThread()) {
-                    parts.forEach(Part::poll);
+                    Part.runAll(parts, Part::tryTick);
                     registerBean();
                 }
             } catch (Throwable e) {

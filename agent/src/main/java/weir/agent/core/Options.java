@@ -16,6 +16,12 @@ public final class Options {
 
     /** Throws an IllegalArgumentException that names the wrong option. */
     public Options(String text) {
+        this(text, 0);
+    }
+
+    /** A running limit on the heap stays unless the text names it, because a broker may fail without it. */
+    Options(String text, long runningHeapBytes) {
+        heapBytes = runningHeapBytes;
         for (String option : text.isEmpty() ? new String[0] : text.split(",", -1)) {
             if (option.startsWith("window=")) {
                 setsWindow = true;

@@ -1,6 +1,9 @@
 package weir.agent.core;
 
+import java.util.LinkedHashMap;
 import java.util.List;
+import java.util.Map;
+import java.util.function.Predicate;
 
 /** A feature of the agent that starts, fails and stops without the others. */
 public abstract class Part {
@@ -25,6 +28,23 @@ public abstract class Part {
 
     /** Never throws. It is public for weir-consumer.jar, which runs one part without a Controller. */
     public final void turnOn(Options options) {
+        if (!tryStart(options)) {
+            print(name, state);
+        }
+    }
+
+    /** The step returns false if the part has failed. Parts that fail for the same reason share one line. */
+    static void runAll(List<Part> parts, Predicate<Part> step) {
+        Map<String, String> namesByState = new LinkedHashMap<>();
+        for (Part part : parts) {
+            if (!step.test(part)) {
+                namesByState.merge(part.state, part.name, (names, next) -> names + ", " + next);
+            }
+        }
+        namesByState.forEach((failure, names) -> print(names, failure));
+    }
+
+    final boolean tryStart(Options options) {
         try {
             state = "off";
             String started = start(options);
@@ -33,7 +53,9 @@ public abstract class Part {
             }
         } catch (Throwable e) {
             fail(e);
+            return false;
         }
+        return true;
     }
 
     final void turnOff() {
@@ -45,14 +67,16 @@ public abstract class Part {
         }
     }
 
-    final void poll() {
+    final boolean tryTick() {
         try {
             tick();
         } catch (OutOfMemoryError e) {
             // A full heap is no reason to stop. The next tick tries again.
         } catch (Throwable e) {
             fail(e);
+            return false;
         }
+        return true;
     }
 
     final boolean hasFailed() {
@@ -70,14 +94,22 @@ public abstract class Part {
 
     private void fail(Throwable cause) {
         turnOff();
-        reportFailure(Text.reason(cause));
+        setFailure(Text.reason(cause));
     }
 
-    /** Sets the state and prints it. A part that calls this itself has made its patches do nothing. */
+    /** Sets the state and prints it. A part that calls this has made its patches do nothing. */
     protected final void reportFailure(String reason) {
+        setFailure(reason);
+        print(name, state);
+    }
+
+    private void setFailure(String reason) {
         if (!hasFailed()) {
             state = "failed, and changes nothing: " + reason;
         }
-        System.err.println("weir-agent: " + name + ": " + state);
+    }
+
+    private static void print(String names, String state) {
+        System.err.println("weir-agent: " + names + ": " + state);
     }
 }

@@ -11,11 +11,12 @@ import java.util.Set;
 /**
  * Grants leases on a number of bytes, in the order of their tickets. It never blocks.
  *
- * <p>Each use has a reserve of at least one lease, which is granted even if the pool is full. No use can therefore stop another.
+ * <p>Each use that waits has a reserve of at least one lease, which is granted even if the pool is full.
+ * No use can therefore stop another.
  */
 public final class Pool {
     static final int MAX_ROWS = 32;
-    private static final int SMALL_READS_DIVISOR = 4;
+    private static final int RESERVE_DIVISOR = 4;
     private final String name;
     private final Set<Lease> held = new LinkedHashSet<>();
     private final List<Lease> waiting = new ArrayList<>();
@@ -36,6 +37,10 @@ public final class Pool {
         LARGE_READ,
         /** The least that any other remote read needs. Its reserve is a quarter of the pool. */
         SMALL_READ,
+        /** A large batch that a search by timestamp reads from the store. */
+        SEARCH,
+        /** The received part of an upload that has returned its buffer. These parts never wait, and get at most a quarter of the pool. */
+        SUSPENDED,
         /** Bytes that their holder can do without. They are taken only if they are free. */
         SPARE
     }
@@ -83,6 +88,11 @@ public final class Pool {
         return charge(holder, Use.SPARE, bytes <= freeBytes ? bytes : freeBytes / 2);
     }
 
+    /** Returns null if the suspended uploads would exceed their share. */
+    public synchronized Lease trySuspend(Holder holder, long bytes) {
+        return fitsShare(Use.SUSPENDED, bytes) ? charge(holder, Use.SUSPENDED, bytes) : null;
+    }
+
     /** Grants a lease regardless of the limit, for bytes that are already allocated. */
     public synchronized Lease charge(Holder holder, Use use, long bytes) {
         Lease lease = new Lease(holder, use, bytes, ticket());
@@ -123,8 +133,11 @@ public final class Pool {
     }
 
     private boolean fitsReserve(Lease lease) {
-        long usedBytes = bytesByUse[lease.use.ordinal()];
-        return usedBytes == 0 || lease.use == Use.SMALL_READ && usedBytes + lease.bytes <= limitBytes / SMALL_READS_DIVISOR;
+        return bytesByUse[lease.use.ordinal()] == 0 || lease.use == Use.SMALL_READ && fitsShare(lease.use, lease.bytes);
+    }
+
+    private boolean fitsShare(Use use, long bytes) {
+        return bytesByUse[use.ordinal()] + bytes <= limitBytes / RESERVE_DIVISOR;
     }
 
     private void grant(Lease lease) {
@@ -142,8 +155,8 @@ public final class Pool {
     /** A claim on bytes of this pool. */
     public final class Lease {
         public final long ticket;
+        public final Use use;
         private final Holder holder;
-        private final Use use;
         private volatile long bytes;
         private volatile boolean isGranted;
 
