@@ -1,0 +1,51 @@
+package weir.agent.broker;
+
+import java.util.concurrent.CancellationException;
+import java.util.concurrent.locks.LockSupport;
+import weir.agent.heap.Budget;
+import weir.agent.heap.Pool;
+import weir.agent.requests.Senders;
+
+/** A search by timestamp in a remote segment, which holds one whole batch at a time. At worst, it waits for the other searches. */
+final class RemoteSearch implements Pool.Holder {
+    private static final String API = "REMOTE_SEARCH";
+    private final Thread thread = Thread.currentThread();
+    private final Pool pool;
+    private final long ticket;
+    private Pool.Lease lease;
+
+    RemoteSearch(Pool pool) {
+        this.pool = pool;
+        ticket = pool.ticket();
+    }
+
+    /** Kafka has dropped the previous batch. It interrupts a search that has expired, which then fails. */
+    void awaitBatch(int bytes) {
+        release();
+        if (bytes > Budget.SMALL_BYTES) {
+            lease = pool.request(this, Pool.Use.SEARCH, bytes, ticket);
+            while (!lease.isGranted()) {
+                if (thread.isInterrupted()) {
+                    throw new CancellationException("the search was interrupted while it waited for weir-agent's pool");
+                }
+                LockSupport.park(pool);
+            }
+        }
+    }
+
+    void release() {
+        if (lease != null) {
+            lease.release();
+        }
+    }
+
+    @Override
+    public String sender() {
+        return Senders.of(API, null, null, null);
+    }
+
+    @Override
+    public void wake() {
+        LockSupport.unpark(thread);
+    }
+}
