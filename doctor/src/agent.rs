@@ -2,9 +2,11 @@
 
 use std::ops::RangeInclusive;
 
-use crate::findings::{Cited, Facts, Remedy};
+use crate::evidence::{MemoryKind, jvm_size};
+use crate::findings::{Cited, Facts, Fix, Model};
 use crate::jvm_plan::JvmPlan;
 use crate::language::{Text, text};
+use crate::pattern::{groups, pattern};
 
 /// The system property in which a loaded agent states its window in bytes, or 0 after a detach.
 pub const WINDOW_PROPERTY: &str = "weir.agent.window.bytes";
@@ -14,6 +16,13 @@ pub const WINDOW_BYTES: RangeInclusive<u64> = (64 << 10)..=(64 << 20);
 pub const STATUS_HEADER: &str = "weir doctor capture: status of weir-agent.jar\n";
 /// The agent keeps a thread's temporary buffers within so many windows.
 pub(crate) const WINDOWS_PER_THREAD: u64 = 2;
+/// The default window is this fraction of the direct memory limit, up to `DEFAULT_WINDOW_BYTES`.
+const WINDOWS_PER_LIMIT: u64 = 128;
+const DEFAULT_WINDOW_BYTES: u64 = 1 << 20;
+/// The option that limits a broker's large requests and remote reads.
+pub(crate) const HEAP_OPTION: &str = "-javaagent:weir-agent.jar=heap";
+/// The system property that limits all consumers of a JVM, as a hard or a soft limit.
+pub(crate) const CONSUMER_LIMIT: &str = "weir.memory";
 
 /// The window in bytes, if it is on. `-javaagent` does not prove that, because the agent may not recognize the JDK.
 pub fn window(facts: &Facts<'_>) -> Option<Cited<u64>> {
@@ -45,8 +54,39 @@ pub fn heap_caution() -> Text {
     )
 }
 
+/// The size that the evidence gives to `HEAP_OPTION` or `CONSUMER_LIMIT`.
+pub(crate) fn limit(facts: &Facts<'_>, setting: &str) -> Option<u64> {
+    let mut arguments = facts.evidence.command_lines.iter().flat_map(|found| &found.value.arguments);
+    let option = pattern!(r"^-javaagent:.*weir-agent.*[=,]heap=(\w+)");
+    let size = match setting {
+        HEAP_OPTION => {
+            arguments.find_map(|(argument, _)| groups(option, argument)).map(|[size]| size.to_owned())
+        }
+        CONSUMER_LIMIT => facts
+            .system_properties(|name| name == setting || name == "weir.memory.soft.bytes")
+            .pop()
+            .map(|found| found.1),
+        _ => None,
+    };
+    jvm_size(size?.trim_end_matches(['i', 'B']))
+}
+
 /// The fix for transfers that are too large to cache, unless the window is already on.
-pub(crate) fn fix(facts: &Facts<'_>) -> Option<Remedy> {
+pub(crate) fn fix(model: &Model<'_>) -> Option<Fix> {
+    let facts = model.facts;
+    let mut frames = facts.failures(MemoryKind::Direct).flat_map(|(_, failure)| &failure.stack);
+    if window(facts).is_some() || frames.any(|frame| frame.contains("sun.nio.ch.Weir")) {
+        return None;
+    }
+    let share = facts.limit.as_ref().map_or(u64::MAX, |limit| limit.value.0 / WINDOWS_PER_LIMIT);
+    let bytes = 1 << share.clamp(*WINDOW_BYTES.start(), DEFAULT_WINDOW_BYTES).ilog2();
+    if model.has_lost_threads() {
+        let action =
+            text!("restart the JVM with -javaagent:weir-agent.jar", "以 -javaagent:weir-agent.jar 重启 JVM");
+        let caution =
+            text!("attaching the agent restarts no thread that has ended", "attach 不会重启已经结束的线程");
+        return Some(Fix::new(action, true).sets(WINDOW_PROPERTY, bytes).caution(caution));
+    }
     let heap = heap_caution();
     let action = text!("run java -jar weir-agent.jar attach PID", "运行 java -jar weir-agent.jar attach PID");
     let caution = text!(
@@ -56,5 +96,5 @@ pub(crate) fn fix(facts: &Facts<'_>) -> Option<Remedy> {
         "agent 会释放缓存的缓冲区，此后每个线程改用一个小窗口；在 JDK 8 至 21 上，首次 attach 会丢弃 JVM 已编译的代码，\
          重新预热前 CPU 时间会成倍增加，因此请逐台 Broker 执行；下次启动时请加上 -javaagent:weir-agent.jar；{heap}"; heap
     );
-    window(facts).is_none().then(|| Remedy::new(action, false).caution(caution))
+    Some(Fix::new(action, false).sets(WINDOW_PROPERTY, bytes).caution(caution))
 }

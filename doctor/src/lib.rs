@@ -6,6 +6,7 @@
 pub mod account;
 pub mod agent;
 pub mod alerts;
+mod causes;
 pub mod compare;
 pub mod diagnosis;
 mod error;
@@ -16,8 +17,6 @@ pub mod graph;
 pub mod heap;
 pub mod hprof;
 pub mod jvm_plan;
-mod known_holders;
-mod known_owners;
 pub mod language;
 mod pattern;
 pub mod report;

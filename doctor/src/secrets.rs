@@ -23,7 +23,8 @@ fn is_secret(name: &str) -> bool {
 /// Whether the value of a broker property or JVM system property is known not to be a secret.
 pub fn is_harmless(name: &str, value: &str) -> bool {
     let name = pattern!(r"^listener\.name\.[^.]+\.").replace(name, "");
-    let is_quantity = pattern!(r"(?i)^(?:-?\d+(?:\.\d+)?[kmgl]?b?|true|false|)$").is_match(value.trim());
+    let is_quantity =
+        pattern!(r"(?i)^(?:-?\d+(?:\.\d+)?(?:[kmg]i?|l)?b?|true|false|)$").is_match(value.trim());
     let known = match lookup(Scope::Broker, &name) {
         Some(row) => row.kind != PropertyType::Password && (is_quantity || !is_secret(&name)),
         None if is_secret(&name) => false,

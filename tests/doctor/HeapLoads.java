@@ -1,7 +1,5 @@
-import com.sun.management.HotSpotDiagnosticMXBean;
 import java.io.FileReader;
 import java.io.IOException;
-import java.lang.management.ManagementFactory;
 import java.lang.ref.SoftReference;
 import java.time.Duration;
 import java.util.ArrayList;
@@ -16,6 +14,7 @@ import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.LinkedBlockingQueue;
+import java.util.concurrent.Semaphore;
 import java.util.concurrent.ThreadPoolExecutor;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicInteger;
@@ -46,23 +45,26 @@ import org.apache.kafka.streams.state.Stores;
 /**
  * Applications that fill their heap. The arguments are the load and a file of client properties. The system property `changed`
  * makes the change to the code that the load needs, and gives its figure if it has one. A load that gets through exits with 0,
- * after it has written a heap dump to the path in the property `dump`, if there is one.
+ * with the property `pause` only once its standard input ends.
  */
 public class HeapLoads {
     static final int RECORDS = 100_000;
     static final int PARTITIONS = 4;
     static final boolean CHANGED = System.getProperty("changed") != null;
+    static final int CAPACITY = CHANGED ? Integer.getInteger("changed", 1000) : Integer.MAX_VALUE;
     static final Properties SETTINGS = new Properties();
     static final AtomicInteger PROGRESS = new AtomicInteger();
     static volatile boolean hasStalled;
 
-    static final BlockingQueue<byte[]> uploads = new LinkedBlockingQueue<>(CHANGED ? 1000 : Integer.MAX_VALUE);
+    static final BlockingQueue<byte[]> uploads = new LinkedBlockingQueue<>(CAPACITY);
     static final List<Object> catalog = new ArrayList<>();
     static final ThreadLocal<List<byte[]>> auditTrail = ThreadLocal.withInitial(ArrayList::new);
-    final BlockingQueue<ConsumerRecord<byte[], byte[]>> pending = new LinkedBlockingQueue<>(CHANGED ? 1000 : Integer.MAX_VALUE);
+    final BlockingQueue<ConsumerRecord<byte[], byte[]>> pending = new LinkedBlockingQueue<>(CAPACITY);
+    final BlockingQueue<Object> polls = new LinkedBlockingQueue<>(CAPACITY);
+    final ExecutorService senders = Executors.newSingleThreadExecutor();
     final Map<String, long[]> sessions = new LinkedHashMap<>();
     final ExecutorService workers = !CHANGED ? Executors.newFixedThreadPool(2)
-        : new ThreadPoolExecutor(2, 2, 0, TimeUnit.SECONDS, new ArrayBlockingQueue<>(1000), new ThreadPoolExecutor.CallerRunsPolicy());
+        : new ThreadPoolExecutor(2, 2, 0, TimeUnit.SECONDS, new ArrayBlockingQueue<>(CAPACITY), new ThreadPoolExecutor.CallerRunsPolicy());
 
     /** An outage downstream, which lasts until the application has made no progress for three seconds. */
     static void stall() {
@@ -84,8 +86,9 @@ public class HeapLoads {
 
     static void finish() {
         try {
-            if (System.getProperty("dump") != null) {
-                ManagementFactory.getPlatformMXBean(HotSpotDiagnosticMXBean.class).dumpHeap(System.getProperty("dump"), true);
+            if (System.getProperty("pause") != null) {
+                System.out.println("paused");
+                System.in.read();
             }
         } catch (IOException error) {
             error.printStackTrace();
@@ -188,6 +191,30 @@ public class HeapLoads {
             case "polled_records" -> {
                 drain(pending);
                 consume(1, pending::put);
+            }
+            case "queued_polls" -> {
+                drain(polls);
+                for (var consumer = consumer(PARTITIONS); PROGRESS.get() < RECORDS; ) {
+                    var records = consumer.poll(Duration.ofSeconds(1));
+                    polls.put(records);
+                    PROGRESS.addAndGet(records.count());
+                }
+            }
+            case "blocked_sends" -> {
+                var producer = producer();
+                var outstanding = new Semaphore(CAPACITY);
+                while (PROGRESS.incrementAndGet() < RECORDS) {
+                    var record = new ProducerRecord<byte[], byte[]>("output", value());
+                    outstanding.acquire();
+                    var sent = senders.submit(() -> producer.send(record, (metadata, error) -> {
+                        stall();
+                        outstanding.release();
+                    }));
+                    // The first thousand records nearly fill the producer's buffer.
+                    if (PROGRESS.get() < 1000) {
+                        sent.get();
+                    }
+                }
             }
             case "consumer_fetches" -> consume(5, record -> { });
             case "many_consumers" -> {

@@ -1,13 +1,21 @@
+import java.io.IOException;
+import java.io.UncheckedIOException;
 import java.time.Duration;
+import java.util.ArrayList;
+import java.util.Collections;
 import java.util.List;
 import java.util.Map;
 import java.util.Properties;
 import java.util.Random;
+import java.util.concurrent.Callable;
 import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.Executors;
 import java.util.concurrent.locks.LockSupport;
+import java.util.zip.Deflater;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
+import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.serialization.*;
 import org.apache.kafka.streams.*;
 import org.apache.kafka.streams.processor.api.*;
@@ -31,6 +39,9 @@ public class Workload {
             switch (arguments[0]) {
                 case "produce" -> produce(settings, topic, count, value);
                 case "consume" -> consume(settings, topic, count);
+                case "listen" -> listen(settings, topic, count);
+                case "compress" -> compress(count, value);
+                case "churn" -> churn(count, value);
                 default -> fillStores(settings, topic, count, value);
             }
             System.out.println("done");
@@ -49,9 +60,54 @@ public class Workload {
 
     static void consume(Properties settings, String topic, int count) {
         var consumer = new KafkaConsumer<>(settings, new ByteArrayDeserializer(), new ByteArrayDeserializer());
-        consumer.subscribe(List.of(topic));
+        consumer.assign(List.of(new TopicPartition(topic, 0)));
         while (count > 0) {
             count -= consumer.poll(Duration.ofSeconds(1)).count();
+        }
+    }
+
+    /** Six consumers read the topic, each in a thread of its own. */
+    static void listen(Properties settings, String topic, int count) throws Exception {
+        Callable<Object> listener = Executors.callable(() -> consume(settings, topic, count));
+        for (var result : Executors.newFixedThreadPool(6).invokeAll(Collections.nCopies(6, listener))) {
+            result.get();
+        }
+    }
+
+    /** Lets the test capture the process before its container is full. */
+    static void pauseIf(boolean isDue) {
+        try {
+            if (isDue) {
+                System.out.println("paused");
+                System.in.read();
+            }
+        } catch (IOException error) {
+            throw new UncheckedIOException(error);
+        }
+    }
+
+    /** Each session keeps its Deflater, which it ends only with -Dend=true. */
+    static void compress(int count, byte[] value) {
+        List<Deflater> sessions = new ArrayList<>();
+        byte[] output = new byte[2 * value.length];
+        while (sessions.size() < count) {
+            Deflater deflater = new Deflater();
+            sessions.add(deflater);
+            deflater.setInput(value);
+            deflater.deflate(output);
+            if (Boolean.getBoolean("end")) {
+                deflater.end();
+            }
+            pauseIf(sessions.size() == count / 4);
+        }
+    }
+
+    /** Keeps `count` values alive and replaces them, so that the garbage touches the whole heap. */
+    static void churn(int count, byte[] value) {
+        byte[][] live = new byte[count][];
+        for (int index = 0; index < 10 * count; index++) {
+            live[index % count] = value.clone();
+            pauseIf(index == count);
         }
     }
 
@@ -63,6 +119,7 @@ public class Workload {
             @Override
             public void process(Record<byte[], byte[]> record) {
                 for (int key = 0; key < (14 << 20) / value.length && filled.getCount() > 0; key++) {
+                    pauseIf(key == (4 << 20) / value.length);
                     for (int store = 0; store < count; store++) {
                         KeyValueStore<Integer, byte[]> values = context().getStateStore("store-" + store);
                         values.put(key, value);

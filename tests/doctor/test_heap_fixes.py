@@ -13,8 +13,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from doctor import broker_loads
-from weirtest import brokers, frames, jvm, kit, plugins
+from doctor import broker_loads, containers
+from weirtest import brokers, cgroups, frames, jvm, kit, plugins
 
 MIB = 1 << 20
 TIMEOUT_S = 600
@@ -47,8 +47,10 @@ KINDS = [
     Kind("static_queue", 32, r"HeapLoads\.uploads", change=r"bound HeapLoads\.uploads"),
     Kind("session_map", 32, r"HeapLoads\.sessions", change=r"bound HeapLoads\.sessions, or remove its entries"),
     Kind("thread_local", 32, r"HeapLoads\.auditTrail", change=r"bound HeapLoads\.auditTrail, or remove its entries"),
-    Kind("executor_queue", 48, r"HeapLoads\.workers", "events", r"bound the queue of HeapLoads\.workers"),
-    Kind("polled_records", 48, r"HeapLoads\.pending", "events", r"bound HeapLoads\.pending"),
+    Kind("executor_queue", 48, r"HeapLoads\.workers", "events", r"bound the queue of HeapLoads\.workers, with `new ArrayBlockingQueue<>\((\d+)"),
+    Kind("polled_records", 48, r"HeapLoads\.pending", "events", r"bound HeapLoads\.pending to (\d+)"),
+    Kind("queued_polls", 48, r"HeapLoads\.polls", r"queue's thread .*HeapLoads\.stall", r"bound HeapLoads\.polls to (\d+)"),
+    Kind("blocked_sends", 48, r"HeapLoads\.senders", "waits for a Kafka producer", r"new Semaphore\((\d+)", settings={"buffer.memory": 9 * MIB // 8}),
     Kind("consumer_fetches", 64, "consumer buffers a whole fetch", settings={"max.partition.fetch.bytes": 4 * MIB}),
     Kind("producer_buffer", 48, "producer's accumulator", "output", settings={"buffer.memory": 256 * MIB}),
     Kind("small_records", 48, r"count toward buffer\.memory", "output"),
@@ -58,7 +60,7 @@ KINDS = [
     Kind("sink_buffer", 96, r"Writer\.openFiles", "events"),
     Kind("streams_cache", 64, "record cache", "latest", settings={"statestore.cache.max.bytes": 512 * MIB, "commit.interval.ms": 600_000}),
     Kind("streams_store", 64, "in-memory state store", "latest", "use a persistent store", settings=NO_CACHE),
-    Kind("streams_suppression", 64, r"suppress\(\)", change=r"BufferConfig\.maxBytes\((\d+)\)", settings=NO_CACHE),
+    Kind("streams_suppression", 64, r"suppress\(\)", change=r"BufferConfig\.maxBytes\((\d+)L\)", settings=NO_CACHE),
     Kind("producer_state", 64, "producer state", "events", "reuse producers", broker_loads.producer_state),
     # The coordinator's buffers for 50 partitions would fill this heap before the groups do.
     Kind("group_offsets", 64, "committed offsets", r"report-\*", r"a stable group\.id", broker_loads.group_offsets, {"offsets.topic.num.partitions": 1}),
@@ -126,8 +128,12 @@ class Attempt:
     directory: Path
     settings: dict[str, object] = field(default_factory=dict)
     change: str | None = None
-    # Where to dump the heap if the load gets through.
-    final_dump: Path | None = None
+    # The container of the JVM. If the load gets through, the JVM is captured with that container 80 % full.
+    group: cgroups.Group | None = None
+
+    def capture(self, pid: int) -> None:
+        containers.fill_to(self.group, pid, 80)
+        containers.capture(pid, self.directory / "evidence", "--yes")
 
     def run(self, classes: Path, bootstrap: str) -> Path | None:
         """The dump, or None if the load got through."""
@@ -162,11 +168,19 @@ class Attempt:
             arguments = ["org.apache.kafka.connect.cli.ConnectStandalone", arguments[-1], sink]
         write_properties(self.directory / "client.properties", settings)
         options += [f"-Djava.io.tmpdir={self.directory}", *([] if self.change is None else [f"-Dchanged={self.change}"])]
-        options += [f"-Ddump={self.final_dump}"] if self.final_dump else []
+        options += ["-Dpause"] if self.group else []
         _, *command, path = jvm.command(version, f"{self.kind.heap_mib}m", options)
-        with open(self.directory / "client.log", "w") as log:
-            code = subprocess.run([java_home(self.jdk) / "bin/java", *command, f"{classes}:{path}", *arguments], stdin=subprocess.DEVNULL,
-                                  stdout=log, stderr=log, check=False, timeout=TIMEOUT_S).returncode
+        command = [*(self.group.prefix if self.group else []), java_home(self.jdk) / "bin/java", *command, f"{classes}:{path}", *arguments]
+        log = self.directory / "client.log"
+        with open(log, "w") as out, subprocess.Popen(command, stdin=subprocess.PIPE, stdout=out, stderr=out) as process:
+            try:
+                if self.group:
+                    kit.wait_until(lambda: process.poll() is not None or "paused" in log.read_text().splitlines(), "the load ends", TIMEOUT_S)
+                    self.capture(process.pid)
+                process.stdin.close()
+                code = process.wait(TIMEOUT_S)
+            finally:
+                process.kill()
         # ExitOnOutOfMemoryError exits with 3.
         kit.equal(code, 3 if (self.directory / "oom.hprof").exists() else 0, "the application's exit code")
 
@@ -186,13 +200,14 @@ class Attempt:
         node = {"process.roles": "controller", "node.id": 1, "controller.quorum.voters": "1@127.0.0.1:9093", "log.dirs": data,
                 "listeners": "CONTROLLER://127.0.0.1:9093", "controller.listener.names": "CONTROLLER"}
         jvm.format_controllers(version, [SimpleNamespace(id=1, data=data, file=write_properties(self.directory / "format.properties", node))], [])
+        prefix = (*(self.group.prefix if self.group else []), "env", f"PATH={java_home(self.jdk)}/bin")
         broker = brokers.Broker(f"kafka-{version}", self.directory, settings | self.kind.settings | self.settings, f"{self.kind.heap_mib + CLEANER_MIB}m",
-                                java_options=options, prefix=("env", f"PATH={java_home(self.jdk)}/bin"), ports=ports, wait=False)
+                                java_options=options, prefix=prefix, ports=ports, wait=False)
         try:
             broker.wait_ready(TIMEOUT_S)
             self.kind.load(broker, self.change is not None)
-            if self.final_dump:
-                subprocess.run([java_home(self.jdk) / "bin/jcmd", str(broker.pid), "GC.heap_dump", self.final_dump], check=True, timeout=TIMEOUT_S)
+            if self.group:
+                self.capture(broker.pid)
         except (SystemExit, OSError, struct.error, frames.Unanswered, kit.Failed):
             if not dump.exists():
                 raise
@@ -229,7 +244,8 @@ def check_more_evidence(check: Callable[..., None], dump: Path, report: dict) ->
     for file in (log, traced):
         alone, both = (json.loads(doctor(*files))["headline"] for files in ([file], [file, dump]))
         check(f"{file.name} alone shows the failure", alone["severity"] == "critical", alone)
-        check(f"{file.name} changes neither the dump's cause nor its fix", all(both[key] == report["headline"][key] for key in ("why", "cure")), both)
+        check(f"{file.name} changes neither the dump's cause nor its fix", both["why"].startswith(report["headline"]["why"])
+              and both["cure"] == report["headline"]["cure"], both)
 
 
 @pytest.mark.jvm
@@ -262,12 +278,17 @@ def test_the_dump_names_the_holder_and_fix_1_ends_the_failure(classes, bootstrap
 
 @pytest.mark.jvm
 @pytest.mark.full
+@pytest.mark.root
 @pytest.mark.timeout(TIMEOUT_S)
 @pytest.mark.xdist_group("doctor-heap-fixes")
 @pytest.mark.parametrize("kind, jdk", HEALTHY, ids=[kind.name for kind, _ in HEALTHY])
 def test_a_healthy_jvm_gets_no_warning(classes, bootstrap, scratch, check, kind, jdk):
-    attempt = Attempt(kind, jdk, scratch / "healthy", change="", final_dump=scratch / "healthy.hprof")
-    check("the load gets through", not attempt.run(classes, bootstrap))
-    report = json.loads(doctor(attempt.final_dump))
-    check("the heap is analyzed", report["heaps"][0]["holders"] and report["heaps"][0]["max_heap_bytes"], report["heaps"])
-    check("there are only notes", all(finding["severity"] == "note" for finding in report["findings"]), report["headline"])
+    with cgroups.memory_group(2048 * MIB) as group:
+        check("the load gets through", not Attempt(kind, jdk, scratch / "healthy", change="", group=group).run(classes, bootstrap))
+    evidence, log = scratch / "healthy/evidence", next((scratch / "healthy").glob("*.log"))
+    dumped, whole, undumped = (json.loads(doctor(*files)) for files in ([evidence / "heap.hprof"], [evidence, log], [*evidence.glob("*.txt"), log]))
+    check("the heap is analyzed", dumped["heaps"][0]["holders"] and dumped["heaps"][0]["max_heap_bytes"], dumped["heaps"])
+    container = whole["summary"]["memory"][-1]
+    check("the report shows the container about 80 % full", 0.75 < container["used_bytes"] / container["limit_bytes"] < 0.85, container)
+    for report in (dumped, whole, undumped):
+        check("there are only notes", all(finding["severity"] == "note" for finding in report["findings"]), report["headline"])

@@ -2,7 +2,9 @@
 //! heap dump, metrics, Native Memory Tracking or a class histogram.
 
 use super::{Comparison, Figure, Gap, Pair, Side, lacking};
+use crate::evidence::Details;
 use crate::evidence::{MemoryKind, Metric};
+use crate::findings::Model;
 use crate::findings::{Cited, Text, exact, text};
 
 type Of = fn(&Side<'_>) -> Option<Cited<u64>>;
@@ -129,10 +131,12 @@ fn all() -> Vec<(&'static str, Text, Of)> {
         ("failed_reservations", text!("failed allocations in the logs", "日志中的申请失败次数"), failures),
         ("max_heap_bytes", text!("maximum heap", "堆上限"), |side| side.facts.max_heap.clone()),
         ("heap_used_bytes", text!("heap in use", "堆已用"), |side| {
-            side.facts.metric(Metric::HeapUsed, "")
+            Model::of(&side.facts, &Details::default(), &[]).heap_used
         }),
         ("resident_bytes", text!("resident memory", "进程内存"), |side| {
-            side.facts.metric(Metric::ResidentMemory, "")
+            side.facts
+                .metric(Metric::ResidentMemory, "")
+                .or(Model::of(&side.facts, &Details::default(), &[]).resident)
         }),
         ("native_total_bytes", text!("native memory tracking, total", "NMT 合计"), |side| {
             native(side, None)

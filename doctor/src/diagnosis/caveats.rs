@@ -1,7 +1,8 @@
 //! What limits a verdict: assumed defaults, conflicting values, ignored proposals, unread files and missing evidence.
 
-use crate::evidence::{Bundle, Details, FileKind, jvm_size};
-use crate::findings::{Facts, Finding, LimitReason, Severity, human};
+use crate::evidence::{Bundle, FileKind, jvm_size};
+use crate::findings::fix::{CACHE_CAP, HEAP};
+use crate::findings::{Facts, Finding, Fixes, LimitReason, Model, Severity, human};
 use crate::jvm_plan::{assumptions, invalid_settings};
 use crate::language::{Text, text};
 
@@ -16,8 +17,8 @@ pub(super) struct Caveats {
 }
 
 impl Caveats {
-    pub(super) fn of(bundle: &Bundle, facts: &Facts<'_>, findings: &[Finding]) -> Self {
-        let evidence = &bundle.evidence;
+    pub(super) fn of(bundle: &Bundle, model: &Model<'_>, findings: &[Finding], fixes: &Fixes) -> Self {
+        let (evidence, facts) = (&bundle.evidence, model.facts);
         let unread = evidence.files.iter().enumerate().filter(|(index, file)| {
             let mut settings = evidence.server_properties.iter().filter(|found| found.file == *index);
             // Remarks on settings, such as a duplicate, do not mean that anything was lost.
@@ -28,7 +29,7 @@ impl Caveats {
                 || settings.any(|found| !invalid_settings(&found.value).is_empty())
         });
         Self {
-            assumed: assumed(facts, &bundle.details, findings),
+            assumed: assumed(model, findings, fixes),
             conflicts: match bundle.details.describes_change {
                 true => Vec::new(),
                 false => bundle.details.conflicts.iter().cloned().chain(jvm_conflicts(facts)).collect(),
@@ -63,7 +64,8 @@ impl Caveats {
     }
 }
 
-fn assumed(facts: &Facts<'_>, details: &Details, findings: &[Finding]) -> Vec<Text> {
+fn assumed(model: &Model<'_>, findings: &[Finding], fixes: &Fixes) -> Vec<Text> {
+    let Model { facts, details, .. } = *model;
     let evidence = facts.evidence;
     let has = |id: &str| findings.iter().any(|finding| finding.id == id);
     let mut assumed = Vec::new();
@@ -89,17 +91,20 @@ fn assumed(facts: &Facts<'_>, details: &Details, findings: &[Finding]) -> Vec<Te
             "未设置 -XX:MaxDirectMemorySize，上限等于堆大小"
         ));
     }
-    let recommends_cap = findings
-        .iter()
-        .flat_map(|finding| &finding.remedies)
-        .any(|remedy| remedy.action.en.contains("maxCachedBufferSize="));
+    let footprint =
+        model.footprint.iter().filter(|_| has("container-limit") || model.unexplained().is_some());
+    assumed.extend(footprint.flat_map(|footprint| footprint.stand_ins.clone()));
+    let recommends = |setting| fixes.0.iter().any(|fix| fix.value(setting).is_some());
+    if recommends(HEAP) && model.heap_used.is_none() {
+        assumed.push(text!("the live objects fit in the lower heap", "存活对象放得进建议的堆"));
+    }
     let knows_cap = has_command_line
         || details.unset.contains_key("maxCachedBufferSize")
         || !evidence.system_properties.is_empty()
         || !facts.dumps.is_empty()
         || facts.max_cached_buffer().is_some()
         || has("cached-buffer-setting-ignored");
-    if recommends_cap && !knows_cap && !details.describes_change {
+    if recommends(CACHE_CAP) && !knows_cap && !details.describes_change {
         assumed.push(text!("jdk.nio.maxCachedBufferSize is not set", "未设置 jdk.nio.maxCachedBufferSize"));
     }
     match facts.settings() {

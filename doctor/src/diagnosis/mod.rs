@@ -7,10 +7,11 @@ mod render;
 use std::cmp::Reverse;
 
 use crate::evidence::{Bundle, Sign};
-use crate::findings::{Dump, Facts, Finding, Headline, Model, Remedy, Severity, apply_rules, fix_subject};
+use crate::findings::fix::CAPTURE;
+use crate::findings::{Dump, Facts, Finding, Fixes, Headline, Model, Remedy, Severity, apply_rules};
 use crate::graph::HeapUse;
 use crate::language::{Text, text};
-use crate::verify::{Check, Options, Outcome, verify};
+use crate::verify::{Check, Options, Outcome, verify_findings};
 
 use caveats::Caveats;
 use memory::Area;
@@ -28,6 +29,7 @@ pub struct Diagnosis {
     pub fixes: Vec<Remedy>,
     /// All findings, the most severe first.
     pub findings: Vec<Finding>,
+    data: Fixes,
     caveats: Caveats,
     memory: Vec<Area>,
     heaps: Vec<HeapUse>,
@@ -39,12 +41,12 @@ impl Diagnosis {
     /// Diagnoses a bundle and the heap dumps that were read from it.
     pub fn of(bundle: &Bundle, dumps: &[Dump<'_>]) -> Self {
         let facts = Facts::of(&bundle.evidence, dumps).assuming_default_limit();
-        let model = Model::of(&facts, &bundle.details).with_heaps(&bundle.heaps);
-        let findings = apply_rules(&model);
+        let model = Model::of(&facts, &bundle.details, &bundle.heaps);
+        let (findings, data) = apply_rules(&model);
         let mut headline = Headline::of(&findings);
-        let caveats = Caveats::of(bundle, &facts, &findings);
+        let caveats = Caveats::of(bundle, &model, &findings, &data);
         let is_quiet = headline.why.is_none();
-        let failed = verify(&facts, &Options::default())
+        let failed = verify_findings(&facts, &findings, &Options::default())
             .checks
             .into_iter()
             .find(|check| check.outcome == Outcome::Fails);
@@ -53,7 +55,8 @@ impl Diagnosis {
             headline.what = quiet_verdict(bundle, &model, &caveats, &findings, failed);
         }
         Self {
-            fixes: fixes(&findings),
+            fixes: fixes(&findings, &data),
+            data,
             memory: memory::areas(&model),
             is_inconclusive: is_quiet && !(fits && caveats.unread.is_empty() && caveats.collect.is_empty()),
             heaps: bundle.heaps.clone(),
@@ -73,12 +76,12 @@ fn is_unmeasured(bundle: &Bundle, model: &Model<'_>) -> bool {
     bundle.details.signs.contains(&Sign::Usage) && model.resident.is_none()
 }
 
-/// Whether a finding says that the broker's settings allow direct memory use near or above its limit.
+/// Whether a finding says that the settings allow memory use near or above a limit.
 fn lacks_margin(finding: &Finding) -> bool {
-    matches!(finding.id, "plan-over-limit" | "plan-near-limit")
+    matches!(finding.id, "plan-over-limit" | "plan-near-limit" | "container-limit")
 }
 
-fn fixes(findings: &[Finding]) -> Vec<Remedy> {
+fn fixes(findings: &[Finding], data: &Fixes) -> Vec<Remedy> {
     let mut fixes: Vec<Remedy> = Vec::new();
     // The fixes of the finding that explains the failure are collected first, because it has the best figure for a fix that
     // several findings share.
@@ -86,7 +89,7 @@ fn fixes(findings: &[Finding]) -> Vec<Remedy> {
     for remedy in
         Headline::explanation(findings).into_iter().chain(urgent).flat_map(|finding| &finding.remedies)
     {
-        if fixes.iter().all(|known| fix_subject(known) != fix_subject(remedy)) {
+        if fixes.iter().all(|known| data.subject(known) != data.subject(remedy)) {
             fixes.push(remedy.clone());
         }
     }
@@ -94,7 +97,7 @@ fn fixes(findings: &[Finding]) -> Vec<Remedy> {
     // or belongs to the first finding.
     if fixes.len() > 1 {
         fixes.retain(|remedy| {
-            !remedy.action.en.contains("weir doctor capture")
+            data.subject(remedy) != CAPTURE
                 || findings.first().is_some_and(|first| first.remedies.contains(remedy))
         });
     }

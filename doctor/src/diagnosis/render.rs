@@ -4,9 +4,10 @@ use serde_json::{Map, Value, json};
 
 use super::Diagnosis;
 use crate::evidence::Evidence;
+use crate::findings::fix::CAPTURE;
 use crate::findings::{
-    Dump, Finding, Headline, Remedy, Severity, findings_after_summary, headline_text, human, labelled,
-    proof_json, rejects_traffic,
+    Dump, Finding, Fixes, Headline, Remedy, Severity, findings_after_summary, headline_text, human, labelled,
+    proof_json,
 };
 use crate::graph::{HeapUse, most_telling};
 use crate::language::{Language, Text, text};
@@ -40,7 +41,8 @@ impl Diagnosis {
                 && matches!(finding.id, "thread-buffers" | "limit-in-force")
         };
         let findings: Vec<_> = self.findings.iter().filter(|finding| !is_aside(finding)).cloned().collect();
-        let mut out = findings_after_summary(&findings, self.headline.why.as_ref(), &self.fixes, layout);
+        let mut out =
+            findings_after_summary(&findings, self.headline.why.as_ref(), &self.fixes, &self.data, layout);
         for section in self.other_heaps() {
             report::section(&mut out, &section, layout);
             out.push('\n');
@@ -88,7 +90,7 @@ impl Diagnosis {
     pub fn summary_json(&self, language: Language) -> Value {
         let mut fields = Map::new();
         fields.insert("inconclusive".into(), self.is_inconclusive.into());
-        fields.insert("fixes".into(), self.fixes.iter().map(|fix| fix.to_json(language)).collect());
+        fields.insert("fixes".into(), self.fixes.iter().map(|fix| self.data.json(fix, language)).collect());
         for (key, _, items) in self.caveats.lists() {
             fields.insert(key.into(), items.iter().map(|item| item.get(language)).collect());
         }
@@ -111,10 +113,10 @@ impl Diagnosis {
             .fixes
             .iter()
             .zip(1..)
-            .map(|(fix, number)| (text!("fix {number}", "措施 {number}"), brief(fix)));
+            .map(|(fix, number)| (text!("fix {number}", "措施 {number}"), brief(fix, &self.data)));
         let has_capture = |text: &Text| text.en.contains("weir doctor capture");
         let is_fix = |items: &[Text]| {
-            items.iter().all(has_capture) && self.fixes.iter().any(|fix| has_capture(&fix.action))
+            items.iter().all(has_capture) && self.fixes.iter().any(|fix| self.data.subject(fix) == CAPTURE)
         };
         let caveats =
             self.caveats.lists().into_iter().filter(|(.., items)| !items.is_empty() && !is_fix(items)).map(
@@ -163,10 +165,18 @@ impl Diagnosis {
     }
 }
 
-fn brief(fix: &Remedy) -> Text {
+fn brief(fix: &Remedy, data: &Fixes) -> Text {
     let frees =
         fix.frees_bytes.map(|bytes| text!("frees up to {size}", "最多释放 {size}", size = human(bytes)));
     let restart = fix.needs_restart.then(|| text!("needs a restart", "需要重启"));
-    let caution = fix.caution.as_ref().filter(|_| rejects_traffic(fix));
-    Text::join([&fix.action].into_iter().chain(caution).chain(&frees).chain(&restart), "; ", "；")
+    let caution = fix.caution.as_ref().filter(|_| data.rejects_traffic(fix));
+    let result = data.of(fix).and_then(|fix| fix.prediction).map(|result| {
+        let (used, limit) = (human(result.used_bytes), human(result.limit_bytes));
+        text!("predicted use {used} of {limit}", "预计占用 {used}，上限 {limit}")
+    });
+    Text::join(
+        [&fix.action].into_iter().chain(caution).chain(&frees).chain(&result).chain(&restart),
+        "; ",
+        "；",
+    )
 }

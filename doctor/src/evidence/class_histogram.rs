@@ -128,7 +128,7 @@ fn is_of_interest(class: &str) -> bool {
     .any(|start| class.starts_with(start))
         || class.contains("io.netty.buffer.Pool")
         || class.contains("AdaptivePoolingAllocator$Chunk")
-        || (class.contains("kafka.") && crate::known_owners::is_counted(class))
+        || crate::causes::counted_as(class).is_some()
 }
 
 #[cfg(test)]

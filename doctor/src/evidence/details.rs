@@ -65,6 +65,10 @@ pub(crate) struct Details {
     /// A remark for each setting that has two different values in the evidence, which says which value was used.
     pub(crate) conflicts: Vec<Text>,
     pub(crate) gauges: BTreeMap<Gauge, Located<u64>>,
+    /// The ids of the consumers and producers in the logs, each with whether it is a consumer's.
+    pub(crate) clients: BTreeSet<(bool, String)>,
+    /// The first broker to which a client could not connect, and the number of failed connections.
+    pub(crate) unreachable: Option<Located<(String, u64)>>,
     pub(crate) signs: BTreeSet<Sign>,
     /// For each word that reveals a known owner of memory, where it first appears in the evidence.
     pub(crate) traces: BTreeMap<String, Located<()>>,

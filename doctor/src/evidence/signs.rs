@@ -5,13 +5,14 @@ use super::broker_log::is_entry;
 use super::details::{Details, Gauge, Located, Sign};
 use super::listeners;
 use super::proposals::{is_negated, names_change};
-use crate::known_owners;
+use crate::causes;
 use crate::pattern::{groups, pattern};
 
 /// The JVM options that a user's report may describe as not set.
 pub(super) const OPTIONS: [&str; 3] = ["maxCachedBufferSize", "MaxDirectMemorySize", "DisableExplicitGC"];
 /// The maximum number of dates found in the evidence that the doctor remembers, summed over all files.
 const MAX_DATES: usize = 1024;
+const MAX_CLIENTS: usize = 256;
 
 /// Scans the lines of one file for incidental facts, such as dates, client counts and unset JVM options.
 #[derive(Debug, Default)]
@@ -32,7 +33,7 @@ impl Signs {
             pattern!(r#"^(?://|#+\s*(?:export |- )?["']?[\w.-]+["']?\s*[=:])"#).is_match(text);
         // Skip lines that name Kafka's distribution (`kafka_2.1…`): its class path always has RocksDB, so that is no sign of use.
         if (!is_proposed || is_logged) && !is_commented_out && !text.contains("kafka_2.1") {
-            for word in known_owners::traces().find_iter(text).take(8) {
+            for word in causes::traces().find_iter(text).take(8) {
                 if !details.traces.contains_key(word.as_str())
                     && (is_logged || !is_negated(&text[..word.start()]))
                 {
@@ -40,6 +41,7 @@ impl Signs {
                 }
             }
             self.count_clients(text, at, details);
+            connections(text, at, details);
             match in_security {
                 true => clients(&format!("security.{text}"), details),
                 false => clients(text, details),
@@ -111,6 +113,20 @@ fn describes_usage(text: &str) -> bool {
         r"|\b(?:eat|leak|consum)(?:e?s|ing) (?:\S+ ){0,4}(?:memory|RAM)\b|内存(?:泄[漏露]|持续|不断|一直|占用)",
     );
     usage.is_match(text) && pattern!(r"^[^\[#]*(?:(?:[a-z]+ ){3}|\p{Han})").is_match(text)
+}
+
+/// Notes the client that logged a line, and a broker that it could not reach.
+fn connections(text: &str, at: &Located<()>, details: &mut Details) {
+    let client = pattern!(r"\[(Consumer|Producer) (?:instanceId=\S+ )?clientId=([\w.-]{1,200})");
+    let Some([kind, id]) = groups(client, text) else { return };
+    if details.clients.len() < MAX_CLIENTS {
+        details.clients.insert((kind == "Consumer", id.to_owned()));
+    }
+    let failed = pattern!(r"Connection to node -?\d+ \(/?([\w./:\[\]<>-]{1,200})\) could not be established");
+    if let Some([address]) = groups(failed, text) {
+        let first = Located { file: at.file, line: at.line, value: (address.to_owned(), 0) };
+        details.unreachable.get_or_insert(first).value.1 += 1;
+    }
 }
 
 fn clients(text: &str, details: &mut Details) {

@@ -1,59 +1,49 @@
 //! Reports a `jdk.nio.maxCachedBufferSize` setting that has no effect, because its value is not a plain number or its name
 //! is misspelt.
 
+use super::fix::CACHE_CAP as NAME;
 use super::fixes::cost_of_capping;
-use super::{Facts, Finding, Proof, Remedy, Severity, text};
+use super::{Draft, Facts, Fix, Proof, Severity, text};
 use crate::evidence::excerpt;
 
-const NAME: &str = "jdk.nio.maxCachedBufferSize";
+pub(super) fn find(facts: &Facts<'_>) -> Vec<Draft> {
+    traps(facts).into_iter().map(|(name, value, proof)| finding(&name, &value, proof)).collect()
+}
 
-pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
-    let mut findings = Vec::new();
-    for (name, value, proof) in &traps(facts) {
-        if name != NAME {
-            findings.push(misspelt(name, value, proof));
-            continue;
-        }
-        let shown = excerpt(value);
-        let meant = intended_bytes(value);
-        findings.push(Finding {
-            id: "cached-buffer-setting-ignored",
-            severity: Severity::Warning,
-            title: text!(
+fn finding(name: &str, value: &str, proof: Proof) -> Draft {
+    let (name, shown, meant) = (excerpt(name), excerpt(value), intended_bytes(value));
+    let (title, cause) = match name == NAME {
+        true => (
+            text!(
                 "-D{NAME}={shown} has no effect: the value must be plain digits",
                 "-D{NAME}={shown} 无效：不是纯数字"
             ),
-            cause: text!(
+            text!(
                 "The JDK silently ignores a value that has a unit or suffix, is hexadecimal or is negative. Every thread then \
                  caches its largest buffer.",
                 "JDK 只接受十进制数字；带单位、后缀、十六进制或负数都会被静默忽略，每个线程仍保留其最大的缓冲区。"
             ),
-            evidence: vec![proof.clone()],
-            remedies: vec![Remedy::new(text!("use -D{NAME}={meant}", "写成 -D{NAME}={meant}"), true).caution(cost_of_capping())],
-        });
-    }
-    findings
-}
-
-/// The finding for a misspelt property name.
-fn misspelt(name: &str, value: &str, proof: &Proof) -> Finding {
-    let (name, value) = (excerpt(name), intended_bytes(value));
-    Finding {
+        ),
+        false => (
+            text!(
+                "-D{name} has no effect: the property is called {NAME}",
+                "-D{name} 无效：该属性名为 {NAME}"
+            ),
+            text!(
+                "System property names are case-sensitive, and unknown names are silently ignored.",
+                "系统属性名区分大小写，未知的名称会被静默忽略。"
+            ),
+        ),
+    };
+    let fix = Fix::new(text!("use -D{NAME}={meant}", "写成 -D{NAME}={meant}"), true).sets(NAME, meant);
+    let (evidence, remedies) = (vec![proof], vec![fix.caution(cost_of_capping())]);
+    Draft {
         id: "cached-buffer-setting-ignored",
         severity: Severity::Warning,
-        title: text!(
-            "-D{name} has no effect: the property is called {NAME}",
-            "-D{name} 无效：该属性名为 {NAME}"
-        ),
-        cause: text!(
-            "System property names are case-sensitive, and unknown names are silently ignored.",
-            "系统属性名区分大小写，未知的名称会被静默忽略。"
-        ),
-        evidence: vec![proof.clone()],
-        remedies: vec![
-            Remedy::new(text!("use -D{NAME}={value}", "写成 -D{NAME}={value}"), true)
-                .caution(cost_of_capping()),
-        ],
+        title,
+        cause,
+        evidence,
+        remedies,
     }
 }
 

@@ -1,6 +1,9 @@
 //! The broker fails at its start because the log cleaner's map does not fit into a small heap.
 
-use super::{Facts, Finding, Model, Proof, Remedy, Severity, exact, text};
+use super::fix::{HEAP, To};
+use super::sizing::text_of;
+use super::{Draft, Facts, Fix, Model, Proof, Severity, exact, text};
+use crate::causes::CLEANER;
 use crate::evidence::{MemoryKind, OutOfMemory};
 
 const SIZE: &str = "log.cleaner.dedupe.buffer.size";
@@ -28,11 +31,11 @@ fn exceeds_array(failure: &OutOfMemory) -> bool {
     failure.message.contains("Requested array size exceeds VM limit")
 }
 
-fn above_array_limit(facts: &Facts<'_>, evidence: Vec<Proof>) -> Finding {
+fn above_array_limit(facts: &Facts<'_>, evidence: Vec<Proof>) -> Draft {
     let size = facts.max_heap.as_ref().map_or(256 << 20, |heap| (heap.value >> 22).clamp(16, 1024) << 20);
     let action =
         text!("set log.cleaner.dedupe.buffer.size={size}", "设置 log.cleaner.dedupe.buffer.size={size}");
-    Finding {
+    Draft {
         id: "cleaner-map",
         severity: Severity::Critical,
         title: text!(
@@ -45,14 +48,14 @@ fn above_array_limit(facts: &Facts<'_>, evidence: Vec<Proof>) -> Finding {
             "每个清理线程把自己那份 log.cleaner.dedupe.buffer.size 分配为一个数组，加大堆无济于事。"
         ),
         evidence,
-        remedies: vec![Remedy::new(action, true).caution(text!(
+        remedies: vec![Fix::new(action, true).sets(SIZE, size).caution(text!(
             "a larger buffer needs enough log.cleaner.threads to stay below 2 GiB for each",
             "若需更大的缓冲区，须增加 log.cleaner.threads，使每个线程低于 2 GiB"
         ))],
     }
 }
 
-pub(super) fn find(model: &Model<'_>) -> Vec<Finding> {
+pub(super) fn find(model: &Model<'_>) -> Vec<Draft> {
     let facts = model.facts;
     let failures: Vec<_> =
         facts.failures(MemoryKind::Heap).filter(|(_, failure)| explains(facts, failure)).collect();
@@ -62,8 +65,7 @@ pub(super) fn find(model: &Model<'_>) -> Vec<Finding> {
     let settings = facts.settings();
     let size = facts.setting(SIZE);
     let size_text = exact(size);
-    let mut evidence: Vec<_> =
-        failures.iter().map(|(file, failure)| facts.failure_proof(*file, failure)).collect();
+    let mut evidence = facts.cite(&failures);
     evidence.extend(settings.map(|settings| facts.setting_proof(settings, SIZE)));
     evidence.extend(facts.max_heap.iter().flat_map(|heap| heap.proofs.clone()));
     if failures.iter().any(|(_, failure)| exceeds_array(failure)) {
@@ -83,24 +85,22 @@ pub(super) fn find(model: &Model<'_>) -> Vec<Finding> {
             "日志清理器的映射放不进堆；证据中没有它的大小（默认 {size_text} 字节）"
         )
     };
-    vec![Finding {
+    vec![Draft {
         id: "cleaner-map",
         severity: Severity::Critical,
         title,
-        cause: text!(
-            "The log cleaner allocates all of log.cleaner.dedupe.buffer.size at startup, even if no topic is \
-             compacted.",
-            "日志清理器在 Broker 启动时一次性分配 log.cleaner.dedupe.buffer.size，即使没有任何主题需要压缩。"
-        ),
+        cause: text_of(CLEANER),
         evidence,
         remedies: vec![
-            Remedy::new(
+            Fix::new(
                 text!(
                     "set log.cleaner.dedupe.buffer.size={small}, or raise -Xmx",
                     "设置 log.cleaner.dedupe.buffer.size={small}，或提高 -Xmx"
                 ),
                 true,
             )
+            .sets(SIZE, small)
+            .moves(HEAP, To::Higher)
             .frees(size.checked_sub(small).filter(|_| !facts.assumes(SIZE)))
             .caution(text!("a smaller buffer cleans fewer keys per pass", "映射越小，每轮能清理的键越少")),
         ],

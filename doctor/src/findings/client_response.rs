@@ -4,7 +4,7 @@ use super::consumer_fetch::{Fetches, is_consumer};
 use super::explanation::{Explanation, Share};
 use super::model::Model;
 use super::owner::{involves, is_client};
-use super::{Remedy, decode_size, text};
+use super::{Fix, decode_size, text};
 use crate::evidence::{MemoryKind, OutOfMemory, Sign};
 use crate::pattern::pattern;
 
@@ -80,7 +80,7 @@ pub(super) fn response(model: &Model<'_>, failure: &OutOfMemory) -> Option<Respo
     }
 }
 
-pub(super) fn check_protocol(failure: &OutOfMemory) -> Remedy {
+pub(super) fn check_protocol(failure: &OutOfMemory) -> Fix {
     let action = match is_task(failure) {
         true => text!(
             "make security.protocol match the listener for the tasks' clients too: producer.security.protocol, \
@@ -92,13 +92,13 @@ pub(super) fn check_protocol(failure: &OutOfMemory) -> Remedy {
             "使客户端的 security.protocol（SSL 或 SASL_SSL）和端口与监听器一致"
         ),
     };
-    Remedy::new(action, true)
+    Fix::new(action, true).about("security.protocol")
 }
 
 /// The fix for a client that may have read a TLS alert as a response size, although the error does not prove it. Returns
 /// `None` if that size is too small to exhaust this heap, unless the client is known to use plaintext or also ran out of
 /// direct memory.
-pub(super) fn protocol_fix(model: &Model<'_>, failure: &OutOfMemory) -> Option<Remedy> {
+pub(super) fn protocol_fix(model: &Model<'_>, failure: &OutOfMemory) -> Option<Fix> {
     let is_guess = model.sizes.heap.is_some_and(|heap| heap > 4 * TLS_ALERT_BYTES)
         && !model.details.signs.contains(&Sign::Plaintext)
         && model.facts.failures(MemoryKind::Direct).next().is_none();

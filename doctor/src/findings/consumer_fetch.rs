@@ -3,7 +3,8 @@
 use super::heap_owner::Blame;
 use super::model::Model;
 use super::owner::{involves, is_client};
-use super::{Finding, Proof, Remedy, Severity, Text, decode_size, exact, human, text};
+use super::{Draft, Fix, Proof, Severity, Text, decode_size, exact, human, text};
+use crate::agent::CONSUMER_LIMIT;
 use crate::evidence::{Gauge, MemoryKind, OutOfMemory};
 use crate::pattern::pattern;
 
@@ -96,6 +97,11 @@ impl Fetches {
             true => !is_given || count(Gauge::Brokers).is_none(),
             false => !is_partition_given,
         };
+        let (worst, formula, is_assumed) = match model.present(CONSUMER_LIMIT).filter(|limit| *limit < worst)
+        {
+            Some(limit) => (limit, format!("-D{CONSUMER_LIMIT}").into(), false),
+            None => (worst, formula, is_assumed),
+        };
         let is_raised = fetch > DEFAULT_FETCH_BYTES || partition > DEFAULT_PARTITION_BYTES;
         Self { worst, fetch, brokers, is_given, is_assumed, is_raised, formula, evidence }
     }
@@ -115,12 +121,14 @@ impl Fetches {
     }
 
     /// A `fetch.max.bytes` that fits the heap and the direct memory limit, unless it would not shrink the `failed` response.
-    pub(super) fn lower(&self, model: &Model<'_>, failed: Option<u64>) -> Option<Remedy> {
+    pub(super) fn lower(&self, model: &Model<'_>, failed: Option<u64>) -> Option<Fix> {
         // Limit a consumer's fetches to an eighth of the heap, to leave space for decompression and for the prefetched
         // response.
         let has_brokers = model.details.gauges.contains_key(&Gauge::Brokers);
-        let in_heap = model.sizes.heap.map(|heap| heap / 8 / self.brokers);
-        let in_direct = model.sizes.direct.map(|limit| limit / 4);
+        let in_heap =
+            model.sizes.heap.map(|heap| heap / 8 / self.brokers / model.instances("KafkaConsumer").max(1));
+        let threads = model.transfers().map_or(2, |transfers| transfers.threads);
+        let in_direct = model.sizes.direct.map(|limit| limit / 2 / threads);
         let fitting = in_heap.into_iter().chain(in_direct).min().unwrap_or(SMALL_FETCH_BYTES);
         let most = if self.is_given { self.fetch / 4 } else { 2 * SMALL_FETCH_BYTES };
         let smaller = fitting.min(most).clamp(DEFAULT_PARTITION_BYTES, DEFAULT_FETCH_BYTES);
@@ -143,21 +151,21 @@ impl Fetches {
         };
         let is_known = failed.is_none() && has_brokers && !self.is_assumed;
         let frees = self.worst.checked_sub(self.brokers.saturating_mul(smaller)).filter(|_| is_known);
-        Some(Remedy::new(action, true).frees(frees).caution(text!(
+        Some(Fix::new(action, true).sets("fetch.max.bytes", smaller).frees(frees).caution(text!(
             "max.poll.records does not limit what is fetched, and a larger batch is still returned whole",
             "max.poll.records 不限制拉取的数据量，更大的批次仍会整批返回"
         )))
     }
 
     /// Recommends a hard or a soft limit, unless that saves little memory or the response that failed would not fit in it.
-    pub(super) fn bound(&self, failed: Option<u64>) -> Option<Remedy> {
+    pub(super) fn bound(&self, failed: Option<u64>) -> Option<Fix> {
         let fits = !self.is_one_batch(failed) || failed < Some(BOUNDED_BYTES / 2);
         (fits && self.worst > 2 * BOUNDED_BYTES).then(|| {
             let action = text!(
                 "start the application with -javaagent:weir-consumer.jar -Dweir.memory={BOUNDED_BYTES}, which limits all its consumers together",
                 "用 -javaagent:weir-consumer.jar -Dweir.memory={BOUNDED_BYTES} 启动应用，以限制其所有消费者的内存总量"
             );
-            Remedy::new(action, true).caution(text!(
+            Fix::new(action, true).sets(CONSUMER_LIMIT, BOUNDED_BYTES).caution(text!(
                 "that hard limit needs Linux and kafka-clients 3.4 to 4.4, is mostly outside the heap, and must hold every record; \
                  elsewhere, or with weir-agent.jar instead, the property is a soft limit for Kafka's own consumer",
                 "该硬限制需要 Linux 和 kafka-clients 3.4 至 4.4，主要位于堆外，且每条记录都必须放得下；在其他环境中或改用 weir-agent.jar 时，该属性是 Kafka 自带消费者的软限制"
@@ -174,7 +182,7 @@ impl Fetches {
 
 /// Reports how much memory a consumer's fetches can hold. `blame` is what a heap failure was attributed to. The finding is a
 /// warning only if the fetches can fill the heap, and is never stated as the cause.
-pub(super) fn find(model: &Model<'_>, blame: Option<Blame>) -> Option<Finding> {
+pub(super) fn find(model: &Model<'_>, blame: Option<Blame>) -> Option<Draft> {
     let Model { facts, details, .. } = *model;
     let is_broker = facts.has_broker();
     let failures = facts.failures(MemoryKind::Heap).chain(facts.failures(MemoryKind::Direct));
@@ -224,7 +232,7 @@ pub(super) fn find(model: &Model<'_>, blame: Option<Blame>) -> Option<Finding> {
             "每个消费者可为每个 Broker 缓冲 fetch.max.bytes，可能占满堆"
         );
     }
-    Some(Finding {
+    Some(Draft {
         id: "consumer-fetch-memory",
         severity: if is_large { Severity::Warning } else { Severity::Note },
         title,

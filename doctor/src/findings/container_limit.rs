@@ -2,13 +2,17 @@
 //! high or because it uses memory beyond them.
 
 use super::explanation::Explanation;
-use super::known_owner::has_native_room;
+use super::fix::{CONTAINER, DIRECT, HEAP, To};
+use super::known_cause::has_native_room;
 use super::model::{Model, Sizes, option_size, usable};
-use super::resident_gap::{native_owner, unknown_owner};
-use super::{Finding, LimitReason, Remedy, Severity, Text, exact, fixes, human, text};
+use super::resident_gap::{counted_owner, native_owner, unknown_owner};
+use super::{
+    Draft, Fix, LimitReason, Severity, Text, exact, fixes, garbage, held_buffers, human, text,
+    thread_buffers, uncounted_buffers,
+};
 use crate::evidence::MemoryKind;
 
-pub(super) fn find(model: &Model<'_>) -> Option<Finding> {
+pub(super) fn find(model: &Model<'_>) -> Option<Draft> {
     let Model { facts, sizes, kills: killed, container: memory, resident, .. } = model;
     let refused: Vec<_> = facts
         .failures(MemoryKind::Native)
@@ -26,11 +30,11 @@ pub(super) fn find(model: &Model<'_>) -> Option<Finding> {
     let chosen = Sizes { direct: sizes.direct.filter(|_| !has_default_limit(model)), ..*sizes };
     let too_much = exceeds(stated).or_else(|| exceeds(chosen.claimed()));
     let failed = !refused.is_empty() || killed.is_some();
-    if !failed && too_much.is_none() {
+    let is_full = model.is_nearly_full();
+    if !failed && !is_full && too_much.is_none() {
         return None;
     }
-    let mut evidence: Vec<_> =
-        refused.iter().map(|(file, failure)| facts.failure_proof(*file, failure)).collect();
+    let mut evidence = facts.cite(&refused);
     let figures = [killed, memory, &facts.max_heap].into_iter().flatten();
     evidence.extend(figures.flat_map(|figure| figure.proofs.clone()));
     evidence.extend(facts.limit.iter().flat_map(|limit| limit.proofs.clone()));
@@ -51,6 +55,13 @@ pub(super) fn find(model: &Model<'_>) -> Option<Finding> {
                 "容器达到内存限额{limit}，进程被内核杀死：至今 {count} 次"
             )
         }
+        (None, _) if is_full && !failed => {
+            let (used, memory) = (human(model.resident_now?), human(sizes.container?));
+            text!(
+                "The container or machine is nearly full: {used} of {memory} are resident",
+                "容器或机器已接近占满：驻留内存 {used}，上限 {memory}"
+            )
+        }
         (None, Some((memory, sum))) => {
             let over = human(sum - memory);
             let (excess, sum, memory) = (exact(sum - memory), human(sum), human(memory));
@@ -66,21 +77,22 @@ pub(super) fn find(model: &Model<'_>) -> Option<Finding> {
             text!("The operating system refused the JVM native memory{size}", "系统拒绝给 JVM 分配内存{size}")
         }
     };
-    // JVM memory limits that together exceed the container are no immediate danger while the process uses little memory.
-    let present = resident.as_ref().map(|resident| resident.value).or_else(|| {
-        let pool = facts.pool_used.as_ref()?.value;
-        Some(sizes.heap?.saturating_add(pool).saturating_add(sizes.tracked.unwrap_or(0)))
-    });
-    let far = sizes.container.zip(present).is_some_and(|(memory, present)| present <= memory / 10 * 7);
-    let found = match killed {
-        Some(_) => explain_kill(model),
-        None if failed && chosen.fits() == Some(true) => elsewhere(model, chosen.claimed()),
-        None => within_limits(model),
+    // Limits that exceed the container are no immediate danger if a measurement shows that it has space.
+    let pooled = facts.pool_used.as_ref().zip(sizes.heap).map(|(pool, heap)| heap.saturating_add(pool.value));
+    // A heap that alone can fill the container needs more space than the usual margin.
+    let is_closing =
+        sizes.heap >= sizes.container && model.resident_now > sizes.container.map(|memory| memory / 6 * 5);
+    let far = (resident.is_some() && !is_closing)
+        || sizes.container.zip(pooled).is_some_and(|(memory, used)| used <= memory / 10 * 7);
+    let found = match killed.is_some() || is_full {
+        true => explain_use(model),
+        false if failed && chosen.fits() == Some(true) => elsewhere(model, chosen.claimed()),
+        false => within_limits(model),
     };
     evidence.extend(found.evidence);
-    Some(Finding {
+    Some(Draft {
         id: "container-limit",
-        severity: match (failed, far) {
+        severity: match (failed || is_full, far) {
             (true, _) => Severity::Critical,
             (false, true) => Severity::Note,
             (false, false) => Severity::Warning,
@@ -98,7 +110,7 @@ fn has_default_limit(model: &Model<'_>) -> bool {
 
 /// Whether the heap is so large that too little of the container's memory is left for the rest of the JVM.
 fn heap_is_too_large(model: &Model<'_>) -> bool {
-    let by_size = Sizes { direct: None, ..model.sizes }.fits().map(|fits| !fits);
+    let by_size = Sizes { direct: None, native: 0, ..model.sizes }.fits().map(|fits| !fits);
     by_size.unwrap_or_else(|| model.facts.heap_percentage().is_some_and(|percent| percent.value >= 90.0))
 }
 
@@ -115,49 +127,75 @@ fn elsewhere(model: &Model<'_>, used: Option<u64>) -> Explanation {
         "find what else uses the memory, in the kernel's task list (dmesg) and in memory.stat",
         "从内核的进程列表（dmesg）和 memory.stat 中查找其他占用者"
     );
-    Explanation::new(cause, vec![Remedy::new(action, false)])
+    Explanation::new(cause, vec![Fix::new(action, false)])
 }
 
-fn explain_kill(model: &Model<'_>) -> Explanation {
+/// Explains a full container by its direct buffers, if they take a quarter of it and more than the native remainder.
+fn by_buffers(model: &Model<'_>) -> Option<Explanation> {
+    let least = model.sizes.native.max(model.sizes.container? / 4);
+    model.buffers().filter(|bytes| *bytes >= least)?;
+    let holders =
+        [thread_buffers::find(model), uncounted_buffers::find(model), held_buffers::find(model.facts)];
+    let found = match holders.into_iter().flatten().next() {
+        Some(holder) => Explanation::new(holder.cause, holder.remedies),
+        // A lower limit makes the JVM collect unreferenced buffers in time.
+        None => Explanation::says(garbage::find(model.facts).pop()?.cause),
+    };
+    Some(
+        Explanation::says(model.footprint.as_ref()?.describe())
+            .and(Some(found))
+            .and(Some(within_limits(model))),
+    )
+}
+
+/// Explains a container that is or was full by the part of the process that fills it.
+fn explain_use(model: &Model<'_>) -> Explanation {
     let (facts, sizes) = (model.facts, model.sizes);
     if model.resident_at_kill.zip(sizes.container).is_some_and(|(used, all)| used < all / 2) {
         return elsewhere(model, model.resident_at_kill);
     }
+    if let Some(found) = by_buffers(model) {
+        return found;
+    }
     let owner = native_owner(model);
-    if let Some((rest, claimed)) = model.unexplained().zip(sizes.claimed()) {
-        let (rest, claimed) = (human(rest), human(claimed));
-        let cause = text!(
-            "Heap, direct memory and the JVM itself explain at most {claimed}; {rest} is native memory outside their limits.",
-            "堆、直接内存与 JVM 自身最多解释 {claimed}；另有 {rest} 是不受其上限约束的本地内存。"
-        );
-        let is_uncapped =
-            facts.java_that_counts_no_temporary().is_some() && facts.max_cached_buffer().is_none();
+    // A modest remainder is not the cause if the heap alone leaves too little.
+    let is_native = |total: u64| sizes.native > if heap_is_too_large(model) { total / 4 } else { 0 };
+    if let Some(footprint) = model.footprint.as_ref().filter(|footprint| is_native(footprint.total)) {
+        let is_uncapped = facts.java_that_counts_no_temporary().is_some()
+            && facts.max_cached_buffer().is_none()
+            && facts.dumps.is_empty();
         let caches = is_uncapped.then(|| {
             let cause = text!(
                 "From JDK 24 on, that includes the temporary I/O buffers that each thread caches.",
                 "自 JDK 24 起，其中包括每个线程缓存的临时 I/O 缓冲区。"
             );
-            Explanation::new(cause, vec![fixes::cap_thread_cache()])
+            Explanation::new(cause, fixes::empty_caches(model, None))
         });
         // Add a caveat if the kernel did not log the process's resident memory at the OOM kill. The evidence then shows that
         // the container was full, but not that this process filled it.
-        let doubt = model.resident_at_kill.is_none().then(|| {
+        let doubt = (model.resident_at_kill.is_none() && !model.is_nearly_full()).then(|| {
             let cause = text!(
                 "That assumes that these options were in effect and that no other process shares the container.",
                 "前提是这些参数确已生效，且容器中没有其他进程。"
             );
             Explanation::says(cause)
         });
-        let found = Explanation::says(cause).and(doubt);
+        let found = Explanation::says(footprint.describe()).and(doubt);
         return match owner {
             Some(_) => found.and(owner).and(caches),
             None => found.and(caches).and(Some(unknown_owner(model))),
         };
     }
     match owner {
+        Some(owner) if sizes.heap < sizes.container && counted_owner(model).is_some() => {
+            owner.and(Some(within_limits(model)))
+        }
+        _ if model.is_nearly_full() && model.heap_committed.is_some() => within_limits(model).and(owner),
         // Name the known owner of native memory as the first cause, because it certainly uses some memory. A default direct
         // memory limit is no evidence that direct memory was used.
-        Some(owner) if !heap_is_too_large(model) && has_native_room(sizes) && has_default_limit(model) => {
+        Some(owner)
+            if !heap_is_too_large(model) && has_native_room(model.expected()) && has_default_limit(model) =>
+        {
             owner.and(Some(within_limits(model)))
         }
         // Report the JVM's memory limits only as an unconfirmed cause. They show what the JVM may use, not what it used, and
@@ -208,20 +246,29 @@ fn within_limits(model: &Model<'_>) -> Explanation {
         "堆、直接内存、线程栈、代码与元数据都要计入。超出可用内存时分配会失败，或进程被内核直接杀死而不留日志。"
     );
     // No container size is recommended after an OOM kill at an unknown limit, because the process may already have had more.
-    let needed = sizes.container_needed().filter(|_| sizes.container.is_some() || model.kills.is_none());
-    let more = match needed.filter(|needed| Some(*needed) > sizes.container).map(human) {
+    let is_known = sizes.container.is_some() || model.kills.is_none();
+    let measured = model.heap_committed.map(|_| model.expected());
+    let plans = measured
+        .into_iter()
+        .chain([sizes])
+        .map(|plan| Sizes { direct: plan.direct.max(model.buffers()), ..plan });
+    let needed =
+        plans.filter_map(Sizes::container_needed).find(|needed| is_known && Some(*needed) > sizes.container);
+    let more = match needed.map(human) {
         Some(size) => text!("give the container or machine at least {size}", "给容器或机器至少 {size} 内存"),
         None => {
             text!("raise the container's limit or add memory to the machine", "提高容器限额或增加机器内存")
         }
     };
-    let remedies = smaller_limits(model, percent.is_some()).into_iter().chain([Remedy::new(more, true)]);
+    let remedies = smaller_limits(model, percent.is_some())
+        .into_iter()
+        .chain([Fix::new(more, true).moves(CONTAINER, needed.map_or(To::Higher, To::Value))]);
     Explanation::new(Text::join([&cause, &rule], " ", ""), remedies.collect())
 }
 
 /// Recommends the largest heap and direct memory limits that fit the container. Returns `None` if no limits fit, or if the
 /// current ones already do.
-fn smaller_limits(model: &Model<'_>, by_percentage: bool) -> Option<Remedy> {
+fn smaller_limits(model: &Model<'_>, by_percentage: bool) -> Option<Fix> {
     let sizes = model.sizes;
     let caution = match model.facts.java_that_counts_no_temporary() {
         Some(_) => text!(
@@ -242,10 +289,15 @@ fn smaller_limits(model: &Model<'_>, by_percentage: bool) -> Option<Remedy> {
                 "比较 JVM 的各项上限与可用内存；若超出，降低 -Xmx（及 -Xms）并设置 -XX:MaxDirectMemorySize"
             ),
         };
-        return Some(Remedy::new(action, true).caution(caution));
+        return Some(Fix::new(action, true).moves(HEAP, To::Lower).caution(caution));
     };
     let whole_mib = |bytes: u64| (bytes >> 20).max(1) << 20;
-    let direct = whole_mib(sizes.direct.unwrap_or(heap).min(memory / 8));
+    let direct = whole_mib(
+        sizes
+            .direct
+            .unwrap_or(heap)
+            .min((memory / 8).max(model.live_direct().unwrap_or(0).saturating_mul(2))),
+    );
     let (percent, smaller) = [60, 50, 40, 30]
         .map(|percent| {
             let heap = whole_mib(memory.saturating_mul(percent) / 100).min(heap);
@@ -268,7 +320,13 @@ fn smaller_limits(model: &Model<'_>, by_percentage: bool) -> Option<Remedy> {
             "把 -Xmx（及 -Xms）降到 {new_heap}，并设置 -XX:MaxDirectMemorySize={direct}"
         ),
     };
-    Some(Remedy::new(action, true).frees(sizes.claimed()?.checked_sub(smaller.claimed()?)).caution(caution))
+    let mut fix = Fix::new(action, true)
+        .frees(sizes.claimed()?.min(memory).checked_sub(smaller.claimed()?))
+        .caution(caution);
+    if smaller.heap != sizes.heap {
+        fix = fix.sets(HEAP, smaller.heap?);
+    }
+    Some(fix.sets(DIRECT, smaller.direct?))
 }
 
 #[cfg(test)]
@@ -317,7 +375,8 @@ mod tests {
         let status = |mib: u64| format!("Name:\tjava\nRssAnon:\t {} kB\n", mib << 10);
         let severity = |texts: &[&str]| one("container-limit", texts).unwrap().severity;
         assert_eq!(severity(&[group, HEAP, &status(600)]), Severity::Note);
-        assert_eq!(severity(&[group, HEAP, &status(1300)]), Severity::Warning);
+        assert_eq!(severity(&[group, HEAP, &status(1300)]), Severity::Note);
+        assert_eq!(severity(&[group, HEAP, &status(1400)]), Severity::Critical);
         assert_eq!(severity(&[group, HEAP]), Severity::Warning);
         let pool = |bytes: u64| format!("jvm_buffer_pool_used_bytes{{pool=\"direct\"}} {bytes}\n");
         assert_eq!(severity(&[group, HEAP, &pool(1 << 20)]), Severity::Note);

@@ -5,27 +5,25 @@ use std::cmp::Reverse;
 use super::client_response::{Response, check_protocol, has_small_responses, response, wrong_protocol};
 use super::consumer_fetch::{Fetches, is_consumer};
 use super::explanation::{Explanation, Share};
+use super::fix::{CACHE_CAP, DIRECT, To};
 use super::fixes::Reduction;
-use super::known_owner;
-use super::model::{Model, Shortage};
+use super::known_cause;
+use super::model::{MANY_CLIENT_THREADS, Model, Shortage};
 use super::owner::{self, Owner};
-use super::thread_buffers::{above, kept_or_used, lasting};
-use super::{
-    CAP_BYTES, Dump, Facts, Finding, Remedy, Severity, Text, decode_size, exact, fixes, human, text,
-};
+use super::thread_buffers::{above, kept_or_used, outlook};
+use super::{CAP_BYTES, Draft, Dump, Facts, Fix, Severity, Text, decode_size, exact, fixes, human, text};
+use crate::agent;
+use crate::causes::Area;
 use crate::evidence::{MemoryKind, Metric, OutOfMemory, ThreadRole, as_bytes};
 use crate::jvm_plan::{JvmPlan, JvmTerm, main_settings};
-use crate::known_owners::Area;
 use crate::report::holders::percent;
 
 /// Network threads per listener that suffice for most brokers; this is Kafka's default.
 const FEW_THREADS: u64 = 3;
-/// The assumed number of threads that do large reads or writes in a large broker. The next constant is the same for a
-/// client's process.
+/// The assumed number of threads that do large reads or writes in a large broker.
 const MANY_BROKER_THREADS: u64 = 256;
-const MANY_CLIENT_THREADS: u64 = 32;
 
-pub(super) fn find(model: &Model<'_>) -> Option<Finding> {
+pub(super) fn find(model: &Model<'_>) -> Option<Draft> {
     let facts = model.facts;
     let failures: Vec<_> = facts.failures(MemoryKind::Direct).collect();
     // Ignore failures that report a different direct memory limit, because they are from an earlier run of the JVM.
@@ -44,10 +42,10 @@ pub(super) fn find(model: &Model<'_>) -> Option<Finding> {
         limit,
     });
     let mut found = explain(model, telling, shortage, usage);
-    if let Some(framework) = known_owner::by_trace(model, Area::Direct) {
+    if let Some(framework) = known_cause::by_trace(model, Area::Direct) {
         // The evidence shows a framework whose own direct memory limit overrides `-XX:MaxDirectMemorySize`, so raising that
         // flag is not recommended.
-        found.remedies.retain(|remedy| fixes::subject(remedy) != "-XX:MaxDirectMemorySize");
+        found.remedies.retain(|remedy| remedy.change(DIRECT).is_none());
         let first = if response(model, telling) == Some(Response::WrongProtocol) {
             0
         } else {
@@ -58,7 +56,7 @@ pub(super) fn find(model: &Model<'_>) -> Option<Finding> {
     }
     let (why, failed) = (found.cause, owner::failed_in(model, &failures));
     let proofs = failures.iter().map(|(file, failure)| facts.failure_proof(*file, failure));
-    Some(Finding {
+    Some(Draft {
         id: "direct-memory-exhausted",
         severity: Severity::Critical,
         title: title(worst.requested, usage),
@@ -91,11 +89,11 @@ fn explain(
         dump.account.limit_bytes.is_some_and(|limit| dump.account.direct.found.bytes >= limit / 2)
     });
     let by_threads = full.map(|dump| kept_or_used(dump.account) >= dump.account.whole_bytes / 2);
-    let leak = known_owner::by_count(model, Area::Direct, model.sizes.direct).filter(|_| full.is_none());
+    let leak = known_cause::by_count(model, Area::Direct, model.sizes.direct).filter(|_| full.is_none());
     if let (Some(leak), Owner::ThreadCache | Owner::Unknown) = (leak, Owner::of(failure)) {
         return leak;
     }
-    let known = || known_owner::by_stack(model, Area::Direct, failure);
+    let known = || known_cause::by_stack(model, Area::Direct, failure);
     // The code whose allocation failed is blamed only if it requested at least half of the direct memory limit.
     let share = shortage
         .filter(|it| it.requested >= it.limit / 2)
@@ -129,7 +127,7 @@ fn explain(
                 "{frame} allocates direct buffers itself, outside the JDK's thread cache.",
                 "{frame} 自行分配直接缓冲区，与 JDK 的线程缓存无关。"
             ),
-            Remedy::new(
+            Fix::new(
                 text!("limit the pool or cache used by {frame}", "限制 {frame} 背后的内存池或缓存"),
                 true,
             ),
@@ -148,10 +146,15 @@ fn explain(
             model.weigh(MemoryKind::Direct, found, cached(model, failure))
         }
     };
-    // A higher direct memory limit is recommended only if the failed allocation was over half the limit. Otherwise a higher
-    // limit only postpones the failure.
-    let tight = shortage.filter(|it| it.requested > it.limit / 2 && decode_size(it.requested).is_none());
-    if let Some(shortage) = tight {
+    // The limit is too low if one allocation takes half of it, or if the clients' transfers exceed it.
+    let is_crowded = |it: &Shortage| {
+        model.transfers().is_some_and(|all| all.threads.saturating_mul(all.each_bytes) > it.limit)
+    };
+    let tight = shortage.filter(|it| {
+        (it.requested > it.limit / 2 || (by_threads != Some(false) && is_crowded(it)))
+            && decode_size(it.requested).is_none()
+    });
+    if let Some(shortage) = tight.filter(|_| found.remedies.iter().all(|fix| fix.change(DIRECT).is_none())) {
         let place = found.remedies.iter().take_while(|fix| **fix != fixes::take_dump()).count();
         found.remedies.insert(place, raise_limit(model, failure, shortage));
     } else if (facts.max_cached_buffer().is_some() && found.remedies.len() <= 1 && full.is_none())
@@ -161,7 +164,7 @@ fn explain(
             "raise -XX:MaxDirectMemorySize if usage is bounded but above the limit",
             "若用量有界但高于上限，提高 -XX:MaxDirectMemorySize"
         );
-        found.remedies.push(Remedy::new(action, true).caution(text!(
+        found.remedies.push(Fix::new(action, true).moves(DIRECT, To::Higher).caution(text!(
             "with unbounded growth this only postpones the failure; heap and direct memory must fit the container",
             "若用量无界，只会推迟故障；堆与直接内存之和必须小于容器限额"
         )));
@@ -171,7 +174,7 @@ fn explain(
 
 /// Recommends the direct memory limit needed if all threads that can make an allocation like the failed one do so at once,
 /// plus a quarter to spare.
-fn raise_limit(model: &Model<'_>, failure: &OutOfMemory, shortage: Shortage) -> Remedy {
+fn raise_limit(model: &Model<'_>, failure: &OutOfMemory, shortage: Shortage) -> Fix {
     let pools: &[&str] = match failure.role {
         // Count both thread pools, because a network thread reads a request and a request handler writes its batch.
         ThreadRole::Network | ThreadRole::RequestHandler => &["num.network.threads", "num.io.threads"],
@@ -186,9 +189,15 @@ fn raise_limit(model: &Model<'_>, failure: &OutOfMemory, shortage: Shortage) -> 
         ));
     }
     // A consumer reads from its sockets in two threads: the application's thread and its heartbeat thread.
-    let threads = pools.iter().map(|name| model.facts.setting(name)).reduce(u64::saturating_add).unwrap_or(2);
-    let bytes = shortage.requested.saturating_mul(threads).saturating_add(shortage.held);
-    fixes::raise_direct_limit(model, bytes.saturating_add(bytes / 4))
+    let threads = pools.iter().map(|name| model.facts.setting(name)).reduce(u64::saturating_add);
+    let transfers = model.transfers();
+    let threads = threads.or(transfers.map(|it| it.threads)).unwrap_or(2);
+    let bytes = transfers
+        .map_or(0, |it| it.each_bytes)
+        .max(shortage.requested)
+        .saturating_mul(threads)
+        .saturating_add(shortage.held);
+    fixes::raise_direct_limit(bytes.saturating_add(bytes / 4))
 }
 
 /// Explains a transfer that cannot fit in the direct memory limit, whatever else the pool holds.
@@ -211,7 +220,7 @@ fn too_large(model: &Model<'_>, failure: &OutOfMemory, shortage: Shortage) -> Ex
     if is_consumer(failure) {
         remedies.extend(Fetches::of(model).lower(model, Some(shortage.requested)));
     }
-    remedies.extend(window_for(facts, failure));
+    remedies.extend(window_for(model, failure));
     remedies.push(raise_limit(model, failure, shortage));
     let each = shortage.limit / 2 / facts.setting("num.network.threads").max(1);
     let smaller = match failure.role {
@@ -224,7 +233,7 @@ fn too_large(model: &Model<'_>, failure: &OutOfMemory, shortage: Shortage) -> Ex
             );
             Some(fixes::rejecting(set, Some(shortage.requested)))
         }
-        ThreadRole::Network => Some(fixes::limit_requests(facts, each, Some(shortage.requested))),
+        ThreadRole::Network => Some(fixes::limit_requests(model, each, Some(shortage.requested))),
         ThreadRole::ReplicaFetcher => Some(lower("replica.fetch.response.max.bytes")),
         ThreadRole::RemoteLogReader => Some(lower("fetch.max.bytes")),
         _ if has_small_responses(failure) => Some(lower("max.request.size")),
@@ -262,13 +271,14 @@ fn below_one_fetch(model: &Model<'_>, failure: &OutOfMemory) -> Option<Explanati
 }
 
 /// The agent, if the allocation that failed was the temporary buffer of a large transfer.
-fn window_for(facts: &Facts<'_>, failure: &OutOfMemory) -> Option<Remedy> {
-    crate::agent::fix(facts)
+fn window_for(model: &Model<'_>, failure: &OutOfMemory) -> Option<Fix> {
+    agent::fix(model)
         .filter(|_| Owner::of(failure) == Owner::ThreadCache && failure.requested > Some(CAP_BYTES))
 }
 
-fn lower(setting: &str) -> Remedy {
-    Remedy::new(text!("set {setting} well below the limit", "把 {setting} 设为远低于上限的值"), true)
+fn lower(setting: &'static str) -> Fix {
+    Fix::new(text!("set {setting} well below the limit", "把 {setting} 设为远低于上限的值"), true)
+        .moves(setting, To::Lower)
 }
 
 /// Whether the evidence has a number from which to judge the threads' buffer caches: the size of the failed allocation, a
@@ -293,7 +303,11 @@ fn cached(model: &Model<'_>, failure: &OutOfMemory) -> Share {
     let has_threads = facts.settings().is_some_and(|found| {
         found.value.has_all_listeners() && found.value.text("num.network.threads").is_some()
     });
-    let threads = if facts.has_broker() { MANY_BROKER_THREADS } else { MANY_CLIENT_THREADS };
+    let threads = if facts.has_broker() {
+        MANY_BROKER_THREADS
+    } else {
+        model.transfers().map_or(0, |it| it.threads).max(MANY_CLIENT_THREADS)
+    };
     let by_request = failure.requested.map(|size| size.saturating_mul(threads));
     let is_cached = |size: u64| facts.max_cached_buffer().is_none_or(|cap| size <= cap);
     match (plan.map(|plan| plan.peak_bytes()), by_request) {
@@ -373,7 +387,7 @@ fn thread_cache(
             .zip(plan.as_ref().map(JvmPlan::kept_bytes))
             .map(|(used, kept)| if kept > used / 2 { used } else { used - kept });
         remedies
-            .push(fixes::cap_thread_cache().frees(dump.map(|dump| above(dump.heap, CAP_BYTES)).or(estimate)));
+            .extend(fixes::empty_caches(model, dump.map(|dump| above(dump.heap, CAP_BYTES)).or(estimate)));
     }
     if is_consumer(failure) {
         remedies.extend(Fetches::of(model).lower(model, failure.requested));
@@ -385,7 +399,7 @@ fn thread_cache(
     // in use.
     let most = remedies.first().and_then(|cap| cap.frees_bytes).or(used).unwrap_or(u64::MAX);
     if let Some(plan) = &plan {
-        let others = fixes::shrink_plan(facts, plan).into_iter().chain(
+        let others = fixes::shrink_plan(model, plan).into_iter().chain(
             fewer_network_threads(plan, failure).map(|remedy| Reduction { remedy, transfer_bytes: None }),
         );
         remedies.extend(others.map(|Reduction { remedy, transfer_bytes }| {
@@ -402,18 +416,19 @@ fn thread_cache(
                     main_settings(&found.value).into_iter().filter(|name| name.ends_with(".threads"));
                 found.value.has_all_listeners() && !counts.any(|name| facts.assumes(name))
             });
-            let cap = fixes::cap_thread_cache().action;
             for fix in &mut remedies {
-                fix.frees_bytes =
-                    fix.frees_bytes.filter(|_| fix.action == cap && (has_counts || dump.is_some()));
+                let empties = matches!(fix.subject, Some(CACHE_CAP | agent::WINDOW_PROPERTY));
+                fix.frees_bytes = fix.frees_bytes.filter(|_| empties && (has_counts || dump.is_some()));
             }
         }
     }
-    // Without an effective cap, `trial` puts the agent before the cap.
+    // The agent also bounds the transfers that a cap does not.
     let is_capped = facts.max_cached_buffer().is_some_and(|cap| cap <= CAP_BYTES);
-    if let Some(fix) = window_for(facts, failure).filter(|_| is_capped) {
+    if let Some(fix) = window_for(model, failure).filter(|_| is_capped) {
         remedies.insert(0, fix);
     }
+    let allowed = fixes::allow_transfers(model).map(|(_, fix)| fix);
+    remedies.splice(..0, allowed);
     let cache = match facts.max_cached_buffer().map(human) {
         None => text!(
             "the uncapped JDK cache, in which every thread retains its largest temporary I/O buffer",
@@ -427,9 +442,8 @@ fn thread_cache(
     let mut causes = plan.as_ref().map(|plan| largest_terms(facts, plan)).unwrap_or_default();
     let why = if let Some(dump) = dump {
         text!(
-            "The cause, as the heap dump shows, is {cache}. These buffers are {share} % of the memory held. A GC does not free \
-             them, and a higher limit only delays the failure.",
-            "堆转储证实了原因：{cache}。这些缓冲区占已占用内存的 {share} %。GC 不会释放它们，提高上限也只会推迟故障。",
+            "The cause, as the heap dump shows, is {cache}. These buffers are {share} % of the memory held.",
+            "堆转储证实了原因：{cache}。这些缓冲区占已占用内存的 {share} %。",
             share = percent(kept_or_used(dump.account), dump.account.whole_bytes);
             cache
         )
@@ -445,16 +459,12 @@ fn thread_cache(
         let causes = Text::join(&causes, "; ", "；");
         text!("The most likely causes: {causes}.", "最可能的原因：{causes}。"; causes)
     };
-    // A failed transfer of more than half the direct memory limit shows that the limit itself is too low.
-    let is_tight = failure.requested.zip(model.sizes.direct).is_some_and(|(size, limit)| size > limit / 2);
-    if dump.is_some() || is_tight || facts.max_cached_buffer().is_some() {
-        return Explanation::new(why, remedies);
-    }
-    let share = plan.zip(usage).filter(|_| !facts.assumes_plan()).map(|(plan, (used, _))| {
+    let is_estimate = dump.is_none() && facts.max_cached_buffer().is_none();
+    let share = plan.zip(usage).filter(|_| is_estimate && !facts.assumes_plan()).map(|(plan, (used, _))| {
         let share = percent(plan.peak_bytes().min(used), used);
         text!("These threads can hold {share} % of the pool.", "这些线程最多可占内存池的 {share} %。")
     });
-    let sentences: Vec<_> = [why].into_iter().chain(share).chain([lasting()]).collect();
+    let sentences: Vec<_> = [why].into_iter().chain(share).chain([outlook(model)]).collect();
     Explanation::new(Text::join(&sentences, " ", ""), remedies)
 }
 
@@ -495,7 +505,7 @@ pub(super) fn describe_term(facts: &Facts<'_>, term: &JvmTerm) -> Text {
     }
 }
 
-fn fewer_network_threads(plan: &JvmPlan, failure: &OutOfMemory) -> Option<Remedy> {
+fn fewer_network_threads(plan: &JvmPlan, failure: &OutOfMemory) -> Option<Fix> {
     let requested = failure.requested.filter(|_| failure.role == ThreadRole::Network)?;
     // Find the thread counts of the listeners that can receive a request as large as the failed allocation.
     let pools = plan
@@ -509,17 +519,23 @@ fn fewer_network_threads(plan: &JvmPlan, failure: &OutOfMemory) -> Option<Remedy
         "lower num.network.threads from {threads} towards {FEW_THREADS}",
         "把 num.network.threads 从 {threads} 逐步降到 {FEW_THREADS}"
     );
-    Some(Remedy::new(action, false).frees(Some(spare.saturating_mul(requested))).caution(text!(
-        "each thread removed frees up to {each}; one dynamic update can at most halve the count",
-        "每减少一个线程最多释放 {each}；动态修改每次最多减半",
-        each = human(requested)
-    )))
+    Some(
+        Fix::new(action, false)
+            .moves("num.network.threads", To::Lower)
+            .frees(Some(spare.saturating_mul(requested)))
+            .caution(text!(
+                "each thread removed frees up to {each}; one dynamic update can at most halve the count",
+                "每减少一个线程最多释放 {each}；动态修改每次最多减半",
+                each = human(requested)
+            )),
+    )
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+
     use crate::findings::tests::{buffer, findings_of_dump, one, thread};
+    use crate::findings::{Finding, Remedy};
     use crate::heap::{Books, Heap, Held};
 
     const FAILURE: &str = "[2026-11-30 11:57:23,100] ERROR Processor got uncaught exception. (kafka.network.Processor)\n\

@@ -15,7 +15,7 @@
 //! use plaintext or also ran out of direct memory. A class histogram outranks a trace, and a dump outranks
 //! both.
 
-use super::{Proof, Remedy, Text, human, text};
+use super::{Fix, Proof, Text, human, text};
 
 const UNCONFIRMED: &str = "Unconfirmed";
 
@@ -45,12 +45,12 @@ impl Share {
 #[derive(Debug)]
 pub(super) struct Explanation {
     pub(super) cause: Text,
-    pub(super) remedies: Vec<Remedy>,
+    pub(super) remedies: Vec<Fix>,
     pub(super) evidence: Vec<Proof>,
 }
 
 impl Explanation {
-    pub(super) fn new(cause: Text, remedies: Vec<Remedy>) -> Self {
+    pub(super) fn new(cause: Text, remedies: Vec<Fix>) -> Self {
         Self { cause, remedies, evidence: Vec::new() }
     }
 
@@ -71,6 +71,9 @@ impl Explanation {
 
     /// Marks the explanation's cause as unconfirmed, because no figure in the evidence supports it.
     pub(super) fn unconfirmed(self) -> Self {
+        if is_unconfirmed(&self.cause) {
+            return self;
+        }
         let cause = text!("{UNCONFIRMED}, because no figure supports it.", "未经数据证实。");
         Self::new(cause, Vec::new()).and(Some(self))
     }
@@ -81,7 +84,7 @@ impl Explanation {
     /// `collect` is the advice to gather more evidence. It becomes the first fix if the cause holds less than a tenth of
     /// `size`, and the only fix if the cause cannot reach a quarter. A cause with only a worst-case estimate keeps its fixes
     /// only if that estimate reaches half of `size`.
-    pub(super) fn weighed(mut self, share: Share, size: Option<u64>, collect: Remedy) -> Self {
+    pub(super) fn weighed(mut self, share: Share, size: Option<u64>, collect: Fix) -> Self {
         let cause = match (share, size) {
             (Share::Possible(bytes), Some(size)) if bytes < size / 2 => {
                 self.remedies.clear();

@@ -1,15 +1,15 @@
 //! `-XX:+DisableExplicitGC`: only a collection frees unreachable direct buffers, and this flag stops the JDK from
 //! requesting one.
 
-use super::{Facts, Finding, Remedy, Severity, text};
+use super::{Draft, Facts, Fix, Severity, text};
 use crate::evidence::MemoryKind;
 
-pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
+pub(super) fn find(facts: &Facts<'_>) -> Vec<Draft> {
     let Some(switch) = facts.switched_on("DisableExplicitGC") else { return Vec::new() };
     let mut evidence = vec![switch];
     let failures: Vec<_> = facts.failures(MemoryKind::Direct).collect();
-    evidence.extend(failures.iter().map(|(file, failure)| facts.failure_proof(*file, failure)));
-    vec![Finding {
+    evidence.extend(facts.cite(&failures));
+    vec![Draft {
         id: "explicit-gc-disabled",
         severity: if failures.is_empty() { Severity::Warning } else { Severity::Critical },
         title: text!(
@@ -23,7 +23,7 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
              直到堆自身恰好发生回收。"
         ),
         evidence,
-        remedies: vec![Remedy::new(
+        remedies: vec![Fix::new(
             text!(
                 "replace -XX:+DisableExplicitGC with -XX:+ExplicitGCInvokesConcurrent, as Kafka's own scripts do",
                 "把 -XX:+DisableExplicitGC 换成 -XX:+ExplicitGCInvokesConcurrent，Kafka 自带脚本即如此"

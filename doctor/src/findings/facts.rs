@@ -170,6 +170,10 @@ impl<'e> Facts<'e> {
         })
     }
 
+    pub(super) fn cite(&self, failures: &[(usize, &OutOfMemory)]) -> Vec<Proof> {
+        failures.iter().map(|(file, failure)| self.failure_proof(*file, failure)).collect()
+    }
+
     /// Cites a failure as evidence.
     pub fn failure_proof(&self, file: usize, failure: &OutOfMemory) -> Proof {
         let repeats = &failure.repeats;

@@ -1,7 +1,8 @@
 //! Detects a Kafka network thread that fails on the same request again and again, because the exception does not close the
 //! connection. Each attempt costs half a second and a `System.gc()`.
 
-use super::{Facts, Finding, Remedy, Severity, Text, text};
+use super::fix::DUMP;
+use super::{Draft, Facts, Fix, Severity, Text, text};
 use crate::evidence::{MemoryKind, OutOfMemory, Repeats, ThreadRole};
 
 /// Number of consecutive failures that count as a loop.
@@ -12,7 +13,7 @@ fn said(what: &str, repeats: &Repeats) -> Text {
     text!("{what} ×{count}, {run} of them within {ms} ms", "{what} ×{count}，其中 {run} 次在 {ms} 毫秒内")
 }
 
-pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
+pub(super) fn find(facts: &Facts<'_>) -> Vec<Draft> {
     let is_loop = |repeats: &Repeats| repeats.longest_run >= LOOP;
     let mut evidence = Vec::new();
     let mut failures = 0;
@@ -39,7 +40,7 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
             evidence.push(facts.proof(log.file, collections.first_line, says));
         }
     }
-    vec![Finding {
+    vec![Draft {
         id: "failure-loop",
         severity: Severity::Critical,
         title: text!(
@@ -55,10 +56,10 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
         ),
         evidence,
         remedies: vec![
-            Remedy::new(
+            Fix::new(
                 text!("take a heap dump now (jcmd PID GC.heap_dump), then restart the broker: it does not recover by itself", "先做堆转储（jcmd PID GC.heap_dump），再重启：它不会自行恢复"),
                 true,
-            )
+            ).about(DUMP)
             .caution(text!("the failure returns unless its cause is fixed", "不解决耗尽的原因，问题会再次出现")),
         ],
     }]

@@ -1,22 +1,17 @@
 //! Fixes that several rules recommend, each worded once. Values are written so that they can be pasted.
 
-use super::model::{Model, Sizes, option_size};
-use super::{CAP_BYTES, Facts, Remedy, TRANSFER_BYTES, Text, decode_size, human, text};
+use super::consumer_fetch::Fetches;
+use super::fix::{CACHE_CAP, CAPTURE, DIRECT, DUMP, HEAP, To};
+use super::model::{Model, Transfers, option_size};
+use super::{CAP_BYTES, Facts, Fix, TRANSFER_BYTES, Text, decode_size, human, text};
 use crate::evidence::{MemoryKind, ThreadRole};
 use crate::jvm_plan::{JvmPlan, JvmTerm};
-use crate::pattern::pattern;
 
 /// Kafka's default of `remote.log.reader.threads`.
 const DEFAULT_READERS: u64 = 10;
-
-/// Returns the subject of a recommended fix, which is the first setting or command that it names. Fixes with the same
-/// subject count as duplicates.
-pub(crate) fn subject(remedy: &Remedy) -> &str {
-    let action = &remedy.action.en;
-    pattern!(r"-XX:\+?\w+|-Xmx|heap dump|[a-z]+(?:\.\w+)+")
-        .find(action)
-        .map_or(action, |found| found.as_str())
-}
+/// Up to this size, the direct memory that all transfers need is better allowed than reduced.
+const SMALL_DEMAND_BYTES: u64 = 256 << 20;
+const REQUEST_SIZE: &str = "socket.request.max.bytes";
 
 /// The size of the largest request for which a network thread failed to allocate direct memory. Sizes that are really
 /// another protocol's first bytes are ignored.
@@ -26,15 +21,32 @@ pub(super) fn largest_request(facts: &Facts<'_>) -> Option<u64> {
     failures.filter_map(|(_, failure)| failure.requested).filter(|size| decode_size(*size).is_none()).max()
 }
 
-pub(super) fn cap_thread_cache() -> Remedy {
-    Remedy::new(
-        text!(
-            "start the JVM with -Djdk.nio.maxCachedBufferSize={CAP_BYTES}",
-            "以 -Djdk.nio.maxCachedBufferSize={CAP_BYTES} 启动"
-        ),
-        true,
-    )
-    .caution(cost_of_capping())
+/// The fixes for the buffers that threads cache. The agent precedes the cap, which makes large transfers expensive. If the
+/// agent's window is on, neither is needed.
+pub(super) fn empty_caches(model: &Model<'_>, frees: Option<u64>) -> Vec<Fix> {
+    let Some(agent) = crate::agent::fix(model) else { return Vec::new() };
+    let action = text!("start the JVM with -D{CACHE_CAP}={CAP_BYTES}", "以 -D{CACHE_CAP}={CAP_BYTES} 启动");
+    let cap = Fix::new(action, true).sets(CACHE_CAP, CAP_BYTES).caution(cost_of_capping());
+    vec![agent.frees(frees), cap.frees(frees)]
+}
+
+/// The limit that holds the transfers of all clients' threads, if they exceed the present one but are small.
+pub(super) fn allow_transfers(model: &Model<'_>) -> Option<(Text, Fix)> {
+    let (Transfers { threads, each_bytes, .. }, limit) = model.transfers().zip(model.sizes.direct)?;
+    let demand = Some(threads.saturating_mul(each_bytes))
+        .filter(|bytes| (limit..=SMALL_DEMAND_BYTES).contains(bytes))?;
+    let (each, all) = (human(each_bytes), human(demand));
+    let sentence = text!(
+        "The limit is too low for at least {threads} threads of Kafka clients × {each} = {all}. If their number \
+         keeps growing, clients leak and must be closed. Threads that have failed need a restart.",
+        "上限容纳不下至少 {threads} 个 Kafka 客户端线程 × {each} = {all}。若其数量持续增长，则属于泄漏，必须关闭客户端。已失败的线程需要重启。"
+    );
+    let fix = raise_direct_limit(demand + limit + Fetches::of(model).fetch.min(SMALL_DEMAND_BYTES));
+    let caution = text!(
+        "the value includes the present limit, and one full fetch for a consumer that gets more partitions",
+        "该值包含现有上限，并为分到更多分区的消费者预留一整次拉取"
+    );
+    Some((sentence, fix.caution(caution)))
 }
 
 /// The caution for every fix that puts `jdk.nio.maxCachedBufferSize` into effect. `bench/buffer_cache.py` measures the cost.
@@ -48,39 +60,40 @@ pub(super) fn cost_of_capping() -> Text {
     )
 }
 
-pub(super) fn take_dump() -> Remedy {
-    Remedy::new(
+pub(super) fn take_dump() -> Fix {
+    Fix::new(
         text!(
             "take a heap dump before restarting: weir doctor capture --pid PID -o evidence",
             "重启前先做堆转储：weir doctor capture --pid PID -o evidence"
         ),
         false,
     )
+    .about(CAPTURE)
 }
 
 /// Advises analyzing a heap dump that the JVM writes at the next failure. Inspecting the heap with a command often comes too
 /// late, because the process has exited or has freed the failed task's memory.
-pub(super) fn inspect_heap() -> Remedy {
-    Remedy::new(
+pub(super) fn inspect_heap() -> Fix {
+    Fix::new(
         text!(
             "find what fills the heap: give weir doctor a heap dump, which -XX:+HeapDumpOnOutOfMemoryError writes at the next \
              failure; if it is all needed, raise -Xmx",
             "查明是什么占满了堆：把堆转储交给 weir doctor（-XX:+HeapDumpOnOutOfMemoryError 会在下次故障时写出）；若确实需要，再提高 -Xmx"
         ),
         false,
-    )
+    ).about(DUMP).moves(HEAP, To::Higher)
 }
 
-pub(super) fn shrink_netty() -> Remedy {
-    Remedy::new(text!("shrink Netty's pool with -Dio.netty.allocator.numDirectArenas=2 and limit concurrent transfers", "用 -Dio.netty.allocator.numDirectArenas=2 缩小 Netty 的内存池，并限制并发传输数"), true).caution(text!(
+pub(super) fn shrink_netty() -> Fix {
+    Fix::new(text!("shrink Netty's pool with -Dio.netty.allocator.numDirectArenas=2 and limit concurrent transfers", "用 -Dio.netty.allocator.numDirectArenas=2 缩小 Netty 的内存池，并限制并发传输数"), true).caution(text!(
         "a shaded Netty prefixes its properties; if usage keeps growing, look for a leak with \
          -Dio.netty.leakDetection.level=advanced",
         "重定位（shade）过的 Netty 属性名带前缀；若用量持续增长，用 -Dio.netty.leakDetection.level=advanced 查找泄漏"
     ))
 }
 
-pub(super) fn shrink_plugin() -> Remedy {
-    Remedy::new(
+pub(super) fn shrink_plugin() -> Fix {
+    Fix::new(
         text!(
             "shrink the tiered-storage plugin's cache, prefetch and upload buffers (Aiven's: \
          rsm.config.fetch.chunk.cache.size), or cache on disk",
@@ -90,71 +103,62 @@ pub(super) fn shrink_plugin() -> Remedy {
     )
 }
 
-/// Recommends a higher direct memory limit, and a larger container if the present one is too small for it.
-pub(super) fn raise_direct_limit(model: &Model<'_>, bytes: u64) -> Remedy {
-    let (sizes, size) = (Sizes { direct: Some(bytes), ..model.sizes }, option_size(bytes));
-    let action = match sizes.container_needed().filter(|_| sizes.fits() == Some(false)).map(human) {
-        Some(container) => text!(
-            "start the JVM with -XX:MaxDirectMemorySize={size}, and give the container {container}",
-            "以 -XX:MaxDirectMemorySize={size} 启动，并把容器限额提高到 {container}"
-        ),
-        None => text!(
-            "start the JVM with -XX:MaxDirectMemorySize={size}",
-            "以 -XX:MaxDirectMemorySize={size} 启动"
-        ),
-    };
-    within_container(action)
+pub(super) fn raise_direct_limit(bytes: u64) -> Fix {
+    let (size, bytes) = (option_size(bytes), bytes.div_ceil(1 << 20).saturating_mul(1 << 20));
+    within_container(text!("start the JVM with {DIRECT}={size}", "以 {DIRECT}={size} 启动"))
+        .sets(DIRECT, bytes)
 }
 
 /// Recommends a higher direct memory limit by a rule, for when the evidence lacks a factor of its size.
-pub(super) fn raise_direct_limit_by(rule: &Text) -> Remedy {
+pub(super) fn raise_direct_limit_by(rule: &Text) -> Fix {
     within_container(
         text!("raise -XX:MaxDirectMemorySize by {rule}", "提高 -XX:MaxDirectMemorySize，增量为{rule}"; rule),
     )
+    .moves(DIRECT, To::Higher)
 }
 
-fn within_container(action: Text) -> Remedy {
-    Remedy::new(action, true).caution(text!(
+fn within_container(action: Text) -> Fix {
+    Fix::new(action, true).caution(text!(
         "heap and direct memory must fit the container together",
         "堆与直接内存之和必须小于容器限额"
     ))
 }
 
-/// Whether a fix rejects requests that the broker accepts now. Its caution belongs on the first screen.
-pub(crate) fn rejects_traffic(remedy: &Remedy) -> bool {
-    remedy.caution.as_ref().is_some_and(|caution| caution.en.contains(" are rejected"))
+/// A remark with the present value of a setting, unless the evidence describes a change after which it may be another.
+pub(super) fn now(model: &Model<'_>, value: Option<impl std::fmt::Display>) -> Text {
+    value
+        .filter(|_| !model.details.describes_change)
+        .map_or("".into(), |value| text!(" (now {value})", "（现为 {value}）"))
 }
 
 /// The present value of a size. An excerpt of the settings that omits it shows only Kafka's default.
-fn present_size(facts: &Facts<'_>, name: &str) -> Text {
+fn present_size(model: &Model<'_>, name: &str) -> Text {
+    let facts = model.facts;
     let size = human(facts.setting(name));
     match facts.assumes(name) {
-        true => text!("default {size}", "默认为 {size}"),
-        false => text!("now {size}", "现为 {size}"),
+        true => text!(" (default {size})", "（默认为 {size}）"),
+        false => now(model, Some(size)),
     }
 }
 
 /// A lower `socket.request.max.bytes`. `largest` is the largest request that the evidence shows.
-pub(super) fn limit_requests(facts: &Facts<'_>, size: u64, largest: Option<u64>) -> Remedy {
-    let now = present_size(facts, "socket.request.max.bytes");
+pub(super) fn limit_requests(model: &Model<'_>, size: u64, largest: Option<u64>) -> Fix {
+    let facts = model.facts;
+    let now = present_size(model, REQUEST_SIZE);
     // A request must have space for the largest batch and its own header.
-    let set = match size - size / 16 {
-        batch if facts.setting("message.max.bytes") > size => text!(
-            "set socket.request.max.bytes={size} ({now}) and message.max.bytes={batch}",
-            "设置 socket.request.max.bytes={size}（{now}）和 message.max.bytes={batch}"; now
-        ),
-        _ => text!(
-            "set socket.request.max.bytes={size} ({now})",
-            "设置 socket.request.max.bytes={size}（{now}）"; now
-        ),
-    };
-    rejecting(set, largest.filter(|largest| *largest > size))
+    let batch = (facts.setting("message.max.bytes") > size).then_some(size - size / 16);
+    let more = batch
+        .map_or("".into(), |batch| text!(" and message.max.bytes={batch}", "和 message.max.bytes={batch}"));
+    let set =
+        text!("set {REQUEST_SIZE}={size}{now}{more}", "设置 {REQUEST_SIZE}={size}{now}{more}"; now, more);
+    let fix = rejecting(set, largest.filter(|largest| *largest > size)).sets(REQUEST_SIZE, size);
+    batch.into_iter().fold(fix, |fix, batch| fix.sets("message.max.bytes", batch))
 }
 
 /// The fix `set`, which limits requests. `rejected` is the size of a request in the evidence that exceeds the new limit.
-pub(super) fn rejecting(set: Text, rejected: Option<u64>) -> Remedy {
-    match rejected.map(human) {
-        Some(seen) => Remedy::new(
+pub(super) fn rejecting(set: Text, rejected: Option<u64>) -> Fix {
+    let fix = match rejected.map(human) {
+        Some(seen) => Fix::new(
             text!("find the client that sends requests of {seen}, then {set}", "先找出发送 {seen} 请求的客户端，再{set}"; set),
             true,
         )
@@ -162,32 +166,31 @@ pub(super) fn rejecting(set: Text, rejected: Option<u64>) -> Remedy {
             "its requests are rejected unless its max.request.size is lowered first",
             "若不先降低它的 max.request.size，其请求会被拒绝"
         )),
-        None => Remedy::new(set, true).caution(text!(
+        None => Fix::new(set, true).caution(text!(
             "larger requests are rejected: lower the producers' max.request.size first",
             "更大的请求会被拒绝：请先降低生产者的 max.request.size"
         )),
-    }
+    };
+    Fix { rejects_traffic: true, ..fix.about(REQUEST_SIZE) }
 }
 
 /// Recommends as many remote log readers as fit in an eighth of the direct memory limit, but at least the default number.
-fn fewer_readers(facts: &Facts<'_>, plan: &JvmPlan, readers: &JvmTerm) -> Remedy {
-    let now = readers.threads;
+fn fewer_readers(model: &Model<'_>, plan: &JvmPlan, readers: &JvmTerm) -> Fix {
+    let facts = model.facts;
+    let (name, now) = ("remote.log.reader.threads", now(model, Some(readers.threads)));
     let fewer = (plan.limit_bytes / 8 / readers.each_bytes.max(1)).max(DEFAULT_READERS);
-    let (action, each) = if facts.assumes("fetch.max.bytes") {
-        let action = text!(
-            "lower remote.log.reader.threads (now {now}) towards {DEFAULT_READERS}",
-            "把 remote.log.reader.threads（现为 {now}）逐步降到 {DEFAULT_READERS}"
-        );
-        (action, "fetch.max.bytes".to_owned())
+    let (action, to, each) = if facts.assumes("fetch.max.bytes") {
+        let action = text!("lower {name}{now} towards {DEFAULT_READERS}", "把 {name}{now}逐步降到 {DEFAULT_READERS}"; now);
+        (action, To::Lower, "fetch.max.bytes".to_owned())
     } else {
-        let action = text!(
-            "set remote.log.reader.threads={fewer} (now {now})",
-            "设置 remote.log.reader.threads={fewer}（现为 {now}）"
-        );
-        (action, human(readers.each_bytes))
+        (
+            text!("set {name}={fewer}{now}", "设置 {name}={fewer}{now}"; now),
+            To::Value(fewer),
+            human(readers.each_bytes),
+        )
     };
-    let frees = now.saturating_sub(fewer).saturating_mul(readers.each_bytes);
-    Remedy::new(action, true).frees(Some(frees)).caution(text!(
+    let frees = readers.threads.saturating_sub(fewer).saturating_mul(readers.each_bytes);
+    Fix::new(action, true).moves(name, to).frees(Some(frees)).caution(text!(
         "each thread removed frees up to {each}; consumers of tiered data wait longer",
         "每减少一个线程最多释放 {each}；读取分层数据的消费者要等更久"
     ))
@@ -195,14 +198,15 @@ fn fewer_readers(facts: &Facts<'_>, plan: &JvmPlan, readers: &JvmTerm) -> Remedy
 
 /// A fix that lowers a broker's worst case of direct memory.
 pub(super) struct Reduction {
-    pub(super) remedy: Remedy,
+    pub(super) remedy: Fix,
     /// The size to which the fix limits a transfer; `None` if it removes threads instead.
     pub(super) transfer_bytes: Option<u64>,
 }
 
 /// Recommends fewer remote log readers, smaller fetches and smaller requests, each with the worst-case direct memory that it
 /// saves.
-pub(super) fn shrink_plan(facts: &Facts<'_>, plan: &JvmPlan) -> Vec<Reduction> {
+pub(super) fn shrink_plan(model: &Model<'_>, plan: &JvmPlan) -> Vec<Reduction> {
+    let facts = model.facts;
     let saved = |role: ThreadRole, size: u64| {
         let terms = plan.terms.iter().filter(|term| term.role == role);
         terms
@@ -212,21 +216,22 @@ pub(super) fn shrink_plan(facts: &Facts<'_>, plan: &JvmPlan) -> Vec<Reduction> {
     let mut reductions = Vec::new();
     let mut add = |transfer_bytes, remedy| reductions.push(Reduction { remedy, transfer_bytes });
     if let Some(readers) = plan.terms.iter().find(|term| term.role == ThreadRole::RemoteLogReader) {
-        let fetch = present_size(facts, "fetch.max.bytes");
-        add(None, fewer_readers(facts, plan, readers));
+        let fetch = present_size(model, "fetch.max.bytes");
+        add(None, fewer_readers(model, plan, readers));
         add(
             Some(TRANSFER_BYTES),
-            Remedy::new(
+            Fix::new(
                 text!(
-                    "set fetch.max.bytes={TRANSFER_BYTES} ({fetch})",
-                    "设置 fetch.max.bytes={TRANSFER_BYTES}（{fetch}）"; fetch
+                    "set fetch.max.bytes={TRANSFER_BYTES}{fetch}",
+                    "设置 fetch.max.bytes={TRANSFER_BYTES}{fetch}"; fetch
                 ),
                 true,
             )
+            .sets("fetch.max.bytes", TRANSFER_BYTES)
             .frees(Some(saved(ThreadRole::RemoteLogReader, TRANSFER_BYTES))),
         );
     }
-    let now = facts.setting("socket.request.max.bytes");
+    let now = facts.setting(REQUEST_SIZE);
     let size = plan
         .safe_request_bytes()
         .filter(|safe| *safe < now && !facts.assumes_plan())
@@ -234,7 +239,7 @@ pub(super) fn shrink_plan(facts: &Facts<'_>, plan: &JvmPlan) -> Vec<Reduction> {
     let freed = saved(ThreadRole::Network, size).saturating_add(saved(ThreadRole::RequestHandler, size));
     add(
         Some(size),
-        limit_requests(facts, size, largest_request(facts)).frees(Some(freed).filter(|_| size < now)),
+        limit_requests(model, size, largest_request(facts)).frees(Some(freed).filter(|_| size < now)),
     );
     reductions.retain(|it| it.remedy.frees_bytes.is_some());
     reductions.sort_by_key(|it| std::cmp::Reverse(it.remedy.frees_bytes));

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Facts, Finding, Proof, Remedy, Severity, Text, exact, text};
+use super::{Draft, Facts, Fix, Proof, Severity, Text, exact, text};
 use crate::evidence::MemoryKind;
 
 /// The most peer addresses that the finding lists.
@@ -42,7 +42,7 @@ struct Seen {
     proofs: Vec<Proof>,
 }
 
-pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
+pub(super) fn find(facts: &Facts<'_>) -> Vec<Draft> {
     // Bogus sizes are grouped by protocol, because TLS hellos of different lengths read as different sizes. Sizes that the
     // broker tried to allocate come first.
     let mut seen: BTreeMap<(bool, Text), Seen> = BTreeMap::new();
@@ -77,7 +77,7 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
     seen.into_iter().filter_map(|((refused, what), seen)| finding(facts, what, refused, seen)).collect()
 }
 
-fn finding(facts: &Facts<'_>, what: Text, refused: bool, seen: Seen) -> Option<Finding> {
+fn finding(facts: &Facts<'_>, what: Text, refused: bool, seen: Seen) -> Option<Draft> {
     let Seen { sizes, count, peers, proofs: mut evidence } = seen;
     let (smallest, size) = (*sizes.first()?, *sizes.last()?);
     let reserved = !refused;
@@ -93,7 +93,7 @@ fn finding(facts: &Facts<'_>, what: Text, refused: bool, seen: Seen) -> Option<F
         true => Text::verbatim(""),
         false => text!(" ({peers})", "（{peers}）"),
     };
-    let mut remedies = vec![Remedy::new(
+    let mut remedies = vec![Fix::new(
         text!(
             "find the client{from} and correct its security.protocol or port; it is often a probe or a load \
              balancer",
@@ -101,7 +101,7 @@ fn finding(facts: &Facts<'_>, what: Text, refused: bool, seen: Seen) -> Option<F
             from
         ),
         false,
-    )];
+    ).about("security.protocol")];
     let mut failures = facts.failures(MemoryKind::Direct).map(|(_, failure)| failure);
     let client = failures.find(|failure| super::owner::is_client(failure) && !facts.has_broker());
     let in_client = client.is_some();
@@ -115,7 +115,7 @@ fn finding(facts: &Facts<'_>, what: Text, refused: bool, seen: Seen) -> Option<F
         }
         if cap.is_none_or(|cap| u64::try_from(cap).is_ok_and(|cap| cap >= size)) {
             remedies.push(
-                Remedy::new(
+                Fix::new(
                     text!(
                         "set socket.request.max.bytes=104857600 (the default), so that it is rejected before \
                          memory is allocated",
@@ -123,6 +123,7 @@ fn finding(facts: &Facts<'_>, what: Text, refused: bool, seen: Seen) -> Option<F
                     ),
                     true,
                 )
+                .sets("socket.request.max.bytes", 100 << 20)
                 .frees(Some(size))
                 .caution(text!(
                     "applies per request; the client still gets no response",
@@ -132,7 +133,7 @@ fn finding(facts: &Facts<'_>, what: Text, refused: bool, seen: Seen) -> Option<F
         }
     }
     let severity = if reserved { Severity::Critical } else { Severity::Warning };
-    Some(Finding {
+    Some(Draft {
         id: "foreign-protocol",
         severity,
         title: text!(

@@ -1,9 +1,9 @@
 //! Direct memory of unreachable buffers that no garbage collection has freed yet.
 
-use super::{Facts, Finding, Remedy, Severity, exact, human, text};
+use super::{Draft, Facts, Fix, Severity, exact, human, text};
 use crate::account::Class;
 
-pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
+pub(super) fn find(facts: &Facts<'_>) -> Vec<Draft> {
     let mut findings = Vec::new();
     for dump in &facts.dumps {
         let garbage = dump.account.sum(Class::Garbage);
@@ -20,7 +20,7 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
         let severity =
             if disabled.is_some() || garbage.bytes >= limit / 2 { Severity::Warning } else { Severity::Note };
         evidence.extend(disabled);
-        findings.push(Finding {
+        findings.push(Draft {
             id: "direct-garbage",
             severity,
             title: text!(
@@ -34,7 +34,7 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
             ),
             evidence,
             remedies: vec![
-                Remedy::new(text!("run jcmd PID GC.run to free it now", "jcmd PID GC.run 可立即归还"), false)
+                Fix::new(text!("run jcmd PID GC.run to free it now", "jcmd PID GC.run 可立即归还"), false)
                     .frees(Some(garbage.bytes))
                     .caution(text!(
                         "no effect with -XX:+DisableExplicitGC; the garbage accumulates again",

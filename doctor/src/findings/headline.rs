@@ -31,7 +31,6 @@ fn causes(failure: &str) -> &'static [&'static str] {
             &["foreign-protocol", "thread-buffers", "direct-garbage", "held-buffers", "explicit-gc-disabled"]
         }
         "direct-pool-level" => &["thread-buffers", "direct-garbage", "held-buffers"],
-        "container-limit" => &["uncounted-buffers", "thread-buffers", "held-buffers", "resident-gap"],
         _ => &[],
     }
 }

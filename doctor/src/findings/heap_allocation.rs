@@ -2,13 +2,14 @@
 
 use super::client_response::{Response, check_protocol, has_small_responses, response, wrong_protocol};
 use super::explanation::Explanation;
+use super::fix::{HEAP, To};
 use super::heap_holders::Measured;
 use super::owner::involves;
-use super::{Remedy, Text, decode_size, exact, fixes, heap_fixes, human, known_owner, text};
+use super::{Fix, Text, decode_size, exact, fixes, human, known_cause, sizing, text};
+use crate::causes::{Area, Cause, Process, is_kafka};
 use crate::evidence::{MemoryKind, OutOfMemory, Repeats, ThreadRole};
 use crate::graph::{FailedThread, Holder, short_step};
-use crate::known_holders::{KnownHolder, Process, is_kafka};
-use crate::known_owners::Area;
+
 use crate::pattern::pattern;
 use crate::report::holders::named;
 
@@ -36,8 +37,8 @@ fn subject(thread: &FailedThread) -> Option<Explanation> {
 }
 
 /// The known holder for which the thread was allocating.
-pub(super) fn row(found: &Measured<'_>, thread: &FailedThread) -> Option<&'static KnownHolder> {
-    KnownHolder::allocated_by(found.holders.configuration.process, &thread.callers().collect::<Vec<_>>())
+pub(super) fn row(found: &Measured<'_>, thread: &FailedThread) -> Option<&'static Cause> {
+    Cause::allocated_by(found.holders.configuration.process, &thread.callers().collect::<Vec<_>>())
         .filter(|_| !has_small_responses(&as_logged(thread)))
 }
 
@@ -52,7 +53,7 @@ pub(super) fn foreign(found: &Measured<'_>, thread: &FailedThread) -> Option<Exp
     );
     let fix = match found.holders.configuration.process {
         Process::Broker if involves(&failure, pattern!(r"NetworkClient\.poll")) => {
-            Remedy::new(super::heap_owner::agree_on_protocols(), true)
+            Fix::new(super::heap_owner::agree_on_protocols(), true)
         }
         Process::Broker => super::heap_exhausted::refuse_handshakes(),
         _ if what.en.contains("TLS") => check_protocol(&failure),
@@ -61,12 +62,12 @@ pub(super) fn foreign(found: &Measured<'_>, thread: &FailedThread) -> Option<Exp
     Some(Explanation::new(cause, vec![fix]).and(subject(thread)))
 }
 
-fn correct_port() -> Remedy {
+fn correct_port() -> Fix {
     let action = text!(
         "correct the port in bootstrap.servers or advertised.listeners, which is not a Kafka listener; then check security.protocol",
         "更正 bootstrap.servers 或 advertised.listeners 中的端口（它不是 Kafka 监听器），再检查 security.protocol"
     );
-    Remedy::new(action, true)
+    Fix::new(action, true)
 }
 
 /// Explains the size of a response that matches no known protocol, but is far above what the client asked for.
@@ -94,12 +95,12 @@ pub(super) fn filler(found: &Measured<'_>, holder: &Holder) -> Option<Explanatio
     })
 }
 
-pub(super) fn check_size(method: &str) -> Remedy {
+pub(super) fn check_size(method: &str) -> Fix {
     let check = text!(
         "check the size that {method} allocates; if it is right, raise -Xmx",
         "检查 {method} 申请的大小；若无误，则提高 -Xmx"
     );
-    Remedy::new(check, true)
+    Fix::new(check, true).moves(HEAP, To::Higher)
 }
 
 /// Says what an allocation that was too large for the free heap was for, and how to shrink it.
@@ -110,7 +111,7 @@ pub(super) fn too_large(found: &Measured<'_>, thread: &FailedThread) -> Explanat
     }
     if let Some(row) = row(found, thread) {
         let holder = found.holders.largest.iter().find(|holder| holder.key() == row.id);
-        return heap_fixes::of(found, row, holder).and(subject(thread));
+        return sizing::of(found, row, holder).and(subject(thread));
     }
     let mut callers: Vec<_> = thread.callers().map(short_step).collect();
     callers.dedup();
@@ -121,7 +122,7 @@ pub(super) fn too_large(found: &Measured<'_>, thread: &FailedThread) -> Explanat
         );
     };
     let mut remedies =
-        known_owner::by_stack(model, Area::Heap, &failure).map_or(Vec::new(), |known| known.remedies);
+        known_cause::by_stack(model, Area::Heap, &failure).map_or(Vec::new(), |known| known.remedies);
     remedies.retain(|fix| *fix != fixes::inspect_heap());
     remedies.push(check_size(method));
     let callers = Text::verbatim(callers[..callers.len().min(3)].join(" ← "));

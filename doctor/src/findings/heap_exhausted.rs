@@ -3,7 +3,7 @@
 use super::explanation::{Explanation, Share};
 use super::heap_owner::{self, Blame};
 use super::model::Model;
-use super::{Finding, Remedy, Severity, cleaner_map, fixes, heap_holders, human, owner, text};
+use super::{Draft, Fix, Severity, cleaner_map, fixes, heap_holders, human, owner, text};
 use crate::evidence::{MemoryKind, OutOfMemory, ThreadRole};
 
 /// The first four bytes of a TLS ClientHello, read as a request size.
@@ -15,7 +15,7 @@ fn is_unprinted(failure: &OutOfMemory) -> bool {
     failure.stack.is_empty() && failure.message.contains("thrown from the Uncaught")
 }
 
-pub(super) fn find(model: &Model<'_>) -> Option<(Finding, Blame)> {
+pub(super) fn find(model: &Model<'_>) -> Option<(Draft, Blame)> {
     let facts = model.facts;
     // An error that the JVM could not print is only a consequence, if another error says which memory ran out.
     let mut all = facts.evidence.broker_logs.iter().flat_map(|log| &log.value.out_of_memory);
@@ -54,6 +54,7 @@ pub(super) fn find(model: &Model<'_>) -> Option<(Finding, Blame)> {
             (None, None, Some(failure)) => by_text(model, &failures, failure, is_named),
             (None, of_dump, None) => (of_dump?, Blame::Other),
         };
+    let found = found.and(outage(model));
     let mut evidence: Vec<_> =
         failures.iter().map(|(file, failure)| facts.failure_proof(*file, failure)).chain(dumped).collect();
     let max_heap = model.max_heap();
@@ -67,9 +68,23 @@ pub(super) fn find(model: &Model<'_>) -> Option<(Finding, Blame)> {
     let title = text!("The heap{size} is exhausted: {failed}", "堆{size}耗尽：{failed}"; failed);
     let Explanation { cause, remedies, .. } = found;
     Some((
-        Finding { id: "heap-exhausted", severity: Severity::Critical, title, cause, evidence, remedies },
+        Draft { id: "heap-exhausted", severity: Severity::Critical, title, cause, evidence, remedies },
         blame,
     ))
+}
+
+/// Names a broker that a client could not reach, because unsent records then accumulate.
+fn outage(model: &Model<'_>) -> Option<Explanation> {
+    let first = model.details.unreachable.as_ref().filter(|_| !model.is_broker())?;
+    let (address, count) = &first.value;
+    let cause = text!(
+        "The broker at {address} was unreachable (failed connections in the log: {count}).",
+        "位于 {address} 的 Broker 曾不可达（日志中有 {count} 次连接失败）。"
+    );
+    Some(Explanation {
+        evidence: vec![model.facts.proof(first.file, first.line, address.as_str())],
+        ..Explanation::says(cause)
+    })
 }
 
 /// Explains a heap failure when there is no dump of the full heap. `is_named` tells whether the JVM was able to print at
@@ -111,12 +126,12 @@ fn requests(model: &Model<'_>, receives: bool) -> (Explanation, Blame) {
     (model.weigh(MemoryKind::Heap, found, Share::Unknown), Blame::Other)
 }
 
-pub(super) fn refuse_handshakes() -> Remedy {
+pub(super) fn refuse_handshakes() -> Fix {
     let action = text!(
         "set socket.request.max.bytes=104857600, and check the clients' security.protocol",
         "设置 socket.request.max.bytes=104857600，并检查客户端的 security.protocol"
     );
-    Remedy::new(action, true)
+    Fix::new(action, true).sets("socket.request.max.bytes", 100 << 20)
 }
 
 #[cfg(test)]

@@ -12,12 +12,13 @@
 
 use super::client_response::{Response, response};
 use super::explanation::Explanation;
+use super::fix::{HEAP, To};
 use super::model::Model;
-use super::{Finding, Proof, Remedy, Severity, Text, exact, fixes, heap_allocation, heap_fixes, human, text};
+use super::{Draft, Fix, Proof, Severity, Text, exact, fixes, heap_allocation, human, sizing, text};
+use crate::causes::{Cause, is_kafka};
 use crate::evidence::OutOfMemory;
 use crate::graph::{FailedThread, HeapUse, Holder, Holders, short_step};
-use crate::known_holders::{KnownHolder, is_kafka};
-use crate::report::holders::{describe, named, path, percent, sources};
+use crate::report::holders::{describe, named, path, percent, sources, waiting};
 
 /// A holder is not reported as the cause of a full heap if it has less than a tenth of the live bytes.
 const LEAST_SHARE: u64 = 10;
@@ -27,16 +28,16 @@ const RESERVE_BYTES: u64 = 6 << 20;
 const MAX_FIXED_BYTES: u64 = 32 << 20;
 
 fn is_fixed(holder: &Holder) -> bool {
-    KnownHolder::of(holder).is_fixed && (holder.key() == "cleaner" || holder.bytes <= MAX_FIXED_BYTES)
+    Cause::of(holder).is_fixed && (holder.key() == "cleaner" || holder.bytes <= MAX_FIXED_BYTES)
 }
 
 /// Whether a holder may be an application's fixed data, such as a catalog. One dump cannot tell that from a leak.
 fn may_be_constant(holder: &Holder) -> bool {
-    !holder.was_growing && KnownHolder::of(holder).id == "unknown" && !is_kafka(&holder.field)
+    !holder.was_growing && Cause::of(holder).id == "unknown" && !is_kafka(&holder.field)
 }
 
 /// Extends fix 1, which is for `holder`, with the fix that applies if that holder is innocent.
-fn add_alternative(found: &mut Explanation, holder: &Holder, other: &Remedy) {
+fn add_alternative(found: &mut Explanation, holder: &Holder, other: &Fix) {
     let Some(fix) = found.remedies.first_mut() else { return };
     let field = short_step(holder.application_field.as_ref().unwrap_or(&holder.field));
     let (action, other) = (&fix.action, &other.action);
@@ -134,11 +135,16 @@ impl<'a> Measured<'a> {
              ClassValue that keeps them",
             "在堆占满时用 jcmd PID GC.class_histogram 列出这些对象的类，并查找持有它们的 ClassValue"
         );
-        Some(Explanation::new(cause, vec![Remedy::new(action, false)]))
+        Some(Explanation::new(cause, vec![Fix::new(action, false)]))
     }
 
     fn suspect(&self) -> Option<&'a Holder> {
         let Holders { largest, live_bytes, .. } = self.holders;
+        // A buffer for which threads wait has reached its bound, so what grows is the queue in front of it.
+        let unbounded = largest.iter().find(|holder| !is_fixed(holder) && holder.key() != "producer-buffer");
+        if let Some(queue) = unbounded.filter(|holder| holder.waits_for_producer()) {
+            return Some(queue);
+        }
         let allocated =
             self.holders.failed_thread.as_ref().and_then(|thread| heap_allocation::row(self, thread));
         if let Some(first) =
@@ -163,8 +169,7 @@ impl<'a> Measured<'a> {
     fn blames_allocation(&self, thread: &FailedThread) -> bool {
         let suspect = self.suspect();
         let Some((free, max)) = self.free_bytes().zip(self.max_bytes) else {
-            return suspect.is_none_or(|holder| KnownHolder::of(holder).id == "jvm-table")
-                && self.heap.is_complete;
+            return suspect.is_none_or(|holder| Cause::of(holder).id == "jvm-table") && self.heap.is_complete;
         };
         let suspect = suspect.filter(|holder| !is_fixed(holder));
         let held = suspect.map_or(0, |holder| holder.bytes);
@@ -228,7 +233,7 @@ impl<'a> Measured<'a> {
         });
         let candidate = candidate.map(|holder| {
             let holds = describe(holder, self.holders.live_bytes);
-            let mut fixes = heap_fixes::of(self, KnownHolder::of(holder), Some(holder)).remedies;
+            let mut fixes = sizing::of(self, Cause::of(holder), Some(holder)).remedies;
             fixes.truncate(1);
             let condition = text!("only if the candidate keeps growing:", "仅当候选持有者持续增长时：");
             fixes.iter_mut().for_each(|fix| fix.action = Text::join([&condition, &fix.action], " ", ""));
@@ -252,7 +257,10 @@ impl<'a> Measured<'a> {
                 "存活对象共 {live}，没有哪个持有者占到十分之一，说明堆整体偏小。",
                 live = human(*live_bytes)
             );
-            return Explanation::new(cause, vec![Remedy::new(text!("raise -Xmx", "提高 -Xmx"), true)]);
+            return Explanation::new(
+                cause,
+                vec![Fix::new(text!("raise -Xmx", "提高 -Xmx"), true).moves(HEAP, To::Higher)],
+            );
         };
         if first.is_lost() {
             let cause = text!(
@@ -264,7 +272,7 @@ impl<'a> Measured<'a> {
                 "get a complete heap dump: give -XX:HeapDumpPath enough space, and the JVM enough time before it is killed",
                 "获取完整的堆转储：为 -XX:HeapDumpPath 留足空间，并在终止 JVM 之前留足时间"
             );
-            return Explanation::new(cause, vec![Remedy::new(fix, false)])
+            return Explanation::new(cause, vec![Fix::new(fix, false)])
                 .and(first.sources.as_ref().map(sources).map(Explanation::says));
         }
         let owner = first
@@ -280,7 +288,8 @@ impl<'a> Measured<'a> {
             release.map(|release| text!("Kafka's release is {release}.", "Kafka 版本为 {release}。"));
         let mut found = Explanation::says(describe(first, *live_bytes))
             .and(owner.map(Explanation::says))
-            .and(Some(heap_fixes::of(self, KnownHolder::of(first), Some(first))))
+            .and(waiting(first).map(Explanation::says))
+            .and(Some(sizing::of(self, Cause::of(first), Some(first))))
             .and(heap_allocation::filler(self, first))
             .and(
                 first
@@ -298,8 +307,8 @@ impl<'a> Measured<'a> {
         for other in others.clone() {
             let (field, share) = (short_step(&other.field), percent(other.bytes, *live_bytes));
             // A further holder contributes only its best fix, and only if it is in the table of known holders.
-            let mut fixes = heap_fixes::of(self, KnownHolder::of(other), Some(other)).remedies;
-            fixes.truncate(usize::from(other.known.is_some()));
+            let mut fixes = sizing::of(self, Cause::of(other), Some(other)).remedies;
+            fixes.truncate(usize::from(other.known.is_some() && !first.waits_for_producer()));
             found = found.and(Some(Explanation::new(
                 text!("{field} holds another {share} %.", "{field} 另占 {share} %。"),
                 fixes,
@@ -307,7 +316,7 @@ impl<'a> Measured<'a> {
         }
         if let Some(rival) =
             others.clone().find(|other| may_be_constant(first) && !is_fixed(other) && !other.is_lost())
-            && let Some(fix) = heap_fixes::of(self, KnownHolder::of(rival), Some(rival)).remedies.first()
+            && let Some(fix) = sizing::of(self, Cause::of(rival), Some(rival)).remedies.first()
         {
             add_alternative(&mut found, first, fix);
             found = found.and(Some(Explanation::says(text!(
@@ -341,7 +350,7 @@ pub(super) fn failure(model: &Model<'_>) -> Option<Proof> {
 }
 
 /// Whether the heap dump was written because Metaspace ran out, rather than the heap. The JVM writes a dump in both cases.
-fn is_of_metaspace(model: &Model<'_>) -> bool {
+pub(super) fn is_of_metaspace(model: &Model<'_>) -> bool {
     Measured::of(model).is_some_and(|found| {
         let top = found.holders.failed_thread.as_ref().and_then(|thread| thread.stack.first());
         top.is_some_and(|method| method.contains(".defineClass")) && found.fills(75) == Some(false)
@@ -399,7 +408,7 @@ pub(super) fn without_holder(model: &Model<'_>) -> Option<Explanation> {
 }
 
 /// Reports a dump of a heap that has not run out yet, but is nearly full.
-pub(super) fn nearly_full(model: &Model<'_>) -> Option<Finding> {
+pub(super) fn nearly_full(model: &Model<'_>) -> Option<Draft> {
     let found = Measured::of(model).filter(|found| found.fills(75) == Some(true))?;
     let Explanation { cause, remedies, evidence } = found.by_holder().and(Some(found.space()));
     let (live, max) = (human(found.holders.live_bytes), human(found.max_bytes?));
@@ -411,27 +420,5 @@ pub(super) fn nearly_full(model: &Model<'_>) -> Option<Finding> {
         .into_iter()
         .chain(evidence)
         .collect();
-    Some(Finding { id: "heap-retained", severity: Severity::Warning, title, cause, evidence, remedies })
-}
-
-/// Builds the finding for a heap dump that was written because metaspace ran out, although the heap had space.
-pub(super) fn metaspace(model: &Model<'_>) -> Option<Finding> {
-    let found = Measured::of(model).filter(|_| is_of_metaspace(model))?;
-    let action = text!(
-        "look for a class loader leak, or raise -XX:MaxMetaspaceSize",
-        "查找类加载器泄漏，或提高 -XX:MaxMetaspaceSize"
-    );
-    Some(Finding {
-        id: "metaspace-exhausted",
-        severity: Severity::Critical,
-        title: text!("Metaspace is exhausted", "Metaspace 耗尽"),
-        cause: text!(
-            "The JVM wrote the dump when it could not define a class, and the heap was not full.",
-            "JVM 在无法定义类时写出了该转储，而堆并未占满。"
-        ),
-        evidence: vec![
-            found.proof(text!("OutOfMemoryError in defineClass", "defineClass 中的 OutOfMemoryError")),
-        ],
-        remedies: vec![Remedy::new(action, true)],
-    })
+    Some(Draft { id: "heap-retained", severity: Severity::Warning, title, cause, evidence, remedies })
 }

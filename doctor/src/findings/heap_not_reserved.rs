@@ -1,6 +1,7 @@
 //! The JVM did not start because it could not reserve address space for its heap.
 
-use super::{Facts, Finding, Remedy, Severity, human, text};
+use super::fix::{HEAP, To};
+use super::{Draft, Facts, Fix, Severity, human, text};
 use crate::evidence::{MemoryKind, OutOfMemory};
 
 /// Whether a native memory failure is the JVM's failure to reserve its heap, rather than a lack of physical memory.
@@ -8,7 +9,7 @@ pub(super) fn explains(failure: &OutOfMemory) -> bool {
     failure.message.starts_with("Could not reserve enough space")
 }
 
-pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
+pub(super) fn find(facts: &Facts<'_>) -> Vec<Draft> {
     let failures: Vec<_> =
         facts.failures(MemoryKind::Native).filter(|(_, failure)| explains(failure)).collect();
     let Some(requested) = failures.iter().map(|(_, failure)| failure.requested).max() else {
@@ -23,7 +24,7 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
         "use a 64-bit JVM, lift ulimit -v, or add memory to the machine",
         "改用 64 位 JVM、解除 ulimit -v 限制，或增加机器内存"
     );
-    vec![Finding {
+    vec![Draft {
         id: "heap-not-reserved",
         severity: Severity::Critical,
         title: text!("The JVM could not reserve its heap{size} at startup", "JVM 启动时无法预留堆{size}"),
@@ -32,7 +33,7 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
              machine has too little memory.",
             "堆超出了系统允许的大小：JVM 是 32 位的、ulimit -v 限制了地址空间，或机器内存不足。"
         ),
-        evidence: failures.iter().map(|(file, failure)| facts.failure_proof(*file, failure)).collect(),
-        remedies: vec![Remedy::new(lower, true), Remedy::new(lift, true)],
+        evidence: facts.cite(&failures),
+        remedies: vec![Fix::new(lower, true).moves(HEAP, To::Lower), Fix::new(lift, true)],
     }]
 }

@@ -4,13 +4,14 @@
 use super::client_response::{Response, has_small_responses, protocol_fix, response, wrong_protocol};
 use super::consumer_fetch::{Fetches, is_consumer};
 use super::explanation::{Explanation, Share};
+use super::fix::To;
 use super::fixes::inspect_heap;
-use super::known_owner;
+use super::known_cause;
 use super::model::Model;
 use super::owner::{Owner, involves, is_broker, is_client};
-use super::{Facts, Remedy, TRANSFER_BYTES, Text, fixes, human, text};
+use super::{Facts, Fix, TRANSFER_BYTES, Text, fixes, human, text};
+use crate::causes::Area;
 use crate::evidence::{MemoryKind, OutOfMemory, ThreadRole};
-use crate::known_owners::Area;
 use crate::pattern::pattern;
 
 /// The cause to which a heap failure is attributed. Other findings check it so that they do not contradict it.
@@ -26,10 +27,10 @@ pub(super) enum Blame {
 /// Explains a heap failure and says what it is attributed to. Returns `None` if the evidence points at no cause.
 pub(super) fn explain(model: &Model<'_>, failure: &OutOfMemory) -> Option<(Explanation, Blame)> {
     // Prefer evidence of what fills the heap to the stack trace, which shows only the thread that happened to allocate last.
-    let measured = known_owner::by_count(model, Area::Heap, model.full_heap())
-        .or_else(|| known_owner::by_histogram(model, failure));
+    let measured = known_cause::by_count(model, Area::Heap, model.full_heap())
+        .or_else(|| known_cause::by_histogram(model, failure));
     let known =
-        || known_owner::by_stack(model, Area::Heap, failure).map(|found| found.and(chunk_cache(model)));
+        || known_cause::by_stack(model, Area::Heap, failure).map(|found| found.and(chunk_cache(model)));
     let (mut found, blame) = match (measured, response(model, failure)) {
         (Some(measured), _) => (measured, Blame::Other),
         (None, Some(Response::WrongProtocol)) => (wrong_protocol(model, failure), Blame::Other),
@@ -43,7 +44,7 @@ pub(super) fn explain(model: &Model<'_>, failure: &OutOfMemory) -> Option<(Expla
                     is_client(failure) || (model.details.has_consumer && !model.facts.has_broker());
                 let general =
                     || if in_client { Some(client(model, failure)) } else { by_stack(model, failure) };
-                (known_owner::by_trace(model, Area::Heap).or_else(general)?, Blame::Open)
+                (known_cause::by_trace(model, Area::Heap).or_else(general)?, Blame::Open)
             }
         },
     };
@@ -67,7 +68,7 @@ fn fetched(model: &Model<'_>) -> Explanation {
 fn with_fetches(model: &Model<'_>, cause: Text) -> Explanation {
     let fetches = Fetches::of(model);
     // Fetch responses are byte arrays, so the class histogram's total for byte arrays is an upper bound of their memory.
-    let arrays = known_owner::byte_arrays(model).map(|row| row.bytes);
+    let arrays = known_cause::byte_arrays(model).map(|row| row.bytes);
     if !fetches.are_candidate(model) {
         return Explanation::says(cause);
     }
@@ -172,12 +173,12 @@ fn by_stack(model: &Model<'_>, failure: &OutOfMemory) -> Option<Explanation> {
     let is_remote_read =
         failure.role == ThreadRole::RemoteLogReader || involves(failure, pattern!(r"RemoteLogManager\.read"));
     let mut share = Share::Unknown;
-    let (cause, action) = if let Owner::TieredPlugin(frame) = owner {
+    let (cause, fix) = if let Owner::TieredPlugin(frame) = owner {
         let cause = text!(
             "A tiered-storage plugin allocated in {frame}. No Kafka setting limits its caches and buffers.",
             "分层存储插件在 {frame} 中分配内存。Kafka 的配置限制不了它的缓存和缓冲区。"
         );
-        (cause, fixes::shrink_plugin().action)
+        (cause, fixes::shrink_plugin())
     } else if failure.role == ThreadRole::ReplicaFetcher {
         let held;
         (share, held) = pool(facts, ["num.replica.fetchers", "replica.fetch.response.max.bytes"], 2);
@@ -186,10 +187,14 @@ fn by_stack(model: &Model<'_>, failure: &OutOfMemory) -> Option<Explanation> {
                 "Every replica fetcher holds a whole response: {held} for each source broker.",
                 "每个副本拉取线程都持有一个完整的响应：对每个源 Broker 为 {held}。"; held
             ),
-            text!(
-                "lower replica.fetch.response.max.bytes, replica.fetch.max.bytes or num.replica.fetchers",
-                "降低 replica.fetch.response.max.bytes、replica.fetch.max.bytes 或 num.replica.fetchers"
-            ),
+            Fix::new(
+                text!(
+                    "lower replica.fetch.response.max.bytes, replica.fetch.max.bytes or num.replica.fetchers",
+                    "降低 replica.fetch.response.max.bytes、replica.fetch.max.bytes 或 num.replica.fetchers"
+                ),
+                true,
+            )
+            .moves("replica.fetch.response.max.bytes", To::Lower),
         )
     } else if is_remote_read {
         let held;
@@ -200,10 +205,14 @@ fn by_stack(model: &Model<'_>, failure: &OutOfMemory) -> Option<Explanation> {
                 "Every remote read allocates a whole fetch: {held}, plus unsent responses.",
                 "每次远程读取都按整次拉取分配：{held}，另加尚未发出的响应。"; held
             ),
-            text!(
-                "set fetch.max.bytes={smaller}, or lower remote.log.reader.threads",
-                "设置 fetch.max.bytes={smaller}，或降低 remote.log.reader.threads"
-            ),
+            Fix::new(
+                text!(
+                    "set fetch.max.bytes={smaller}, or lower remote.log.reader.threads",
+                    "设置 fetch.max.bytes={smaller}，或降低 remote.log.reader.threads"
+                ),
+                true,
+            )
+            .sets("fetch.max.bytes", smaller),
         )
     } else if details.failed_in_fetch || involves(failure, pattern!(r"[dD]ownConver")) {
         let cause = text!(
@@ -224,7 +233,7 @@ fn by_stack(model: &Model<'_>, failure: &OutOfMemory) -> Option<Explanation> {
                 "The broker failed while allocating another node's response; usually it sent plaintext to a TLS listener.",
                 "Broker 在为另一节点的响应分配内存时失败；通常是用明文连接了 TLS 监听器。"
             ),
-            agree_on_protocols(),
+            Fix::new(agree_on_protocols(), true),
         )
     } else {
         return None;
@@ -234,6 +243,6 @@ fn by_stack(model: &Model<'_>, failure: &OutOfMemory) -> Option<Explanation> {
     let is_guess = matches!(share, Share::Unknown)
         && !matches!(owner, Owner::TieredPlugin(_))
         && (failure.role == ThreadRole::ReplicaFetcher || is_remote_read);
-    let remedies = if is_guess { Vec::new() } else { vec![Remedy::new(action, true)] };
+    let remedies = if is_guess { Vec::new() } else { vec![fix] };
     Some(model.weigh(MemoryKind::Heap, Explanation::new(cause, remedies), share))
 }

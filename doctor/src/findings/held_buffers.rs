@@ -1,10 +1,10 @@
 //! Direct memory that objects hold: which field of which class has most of it, and whether it is Kafka's, Netty's or a
 //! plugin's.
 
-use super::{Facts, Finding, Remedy, Severity, exact, human, text};
+use super::{Draft, Facts, Fix, Severity, exact, human, text};
 use crate::account::Class;
 
-pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
+pub(super) fn find(facts: &Facts<'_>) -> Vec<Draft> {
     let mut findings = Vec::new();
     for dump in &facts.dumps {
         let limit = dump.account.limit_bytes.unwrap_or(dump.account.whole_bytes);
@@ -21,64 +21,31 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
             if !owner.path.is_empty() {
                 evidence.push(dump.proof(owner.path.join(" → ")));
             }
-            let (cause, remedy, frees, restart, caution) = if name.contains("SslTransportLayer.") {
-                (
-                    text!(
-                        "Each TLS connection that was sent file data holds a buffer of 32,768 bytes until it closes, so usage \
-                         grows with the number of connections.",
-                        "每个发送过文件数据的 TLS 连接都会保留 32,768 字节的缓冲区直到关闭：它随连接数增长。"
-                    ),
-                    text!(
-                        "limit connections with max.connections, max.connections.per.ip and connections.max.idle.ms",
-                        "限制连接：max.connections、max.connections.per.ip、connections.max.idle.ms"
-                    ),
-                    Some(owner.sum.bytes),
-                    false,
-                    Some(text!(
-                        "connections.max.idle.ms needs a restart; the other two are dynamic",
-                        "connections.max.idle.ms 需要重启；另两项可在运行中修改"
-                    )),
-                )
+            let (cause, fix) = if name.contains("SslTransportLayer.") {
+                super::tls_connections::explain()
             } else if super::owner::is_tiered_plugin(name) {
-                (
-                    text!(
-                        "A tiered-storage plugin holds them; no Kafka setting limits its caches.",
-                        "由分层存储插件持有；Kafka 的配置限制不了它的缓存。"
-                    ),
-                    super::fixes::shrink_plugin().action,
-                    Some(owner.sum.bytes),
-                    true,
-                    None,
-                )
+                let cause = text!(
+                    "A tiered-storage plugin holds them; no Kafka setting limits its caches.",
+                    "由分层存储插件持有；Kafka 的配置限制不了它的缓存。"
+                );
+                (cause, super::fixes::shrink_plugin())
             } else if name.contains("netty.") {
-                (
-                    text!(
-                        "Netty's allocator pools and retains its chunks. A plugin or an agent uses it; Kafka itself does not.",
-                        "Netty 的分配器池化并保留内存块；它属于插件或探针，而不是 Kafka。"
-                    ),
-                    text!("limit it with -Dio.netty.maxDirectMemory", "用 -Dio.netty.maxDirectMemory 限制它"),
-                    None,
-                    true,
-                    Some(text!(
-                        "Netty's limit adds to -XX:MaxDirectMemorySize: size the container for both",
-                        "Netty 的上限与 -XX:MaxDirectMemorySize 相加：容器限额要同时计入两者"
-                    )),
-                )
+                super::netty_limit::explain()
             } else {
-                (
-                    text!(
-                        "The application holds these buffers itself, so jdk.nio.maxCachedBufferSize and thread \
+                let cause = text!(
+                    "The application holds these buffers itself, so jdk.nio.maxCachedBufferSize and thread \
                          counts have no effect on them.",
-                        "由应用自己持有；它们不是临时缓冲区，jdk.nio.maxCachedBufferSize 与线程数都不起作用。"
+                    "由应用自己持有；它们不是临时缓冲区，jdk.nio.maxCachedBufferSize 与线程数都不起作用。"
+                );
+                (
+                    cause,
+                    Fix::new(
+                        text!("limit or release the buffers in {name}", "限制或释放 {name} 中的缓冲区"),
+                        true,
                     ),
-                    text!("limit or release the buffers in {name}", "限制或释放 {name} 中的缓冲区"),
-                    Some(owner.sum.bytes),
-                    true,
-                    None,
                 )
             };
-            let remedy = Remedy { caution, ..Remedy::new(remedy, restart).frees(frees) };
-            findings.push(Finding {
+            findings.push(Draft {
                 id: "held-buffers",
                 severity: if owner.sum.bytes >= limit / 2 { Severity::Warning } else { Severity::Note },
                 title: text!(
@@ -87,7 +54,7 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
                 ),
                 cause,
                 evidence,
-                remedies: vec![remedy],
+                remedies: vec![fix.frees(Some(owner.sum.bytes))],
             });
         }
     }
@@ -97,6 +64,7 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::findings::Finding;
     use crate::findings::tests::{buffer, findings_of_dump};
     use crate::heap::{Books, Heap, Held, Holder};
 

@@ -1,9 +1,9 @@
 //! Nothing bounds the bytes of requests on the heap: `queued.max.request.bytes` is off, as it is by default (KIP-72).
 
-use super::{Facts, Finding, Remedy, Severity, exact, text};
+use super::{Draft, Facts, Fix, Severity, exact, text};
 use crate::evidence::Metric;
 
-pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
+pub(super) fn find(facts: &Facts<'_>) -> Vec<Draft> {
     let mut evidence = Vec::new();
     for found in &facts.evidence.metrics {
         for (_, series) in found.value.all(Metric::MemoryPoolAvailable) {
@@ -50,7 +50,7 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
             "设置 queued.max.request.bytes={request}：同时占用最多 {bounded} 字节"
         ),
     };
-    vec![Finding {
+    vec![Draft {
         id: "request-memory-unbounded",
         severity: Severity::Note,
         title: text!(
@@ -63,7 +63,7 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
             "Kafka 只限制排队请求的个数而不限字节：{queue} 个请求，每个最多 {request_text} 字节，每个仍在发送的连接还要再加一个。"
         ),
         evidence,
-        remedies: vec![Remedy::new(action, true).caution(text!(
+        remedies: vec![Fix::new(action, true).about("queued.max.request.bytes").caution(text!(
             "limits the heap only, not the direct copies of the same requests",
             "只限制堆：同一请求的直接内存副本依旧存在"
         ))],

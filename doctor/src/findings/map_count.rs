@@ -1,6 +1,6 @@
 //! Files cannot be mapped any more: the system's limit on maps per process, which index files use up.
 
-use super::{Facts, Finding, Remedy, Severity, text};
+use super::{Draft, Facts, Fix, Severity, text};
 use crate::evidence::{MemoryKind, Metric, OutOfMemory};
 
 /// The kernel's default of `vm.max_map_count`.
@@ -21,7 +21,7 @@ pub(super) fn explains(facts: &Facts<'_>, failure: &OutOfMemory) -> bool {
     is_mmap(failure) && refused.any(|(_, other)| other.requested.is_some_and(|bytes| bytes <= most))
 }
 
-pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
+pub(super) fn find(facts: &Facts<'_>) -> Vec<Draft> {
     let failures: Vec<_> = facts
         .failures(MemoryKind::Map)
         .chain(facts.failures(MemoryKind::Native).filter(|(_, failure)| explains(facts, failure)))
@@ -35,8 +35,7 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
     if failures.is_empty() && near.is_none() {
         return Vec::new();
     }
-    let mut evidence: Vec<_> =
-        failures.iter().map(|(file, failure)| facts.failure_proof(*file, failure)).collect();
+    let mut evidence = facts.cite(&failures);
     evidence.extend([&mapped, &allowed].into_iter().flatten().flat_map(|figure| figure.proofs.clone()));
     let maps = mapped.as_ref().map_or(String::new(), |mapped| format!(" ({})", mapped.value));
     let raised = mapped.as_ref().map_or(0, |mapped| mapped.value).max(limit).saturating_mul(2).max(262_144);
@@ -104,7 +103,7 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
             "在宿主机用 sysctl -w 把 vm.max_map_count 加倍，至少到 {raised}"
         ),
     };
-    vec![Finding {
+    vec![Draft {
         id: "map-count",
         severity,
         title,
@@ -129,8 +128,8 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
         },
         evidence,
         remedies: vec![
-            Remedy::new(raise, false),
-            Remedy::new(
+            Fix::new(raise, false),
+            Fix::new(
                 text!(
                     "use fewer, larger segments: raise segment.bytes or lower retention",
                     "减少段数：调大 segment.bytes 或缩短保留期"

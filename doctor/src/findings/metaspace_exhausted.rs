@@ -1,20 +1,19 @@
 //! Metaspace is full. It has its own limit, independent of the heap and of direct memory.
 
 use super::explanation::Explanation;
-use super::known_owner;
+use super::known_cause;
 use super::model::Model;
-use super::{Finding, Remedy, Severity, text};
+use super::{Draft, Fix, Proof, Severity, heap_holders, text};
+use crate::causes::Area;
 use crate::evidence::MemoryKind;
-use crate::known_owners::Area;
 
-pub(super) fn find(model: &Model<'_>) -> Option<Finding> {
+pub(super) fn find(model: &Model<'_>) -> Option<Draft> {
     let facts = model.facts;
-    let failures: Vec<_> = facts.failures(MemoryKind::Metaspace).collect();
-    if failures.is_empty() {
-        return None;
-    }
-    let mut evidence: Vec<_> =
-        failures.iter().map(|(file, failure)| facts.failure_proof(*file, failure)).collect();
+    let mut evidence = facts.cite(&facts.failures(MemoryKind::Metaspace).collect::<Vec<_>>());
+    let says = text!("OutOfMemoryError in defineClass", "defineClass 中的 OutOfMemoryError");
+    let dump = model.heap.filter(|_| heap_holders::is_of_metaspace(model));
+    evidence.extend(dump.map(|dump| Proof { file: dump.path.clone(), line: 0, says }));
+    evidence.first()?;
     let flag = facts.flag_text("MaxMetaspaceSize");
     evidence.extend(flag.iter().flat_map(|flag| flag.proofs.clone()));
     let cause = text!(
@@ -22,7 +21,7 @@ pub(super) fn find(model: &Model<'_>) -> Option<Finding> {
          or agent that keeps loading classes can fill it.",
         "类元数据在堆外，上限为 -XX:MaxMetaspaceSize。Kafka 本身用得很少：通常是插件或探针不断生成新类。"
     );
-    let raise = Remedy::new(
+    let raise = Fix::new(
         text!("raise or remove -XX:MaxMetaspaceSize", "提高或去掉 -XX:MaxMetaspaceSize"),
         true,
     )
@@ -30,18 +29,11 @@ pub(super) fn find(model: &Model<'_>) -> Option<Finding> {
         "with a class leak this only postpones the failure: jcmd PID VM.classloader_stats shows the source",
         "若是类泄漏只会推迟：用 jcmd PID VM.classloader_stats 查看来源"
     ));
-    let framework = known_owner::by_trace(model, Area::Metaspace);
+    let framework = known_cause::by_trace(model, Area::Metaspace);
     let remedies = if framework.is_some() { Vec::new() } else { vec![raise] };
     let Explanation { cause, remedies, .. } = Explanation::new(cause, remedies).and(framework);
     let title = text!("Metaspace is exhausted", "类元数据内存（metaspace）耗尽");
-    Some(Finding {
-        id: "metaspace-exhausted",
-        severity: Severity::Critical,
-        title,
-        cause,
-        evidence,
-        remedies,
-    })
+    Some(Draft { id: "metaspace-exhausted", severity: Severity::Critical, title, cause, evidence, remedies })
 }
 
 #[cfg(test)]

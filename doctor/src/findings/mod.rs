@@ -13,19 +13,20 @@ mod explanation;
 mod explicit_gc_disabled;
 mod facts;
 mod failure_loop;
+pub(crate) mod fix;
 mod fixes;
+mod footprint;
 mod foreign_protocol;
 mod garbage;
 mod headline;
 mod heap_allocation;
 mod heap_exhausted;
-mod heap_fixes;
 mod heap_holders;
 mod heap_not_reserved;
 mod heap_owner;
 mod held_buffers;
 mod kip72_off;
-mod known_owner;
+mod known_cause;
 mod limit_in_force;
 mod map_count;
 mod metaspace_exhausted;
@@ -41,6 +42,7 @@ mod remote_fetches;
 mod render;
 mod resident_gap;
 mod several_processes;
+mod sizing;
 mod thread_buffers;
 mod tls_connections;
 mod trial;
@@ -60,7 +62,7 @@ pub use headline::Headline;
 pub use render::{evidence_text, findings_text, headline_text};
 
 pub(crate) use cached_buffer_setting::traps as cached_buffer_traps;
-pub(crate) use fixes::{rejects_traffic, subject as fix_subject};
+pub(crate) use fix::{Fix, Fixes};
 pub(crate) use model::Model;
 pub(crate) use render::{findings_after_summary, labelled, labelled_in, no_finding, proofs, rows};
 
@@ -140,20 +142,6 @@ pub struct Remedy {
 }
 
 impl Remedy {
-    pub(crate) fn new(action: Text, needs_restart: bool) -> Self {
-        Self { action, frees_bytes: None, needs_restart, caution: None }
-    }
-
-    pub(crate) fn frees(mut self, bytes: Option<u64>) -> Self {
-        self.frees_bytes = bytes.filter(|bytes| *bytes > 0);
-        self
-    }
-
-    pub(crate) fn caution(mut self, caution: Text) -> Self {
-        self.caution = Some(caution);
-        self
-    }
-
     /// Returns this recommended fix as JSON, with its texts in `language`.
     pub(crate) fn to_json(&self, language: Language) -> Value {
         json!({
@@ -180,6 +168,16 @@ pub struct Finding {
     pub evidence: Vec<Proof>,
     /// The recommended fixes, best first.
     pub remedies: Vec<Remedy>,
+}
+
+/// A [`Finding`] as a rule makes it, before `trial` has applied its fixes to the account.
+struct Draft {
+    id: &'static str,
+    severity: Severity,
+    title: Text,
+    cause: Text,
+    evidence: Vec<Proof>,
+    remedies: Vec<Fix>,
 }
 
 impl Finding {
@@ -213,25 +211,22 @@ const TRANSFER_BYTES: u64 = 16 << 20;
 const HEAP_WORST_CASES: [&str; 2] = ["consumer-fetch-memory", "remote-fetch-results"];
 
 /// A rule derives findings from the facts.
-type Rule = fn(&Facts<'_>) -> Vec<Finding>;
+type Rule = fn(&Facts<'_>) -> Vec<Draft>;
 
-const RULES: [Rule; 19] = [
+const RULES: [Rule; 16] = [
     waiting_threads::find,
     remote_fetches::find,
-    thread_buffers::find,
     garbage::find,
     held_buffers::find,
     failure_loop::find,
     foreign_protocol::find,
     explicit_gc_disabled::find,
     cached_buffer_setting::find,
-    uncounted_buffers::find,
     pool_level::find,
     netty_limit::find,
     map_count::find,
     tls_connections::find,
     heap_not_reserved::find,
-    plan_over_limit::find,
     pool_depleted::find,
     oom_flags::find,
     limit_in_force::find,
@@ -241,22 +236,21 @@ const RULES: [Rule; 19] = [
 /// first, then by the bytes that a fix frees. Unlike this function, [`crate::diagnosis::Diagnosis`] also covers client
 /// settings and errors of unknown kind.
 pub fn diagnose(evidence: &Evidence, dumps: &[Dump<'_>]) -> Vec<Finding> {
-    apply_rules(&Model::of(&Facts::of(evidence, dumps), &Details::default()))
+    apply_rules(&Model::of(&Facts::of(evidence, dumps), &Details::default(), &[])).0
 }
 
-pub(crate) fn apply_rules(model: &Model<'_>) -> Vec<Finding> {
+pub(crate) fn apply_rules(model: &Model<'_>) -> (Vec<Finding>, Fixes) {
     let Model { facts, details, .. } = *model;
     let mut findings: Vec<_> = direct_exhausted::find(model).into_iter().collect();
+    findings.extend([thread_buffers::find, uncounted_buffers::find].iter().flat_map(|rule| rule(model)));
     findings.extend(RULES.iter().flat_map(|rule| rule(facts)));
+    findings.extend(plan_over_limit::find(model));
     let sized = [no_more_threads::find, metaspace_exhausted::find, container_limit::find, resident_gap::find];
     findings.extend(sized.iter().filter_map(|rule| rule(model)));
     let heap = heap_exhausted::find(model);
     let blame = heap.as_ref().map(|(_, blame)| *blame);
     let heap = heap.map(|(finding, _)| finding).or_else(|| heap_holders::nearly_full(model));
-    findings.extend(heap.or_else(|| known_owner::find(model)));
-    if findings.iter().all(|finding| finding.id != "metaspace-exhausted") {
-        findings.extend(heap_holders::metaspace(model));
-    }
+    findings.extend(heap.or_else(|| known_cause::find(model)));
     findings.extend(cleaner_map::find(model));
     findings.extend(kip72_off::find(facts));
     findings.extend(consumer_fetch::find(model, blame));
@@ -265,15 +259,22 @@ pub(crate) fn apply_rules(model: &Model<'_>) -> Vec<Finding> {
     findings.iter_mut().for_each(|finding| trial::test_fixes(model, finding));
     // A finding with measured memory use outranks findings that only give a worst case.
     let is_measured = blame == Some(Blame::Measured)
+        || (blame.is_none() && model.heap_committed.is_some())
         || findings.iter().any(|finding| matches!(finding.id, "heap-retained" | "resident-gap"));
     for finding in findings.iter_mut().filter(|finding| is_measured && HEAP_WORST_CASES.contains(&finding.id))
     {
         finding.severity = Severity::Note;
     }
+    let fixes = Fixes(findings.iter().flat_map(|finding| finding.remedies.clone()).collect());
+    let publish = |Draft { id, severity, title, cause, evidence, remedies }| {
+        let remedies = remedies.iter().map(Fix::remedy).collect();
+        Finding { id, severity, title, cause, evidence, remedies }
+    };
+    let mut findings: Vec<_> = findings.into_iter().map(publish).collect();
     findings.sort_by_key(|finding| {
         (finding.severity, headline::rank(finding), std::cmp::Reverse(finding.frees_bytes()))
     });
-    findings
+    (findings, fixes)
 }
 
 #[cfg(test)]

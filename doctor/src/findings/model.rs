@@ -1,7 +1,6 @@
 //! One account of the process: container, heap, direct, non-heap and unexplained memory, each figure with its source.
 //!
-//! Rules ask it whether a cause can explain the size of a failure. They test a fix by changing a copy of [`Sizes`] or
-//! [`Shortage`] and asking again.
+//! Rules ask it whether a cause can explain the size of a failure, and `trial` applies each fix to it.
 //!
 //! | figure | source |
 //! |---|---|
@@ -9,14 +8,22 @@
 //! | heap | `-Xmx`, a GC log or a metric; otherwise `-XX:MaxRAMPercentage` of the container |
 //! | direct | the error message, a dump or `-XX:MaxDirectMemorySize`; otherwise the heap |
 //! | the JVM itself | Native Memory Tracking; otherwise 128 MiB plus 1/16 of the heap is assumed |
-//! | unexplained | resident memory, or the container's limit after a kill, minus the three above, if that exceeds 10 % |
+//! | native | the remainder of the [`Footprint`] |
 
 use super::explanation::{Explanation, Share};
-use super::{Cited, Facts, Proof, exact, fixes, text};
-use crate::evidence::{Details, Gauge, MemoryKind, Metric, OutOfMemory};
-use crate::graph::{HeapUse, most_telling};
+use super::footprint::Footprint;
+use super::owner::{Owner, is_broker, is_client};
+use super::{Cited, Facts, Proof, decode_size, exact, fixes, text};
+use crate::account::Class;
+use crate::evidence::{Details, Gauge, Kernel, MemoryKind, Metric, OutOfMemory, Sign};
+use crate::graph::{HeapUse, Holders, most_telling};
 
 const MIB: u64 = 1 << 20;
+/// The most threads that are assumed to do large reads or writes in a client's process.
+pub(super) const MANY_CLIENT_THREADS: u64 = 32;
+/// The assumed size of the classes and the compiled code of a JVM, and that of its stacks and other small areas.
+const CLASSES_BYTES: u64 = 80 * MIB;
+const STACKS_BYTES: u64 = 48 * MIB;
 
 /// Nine tenths of a memory size. The last tenth is left as a safety margin for assumed values.
 pub(super) fn usable(bytes: u64) -> u64 {
@@ -36,17 +43,27 @@ pub(super) struct Sizes {
     pub(super) direct: Option<u64>,
     /// The memory that Native Memory Tracking reports outside the heap and direct memory.
     pub(super) tracked: Option<u64>,
+    /// Classes and compiled code, as far as they were measured.
+    pub(super) classes: u64,
+    /// The native memory in use beyond that of an ordinary JVM.
+    pub(super) native: u64,
 }
 
 impl Sizes {
     /// The JVM's non-heap memory (classes, code, stacks and GC tables): from Native Memory Tracking, or else an estimate.
     pub(super) fn non_heap(self) -> u64 {
-        self.tracked.unwrap_or(128 * MIB + self.heap.unwrap_or(0) / 16)
+        self.tracked.unwrap_or(
+            self.classes.max(CLASSES_BYTES).saturating_add(STACKS_BYTES + self.heap.unwrap_or(0) / 16),
+        )
     }
 
-    /// The most memory that the JVM can use within its own limits: heap, direct and non-heap memory together.
+    /// The memory of the process when the heap and direct memory are at these limits.
     pub(super) fn claimed(self) -> Option<u64> {
-        Some(self.heap?.saturating_add(self.direct.unwrap_or(0)).saturating_add(self.non_heap()))
+        Some(
+            [self.direct.unwrap_or(0), self.non_heap(), self.native]
+                .into_iter()
+                .fold(self.heap?, u64::saturating_add),
+        )
     }
 
     /// Whether the container holds the JVM's limits with a margin; `None` if a figure is missing.
@@ -58,12 +75,14 @@ impl Sizes {
     pub(super) fn container_needed(self) -> Option<u64> {
         (self.claimed()? / 9).saturating_mul(10).checked_add(MIB)?.checked_next_multiple_of(64 * MIB)
     }
+}
 
-    /// The bytes by which `used` exceeds the sum of the JVM's memory limits, or `None` if the excess is within the safety
-    /// margin or the heap size is unknown.
-    pub(super) fn unexplained(self, used: u64) -> Option<u64> {
-        self.claimed().filter(|claimed| *claimed < usable(used)).map(|claimed| used - claimed)
-    }
+/// The threads of a JVM's Kafka clients, each of which caches a direct buffer as large as its largest transfer.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Transfers {
+    pub(super) clients: u64,
+    pub(super) threads: u64,
+    pub(super) each_bytes: u64,
 }
 
 /// A failed reservation of direct memory, in bytes.
@@ -101,10 +120,14 @@ pub(crate) struct Model<'a> {
     /// The process's resident memory as the kernel logged it at an OOM kill. Any other measurement may be from after the
     /// process restarted.
     pub(super) resident_at_kill: Option<u64>,
+    /// The resident memory of the running process.
+    pub(super) resident_now: Option<u64>,
+    pub(super) heap_committed: Option<u64>,
+    pub(crate) footprint: Option<Footprint>,
 }
 
 impl<'a> Model<'a> {
-    pub(crate) fn of(facts: &'a Facts<'a>, details: &'a Details) -> Self {
+    pub(crate) fn of(facts: &'a Facts<'a>, details: &'a Details, heaps: &'a [HeapUse]) -> Self {
         let evidence = facts.evidence;
         let cite = |file, (value, line): (u64, u64), name: &str| Cited {
             value,
@@ -149,40 +172,54 @@ impl<'a> Model<'a> {
             Some(Cited { value: failure.allocated?, proofs: vec![facts.failure_proof(file, failure)] })
         };
         let container = facts.memory_at_most();
-        let mut kernel = evidence.kernel.iter().rev().map(|found| &found.value);
-        let kill = kernel
-            .find(|kernel| kernel.name.is_none() && kernel.group_kills.is_some_and(|kills| kills.0 > 0));
-        Self {
+        let is_kill =
+            |kernel: &Kernel| kernel.name.is_none() && kernel.group_kills.is_some_and(|kills| kills.0 > 0);
+        let anonymous = |at_kill| {
+            Some(facts.kernel("", |kernel| kernel.anonymous.filter(|_| is_kill(kernel) == at_kill))?.value)
+        };
+        // An exporter's figure includes the pages of mapped files, up to the size of the JVM's pool of them.
+        let exported = facts.metric(Metric::ResidentMemory, "").and_then(|resident| {
+            let mapped = facts
+                .metric(Metric::BufferPoolUsed, "mapped")
+                .map(|mapped| mapped.value)
+                .or(native.map(|_| 0))?;
+            Some(Cited { value: resident.value.checked_sub(mapped)?, ..resident })
+        });
+        let mut model = Self {
+            resident_now: anonymous(false).or(exported.as_ref().map(|resident| resident.value)),
+            heap_committed: native
+                .map(|_| category("Java Heap").unwrap_or(0))
+                .or_else(|| Some(info?.value.committed?.0)),
+            footprint: None,
             facts,
             details,
-            heap: None,
+            heap: most_telling(heaps),
             sizes: Sizes {
                 container: container.as_ref().map(|memory| memory.value),
                 heap: facts.max_heap.as_ref().map(|heap| heap.value),
                 direct: facts.limit.as_ref().map(|limit| limit.value.0),
                 tracked: tracked.as_ref().map(|tracked| tracked.value),
+                classes: non_heap_used.as_ref().map_or(0, |used| used.value),
+                native: 0,
             },
             container,
             heap_used,
             non_heap_used,
             direct_used: facts.pool_used.clone().or_else(at_failure),
             tracked,
-            resident: facts.kernel(
-                text!("anonymous resident memory", "驻留内存中没有文件支持的部分"),
-                |kernel| kernel.anonymous,
-            ),
+            resident: facts
+                .kernel(
+                    text!("anonymous resident memory", "驻留内存中没有文件支持的部分"),
+                    |kernel| kernel.anonymous,
+                )
+                .or(exported),
             kills: facts.kernel(text!("OOM kills", "因内存不足被杀死的进程"), |kernel| {
                 kernel.group_kills.filter(|(count, _)| *count > 0)
             }),
-            resident_at_kill: kill.and_then(|kernel| Some(kernel.anonymous?.0)),
-        }
-    }
-
-    /// Adds the heap usage from the heap dumps to the model. A dump written at the failure takes precedence over any other
-    /// measurement of heap usage.
-    pub(crate) fn with_heaps(mut self, heaps: &'a [HeapUse]) -> Self {
-        self.heap = most_telling(heaps);
-        if let Some(heap) = self.heap.filter(|heap| heap.is_of_failure || self.heap_used.is_none())
+            resident_at_kill: anonymous(true),
+        };
+        // A dump that was written at the failure outranks any other measurement of the heap.
+        if let Some(heap) = model.heap.filter(|heap| heap.is_of_failure || model.heap_used.is_none())
             && let Ok(holders) = &heap.holders
         {
             let says = text!(
@@ -191,9 +228,16 @@ impl<'a> Model<'a> {
                 bytes = exact(holders.live_bytes)
             );
             let proofs = vec![Proof { file: heap.path.clone(), line: 0, says }];
-            self.heap_used = Some(Cited { value: holders.live_bytes, proofs });
+            model.heap_used = Some(Cited { value: holders.live_bytes, proofs });
         }
-        self
+        model.footprint = Footprint::of(&model);
+        model.sizes.native =
+            model.footprint.as_ref().and_then(|it| it.excess(model.sizes.non_heap())).unwrap_or(0);
+        model
+    }
+
+    pub(super) fn holders(&self) -> Option<&'a Holders> {
+        self.heap?.holders.as_ref().ok()
     }
 
     /// The size of the heap by a dump, or else by the JVM's flags, which may be from another run.
@@ -227,17 +271,112 @@ impl<'a> Model<'a> {
         self.details.date(file, failure.repeats.first_line)
     }
 
-    /// The most memory that the process is known to have used: its usage at the OOM kill if it was killed, or else its
-    /// measured resident memory.
-    pub(super) fn peak(&self) -> Option<u64> {
-        match self.kills {
-            Some(_) => self.resident_at_kill.or(self.sizes.container),
-            None => self.resident.as_ref().map(|resident| resident.value),
-        }
+    /// The native remainder of resident memory, if it is more than an ordinary JVM has.
+    pub(crate) fn unexplained(&self) -> Option<u64> {
+        self.footprint.as_ref().filter(|_| self.sizes.native > 0).map(|footprint| footprint.native)
     }
 
-    /// The bytes by which the process's peak memory use exceeded the total that the JVM's memory limits allow.
-    pub(crate) fn unexplained(&self) -> Option<u64> {
-        self.sizes.unexplained(self.peak()?)
+    /// Whether the running process has used up all of its container but the safety margin.
+    pub(super) fn is_nearly_full(&self) -> bool {
+        self.sizes.container.is_some_and(|container| self.resident_now >= Some(usable(container)))
+    }
+
+    /// The measured bytes of direct buffers, including those that the JVM's pool does not count.
+    pub(super) fn buffers(&self) -> Option<u64> {
+        let tracked = self
+            .facts
+            .native_memory()
+            .map(|found| found.value.categories.get("Other").map_or(0, |it| it.committed));
+        let dumped = self.facts.dumps.last().map(|dump| dump.account.whole_bytes);
+        tracked.or(self.direct_used.as_ref().map(|used| used.value).max(dumped))
+    }
+
+    /// The part of the direct pool that no garbage collection frees.
+    pub(super) fn live_direct(&self) -> Option<u64> {
+        let garbage = self.facts.dumps.last().map_or(0, |dump| dump.account.sum(Class::Garbage).bytes);
+        Some(self.direct_used.as_ref()?.value.saturating_sub(garbage))
+    }
+
+    /// The sizes to plan with. A direct memory limit is seldom used up, so it counts up to an eighth of the container.
+    pub(super) fn expected(&self) -> Sizes {
+        let direct = self.sizes.direct.min(self.sizes.container.map(|container| container / 8));
+        Sizes { direct: direct.max(self.live_direct()), ..self.sizes }
+    }
+
+    /// The smallest heap that holds the live objects and a failed allocation, with half as much again for the collector.
+    pub(super) fn heap_needed(&self) -> u64 {
+        let at_startup = self.is_broker().then(|| self.facts.setting("log.cleaner.dedupe.buffer.size"));
+        let live = self
+            .holders()
+            .map(|holders| holders.live_bytes)
+            .or(self.heap_used.as_ref().map(|used| used.value));
+        let requested = self.holders().and_then(|holders| holders.failed_thread.as_ref()?.requested_bytes);
+        live.or(at_startup).unwrap_or(0).saturating_add(requested.unwrap_or(0)).saturating_mul(3) / 2
+    }
+
+    /// The positive value that a setting has now, if the evidence shows it.
+    pub(super) fn present(&self, name: &str) -> Option<u64> {
+        let dumped = self.holders().and_then(|holders| holders.configuration.number(name)?.try_into().ok());
+        let written = || match self.facts.has_broker() {
+            true => self.facts.settings()?.value.text(name)?.parse().ok(),
+            // A text may describe another client than those in the dump.
+            false if self.holders().is_some() => None,
+            false => self.details.foreign_settings.get(name).map(|found| found.value),
+        };
+        dumped.or_else(written).or_else(|| crate::agent::limit(self.facts, name)).filter(|value| *value > 0)
+    }
+
+    /// The instances of a class that the table of causes counts, by a dump or else by a histogram.
+    pub(super) fn instances(&self, class: &str) -> u64 {
+        let dumped = self.holders().map(|holders| holders.instances.get(class).copied().unwrap_or(0));
+        dumped.or_else(|| Some(self.facts.most_instances(class)?.1.instances)).unwrap_or(0)
+    }
+
+    /// Whether an error ended threads or the whole process. Only a broker's threads survive a failed transfer.
+    pub(crate) fn has_lost_threads(&self) -> bool {
+        self.kills.is_some() || self.facts.failures(MemoryKind::Direct).any(|(_, failure)| is_client(failure))
+    }
+
+    /// The transfers of the clients, if one of them failed for lack of direct memory.
+    pub(super) fn transfers(&self) -> Option<Transfers> {
+        let failures = self.facts.failures(MemoryKind::Direct).map(|(_, failure)| failure);
+        let failures =
+            failures.filter(|failure| is_client(failure) && Owner::of(failure) == Owner::ThreadCache);
+        let failed = failures
+            .filter_map(|failure| failure.requested)
+            .max()
+            .filter(|size| decode_size(*size).is_none())?;
+        let cached =
+            self.facts.dumps.iter().flat_map(|dump| &dump.account.groups).map(|group| group.spread.max);
+        // A client whose thread has failed may be closed by now, so only the log shows it.
+        let logged =
+            |is_consumer| self.details.clients.iter().filter(|client| client.0 == is_consumer).count() as u64;
+        let consumers = self.instances("KafkaConsumer").max(logged(true));
+        let clients = self.instances("KafkaProducer").max(logged(false)).saturating_add(consumers);
+        let each_bytes = cached.fold(failed, u64::max);
+        let filling = self
+            .live_direct()
+            .and_then(|used| used.checked_div(each_bytes))
+            .filter(|count| *count < MANY_CLIENT_THREADS);
+        // A consumer's heartbeat thread also reads its responses. Without a count, the buffers that fill the pool give one.
+        let threads = if clients > 0 { clients.saturating_add(consumers) } else { filling.unwrap_or(0) + 1 };
+        Some(Transfers { clients: clients.max(1), threads: threads.max(2), each_bytes })
+    }
+
+    /// Whether the process is a broker. A broker's evidence also names its clients, but they are not in its process.
+    pub(super) fn is_broker(&self) -> bool {
+        let evidence = self.facts.evidence;
+        let mut failures = evidence.broker_logs.iter().flat_map(|log| &log.value.out_of_memory);
+        let mut commands =
+            evidence.command_lines.iter().filter_map(|found| found.value.java_command.as_ref());
+        let has_settings = self.facts.settings().is_some_and(|found| {
+            ["log.dirs", "process.roles", "num.network.threads"]
+                .iter()
+                .any(|name| found.value.text(name).is_some())
+        });
+        let looks_so = has_settings
+            || self.details.signs.contains(&Sign::BrokerLog)
+            || commands.any(|(command, _)| command.starts_with("kafka.Kafka"));
+        failures.clone().any(is_broker) || (looks_so && !failures.any(is_client))
     }
 }

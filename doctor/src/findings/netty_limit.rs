@@ -1,81 +1,58 @@
 //! Reports that the direct memory which Netty counts reached Netty's own limit, which is separate from the JVM's.
 
-use super::{Facts, Finding, Remedy, Severity, exact, text};
+use super::fix::CACHE_CAP;
+use super::{Draft, Facts, Fix, Proof, Severity, Text, exact, text};
 use crate::evidence::MemoryKind;
 
-pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
+pub(super) fn find(facts: &Facts<'_>) -> Vec<Draft> {
     let failures: Vec<_> = facts.failures(MemoryKind::NettyDirect).collect();
     let Some((_, worst)) = failures.iter().max_by_key(|(_, failure)| failure.requested) else {
         return counters(facts);
     };
     let number = |bytes: Option<u64>| bytes.map_or("?".to_owned(), exact);
     let (requested, used, limit) = (number(worst.requested), number(worst.allocated), number(worst.limit));
-    vec![Finding {
-        id: "netty-limit",
-        severity: Severity::Critical,
-        title: text!(
-            "Netty's direct memory is exhausted: {requested} bytes requested, {used} of {limit} in use",
-            "Netty 的直接内存耗尽：请求 {requested} 字节，{limit} 中已用 {used}"
-        ),
-        cause: text!(
-            "Netty, which Kafka itself does not use, counts its memory separately from the JDK. The two limits \
-             add up, so -XX:MaxDirectMemorySize alone does not limit the process.",
-            "Broker 中的插件或探针使用了 Netty，它与 JDK 分开计数：两个上限相加，仅靠 -XX:MaxDirectMemorySize 不能约束整个进程。"
-        ),
-        evidence: failures.iter().map(|(file, failure)| facts.failure_proof(*file, failure)).collect(),
-        remedies: vec![
-            Remedy::new(
-                text!(
-                    "set -Dio.netty.maxDirectMemory to what the plugin or agent needs, and size the container for both limits",
-                    "按插件所需设置 -Dio.netty.maxDirectMemory，容器限额要同时计入两个上限"
-                ),
-                true,
-            )
-            .caution(text!(
-                "jdk.nio.maxCachedBufferSize has no effect on Netty",
-                "jdk.nio.maxCachedBufferSize 对 Netty 的内存不起作用"
-            )),
-        ],
-    }]
+    let title = text!(
+        "Netty's direct memory is exhausted: {requested} bytes requested, {used} of {limit} in use",
+        "Netty 的直接内存耗尽：请求 {requested} 字节，{limit} 中已用 {used}"
+    );
+    vec![finding(Severity::Critical, title, facts.cite(&failures))]
 }
 
 /// Reports each heap dump in which Netty's own direct memory counter has reached 80 % of Netty's limit.
-fn counters(facts: &Facts<'_>) -> Vec<Finding> {
+fn counters(facts: &Facts<'_>) -> Vec<Draft> {
     let mut findings = Vec::new();
     for dump in &facts.dumps {
-        for (used, limit) in &dump.heap.statics.netty {
-            let (Some(used), Some(limit)) = (*used, *limit) else { continue };
-            if limit == 0 || used < limit / 10 * 8 {
-                continue;
-            }
-            let (used_text, limit_text) = (exact(used), exact(limit));
-            findings.push(Finding {
-                id: "netty-limit",
-                severity: Severity::Warning,
-                title: text!(
-                    "Netty's direct memory is nearly full: {used_text} of {limit_text} bytes in use",
-                    "Netty 的直接内存将满：{limit_text} 字节中已用 {used_text}"
-                ),
-                cause: text!(
-                    "A plugin or agent uses Netty, which counts its memory separately from the JDK: the two \
-                     limits add up.",
-                    "Broker 中的插件或探针使用了 Netty，它与 JDK 分开计数：两个上限相加。"
-                ),
-                evidence: vec![dump.proof(text!(
-                    "PlatformDependent: {used_text} of {limit_text} bytes",
-                    "PlatformDependent：上限 {limit_text} 字节，已用 {used_text} 字节"
-                ))],
-                remedies: vec![Remedy::new(
-                    text!(
-                        "set -Dio.netty.maxDirectMemory to what the plugin or agent needs, and size the container for both limits",
-                        "按插件所需设置 -Dio.netty.maxDirectMemory，容器限额要同时计入两个上限"
-                    ),
-                    true,
-                )],
-            });
+        let counters = dump.heap.statics.netty.iter().filter_map(|(used, limit)| used.zip(*limit));
+        for (used, limit) in counters.filter(|(used, limit)| *limit > 0 && *used >= limit / 10 * 8) {
+            let (used, limit) = (exact(used), exact(limit));
+            let title = text!(
+                "Netty's direct memory is nearly full: {used} of {limit} bytes in use",
+                "Netty 的直接内存将满：{limit} 字节中已用 {used}"
+            );
+            let proof = dump.proof(format!("PlatformDependent: {used} / {limit}"));
+            findings.push(finding(Severity::Warning, title, vec![proof]));
         }
     }
     findings
+}
+
+fn finding(severity: Severity, title: Text, evidence: Vec<Proof>) -> Draft {
+    let (cause, fix) = explain();
+    Draft { id: "netty-limit", severity, title, cause, evidence, remedies: vec![fix] }
+}
+
+pub(super) fn explain() -> (Text, Fix) {
+    let cause = text!(
+        "Netty, which Kafka itself does not use, retains its chunks and counts its memory separately from the JDK. The two \
+         limits add up, so -XX:MaxDirectMemorySize alone does not limit the process.",
+        "插件或探针使用了 Netty，它保留内存块并与 JDK 分开计数：两个上限相加，仅靠 -XX:MaxDirectMemorySize 不能约束整个进程。"
+    );
+    let action = text!(
+        "set -Dio.netty.maxDirectMemory to what the plugin or agent needs, and size the container for both limits",
+        "按插件所需设置 -Dio.netty.maxDirectMemory，容器限额要同时计入两个上限"
+    );
+    let caution = text!("{CACHE_CAP} has no effect on Netty", "{CACHE_CAP} 对 Netty 的内存不起作用");
+    (cause, Fix::new(action, true).caution(caution))
 }
 
 #[cfg(test)]

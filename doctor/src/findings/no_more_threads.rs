@@ -1,38 +1,37 @@
 //! The system starts no more threads for the JVM: a limit on processes or threads, not on memory that a heap could give.
 
 use super::explanation::Explanation;
-use super::known_owner;
+use super::known_cause;
 use super::model::Model;
 use super::owner::{involves, tally};
-use super::{Finding, Remedy, Severity, exact, text};
+use super::{Draft, Fix, Severity, exact, text};
+use crate::causes::Area;
 use crate::evidence::MemoryKind;
-use crate::known_owners::Area;
 use crate::pattern::pattern;
 
-pub(super) fn find(model: &Model<'_>) -> Option<Finding> {
+pub(super) fn find(model: &Model<'_>) -> Option<Draft> {
     let facts = model.facts;
     let failures: Vec<_> = facts.failures(MemoryKind::Thread).collect();
     if failures.is_empty() {
         return None;
     }
     let (count, when) = tally(model, &failures);
-    let mut evidence: Vec<_> =
-        failures.iter().map(|(file, failure)| facts.failure_proof(*file, failure)).collect();
+    let mut evidence = facts.cite(&failures);
     let threads =
         facts.kernel(text!("threads in the process", "进程的线程数"), |kernel| kernel.threads);
     evidence.extend(threads.iter().flat_map(|threads| threads.proofs.clone()));
     let now = threads.map_or(String::new(), |threads| format!(" ({})", exact(threads.value)));
     let numbered = pattern!(r"^pool-(?:\d{3,}-thread-|\d+-thread-\d{4,})|^Thread-\d{4,}");
     let is_leak = failures.iter().any(|(_, failure)| involves(failure, numbered));
-    let known = known_owner::by_trace(model, Area::Threads)
-        .or_else(|| known_owner::by_count(model, Area::Threads, None))
+    let known = known_cause::by_trace(model, Area::Threads)
+        .or_else(|| known_cause::by_count(model, Area::Threads, None))
         .or_else(|| {
-            failures.iter().find_map(|(_, failure)| known_owner::by_stack(model, Area::Threads, failure))
+            failures.iter().find_map(|(_, failure)| known_cause::by_stack(model, Area::Threads, failure))
         });
     let Explanation { cause, remedies, evidence: shown } =
         known.unwrap_or_else(|| limit_reached(is_leak || facts.evidence.thread_prints.is_empty()));
     evidence.extend(shown);
-    Some(Finding {
+    Some(Draft {
         id: "no-more-threads",
         severity: Severity::Critical,
         title: text!(
@@ -61,7 +60,7 @@ fn limit_reached(may_leak: bool) -> Explanation {
         "look for a thread leak in a thread dump: jcmd PID Thread.print; a higher limit only delays a leak",
         "用线程转储查找线程泄漏：jcmd PID Thread.print；提高上限只会推迟泄漏造成的故障"
     );
-    let mut remedies = vec![Remedy::new(raise, true), Remedy::new(look, false)];
+    let mut remedies = vec![Fix::new(raise, true), Fix::new(look, false)];
     remedies.rotate_left(usize::from(may_leak));
     Explanation::new(cause, remedies)
 }

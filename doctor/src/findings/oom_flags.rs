@@ -1,20 +1,21 @@
 //! Flags that should dump the heap or exit the JVM when memory runs out, but do not fire for direct memory.
 
-use super::{Facts, Finding, Remedy, Severity, text};
+use super::fix::DUMP;
+use super::{Draft, Facts, Fix, Severity, text};
 use crate::evidence::MemoryKind;
 
 const SWITCHES: [&str; 3] =
     ["HeapDumpOnOutOfMemoryError", "ExitOnOutOfMemoryError", "CrashOnOutOfMemoryError"];
 
-pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
+pub(super) fn find(facts: &Facts<'_>) -> Vec<Draft> {
     let mut evidence: Vec<_> = SWITCHES.iter().filter_map(|name| facts.switched_on(name)).collect();
     evidence.extend(facts.flag_text("OnOutOfMemoryError").into_iter().flat_map(|flag| flag.proofs));
     if evidence.is_empty() {
         return Vec::new();
     }
     let failures: Vec<_> = facts.failures(MemoryKind::Direct).collect();
-    evidence.extend(failures.iter().map(|(file, failure)| facts.failure_proof(*file, failure)));
-    vec![Finding {
+    evidence.extend(facts.cite(&failures));
+    vec![Draft {
         id: "oom-flags-silent",
         severity: if failures.is_empty() { Severity::Note } else { Severity::Warning },
         title: text!(
@@ -27,14 +28,17 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
             "这些参数只对 JVM 自己抛出的错误生效；直接内存的错误是 Java 代码抛出的。既不会生成转储，进程也不退出，而是半死不活地继续运行。"
         ),
         evidence,
-        remedies: vec![Remedy::new(
-            text!(
-                "alert on the log message or the pool's usage, and take the heap dump manually: jcmd PID \
+        remedies: vec![
+            Fix::new(
+                text!(
+                    "alert on the log message or the pool's usage, and take the heap dump manually: jcmd PID \
                  GC.heap_dump FILE",
-                "监控日志中的报错或池水位，重启之前手动转储：jcmd PID GC.heap_dump FILE"
-            ),
-            false,
-        )],
+                    "监控日志中的报错或池水位，重启之前手动转储：jcmd PID GC.heap_dump FILE"
+                ),
+                false,
+            )
+            .about(DUMP),
+        ],
     }]
 }
 

@@ -4,11 +4,12 @@
 use super::direct_exhausted::describe_term;
 use super::fixes;
 use super::owner::Owner;
-use super::{Facts, Finding, Severity, Text, exact, human, text};
+use super::{Draft, Model, Severity, Text, exact, human, text};
 use crate::agent;
 use crate::evidence::MemoryKind;
 
-pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
+pub(super) fn find(model: &Model<'_>) -> Vec<Draft> {
+    let facts = model.facts;
     let (Some(settings), Some(limit)) = (facts.settings(), &facts.limit) else { return Vec::new() };
     let Some(plan) = facts.plan(facts.max_cached_buffer()) else { return Vec::new() };
     let plan = agent::windowed(plan, agent::window(facts).map(|window| window.value));
@@ -48,7 +49,7 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
         .failures(MemoryKind::Direct)
         .any(|(_, failure)| matches!(Owner::of(failure), Owner::ThreadCache | Owner::Unknown));
     let near = facts.pool_used.as_ref().is_some_and(|pool| pool.value >= limit.value.0 / 10 * 7);
-    let mut remedies: Vec<_> = fixes::shrink_plan(facts, &plan).into_iter().map(|it| it.remedy).collect();
+    let mut remedies: Vec<_> = fixes::shrink_plan(model, &plan).into_iter().map(|it| it.remedy).collect();
     for remedy in &mut remedies {
         remedy.frees_bytes = remedy.frees_bytes.min(Some(plan.limit_bytes)).filter(|_| !facts.assumes_plan());
     }
@@ -117,7 +118,7 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
             "按设置，{total} 的直接内存没有余量；最大的项是 {largest}"; largest
         );
     }
-    vec![Finding {
+    vec![Draft {
         id,
         severity: if failed || near { Severity::Warning } else { Severity::Note },
         title,

@@ -1,12 +1,12 @@
 //! Kafka's request memory pool (KIP-72) is depleted, so clients wait until other requests finish.
 
-use super::{Facts, Finding, Remedy, Severity, text};
+use super::{Draft, Facts, Fix, Severity, text};
 use crate::evidence::Metric;
 
 /// Depletion for less than this share of the time is only a load spike.
 const OFTEN: f64 = 0.01;
 
-pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
+pub(super) fn find(facts: &Facts<'_>) -> Vec<Draft> {
     let mut evidence = Vec::new();
     let mut queue_is_empty = false;
     let mut often = false;
@@ -51,7 +51,7 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
             "queued.max.request.bytes 小于客户端同时发送的量：池耗尽时不读取任何连接，每次检查最多耗时 300 毫秒。"
         )
     };
-    vec![Finding {
+    vec![Draft {
         id: "request-pool-depleted",
         severity: if often { Severity::Warning } else { Severity::Note },
         title: text!(
@@ -61,14 +61,14 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
         cause,
         evidence,
         remedies: vec![
-            Remedy::new(
+            Fix::new(
                 text!(
                     "raise queued.max.request.bytes as far as the heap allows",
                     "在堆允许的范围内提高 queued.max.request.bytes"
                 ),
                 true,
             ),
-            Remedy::new(
+            Fix::new(
                 text!(
                     "lower connections.max.idle.ms and set max.connections.per.ip against clients that stall",
                     "降低 connections.max.idle.ms 并设置 max.connections.per.ip，防范停滞的客户端"

@@ -1,10 +1,10 @@
 //! Reports results of remote fetches that wait on the heap for their consumers. Each can be as large as a whole fetch.
 
-use super::{Facts, Finding, Remedy, Severity, TRANSFER_BYTES, exact, human, text};
+use super::{Draft, Facts, Fix, Severity, TRANSFER_BYTES, exact, human, text};
 
 const CLASS: &str = "DelayedRemoteFetch";
 
-pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
+pub(super) fn find(facts: &Facts<'_>) -> Vec<Draft> {
     let Some(heap) = &facts.max_heap else { return Vec::new() };
     let Some((file, row, name)) = facts.most_instances(CLASS) else { return Vec::new() };
     let settings = facts.settings();
@@ -21,7 +21,7 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
         true => ("fetch.max.bytes".to_owned(), format!("{count} × fetch.max.bytes")),
         false => (exact(each), human(bytes)),
     };
-    vec![Finding {
+    vec![Draft {
         id: "remote-fetch-results",
         severity: if bytes >= heap.value { Severity::Warning } else { Severity::Note },
         title: text!(
@@ -36,13 +36,14 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
         ),
         evidence,
         remedies: vec![
-            Remedy::new(
+            Fix::new(
                 text!(
                     "set fetch.max.bytes={TRANSFER_BYTES}, or lower the consumers' max.partition.fetch.bytes",
                     "把 fetch.max.bytes 降到 {TRANSFER_BYTES}，或降低消费者的 max.partition.fetch.bytes"
                 ),
                 true,
             )
+            .sets("fetch.max.bytes", TRANSFER_BYTES)
             .frees((!is_assumed).then_some(row.instances.saturating_mul(each.saturating_sub(TRANSFER_BYTES))))
             .caution(text!(
                 "releases affected by KAFKA-19763 retain results too long: upgrade as well",

@@ -2,9 +2,7 @@
 
 use std::fmt::Write as _;
 
-use super::{
-    Finding, Headline, Language, Proof, Remedy, Severity, exact, fix_subject, human, rejects_traffic,
-};
+use super::{Finding, Fixes, Headline, Language, Proof, Remedy, Severity, exact, human};
 use crate::evidence::{Evidence, FileKind, FileNote};
 use crate::language::{Text, text};
 use crate::report::{Layout, plain, text_columns, wrap};
@@ -50,7 +48,7 @@ pub fn evidence_text(evidence: &Evidence, layout: Layout) -> String {
 
 /// Renders the findings, the most severe first.
 pub fn findings_text(findings: &[Finding], layout: Layout) -> String {
-    let mut out = findings_after_summary(findings, None, &[], layout);
+    let mut out = findings_after_summary(findings, None, &[], &Fixes::default(), layout);
     if findings.is_empty() {
         rows(&mut out, layout, 0, &layout.say(&no_finding()));
     }
@@ -63,6 +61,7 @@ pub(crate) fn findings_after_summary(
     findings: &[Finding],
     why: Option<&Text>,
     fixes: &[Remedy],
+    data: &Fixes,
     layout: Layout,
 ) -> String {
     let mut out = String::new();
@@ -75,11 +74,11 @@ pub(crate) fn findings_after_summary(
             labelled(&mut out, layout, &layout.say(&text!("cause", "原因")), &layout.say(&finding.cause));
         }
         proofs(&mut out, layout, &finding.evidence, PROOFS);
-        for remedy in finding.remedies.iter().filter(|remedy| written.insert(fix_subject(remedy))) {
+        for remedy in finding.remedies.iter().filter(|remedy| written.insert(data.subject(remedy))) {
             if let Some((fix, number)) =
-                fixes.iter().zip(1..).find(|(fix, _)| fix_subject(fix) == fix_subject(remedy))
+                fixes.iter().zip(1..).find(|(fix, _)| data.subject(fix) == data.subject(remedy))
             {
-                if let Some(caution) = fix.caution.as_ref().filter(|_| !rejects_traffic(fix)) {
+                if let Some(caution) = fix.caution.as_ref().filter(|_| !data.rejects_traffic(fix)) {
                     labelled(
                         &mut out,
                         layout,

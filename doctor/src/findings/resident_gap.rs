@@ -1,24 +1,45 @@
 //! The process holds much more memory than the JVM knows of: the C allocator's arenas, or native libraries.
 
 use super::explanation::Explanation;
-use super::known_owner;
+use super::fix::{CAPTURE, NATIVE};
+use super::known_cause;
 use super::model::Model;
-use super::{Finding, Remedy, Severity, exact, human, text};
-use crate::evidence::Metric;
-use crate::known_owners::Area;
+use super::{Draft, Fix, Severity, exact, human, text};
+
+use crate::causes::Area;
 
 /// The smallest reported gap between resident memory and what the JVM accounts for. A smaller one can result from measuring
 /// at different moments.
 const LEAST_BYTES: u64 = 256 << 20;
 
-/// The owner of native memory outside the JVM's limits, if the evidence names one.
-pub(super) fn native_owner(model: &Model<'_>) -> Option<Explanation> {
-    known_owner::by_count(model, Area::Native, model.unexplained())
-        .or_else(|| known_owner::by_trace(model, Area::Native).map(Explanation::unconfirmed))
+/// The objects that are numerous enough to explain the native remainder, or what an untouched heap may hide of it.
+pub(super) fn counted_owner(model: &Model<'_>) -> Option<Explanation> {
+    if model.unexplained().is_some() {
+        return known_cause::by_count(model, Area::Native, model.unexplained());
+    }
+    let resident = model.resident_now?;
+    let known = [model.heap_used.as_ref()?.value, model.sizes.non_heap(), model.buffers().unwrap_or(0)];
+    let hidden =
+        known.into_iter().try_fold(resident, u64::checked_sub).filter(|bytes| *bytes > resident / 3)?;
+    let doubt = text!(
+        "Up to {size} is native memory, if the JVM has not touched its free heap.",
+        "若 JVM 尚未触及空闲的堆，则至多有 {size} 是本地内存。",
+        size = human(hidden)
+    );
+    Some(Explanation::says(doubt).and(Some(known_cause::by_count(model, Area::Native, Some(hidden))?)))
 }
 
-fn fewer_arenas() -> Remedy {
-    Remedy::new(
+/// The owner of native memory outside the JVM's limits, if the evidence names one.
+pub(super) fn native_owner(model: &Model<'_>) -> Option<Explanation> {
+    counted_owner(model)
+        .or_else(|| {
+            known_cause::by_count(model, Area::Native, model.unexplained()).map(Explanation::unconfirmed)
+        })
+        .or_else(|| known_cause::by_trace(model, Area::Native).map(Explanation::unconfirmed))
+}
+
+fn fewer_arenas() -> Fix {
+    Fix::new(
         text!(
             "start the JVM with MALLOC_ARENA_MAX=2, or with jemalloc",
             "以 MALLOC_ARENA_MAX=2 或 jemalloc 启动"
@@ -38,82 +59,36 @@ pub(super) fn unknown_owner(model: &Model<'_>) -> Explanation {
          has grown",
         "查找本地内存：以 -XX:NativeMemoryTracking=summary 启动，待内存增长后运行 weir doctor capture"
     );
-    let track = model.tracked.is_none().then(|| Remedy::new(track, true));
+    let track = model.tracked.is_none().then(|| Fix::new(track, true).about(CAPTURE));
     Explanation::new(cause, track.into_iter().chain([fewer_arenas()]).collect())
 }
 
-pub(super) fn find(model: &Model<'_>) -> Option<Finding> {
-    if model.tracked.is_some() { beyond_tracking(model) } else { beyond_limits(model) }
-}
-
-/// Reports resident memory above all of the JVM's limits, which is all that shows without Native Memory Tracking. An OOM
-/// kill has its own finding.
-fn beyond_limits(model: &Model<'_>) -> Option<Finding> {
-    let gap = model.unexplained().filter(|gap| *gap >= LEAST_BYTES && model.kills.is_none())?;
-    let Explanation { cause, remedies, evidence } =
-        native_owner(model).unwrap_or_else(|| unknown_owner(model));
-    let limits = model.facts.max_heap.iter().chain(&model.resident).flat_map(|figure| figure.proofs.clone());
-    Some(Finding {
-        id: "resident-gap",
-        severity: Severity::Warning,
-        title: text!(
-            "The process uses {size} more than its heap and direct memory limits explain",
-            "进程的占用比堆与直接内存上限所能解释的多 {size}",
-            size = human(gap)
-        ),
-        cause,
-        evidence: limits.chain(evidence).collect(),
-        remedies,
-    })
-}
-
-fn beyond_tracking(model: &Model<'_>) -> Option<Finding> {
-    let facts = model.facts;
-    let native = facts.native_memory()?;
-    let total = native.value.total?;
-    let by_kernel = model.resident.is_some();
-    let resident = model.resident.clone().or_else(|| facts.metric(Metric::ResidentMemory, ""))?;
-    // The resident memory that a metrics exporter reports includes pages of mapped index files, up to the whole size of the
-    // JVM's `mapped` buffer pool.
-    let mapped = if by_kernel { None } else { facts.metric(Metric::BufferPoolUsed, "mapped") };
-    let mapped_bytes = mapped.as_ref().map_or(0, |mapped| mapped.value);
-    let gap = resident.value.saturating_sub(total.committed).saturating_sub(mapped_bytes);
-    if gap < LEAST_BYTES.max(total.committed / 4) {
+/// Reports a large native remainder. A container that is full has its own finding.
+pub(super) fn find(model: &Model<'_>) -> Option<Draft> {
+    let footprint = model.footprint.as_ref().filter(|_| model.kills.is_none() && !model.is_nearly_full())?;
+    let is_owned = model.sizes.native > footprint.total / 3 && counted_owner(model).is_some();
+    let is_large = model.sizes.native >= LEAST_BYTES.max(footprint.total / 5);
+    if !is_large && !is_owned {
         return None;
     }
-    let mut evidence = resident.proofs.clone();
-    evidence.extend(mapped.iter().flat_map(|mapped| mapped.proofs.clone()));
-    let says = text!(
-        "total committed = {bytes} bytes",
-        "committed 合计 = {bytes} 字节",
-        bytes = exact(total.committed)
+    let owner = native_owner(model).unwrap_or_else(|| unknown_owner(model));
+    // A cache that a setting bounds is meant to use the container, and unmeasured direct buffers are bounded too.
+    let has_limit = model.facts.kernel("", |kernel| kernel.group_limit).is_some();
+    let is_cache = (has_limit || !is_large) && owner.remedies.iter().any(|fix| fix.change(NATIVE).is_some());
+    let may_be_direct = !is_owned
+        && model.buffers().is_none()
+        && model.heap_committed.is_some()
+        && Some(model.sizes.native) <= model.sizes.direct;
+    let severity = if is_cache || may_be_direct { Severity::Note } else { Severity::Warning };
+    let Explanation { cause, remedies, mut evidence } =
+        Explanation::says(footprint.describe()).and(Some(owner));
+    evidence.extend(model.resident.iter().chain(&model.tracked).flat_map(|figure| figure.proofs.clone()));
+    let (size, bytes) = (human(footprint.native), exact(footprint.native));
+    let title = text!(
+        "The process uses {size} ({bytes} bytes) of native memory",
+        "进程占用了 {size}（{bytes} 字节）本地内存"
     );
-    evidence.push(facts.proof(native.file, total.line, says));
-    let (gap_text, exact_gap) = (human(gap), exact(gap));
-    let arenas = fewer_arenas();
-    let known = native_owner(model).map(|known| known.remedies).unwrap_or_default();
-    let mapped_files = text!(
-        "mapped files also count as resident memory; their share is unknown without metrics for the mapped pool",
-        "被映射的文件也计入驻留内存；没有 mapped 池的指标时无法得知其份额"
-    );
-    Some(Finding {
-        id: "resident-gap",
-        severity: Severity::Warning,
-        title: text!(
-            "The process uses {gap_text} ({exact_gap} bytes) that Native Memory Tracking does not see",
-            "进程占用中有 {gap_text}（{exact_gap} 字节）不在 JVM 自己的账上"
-        ),
-        cause: text!(
-            "Either malloc keeps freed memory in per-thread arenas, or a native library (a codec, RocksDB) \
-             allocates it. Direct buffers are tracked, so they are not the cause.",
-            "要么是 C 分配器按线程的 arena 保留了已释放的内存，要么是本地库（压缩编解码器、RocksDB）自行分配。直接缓冲区在 JVM 账上，因此不是原因。"
-        ),
-        evidence,
-        remedies: known
-            .into_iter()
-            .chain([if by_kernel { arenas } else { arenas.caution(mapped_files) }])
-            .collect(),
-    })
+    Some(Draft { id: "resident-gap", severity, title, cause, evidence, remedies })
 }
 
 #[cfg(test)]

@@ -1,8 +1,9 @@
 //! The threads' temporary buffers fill direct memory: which threads hold how much, what determines the sizes, and what each
 //! fix frees.
 
+use super::fix::To;
 use super::{
-    CAP_BYTES, Dump, Facts, Finding, Proof, Remedy, Severity, TRANSFER_BYTES, Text, decode_size, exact,
+    CAP_BYTES, Draft, Dump, Facts, Fix, Model, Proof, Severity, TRANSFER_BYTES, Text, decode_size, exact,
     human, text,
 };
 use crate::account::{Account, Class};
@@ -14,8 +15,9 @@ const GROUPS: usize = 8;
 /// The bytes by which a request that a network thread reads exceeds the batch that the handler writes, because of its header.
 const HEADER_BYTES: std::ops::RangeInclusive<u64> = 32..=512;
 
-pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
-    facts.dumps.iter().filter_map(|dump| finding(facts, dump)).collect()
+pub(super) fn find(model: &Model<'_>) -> Vec<Draft> {
+    let facts = model.facts;
+    facts.dumps.iter().filter_map(|dump| finding(model, dump)).collect()
 }
 
 /// Bytes that threads cache, plus those of I/O calls in progress, which are cached afterwards.
@@ -23,12 +25,22 @@ pub(super) fn kept_or_used(account: &Account) -> u64 {
     account.sum(Class::Cached).bytes.saturating_add(account.sum(Class::InFlight).bytes)
 }
 
-/// The sentence that says that neither a garbage collection nor a higher limit helps against cached buffers.
-pub(super) fn lasting() -> Text {
-    text!(
-        "Neither a GC nor a higher limit helps against cached buffers.",
-        "GC 和提高上限对缓存的缓冲区都无效。"
-    )
+/// Says what becomes of the cached buffers, and whether a higher limit helps.
+pub(super) fn outlook(model: &Model<'_>) -> Text {
+    match (
+        super::fixes::allow_transfers(model),
+        crate::agent::window(model.facts).map(|window| human(window.value)),
+    ) {
+        (Some((sentence, _)), _) => sentence,
+        (None, Some(size)) => text!(
+            "The agent's window of {size} is now on, so each thread frees its large buffers at its next I/O.",
+            "agent 的窗口（{size}）现已启用，每个线程会在下一次 I/O 时释放其大缓冲区。"
+        ),
+        (None, None) => text!(
+            "A GC does not free cached buffers, and a higher limit helps only if it holds every thread's largest transfer.",
+            "GC 不会释放缓存的缓冲区；只有容纳得下每个线程的最大传输，提高上限才有效。"
+        ),
+    }
 }
 
 /// The bytes of the threads' cached buffers that are larger than `cap`, which a cap of that size would free.
@@ -41,7 +53,8 @@ pub(super) fn above(heap: &Heap, cap: u64) -> u64 {
         .sum()
 }
 
-fn finding(facts: &Facts<'_>, dump: &Dump<'_>) -> Option<Finding> {
+fn finding(model: &Model<'_>, dump: &Dump<'_>) -> Option<Draft> {
+    let facts = model.facts;
     let Account { whole_bytes, limit_bytes, .. } = *dump.account;
     let in_flight = dump.account.sum(Class::InFlight);
     let mut cached = dump.account.sum(Class::Cached);
@@ -108,20 +121,20 @@ fn finding(facts: &Facts<'_>, dump: &Dump<'_>) -> Option<Finding> {
         "Threads cache {size} ({bytes} bytes) of direct memory in {count} buffers, {percent} % of the memory held",
         "线程在 {count} 个缓冲区中保留了 {size}（{bytes} 字节）直接内存，占 {percent} %"
     );
-    Some(Finding {
+    Some(Draft {
         id: "thread-buffers",
         severity,
         title: match severity {
             Severity::Note => title,
-            _ => Text::join([&title, &lasting()], ". ", "。"),
+            _ => Text::join([&title, &outlook(model)], ". ", "。"),
         },
         cause: text!(
             "The JDK caches the largest temporary buffer that each thread has used for I/O on a heap buffer. \
-             Garbage collection cannot free it while the thread lives, and a higher limit only delays the failure.{more}",
-            "每个线程都会保留它读写堆缓冲区时用过的最大临时缓冲区；线程存活期间任何回收都不会释放它，提高上限也只会推迟故障。{more}"; more
+             Garbage collection cannot free it while the thread lives.{more}",
+            "每个线程都会保留它读写堆缓冲区时用过的最大临时缓冲区；线程存活期间任何回收都不会释放它。{more}"; more
         ),
         evidence,
-        remedies: remedies(facts, dump.heap, dump.account),
+        remedies: remedies(model, dump.heap, dump.account),
     })
 }
 
@@ -201,11 +214,12 @@ fn explain(facts: &Facts<'_>, dump: &Dump<'_>, evidence: &mut Vec<Proof>) -> Vec
     texts
 }
 
-fn remedies(facts: &Facts<'_>, heap: &Heap, account: &Account) -> Vec<Remedy> {
-    let mut remedies = Vec::new();
+fn remedies(model: &Model<'_>, heap: &Heap, account: &Account) -> Vec<Fix> {
+    let facts = model.facts;
+    let mut remedies = Vec::from_iter(super::fixes::allow_transfers(model).map(|(_, fix)| fix));
     let above = above(heap, CAP_BYTES);
     if above > 0 {
-        remedies.push(super::fixes::cap_thread_cache().frees(Some(above)));
+        remedies.extend(super::fixes::empty_caches(model, Some(above)));
     }
     // Computes the bytes that a smaller transfer size would save in the cached buffers of the threads with the given roles.
     let beyond = |roles: &[ThreadRole]| -> u64 {
@@ -223,13 +237,14 @@ fn remedies(facts: &Facts<'_>, heap: &Heap, account: &Account) -> Vec<Remedy> {
     let reads = beyond(&[ThreadRole::RemoteLogReader]);
     if reads > 0 {
         remedies.push(
-            Remedy::new(
+            Fix::new(
                 text!(
                     "set fetch.max.bytes={size} to limit each remote read",
                     "把 fetch.max.bytes 降到 {size}：远程读取不会超过它"
                 ),
                 true,
             )
+            .sets("fetch.max.bytes", size)
             .frees(Some(reads))
             .caution(text!(
                 "a larger first batch is still returned whole; consumers of tiered data need more fetches",
@@ -245,7 +260,7 @@ fn remedies(facts: &Facts<'_>, heap: &Heap, account: &Account) -> Vec<Remedy> {
         let cached = network.map(|group| group.spread.max).max().filter(|_| reads == 0);
         let largest =
             super::fixes::largest_request(facts).or(cached.filter(|size| decode_size(*size).is_none()));
-        remedies.push(super::fixes::limit_requests(facts, size, largest).frees(Some(requests)));
+        remedies.push(super::fixes::limit_requests(model, size, largest).frees(Some(requests)));
     }
     for group in
         account.groups.iter().filter(|group| group.spread.count > 1 && group.spread.sum >= CAP_BYTES).take(3)
@@ -288,7 +303,7 @@ fn remedies(facts: &Facts<'_>, heap: &Heap, account: &Account) -> Vec<Remedy> {
                 "把 {property} 减半（{name}：现有 {threads} 个线程）：结束的线程会归还其保留的内存"; name
             )
         };
-        let remedy = Remedy::new(action, is_fixed).frees(Some(half));
+        let remedy = Fix::new(action, is_fixed).moves(property, To::Lower).frees(Some(half));
         remedies.push(match is_fixed {
             true => remedy.caution(text!(
                 "dynamic in later Kafka 4 releases; fewer remote reads run concurrently",
@@ -306,7 +321,7 @@ fn remedies(facts: &Facts<'_>, heap: &Heap, account: &Account) -> Vec<Remedy> {
 
 /// Recommends removing the listener whose network threads cache the least, because each listener has its own network
 /// threads.
-fn fewer_listeners(facts: &Facts<'_>, account: &Account) -> Option<Remedy> {
+fn fewer_listeners(facts: &Facts<'_>, account: &Account) -> Option<Fix> {
     let is_controller = |name: &str| {
         let listeners = facts.settings().map(|settings| settings.value.listeners()).unwrap_or_default();
         listeners.iter().any(|listener| listener.is_controller && listener.name.eq_ignore_ascii_case(name))
@@ -323,7 +338,7 @@ fn fewer_listeners(facts: &Facts<'_>, account: &Account) -> Option<Remedy> {
     }
     let (group, listener) = kept.into_iter().min_by_key(|(group, _)| group.spread.sum)?;
     let threads = group.threads;
-    let remedy = Remedy::new(
+    let remedy = Fix::new(
         text!(
             "remove the listener {listener} and its {threads} network threads",
             "取消监听器 {listener}：它的 {threads} 个网络线程随之消失"
@@ -340,6 +355,7 @@ fn fewer_listeners(facts: &Facts<'_>, account: &Account) -> Option<Remedy> {
 mod tests {
     use super::*;
     use crate::findings::tests::{buffer, findings_of_dump, thread};
+    use crate::findings::{Finding, Remedy};
 
     fn heap(threads: &[(&str, u64)], limit: u64) -> Heap {
         let mut heap = Heap::default();

@@ -1,11 +1,11 @@
 //! TLS connections that were sent file data keep a direct buffer each: memory that grows with connections, not threads.
 
-use super::{Facts, Finding, Remedy, Severity, exact, human, text};
+use super::{Draft, Facts, Fix, Severity, Text, exact, human, text};
 use crate::jvm_plan::TLS_CONNECTION_BYTES;
 
 const CLASS: &str = "SslTransportLayer";
 
-pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
+pub(super) fn find(facts: &Facts<'_>) -> Vec<Draft> {
     let Some(limit) = &facts.limit else { return Vec::new() };
     let Some((file, row, name)) = facts.most_instances(CLASS) else { return Vec::new() };
     let bytes = row.instances.saturating_mul(TLS_CONNECTION_BYTES);
@@ -16,34 +16,31 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
     let severity = if bytes < total / 2 { Severity::Note } else { Severity::Warning };
     let mut evidence = vec![facts.proof(file, row.line, format!("{} × {name}", row.instances))];
     evidence.extend(limit.proofs.iter().cloned());
-    let (connections, size, each) = (exact(row.instances), human(bytes), exact(TLS_CONNECTION_BYTES));
-    vec![Finding {
-        id: "tls-connections",
-        severity,
-        title: text!(
-            "{connections} TLS connections may hold up to {size} of direct memory",
-            "{connections} 个 TLS 连接最多可保留 {size} 直接内存"
-        ),
-        cause: text!(
-            "Each TLS connection that was sent file data holds a buffer of {each} bytes and about 48 KiB of heap until it \
+    let (connections, size) = (exact(row.instances), human(bytes));
+    let title = text!(
+        "{connections} TLS connections may hold up to {size} of direct memory",
+        "{connections} 个 TLS 连接最多可保留 {size} 直接内存"
+    );
+    let (cause, fix) = explain();
+    vec![Draft { id: "tls-connections", severity, title, cause, evidence, remedies: vec![fix] }]
+}
+
+pub(super) fn explain() -> (Text, Fix) {
+    let each = exact(TLS_CONNECTION_BYTES);
+    let cause = text!(
+        "Each TLS connection that was sent file data holds a buffer of {each} bytes and about 48 KiB of heap until it \
              closes. This grows with connections, not with threads.",
-            "每个发送过文件数据的 TLS 连接都会保留 {each} 字节的缓冲区直到关闭，另加约 48 KiB 堆：它随连接数增长，与线程数和缓存缓冲区无关。"
-        ),
-        evidence,
-        remedies: vec![
-            Remedy::new(
-                text!(
-                    "set max.connections and max.connections.per.ip, and lower connections.max.idle.ms",
-                    "设置 max.connections 与 max.connections.per.ip，并降低 connections.max.idle.ms"
-                ),
-                false,
-            )
-            .caution(text!(
-                "connections.max.idle.ms needs a restart; the other two are dynamic",
-                "connections.max.idle.ms 需要重启；另两项可在运行中修改"
-            )),
-        ],
-    }]
+        "每个发送过文件数据的 TLS 连接都会保留 {each} 字节的缓冲区直到关闭，另加约 48 KiB 堆：它随连接数增长，与线程数和缓存缓冲区无关。"
+    );
+    let action = text!(
+        "set max.connections and max.connections.per.ip, and lower connections.max.idle.ms",
+        "设置 max.connections 与 max.connections.per.ip，并降低 connections.max.idle.ms"
+    );
+    let caution = text!(
+        "connections.max.idle.ms needs a restart; the other two are dynamic",
+        "connections.max.idle.ms 需要重启；另两项可在运行中修改"
+    );
+    (cause, Fix::new(action, false).caution(caution))
 }
 
 #[cfg(test)]

@@ -1,97 +1,101 @@
-//! Tries each recommended fix, as it is printed, on the memory model, and drops those that change nothing or cause another
-//! failure.
+//! Applies each fix to the account before it is printed. A fix is not offered if it is already in force, or if:
 //!
-//! - New JVM limits must fit in 90 % of the container, or the fix says that it needs a larger one.
-//! - No fix lowers a limit that has been reached, or the direct memory limit below its usage.
-//! - A broker setting that is already at or below the recommended value is omitted.
-//! - A bound on native memory is fix 1 only if the JVM's limits leave room for it. The bound is at most half of what is in
-//!   use.
-//! - The cap on cached buffers is not offered for a transfer that exceeds the limit by itself, nor a smaller
-//!   `fetch.max.bytes` for a single large batch.
-//! - The agent precedes that cap, which helps only with transfers that it also makes expensive.
+//! - its heap does not hold the live objects with a margin, or is lower than one that has run out;
+//! - its direct memory limit is below what is in use, or lower than one that has run out;
+//! - a client's threads × its transfer still exceed the direct memory limit that has run out.
+//!
+//! A fix whose limits do not fit in the container also names the container that they need.
 
-use super::model::{Model, Sizes};
-use super::{Finding, Remedy, fixes, human, text};
+use super::fix::{CACHE_CAP, CONTAINER, DIRECT, HEAP, NATIVE, Prediction, To};
+use super::model::{Model, Sizes, option_size};
+use super::{Draft, Fix, human, text};
 use crate::agent;
-use crate::evidence::{MemoryKind, jvm_size};
-use crate::pattern::{groups, pattern};
+use crate::evidence::MemoryKind;
 
-pub(super) fn test_fixes(model: &Model<'_>, finding: &mut Finding) {
-    finding.remedies.retain(|fix| !is_in_force(model, &fix.action.en) && !starves(model, &fix.action.en));
-    prefer_agent(model, finding);
-    finding.remedies.iter_mut().for_each(|fix| name_container(model, fix));
-    if model.details.describes_change {
-        finding.remedies.iter_mut().for_each(omit_present_value);
-    }
+pub(super) fn test_fixes(model: &Model<'_>, finding: &mut Draft) {
+    finding.remedies =
+        std::mem::take(&mut finding.remedies).into_iter().filter_map(|fix| apply(model, fix)).collect();
 }
 
-/// Puts the agent before the cap on cached buffers. If the window is already on, neither is needed.
-fn prefer_agent(model: &Model<'_>, finding: &mut Finding) {
-    let cap = fixes::cap_thread_cache().action;
-    let Some(place) = finding.remedies.iter().position(|fix| fix.action == cap) else { return };
-    if let Some(window) = agent::window(model.facts) {
-        finding.remedies.remove(place);
-        let (cause, size) = (&finding.cause, human(window.value));
-        finding.cause = text!(
-            "{cause} The agent's window of {size} is now on, so each thread frees its large buffers at its next I/O.",
-            "{cause}agent 的窗口（{size}）现已启用，每个线程会在下一次 I/O 时释放其大缓冲区。"; cause
-        );
-        finding.evidence.extend(window.proofs);
-    } else if let Some(fix) = agent::fix(model.facts) {
-        let frees_bytes = finding.remedies.get(place).and_then(|cap| cap.frees_bytes);
-        finding.remedies.insert(place, fix.frees(frees_bytes));
-    }
+/// The first setting of a fix with its present value, if each one is already below its new value or within a tenth of it.
+pub(super) fn in_force(model: &Model<'_>, fix: &Fix) -> Option<(&'static str, u64)> {
+    let values = fix.changes.iter().filter_map(|(name, _)| Some((*name, fix.value(name)?)));
+    let present =
+        values.map(|(name, new)| Some((name, model.present(name).filter(|now| now - now / 10 <= new)?)));
+    present.collect::<Option<Vec<_>>>()?.first().copied()
 }
 
-/// Removes the remark "(now …)", which quotes a setting's current value, from a fix. It is used if that value predates a
-/// configuration change.
-fn omit_present_value(fix: &mut Remedy) {
-    for text in [&mut fix.action.en, &mut fix.action.zh] {
-        *text = pattern!(r" \(now [^)]*\)|（现为[^）]*）").replace_all(text, "").into_owned();
-    }
-}
-
-/// Whether the recommended fix `action` is already applied: every setting that it names is already at or below the
-/// recommended value on the broker.
-fn is_in_force(model: &Model<'_>, action: &str) -> bool {
-    let settings = model.facts.settings().filter(|_| model.facts.has_broker());
-    let mut changes = pattern!(r"\b([a-z]+(?:\.[a-z]+)+)=(\d+)").captures_iter(action).peekable();
-    changes.peek().is_some()
-        && changes.all(|change| {
-            let now = settings.and_then(|found| found.value.text(&change[1])?.parse::<u64>().ok());
-            now.zip(change[2].parse::<u64>().ok()).is_some_and(|(now, new)| (1..=new).contains(&now))
-        })
-}
-
-/// Whether the fix `action` would lower a memory limit that has already been exhausted, or set the direct memory limit below
-/// the current usage.
-fn starves(model: &Model<'_>, action: &str) -> bool {
+fn apply(model: &Model<'_>, mut fix: Fix) -> Option<Fix> {
     let has_failed = |kind| model.facts.failures(kind).next().is_some();
-    let lowers_heap = pattern!(r"^lower -Xmx|MaxRAMPercentage").is_match(action);
-    let direct = groups(pattern!(r"MaxDirectMemorySize=(\w+)"), action).and_then(|[size]| jvm_size(size));
-    let needed = match has_failed(MemoryKind::Direct) {
-        true => model.sizes.direct,
-        false => model.direct_used.as_ref().map(|used| used.value),
+    let is_heap_full = has_failed(MemoryKind::Heap) || model.heap.is_some_and(|heap| heap.is_of_failure);
+    let starves_heap = match fix.change(HEAP) {
+        Some(To::Value(heap)) => is_heap_full || heap < model.heap_needed(),
+        Some(To::Lower) => is_heap_full,
+        _ => false,
     };
-    (lowers_heap && has_failed(MemoryKind::Heap)) || direct.is_some_and(|direct| Some(direct) < needed)
+    let direct_needed = if has_failed(MemoryKind::Direct) { model.sizes.direct } else { model.live_direct() };
+    let starves_direct = fix.value(DIRECT).is_some_and(|direct| Some(direct) < direct_needed);
+    if starves_heap || starves_direct || in_force(model, &fix).is_some() {
+        return None;
+    }
+    size_heap(model, &mut fix);
+    let in_container = fit_container(model, &mut fix);
+    fix.prediction = fix.prediction.or_else(|| transfers(model, &fix)).or(in_container);
+    fix.prediction.is_none_or(|result| result.used_bytes <= result.limit_bytes).then_some(fix)
 }
 
-/// If a fix raises a JVM memory limit and 1.5 times that limit would not fit in the container, adds the advice to enlarge
-/// the container.
-fn name_container(model: &Model<'_>, fix: &mut Remedy) {
-    let (sizes, action) = (model.sizes, &fix.action);
-    let more = |bytes: Option<u64>| bytes.map(|bytes| bytes.saturating_add(bytes / 2));
-    let raised = if action.en.contains("raise -Xmx") {
-        Sizes { heap: more(sizes.heap), direct: None, ..sizes }
-    } else if action.en.contains("raise -XX:MaxDirectMemorySize") {
-        Sizes { direct: more(sizes.direct), ..sizes }
-    } else {
-        return;
-    };
-    if raised.fits() == Some(false) {
-        fix.action = text!(
-            "{action}; a higher limit also needs a larger container",
-            "{action}；提高上限还需要更大的容器"; action
-        );
+/// Gives a higher heap its size, if a dump shows what the heap must hold.
+fn size_heap(model: &Model<'_>, fix: &mut Fix) {
+    let change = fix.changes.iter_mut().find(|change| **change == (HEAP, To::Higher));
+    if let (Some((_, to)), Some(heap), Some(_)) = (change, model.max_heap(), model.holders()) {
+        let (bytes, action) = (heap.value.saturating_mul(2).max(model.heap_needed()), &fix.action);
+        *to = To::Value(bytes);
+        fix.action = text!("{action} (try -Xmx{size})", "{action}（可先试 -Xmx{size}）", size = option_size(bytes); action);
     }
+}
+
+/// The direct memory that a client's transfers need after a fix that changes their size or their limit.
+fn transfers(model: &Model<'_>, fix: &Fix) -> Option<Prediction> {
+    let now = model.transfers()?;
+    let (threads, each_bytes) = match fix.value(agent::WINDOW_PROPERTY).or(fix.value("fetch.max.bytes")) {
+        Some(bytes) => (now.threads, bytes),
+        // Without a cache only the transfers in progress count, and a client has one at a time.
+        None if fix.change(CACHE_CAP).is_some() => (now.clients, now.each_bytes),
+        None => fix.value(DIRECT).map(|_| (now.threads, now.each_bytes))?,
+    };
+    let limit_bytes = fix.value(DIRECT).or(model.sizes.direct)?;
+    Some(Prediction { area: "direct", used_bytes: threads.saturating_mul(each_bytes), limit_bytes })
+}
+
+/// Adds the container that a fix of the process's limits needs, and predicts how full the container can get.
+fn fit_container(model: &Model<'_>, fix: &mut Fix) -> Option<Prediction> {
+    let (now, action) = (model.expected(), &fix.action);
+    let after = |setting, limit: Option<u64>| match fix.change(setting)? {
+        To::Value(bytes) => Some(bytes),
+        To::Higher => limit.map(|bytes| bytes.saturating_add(bytes / 2)),
+        To::Lower => None,
+    };
+    let (heap, direct) = (after(HEAP, now.heap), after(DIRECT, model.sizes.direct));
+    heap.or(direct).or(fix.value(NATIVE)).or(fix.value(CONTAINER))?;
+    let mut sizes = Sizes {
+        container: fix.value(CONTAINER).or(now.container),
+        heap: heap.or(now.heap),
+        direct: direct.or(now.direct),
+        native: fix.value(NATIVE).unwrap_or(now.native),
+        ..now
+    };
+    if fix.changes.iter().any(|(_, to)| *to == To::Higher) {
+        if !sizes.fits()? {
+            fix.action = text!("{action}; a higher limit also needs a larger container", "{action}；提高上限还需要更大的容器"; action);
+        }
+        return None;
+    }
+    if !sizes.fits()? {
+        sizes.container = sizes.container_needed();
+        let size = human(sizes.container?);
+        fix.action =
+            text!("{action}, and give the container {size}", "{action}，并把容器限额提高到 {size}"; action);
+        fix.changes.push((CONTAINER, To::Value(sizes.container?)));
+    }
+    Some(Prediction { area: "container", used_bytes: sizes.claimed()?, limit_bytes: sizes.container? })
 }

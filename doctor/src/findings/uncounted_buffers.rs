@@ -1,13 +1,14 @@
 //! From JDK 24 on, temporary buffers count against neither the direct pool nor its limit. Only Native Memory Tracking
 //! shows them.
 
-use super::{CAP_BYTES, Cited, Facts, Finding, Remedy, Severity, exact, human, text};
+use super::{CAP_BYTES, Cited, Draft, Fix, Model, Severity, exact, human, text};
 
 /// The least uncounted buffer memory that is reported. Less is noise, because its Native Memory Tracking category also
 /// includes other memory.
 const LEAST_BYTES: u64 = 32 << 20;
 
-pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
+pub(super) fn find(model: &Model<'_>) -> Vec<Draft> {
+    let facts = model.facts;
     let Some(native) = facts.native_memory() else { return Vec::new() };
     let Some(other) = native.value.categories.get("Other") else { return Vec::new() };
     let Some(java) = facts.java_that_counts_no_temporary() else { return Vec::new() };
@@ -35,8 +36,8 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
     )];
     evidence.extend(pool.proofs.iter().chain(&java.proofs).cloned());
     let (hidden_text, exact_hidden, jdk) = (human(hidden), exact(hidden), java.value);
-    let cap = (!capped).then(|| super::fixes::cap_thread_cache().frees(Some(hidden)));
-    vec![Finding {
+    let cap = if capped { Vec::new() } else { super::fixes::empty_caches(model, Some(hidden)) };
+    vec![Draft {
         id: "uncounted-buffers",
         severity: if much { Severity::Warning } else { Severity::Note },
         title: text!(
@@ -54,7 +55,7 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
         evidence,
         remedies: cap
             .into_iter()
-            .chain([Remedy::new(
+            .chain([Fix::new(
                 text!(
                     "size the container for the heap, the direct pool and the total from `weir plan --jvm`, and monitor the \
                      memory of the process",

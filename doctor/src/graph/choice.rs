@@ -1,4 +1,4 @@
-//! Chooses the few fields that explain a heap's memory use: first those in [`crate::known_holders`], then the fields in
+//! Chooses the few fields that explain a heap's memory use: first those in [`crate::causes`], then the fields in
 //! which the remaining memory accumulates.
 
 use std::cmp::Reverse;
@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, HashMap};
 use super::census::{SMALL_STATICS, THREADS};
 use super::classes::Classes;
 use super::groups::Groups;
-use crate::known_holders::{KNOWN_HOLDERS, Process, is_kafka};
+use crate::causes::{CAUSES, Process, is_kafka};
+use crate::pattern::pattern;
 
 pub(super) const MAX_HOLDERS: usize = 12;
 /// A field is reported as a holder only if it holds at least 1 % of the heap.
@@ -15,6 +16,8 @@ const LEAST_SHARE: u64 = 100;
 /// Memory counts as accumulating in a field if the field's largest value is at least this many times the size of its own
 /// largest part.
 const ACCUMULATION: u64 = 8;
+/// A queue with so many entries is the holder, however much each entry holds.
+const BACKLOG: u64 = 3;
 /// An application's field is reported separately from a known Kafka holder if one of its values holds 5 % of the heap,
 /// because a callback can lead from Kafka's structures to any object.
 const APPLICATION_SHARE: u64 = 20;
@@ -22,7 +25,7 @@ const APPLICATION_SHARE: u64 = 20;
 /// The identity of a heap holder. Object groups on different paths with the same key are one holder.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Key {
-    /// A known holder, identified by its index in [`KNOWN_HOLDERS`].
+    /// A known holder, identified by its index in [`CAUSES`].
     Known(u8),
     Label(u32),
 }
@@ -54,7 +57,7 @@ impl Choice {
         {
             children.entry(group.parent).or_default().push(index);
         }
-        let search = Search { groups, keys: &keys, rest: &rest, children };
+        let search = Search { classes, groups, keys: &keys, rest: &rest, children };
         let labels: Vec<u32> = search.below(0).iter().map(|group| groups.0[*group as usize].label).collect();
         let mut sizes = BTreeMap::new();
         for (index, group) in groups.0.iter().enumerate().skip(1) {
@@ -120,7 +123,7 @@ fn known_keys(classes: &Classes, groups: &Groups, process: Process) -> Vec<Optio
         let (class, field) = (classes.declaring(group.label), classes.member(group.label));
         let above = || groups.labels_up(group.parent).map(|label| classes.declaring(label));
         let inherited = keys[group.parent as usize].filter(|key| {
-            !matches!(key, Key::Known(row) if KNOWN_HOLDERS[usize::from(*row)].leads_anywhere && classes.is_outside_jdk(group.label))
+            !matches!(key, Key::Known(row) if CAUSES[usize::from(*row)].leads_anywhere && classes.is_outside_jdk(group.label))
         });
         keys[index] = match is_kafka(&class) {
             // A gauge is a closure, which can refer to any collection.
@@ -132,7 +135,7 @@ fn known_keys(classes: &Classes, groups: &Groups, process: Process) -> Vec<Optio
                 keys[group.parent as usize]
             }
             true => {
-                let row = KNOWN_HOLDERS.iter().position(|row| row.matches(process, &class, field, above()));
+                let row = CAUSES.iter().position(|row| row.matches(process, &class, field, above()));
                 row.map(|row| Key::Known(row as u8)).or(inherited)
             }
             false if is_large(group.largest.0) && classes.is_outside_jdk(group.label) => None,
@@ -144,6 +147,7 @@ fn known_keys(classes: &Classes, groups: &Groups, process: Process) -> Vec<Optio
 
 /// Searches for further heap holders in the part of the heap that no known holder accounts for.
 struct Search<'a> {
+    classes: &'a Classes,
     groups: &'a Groups,
     keys: &'a [Option<Key>],
     /// For each group of heap objects, the bytes of that group and its descendants that belong to no known holder.
@@ -161,14 +165,21 @@ impl Search<'_> {
     /// Picks the object groups to report as heap holders, from `group` and its descendants. It picks `group` itself if more
     /// objects accumulate there than in the descendants, or if those account for too few of its bytes.
     fn at_or_below(&self, group: u32) -> Vec<u32> {
+        let field = &self.groups.0[group as usize];
+        // Nobody can bound a field of Kafka's records, so the holder is whatever keeps those.
+        let records = pattern!(r"\.kafka\.[\w.]*\.(?:Consumer|Producer|Connect|Source|Sink)Records?$");
+        if field.parent != 0 && records.is_match(&self.classes.declaring(field.label)) {
+            return Vec::new();
+        }
         let (below, bytes) = (self.below(group), self.rest[group as usize]);
         let explained = below.iter().map(|group| self.rest[*group as usize]).fold(0, u64::saturating_add);
         let main = below.iter().max_by_key(|group| self.rest[**group as usize]);
         let spread = self.spread(group);
         let accumulates = spread >= ACCUMULATION
             && (explained < bytes / 2 || main.is_some_and(|main| self.spread(*main) < spread));
-        let stops = below.is_empty() || accumulates || self.groups.0[group as usize].own_bytes > bytes / 2;
-        let is_mixture = [THREADS, SMALL_STATICS].contains(&self.groups.0[group as usize].label);
+        let is_backlog = field.queue().is_some() && spread >= BACKLOG;
+        let stops = below.is_empty() || accumulates || is_backlog || field.own_bytes > bytes / 2;
+        let is_mixture = [THREADS, SMALL_STATICS].contains(&field.label);
         if stops && !is_mixture && self.keys[group as usize].is_none() { vec![group] } else { below }
     }
 

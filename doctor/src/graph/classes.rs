@@ -5,11 +5,11 @@ use std::ops::Range;
 
 use super::census::{BUILT_IN_CLASSES, BUILT_IN_LABELS, Census, LabelKind};
 use super::short;
+use crate::causes::{Cause, is_kafka};
 use crate::heap::Progress;
 use crate::heap::naming::{is_jdk, java_name};
 use crate::heap::pass::walk_whole;
 use crate::hprof::{FieldType, Header, Origin, Place, Visitor};
-use crate::known_holders::{KnownHolder, is_kafka};
 use crate::pattern::pattern;
 use crate::report::plain;
 
@@ -319,7 +319,7 @@ impl Classes {
     pub(super) fn known_allocators(&self) -> Vec<u32> {
         let methods =
             (0..self.census.labels.len() as u32).filter(|label| self.kind(*label) == LabelKind::Method);
-        let is_listed = |label: &u32| KnownHolder::is_allocator(&self.declaring(*label), self.member(*label));
+        let is_listed = |label: &u32| Cause::is_allocator(&self.declaring(*label), self.member(*label));
         methods.filter(is_listed).take(MAX_ALLOCATORS).collect()
     }
 

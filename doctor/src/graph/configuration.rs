@@ -7,9 +7,9 @@ use std::io;
 
 use super::objects::{Graph, MAX_NAME_BYTES};
 use super::tree::Tree;
+use crate::causes::{Process, is_named_in_fix};
 use crate::evidence::affects_memory;
 use crate::hprof::Origin;
-use crate::known_holders::{Process, is_named_in_fix};
 use crate::pattern::pattern;
 
 /// The most objects of one class that are read.
@@ -20,6 +20,7 @@ const MAX_SETTINGS: usize = 256;
 const MAX_LIST_OBJECTS: usize = 32;
 const MAX_VALUE_CHARS: usize = 1_024;
 const STREAMS_CACHE: &str = "statestore.cache.max.bytes";
+const OLD_STREAMS_CACHE: &str = "cache.max.bytes.buffering";
 const DEFAULT_STREAMS_CACHE_BYTES: i64 = 10 << 20;
 
 #[derive(Debug, Clone)]
@@ -67,7 +68,7 @@ impl Configuration {
                 found.read_configs(origin, graph, &configs)?;
             }
             // Streams falls back on the deprecated name of its cache's size.
-            if let Some(size) = found.settings.remove("cache.max.bytes.buffering")
+            if let Some(size) = found.settings.remove(OLD_STREAMS_CACHE)
                 && found.number(STREAMS_CACHE) == Some(DEFAULT_STREAMS_CACHE_BYTES)
             {
                 found.settings.insert(STREAMS_CACHE.to_owned(), size);
@@ -113,6 +114,7 @@ impl Configuration {
             "offsets.topic.num.partitions",
         ];
         is_named_in_fix(name)
+            || name == OLD_STREAMS_CACHE
             || (self.process == Process::Broker && (affects_memory(name) || of_layout.contains(&name)))
     }
 

@@ -4,6 +4,7 @@
 use std::io;
 
 use super::census::LabelKind;
+use super::classes::Classes;
 use super::objects::Graph;
 use super::sources::{Named, SourceKind, thread_names};
 use super::tree::Tree;
@@ -35,17 +36,13 @@ impl FailedThread {
         named: &Named,
     ) -> io::Result<Option<Self>> {
         let classes = graph.classes;
-        if graph.failed.serial.is_none() {
-            return Ok(None);
-        }
-        let methods = frames(graph).iter().skip(1).filter(|label| classes.kind(**label) == LabelKind::Method);
+        let Some(serial) = graph.failed.serial else { return Ok(None) };
         let locals = || graph.failed.locals.iter().map(|(_, object)| *object);
         let mut thread = Self {
-            name: thread_names(origin, graph, &[graph.failed.thread])?.pop().flatten(),
-            stack: methods
-                .take(MAX_FRAMES)
-                .map(|label| format!("{}.{}", classes.declaring(*label), classes.member(*label)))
-                .collect(),
+            name: thread_names(origin, graph, graph.threads.get(&serial).copied().as_slice())?
+                .pop()
+                .flatten(),
+            stack: methods(classes, frames(graph).get(1..).unwrap_or_default()),
             requested_bytes: None,
             subject: named.first(origin, graph, locals(), |_| true)?,
         };
@@ -71,6 +68,12 @@ impl FailedThread {
             .map(String::as_str)
             .filter(|method| !is_jdk(method) && !method.ends_with(".tryAllocate"))
     }
+}
+
+/// The first frames of a stack, as `package.Class.method`.
+pub(super) fn methods(classes: &Classes, stack: &[u32]) -> Vec<String> {
+    let methods = stack.iter().filter(|label| classes.kind(**label) == LabelKind::Method).take(MAX_FRAMES);
+    methods.map(|label| format!("{}.{}", classes.declaring(*label), classes.member(*label))).collect()
 }
 
 fn frames<'a>(graph: &Graph<'a>) -> &'a [u32] {

@@ -31,6 +31,15 @@ pub(super) struct Group {
     /// The size of the group's largest part: one of its objects that is not a collection, or all that one reference of a
     /// child group's field reaches.
     pub(super) largest_part: u64,
+    /// The bytes that the group's largest queue reaches, and that queue.
+    largest_queue: (u64, u32),
+}
+
+impl Group {
+    /// The queue that is most of the field's largest value. A closure or a map may be in between.
+    pub(super) fn queue(&self) -> Option<u32> {
+        (self.largest_queue.0 > self.largest.0 / 2).then_some(self.largest_queue.1)
+    }
 }
 
 pub(super) struct Groups(pub(super) Vec<Group>);
@@ -41,6 +50,8 @@ impl Groups {
         let mut groups = Self(vec![Group::default(), Group { label: SMALL_STATICS, ..Group::default() }]);
         let (mut known, mut keys) = (IdMap::default(), 0);
         let least = tree.live_bytes / SCARCE_SHARE;
+        let names = (0..graph.classes.layouts.len() as u32).map(|class| graph.classes.name(class));
+        let is_queue: Vec<_> = names.map(|name| name.ends_with("Queue") || name.ends_with("Deque")).collect();
         for &object in &tree.order[..tree.live] {
             let (parent, label, below) =
                 (tree.parent[object as usize], tree.mark[object as usize], tree.below[object as usize]);
@@ -66,6 +77,9 @@ impl Groups {
             group.own_bytes = group.own_bytes.saturating_add(graph.bytes(object));
             if index != above {
                 group.largest = group.largest.max((below, object));
+            }
+            if is_queue[graph.class(object) as usize] {
+                group.largest_queue = group.largest_queue.max((below, object));
             }
             if !graph.layout(object).is_container {
                 group.largest_part = group.largest_part.max(graph.bytes(object));

@@ -203,19 +203,21 @@ fn referring_field(graph: &Graph<'_>, tree: &Tree<'_>, mut targets: Vec<u32>) ->
         if let Some(label) = statics.map(|[.., label]| *label).find(|label| classes.is_outside_jdk(*label)) {
             return Some(label);
         }
-        let mut wrapper = None;
+        let mut wrappers = Vec::new();
         for object in tree.objects() {
             let fields = classes.slots(graph.layout(object)).iter().zip(graph.references(object));
             for (slot, _) in fields.filter(|(_, value)| targets.contains(value)) {
                 if classes.shown(slot.label) != TRANSPARENT && classes.is_outside_jdk(slot.label) {
                     return Some(slot.label);
                 }
-                if classes.declaring(slot.label).starts_with("java.util.concurrent.Executors$") {
-                    wrapper = Some(object);
+                if classes.declaring(slot.label).starts_with("java.util.concurrent.Executors$")
+                    && wrappers.len() < MAX_WRAPPERS
+                {
+                    wrappers.push(object);
                 }
             }
         }
-        targets = vec![wrapper?];
+        targets = Some(wrappers).filter(|wrappers| !wrappers.is_empty())?;
     }
     None
 }

@@ -4,7 +4,7 @@
 //! merges objects by their path of fields, and `choice` picks the holders. The file takes about 45 bytes per object; anonymous
 //! memory follows the classes, not the objects. Input is untrusted.
 //!
-//! The graph is not built for `--verify`, nor for a direct memory failure: when the log has only that error, or the dump's
+//! The graph is not built for a direct memory failure: when the log has only that error, or the dump's
 //! direct pool is more than half full. `--holders` builds it for such a failure too, and so does a broker's dump whose
 //! settings no other evidence gives.
 
@@ -23,17 +23,19 @@ mod scratch;
 mod sources;
 mod summary;
 mod tree;
+mod workers;
 
 use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 
+use crate::causes::{Cause, Process};
 use crate::evidence::{Bundle, MemoryKind};
 use crate::heap::pass::walk_whole;
 use crate::heap::{Heap, Options, Progress};
 use crate::hprof::{Header, Origin};
-use crate::known_holders::{KnownHolder, Process};
 use crate::language::{Text, text};
+use crate::pattern::pattern;
 use crate::report::{bytes, plain, size};
 use crate::temporary;
 
@@ -46,6 +48,7 @@ use objects::{Graph, Lengths};
 use scratch::Scratch;
 pub(crate) use sources::SourceKind;
 use tree::Tree;
+pub(crate) use workers::Workers;
 
 /// Selects the heap dumps for which an object graph is built.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,6 +58,9 @@ pub enum Scope {
     Relevant,
     /// Selects every heap dump, whichever kind of memory ran out.
     All,
+    /// Selects only the dumps that were written on an OutOfMemoryError.
+    #[doc(hidden)]
+    Failures,
 }
 
 /// The result of analyzing what fills the Java heap in one heap dump.
@@ -96,8 +102,8 @@ pub(crate) struct Holders {
     pub(crate) least_heap_bytes: Option<u64>,
     pub(crate) failed_thread: Option<FailedThread>,
     pub(crate) configuration: Configuration,
-    /// How many clients, connections and tasks share the heap, by [`crate::known_holders::Sharers::id`].
-    pub(crate) sharers: BTreeMap<&'static str, u64>,
+    /// The live instances of Kafka's classes and of those that the table of causes counts, by the table's names.
+    pub(crate) instances: BTreeMap<String, u64>,
     /// The holders of heap memory, largest first. No byte is attributed to more than one holder.
     pub(crate) largest: Vec<Holder>,
     pub(crate) icicles: Vec<Icicle>,
@@ -114,7 +120,7 @@ impl Holders {
 
 #[derive(Debug, Clone)]
 pub(crate) struct Holder {
-    pub(crate) known: Option<&'static KnownHolder>,
+    pub(crate) known: Option<&'static Cause>,
     /// The Java field that holds the heap memory, as `package.Class.field`.
     pub(crate) field: String,
     /// The other fields that hold the same entries.
@@ -145,6 +151,10 @@ pub(crate) struct Holder {
     /// Whether the failed thread was enlarging one of the holder's collections or buffers.
     pub(crate) was_growing: bool,
     pub(crate) sources: Option<Sources>,
+    /// The stack of the thread whose local variable leads to the holder, or else that of the failed thread.
+    pub(crate) stack: Vec<String>,
+    /// The threads that drain the holder, if it is a queue.
+    pub(crate) workers: Option<Workers>,
 }
 
 #[derive(Debug, Clone)]
@@ -155,6 +165,14 @@ pub(crate) struct ClassUse {
 }
 
 impl Holder {
+    /// Whether the holder is a queue whose threads wait for a producer's buffer, metadata or acknowledgements.
+    pub(crate) fn waits_for_producer(&self) -> bool {
+        let waits = pattern!(
+            r"\.kafka\..*\.(?:BufferPool\.allocate|ProducerMetadata\.awaitUpdate|ProduceRequestResult\.await)"
+        );
+        self.workers.iter().flat_map(|workers| &workers.stack).any(|method| waits.is_match(method))
+    }
+
     /// Whether the field that holds these objects is in the missing part of the dump.
     pub(crate) fn is_lost(&self) -> bool {
         self.application_field.is_none() && self.field == census::BUILT_IN_LABELS[census::ORPHANS as usize]
@@ -219,9 +237,9 @@ pub fn read_dump(
     tell: &dyn Fn(&Text),
 ) -> Option<Heap> {
     let (heap, origin) = bundle.open_dump(file, options, progress)?;
-    let is_wanted = scope == Scope::All || !is_direct_failure(bundle, &heap);
-    let lacks_settings =
-        !bundle.evidence.server_properties.iter().any(|found| found.value.has_all_listeners());
+    let is_wanted = scope == Scope::All || (scope == Scope::Relevant && !is_direct_failure(bundle, &heap));
+    let lacks_settings = scope != Scope::Failures
+        && !bundle.evidence.server_properties.iter().any(|found| found.value.has_all_listeners());
     if let Some(found) =
         analyze(&origin, &heap, |is_broker| is_wanted || (is_broker && lacks_settings), progress, tell)
     {

@@ -2,7 +2,7 @@
 //!
 //! Object 0 is null, and also stands for anything that the dump lacks.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::io;
 
 use super::census::{JVM_ROOTS, LOCALS, THREADS, may_be_text};
@@ -73,13 +73,15 @@ pub(super) struct Graph<'a> {
     words: &'a [u32],
     pub(super) roots: &'a [RankedRoot],
     pub(super) failed: FailedRoots,
+    /// The object of each thread whose stack is known, by its serial number.
+    pub(super) threads: BTreeMap<u32, u32>,
 }
 
 /// The GC roots of the thread that ran out of memory.
 #[derive(Debug, Default)]
 pub(super) struct FailedRoots {
     pub(super) serial: Option<u32>,
-    pub(super) thread: u32,
+
     /// The local variables as the depth of their frame and their object, innermost first.
     pub(super) locals: Vec<(usize, u32)>,
 }
@@ -114,6 +116,7 @@ impl<'a> Graph<'a> {
             words,
             roots,
             failed: FailedRoots { serial: failed_thread, ..FailedRoots::default() },
+            threads: BTreeMap::new(),
             used: 0,
             rooted: 0,
             last: 0,
@@ -123,7 +126,7 @@ impl<'a> Graph<'a> {
         for (label, id) in &classes.census.statics {
             linker.add_root(1, *id, *label);
         }
-        let Linker { class, size, start, words, roots, rooted, mut failed, .. } = linker;
+        let Linker { class, size, start, words, roots, rooted, mut failed, threads, .. } = linker;
         failed.locals.sort_unstable();
         let roots = &mut roots[..rooted];
         let of_jdk: Vec<bool> = (0..classes.layouts.len() as u32)
@@ -135,7 +138,7 @@ impl<'a> Graph<'a> {
             }
         }
         roots.sort_unstable();
-        Ok(Self { classes, class, size, start, words, roots, failed })
+        Ok(Self { classes, class, size, start, words, roots, failed, threads })
     }
 
     /// The number of objects in the graph, including object 0, which stands for null.
@@ -384,6 +387,7 @@ struct Linker<'a, 'i> {
     words: &'a mut [u32],
     roots: &'a mut [RankedRoot],
     failed: FailedRoots,
+    threads: BTreeMap<u32, u32>,
     used: usize,
     rooted: usize,
     /// The index of the object that was read last. The next one usually follows it in memory.
@@ -430,8 +434,10 @@ impl Linker<'_, '_> {
 impl Visitor for Linker<'_, '_> {
     fn root(&mut self, _at: u64, id: u64, root: Root) {
         match root {
-            Root::Thread { thread, .. } if Some(thread) == self.failed.serial => {
-                self.failed.thread = self.index.find(id)
+            Root::Thread { thread, .. }
+                if Some(thread) == self.failed.serial || self.classes.census.stacks.contains_key(&thread) =>
+            {
+                self.threads.insert(thread, self.index.find(id));
             }
             Root::JavaFrame { thread, frame }
                 if Some(thread) == self.failed.serial && self.failed.locals.len() < MAX_LOCALS =>

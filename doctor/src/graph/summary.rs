@@ -12,9 +12,9 @@ use super::groups::Groups;
 use super::objects::Graph;
 use super::sources::{Named, SourceKind};
 use super::tree::Tree;
-use super::{Holder, Holders, icicle, measure, merge, short, sources};
+use super::{Holder, Holders, icicle, measure, merge, short, sources, workers};
+use crate::causes::{CAUSES, Process, counted_as, is_jvm_table, is_kafka};
 use crate::hprof::Origin;
-use crate::known_holders::{KNOWN_HOLDERS, Process, Sharers, is_jvm_table, is_kafka};
 
 /// How many of the largest fields have their sizes kept, for a comparison with another dump.
 const MAX_SIZES: usize = 2_000;
@@ -28,18 +28,17 @@ pub(super) fn of(
     wasted_bytes: u64,
 ) -> io::Result<Holders> {
     let classes = graph.classes;
-    let instances = kafka_instances(graph, &tree);
+    let instances = counted_instances(graph, &tree);
     let count = |class: &str| instances.get(class).map_or(0, |(_, count)| *count);
     let groups = Groups::of(graph, &mut tree);
     let is_fetching = || {
         matches!(Choice::of(classes, &groups, Process::Client).holders[..],
-            [(Key::Known(row), _), ..] if KNOWN_HOLDERS[usize::from(row)].id == "consumer-fetches")
+            [(Key::Known(row), _), ..] if CAUSES[usize::from(row)].id == "consumer-fetches")
     };
     let configuration = Configuration::read(origin, graph, &tree, Process::of(count, is_fetching))?;
     let mut choice = Choice::of(classes, &groups, configuration.process);
     merge::shared(graph, &mut tree, &mut choice);
-    let known =
-        |key: Key| if let Key::Known(row) = key { Some(&KNOWN_HOLDERS[usize::from(row)]) } else { None };
+    let known = |key: Key| if let Key::Known(row) = key { Some(&CAUSES[usize::from(row)]) } else { None };
     let has_groups: Vec<_> =
         choice.holders.iter().map(|(key, _)| known(*key).is_some_and(|row| row.id == "groups")).collect();
     let named = Named::of(classes);
@@ -56,9 +55,8 @@ pub(super) fn of(
         path.reverse();
         let group = &groups.0[top as usize];
         let (field, value) = (classes.step(group.label), group.largest.1);
-        let is_jdk_field = (index == 0 || bytes >= tree.live_bytes / 10)
-            && !classes.is_outside_jdk(group.label)
-            && !is_jvm_table(&field);
+        let is_large = index == 0 || bytes >= tree.live_bytes / 10;
+        let is_jdk_field = is_large && !classes.is_outside_jdk(group.label) && !is_jvm_table(&field);
         let is_of_thread = classes.declaring(group.label).starts_with("java.lang.Thread");
         let application_field = is_jdk_field.then(|| {
             measure::application_field(graph, &tree, value, is_of_thread)
@@ -70,7 +68,20 @@ pub(super) fn of(
             _ => None,
         });
         let is_inside = |object: u32| choice.holder_of[tree.mark[object as usize] as usize] == Some(index);
+        let root = groups.labels_up(top).last().unwrap_or(THREADS);
+        let stacks = || {
+            graph
+                .failed
+                .serial
+                .iter()
+                .chain(graph.threads.keys())
+                .filter_map(|serial| classes.census.stacks.get(serial))
+        };
+        let stack = stacks().find(|stack| stack.contains(&root)).or(graph.failed.serial.and(stacks().next()));
+        let queue = group.queue().filter(|_| is_large && known(key).is_none());
         holders.push(Holder {
+            stack: stack.map_or(Vec::new(), |stack| failure::methods(classes, stack)),
+            workers: queue.map_or(Ok(None), |queue| workers::of(origin, graph, &tree, queue))?,
             known: known(key),
             field,
             merged_fields: parts.collect(),
@@ -113,24 +124,23 @@ pub(super) fn of(
         least_heap_bytes: least_heap_bytes.filter(|bytes| *bytes >= tree.live_bytes),
         failed_thread,
         configuration,
-        sharers: Sharers::ALL
-            .map(|sharers| (sharers.id, sharers.classes.iter().map(|class| count(class)).sum()))
-            .into(),
+        instances: instances.into_iter().map(|(name, (_, count))| (name, count)).collect(),
         icicles: icicle::of(classes, &groups, &choice),
         largest: holders,
         sizes,
     })
 }
 
-/// The whole name and the live instances of each class of Kafka, by its name without the package.
-fn kafka_instances(graph: &Graph<'_>, tree: &Tree<'_>) -> HashMap<String, (String, u64)> {
+/// The whole name and the live instances of each class of Kafka, by its name without the package, and of the other
+/// classes that the table of causes counts.
+fn counted_instances(graph: &Graph<'_>, tree: &Tree<'_>) -> HashMap<String, (String, u64)> {
     let mut counts = vec![0_u64; graph.classes.layouts.len()];
     tree.objects().for_each(|object| counts[graph.class(object) as usize] += 1);
     let mut instances = HashMap::new();
     for (class, count) in (0..).zip(counts).filter(|(_, count)| *count > 0) {
         let name = graph.classes.name(class);
-        if is_kafka(&name) {
-            instances.entry(short(&name).to_owned()).or_insert((name, 0)).1 += count;
+        if let Some(key) = is_kafka(&name).then(|| short(&name)).or_else(|| counted_as(&name)) {
+            instances.entry(key.to_owned()).or_insert((name, 0)).1 += count;
         }
     }
     instances

@@ -4,9 +4,11 @@ use serde_json::{Value, json};
 
 use super::format::{bytes, size};
 use super::model::{Block, Cell, Chart, Kind, Note, Section, Table, Tone};
-use crate::graph::{FailedThread, HeapUse, Holder, SourceKind, Sources, short, short_step};
-use crate::known_holders::KnownHolder;
+use crate::causes::Cause;
+use crate::graph::{FailedThread, HeapUse, Holder, SourceKind, Sources, Workers, short, short_step};
+use crate::heap::naming::is_jdk;
 use crate::language::{Language, Text, text};
+use crate::pattern::pattern;
 
 /// The number of heap holders that a report lists. The JSON output has all of them.
 const ROWS: usize = 5;
@@ -14,6 +16,8 @@ const ROWS: usize = 5;
 const PATHS: usize = 3;
 /// The number of frames of the failed thread that a report shows.
 const FRAMES: usize = 16;
+/// The same for the threads that drain a queue.
+const CALLERS: usize = 4;
 
 pub(crate) fn percent(part: u64, whole: u64) -> u128 {
     u128::from(part) * 100 / u128::from(whole.max(1))
@@ -50,6 +54,38 @@ pub(crate) fn describe(holder: &Holder, live_bytes: u64) -> Text {
         share = percent(holder.bytes, live_bytes);
         field, entries
     )
+}
+
+/// Says what the threads that drain a queue were waiting for.
+pub(crate) fn waiting(holder: &Holder) -> Option<Text> {
+    let Workers { count, name, stack } = holder.workers.as_ref()?;
+    let top = stack.iter().take_while(|method| is_jdk(method));
+    let is_in = |methods: &regex::Regex| top.clone().any(|method| methods.is_match(method));
+    let state = match () {
+        () if holder.waits_for_producer() => text!("waits for a Kafka producer", "正在等待 Kafka 生产者"),
+        () if is_in(pattern!("Socket|Selector|HttpClient")) => text!("waits for the network", "正在等待网络"),
+        () if is_in(pattern!(r"\.sleep")) => text!("sleeps", "正在休眠"),
+        () if is_in(pattern!(r"\.park|\.wait")) => {
+            text!("waits for another thread or a timeout", "正在等待其他线程或超时")
+        }
+        () => text!("is busy or blocked", "正忙或被阻塞"),
+    };
+    let callers: Vec<_> = stack
+        .iter()
+        .skip(top.count().saturating_sub(1))
+        .take(CALLERS)
+        .map(|method| short_step(method))
+        .collect();
+    let (callers, others) = (callers.join(" ← "), count - 1);
+    let more = if others > 0 {
+        text!(", like {others} more", "，另有 {others} 个线程也是如此")
+    } else {
+        "".into()
+    };
+    Some(text!(
+        "The queue's thread \"{name}\" {state} in {callers}{more}.",
+        "该队列的线程 \"{name}\" {state}，位于 {callers}{more}。"; state, more
+    ))
 }
 
 fn source_kind(kind: SourceKind) -> (&'static str, Text) {
@@ -190,7 +226,7 @@ fn holder_json(holder: &Holder, live_bytes: u64) -> Value {
         .map(|class| json!({ "name": class.name, "objects": class.objects, "bytes": class.bytes }));
     json!({
         "field": holder.field,
-        "kind": KnownHolder::of(holder).id,
+        "kind": Cause::of(holder).id,
         "application_field": holder.application_field,
         "path": holder.path,
         "reached_bytes": holder.bytes,

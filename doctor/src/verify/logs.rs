@@ -1,8 +1,29 @@
-//! Checks the logs for direct memory allocation failures.
+//! Checks for failures: those of direct memory in the logs, and all others by the findings.
 
-use super::Check;
+use super::{Check, NO_CRITICAL_FINDING};
 use crate::evidence::MemoryKind;
-use crate::findings::{Facts, Text, exact, text};
+use crate::findings::{Facts, Finding, Severity, Text, exact, text};
+
+/// The findings that have a check of their own, to which the user's options apply.
+const CHECKED: [&str; 4] =
+    ["direct-memory-exhausted", "failure-loop", "direct-pool-level", "explicit-gc-disabled"];
+
+/// Fails on the first critical finding, unless all failures that it cites were logged up to `since_ms`.
+pub(super) fn critical(facts: &Facts<'_>, findings: &[Finding], since_ms: Option<i64>) -> Option<Check> {
+    let is_past = |finding: &Finding| {
+        let logs = facts.evidence.broker_logs.iter();
+        let failures = logs.flat_map(|log| log.value.out_of_memory.iter().map(|failure| (log.file, failure)));
+        let cited = failures
+            .filter(|(file, failure)| finding.evidence.contains(&facts.failure_proof(*file, failure)));
+        let latest_ms = cited.map(|(_, failure)| failure.repeats.latest_ms.unwrap_or(i64::MAX)).max();
+        latest_ms.is_some() && latest_ms <= since_ms
+    };
+    let finding = findings
+        .iter()
+        .find(|it| it.severity == Severity::Critical && !CHECKED.contains(&it.id) && !is_past(it))?;
+    let criterion = text!("the report has no critical finding", "报告中没有严重问题");
+    Some(Check::judged(NO_CRITICAL_FINDING, criterion, false, finding.title.clone()).cite(&finding.evidence))
+}
 
 fn entries_of(count: u64) -> Text {
     text!("{count} entries", "{count} 条日志", count = exact(count))

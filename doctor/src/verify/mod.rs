@@ -16,7 +16,7 @@ pub use render::text as verification_text;
 pub use series::Order;
 
 use crate::evidence::date_ms;
-use crate::findings::{Facts, Language, Proof, Text, text};
+use crate::findings::{Facts, Finding, Language, Proof, Text, diagnose, text};
 use series::Scrapes;
 
 /// The user's options for a verification.
@@ -167,6 +167,10 @@ pub const CHECKS: [&str; 11] = [
     "explicit-gc-allowed",
 ];
 
+/// The check that fails on a critical finding. A verification lists it only if there is one.
+#[doc(hidden)]
+pub const NO_CRITICAL_FINDING: &str = "no-critical-finding";
+
 impl Verification {
     /// Counts the checks with this outcome.
     pub fn count(&self, outcome: Outcome) -> usize {
@@ -231,8 +235,14 @@ pub fn moment_ms(text: &str) -> Option<i64> {
     date_ms(text).filter(|_| fits)
 }
 
-/// Checks the evidence against every acceptance criterion of a direct memory fix.
+/// Checks the evidence against every acceptance criterion of a direct memory fix, and fails on any critical finding.
 pub fn verify(facts: &Facts<'_>, options: &Options) -> Verification {
+    verify_findings(facts, &diagnose(facts.evidence, &facts.dumps), options)
+}
+
+/// As [`verify`], with the findings of a [`crate::diagnosis::Diagnosis`].
+#[doc(hidden)]
+pub fn verify_findings(facts: &Facts<'_>, findings: &[Finding], options: &Options) -> Verification {
     let scrapes = Scrapes::of(facts, &options.file_times);
     let limit = facts.limit.as_ref().map(|limit| (limit.value.0, limit.proofs.clone()));
     let limit = limit.or(options.limit_bytes.map(|bytes| (bytes, Vec::new())));
@@ -245,6 +255,7 @@ pub fn verify(facts: &Facts<'_>, options: &Options) -> Verification {
     checks.push(threads::largest(facts));
     checks.push(settings::kept(facts, limit.as_ref()));
     checks.push(settings::explicit_gc(facts));
+    checks.extend(logs::critical(facts, findings, options.since_ms));
     let outside_the_pool = facts.java.as_ref().is_some_and(|java| java.value >= threads::UNCOUNTED_FROM_JDK);
     for check in &mut checks {
         let always =

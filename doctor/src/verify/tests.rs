@@ -25,7 +25,8 @@ fn judged(texts: &[&str], heap: Option<&Heap>, options: &Options) -> Verificatio
     });
     let dumps = Vec::from_iter(dump);
     let verification = verify(&Facts::of(&evidence, &dumps), options);
-    let ids: Vec<_> = verification.checks.iter().map(|check| check.id).collect();
+    let ids: Vec<_> =
+        verification.checks.iter().map(|check| check.id).filter(|id| *id != NO_CRITICAL_FINDING).collect();
     assert_eq!(ids, CHECKS);
     for check in &verification.checks {
         assert!(!check.says.en.is_empty() && !check.criterion.zh.is_ascii(), "{check:?}");

@@ -9,6 +9,7 @@ mod dumps;
 mod invariance;
 mod jvm;
 mod known_causes;
+mod trials;
 mod variants;
 mod victims;
 

@@ -246,7 +246,7 @@ fn a_fetch_setting_is_not_proposed_for_what_it_does_not_limit() {
 
 #[test]
 fn hundreds_of_consumers_in_use_are_not_called_a_leak() {
-    for (in_use, fix) in [(200, "If their number keeps growing"), (0, "fix close every consumer")] {
+    for (in_use, fix) in [(200, "If their number keeps growing"), (0, "fix reuse one client")] {
         let mut jvm = Jvm::with_heap(MIB);
         let fetches = jvm.filled(MIB);
         jvm.keep("clients/consumer/internals/FetchBuffer", &[("completedFetches", fetches)]);
@@ -541,4 +541,49 @@ fn corrupt_settings_tags_and_sizes_cause_no_panic() {
     let receive = jvm.with_number(RECEIVE.0, "requestedBufferSize", TLS_ALERT);
     let corpus = [jvm.failed(&[RECEIVE], receive), metrics(2, "topic", "user"), sink("app/SinkRecord", "5")];
     weir_testkit::fuzz(&corpus, 100, weir_doctor::fuzz::fuzz_heap_dump);
+}
+
+#[test]
+fn a_dump_keeps_the_fix_that_its_stack_gives() {
+    let mut jvm = Jvm::with_heap(MIB);
+    let rows = jvm.many(900, |jvm, _, data| jvm.object("org/postgresql/core/Tuple", &[("data", data)]));
+    let thread = jvm.object("java/lang/Thread", &[]);
+    let frames = [
+        ("java/lang/OutOfMemoryError", "<init>"),
+        ("org/postgresql/core/PGStream", "receiveTupleV3"),
+        ("org/postgresql/core/QueryExecutorImpl", "processResults"),
+    ];
+    jvm.writer.stack(thread, 1, &frames);
+    jvm.writer.java_frame(rows, 1, 2);
+    let fix = diagnose(&jvm.dump(), "").0.fixes.remove(0);
+    assert!(fix.action.en.contains("use a cursor"), "{fix:?}");
+}
+
+#[test]
+fn a_queue_is_the_holder_and_its_thread_tells_why_it_is_full() {
+    for (frame, state, fix) in [
+        (("sun/nio/ch/NioSocketImpl", "read"), "waits for the network", "bound Writer.QUEUE"),
+        (
+            ("org/apache/kafka/clients/BufferPool", "allocate"),
+            "waits for a Kafka producer",
+            "outstanding sends",
+        ),
+    ] {
+        let mut jvm = Jvm::with_heap(MIB);
+        let batches = jvm.many(5, |jvm, _, _| {
+            let rows = jvm.many(180, |_, _, row| row);
+            jvm.object("app/Batch", &[("rows", rows)])
+        });
+        let queue = jvm.object("java/util/ArrayDeque", &[("elements", batches)]);
+        jvm.root("app/Writer", "QUEUE", queue);
+        jvm.fail(0);
+        let thread = jvm.object("java/lang/Thread", &[]);
+        jvm.writer.stack(thread, 2, &[frame, ("app/Writer", "run")]);
+        let log = "10:00:00 WARN [Producer clientId=a] Connection to node 1 (/10.0.0.1:9092) could not be established.\n";
+        let headline = format!("{:?}", diagnose(&jvm.dump(), log).0.headline);
+        assert!(
+            [state, fix, "10.0.0.1:9092 was unreachable"].iter().all(|part| headline.contains(part)),
+            "{headline}"
+        );
+    }
 }

@@ -265,7 +265,7 @@ fn each_known_holder_gets_its_fix_whatever_the_log_suggests() {
         ("common/network/KafkaChannel.receive", "Entry", leaked, "close every consumer"),
         ("streams/NamedCache.cache", "Entry", &[], "statestore.cache.max.bytes"),
         ("sink/Writer.openFiles", "SinkRecord", &[], "flushes Writer.openFiles"),
-        ("shop/Indexer.pending", "ConsumerRecord", &[], "bound Indexer.pending, or pause"),
+        ("shop/Indexer.pending", "ConsumerRecord", &[], "bound Indexer.pending to 1012 entries, or pause"),
     ] {
         let (class, field) = holder.split_once('.').unwrap();
         let dump = held_by(

@@ -247,7 +247,7 @@ fn the_report_comes_to_the_conclusions_of_the_incident() {
     assert_eq!(findings[0].id, "direct-memory-exhausted", "{findings:#?}");
     let headline = weir_doctor::findings::Headline::of(&findings);
     assert_eq!((&headline.what, headline.why.as_ref()), (&exhausted.title, Some(&kept.title)));
-    assert!(kept.title.en.contains("99 % of the memory held. Neither a GC nor a higher limit"), "{kept:?}");
+    assert!(kept.title.en.contains("99 % of the memory held. A GC does not free"), "{kept:?}");
     let cure = headline.cure.unwrap();
     assert!(cure.action.en.contains("weir-agent.jar attach"), "{cure:?}");
     assert_eq!(cure.frees_bytes, Some(frees[0]));

@@ -5,7 +5,8 @@ use std::process::ExitCode;
 
 use serde_json::json;
 use weir_doctor::compare::{Growth, Side, compare, comparison_json, comparison_text};
-use weir_doctor::findings::evidence_text;
+use weir_doctor::diagnosis::Diagnosis;
+use weir_doctor::findings::{Facts, evidence_text};
 use weir_doctor::graph::Scope;
 use weir_doctor::report::comparison_html;
 
@@ -21,11 +22,9 @@ pub(super) fn run(
     holders: Scope,
     output: &Output,
 ) -> Result<ExitCode, String> {
-    let read = |path: &PathBuf| Input::read(std::slice::from_ref(path), &output.files(), Some(holders));
+    let read = |path: &PathBuf| Input::read(std::slice::from_ref(path), &output.files(), holders);
     let (before, after) = (read(before)?, read(after)?);
-    let (before_dumps, after_dumps) = (before.dumps(), after.dumps());
-    let sides = (Side::of(before.evidence(), &before_dumps), Side::of(after.evidence(), &after_dumps));
-    let comparison = compare(&sides.0, &sides.1);
+    let comparison = compare(&side(&before), &side(&after));
     let growth = Growth::of(&before.bundle, &after.bundle);
     let text = match output.format {
         Format::Json => {
@@ -56,4 +55,13 @@ pub(super) fn run(
     before.verdict()?;
     after.verdict()?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// A capture with the findings of its report.
+fn side(input: &Input) -> Side<'_> {
+    let dumps = input.dumps();
+    Side {
+        facts: Facts::of(input.evidence(), &dumps),
+        findings: Diagnosis::of(&input.bundle, &dumps).findings,
+    }
 }

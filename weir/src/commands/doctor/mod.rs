@@ -84,7 +84,8 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, String> {
     if let [before, after] = arguments.compare.as_slice() {
         return compare::run(before, after, holders, output);
     }
-    let input = Input::read(&arguments.paths, &to_write, (!arguments.verify).then_some(holders))?;
+    let input =
+        Input::read(&arguments.paths, &to_write, if arguments.verify { Scope::Failures } else { holders })?;
     if let Some(file) = &arguments.alerts {
         alerts::write(&input, file, arguments.criteria.limit, output)?;
         if arguments.paths.is_empty() {

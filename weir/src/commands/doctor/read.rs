@@ -35,11 +35,7 @@ impl Input {
     /// Reads the evidence in files and folders. A heap dump that cannot be read is left out; see [`Self::verdict`]. It
     /// refuses evidence that is also one of the output files `to_write`, which would overwrite it. `holders` selects the
     /// dumps in which to find what holds the heap.
-    pub(super) fn read(
-        paths: &[PathBuf],
-        to_write: &[&Path],
-        holders: Option<Scope>,
-    ) -> Result<Self, String> {
+    pub(super) fn read(paths: &[PathBuf], to_write: &[&Path], holders: Scope) -> Result<Self, String> {
         let mut bundle = Bundle::collect(paths).map_err(|error| error.to_string())?;
         if let Some(target) = to_write.iter().find(|file| bundle.was_read_from(file)) {
             return Err(format!("{} is an input file and will not be overwritten", target.display()));
@@ -86,7 +82,7 @@ impl Input {
 }
 
 /// Reads a dump, with a bar on a terminal if it is a large one.
-fn read(bundle: &mut Bundle, index: usize, holders: Option<Scope>) -> Option<Heap> {
+fn read(bundle: &mut Bundle, index: usize, holders: Scope) -> Option<Heap> {
     let file = &bundle.evidence().path(index).to_path_buf();
     let progress = Progress::default();
     let large = std::fs::metadata(file).is_ok_and(|metadata| metadata.len() >= BAR_FROM);
@@ -97,10 +93,7 @@ fn read(bundle: &mut Bundle, index: usize, holders: Option<Scope>) -> Option<Hea
         if !bar.is_hidden() {
             scope.spawn(|| show(file, &bar, &progress, &done));
         }
-        let heap = match holders {
-            Some(holders) => graph::read_dump(bundle, index, &Options::default(), holders, &progress, &tell),
-            None => bundle.read_dump(index, &Options::default(), &progress),
-        };
+        let heap = graph::read_dump(bundle, index, &Options::default(), holders, &progress, &tell);
         done.store(true, Ordering::Release);
         heap
     })

@@ -6,10 +6,13 @@ use std::time::UNIX_EPOCH;
 
 use clap::Args;
 use serde_json::json;
+use weir_doctor::diagnosis::Diagnosis;
 use weir_doctor::evidence::Evidence;
 use weir_doctor::findings::{Facts, evidence_text};
 use weir_doctor::report::verification_html;
-use weir_doctor::verify::{CHECKS, Options, moment_ms, verification_text, verify};
+use weir_doctor::verify::{
+    CHECKS, NO_CRITICAL_FINDING, Options, moment_ms, verification_text, verify_findings,
+};
 
 use super::output::{Format, Output};
 use super::read::Input;
@@ -43,10 +46,10 @@ fn since(text: &str) -> Result<i64, String> {
 }
 
 fn check(text: &str) -> Result<String, String> {
-    if CHECKS.contains(&text) {
+    if CHECKS.contains(&text) || text == NO_CRITICAL_FINDING {
         return Ok(text.to_owned());
     }
-    Err(format!("unknown check {text}; the checks are {}", CHECKS.join(", ")))
+    Err(format!("unknown check {text}; the checks are {}, {NO_CRITICAL_FINDING}", CHECKS.join(", ")))
 }
 
 fn required(text: &str) -> Result<String, String> {
@@ -73,7 +76,8 @@ pub(super) fn run(input: &Input, criteria: &Criteria, output: &Output) -> Result
         skipped: criteria.skip.clone(),
         file_times: file_times(input.evidence()),
     };
-    let verification = verify(&Facts::of(input.evidence(), &dumps), &options);
+    let findings = Diagnosis::of(&input.bundle, &dumps).findings;
+    let verification = verify_findings(&Facts::of(input.evidence(), &dumps), &findings, &options);
     let text = match output.format {
         Format::Json => {
             let mut value = verification.to_json(output.language());

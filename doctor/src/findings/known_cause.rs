@@ -1,12 +1,12 @@
-//! Finds an owner of memory from the table [`crate::known_owners`] in the evidence, and sizes its fix for the process's
-//! memory limits.
+//! Finds a row of the table of causes without a holder: by the number of its objects, by a stack, or by its words.
 
 use super::explanation::{Explanation, Share};
+use super::fix::{DUMP, HEAP, To};
 use super::model::{Model, Sizes, usable};
-use super::owner::{involves, is_broker, is_client};
-use super::{Finding, Proof, Remedy, Severity, Text, exact, human, text};
-use crate::evidence::{ClassRow, Gauge, MemoryKind, OutOfMemory, Sign};
-use crate::known_owners::{Area, KNOWN_OWNERS, KnownOwner, Population, RECORD_BYTES, by_frames};
+use super::sizing::{self, Budget, text_of};
+use super::{Draft, Fix, Proof, Severity, exact, human, text};
+use crate::causes::{Area, CAUSES, Cause, Population, RECORD_BYTES};
+use crate::evidence::{ClassRow, Gauge, MemoryKind, OutOfMemory};
 use crate::pattern::pattern;
 
 /// Before anything has failed, a known owner's objects get a warning only if they retain at least this much.
@@ -17,25 +17,9 @@ const MIN_ROOM_SHARE: u64 = 32;
 const ASSUMED_BUFFERS: u64 = 16;
 const STRING_ARRAYS: u64 = 100_000;
 
-/// Whether a known owner can explain this memory area. A broker's evidence also names its clients, but they are not in its
-/// process.
-fn applies(model: &Model<'_>, owner: &KnownOwner, area: Area) -> bool {
-    owner.areas.contains(&area) && !(owner.is_client && is_of_broker(model))
-}
-
-fn is_of_broker(model: &Model<'_>) -> bool {
-    let evidence = model.facts.evidence;
-    let mut failures = evidence.broker_logs.iter().flat_map(|log| &log.value.out_of_memory);
-    let mut commands = evidence.command_lines.iter().filter_map(|found| found.value.java_command.as_ref());
-    let has_settings = model.facts.settings().is_some_and(|found| {
-        ["log.dirs", "process.roles", "num.network.threads"]
-            .iter()
-            .any(|name| found.value.text(name).is_some())
-    });
-    let looks_so = has_settings
-        || model.details.signs.contains(&Sign::BrokerLog)
-        || commands.any(|(command, _)| command.starts_with("kafka.Kafka"));
-    failures.clone().any(is_broker) || (looks_so && !failures.any(is_client))
+/// Whether a known owner can explain this memory area.
+fn applies(model: &Model<'_>, owner: &Cause, area: Area) -> bool {
+    owner.areas.contains(&area) && !(owner.is_client && model.is_broker())
 }
 
 /// Attributes a memory failure to a known component, if it has enough objects to account for a noticeable part of `size`
@@ -44,26 +28,28 @@ pub(super) fn by_count(model: &Model<'_>, area: Area, size: Option<u64>) -> Opti
     // In native memory, an owner's objects must account for half of `size` instead of a tenth, because native memory has no
     // limit against which to judge a smaller share.
     let least = size.unwrap_or(0) / if area == Area::Native { 2 } else { 10 };
-    let (bytes, owner, count, proof) = largest(model, area).filter(|(bytes, ..)| *bytes >= least)?;
-    Some(weigh(model, area, explain(model, owner, area, count, Some(proof)), Share::AtMost(bytes)))
+    let mut all = counted(model, area, size.unwrap_or(u64::MAX));
+    all.retain(|(bytes, ..)| *bytes >= least);
+    if area == Area::Native && model.holders().is_none() && all.len() > 1 {
+        // A histogram also counts closed objects that await collection, so the most general cause comes first.
+        let all = all.into_iter().rev().map(|(.., found)| found);
+        return all.reduce(|first, next| first.and(Some(next))).map(Explanation::unconfirmed);
+    }
+    let (bytes, .., found) = largest(all)?;
+    Some(weigh(model, area, found, Share::AtMost(bytes)))
+}
+
+fn of_stack(area: Area, failure: &OutOfMemory) -> Option<&'static Cause> {
+    Cause::of_code(area, failure.stack.iter().chain(&failure.threads).map(String::as_str))
 }
 
 /// Attributes a failure to the known owner of memory whose code was allocating when it occurred. Other code may still have
 /// used up the memory.
 pub(super) fn by_stack(model: &Model<'_>, area: Area, failure: &OutOfMemory) -> Option<Explanation> {
-    let (owner, _) = by_frames()
-        .iter()
-        .find(|(owner, frames)| owner.areas.contains(&area) && involves(failure, frames))?;
-    let found = explain(model, owner, area, 0, None);
+    let owner = of_stack(area, failure)?;
+    let found = explain(model, owner, area, None);
     let share = buffers(model, owner, area);
     Some(if area == Area::Threads { found.unconfirmed() } else { weigh(model, area, found, share) })
-}
-
-/// Returns the fixes for the known component whose code declares `field`, a field that holds heap memory.
-pub(super) fn by_field(model: &Model<'_>, field: &str) -> Option<Vec<Remedy>> {
-    let mut owners = by_frames().iter().filter(|(owner, _)| owner.areas.contains(&Area::Heap));
-    let (owner, _) = owners.find(|(_, frames)| frames.is_match(field))?;
-    Some(explain(model, owner, Area::Heap, 0, None).remedies)
 }
 
 fn weigh(model: &Model<'_>, area: Area, found: Explanation, share: Share) -> Explanation {
@@ -75,7 +61,7 @@ fn weigh(model: &Model<'_>, area: Area, found: Explanation, share: Share) -> Exp
 }
 
 /// Estimates the memory in a known owner's buffers, if the evidence gives the buffer size.
-fn buffers(model: &Model<'_>, owner: &KnownOwner, area: Area) -> Share {
+fn buffers(model: &Model<'_>, owner: &Cause, area: Area) -> Share {
     let given =
         owner.buffer.and_then(|buffer| Some((buffer, model.details.foreign_settings.get(buffer.key)?)));
     let Some((buffer, each)) = given else { return Share::Unknown };
@@ -109,7 +95,7 @@ pub(super) fn by_histogram(model: &Model<'_>, failure: &OutOfMemory) -> Option<E
     let (name, row) = own.max_by_key(|(_, row)| row.bytes)?;
     let heap = model.full_heap().filter(|heap| row.bytes >= heap / 5)?;
     let package: String = name.split_inclusive('.').take(2).collect();
-    if by_frames().iter().any(|(_, frames)| involves(failure, frames))
+    if of_stack(Area::Heap, failure).is_some()
         && failure.stack.iter().take(4).any(|frame| frame.starts_with(&package))
     {
         return None;
@@ -121,16 +107,16 @@ pub(super) fn by_histogram(model: &Model<'_>, failure: &OutOfMemory) -> Option<E
     );
     let action = text!("find what retains {name} in a heap dump", "在堆转储中查找是谁持有 {name}");
     let evidence = vec![model.facts.proof(found.file, row.line, format!("{count} × {name}"))];
-    Some(Explanation { cause, remedies: vec![Remedy::new(action, false)], evidence })
+    Some(Explanation { cause, remedies: vec![Fix::new(action, false).about(DUMP)], evidence })
 }
 
 /// Explains an out-of-memory failure by a component that is known to use much memory, when the evidence only mentions that
 /// component.
 pub(super) fn by_trace(model: &Model<'_>, area: Area) -> Option<Explanation> {
-    KNOWN_OWNERS.iter().filter(|owner| applies(model, owner, area)).find_map(|owner| {
+    CAUSES.iter().filter(|owner| applies(model, owner, area)).find_map(|owner| {
         let (word, found) = owner.traces.iter().find_map(|word| model.details.traces.get_key_value(*word))?;
         let mut found =
-            explain(model, owner, area, 0, Some(model.facts.proof(found.file, found.line, word.trim())));
+            explain(model, owner, area, Some(model.facts.proof(found.file, found.line, word.trim())));
         if area != Area::Heap {
             return Some(found);
         }
@@ -143,15 +129,16 @@ pub(super) fn by_trace(model: &Model<'_>, area: Area) -> Option<Explanation> {
 }
 
 /// Reports objects that take much of the heap although nothing has failed yet.
-pub(super) fn find(model: &Model<'_>) -> Option<Finding> {
+pub(super) fn find(model: &Model<'_>) -> Option<Draft> {
     known_population(model).or_else(|| full_heap(model))
 }
 
 /// Reports a class histogram whose total nearly fills the heap, whoever owns the objects.
-fn full_heap(model: &Model<'_>) -> Option<Finding> {
+fn full_heap(model: &Model<'_>) -> Option<Draft> {
     let found = model.facts.evidence.class_histograms.last()?;
     let (total, heap) = (found.value.total?, model.sizes.heap?);
-    if !(usable(heap)..=heap).contains(&total.bytes) {
+    // A histogram may include garbage, which a dump's graph does not.
+    if model.holders().is_some() || !(usable(heap)..=heap).contains(&total.bytes) {
         return None;
     }
     let (used, heap) = (human(total.bytes), human(heap));
@@ -159,7 +146,7 @@ fn full_heap(model: &Model<'_>) -> Option<Finding> {
         "find what holds the histogram's largest classes in a heap dump; if it is all needed, raise -Xmx",
         "在堆转储中查找是谁持有直方图中最大的类；若确实都需要，则提高 -Xmx"
     );
-    Some(Finding {
+    Some(Draft {
         id: "heap-retained",
         severity: Severity::Warning,
         title: text!("The heap is nearly full: {used} of {heap}", "堆已接近占满：{used}，上限 {heap}"),
@@ -168,43 +155,57 @@ fn full_heap(model: &Model<'_>) -> Option<Finding> {
             "除非使用 -all，直方图只统计存活对象。现有证据看不出是谁持有它们。"
         ),
         evidence: vec![model.facts.proof(found.file, total.line, format!("Total = {}", exact(total.bytes)))],
-        remedies: vec![Remedy::new(action, false)],
+        remedies: vec![Fix::new(action, false).about(DUMP).moves(HEAP, To::Higher)],
     })
 }
 
-fn known_population(model: &Model<'_>) -> Option<Finding> {
+fn known_population(model: &Model<'_>) -> Option<Draft> {
     let heap = model.heap_used.as_ref().map(|used| used.value).or(model.sizes.heap);
-    let (_, owner, count, proof) = largest(model, Area::Heap)
-        .filter(|(bytes, ..)| *bytes >= WARNING_BYTES.max(heap.unwrap_or(0) / 5))?;
-    let Explanation { cause, remedies, evidence } = explain(model, owner, Area::Heap, count, Some(proof));
+    let (_, population, count, Explanation { cause, remedies, evidence }) =
+        largest(counted(model, Area::Heap, u64::MAX))
+            .filter(|(bytes, ..)| *bytes >= WARNING_BYTES.max(heap.unwrap_or(0) / 5))?;
+
     // The number in a client's name says how many were created, not how many the heap holds.
     let is_serial = model.details.gauges.get(&Gauge::Clients).is_some_and(|serial| serial.value == count);
-    let (name, count) = (owner.name, exact(count));
+    let (name, count) = (text_of(population.noun), exact(count));
     let title = match is_serial {
         true => text!("The process has created {count} Kafka clients", "进程已创建 {count} 个 Kafka 客户端"),
         false => {
-            text!("The heap is filling up with {count} objects: {name}", "堆正被 {count} 个对象占满：{name}")
+            text!("The heap is filling up with {count} {name}", "堆正被 {count} 个{name}占满"; name)
         }
     };
-    Some(Finding { id: "heap-retained", severity: Severity::Warning, title, cause, evidence, remedies })
+    Some(Draft { id: "heap-retained", severity: Severity::Warning, title, cause, evidence, remedies })
 }
 
-/// The known owner whose abnormally many objects retain the most memory, with the estimated bytes, the object count and the
-/// evidence.
-fn largest(model: &Model<'_>, area: Area) -> Option<(u64, &'static KnownOwner, u64, Proof)> {
-    let owners = KNOWN_OWNERS.iter().filter(|owner| applies(model, owner, area));
-    let counted = owners.filter_map(|owner| {
-        let population = owner.population?;
-        let (count, proof) = count(model, population).filter(|(count, _)| *count >= population.many)?;
+/// Abnormally many objects: their estimated bytes, their kind, their number, and what they explain.
+type Counted = (u64, Population, u64, Explanation);
+
+/// No estimate exceeds `size`, the memory that is to be explained.
+fn counted(model: &Model<'_>, area: Area, size: u64) -> Vec<Counted> {
+    let owners = CAUSES.iter().filter(|owner| applies(model, owner, area));
+    let populations =
+        owners.flat_map(|owner| owner.populations.iter().map(move |population| (owner, *population)));
+    let counted = populations.filter_map(|(owner, population)| {
+        let (count, proof) = count(model, area, population).filter(|(count, _)| *count >= population.many)?;
         let each_bytes = match population.each_bytes {
             RECORD_BYTES => record_bytes(model, count)?,
             bytes => bytes,
         };
-        Some((count.saturating_mul(each_bytes), owner, count, proof))
+        let (number, noun) = (exact(count), text_of(population.noun));
+        let sentence =
+            text!("The evidence shows at least {number} {noun}.", "证据表明至少有 {number} 个{noun}。"; noun);
+        let found = Explanation::says(sentence).and(Some(explain(model, owner, area, Some(proof))));
+        Some((count.saturating_mul(each_bytes).min(size), population, count, found))
     });
+    counted.collect()
+}
+
+fn largest(counted: Vec<Counted>) -> Option<Counted> {
     // Prefer the earlier entry in the table of known memory owners, unless a later one holds over a tenth more. Owners
     // overlap: for example, a Connect sink record keeps its consumer record alive.
-    counted.reduce(|first, next| if next.0 > first.0.saturating_add(first.0 / 10) { next } else { first })
+    counted
+        .into_iter()
+        .reduce(|first, next| if next.0 > first.0.saturating_add(first.0 / 10) { next } else { first })
 }
 
 /// The histogram's row for `byte[]`.
@@ -221,12 +222,16 @@ fn record_bytes(model: &Model<'_>, count: u64) -> Option<u64> {
     Some((arrays.bytes / sharers.max(1)).saturating_add(200))
 }
 
-fn count(model: &Model<'_>, population: Population) -> Option<(u64, Proof)> {
+fn count(model: &Model<'_>, area: Area, population: Population) -> Option<(u64, Proof)> {
     let facts = model.facts;
     let mut counts = Vec::new();
+    // A dump's graph counts no garbage. It measures the heap, so its counts are needed only for the other areas.
+    let graph = model.heap.filter(|heap| heap.holders.is_ok() && area != Area::Heap);
+    let dump = graph.and_then(|heap| facts.evidence.files.iter().position(|file| file.path == heap.path));
     for name in population.names {
-        let row = facts.most_instances(name);
-        counts.extend(row.map(|(file, row, _)| (row.instances, file, row.line, (*name).to_owned())));
+        let listed = facts.most_instances(name).map(|(file, row, _)| (row.instances, file, row.line));
+        let found = dump.map(|file| (model.instances(name), file, 0)).or(listed);
+        counts.extend(found.map(|(count, file, line)| (count, file, line, (*name).to_owned())));
         for print in &facts.evidence.thread_prints {
             let mut threads = print.value.threads.iter().filter(|thread| thread.name.starts_with(name));
             if let Some(first) = threads.next() {
@@ -242,7 +247,7 @@ fn count(model: &Model<'_>, population: Population) -> Option<(u64, Proof)> {
 
 /// The memory to allow a user of native memory: half of the container memory that the JVM's own limits leave free.
 fn native_room(sizes: Sizes, container: u64) -> u64 {
-    let claimed = Sizes { direct: sizes.direct.min(Some(container / 8)), ..sizes }.claimed();
+    let claimed = Sizes { native: 0, ..sizes }.claimed();
     usable(container).saturating_sub(claimed.unwrap_or(container / 2)) / 2
 }
 
@@ -256,12 +261,12 @@ pub(super) fn has_native_room(sizes: Sizes) -> bool {
 /// container memory that the JVM leaves. A native limit is kept below what the process was seen to use, because a higher one
 /// would change nothing.
 fn bound(model: &Model<'_>, area: Area) -> u64 {
-    let sizes = model.sizes;
+    let sizes = model.expected();
     let bytes = match area {
         Area::Native => {
             let room =
                 sizes.container.map_or(512 << 20, |all| native_room(sizes, all).max(all / MIN_ROOM_SHARE));
-            let used = model.unexplained().or(model.peak());
+            let used = model.unexplained().or(model.resident_at_kill);
             used.map_or(room, |used| room.min(used / 2))
         }
         _ => sizes.heap.map_or(64 << 20, |heap| heap / 8),
@@ -269,52 +274,8 @@ fn bound(model: &Model<'_>, area: Area) -> u64 {
     (bytes >> 20).max(8) << 20
 }
 
-fn explain(
-    model: &Model<'_>,
-    owner: &KnownOwner,
-    area: Area,
-    count: u64,
-    proof: Option<Proof>,
-) -> Explanation {
-    let fill = |words: [&str; 2]| {
-        let [en, zh] = words.map(|text| {
-            text.replace("{count}", &exact(count)).replace("{bound}", &bound(model, area).to_string())
-        });
-        Text { en, zh }
-    };
-    let fixes = [owner.fix].into_iter().chain(owner.second_fix);
-    let mut found = Explanation::new(
-        fill(owner.cause),
-        fixes.map(|fix| Remedy::new(fill(fix), owner.needs_restart)).collect(),
-    );
+fn explain(model: &Model<'_>, row: &Cause, area: Area, proof: Option<Proof>) -> Explanation {
+    let mut found = sizing::explain(model, row, area, &Budget::of(bound(model, area)));
     found.evidence.extend(proof);
-    if let Some(buffer) = owner.buffer {
-        let (name, small) = (buffer.setting, buffer.small_bytes);
-        let given = model.details.foreign_settings.get(buffer.key);
-        found
-            .evidence
-            .extend(given.map(|at| model.facts.proof(at.file, at.line, format!("{name}={}", at.value))));
-        let bytes = given.map_or(buffer.default_bytes, |given| given.value).max(1);
-        let size = match given {
-            Some(_) => Text::verbatim(human(bytes)),
-            None => text!("{size} (default assumed)", "{size}（假定为默认值）", size = human(bytes)),
-        };
-        let limit = if area == Area::Heap { model.sizes.heap } else { model.sizes.direct };
-        let limit = limit.filter(|_| given.is_some());
-        let sized = match limit.map(|limit| limit.div_ceil(bytes)) {
-            Some(count) => text!(
-                "Each is {name} = {size}, so {count} of them fill the memory.",
-                "每个为 {name} = {size}，{count} 个即可占满。"; size
-            ),
-            None => text!("Each is {name} = {size}.", "每个为 {name} = {size}。"; size),
-        };
-        found.cause = Text::join([&found.cause, &sized], " ", "");
-        if small < bytes {
-            let action = text!("set {name}={small}", "设置 {name}={small}");
-            let frees = limit.map(|limit| limit - limit / bytes * small).filter(|_| limit >= Some(bytes));
-            found.remedies.insert(0, Remedy::new(action, owner.needs_restart).frees(frees));
-        }
-    }
-    found.remedies[0].caution = Some(text!("see {source}", "参见 {source}", source = owner.source));
     found
 }

@@ -1,0 +1,61 @@
+//! The fixes of the table of causes, before `findings::sizing` gives them their values.
+
+/// Stands for the setting that gives the number of the threads that each have the holder.
+pub(crate) const THREAD_COUNT: &str = "threads";
+
+/// How the value of a setting follows from the budget, which is the memory that the process can spare for a cause.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Amount {
+    Total,
+    /// The budget, divided by the clients or partitions that share it, and by the overhead that the setting does not count.
+    Each,
+    /// The same, up to 16 MiB.
+    Transfer,
+    /// The number of entries or threads that fit in the budget of one sharer.
+    Entries,
+    /// `socket.request.max.bytes`, if it is within the budget. Kafka refuses a request pool below that size.
+    LargestRequest,
+    Fixed(u64),
+    Lower,
+    Higher,
+}
+
+/// A condition for a fix: Kafka's release, or whether the process has instances of a class.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum When {
+    Release(&'static str),
+    Has(&'static str),
+    Lacks(&'static str),
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Advice {
+    /// English and Chinese. `{0}` is the first setting with its value, `{client}` its place, and `{field}` the holder.
+    /// `{each}` and `{entries}` are those [`Amount`]s, and `{capacity}` is a phrase with the latter.
+    pub(crate) words: [&'static str; 2],
+    pub(crate) settings: &'static [(&'static str, Amount)],
+    pub(crate) needs_restart: bool,
+    pub(crate) when: Option<When>,
+}
+
+pub(super) const fn restart(en: &'static str, zh: &'static str) -> Advice {
+    Advice { words: [en, zh], settings: &[], needs_restart: true, when: None }
+}
+
+pub(super) const fn online(en: &'static str, zh: &'static str) -> Advice {
+    restart(en, zh).without_restart()
+}
+
+impl Advice {
+    pub(super) const fn sets(self, settings: &'static [(&'static str, Amount)]) -> Self {
+        Self { settings, ..self }
+    }
+
+    pub(super) const fn when(self, when: When) -> Self {
+        Self { when: Some(when), ..self }
+    }
+
+    pub(super) const fn without_restart(self) -> Self {
+        Self { needs_restart: false, ..self }
+    }
+}

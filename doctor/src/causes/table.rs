@@ -1,0 +1,1196 @@
+//! The known causes. Rows go from specific to general, and the first one that matches wins.
+//!
+//! `tests/doctor/test_fixes.py` compiles the Java code that a fix quotes in backticks.
+
+use super::advice::Amount::{Each, Entries, Fixed, Higher, LargestRequest, Lower, Total, Transfer};
+use super::advice::When::{Has, Lacks, Release};
+use super::advice::{Advice, THREAD_COUNT, online, restart};
+use super::{Area, Buffer, Cause, Population, Process, RECORD_BYTES, Sharers, many};
+use crate::agent::{CONSUMER_LIMIT, HEAP_OPTION};
+use crate::evidence::Gauge;
+use crate::findings::fix::{HEAP, NATIVE};
+
+macro_rules! kafka {
+    ($path:literal) => {
+        concat!("https://github.com/apache/kafka/blob/4.3.1/", $path, ".java")
+    };
+}
+
+const ROW: Cause = Cause {
+    id: "",
+    fields: &[],
+    methods: &[],
+    process: None,
+    under: &[],
+    counts: "",
+    shared_by: None,
+    is_fixed: false,
+    leads_anywhere: false,
+    cause: ["", ""],
+    fixes: &[],
+    areas: &[Area::Heap],
+    is_client: false,
+    frames: "",
+    traces: &[],
+    populations: &[],
+    buffer: None,
+    source: "",
+};
+const IN_BROKER: Cause = Cause { process: Some(Process::Broker), ..ROW };
+const RECEIVED: &[&str] = &["KafkaChannel.receive", "Selector.completedReceives", "NetworkReceive.buffer"];
+const RECEIVING: &[&str] = &["NetworkReceive.readFrom"];
+pub(crate) const RAISE_HEAP: Advice =
+    restart("if it is all needed, raise -Xmx", "若确实都需要，则提高 -Xmx").sets(&[(HEAP, Higher)]);
+
+const SET: Advice = restart("set {0}", "设置 {0}");
+const LOWER: Advice = restart("lower {0}", "降低 {0}");
+const PAUSE: Advice = restart("pause the consumer while the queue is long", "在队列过长时暂停消费者")
+    .when(Has("KafkaConsumer"));
+const CLOSE_CLIENTS: Advice = restart(
+    "reuse one client, or close every consumer, producer and admin client that the application creates",
+    "复用同一个客户端，或关闭应用创建的每个消费者、生产者和管理客户端",
+);
+const CLOSE_CONNECTIONS: Advice = restart(
+    "make the clients close or reuse their connections, or lower connections.max.idle.ms",
+    "让客户端关闭或复用连接，或降低 connections.max.idle.ms",
+);
+const LIMIT_BROKER: Advice = restart(
+    "start the broker with {0}, which makes large requests and remote reads wait for memory",
+    "用 {0} 启动 Broker，让大请求和远程读取等待内存",
+)
+.sets(&[(HEAP_OPTION, Total)]);
+const LIMIT_CONSUMERS: Advice = restart(
+    "limit all consumers together with -D{0}, and -javaagent:weir-consumer.jar for a hard limit or weir-agent.jar for a soft one",
+    "用 -D{0} 限制所有消费者的总量：-javaagent:weir-consumer.jar 为硬限制，weir-agent.jar 为软限制",
+)
+.sets(&[(CONSUMER_LIMIT, Total)]);
+pub(crate) const CLEANER: [&str; 2] = [
+    "The log cleaner allocates its whole dedupe buffer at startup, even if no topic is compacted.",
+    "日志清理器在启动时一次性分配整个去重缓冲区，即使没有任何主题需要压缩。",
+];
+const OPEN_CONNECTIONS: [&str; 2] = [
+    "Every open connection keeps buffers on the heap, about 50 KiB with TLS.",
+    "每个打开的连接都在堆上保留缓冲区，使用 TLS 时约 50 KiB。",
+];
+const PURGATORY: &str =
+    kafka!("server-common/src/main/java/org/apache/kafka/server/purgatory/DelayedOperationPurgatory");
+/// An unclosed consumer is garbage collected, but its metrics keep its `Selector` and `JmxReporter` alive.
+const CLIENTS: &[&str] = &[
+    "KafkaProducer",
+    "KafkaConsumer",
+    "KafkaAdminClient",
+    "Selector",
+    "JmxReporter",
+    "kafka-producer-network-thread",
+    "kafka-coordinator-heartbeat-thread",
+    "kafka-admin-client-thread",
+];
+const STORES: &[&str] =
+    &["RocksDBStore", "RocksDBTimestampedStore", "RocksDBStore$SingleColumnFamilyAccessor"];
+const ZSTD: &[&str] =
+    &["zstd.ZstdOutputStreamNoFinalizer", "zstd.ZstdInputStreamNoFinalizer", "zstd.ZstdCompressCtx"];
+
+const fn delayed(names: &'static [&'static str]) -> Population {
+    many(100_000, names, 16 << 10, ["delayed operations", "延迟操作"])
+}
+
+const UPLOAD: Cause = Cause {
+    id: "tiered-storage-upload",
+    areas: &[Area::Heap, Area::Direct],
+    cause: [
+        "The tiered-storage plugin failed in an upload, and every concurrent upload holds one buffer.",
+        "分层存储插件在上传时失败；每个并发上传都持有一个缓冲区。",
+    ],
+    fixes: &[restart(
+        "run fewer uploads at once: lower remote.log.manager.copier.thread.pool.size",
+        "减少并发上传：降低 remote.log.manager.copier.thread.pool.size",
+    )],
+    source: "https://github.com/Aiven-Open/tiered-storage-for-apache-kafka/blob/main/docs/configs.rst",
+    ..ROW
+};
+
+const PART: Buffer = Buffer {
+    key: "s3.part.size",
+    setting: "s3.part.size",
+    default_bytes: 25 << 20,
+    small_bytes: 5 << 20,
+    count_setting: None,
+};
+
+const fn part(key: &'static str, setting: &'static str, small_bytes: u64) -> Option<Buffer> {
+    Some(Buffer {
+        key,
+        setting,
+        small_bytes,
+        count_setting: Some("remote.log.manager.copier.thread.pool.size"),
+        ..PART
+    })
+}
+
+const FLINK: Cause = Cause {
+    id: "flink",
+    is_client: true,
+    traces: &["org.apache.flink.", "taskmanager.memory.", "flink-taskmanager"],
+    source: "https://github.com/apache/flink/blob/master/docs/content/docs/deployment/memory/mem_trouble.md",
+    ..ROW
+};
+
+pub(crate) static CAUSES: &[Cause] = &[
+    Cause {
+        id: "leaked-clients",
+        areas: &[Area::Threads, Area::Heap, Area::Direct, Area::Native],
+        is_client: true,
+        populations: &[many(200, CLIENTS, 1 << 20, ["Kafka clients", "Kafka 客户端"]).or(Gauge::Clients)],
+        source: kafka!("clients/src/main/java/org/apache/kafka/clients/producer/KafkaProducer"),
+        fields: &[
+            "kafka.common.metrics.",
+            "kafka.common.network.",
+            "kafka.common.telemetry.",
+            "MetricName.*",
+            "kafka.clients.consumer.internals.",
+            "kafka.clients.producer.internals.",
+            "NetworkClient.*",
+        ],
+        process: Some(Process::LeakingClient),
+        counts: "Selector",
+        cause: [
+            "Their number suggests a leak: Kafka clients leak their threads, metrics, connections and buffers unless they are closed.",
+            "其数量表明很可能存在泄漏：Kafka 客户端在关闭前一直保留线程、指标、连接和缓冲区。",
+        ],
+        fixes: &[CLOSE_CLIENTS],
+        ..ROW
+    },
+    Cause {
+        id: "producer-state",
+        populations: &[many(100_000, &["ProducerStateEntry"], 400, ["producer states", "生产者状态"])
+            .or(Gauge::ProducerIds)],
+        source: kafka!("transaction-coordinator/src/main/java/org/apache/kafka/coordinator/transaction/TransactionLogConfig"),
+        fields: &["ProducerStateManager.producers", "ProducerStateManager.verificationStates"],
+        cause: [
+            "The broker keeps producer state for every producer id and partition until it expires.",
+            "Broker 为每个生产者 ID 和分区保存生产者状态，直到过期。",
+        ],
+        fixes: &[
+            online(
+                "make the clients reuse producers, or disable enable.idempotence in short-lived ones; a lower \
+                 producer.id.expiration.ms removes their state sooner",
+                "让客户端复用生产者，或在短生命周期的生产者中关闭 enable.idempotence；降低 producer.id.expiration.ms 可更早清除其状态",
+            ),
+            SET.sets(&[("producer.id.expiration.ms", Fixed(3_600_000))]).without_restart(),
+        ],
+        ..ROW
+    },
+    Cause {
+        id: "groups",
+        populations: &[
+            many(
+                100_000,
+                &["OffsetAndMetadata", "CommitRecordMetadataAndOffset"],
+                250,
+                ["committed offsets", "已提交的位移"],
+            ),
+            many(20_000, &["GroupMetadata", "ClassicGroup", "ConsumerGroup"], 2 << 10, ["groups", "消费组"]),
+        ],
+        source: kafka!("group-coordinator/src/main/java/org/apache/kafka/coordinator/group/GroupCoordinatorConfig"),
+        fields: &[
+            "GroupMetadataManager.groupMetadataCache",
+            "GroupMetadataManager.groups",
+            "OffsetMetadataManager.offsets",
+            "OffsetMetadataManager.pendingTransactionalOffsets",
+            "GroupMetadata.offsets",
+            "GroupMetadata.members",
+        ],
+        cause: [
+            "The coordinator keeps all groups and their committed offsets until they expire.",
+            "协调器保存所有消费组及其已提交的位移，直到过期。",
+        ],
+        fixes: &[
+            online(
+                "give each application a stable group.id, and delete the unused groups (kafka-consumer-groups.sh --delete)",
+                "让每个应用使用固定的 group.id，并删除不用的消费组（kafka-consumer-groups.sh --delete）",
+            ),
+            LOWER.sets(&[("offsets.retention.minutes", Lower)]),
+        ],
+        ..ROW
+    },
+    Cause {
+        id: "transactions",
+        populations: &[many(50_000, &["TransactionMetadata"], 500, ["transactional ids", "事务 ID"])],
+        source: kafka!("transaction-coordinator/src/main/java/org/apache/kafka/coordinator/transaction/TransactionStateManagerConfig"),
+        fields: &["TransactionStateManager.transactionMetadataCache"],
+        counts: "TransactionMetadata",
+        cause: [
+            "The coordinator keeps every transactional id until it expires.",
+            "协调器保存每个事务 ID，直到过期。",
+        ],
+        fixes: &[
+            online("make the producers reuse their transactional.id", "让生产者复用其 transactional.id"),
+            LOWER.sets(&[("transactional.id.expiration.ms", Lower)]),
+        ],
+        ..ROW
+    },
+    Cause {
+        id: "fetch-sessions",
+        populations: &[many(
+            200_000,
+            &["CachedPartition", "FetchSession$CachedPartition"],
+            150,
+            ["cached partitions", "缓存的分区"],
+        )],
+        source: kafka!("server/src/main/java/org/apache/kafka/server/FetchSession"),
+        fields: &["FetchSessionCache.*", "FetchSessionCacheShard.*", "FetchSession.partitionMap"],
+        counts: "FetchSession",
+        cause: [
+            "Fetch sessions are limited by their number, and each keeps an entry for every partition that it reads.",
+            "拉取会话只限个数，每个会话为它读取的每个分区保留一个条目。",
+        ],
+        fixes: &[SET.sets(&[("max.incremental.fetch.session.cache.slots", Entries)])],
+        ..ROW
+    },
+    Cause {
+        id: "replica-fetches",
+        methods: RECEIVING,
+        fields: RECEIVED,
+        under: &["Fetcher", "BlockingSender", "LeaderEndPoint"],
+        cause: ["Every replica fetcher holds a whole response.", "每个副本拉取线程都持有一个完整的响应。"],
+        fixes: &[restart("lower {0}, {1} or {2}", "降低 {0}、{1} 或 {2}").sets(&[
+            ("replica.fetch.response.max.bytes", Lower),
+            ("replica.fetch.max.bytes", Lower),
+            ("num.replica.fetchers", Lower),
+        ])],
+        ..IN_BROKER
+    },
+    Cause {
+        id: "requests",
+        methods: RECEIVING,
+        fields: &[
+            "KafkaChannel.receive",
+            "Selector.completedReceives",
+            "NetworkReceive.buffer",
+            "RequestChannel.requestQueue",
+            "RequestChannel$Request.buffer",
+            "ProduceRequest.data",
+        ],
+        cause: [
+            "Incoming requests are allocated at their declared size and stay on the heap until they are handled.",
+            "传入的请求按声明的长度整块分配，处理完之前一直留在堆上。",
+        ],
+        fixes: &[
+            restart("set {0} to limit the request bytes on the heap", "设置 {0}，限制堆上请求的总字节数")
+                .sets(&[("queued.max.request.bytes", LargestRequest)]),
+            restart(
+                "set {0} and {1} to limit the request bytes on the heap; larger requests are then rejected",
+                "设置 {0} 和 {1}，限制堆上请求的总字节数；更大的请求将被拒绝",
+            )
+            .sets(&[("queued.max.request.bytes", Each), ("socket.request.max.bytes", Each)]),
+            LIMIT_BROKER,
+        ],
+        ..IN_BROKER
+    },
+    Cause {
+        id: "remote-reads",
+        shared_by: Some(Sharers::RESPONSES),
+        fields: &["DelayedRemoteFetch.*", "RemoteLogReadResult.*"],
+        methods: &["RemoteLogManager.read"],
+        cause: [
+            "Every remote read allocates a whole fetch, which stays on the heap until it is sent.",
+            "每次远程读取都按整次拉取分配，发出之前一直留在堆上。",
+        ],
+        fixes: &[
+            restart("set {0}, or lower {1}", "设置 {0}，或降低 {1}")
+                .sets(&[("fetch.max.bytes", Transfer), ("remote.log.reader.threads", Lower)]),
+            LIMIT_BROKER,
+        ],
+        ..ROW
+    },
+    Cause {
+        id: "responses",
+        shared_by: Some(Sharers::RESPONSES),
+        fields: &["KafkaChannel.send", "Processor.responseQueue", "Processor.inflightResponses"],
+        cause: [
+            "Responses wait for slow clients. Records are on the heap if they were read from remote storage or down-converted.",
+            "响应在等待较慢的客户端。从远程存储读取或经向下转换的记录位于堆上。",
+        ],
+        fixes: &[restart("set {0}, or lower {1}", "设置 {0}，或降低 {1}")
+            .sets(&[("fetch.max.bytes", Transfer), ("max.connections", Lower)])],
+        ..IN_BROKER
+    },
+    Cause {
+        id: "remote-index-cache",
+        fields: &["RemoteIndexCache.internalCache", "RemoteIndexCache.expiredIndexes"],
+        cause: [
+            "The remote index cache keeps an entry for every segment that was read.",
+            "远程索引缓存为读过的每个日志段保留一个条目。",
+        ],
+        fixes: &[LOWER.sets(&[("remote.log.index.file.cache.total.size.bytes", Lower)]).without_restart()],
+        ..ROW
+    },
+    Cause {
+        id: "remote-metadata",
+        fields: &["RemoteLogMetadataCache.*"],
+        cause: [
+            "The broker keeps the metadata of every remote segment.",
+            "Broker 保存每个远程日志段的元数据。",
+        ],
+        fixes: &[
+            online(
+                "keep fewer remote segments: raise segment.bytes and segment.ms, or lower retention.ms",
+                "减少远程日志段：提高 segment.bytes 和 segment.ms，或降低 retention.ms",
+            ),
+            RAISE_HEAP,
+        ],
+        ..ROW
+    },
+    Cause {
+        id: "produce-purgatory",
+        populations: &[delayed(&["DelayedProduce"])],
+        source: PURGATORY,
+        fields: &["DelayedProduce.*"],
+        cause: [
+            "Produce requests wait in the purgatory for their followers.",
+            "Produce 请求在 purgatory 中等待副本。",
+        ],
+        fixes: &[
+            SET.sets(&[("producer.purgatory.purge.interval.requests", Fixed(100))]),
+            online("check for slow followers", "检查落后的副本"),
+        ],
+        ..ROW
+    },
+    Cause {
+        id: "fetch-purgatory",
+        populations: &[
+            delayed(&["DelayedFetch", "DelayedRemoteFetch", "DelayedShareFetch"]).or(Gauge::PurgatorySize)
+        ],
+        source: PURGATORY,
+        fields: &["DelayedFetch.*", "DelayedShareFetch.*"],
+        counts: "DelayedFetch",
+        cause: [
+            "Fetch requests wait in the purgatory, and completed ones stay until it is purged.",
+            "Fetch 请求在 purgatory 中等待，已完成的也要等到清理时才释放。",
+        ],
+        fixes: &[
+            SET.sets(&[("fetch.purgatory.purge.interval.requests", Fixed(100))]),
+            online("lower the consumers' {0}", "降低消费者的 {0}").sets(&[("fetch.max.wait.ms", Lower)]),
+        ],
+        ..ROW
+    },
+    Cause {
+        id: "cleaner",
+        fields: &["SkimpyOffsetMap.bytes"],
+        methods: &["SkimpyOffsetMap.<init>"],
+        is_fixed: true,
+        cause: CLEANER,
+        fixes: &[SET.sets(&[("log.cleaner.dedupe.buffer.size", Each)]), RAISE_HEAP],
+        ..ROW
+    },
+    Cause {
+        id: "consumer-fetches",
+        methods: RECEIVING,
+        shared_by: Some(Sharers::CONSUMERS),
+        fields: &[
+            "KafkaChannel.receive",
+            "Selector.completedReceives",
+            "NetworkReceive.buffer",
+            "ClientResponse.responseBody",
+            "FetchBuffer.*",
+            "CompletedFetch.*",
+            "Fetcher.completedFetches",
+            "Fetcher.nextInLineFetch",
+            "Fetcher$CompletedFetch.*",
+            "ShareFetchBuffer.*",
+        ],
+        process: Some(Process::Client),
+        cause: [
+            "A consumer buffers a whole fetch from every broker.",
+            "消费者为每个 Broker 缓冲一整次拉取的数据。",
+        ],
+        fixes: &[
+            restart("set {0} in the {client}", "在{client}中设置 {0}").sets(&[("fetch.max.bytes", Transfer)]),
+            restart(
+                "make the producers send smaller batches, because a batch is fetched whole; until then, raise -Xmx or run fewer consumers in this JVM",
+                "让生产者发送更小的批次，因为批次总是整批拉取；在此之前，提高 -Xmx 或减少该 JVM 中的消费者",
+            )
+            .sets(&[(HEAP, Higher)]),
+            LIMIT_CONSUMERS,
+        ],
+        ..ROW
+    },
+    Cause {
+        id: "producer-buffer",
+        shared_by: Some(Sharers::PRODUCERS),
+        fields: &["RecordAccumulator.*", "BufferPool.free", "Sender.inFlightBatches", "ProducerBatch.*"],
+        counts: "ProducerBatch",
+        cause: [
+            "A producer's accumulator keeps unsent batches up to buffer.memory, and compression buffers and callbacks beyond that.",
+            "生产者的累加器保留未发送的批次，最多 buffer.memory，压缩缓冲区和回调还要另算。",
+        ],
+        fixes: &[
+            restart(
+                "set {0} in the {client}, and share one producer per JVM; every record must fit in that buffer",
+                "在{client}中设置 {0}，每个 JVM 共用一个生产者；每条记录都必须放得进该缓冲区",
+            )
+            .sets(&[("buffer.memory", Transfer)]),
+            restart(
+                "set {0} in the {client}; each partition takes a whole batch, and one above the topic's max.message.bytes is split again and again",
+                "在{client}中设置 {0}，因为每个分区都占用一整个批次，而超过主题 max.message.bytes 的批次会被反复拆分",
+            )
+            .sets(&[("batch.size", Fixed(16_384))]),
+        ],
+        ..ROW
+    },
+    Cause {
+        id: "sink-batch",
+        shared_by: Some(Sharers::TASKS),
+        fields: &["WorkerSinkTask.messageBatch"],
+        cause: [
+            "A sink task converts all records of a poll before it delivers them.",
+            "Sink 任务先转换一次 poll 的全部记录再交付。",
+        ],
+        fixes: &[online("lower {0} in the connector", "在连接器中降低 {0}")
+            .sets(&[("consumer.override.max.poll.records", Lower)])],
+        ..ROW
+    },
+    Cause {
+        id: "streams-cache",
+        shared_by: Some(Sharers::STREAMS),
+        fields: &["ThreadCache.caches", "NamedCache.*"],
+        counts: "LRUCacheEntry",
+        cause: ["The record cache of Kafka Streams is on the heap.", "Kafka Streams 的记录缓存位于堆上。"],
+        fixes: &[restart(
+            "set {0} (cache.max.bytes.buffering before 3.4)",
+            "设置 {0}（3.4 之前为 cache.max.bytes.buffering）",
+        )
+        .sets(&[("statestore.cache.max.bytes", Each)])],
+        ..ROW
+    },
+    Cause {
+        id: "streams-store",
+        fields: &[
+            "InMemoryKeyValueStore.map",
+            "InMemoryWindowStore.segmentMap",
+            "InMemorySessionStore.endTimeMap",
+            "MemoryLRUCache.map",
+        ],
+        cause: [
+            "An in-memory state store of Kafka Streams keeps all of its data on the heap.",
+            "Kafka Streams 的内存状态存储把全部数据放在堆上。",
+        ],
+        fixes: &[restart(
+            "use a persistent store instead of the in-memory one, or shorten its retention",
+            "改用持久化存储，或缩短其保留时间",
+        )],
+        ..ROW
+    },
+    Cause {
+        id: "streams-suppression",
+        shared_by: Some(Sharers::SUPPRESSIONS),
+        fields: &[
+            "InMemoryTimeOrderedKeyValueBuffer.index",
+            "InMemoryTimeOrderedKeyValueBuffer.sortedMap",
+            "InMemoryTimeOrderedKeyValueChangeBuffer.index",
+            "InMemoryTimeOrderedKeyValueChangeBuffer.sortedMap",
+        ],
+        cause: [
+            "A suppress() of Kafka Streams buffers its records on the heap.",
+            "Kafka Streams 的 suppress() 在堆上缓冲记录。",
+        ],
+        fixes: &[restart(
+            "for the final results of a window, replace suppress() with `emitStrategy(EmitStrategy.onWindowClose())` before the \
+             aggregation; if early results are acceptable, use `Suppressed.untilTimeLimit(time, BufferConfig.maxBytes({each}L))`",
+            "若只要窗口的最终结果，去掉 suppress()，并在聚合之前调用 `emitStrategy(EmitStrategy.onWindowClose())`；\
+             若可接受提前输出，则使用 `Suppressed.untilTimeLimit(time, BufferConfig.maxBytes({each}L))`",
+        )],
+        ..ROW
+    },
+    Cause {
+        id: "streams-input",
+        fields: &["RecordQueue.fifoQueue"],
+        cause: [
+            "Kafka Streams buffers the input records of each partition.",
+            "Kafka Streams 为每个分区缓冲输入记录。",
+        ],
+        fixes: &[restart("lower {0} and {1}", "降低 {0} 和 {1}")
+            .sets(&[("buffered.records.per.partition", Lower), ("max.poll.records", Lower)])],
+        ..ROW
+    },
+    Cause {
+        id: "streams-iterators",
+        areas: &[Area::Native],
+        populations: &[many(
+            500,
+            &["rocksdb.RocksIterator"],
+            1 << 20,
+            ["RocksDB iterators", "RocksDB 迭代器"],
+        )],
+        fields: &[
+            "InMemoryWindowStore.openIterators",
+            "InMemorySessionStore.openIterators",
+            "RocksDBStore.openIterators",
+            "LogicalKeyValueSegment.openIterators",
+            "MeteredKeyValueStore.openIterators",
+            "MeteredWindowStore.openIterators",
+            "MeteredSessionStore.openIterators",
+            "OpenIterators.openIterators",
+        ],
+        cause: [
+            "A state store keeps every iterator until the application closes it.",
+            "状态存储保留每个迭代器，直到应用将其关闭。",
+        ],
+        fixes: &[restart(
+            "close every iterator that the store returns, for example with try-with-resources",
+            "关闭存储返回的每个迭代器，例如使用 try-with-resources",
+        )],
+        ..ROW
+    },
+    Cause {
+        id: "source-offsets",
+        fields: &["SubmittedRecords.records"],
+        shared_by: Some(Sharers::TASKS),
+        cause: [
+            "A source task commits offsets in order, so one unacknowledged record keeps the offsets of all later ones.",
+            "Source 任务按顺序提交位移，一条未确认的记录会使其后所有记录的位移都被保留。",
+        ],
+        fixes: &[
+            restart(
+                "upgrade Connect from 3.2.0 to 3.2.1 or later: with errors.tolerance=all, it never acknowledges a rejected record (KAFKA-14079)",
+                "把 Connect 从 3.2.0 升级到 3.2.1 或更高：errors.tolerance=all 时，它从不确认被拒绝的记录（KAFKA-14079）",
+            )
+            .when(Release("3.2.0")),
+            online(
+                "find in the worker's log why a record is not acknowledged, such as an offline partition, and restart the task",
+                "在 Worker 日志中查明记录未被确认的原因（如分区离线），然后重启任务",
+            ),
+        ],
+        ..ROW
+    },
+    Cause {
+        id: "coordinator-buffers",
+        fields: &[
+            "CoordinatorRuntime$CoordinatorContext.bufferSupplier",
+            "CoordinatorRuntime$CoordinatorBatch.buffer",
+        ],
+        methods: &["CoordinatorRuntime$CoordinatorContext.maybeAllocateNewBatch"],
+        counts: "CoordinatorRuntime$CoordinatorContext",
+        shared_by: Some(Sharers::COORDINATORS),
+        cause: [
+            "The coordinator keeps a buffer of up to the largest batch size for each partition of __consumer_offsets.",
+            "协调器为 __consumer_offsets 的每个分区保留一个缓冲区，最大可达批次大小的上限。",
+        ],
+        fixes: &[
+            restart(
+                "set {0}; a topic with larger batches then needs its own max.message.bytes",
+                "设置 {0}；批次更大的主题须单独设置 max.message.bytes",
+            )
+            .sets(&[("message.max.bytes", Each)]),
+            restart(
+                "upgrade from Kafka 4.0.0, which always allocates the whole buffer (KAFKA-19427)",
+                "升级 Kafka：4.0.0 总是分配整个缓冲区（KAFKA-19427）",
+            )
+            .when(Release("4.0.0")),
+            restart("lower {0} of the topic __consumer_offsets", "降低主题 __consumer_offsets 的 {0}")
+                .sets(&[("max.message.bytes", Lower)]),
+        ],
+        ..ROW
+    },
+    Cause {
+        id: "metadata-batches",
+        fields: &[
+            "BatchMemoryPool.free",
+            "BatchBuilder.initialBuffer",
+            "BatchAccumulator$CompletedBatch.initialBuffer",
+        ],
+        is_fixed: true,
+        cause: [
+            "The controller takes 8 MiB for each batch of metadata until it is committed.",
+            "控制器为每批元数据占用 8 MiB，直到其被提交。",
+        ],
+        fixes: &[restart(
+            "raise -Xmx, and check that the other controllers keep up",
+            "提高 -Xmx，并检查其他控制器是否跟得上",
+        )
+        .sets(&[(HEAP, Higher)])],
+        ..ROW
+    },
+    Cause {
+        id: "new-partitions",
+        methods: &[
+            "StripedReplicaPlacer.place",
+            "ReplicationControlManager.createPartitions",
+            "ReplicationControlManager.createTopic",
+        ],
+        cause: [
+            "The controller builds all new partitions of a request in memory before it checks their number.",
+            "控制器先在内存中构建请求的全部新分区，然后才检查其数量。",
+        ],
+        fixes: &[online(
+            "correct the number of partitions in the request that creates or extends the topic",
+            "更正创建或扩容主题的请求中的分区数",
+        )],
+        ..ROW
+    },
+    Cause {
+        id: "large-record",
+        methods: &["DefaultRecord.readFrom"],
+        cause: [
+            "A compressed record is allocated at its decompressed size, which no fetch or batch setting limits.",
+            "压缩的记录按解压后的大小分配，拉取和批次的配置都限制不了它。",
+        ],
+        fixes: &[restart(
+            "make the producer send smaller records; to read this one, raise -Xmx",
+            "让生产者发送更小的记录；若要读取这条记录，则提高 -Xmx",
+        )
+        .sets(&[(HEAP, Higher)])],
+        ..ROW
+    },
+    Cause {
+        id: "connections",
+        fields: &[
+            "Selector.channels",
+            "KafkaChannel.*",
+            "SslTransportLayer.*",
+            "PlaintextTransportLayer.*",
+            "SaslServerAuthenticator.*",
+        ],
+        counts: "KafkaChannel",
+        leads_anywhere: true,
+        cause: OPEN_CONNECTIONS,
+        fixes: &[
+            online("set {0}; further clients then wait for a connection", "设置 {0}；更多的客户端须等待连接")
+                .sets(&[("max.connections", Entries)]),
+            CLOSE_CONNECTIONS,
+        ],
+        ..IN_BROKER
+    },
+    Cause {
+        id: "metrics",
+        fields: &["kafka.common.metrics.", "kafka.common.telemetry.", "MetricName.*"],
+        counts: "KafkaMetric",
+        leads_anywhere: true,
+        cause: [
+            "Kafka keeps every metric until its owner removes it or it expires.",
+            "Kafka 保留每个指标，直到其所有者将其移除或指标过期。",
+        ],
+        fixes: &[
+            restart(
+                "reduce the number of clients, users, topics or tasks that have metrics",
+                "减少拥有指标的客户端、用户、主题或任务的数量",
+            ),
+            RAISE_HEAP,
+        ],
+        ..ROW
+    },
+    SINK,
+    POLLED,
+    ONE_POLL,
+    CONNECTIONS_OF_ONE,
+    Cause {
+        id: "seccomp",
+        areas: &[Area::Threads],
+        traces: &["pthread_create failed (EPERM)"],
+        cause: [
+            "EPERM is not a lack of memory: the seccomp profile of an old container runtime blocks clone3, which newer \
+             images use to start threads.",
+            "EPERM 并非内存不足：旧版容器运行时的 seccomp 配置拦截了 clone3，而较新的镜像用它创建线程。",
+        ],
+        fixes: &[restart(
+            "upgrade the container runtime and libseccomp, or use a seccomp profile that allows clone3",
+            "升级容器运行时和 libseccomp，或改用允许 clone3 的 seccomp 配置",
+        )],
+        source: "https://github.com/moby/moby/issues/42680",
+        ..ROW
+    },
+    Cause {
+        id: "group-purgatory",
+        populations: &[delayed(&["DelayedHeartbeat", "DelayedJoin"])],
+        cause: ["Group members wait in the purgatory.", "消费组成员在 purgatory 中等待。"],
+        fixes: &[restart(
+            "find the consumer group that keeps rebalancing, and set group.max.size",
+            "找出反复再均衡的消费组，并设置 group.max.size",
+        )],
+        source: PURGATORY,
+        ..ROW
+    },
+    Cause {
+        id: "codec-streams",
+        areas: &[Area::Native],
+        // A `ZStreamRef` stays reachable until its memory is freed, even if its owner is garbage.
+        populations: &[
+            many(100, &["zip.Deflater", "zip.Deflater$DeflaterZStreamRef"], 300 << 10, ["zlib Deflaters", "zlib Deflater"]),
+            many(1_000, &["zip.Inflater", "zip.Inflater$InflaterZStreamRef"], 48 << 10, ["zlib Inflaters", "zlib Inflater"]),
+            many(50, ZSTD, 2 << 20, ["zstd contexts", "zstd 上下文"]),
+        ],
+        cause: [
+            "Each keeps native memory until it is closed, and is too small on the heap to cause a garbage collection.",
+            "它们在关闭前一直占用本地内存，而在堆上又小得不足以触发垃圾回收。",
+        ],
+        fixes: &[restart(
+            "close every compression stream, and call `end()` on every Deflater and Inflater that the application creates",
+            "关闭每个压缩流，并对应用创建的每个 Deflater 和 Inflater 调用 `end()`",
+        )],
+        ..ROW
+    },
+    Cause {
+        id: "thread-stacks",
+        areas: &[Area::Native],
+        populations: &[many(500, &["lang.Thread"], 256 << 10, ["threads", "线程"])],
+        cause: ["Each thread has a stack in native memory.", "每个线程的栈都位于本地内存中。"],
+        fixes: &[restart(
+            "run the application's tasks in one pool of a fixed size, and shut down unused executors",
+            "让应用的任务共用一个固定大小的线程池，并关闭不再使用的线程池",
+        )],
+        ..ROW
+    },
+    Cause {
+        id: "leaked-clients",
+        areas: &[Area::Threads],
+        frames: r"Kafka(?:Producer|AdminClient)\.(?:<init>|createInternal)|\.startHeartbeatThread",
+        cause: [
+            "The thread was for a new Kafka client, which suggests a leak of clients; otherwise a thread limit is too low.",
+            "该线程属于新建的 Kafka 客户端，可能存在客户端泄漏；否则是线程数上限过低。",
+        ],
+        fixes: &[CLOSE_CLIENTS],
+        ..ROW
+    },
+    Cause {
+        frames: r"tieredstorage\.storage\.gcs\..*[uU]pload",
+        buffer: part("upload.chunk.size", "rsm.config.storage.gcs.resumable.upload.chunk.size", 8 << 20),
+        ..UPLOAD
+    },
+    Cause {
+        frames: r"tieredstorage\.storage\.azure\..*[uU]pload",
+        buffer: part("upload.block.size", "rsm.config.storage.azure.upload.block.size", 5 << 20),
+        ..UPLOAD
+    },
+    Cause {
+        frames: r"tieredstorage\..*(?:[uU]pload|MultiPart|copyLogSegment)",
+        buffer: part("upload.part.size", "rsm.config.storage.s3.multipart.upload.part.size", 5 << 20),
+        ..UPLOAD
+    },
+    Cause {
+        id: "s3-sink",
+        is_client: true,
+        frames: r"^io\.confluent\.connect\.s3\.",
+        traces: &["io.confluent.connect.s3.", "s3.part.size"],
+        buffer: Some(PART),
+        cause: [
+            "The S3 sink holds one buffer for each open output file, that is for each topic partition and partitioner value.",
+            "S3 Sink 为每个打开的输出文件（每个分区与分区器取值的组合）持有一个缓冲区。",
+        ],
+        fixes: &[online(
+            "keep fewer files open, each with its s3.part.size: use a coarser partitioner, rotate sooner, or add workers",
+            "减少同时打开的文件（每个占用 s3.part.size）：改用更粗的分区器、更早轮转，或增加 Worker",
+        )],
+        source: "https://github.com/confluentinc/kafka-connect-storage-cloud/blob/master/kafka-connect-s3/src/main/java/io/confluent/connect/s3/storage/S3OutputStream.java",
+        ..ROW
+    },
+    Cause {
+        id: "debezium-transaction-buffer",
+        is_client: true,
+        frames: r"^io\.debezium\.connector\.oracle\.logminer\.",
+        cause: [
+            "Debezium's Oracle connector keeps every open transaction on the heap until it commits, so a large one can fill it.",
+            "Debezium 的 Oracle 连接器把未提交的事务全部保存在堆上，大事务可能占满堆。",
+        ],
+        fixes: &[online(
+            "set log.mining.buffer.type to a buffer that is stored on disk, or commit smaller transactions",
+            "把 log.mining.buffer.type 设为存放在磁盘上的缓冲区，或改用更小的事务",
+        )],
+        source: "https://github.com/debezium/debezium/pull/3549",
+        ..ROW
+    },
+    Cause {
+        id: "oracle-jdbc-buffers",
+        is_client: true,
+        frames: r"^oracle\.(?:jdbc|sql|net)\.",
+        cause: [
+            "Oracle's JDBC driver buffers a whole fetch for each open cursor: the fetch size times the width of a row.",
+            "Oracle 的 JDBC 驱动为每个打开的游标缓冲一整次拉取：fetch size 乘以行宽。",
+        ],
+        fixes: &[online(
+            "read fewer rows from the cursor at a time: lower the fetch size (batch.max.rows, defaultRowPrefetch), or \
+             select fewer wide columns",
+            "减少每次从游标读取的行数：降低 fetch size（batch.max.rows、defaultRowPrefetch），或少选宽列",
+        )],
+        source: "https://docs.oracle.com/cd/A87860_01/doc/java.817/a83724/resltse5.htm",
+        ..ROW
+    },
+    Cause {
+        id: "jdbc-result",
+        is_client: true,
+        frames: r"^(?:com\.mysql|org\.mariadb|org\.postgresql|com\.microsoft\.sqlserver|net\.sourceforge\.jtds)\..*(?:Result[sS]et|readAllResults|nextRow|receiveTuple|TDSCommand\.detach|TDSReader|executeQuery)|\.connect\.jdbc\.source\.",
+        traces: &["JdbcSourceConnector"],
+        cause: [
+            "The JDBC driver loads the whole result of a query unless it uses a cursor, whatever the connector's batch size.",
+            "除非使用游标，JDBC 驱动会载入查询的全部结果，与连接器的批次大小无关。",
+        ],
+        fixes: &[online(
+            "make the driver use a cursor: add useCursorFetch=true (MySQL) or selectMethod=cursor (SQL Server) to the \
+             connection URL; PostgreSQL needs a fetch size and autocommit off",
+            "让驱动使用游标：在连接 URL 中加入 useCursorFetch=true（MySQL）或 selectMethod=cursor（SQL Server）；PostgreSQL 需设置 fetch size 并关闭 autocommit",
+        )],
+        source: "https://github.com/confluentinc/kafka-connect-jdbc/issues/34",
+        ..ROW
+    },
+    Cause {
+        id: "debezium-schemas",
+        is_client: true,
+        frames: r"^io\.debezium\.relational\.history\.",
+        cause: [
+            "Debezium failed in its schema history. By default it keeps the schema of every table, captured or not.",
+            "Debezium 在处理 schema 历史时失败。它默认保存所有表的 schema，无论是否捕获。",
+        ],
+        fixes: &[restart(
+            "raise -Xmx; for a new history, enable schema.history.internal.store.only.captured.tables.ddl",
+            "提高 -Xmx；新建历史时启用 schema.history.internal.store.only.captured.tables.ddl",
+        )
+        .sets(&[(HEAP, Higher)])],
+        source: "https://github.com/debezium/debezium/blob/main/debezium-core/src/main/java/io/debezium/relational/history/SchemaHistory.java",
+        ..ROW
+    },
+    Cause {
+        id: "debezium-queue",
+        is_client: true,
+        frames: r"^io\.debezium\.",
+        traces: &["io.debezium.connector."],
+        cause: [
+            "Debezium limits its queue of change events by count, not by bytes, so large rows can fill the heap.",
+            "Debezium 的变更事件队列默认只限条数、不限字节，大行可能占满堆。",
+        ],
+        fixes: &[online("set {0} in the connector, and lower {1}", "在连接器中设置 {0}，并降低 {1}")
+            .sets(&[("max.queue.size.in.bytes", Each), ("max.batch.size", Lower)])],
+        source: "https://github.com/debezium/debezium/blob/main/debezium-core/src/main/java/io/debezium/connector/base/ChangeEventQueue.java",
+        ..ROW
+    },
+    Cause {
+        areas: &[Area::Direct],
+        cause: [
+            "Flink computes the direct memory limit itself, and by default reserves none of it for connectors.",
+            "Flink 自行计算直接内存上限，默认不为连接器预留。",
+        ],
+        fixes: &[restart(
+            "raise taskmanager.memory.task.off-heap.size",
+            "提高 taskmanager.memory.task.off-heap.size",
+        )],
+        ..FLINK
+    },
+    Cause {
+        areas: &[Area::Native],
+        cause: [
+            "Flink divides the container itself; native libraries need its JVM overhead, and RocksDB its managed memory.",
+            "Flink 自行划分容器内存；本地库使用其 JVM overhead，RocksDB 使用其托管内存。",
+        ],
+        fixes: &[restart(
+            "raise taskmanager.memory.jvm-overhead.max and its fraction; with RocksDB, also taskmanager.memory.managed.size",
+            "提高 taskmanager.memory.jvm-overhead.max 及其比例；使用 RocksDB 时还要提高 taskmanager.memory.managed.size",
+        )],
+        ..FLINK
+    },
+    Cause {
+        areas: &[Area::Metaspace],
+        cause: ["Flink sets the Metaspace limit itself.", "Flink 自行设置 Metaspace 上限。"],
+        fixes: &[restart(
+            "raise taskmanager.memory.jvm-metaspace.size",
+            "提高 taskmanager.memory.jvm-metaspace.size",
+        )],
+        ..FLINK
+    },
+    Cause {
+        cause: ["Flink computes the heap size itself.", "Flink 自行计算堆大小。"],
+        fixes: &[restart(
+            "raise taskmanager.memory.task.heap.size",
+            "提高 taskmanager.memory.task.heap.size",
+        )],
+        ..FLINK
+    },
+    Cause {
+        id: "rocksdb",
+        areas: &[Area::Native],
+        is_client: true,
+        frames: r"^org\.rocksdb\.",
+        // By default, a store has a cache of 50 MiB and three write buffers of 16 MiB.
+        populations: &[many(1, STORES, 98 << 20, ["RocksDB stores", "RocksDB 存储"])],
+        traces: &[
+            "RocksDB",
+            "rocksdb",
+            "ROCKSDB",
+            "Opening store ",
+            "-StreamThread-",
+            "Kafka Streams",
+            "org.apache.kafka.streams.",
+            "num.stream.threads",
+            "state.dir",
+            "ksqldb",
+            "ksqlDB",
+            "ksql-server",
+            "KSQL_",
+        ],
+        cause: [
+            "With RocksDB, each state store of each partition has its own block cache and write buffers in \
+             native memory, outside both limits.",
+            "使用 RocksDB 时，每个分区的每个状态存储都在本地内存中有自己的块缓存和写缓冲区，不受这两个上限约束。",
+        ],
+        fixes: &[
+            restart(
+                "set rocksdb.config.setter to a class that gives all stores one LRUCache and WriteBufferManager of {each} bytes",
+                "用 rocksdb.config.setter 指定一个类，让所有存储共用一个 {each} 字节的 LRUCache 和 WriteBufferManager",
+            )
+            .sets(&[(NATIVE, Each)])
+            .when(Lacks("rocksdb.WriteBufferManager")),
+            restart(
+                "in the class of rocksdb.config.setter, keep the cache and the WriteBufferManager in static fields, and lower them to {each} bytes",
+                "在 rocksdb.config.setter 的类中，把缓存和 WriteBufferManager 放在静态字段里，并降到 {each} 字节",
+            )
+            .sets(&[(NATIVE, Each)])
+            .when(Has("rocksdb.WriteBufferManager")),
+        ],
+        source: "https://kafka.apache.org/44/streams/developer-guide/memory-mgmt/",
+        ..ROW
+    },
+];
+
+pub(super) const BLOCKED_SENDS: Cause = Cause {
+    id: "blocked-sends",
+    cause: [
+        "The producer blocks while the brokers do not take its records, so later sends queue up outside buffer.memory.",
+        "Broker 不接收记录时生产者会阻塞，之后的发送便在 buffer.memory 之外排队。",
+    ],
+    fixes: &[
+        restart(
+            "limit the application's outstanding sends, such as with a `new Semaphore({entries})` that each callback releases",
+            "限制应用中未完成的发送数，例如使用 `new Semaphore({entries})`，并在每个回调中释放",
+        ),
+        online("check that the brokers are reachable and keep up", "检查 Broker 是否可达、是否跟得上"),
+        PAUSE,
+    ],
+    ..ROW
+};
+
+pub(super) const EXECUTOR: Cause = Cause {
+    id: "executor-queue",
+    cause: [
+        "Tasks are submitted to an executor faster than it runs them.",
+        "向线程池提交任务的速度快于其执行速度。",
+    ],
+    fixes: &[
+        restart(
+            "bound the queue of {field}, with `new ArrayBlockingQueue<>({entries})` and `new CallerRunsPolicy()`",
+            "用 `new ArrayBlockingQueue<>({entries})` 和 `new CallerRunsPolicy()` 限制 {field} 的队列长度",
+        ),
+        PAUSE,
+    ],
+    ..ROW
+};
+
+pub(super) const VIRTUAL_THREADS: Cause = Cause {
+    id: "virtual-threads",
+    cause: [
+        "Virtual threads keep their stacks in the heap while they wait.",
+        "虚拟线程在等待期间把栈保存在堆中。",
+    ],
+    fixes: &[
+        restart(
+            "limit the number of virtual threads that exist at once, for example with a Semaphore",
+            "限制同时存在的虚拟线程数量，例如使用 Semaphore",
+        ),
+        RAISE_HEAP,
+    ],
+    ..ROW
+};
+
+pub(super) const SINK: Cause = Cause {
+    id: "sink-buffer",
+    is_client: true,
+    populations: &[many(
+        5_000,
+        &["SinkRecord", "InternalSinkRecord"],
+        RECORD_BYTES,
+        ["SinkRecords", "SinkRecord"],
+    )],
+    source: kafka!("connect/runtime/src/main/java/org/apache/kafka/connect/runtime/WorkerSinkTask"),
+    shared_by: Some(Sharers::TASKS),
+    cause: [
+        "A Connect sink task keeps its records until it flushes.",
+        "Connect 的 Sink 任务在刷写之前一直保留记录。",
+    ],
+    fixes: &[
+        restart(
+            "set {0} in the worker, so that the task flushes {field} sooner",
+            "在 Worker 中设置 {0}，让任务更早刷写 {field}",
+        )
+        .sets(&[("offset.flush.interval.ms", Fixed(1_000))]),
+        restart(
+            "make the task remove the records from {field} when it flushes",
+            "让任务在刷写时移除 {field} 中的记录",
+        ),
+        online(
+            "lower the connector's batch, flush or part size, or run fewer tasks on each worker",
+            "降低连接器的批次、刷写或分片大小，或减少每个 Worker 上的任务数",
+        ),
+    ],
+    ..ROW
+};
+
+pub(super) const CONNECTIONS_OF_ONE: Cause = Cause {
+    id: "connections",
+    cause: OPEN_CONNECTIONS,
+    fixes: &[
+        online(
+            "set {0}; further connections from an address are then refused",
+            "设置 {0}；同一地址更多的连接将被拒绝",
+        )
+        .sets(&[("max.connections.per.ip", Entries)]),
+        CLOSE_CONNECTIONS,
+    ],
+    ..ROW
+};
+
+pub(super) const CLIENT_METRICS: Cause = Cause {
+    id: "metrics",
+    cause: [
+        "Every client id has its own metrics. A broker with quotas keeps them for an hour after the last request.",
+        "每个客户端 ID 都有自己的指标。设有配额的 Broker 在最后一次请求之后仍保留一小时。",
+    ],
+    fixes: &[online(
+        "reuse clients, and give each application a stable client.id",
+        "复用客户端，并让每个应用使用固定的 client.id",
+    )],
+    ..ROW
+};
+
+pub(super) const TOPIC_METRICS: Cause = Cause {
+    id: "metrics",
+    cause: [
+        "A client has metrics for each topic that it uses, and may keep them until it is closed.",
+        "客户端为用到的每个主题保存指标，且可能一直保留到关闭。",
+    ],
+    fixes: &[
+        restart(
+            "use fewer topics, or regularly close and replace the producer or consumer",
+            "减少主题数量，或定期关闭并替换生产者或消费者",
+        ),
+        RAISE_HEAP,
+    ],
+    ..ROW
+};
+
+pub(super) const SINK_STATE: Cause = Cause {
+    id: "sink-state",
+    shared_by: Some(Sharers::TASKS),
+    cause: [
+        "This is a sink task's own state and not Connect's records, so it may be a leak in the connector.",
+        "这是 Sink 任务自己的状态，而非 Connect 的记录，可能是连接器的泄漏。",
+    ],
+    fixes: &[
+        restart(
+            "make the connector bound {field}, or remove its entries when they are no longer needed",
+            "让连接器限制 {field} 的大小，或及时移除不再需要的条目",
+        ),
+        online(
+            "if it buffers output, lower the connector's batch, flush or part size",
+            "若它缓冲的是输出，则降低连接器的批次、刷写或分片大小",
+        ),
+    ],
+    ..ROW
+};
+
+pub(super) const JVM_TABLE: Cause = Cause {
+    id: "jvm-table",
+    is_fixed: true,
+    cause: [
+        "The JDK keeps this table for the application's classes and jars.",
+        "这是 JDK 为应用的类和 jar 保存的表。",
+    ],
+    fixes: &[restart(
+        "raise -Xmx; if the table keeps growing, look for a class loader leak",
+        "提高 -Xmx；若该表持续增长，则查找类加载器泄漏",
+    )
+    .sets(&[(HEAP, Higher)])],
+    ..ROW
+};
+
+pub(super) const IN_JDK: Cause = Cause {
+    id: "unknown",
+    cause: [
+        "The dump does not show which field of the application it belongs to.",
+        "转储看不出它属于应用的哪个字段。",
+    ],
+    fixes: &[
+        restart(
+            "find the code that adds to {field}; the stack and the largest classes may show it",
+            "找出向 {field} 添加内容的代码；堆栈和最大的类可作线索",
+        ),
+        RAISE_HEAP,
+    ],
+    ..ROW
+};
+
+pub(super) const POLLED: Cause = Cause {
+    id: "polled-records",
+    is_client: true,
+    populations: &[many(5_000, &["ConsumerRecord"], RECORD_BYTES, ["ConsumerRecords", "ConsumerRecord"])],
+    source: kafka!("clients/src/main/java/org/apache/kafka/clients/consumer/KafkaConsumer"),
+    cause: [
+        "The application keeps records that it has already polled, so no fetch setting helps.",
+        "应用保留着已经 poll 到的记录，拉取相关的配置无济于事。",
+    ],
+    fixes: &[restart(
+        "bound {field}{capacity}, or pause the consumer while it is full",
+        "限制 {field} 的大小{capacity}，或在其已满时暂停消费者",
+    )],
+    ..ROW
+};
+
+pub(super) const ONE_POLL: Cause = Cause {
+    id: "poll-result",
+    shared_by: Some(Sharers::CONSUMERS),
+    cause: [
+        "A consumer decompresses and deserializes all records of a poll at once, and no fetch setting limits their size.",
+        "消费者一次性解压并反序列化一次 poll 的全部记录，拉取相关的配置限制不了它们的大小。",
+    ],
+    fixes: &[
+        restart("set {0} in the {client}", "在{client}中设置 {0}").sets(&[("max.poll.records", Entries)]),
+        RAISE_HEAP,
+    ],
+    ..ROW
+};
+
+pub(super) const PER_THREAD: Cause = Cause {
+    id: "unknown",
+    cause: ["Each thread of a pool keeps its own.", "线程池中的每个线程各保留一份。"],
+    fixes: &[
+        restart("set {0}; the broker then does less work in parallel", "设置 {0}；Broker 的并行度会随之降低")
+            .sets(&[(THREAD_COUNT, Entries)]),
+        RAISE_HEAP,
+    ],
+    ..ROW
+};
+
+pub(super) const IN_KAFKA: Cause = Cause {
+    id: "unknown",
+    cause: [
+        "The doctor knows no setting that limits this part of Kafka.",
+        "没有已知的配置可以限制 Kafka 的这一部分。",
+    ],
+    fixes: &[restart(
+        "reduce the load that fills {field}, or upgrade if Kafka's issues report a leak in it; if it is all needed, raise -Xmx",
+        "减少填充 {field} 的负载，或在 Kafka 的问题列表中有其泄漏报告时升级；若确实都需要，则提高 -Xmx",
+    )
+    .sets(&[(HEAP, Higher)])],
+    ..ROW
+};
+
+pub(super) const UNKNOWN: Cause = Cause {
+    id: "unknown",
+    cause: [
+        "The holder is not part of Kafka, so no Kafka setting limits it.",
+        "持有者不属于 Kafka，Kafka 的配置限制不了它。",
+    ],
+    fixes: &[
+        restart(
+            "bound {field}, or remove its entries when they are no longer needed",
+            "限制 {field} 的大小，或及时移除不再需要的条目",
+        ),
+        RAISE_HEAP,
+    ],
+    ..ROW
+};
