@@ -510,3 +510,12 @@ fn a_thread_that_blocks_on_each_of_too_many_consumers_fetches_a_batch_at_most_tw
     let (received, discarded) = (world.sum(|it| it.received_bytes), world.sum(|it| it.discarded_bytes));
     assert!(discarded <= received / 2 && world.advice.is_some(), "{discarded} of {received} bytes");
 }
+
+#[test]
+fn a_blocked_thread_keeps_the_memory_that_it_frees_while_others_wait() {
+    let slow = Spec { polls_per_batch: 20, ..SLOW };
+    let spec = Spec { polls_per_batch: 50, ..FAST };
+    let world = World::new(LIMIT, 0).with_one_thread(30, spec, SECOND).run(5).with_threads(20, slow).run(20);
+    let longest_wait = world.consumers[..30].iter().map(|it| it.longest_wait).max().unwrap();
+    assert!(longest_wait < 4 * SECOND, "{longest_wait:?}");
+}

@@ -123,9 +123,16 @@ impl<'a> World<'a> {
     }
 
     fn outcome(&self) -> Outcome {
-        let hot = self.consumers.iter().flat_map(|it| it.positions().take(self.application.hot_partitions));
+        let served = |partition| {
+            let positions = self.consumers.iter().filter_map(|it| it.positions().nth(partition));
+            match self.application.pattern {
+                // These consumers start one after another, so the last one's position says nothing about fairness.
+                Pattern::Idling => positions.sum(),
+                _ => positions.min().unwrap_or(0),
+            }
+        };
         Outcome {
-            least_served: hot.min().unwrap_or(0),
+            least_served: (0..self.application.hot_partitions).map(served).min().unwrap_or(0),
             records: self.consumers.iter().flat_map(Consumer::positions).sum(),
             received_bytes: self.consumers.iter().map(|it| it.received_bytes).sum(),
             pending_bytes: self.consumers.iter().map(Consumer::pending_bytes).sum(),
@@ -157,13 +164,13 @@ fn fault(application: &Application, kind: Kind) -> Option<Fault> {
         worlds.iter_mut().for_each(World::step);
     }
     let [stock, own] = worlds.map(|world| world.outcome());
-    // The consumer whose turn has just begun has read little with any policy.
-    let is_unfair = application.pattern != Pattern::Idling && own.least_served * 2 < stock.least_served;
-    let fault = if is_unfair {
+    let exceeds = |bytes: fn(&Outcome) -> usize| bytes(&own) * 4 > bytes(&stock) * 5;
+    let fault = if own.least_served * 2 < stock.least_served {
         if own.least_served == 0 { Fault::UnreadPartition } else { Fault::Unfair }
     } else if own.records * 5 < stock.records * 4 {
         Fault::Slow
-    } else if (own.received_bytes - own.pending_bytes) * 4 > stock.received_bytes * 5 {
+    } else if exceeds(|it| it.received_bytes) && exceeds(|it| it.received_bytes - it.pending_bytes) {
+        // The first figure alone also rises if the run ends between a fetch and the same one of Kafka's consumer.
         Fault::Wasteful
     } else {
         return None;
