@@ -28,7 +28,9 @@ LIMIT = "-Dweir.memory=32MiB"
 LOG_LINE = "a share of weir.memory=33554432, a soft limit"
 SOFT = "weir: -Dweir.memory is a soft limit for the consumer "
 WARNING = r"WARN .* exceed the soft limit .* set (-Dweir.memory=\d+MiB)"
-TLS_ALERT = bytes([21, 3, 3, 0, 2, 2, 80])
+# The first bytes from each kind of server, and the advice that a client logs.
+OTHER_PROTOCOLS = {"tls": (bytes([21, 3, 3, 0, 2, 2, 80]), "set security.protocol"),
+                   "http": (b"HTTP/1.1 400 Bad Request\r\n", "check bootstrap.servers"), "ssh": (b"SSH-2.0-any\r\n", "check bootstrap.servers")}
 PARTITIONS, BATCHES = 16, 32
 
 
@@ -112,6 +114,13 @@ def test_memory_that_is_freed_without_a_poll(test, classes, version):
     app.run(17, [agent.flag(), LIMIT], [*app.jars(version), *brokers.INTEROP.glob("kafka-3.9.2/libs/snappy-java-*.jar")], "unsubscribed")
 
 
+@pytest.mark.full
+@pytest.mark.parametrize("version", ["3.9.2", "4.4.0"])
+def test_the_queues_of_kafka_streams_are_reported(test, classes, version):
+    test.driver("java", *agent.QUICK, agent.flag(), LIMIT, "-cp", brokers.INTEROP / f"kafka-{version}/libs/*",
+                Path(__file__).parent / "soft/WaitingMerge.java", Application(test, classes).nodes[0].bootstrap, timeout=4 * WAIT)
+
+
 def test_a_limit_that_cannot_hold_names_one_that_does(test, classes):
     app = Application(test, classes)
 
@@ -121,14 +130,17 @@ def test_a_limit_that_cannot_hold_names_one_that_does(test, classes):
     equal(advice(advised), [], f"the warnings with {advised}")
 
 
-@pytest.mark.parametrize(("jar", "version", "response", "advice"), [
-    ("agent", "3.9.2", TLS_ALERT, "set security.protocol"), ("consumer", "2.8.2", TLS_ALERT, "set security.protocol"),
-    full("agent", "4.4.0", b"HTTP/1.1 400 Bad Request\r\n", "check bootstrap.servers")], ids=["agent", "consumer", "http"])
-def test_another_protocol_is_not_read_as_a_size(test, weir_jar, classes, jar, version, response, advice):
+@pytest.mark.parametrize(("jar", "version"), [("agent", "3.9.2"), ("consumer", "2.8.2"), full("agent", "4.4.0")])
+def test_another_protocol_is_not_read_as_a_size(test, weir_jar, classes, jar, version):
     class Refusal(socketserver.StreamRequestHandler):
         def handle(self):
-            self.request.recv(4096)
-            self.wfile.write(response)
+            request = self.request.recv(4096)
+            self.wfile.write(b"".join(greeting for name, (greeting, _) in OTHER_PROTOCOLS.items() if f"to-{name}".encode() in request))
+
+    def unadvised():
+        text = log.read_text()
+        return [(client, name) for client in ("AdminClient", "Producer", "Consumer") for name, (_, advice) in OTHER_PROTOCOLS.items()
+                if not re.search(rf"WARN .*\[{client} clientId=to-{name}.*\n.*{advice}", text)]
 
     log, path = test.scratch / "errors", [classes / "checks", JARS / f"kafka-clients-{version}.jar", *JARS.glob("slf4j-*.jar")]
     with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Refusal) as server, log.open("w") as errors:
@@ -137,12 +149,11 @@ def test_another_protocol_is_not_read_as_a_size(test, weir_jar, classes, jar, ve
                    "-cp", ":".join(map(str, path)), "SoftChecks", "connect", f"bootstrap.servers=127.0.0.1:{server.server_address[1]}"]
         try:
             with subprocess.Popen(command, stdin=subprocess.PIPE, stderr=errors):
-                wait_until(lambda: len(set(re.findall(rf"WARN .*\[(\w+) clientId.*\n.*{advice}", log.read_text()))) == 3,
-                           lambda: f"the advice from each client: {log.read_text()[-2000:]}", 2 * WAIT)
+                wait_until(lambda: not unadvised(), lambda: f"the advice for {unadvised()}: {log.read_text()[-2000:]}", 2 * WAIT)
         finally:
             server.shutdown()
     check("OutOfMemoryError" not in log.read_text())
-    test.prove(f"a consumer, a producer and an admin client in a heap of 64 MiB each log: {advice}")
+    test.prove("consumers, producers and admin clients in a heap of 64 MiB name the setting to check on a TLS, an HTTP and an SSH port")
 
 
 @pytest.mark.full

@@ -176,11 +176,15 @@ public final class SoftChecks {
         return "every partition is read, although their batches do not fit";
     }
 
-    /** The clients connect until the input ends. */
+    /** The clients connect until the input ends. Their ids tell the server in which protocol to respond. */
     static String connect() throws Exception {
-        Admin.create(SETTINGS).listTopics();
-        new KafkaProducer<>(SETTINGS, new ByteArraySerializer(), new ByteArraySerializer());
-        new Thread(() -> new Reader("empty", 1).read(1)).start();
+        for (String id : Arrays.asList("to-tls", "to-http", "to-ssh")) {
+            SETTINGS.put("client.id", id);
+            Admin.create(SETTINGS).listTopics();
+            new KafkaProducer<>(SETTINGS, new ByteArraySerializer(), new ByteArraySerializer());
+            Reader reader = new Reader("empty", 1);
+            new Thread(() -> reader.read(1)).start();
+        }
         System.in.read();
         return "done";
     }

@@ -43,6 +43,8 @@ final class Account {
     long arrivingBytes;
     /** The records of the last poll, or what the current one may reach. */
     long pollBytes;
+    /** The mean size of a record in the last poll that had any. */
+    long recordBytes;
     /** What the first fetches that are in flight might return. */
     long probeBytes;
     /** Whether the application has ever paused some partitions while it read others. Each may then keep its records for long. */
@@ -55,7 +57,6 @@ final class Account {
     private int backlogs;
     /** The largest batch of the partitions with a backlog. */
     private long batchBytes;
-    private long recordBytes;
     private boolean isCompressed;
     private long blockBytes;
     private long turns;

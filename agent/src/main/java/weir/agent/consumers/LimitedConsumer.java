@@ -39,6 +39,7 @@ final class LimitedConsumer {
     private int bytesReadBefore;
     /** The most that were open at once, because Kafka caches their buffers. */
     private volatile long decompressorBytes;
+    private volatile long queuedRecords;
     private boolean mustCount;
     private volatile long counts;
     private volatile long countedMs = nowMs();
@@ -90,7 +91,8 @@ final class LimitedConsumer {
     long usedBytes() throws ReflectiveOperationException {
         long arrivingBytes = arrivingBytes();
         synchronized (shares) {
-            return account.heldBytes + arrivingBytes + (lastRecord.get() == null ? 0 : account.pollBytes);
+            long polledBytes = queuedRecords * account.recordBytes + (lastRecord.get() == null ? 0 : account.pollBytes);
+            return account.heldBytes + arrivingBytes + polledBytes;
         }
     }
 
@@ -235,6 +237,7 @@ final class LimitedConsumer {
             List<Object> fetches = Fetchers.buffered(fetcher);
             decompressorBytes = Math.max(decompressorBytes, Fetchers.decompressorBytes(fetches));
             count(fetches);
+            queuedRecords = StreamsQueues.records(fetcher);
             countedMs = nowMs();
             counts++;
             mustCount = false;

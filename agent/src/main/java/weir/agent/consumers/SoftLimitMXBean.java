@@ -7,7 +7,7 @@ public interface SoftLimitMXBean {
 
     long getLimitBytes();
 
-    /** The responses that the consumers hold or are receiving, their decompressors, and the records of their last polls. */
+    /** The responses that the consumers hold or are receiving, their decompressors, their last polls, and the queues of Kafka Streams. */
     long getUsedBytes();
 
     /** The consumers that have fetched, and have been neither closed nor collected. */
