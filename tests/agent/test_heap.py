@@ -278,6 +278,30 @@ def test_replica_fetchers_have_a_pool_of_their_own(test):
     test.prove(f"four fetchers take turns ({replicas['waits']} waits) while the clients' pool is full")
 
 
+@pytest.mark.full
+def test_fetchers_that_time_out_in_the_queue_catch_up(test):
+    fetchers, timeout_s = 8, 8
+    properties = {"num.replica.fetchers": fetchers, "request.timeout.ms": 1000 * timeout_s}
+    with Cluster(test, [JVM, JVM], KAFKA_3, properties=properties, proxies=True) as cluster:
+        topic = cluster.create_topic([[1, 2]] * fetchers, {"max.message.bytes": 16 * MIB})
+        cluster.wait_in_sync(topic)
+        agent.run("attach", cluster[2].pid, "heap=1MiB")
+        # No response is in time until all fetchers wait, with evenly spread deadlines.
+        cluster.network.slow_down(2, MIB // 8)
+        # A batch far exceeds the socket buffers, which fill during the wait.
+        batch, client = batches.build([bytes(12 * MIB)]), cluster[1].wire()
+        for partition in range(fetchers):
+            equal(client.produce(topic, partition, batch, acks=1)[0], 0, "the error of Produce")
+            time.sleep(timeout_s / fetchers)
+        cluster.network.slow_down(2, 4 * MIB)
+
+        def copied():
+            return sum(it.stat().st_size for it in cluster[2].data.glob(f"{topic}-*/*.log")) // len(batch)
+        wait_until(lambda: copied() == fetchers, lambda: f"all batches are replicated, not {copied()}", pause=0.5)
+        check("disconnected before the response" in cluster[2].log.read_text(), "no fetcher has timed out")
+    test.prove("fetchers make progress although their queue is longer than their timeout")
+
+
 def run_load(kafka, listener, topic, timeout_s=600):
     """Forty readers of 50 MiB and 16 producers of 79 MiB start together on slow links. Returns their errors."""
     batch, deadline = memoryview(batches.build([bytes(79 * MIB)])), time.monotonic() + timeout_s

@@ -16,6 +16,11 @@ final class Poller {
     /** The selector's own map of open channels by id. */
     final Map<?, ?> channels;
     final boolean isFetcher;
+    /**
+     * A fetcher that lost its connection keeps this place in the queue. Its request's timeout runs while it waits, so at the end of a long
+     * queue it would always be admitted too late.
+     */
+    Long retryTicket;
     private final boolean isServer;
 
     Poller(Traffic traffic, Object selector) throws ReflectiveOperationException {

@@ -69,7 +69,7 @@ final class Receive extends Transfer implements Pool.Holder {
             throw new EOFException();
         }
         if (lease == null && bytes > Budget.SMALL_BYTES) {
-            lease = pool.request(this, Pool.Use.RECEIVE, bytes, pool.ticket());
+            lease = pool.request(this, Pool.Use.RECEIVE, bytes, poller.retryTicket != null ? poller.retryTicket : pool.ticket());
         }
         if (isSuspended) {
             readAhead(transport);
@@ -207,6 +207,7 @@ final class Receive extends Transfer implements Pool.Holder {
         poller.transfers.remove(this);
         if (lease != null) {
             lease.release();
+            poller.retryTicket = poller.isFetcher && !key.isValid() && !isDisconnected ? Long.valueOf(lease.ticket) : null;
         }
         if (kept != null) {
             kept.release();
