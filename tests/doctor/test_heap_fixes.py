@@ -17,6 +17,7 @@ from doctor import broker_loads, containers
 from weirtest import brokers, cgroups, frames, jvm, kit, plugins
 
 MIB = 1 << 20
+AMPLE_BYTES = 2048 * MIB
 TIMEOUT_S = 600
 # The Kafka release and the collector for each JDK.
 PLATFORMS = {17: ("3.9.2", "Serial"), 25: ("4.4.0", "G1")}
@@ -133,7 +134,11 @@ class Attempt:
 
     def capture(self, pid: int) -> None:
         containers.fill_to(self.group, pid, 80)
-        containers.capture(pid, self.directory / "evidence", "--yes")
+        containers.capture(pid, self.directory / "evidence", "--no-dump")
+        # The JVM's dump writer needs native memory, which can be more than a fifth of these small containers.
+        self.group.limit(AMPLE_BYTES)
+        subprocess.run([java_home(self.jdk) / "bin/jcmd", str(pid), "GC.heap_dump", "-all", self.directory / "evidence/heap.hprof"],
+                       check=True, timeout=TIMEOUT_S)
 
     def run(self, classes: Path, bootstrap: str) -> Path | None:
         """The dump, or None if the load got through."""
@@ -283,7 +288,7 @@ def test_the_dump_names_the_holder_and_fix_1_ends_the_failure(classes, bootstrap
 @pytest.mark.xdist_group("doctor-heap-fixes")
 @pytest.mark.parametrize("kind, jdk", HEALTHY, ids=[kind.name for kind, _ in HEALTHY])
 def test_a_healthy_jvm_gets_no_warning(classes, bootstrap, scratch, check, kind, jdk):
-    with cgroups.memory_group(2048 * MIB) as group:
+    with cgroups.memory_group(AMPLE_BYTES) as group:
         check("the load gets through", not Attempt(kind, jdk, scratch / "healthy", change="", group=group).run(classes, bootstrap))
     evidence, log = scratch / "healthy/evidence", next((scratch / "healthy").glob("*.log"))
     dumped, whole, undumped = (json.loads(doctor(*files)) for files in ([evidence / "heap.hprof"], [evidence, log], [*evidence.glob("*.txt"), log]))
