@@ -364,6 +364,10 @@ impl Transport {
 
 impl Drop for Transport {
     fn drop(&mut self) {
+        // The kernel would keep a blocked send queue for minutes, outside the total, and its last message is incomplete anyway.
+        if self.buffers.is_some() && self.is_send_blocked() {
+            let _ = self.reset_on_close();
+        }
         if let Some(tls) = self.tls.get() {
             tls.close(self);
         }

@@ -240,7 +240,11 @@ impl Drop for Buffers {
 
 #[cfg(all(test, target_os = "linux"))]
 mod tests {
+    use std::io::IoSlice;
+    use std::time::Duration;
+
     use tokio::net::TcpListener;
+    use tokio::time::timeout;
 
     use super::*;
     use crate::Transport;
@@ -282,6 +286,21 @@ mod tests {
             assert_eq!(sizes_at(total.limit()), [16 * KIB, 128 * KIB]);
             assert_eq!(sizes_at(0), first);
             assert_eq!(sockopt::buffer_locks(pairs[0].0.socket()).unwrap(), locks);
+        }
+    }
+
+    #[tokio::test]
+    async fn closing_frees_a_send_queue_only_if_a_send_is_blocked() {
+        for (bytes, expected) in [(1000, Ok(1000)), (64 << 20, Err(std::io::ErrorKind::ConnectionReset))] {
+            let (transport, peer) = connect(&SocketBuffers::new(1 << 30, -1, -1)).await;
+            let message = vec![0; bytes];
+            let _ =
+                timeout(Duration::from_millis(50), transport.send_vectored(&mut [IoSlice::new(&message)]))
+                    .await;
+            drop(transport);
+            let mut peer = peer.into_std().unwrap();
+            peer.set_nonblocking(false).unwrap();
+            assert_eq!(std::io::copy(&mut peer, &mut std::io::sink()).map_err(|it| it.kind()), expected);
         }
     }
 
