@@ -36,7 +36,9 @@ final class MemoryPools {
 
     /** Undoes the allocation of an incomplete receive. Its bytes move to the buffer that {@link #defer} returns. */
     static void deallocate(Object receive, Object channel, ByteBuffer buffer, int startBytes) throws ReflectiveOperationException {
-        ByteBuffer start = ByteBuffer.allocate(startBytes).put((ByteBuffer) buffer.duplicate().flip());
+        ByteBuffer arrived = buffer.duplicate();
+        arrived.flip();
+        ByteBuffer start = ByteBuffer.allocate(startBytes).put(arrived);
         Deferred deferred = deferred(receive, channel);
         call(poolField(receive).getType().getMethod("release", ByteBuffer.class), deferred.pool, buffer);
         Members.set(receive, "buffer", null);
