@@ -110,8 +110,9 @@ def test_panic_in_an_essential_task(test):
                           stdin=subprocess.DEVNULL)
     said = done.stdout + done.stderr
     check(done.returncode == 1, f"exit code {done.returncode}\n{said[-3000:]}")
-    # Whichever of the two asks for a thread first.
-    check("log maintenance has failed" in said or "the log flusher has failed" in said, f"it does not name the task:\n{said[-3000:]}")
+    # Whichever of these asks for a thread first.
+    tasks = ("log maintenance", "the log flusher", "the coordinator monitor")
+    check(any(f"{task} has failed" in said for task in tasks), f"it does not name the task:\n{said[-3000:]}")
     for words in ("panic: ", "restart the server", "stopped"):
         check(words in said, f"it does not say {words!r}:\n{said[-3000:]}")
     server.start()
