@@ -40,6 +40,8 @@ pub(crate) struct Fix {
     /// Fixes with the same subject are duplicates. By default it is the first setting that the fix changes.
     pub(crate) subject: Option<&'static str>,
     pub(crate) changes: Vec<(&'static str, To)>,
+    /// The prefix that the settings need in the process's configuration, such as `consumer.` in a Connect worker.
+    pub(crate) prefix: &'static str,
     pub(crate) prediction: Option<Prediction>,
     /// The fix rejects requests that the broker accepts now, so its caution belongs on the first screen.
     pub(crate) rejects_traffic: bool,
@@ -54,6 +56,7 @@ impl Fix {
             caution: None,
             subject: None,
             changes: Vec::new(),
+            prefix: "",
             prediction: None,
             rejects_traffic: false,
         }
@@ -117,7 +120,9 @@ impl Fixes {
             json["changes"] = fix
                 .changes
                 .iter()
-                .map(|(name, _)| json!({"setting": name, "value": fix.value(name)}))
+                .map(
+                    |(name, _)| json!({"setting": format!("{}{name}", fix.prefix), "value": fix.value(name)}),
+                )
                 .collect();
             let fields = |it: Prediction| json!({"area": it.area, "used_bytes": it.used_bytes, "limit_bytes": it.limit_bytes});
             json["predicted"] = fix.prediction.map(fields).into();

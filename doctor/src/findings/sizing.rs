@@ -4,7 +4,7 @@
 //! has two fetches at once, and a collector needs space too.
 
 use super::explanation::Explanation;
-use super::fix::{Prediction, To};
+use super::fix::{HEAP, Prediction, To};
 use super::heap_holders::Measured;
 use super::model::Model;
 use super::owner::is_tiered_plugin;
@@ -170,7 +170,9 @@ fn fix(model: &Model<'_>, row: &Cause, advice: &Advice, budget: &Budget<'_>) -> 
         if !matches!(amount, Amount::Fixed(_) | Amount::Lower | Amount::Higher) {
             fix.prediction = budget.prediction;
         }
-        let prefix = if is_worker && !matches!(amount, Amount::Total) { prefix } else { "" };
+        let is_jvm_option = matches!(amount, Amount::Total) || name == HEAP;
+        let prefix = if is_worker && !is_jvm_option { prefix } else { "" };
+        fix.prefix = prefix;
         let now = fixes::now(model, model.present(name).filter(|now| *now < i32::MAX as u64));
         let printed = match (to, amount) {
             (To::Value(value), _) => text!("{prefix}{name}={value}{now}", "{prefix}{name}={value}{now}"; now),

@@ -325,6 +325,16 @@ fn names_of_removed_metrics_belong_to_the_collection_that_keeps_them() {
     );
 }
 
+#[test]
+fn the_data_of_a_fix_has_the_prefix_that_a_connect_worker_needs() {
+    let (mut jvm, _) = shop(4);
+    jvm.keep("WorkerSinkTask", &[("task", 0)]);
+    let receive = jvm.with_number(RECEIVE.0, "requestedBufferSize", 50 << 20);
+    let (diagnosis, _) = diagnose(&jvm.failed(&[RECEIVE, POLL], receive), "");
+    let fix = diagnosis.summary_json(Language::English)["fixes"][0].take();
+    assert_eq!(fix["changes"][0]["setting"], "consumer.fetch.max.bytes", "{fix}");
+}
+
 fn sink(entry: &str, interval: &str) -> Vec<u8> {
     let mut jvm = Jvm::with_heap(MIB / 8);
     let entries = jvm.many(20, |jvm, _, payload| jvm.object(entry, &[("payload", payload)]));
