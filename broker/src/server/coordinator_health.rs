@@ -27,31 +27,29 @@ pub(super) async fn watch_shards(broker: Arc<Broker>) {
 }
 
 /// Records the size of the coordinator state, and checks whether what a cluster member would inherit in a failover fits in
-/// memory. The returned task runs until it is aborted.
-pub(super) fn watch_sizes(broker: Arc<Broker>) -> impl Future<Output = ()> {
-    let mut recorder = Recorder::open(&broker.node.static_config);
+/// memory. Runs until the task is aborted.
+pub(super) async fn watch_sizes(broker: Arc<Broker>) {
+    let mut recorder = Recorder::default();
     let (mut timer, mut forecast) = (delaying_interval(CHECK_EVERY), Forecast::default());
-    async move {
-        loop {
-            timer.tick().await;
-            if broker.role.is_member() {
-                forecast.follow(&broker.replicas.topics, &broker.memory.budgets.failover);
-            }
-            recorder.update(&broker, &forecast).await;
-            if forecast.is_behind() {
-                let budget = broker.memory.budgets.receive.clone();
-                let reading = tokio::task::spawn_blocking(move || {
-                    forecast.read(&budget, Instant::now() + READ_FOR);
-                    forecast
-                });
-                forecast = reading.await.unwrap_or_default();
-            }
-            report(
-                &broker,
-                "coordinator_failover",
-                failover_shortage(&broker, &forecast).or_else(|| forecast.gap()),
-            );
+    loop {
+        timer.tick().await;
+        if broker.role.is_member() {
+            forecast.follow(&broker.replicas.topics, &broker.memory.budgets.failover);
         }
+        recorder.update(&broker, &forecast).await;
+        if forecast.is_behind() {
+            let budget = broker.memory.budgets.receive.clone();
+            let reading = tokio::task::spawn_blocking(move || {
+                forecast.read(&budget, Instant::now() + READ_FOR);
+                forecast
+            });
+            forecast = reading.await.unwrap_or_default();
+        }
+        report(
+            &broker,
+            "coordinator_failover",
+            failover_shortage(&broker, &forecast).or_else(|| forecast.gap()),
+        );
     }
 }
 

@@ -86,32 +86,25 @@ fn path(config: &BrokerConfig) -> PathBuf {
     Path::new(&config.metadata_log_dir()).join(FILE_NAME)
 }
 
-/// Keeps the file up to date.
+/// Keeps the file up to date, once this run has seen all of its state. Until then the file has an earlier broker epoch, so
+/// that no startup relies on it.
+#[derive(Default)]
 pub(super) struct Recorder {
     recorded: Option<CoordinatorSizes>,
-    /// Whether this run has seen all of its state. Until then, the sizes of the run before it still count.
-    has_seen_all: bool,
 }
 
 impl Recorder {
-    /// Reads the file, which blocks.
-    pub(super) fn open(config: &BrokerConfig) -> Self {
-        Self { recorded: CoordinatorSizes::read(config), has_seen_all: false }
-    }
-
     /// Writes the file if the sizes have changed, or removes it if they cannot be known.
     pub(super) async fn update(&mut self, broker: &Arc<Broker>, forecast: &Forecast) {
         let shards = broker.coordinators.partitions_by_state();
         let is_complete = shards.iter().all(|it| it.loading == 0) && forecast.has_caught_up();
         let current = CoordinatorSizes::current(broker, forecast);
         let sizes = if shards.iter().any(|it| it.failed > 0) || forecast.gap().is_some() {
-            self.has_seen_all = false;
             None
-        } else if is_complete && !self.has_seen_all {
-            self.has_seen_all = true;
-            Some(current)
+        } else if let Some(earlier) = self.recorded {
+            Some(current.at_least(earlier))
         } else {
-            self.recorded.map(|earlier| current.at_least(earlier))
+            is_complete.then_some(current)
         };
         if std::mem::replace(&mut self.recorded, sizes) != sizes {
             let broker = Arc::clone(broker);
