@@ -248,12 +248,13 @@ def test_a_jvm_that_cannot_respond_gets_no_signal(test):
 
 
 @pytest.mark.root
-@pytest.mark.parametrize("release", [8, 17])
-def test_attach_reaches_another_process_namespace(test, release):
-    host = Host(test, 17, "-XX:-UsePerfData", prefix=("unshare", "--pid", "--mount-proc", "--kill-child"))
-    agent.run("attach", Path(f"/proc/{host.pid}/task/{host.pid}/children").read_text().strip(), launcher=(agent.java(release),))
-    check(host.is_patched())
-    host.process.communicate()
+def test_attach_reaches_another_process_namespace(test):
+    # One after the other, because both hosts listen on /tmp/.java_pid1.
+    for release in (8, 17):
+        host = Host(test, 17, "-XX:-UsePerfData", prefix=("unshare", "--pid", "--mount-proc", "--kill-child"))
+        agent.run("attach", Path(f"/proc/{host.pid}/task/{host.pid}/children").read_text().strip(), launcher=(agent.java(release),))
+        check(host.is_patched())
+        host.process.communicate()
     test.prove("a JVM that is process 1 of its namespace is attached from outside")
 
 
