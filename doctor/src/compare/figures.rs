@@ -2,10 +2,8 @@
 //! heap dump, metrics, Native Memory Tracking or a class histogram.
 
 use super::{Comparison, Figure, Gap, Pair, Side, lacking};
-use crate::evidence::Details;
-use crate::evidence::{MemoryKind, Metric};
-use crate::findings::Model;
-use crate::findings::{Cited, Text, exact, text};
+use crate::evidence::{Details, MemoryKind, Metric};
+use crate::findings::{Cited, Model, Text, exact, text};
 
 type Of = fn(&Side<'_>) -> Option<Cited<u64>>;
 
@@ -136,7 +134,7 @@ fn all() -> Vec<(&'static str, Text, Of)> {
         ("resident_bytes", text!("resident memory", "进程内存"), |side| {
             side.facts
                 .metric(Metric::ResidentMemory, "")
-                .or(Model::of(&side.facts, &Details::default(), &[]).resident)
+                .or_else(|| Model::of(&side.facts, &Details::default(), &[]).resident)
         }),
         ("native_total_bytes", text!("native memory tracking, total", "NMT 合计"), |side| {
             native(side, None)

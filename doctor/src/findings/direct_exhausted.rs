@@ -55,7 +55,7 @@ pub(super) fn find(model: &Model<'_>) -> Option<Draft> {
         found.remedies.rotate_right(first);
     }
     let (why, failed) = (found.cause, owner::failed_in(model, &failures));
-    let proofs = failures.iter().map(|(file, failure)| facts.failure_proof(*file, failure));
+    let proofs = facts.cite(&failures).into_iter();
     Some(Draft {
         id: "direct-memory-exhausted",
         severity: Severity::Critical,

@@ -55,8 +55,8 @@ pub(super) fn find(model: &Model<'_>) -> Option<(Draft, Blame)> {
             (None, of_dump, None) => (of_dump?, Blame::Other),
         };
     let found = found.and(outage(model));
-    let mut evidence: Vec<_> =
-        failures.iter().map(|(file, failure)| facts.failure_proof(*file, failure)).chain(dumped).collect();
+    let mut evidence = facts.cite(&failures);
+    evidence.extend(dumped);
     let max_heap = model.max_heap();
     evidence.extend(max_heap.iter().flat_map(|heap| heap.proofs.clone()).chain(found.evidence));
     let size = max_heap.map_or(String::new(), |heap| format!(" ({})", human(heap.value)));
