@@ -32,6 +32,8 @@ pub enum Verdict {
 }
 
 /// Decides what a follower does with a fetched batch. `request_epoch` is the `CurrentLeaderEpoch` of the Fetch request.
+///
+/// The broker need not call this, because a log refuses the same batches when they are appended.
 pub fn check_batch(request_epoch: i32, log_end: i64, batch_epoch: i32, base_offset: i64) -> Verdict {
     if batch_epoch > request_epoch {
         Verdict::LaterEpoch

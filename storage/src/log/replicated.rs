@@ -10,7 +10,6 @@ use crc_fast::{CrcAlgorithm, checksum};
 use weir_protocol::records::{
     BatchHeader, CRC_COVERED_START, Crc32c, HEADER_SIZE_BYTES, LOG_OVERHEAD_BYTES, MAGIC_POSITION,
 };
-use weir_replication::follower::{Verdict, check_batch};
 
 use crate::config::LogConfig;
 use crate::error::StorageError;
@@ -69,13 +68,16 @@ fn has_right_crc(header: &BatchHeader, batch: &[u8]) -> bool {
 pub(super) fn check_header(header: &BatchHeader, next_offset: i64, leader_epoch: i32) -> Result<(), String> {
     let (offset, delta, epoch) =
         (header.base_offset, header.last_offset_delta, header.partition_leader_epoch);
-    match check_batch(leader_epoch, next_offset, epoch, offset) {
-        Verdict::Append if delta >= 0 && offset.checked_add(i64::from(delta) + 1).is_some() => Ok(()),
-        Verdict::LaterEpoch => {
-            Err(format!("offset {offset} has leader epoch {epoch}, but was fetched under {leader_epoch}"))
-        }
-        _ => Err(format!("its base offset is {offset} and its last offset delta {delta}")),
+    if epoch > leader_epoch {
+        return Err(format!(
+            "offset {offset} has leader epoch {epoch}, but was fetched under {leader_epoch}"
+        ));
     }
+    let has_valid_end = delta >= 0 && offset.checked_add(i64::from(delta) + 1).is_some();
+    if offset < next_offset || !has_valid_end {
+        return Err(format!("its base offset is {offset} and its last offset delta {delta}"));
+    }
+    Ok(())
 }
 
 impl Log {
