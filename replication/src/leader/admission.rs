@@ -1,7 +1,7 @@
 //! Decides whether a leader admits new batches while in-sync followers fall behind.
 //!
 //! Kafka's rule removes a follower from the ISR when it has not caught up for `replica.lag.time.max.ms`. That is right for one
-//! faulty follower, so producers pass it. They wait, which lets followers catch up, only in two cases:
+//! faulty follower, so producers do not wait for it. They wait, which lets followers catch up, only in two cases:
 //!
 //! - Several followers are late and none is on time, which points to overload. Producers then wait for the fastest.
 //! - The producer uses `acks=all`, and the ISR would be below `min.insync.replicas` without the late followers.
@@ -125,7 +125,8 @@ impl Leader {
             }
         }
         if !is_acks_all {
-            // Such batches pass a single follower, so its window would never begin again, and would starve `acks=all`.
+            // Batches with `acks=0` or `acks=1` do not wait for a single late follower, so that follower may
+            // never catch up. Drop its byte limit, which would stay exhausted and starve `acks=all`.
             self.window.take_if(|it| it.replica_id.is_some() && it.has_delayed);
         }
         let add = |sum: &mut u32| *sum = sum.saturating_add(u32::try_from(bytes).unwrap_or(u32::MAX));
@@ -135,7 +136,8 @@ impl Leader {
         Ok(())
     }
 
-    /// Lets producers pass a follower until it has caught up. It then leaves the ISR as in Kafka, if it stays behind.
+    /// Stops producers from waiting for a follower until it has caught up. If the follower stays behind, it
+    /// leaves the ISR as in Kafka.
     pub fn stop_waiting_for(&mut self, replica_id: i32) {
         if let Some(follower) = self.followers.iter_mut().find(|it| it.id == replica_id) {
             follower.is_far_behind = true;
