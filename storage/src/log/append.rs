@@ -394,14 +394,9 @@ impl Log {
 
     /// Refuses appends to a closed log, and to a read-only one unless it is time to try again.
     pub(crate) fn ensure_writable(&self, writer: &mut Writer, now_ms: i64) -> Result<(), StorageError> {
-        if writer.closed {
-            return Err(StorageError::Closed { topic_partition: self.topic_partition.clone() });
-        }
+        self.ensure_in_service(writer)?;
         if let Some(reason) = self.log_dir.offline_reason() {
-            return Err(StorageError::ReadOnly {
-                topic_partition: self.topic_partition.clone(),
-                reason: reason.into(),
-            });
+            return Err(self.read_only_error(reason));
         }
         self.ensure_consistent(writer)?;
         let Some(read_only) = &mut writer.read_only else { return Ok(()) };
@@ -410,18 +405,13 @@ impl Log {
         // space was freed.
         let is_freed =
             |before: u64| self.log_dir.reserve.free_bytes().is_some_and(|now| now > before + FREED_BYTES);
-        let may_succeed = !read_only.rewrite_unflushed
-            && (reserve::is_in_use() || read_only.free_bytes.is_some_and(is_freed));
+        let may_succeed =
+            !self.needs_repair() && (reserve::is_in_use() || read_only.free_bytes.is_some_and(is_freed));
         if (0..self.shared.probe_interval_ms).contains(&waited) && !may_succeed {
-            return Err(StorageError::ReadOnly {
-                topic_partition: self.topic_partition.clone(),
-                reason: Arc::clone(&read_only.reason),
-            });
+            return Err(self.read_only_error(Arc::clone(&read_only.reason)));
         }
         read_only.last_probe_ms = now_ms;
-        if read_only.rewrite_unflushed {
-            self.rewrite_unflushed(writer).inspect_err(|error| self.note_if_out_of_space(error))?;
-        }
+        self.repair(writer).inspect_err(|error| self.note_if_out_of_space(error))?;
         // First write the index entries that an earlier failure left in memory. If that fails again, so does the append.
         let place = self.place(writer.active.base_offset);
         let flushed = writer.active.offset_index.0.flush_tail(place);
@@ -503,12 +493,8 @@ impl Log {
             None => {
                 tracing::error!(partition = %self.topic_partition, %error, "cannot {what} the log; it is now read-only");
                 count(&self.shared.counters.went_read_only, 1);
-                writer.read_only = Some(ReadOnly {
-                    reason: error.to_string().into(),
-                    last_probe_ms: now_ms,
-                    free_bytes,
-                    rewrite_unflushed: false,
-                });
+                writer.read_only =
+                    Some(ReadOnly { reason: error.to_string().into(), last_probe_ms: now_ms, free_bytes });
                 self.lifecycle.set_read_only(true);
             }
         }

@@ -1,4 +1,4 @@
-//! Makes a log durable: flush with group commit, the repair after a failed sync, the clean shutdown.
+//! Makes a log durable: the flush with group commit, and the clean shutdown.
 
 use std::io;
 use std::sync::Arc;
@@ -6,16 +6,12 @@ use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use crate::counters::count;
-use crate::dir::partition_metadata;
-use crate::error::{IoContext, StorageError};
-use crate::fs::file_handles::{Access, FileHandle};
-use crate::log::leader_epoch::LEADER_EPOCH_CHECKPOINT;
+use crate::error::StorageError;
+use crate::log::log_file::LogFile;
 use crate::log::{Log, Writer};
 use crate::offsets::RecoveryPoint;
-use crate::producer::snapshot;
-use crate::segment::scan::{LOOKUP_WINDOW_BYTES, SCAN_WINDOW_BYTES, ScanError, Scanner};
-use crate::segment::transaction_index::TXN_INDEX_SUFFIX;
-use crate::segment::{Find, LOG_SUFFIX, Segment};
+use crate::segment::scan::LOOKUP_WINDOW_BYTES;
+use crate::segment::{Find, Segment};
 
 /// A flush takes a snapshot of the producers when more than this was appended since the last one, so that a recovery need
 /// not replay the whole segment to rebuild the producer state.
@@ -57,35 +53,29 @@ impl Log {
             let mut writer = self.writer.lock();
             self.ensure_in_service(&writer)?;
             self.ensure_consistent(&mut writer)?;
-            if writer.read_only.as_ref().is_some_and(|read_only| read_only.rewrite_unflushed) {
-                // A read-only log retries a flush no more often than an append, because after a failed sync every waiting
-                // flush gets here.
-                self.ensure_writable(&mut writer, now_ms)?;
-                self.resume_writes(&mut writer);
+            if self.needs_repair() {
+                self.repair_for_flush(&mut writer, now_ms)?;
             }
             self.prepare_sync(&mut writer)?
         };
-        match self.sync_files(&segments) {
-            Ok(()) => {
-                let mut writer = self.writer.lock();
-                let synced_end = writer.syncing_to;
-                self.publish_flush(&mut writer, synced_end, now_ms);
-                Ok(self.recovery_point())
-            }
-            Err(error) => {
-                let mut writer = self.writer.lock();
-                // The sync also fails if a topic deletion has renamed the partition's directory meanwhile. Check for that
-                // first, because it is not a disk failure.
-                self.ensure_in_service(&writer)?;
-                Err(self.note_failed_sync(&mut writer, error, now_ms))
-            }
+        let synced = self.sync_and_measure(&segments);
+        let mut writer = self.writer.lock();
+        // A truncation syncs the same file, and has counted its failure by the time it releases the lock.
+        if let Err(error) = synced.and_then(|()| self.ensure_no_other_failed_sync(0)) {
+            // The sync also fails if a topic deletion has renamed the partition's directory meanwhile. Check for that
+            // first, because it is not a disk failure.
+            self.ensure_in_service(&writer)?;
+            return Err(self.note_failed_sync(&mut writer, error, now_ms));
         }
+        let synced_end = writer.syncing_to;
+        self.publish_flush(&mut writer, synced_end, now_ms);
+        Ok(self.recovery_point())
     }
 
     /// Writes all buffered data, and returns the segments to sync.
     fn prepare_sync(&self, writer: &mut Writer) -> Result<Vec<Arc<Segment>>, StorageError> {
         if writer.active.has_evicted_writes() {
-            // The check of an evicted file in `sync_segment` does not cover the parts of a batch.
+            // The check of an evicted file in `sync_records` does not cover the parts of a batch.
             self.discard_partial(writer);
         }
         self.unsynced.clear_flush_request();
@@ -104,36 +94,6 @@ impl Log {
         Ok(self.unflushed_segments())
     }
 
-    /// Makes the log read-only until its unflushed records are written again.
-    pub(super) fn note_failed_sync(
-        &self,
-        writer: &mut Writer,
-        error: StorageError,
-        now_ms: i64,
-    ) -> StorageError {
-        // A failed sync may have lost the parts of a batch, which are not written again with the rest.
-        self.discard_partial(writer);
-        let error = self.note_failure(writer, "flush", error, now_ms);
-        if let Some(read_only) = &mut writer.read_only {
-            // After a failed sync the kernel may mark the pages clean although they are not on the disk.
-            read_only.rewrite_unflushed = true;
-        }
-        error
-    }
-
-    /// The segments that a flush must sync. They include one that ends at the recovery point, because it may have been sealed
-    /// since, which completes its indexes. They also include those that retention has yet to delete, because recovery would
-    /// end the log at a torn one.
-    fn unflushed_segments(&self) -> Vec<Arc<Segment>> {
-        let recovery_point = self.unsynced.recovery_point();
-        let mut unflushed = self.segments.pending_deletes_above(recovery_point);
-        let segments = self.segments.read();
-        let first =
-            segments.partition_point(|segment| segment.base_offset < recovery_point).saturating_sub(1);
-        unflushed.extend_from_slice(&segments[first..]);
-        unflushed
-    }
-
     pub(crate) fn ensure_in_service(&self, writer: &Writer) -> Result<(), StorageError> {
         if writer.closed {
             return Err(StorageError::Closed { topic_partition: self.topic_partition.clone() });
@@ -141,87 +101,21 @@ impl Log {
         Ok(())
     }
 
-    fn sync_files(&self, segments: &[Arc<Segment>]) -> Result<(), StorageError> {
-        let (disk, began) = (self.shared.handles.disk(), Instant::now());
-        for (index, segment) in segments.iter().enumerate() {
-            match self.sync_segment(segment, index + 1 == segments.len()) {
-                // If retention has deleted the segment meanwhile, make that deletion durable instead.
-                Err(error)
-                    if error.kind() == io::ErrorKind::NotFound
-                        && (segment.has_ended()
-                            || segment.base_offset < self.segment_for(-1).0.base_offset) =>
-                {
-                    self.unsynced.mark_dir_changed()
-                }
-                other => other.map_err(|error| self.io_error("sync", segment.base_offset, error))?,
-            }
-            // Once retention or compaction has removed the earlier records, only this snapshot has their producers.
-            if self.may_have_unsynced_snapshot(segment.base_offset) {
-                snapshot::sync(disk, &self.dir, segment.base_offset)?;
-            }
-        }
-        self.unsynced.sync_epochs(|| {
-            let path = self.dir.join(LEADER_EPOCH_CHECKPOINT);
-            // Not simulated: Kafka cannot rebuild a torn checkpoint, and the local batches lack the epochs of remote segments.
-            disk.sync_if_present(&path).context("sync", &path)
-        })?;
-        self.sync_topic_id()?;
-        self.unsynced.sync_dir(|| disk.sync_dir(&self.dir).context("sync", &self.dir))?;
-        let parent = self.log_dir.path();
-        // Not simulated: a log that is created at run time can be flushed before a checkpoint syncs this directory.
-        self.unsynced.sync_parent(|| disk.sync_dir(parent).context("sync", parent))?;
+    /// Syncs the files of a flush, and records that flush in the metrics.
+    fn sync_and_measure(&self, segments: &[Arc<Segment>]) -> Result<(), StorageError> {
+        let began = Instant::now();
+        self.sync_files(segments, 0)?;
         count(&self.shared.counters.flushes, 1);
-        count(&self.log_dir.flushes, 1);
         self.shared.counters.flush_times.note(began.elapsed());
         Ok(())
     }
 
-    /// Whether no flush may have covered the producer snapshot that the roll at `base_offset` took.
-    pub(super) fn may_have_unsynced_snapshot(&self, base_offset: i64) -> bool {
-        base_offset > 0 && base_offset >= self.unsynced.recovery_point()
-    }
-
-    /// Syncs `partition.metadata` if needed. Without it, the records could be mistaken for those of a later topic with the
-    /// same name.
+    /// Syncs `partition.metadata` if needed.
     pub(crate) fn sync_topic_id(&self) -> Result<(), StorageError> {
-        self.unsynced.sync_topic_id(|has_failed| {
-            let (disk, path) =
-                (self.shared.handles.disk(), self.dir.join(partition_metadata::PARTITION_METADATA));
-            if has_failed {
-                disk.rewrite_if_present(&path, &mut [0; 64]).context("rewrite", &path)?;
-            }
-            // Not simulated (directory): a cluster member needs the name before its first flush.
-            partition_metadata::sync(disk, &self.dir)
-        })
-    }
-
-    fn sync_segment(&self, segment: &Segment, is_active: bool) -> io::Result<()> {
-        let (disk, place) = (self.shared.handles.disk(), self.place(segment.base_offset));
-        let handle = segment.handle(place, Access::Read)?;
-        let (was_evicted, size_bytes) = (segment.take_evicted_writes(), segment.size_bytes());
-        disk.sync_data(handle.file(), handle.path())?;
-        if was_evicted {
-            // The file was closed after a write, so the sync may have missed a write-back error. The cached pages are then
-            // gone too, so reading the unflushed batches verifies what is on disk.
-            let verified = self.verify_unflushed(segment, &handle, &mut [0; 4 * LOOKUP_WINDOW_BYTES]);
-            verified.map_err(io::Error::other)?;
-            if handle.file().metadata()?.len() > size_bytes {
-                // The rest is a batch that is still being written, which the next flush must verify.
-                segment.mark_evicted_writes();
-            }
+        if !self.unsynced.has_topic_id() {
+            return Ok(());
         }
-        // Recovery can do without the last entries of these two indexes in the active segment, but it would trust removed ones
-        // that came back. A sealed segment's indexes are final, so they must be synced.
-        if !is_active || segment.offset_index.0.was_shortened() || segment.time_index.0.was_shortened() {
-            segment.offset_index.0.sync(place)?;
-            segment.time_index.0.sync(place)?;
-        }
-        // Recovery does not look for aborted transactions below the recovery point, so one that a power failure took from
-        // the index would count as committed.
-        if !is_active || (self.unsynced.has_aborts() && self.may_have_aborted.load(Ordering::Acquire)) {
-            disk.sync_if_present(&place.path(TXN_INDEX_SUFFIX))?;
-        }
-        Ok(())
+        self.sync_before_flush(LogFile::TopicId, || self.sync_file(LogFile::TopicId))
     }
 
     /// Syncs the records that recovery has found if `flush.messages` requires that, because the process may have ended between
@@ -294,100 +188,6 @@ impl Log {
         Ok(())
     }
 
-    /// Repairs the log after a failed sync: reads the data above the recovery point, checks it and writes it again.
-    pub(crate) fn rewrite_unflushed(&self, writer: &mut Writer) -> Result<(), StorageError> {
-        let disk = self.shared.handles.disk();
-        let segments = &self.unflushed_segments();
-        let mut window = vec![0; SCAN_WINDOW_BYTES];
-        for segment in segments {
-            let place = self.place(segment.base_offset);
-            let failed = |error: io::Error| self.io_error("rewrite", segment.base_offset, error);
-            let handle = segment.handle(place, Access::Write).map_err(failed)?;
-            let size = segment.size_bytes();
-            let mut position = self.verify_unflushed(segment, &handle, &mut window)?;
-            while position < size {
-                let length = usize::try_from(size - position).unwrap_or(usize::MAX).min(window.len());
-                let bytes = window.get_mut(..length).unwrap_or_default();
-                let count = disk.read_at(handle.file(), handle.path(), bytes, position).map_err(failed)?;
-                let bytes = bytes.get(..count).unwrap_or_default();
-                if bytes.is_empty() {
-                    break;
-                }
-                disk.write_all_at(handle.file(), handle.path(), bytes, position).map_err(failed)?;
-                position += count as u64;
-            }
-            segment.offset_index.0.rewrite(place, &mut window).map_err(failed)?;
-            segment.time_index.0.rewrite(place, &mut window).map_err(failed)?;
-            disk.rewrite_if_present(&place.path(TXN_INDEX_SUFFIX), &mut window).map_err(failed)?;
-            if self.may_have_unsynced_snapshot(segment.base_offset) {
-                let path = snapshot::path(&self.dir, segment.base_offset);
-                disk.rewrite_if_present(&path, &mut window).context("rewrite", &path)?;
-            }
-        }
-        if self.unsynced.has_epochs() {
-            let path = self.dir.join(LEADER_EPOCH_CHECKPOINT);
-            disk.rewrite_if_present(&path, &mut window).context("rewrite", &path)?;
-        }
-        // Write the leader epoch checkpoint before the recovery point moves past batches whose epoch that file lacks.
-        self.checkpoint_epochs(writer, self.log_end_offset().get())?;
-        self.sync_files(segments)?;
-        self.publish_flush(writer, self.offsets.log_end(), self.unsynced.last_flush_ms());
-        if let Some(read_only) = &mut writer.read_only {
-            read_only.rewrite_unflushed = false;
-        }
-        Ok(())
-    }
-
-    /// Checks the CRCs of a segment's batches from the recovery point on. Returns the position at which they begin.
-    fn verify_unflushed(
-        &self,
-        segment: &Segment,
-        handle: &FileHandle,
-        window: &mut [u8],
-    ) -> Result<u64, StorageError> {
-        let recovery_point = self.unsynced.recovery_point();
-        let start = self.flushed_bytes(segment, recovery_point);
-        let mut scanner =
-            Scanner::new(self.shared.handles.disk(), handle, window, start, segment.size_bytes());
-        while let Some(batch) =
-            scanner.next_batch().map_err(|error| self.lost(segment, recovery_point, error))?
-        {
-            let lost = |error| self.lost(segment, batch.header.base_offset, error);
-            if batch.header.last_offset() >= recovery_point && !scanner.has_valid_crc(&batch).map_err(lost)? {
-                let reason = "its CRC is wrong after a failed write-back".to_owned();
-                return Err(lost(ScanError::Bad { position: batch.position, reason }));
-            }
-        }
-        Ok(start)
-    }
-
-    /// Where in a segment the batch with the recovery point begins, 0 when that is not known.
-    fn flushed_bytes(&self, segment: &Segment, recovery_point: i64) -> u64 {
-        if recovery_point <= segment.base_offset {
-            return 0;
-        }
-        let mut window = [0; LOOKUP_WINDOW_BYTES];
-        let (place, size) = (self.place(segment.base_offset), segment.size_bytes());
-        match segment.find(place, recovery_point, size, self.is_contiguous(), &mut window) {
-            Ok(Find::Found(batch)) => batch.position,
-            Ok(Find::PastEnd { next_offset }) if next_offset == recovery_point => size,
-            _ => 0,
-        }
-    }
-
-    fn lost(&self, segment: &Segment, offset: i64, error: ScanError) -> StorageError {
-        match error {
-            ScanError::Io(source) => self.io_error("read", segment.base_offset, source),
-            ScanError::Bad { position, reason } => StorageError::CorruptBatch {
-                topic_partition: self.topic_partition.clone(),
-                offset,
-                path: self.place(segment.base_offset).path(LOG_SUFFIX),
-                position,
-                reason,
-            },
-        }
-    }
-
     /// Closes the log: seals the active segment, writes the snapshot of the producers and the epochs, syncs (unless the
     /// caller syncs the whole file system: `wait` false). Appends are refused from here on.
     ///
@@ -402,9 +202,7 @@ impl Log {
                 return Ok(());
             }
             self.ensure_consistent(&mut writer)?;
-            if writer.read_only.as_ref().is_some_and(|read_only| read_only.rewrite_unflushed) {
-                self.rewrite_unflushed(&mut writer)?;
-            }
+            self.repair(&mut writer)?;
             let active = Arc::clone(&writer.active);
             let place = self.place(active.base_offset);
             self.trim_active_segment(&mut writer)?;
@@ -422,7 +220,7 @@ impl Log {
             if writer.touched || self.unsynced.is_flush_requested() {
                 let segments = self.prepare_sync(&mut writer)?;
                 if wait {
-                    self.sync_files(&segments)
+                    self.sync_and_measure(&segments)
                         .map_err(|error| self.note_failed_sync(&mut writer, error, now_ms))?;
                     let failed = |error: io::Error| self.io_error("sync", active.base_offset, error);
                     // Not simulated: the `syncfs` of a shutdown covers both, but reports no error before Linux 5.8.
@@ -446,12 +244,6 @@ impl Log {
     /// Whether [`Self::close`] syncs files of this log.
     pub(crate) fn must_sync_to_close(&self) -> bool {
         self.unsynced.is_flush_requested() || self.writer.lock().touched
-    }
-
-    /// Whether a sync of this log has failed and its unsynced records have not been rewritten since. Without a rewrite, no
-    /// later sync makes those records durable.
-    pub(crate) fn has_failed_sync(&self) -> bool {
-        self.writer.lock().read_only.as_ref().is_some_and(|read_only| read_only.rewrite_unflushed)
     }
 
     /// Refuses writes from here on and closes the files permanently without writing anything: the directory is being

@@ -34,10 +34,10 @@ impl Log {
         let reason = format!(
             "{violation} (log end {end}); report this bug, and restart the broker to recover the log"
         );
-        Err(self.note_failure(writer, "change", self.read_only_error(&reason), 0))
+        Err(self.note_failure(writer, "change", self.read_only_error(reason), 0))
     }
 
-    fn read_only_error(&self, reason: &str) -> StorageError {
+    pub(super) fn read_only_error(&self, reason: impl Into<Arc<str>>) -> StorageError {
         StorageError::ReadOnly { topic_partition: self.topic_partition.clone(), reason: reason.into() }
     }
 

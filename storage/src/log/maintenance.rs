@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use crate::config::LogConfig;
 use crate::counters::count;
 use crate::error::{IoContext, StorageError};
+use crate::log::log_file::LogFile;
 use crate::log::tiered::Tiering;
 use crate::log::{Log, Writer};
 use crate::offsets::LogStartOffset;
@@ -15,7 +16,6 @@ use crate::producer::snapshot;
 use crate::producer::state::ProducerState;
 use crate::segment::offset_index::INDEX_SUFFIX;
 use crate::segment::quota::RollReason;
-use crate::segment::scan::LOOKUP_WINDOW_BYTES;
 use crate::segment::time_index::TIME_INDEX_SUFFIX;
 use crate::segment::transaction_index::{self, AbortedTxn, TXN_INDEX_SUFFIX};
 use crate::segment::{LOG_SUFFIX, Segment};
@@ -305,14 +305,9 @@ impl Log {
     /// Makes the producer snapshot at `first_base` durable, because it cannot be rebuilt without the segments before it.
     fn sync_first_snapshot(&self, first_base: i64) -> Result<(), StorageError> {
         let disk = self.shared.handles.disk();
-        // A failed sync drops the file's pages, so that no later sync would store them unless they are written again.
-        let path = snapshot::path(&self.dir, first_base);
-        let rewrite =
-            || disk.rewrite_if_present(&path, &mut [0; LOOKUP_WINDOW_BYTES]).context("rewrite", &path);
-        if self.has_failed_sync() {
-            rewrite()?;
-        }
-        if snapshot::sync(disk, &self.dir, first_base).or_else(|error| rewrite().and(Err(error)))? {
+        let sync = || snapshot::sync(disk, &self.dir, first_base);
+        let has_producers = self.sync_before_flush(LogFile::Snapshot(first_base), sync)?;
+        if has_producers {
             // Not simulated: a file system that reorders the changes of a directory could keep the deletion and lose the
             // snapshot's name.
             disk.sync_dir(&self.dir).context("sync", &self.dir)?;

@@ -4,7 +4,7 @@
 //! releases it for its sync; closing, truncating and the repair after a failed sync hold it across theirs.
 //! Readers do not take it: they use the types in `state/`, each of which states its invariant, and
 //! the size of a segment moves only after a batch is completely written. The calls are spread over `append.rs`,
-//! `read.rs`, `time.rs`, `flush.rs`, `truncate.rs`, `maintenance.rs`; how a log is opened is in
+//! `read.rs`, `time.rs`, `flush.rs`, `repair.rs`, `truncate.rs`, `maintenance.rs`; how a log is opened is in
 //! `recovery/`.
 //!
 //! `sync/rank.rs` has the order of the locks, and `invariants.rs` what must hold before each write.
@@ -23,12 +23,14 @@ mod compacted;
 mod flush;
 mod invariants;
 pub mod leader_epoch;
+mod log_file;
 pub(crate) mod maintenance;
 pub(crate) mod mirror;
 pub(crate) mod partial;
 pub(crate) mod read;
 mod recent;
 pub(crate) mod recovery;
+mod repair;
 pub(crate) mod replicated;
 mod roll;
 #[cfg(test)]
@@ -140,8 +142,6 @@ pub(crate) struct ReadOnly {
     free_bytes: Option<u64>,
     reason: Arc<str>,
     last_probe_ms: i64,
-    /// Set after a failed sync: the unsynced data must be written again before anything else.
-    rewrite_unflushed: bool,
 }
 
 /// The mutable state of a log that appends, truncation and retention use under the log's writer lock.

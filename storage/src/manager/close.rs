@@ -79,7 +79,7 @@ impl LogManager {
             let _reserve = has_space.then(|| dir.reserve.enter(Need::Helpful));
             match log.close(now_ms, one_by_one) {
                 Ok(()) => {}
-                Err(error) if error.is_out_of_space() && dir.is_nearly_full() && !log.has_failed_sync() => {
+                Err(error) if error.is_out_of_space() && dir.is_nearly_full() && !log.needs_repair() => {
                     lacks_space.store(true, Ordering::Relaxed);
                 }
                 Err(error) => {

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use weir_protocol::wire::Uuid;
 use weir_storage::disk::{Attempt, Disk, FaultHook, Op, Verdict};
+use weir_storage::faults::{EIO, Faults};
 use weir_storage::{
     AppendOptions, AppendOrigin, Claim, Isolation, Log, LogConfig, LogManager, LogManagerConfig,
     StorageError, TopicPartition, in_memory,
@@ -22,6 +23,7 @@ struct Gate {
     op: Op,
     suffix: &'static str,
     shut: Mutex<Option<(Sender<()>, Receiver<()>)>>,
+    faults: Faults,
 }
 
 impl FaultHook for Gate {
@@ -33,13 +35,13 @@ impl FaultHook for Gate {
             arrived.send(()).unwrap();
             go.recv_timeout(Duration::from_secs(120)).unwrap();
         }
-        Verdict::Proceed
+        self.faults.before(attempt)
     }
 }
 
 impl Gate {
     fn new(op: Op, suffix: &'static str) -> Arc<Gate> {
-        Arc::new(Gate { op, suffix, shut: Mutex::default() })
+        Arc::new(Gate { op, suffix, shut: Mutex::default(), faults: Faults::new() })
     }
 
     fn take(&self) -> Option<(Sender<()>, Receiver<()>)> {
@@ -213,6 +215,29 @@ fn a_flush_of_segments_that_retention_takes_meanwhile_is_no_failure_of_the_disk(
     let batch = Batch::new(1, 200, NOW);
     assert_eq!(batch.append(&log).unwrap().first_offset, 6);
     log.flush(NOW).unwrap();
+}
+
+#[test]
+fn a_flush_fails_if_the_sync_of_a_concurrent_truncation_fails() {
+    let (root, gate, id) = (tempfile::tempdir().unwrap(), Gate::new(Op::Sync, ".log"), Uuid([1; 16]));
+    let manager = open(root.path(), &gate, id);
+    let log = create(&manager, id);
+    for _ in 0..2 {
+        Batch::new(1, 10, NOW).append(&log).unwrap();
+    }
+    let (has_arrived, go) = gate.shut();
+    std::thread::scope(|scope| {
+        let flush = scope.spawn(|| log.flush(NOW));
+        has_arrived.recv().unwrap();
+        gate.faults.fail(&[Op::Sync], ".log", EIO, 0);
+        log.truncate_to(1, NOW).unwrap_err();
+        gate.faults.lift();
+        go.send(()).unwrap();
+        flush.join().unwrap().unwrap_err();
+    });
+    assert_eq!(log.recovery_point().get(), 0, "the failed sync may have dropped the first batch");
+    manager.tick(NOW + 10_000);
+    assert_eq!((log.recovery_point().get(), log.is_read_only()), (1, false));
 }
 
 /// A disk hook that records which directories are synced, and can make those syncs fail.

@@ -181,6 +181,7 @@ fn a_failed_sync_is_made_good_before_the_next_append() {
     let info = batch.append(&log).unwrap();
     expected.extend(batch.stored(info.first_offset, 0));
     assert_eq!(log.recovery_point().get(), 20, "what had not been synced was written again and synced");
+    assert_eq!(log.shared.counters.flushes.load(Ordering::Relaxed), 0, "a repair is not a flush");
     assert_eq!(read_all(&log, 0).unwrap(), expected);
 }
 
@@ -316,6 +317,24 @@ fn retention_keeps_the_segments_while_their_snapshot_cannot_be_synced() {
     assert!(home.file(0, ".log").exists());
     home.faults.lift();
     assert_eq!(log.apply_retention(NOW + 5000).unwrap().deleted_segments, 1);
+}
+
+#[test]
+fn a_snapshot_that_retention_could_not_sync_is_not_durable_until_it_is_rewritten() {
+    let home = Home::new(LogConfig { retention_ms: 1000, ..LogConfig::default() });
+    let (log, now_ms) = (home.open(false), NOW + 5000);
+    Batch::idempotent(2, 1, 0, 0).append(&log).unwrap();
+    home.faults.fail(&[Op::Sync, Op::Write], ".snapshot", EIO, 0);
+    log.apply_retention(now_ms).unwrap_err();
+    home.faults.lift();
+    home.faults.fail(&[Op::Write], ".snapshot", EIO, 0);
+    log.apply_retention(now_ms).unwrap_err();
+    assert!(home.file(0, ".log").exists() && !log.is_read_only());
+    log.flush(now_ms).unwrap_err();
+    assert_eq!(log.recovery_point().get(), 0);
+    home.faults.lift();
+    assert_eq!(log.flush(now_ms).unwrap().get(), 2);
+    assert_eq!(log.apply_retention(now_ms).unwrap().deleted_segments, 1);
 }
 
 /// Writes a log with at least three sealed segments and an active one, closes it cleanly, and returns its segments.

@@ -81,6 +81,20 @@ fn no_record_is_appended_before_the_topic_id_is_synced() {
 }
 
 #[test]
+fn a_shutdown_that_syncs_the_file_system_first_rewrites_a_topic_id_whose_sync_has_failed() {
+    let (root, faults) = (tempfile::tempdir().unwrap(), Faults::new());
+    let (manager, _) = start(&Disk::with_hook(Arc::new(faults.clone())), root.path(), &Topics::default());
+    let log = open(&manager, TOPIC_ID);
+    faults.fail(&[Op::Sync], PARTITION_METADATA, EIO, 0);
+    Batch::new(1, 10, NOW).append(&log).unwrap_err();
+    faults.lift();
+    faults.fail(&[Op::Write], PARTITION_METADATA, EIO, 0);
+    log.close(NOW, false).unwrap_err();
+    faults.lift();
+    log.close(NOW, false).unwrap();
+}
+
+#[test]
 fn a_log_without_a_topic_id_is_set_aside_unless_it_is_adopted() {
     for (adopts, content) in [(false, None), (false, Some("")), (false, Some("version: 0\n")), (true, None)] {
         let root = tempfile::tempdir().unwrap();

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use crate::error::StorageError;
 use crate::sync::rank::{self, Held, SYNC_TURN};
-use crate::sync::{AtomicBool, AtomicI64, Condvar, Mutex};
+use crate::sync::{AtomicBool, AtomicI64, AtomicU64, Condvar, Mutex};
 
 /// What a log has not yet made durable.
 ///
@@ -23,6 +23,8 @@ pub(in crate::log) struct Unsynced {
     last_flush_ms: AtomicI64,
     /// No entry of a transaction index that may need a sync has its abort marker above this offset.
     last_abort: AtomicI64,
+    /// How many failures of a sync were counted that no repair has covered yet.
+    failed_syncs: AtomicU64,
     turns: Turns,
     /// A segment was rolled or recovered, so periodic maintenance must flush the log.
     is_flush_requested: AtomicBool,
@@ -32,8 +34,6 @@ pub(in crate::log) struct Unsynced {
     parent: AtomicBool,
     /// Whether `partition.metadata` still needs a sync.
     topic_id: AtomicBool,
-    /// Whether a sync of `partition.metadata` has failed, which drops its page.
-    has_topic_id_failed: AtomicBool,
     /// Whether the leader epoch checkpoint still needs a sync.
     epochs: AtomicBool,
 }
@@ -68,7 +68,7 @@ impl Unsynced {
             dir: AtomicBool::new(metadata.dir || recovery_point < log_end),
             parent: AtomicBool::new(metadata.parent),
             topic_id: AtomicBool::new(metadata.topic_id),
-            has_topic_id_failed: AtomicBool::new(false),
+            failed_syncs: AtomicU64::new(0),
         }
     }
 
@@ -113,6 +113,19 @@ impl Unsynced {
     pub(in crate::log) fn mark_flushed(&self, offset: i64, now_ms: i64) {
         self.recovery_point.fetch_max(offset, Ordering::AcqRel);
         self.last_flush_ms.store(now_ms, Ordering::Relaxed);
+    }
+
+    pub(in crate::log) fn failed_syncs(&self) -> u64 {
+        self.failed_syncs.load(Ordering::Acquire)
+    }
+
+    pub(in crate::log) fn count_failed_sync(&self) {
+        self.failed_syncs.fetch_add(1, Ordering::AcqRel);
+    }
+
+    /// Forgets the `failed_syncs` that were counted when a repair began. A later failure needs another repair.
+    pub(in crate::log) fn mark_repaired(&self, failed_syncs: u64) {
+        self.failed_syncs.fetch_sub(failed_syncs, Ordering::AcqRel);
     }
 
     /// Lowers the recovery point to `offset`, and returns its previous value.
@@ -190,14 +203,18 @@ impl Unsynced {
         sync_entries(&self.parent, sync)
     }
 
-    /// Calls `sync` if `partition.metadata` is not synced, and tells it whether an earlier call has failed.
+    pub(in crate::log) fn has_topic_id(&self) -> bool {
+        self.topic_id.load(Ordering::Acquire)
+    }
+
+    /// Calls `sync` if `partition.metadata` is not synced. The file counts as unsynced until `sync` returns,
+    /// so that no concurrent append overtakes it.
     pub(in crate::log) fn sync_topic_id(
         &self,
-        sync: impl FnOnce(bool) -> Result<(), StorageError>,
+        sync: impl FnOnce() -> Result<(), StorageError>,
     ) -> Result<(), StorageError> {
-        if self.topic_id.load(Ordering::Acquire) {
-            sync(self.has_topic_id_failed.load(Ordering::Acquire))
-                .inspect_err(|_| self.has_topic_id_failed.store(true, Ordering::Release))?;
+        if self.has_topic_id() {
+            sync()?;
             self.topic_id.store(false, Ordering::Release);
         }
         Ok(())
