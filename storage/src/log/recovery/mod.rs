@@ -14,6 +14,7 @@
 mod epochs;
 pub(crate) mod files;
 mod phases;
+mod sealed;
 pub(crate) mod summarized;
 mod tail;
 
@@ -325,44 +326,6 @@ impl<'a> Loader<'a> {
         let entry = segment.offset_index.lookup(place, i64::MAX).ok().flatten();
         index.bytes_since_entry = size - entry.map_or(0, |entry| u64::from(entry.position)).min(size);
         Ok(index)
-    }
-
-    /// Checks that each sealed segment whose batches recovery does not verify ends at the base offset of the next segment.
-    fn check_segment_gaps(
-        &self,
-        segments: &[Arc<Segment>],
-        flushed: usize,
-        window: &mut [u8],
-    ) -> Result<(), StorageError> {
-        if !self.is_contiguous() {
-            return Ok(());
-        }
-        for (index, pair) in segments.get(..=flushed).unwrap_or_default().windows(2).enumerate() {
-            let [segment, next] = pair else { continue };
-            let found = match self.find_end(segment, window) {
-                Ok(end) if end.next_offset == next.base_offset => {
-                    segment.close_handles();
-                    continue;
-                }
-                Ok(end) => format!("it ends at offset {}", end.next_offset),
-                Err(FindError::Io(error)) => return Err(self.io("read", segment.base_offset, error)),
-                Err(FindError::BadIndex(reason) | FindError::Bad { reason, .. }) => reason,
-            };
-            if self.allows_gap(segments, index)? {
-                return Ok(());
-            }
-            segment.close_handles();
-            self.origin.set(Origin::FilesWithGap);
-            count(&self.shared.counters.gaps_found, 1);
-            tracing::error!(
-                partition = %self.name(),
-                path = %self.place(segment.base_offset).path(LOG_SUFFIX).display(),
-                next_segment = next.base_offset,
-                found,
-                "a segment ends before the next one begins: records are missing"
-            );
-        }
-        Ok(())
     }
 
     /// Loads the producer state, and rewrites the transaction indexes of the segments that recovery verified, from offset

@@ -155,13 +155,8 @@ impl Loader<'_> {
                 .partition_point(|segment| segment.base_offset <= log.recovery_point)
                 .saturating_sub(1)
         };
-        if !log.is_clean
-            && let Some([sealed, next]) = log.segments.get(flushed.saturating_sub(1)..=flushed)
-            && next.base_offset == log.recovery_point
-        {
-            self.trim_sealed(sealed, log.recovery_point)?;
-        }
-        self.check_segment_gaps(&log.segments, flushed, &mut window)?;
+        let recovery_point = (!log.is_clean).then_some(log.recovery_point);
+        self.check_sealed(&log.segments, flushed, recovery_point, &log.epochs, &mut window)?;
         if !log.is_clean && !log.segments.is_empty() {
             window.resize(scan_window_bytes(&log.segments), 0);
             self.recover_tail(&mut log, flushed, &mut window)?;

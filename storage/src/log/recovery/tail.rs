@@ -36,14 +36,6 @@ impl Loader<'_> {
         window: &mut [u8],
     ) -> Result<(i64, IndexBuilder), StorageError> {
         let mut end = (segments.get(flushed).map_or(0, |segment| segment.base_offset), IndexBuilder::new());
-        if let Some([sealed, next]) = segments.get(flushed.saturating_sub(1)..=flushed)
-            && next.base_offset == recovery_point
-        {
-            self.check_sealed_indexes(sealed)?;
-            if let Ok(end) = self.find_end(sealed, &mut [0; LOOKUP_WINDOW_BYTES]) {
-                self.check_epoch(epochs, end.next_offset - 1, end.last_epoch);
-            }
-        }
         let mut index = flushed;
         let mut pending = self.backlog.add_segments(segments.len().saturating_sub(flushed));
         while let Some(segment) = segments.get(index).cloned() {
@@ -112,61 +104,6 @@ impl Loader<'_> {
         Ok(end)
     }
 
-    /// Removes the rest of a failed write from a sealed segment that ends at the recovery point. It was truncated before, but no
-    /// flush may have made that durable.
-    pub(super) fn trim_sealed(&self, segment: &Segment, recovery_point: i64) -> Result<(), StorageError> {
-        let (place, window) = (self.place(segment.base_offset), &mut [0; LOOKUP_WINDOW_BYTES]);
-        let (size, is_contiguous) = (segment.size_bytes(), self.is_contiguous());
-        if self.find_end(segment, window).is_ok_and(|end| end.next_offset <= recovery_point) {
-            return Ok(());
-        }
-        // Bytes that cannot be parsed below the recovery point are corruption, which reads report.
-        if let Ok(Find::Found(last)) = segment.find(place, recovery_point - 1, size, is_contiguous, window)
-            && last.header.next_offset() == recovery_point
-        {
-            let failed = |error| self.io("truncate", segment.base_offset, error);
-            let (disk, handle) =
-                (place.handles.disk(), segment.handle(place, Access::Write).map_err(failed)?);
-            let is_whole = Scanner::new(disk, &handle, window, last.position, size).has_valid_crc(&last);
-            if is_whole.unwrap_or(false) {
-                disk.set_length(handle.file(), handle.path(), last.end()).map_err(failed)?;
-                segment.set_size_bytes(last.end());
-            }
-        }
-        Ok(())
-    }
-
-    /// Rebuilds the indexes of a segment that ends at the recovery point if they are incomplete. Its records are synced, but
-    /// it may have been sealed after the last flush.
-    fn check_sealed_indexes(&self, segment: &Segment) -> Result<(), StorageError> {
-        let (place, size) = (self.place(segment.base_offset), segment.size_bytes());
-        let has_largest_timestamp = || -> std::io::Result<bool> {
-            let indexed = segment.time_index.last(place)?.map_or(-1, |entry| entry.timestamp);
-            Ok(self.largest_timestamp_before(segment, size)?.timestamp == indexed)
-        };
-        let has_lost_entries = [
-            segment.offset_index.0.has_trailing_bytes(place),
-            segment.time_index.0.has_trailing_bytes(place),
-        ]
-        .into_iter()
-        .any(|it| it.unwrap_or(true));
-        if has_lost_entries
-            || !self.indexes_grow(segment, i64::MAX)
-            || !has_largest_timestamp().unwrap_or(false)
-        {
-            count(&self.shared.counters.index_rebuilds, 1);
-            let interval = self.options.config.index_interval_bytes;
-            // A corrupt batch prevents the rebuild. Reads and the scrub report it.
-            if let Err(FindError::Io(error)) =
-                segment.rebuild_indexes(place, size, interval, segment.rebuild_count())
-            {
-                return Err(self.io("index", segment.base_offset, error));
-            }
-        }
-        segment.mark_indexes_unsynced();
-        Ok(())
-    }
-
     /// The byte position in the segment of the batch at the recovery point, if the index entries before it can be kept.
     /// `None` means that recovery must read the segment from its beginning.
     fn recovery_start(&self, segment: &Segment, recovery_point: i64) -> Result<Option<u64>, StorageError> {
@@ -194,7 +131,7 @@ impl Loader<'_> {
 
     /// Whether the entries of the segment's offset index and time index increase, which a binary search needs. Those from
     /// the offset `until` on may point beyond the segment.
-    fn indexes_grow(&self, segment: &Segment, until: i64) -> bool {
+    pub(super) fn indexes_grow(&self, segment: &Segment, until: i64) -> bool {
         let place = self.place(segment.base_offset);
         let base = segment.base_offset;
         let mut last = OffsetPosition { offset: base - 1, position: 0 };
@@ -266,7 +203,11 @@ impl Loader<'_> {
 
     /// Finds the largest timestamp in the first `end` bytes of `segment`. The active segment's time index is not synced with
     /// the log and may have lost entries, so the batch headers after its last entry are read.
-    fn largest_timestamp_before(&self, segment: &Segment, end: u64) -> std::io::Result<TimestampOffset> {
+    pub(super) fn largest_timestamp_before(
+        &self,
+        segment: &Segment,
+        end: u64,
+    ) -> std::io::Result<TimestampOffset> {
         // Use a small read buffer, so that the records between the batch headers are not read.
         let window = &mut [0; LOOKUP_WINDOW_BYTES];
         let place = self.place(segment.base_offset);
