@@ -285,39 +285,10 @@ impl Loader<'_> {
         let disk = self.shared.handles.disk();
         let size = segment.size_bytes();
         let failed = |error: std::io::Error| self.io("index", base, error);
-        let mut index = IndexBuilder::new();
-        let mut expected = base;
         let start = from.unwrap_or(0);
-        segment.mark_indexes_unsynced();
-        if start > 0 {
-            segment.offset_index.truncate_to_position(place, start).map_err(failed)?;
-            let mut small = [0; LOOKUP_WINDOW_BYTES];
-            // Expect the recovery point as the next offset: either its batch begins where this scan starts, or the segment
-            // file ends there.
-            expected = recovery_point;
-            match segment.find_end(place, start, self.is_contiguous(), &mut small) {
-                Ok(end) => {
-                    self.check_epoch(epochs, end.next_offset - 1, end.last_epoch);
-                    index.largest = end.largest;
-                }
-                Err(FindError::Io(error)) => return Err(self.io("read", base, error)),
-                // Only warn about corruption below the recovery point, because the batches after that point can still be
-                // recovered.
-                Err(FindError::BadIndex(reason) | FindError::Bad { reason, .. }) => {
-                    tracing::warn!(partition = %self.name(), segment = base, reason, "corruption below the recovery point");
-                }
-            }
-            segment.time_index.truncate_to_offset(place, expected).map_err(failed)?;
-            let largest = self.largest_timestamp_before(segment, start).map_err(failed)?;
-            if largest.timestamp >= index.largest.timestamp {
-                index.largest = largest;
-            }
-            let last = segment.offset_index.lookup(place, i64::MAX).map_err(failed)?;
-            index.bytes_since_entry = start - last.map_or(0, |entry| u64::from(entry.position));
-        } else {
-            segment.offset_index.0.truncate(place, 0).map_err(failed)?;
-            segment.time_index.0.truncate(place, 0).map_err(failed)?;
-        }
+        // A scan that starts inside the segment starts at the recovery point.
+        let mut expected = if start > 0 { recovery_point } else { base };
+        let mut index = self.rewind_indexes(segment, start, recovery_point, epochs)?;
         let handle = segment.handle(place, Access::Read).map_err(|error| self.io("open", base, error))?;
         let mut scanner = Scanner::new(disk, &handle, window, start, size);
         let interval = self.options.config.index_interval_bytes;
@@ -329,22 +300,7 @@ impl Loader<'_> {
                 None => break None,
                 Some(Ok(batch)) => {
                     let header = &batch.header;
-                    let epoch = header.partition_leader_epoch;
-                    if header.base_offset < recovery_point {
-                        self.check_epoch(epochs, header.base_offset, epoch);
-                    }
-                    // The checkpoint may be from before a truncation, or begin at a log start offset that was not
-                    // stored, so unflushed batches override it.
-                    let is_contradicted = header.base_offset >= recovery_point
-                        && [header.base_offset, header.last_offset()]
-                            .iter()
-                            .any(|it| epochs.epoch_for_offset(*it) != Some(epoch));
-                    if is_contradicted && epoch >= 0 {
-                        epochs.truncate_from_end(header.base_offset);
-                    }
-                    if epoch >= 0 && epochs.latest().is_none_or(|latest| epoch > latest.epoch) {
-                        epochs.assign(epoch, header.base_offset);
-                    }
+                    self.recover_epoch(epochs, header, recovery_point);
                     index
                         .add(segment, place, header, batch.position, batch.size_bytes, interval)
                         .map_err(failed)?;
@@ -375,38 +331,8 @@ impl Loader<'_> {
             scanner = Scanner::new(disk, &handle, window, at, size);
         };
         count(&self.shared.counters.recovery_bytes, size - start);
-        if let Some(reason) = &bad
-            && self.options.synced_appends
-            && let Some((at, _)) = self.valid_batch_after(&handle, window, valid_end, size, expected)?
-        {
-            let path = place.path(LOG_SUFFIX);
-            return Err(StorageError::CorruptFile {
-                reason: format!(
-                    "no complete batch begins at byte {valid_end} ({reason}), but one follows at byte {at}, \
-                     so this is not a partial write from a crash. Restore the file, or discard the rest by \
-                     truncating it to {valid_end} bytes (truncate -s {valid_end})"
-                ),
-                path,
-            });
-        }
         if let Some(reason) = &bad {
-            count(&self.shared.counters.truncated_bytes, size - valid_end);
-            tracing::warn!(
-                partition = %self.name(),
-                segment = base,
-                position = valid_end,
-                size_bytes = size,
-                next_offset = expected,
-                reason,
-                "truncating the log at the first invalid batch"
-            );
-            let handle =
-                segment.handle(place, Access::Write).map_err(|error| self.io("open", base, error))?;
-            // Not simulated: a file system that stores later writes before this truncation would join old batches to them.
-            disk.set_length(handle.file(), handle.path(), valid_end)
-                .and_then(|()| disk.sync_data(handle.file(), handle.path()))
-                .map_err(|error| self.io("truncate", base, error))?;
-            segment.set_size_bytes(valid_end);
+            self.truncate_segment(segment, &handle, valid_end, expected, reason, window)?;
         }
         // The active segment can keep its last index entries in memory. Writing a block for each index of each log could
         // exceed the reserved disk space.
@@ -419,5 +345,115 @@ impl Loader<'_> {
             }
         }
         Ok(Checked { next_offset: expected, index, was_cut: bad.is_some() })
+    }
+
+    /// Removes a segment's index entries from byte `start` on, and returns the state from which indexing
+    /// continues. `start` is 0 or the position of the recovery point.
+    fn rewind_indexes(
+        &self,
+        segment: &Segment,
+        start: u64,
+        recovery_point: i64,
+        epochs: &LeaderEpochs,
+    ) -> Result<IndexBuilder, StorageError> {
+        let place = self.place(segment.base_offset);
+        let base = segment.base_offset;
+        let failed = |error: std::io::Error| self.io("index", base, error);
+        let mut index = IndexBuilder::new();
+        segment.mark_indexes_unsynced();
+        if start == 0 {
+            segment.offset_index.0.truncate(place, 0).map_err(failed)?;
+            segment.time_index.0.truncate(place, 0).map_err(failed)?;
+            return Ok(index);
+        }
+        segment.offset_index.truncate_to_position(place, start).map_err(failed)?;
+        let mut small = [0; LOOKUP_WINDOW_BYTES];
+        match segment.find_end(place, start, self.is_contiguous(), &mut small) {
+            Ok(end) => {
+                self.check_epoch(epochs, end.next_offset - 1, end.last_epoch);
+                index.largest = end.largest;
+            }
+            Err(FindError::Io(error)) => return Err(self.io("read", base, error)),
+            // Only warn about corruption below the recovery point, because the batches after that point can still be
+            // recovered.
+            Err(FindError::BadIndex(reason) | FindError::Bad { reason, .. }) => {
+                tracing::warn!(partition = %self.name(), segment = base, reason, "corruption below the recovery point");
+            }
+        }
+        segment.time_index.truncate_to_offset(place, recovery_point).map_err(failed)?;
+        let largest = self.largest_timestamp_before(segment, start).map_err(failed)?;
+        if largest.timestamp >= index.largest.timestamp {
+            index.largest = largest;
+        }
+        let last = segment.offset_index.lookup(place, i64::MAX).map_err(failed)?;
+        index.bytes_since_entry = start - last.map_or(0, |entry| u64::from(entry.position));
+        Ok(index)
+    }
+
+    /// Updates the leader epochs for a valid batch.
+    fn recover_epoch(&self, epochs: &mut LeaderEpochs, header: &BatchHeader, recovery_point: i64) {
+        let epoch = header.partition_leader_epoch;
+        if header.base_offset < recovery_point {
+            self.check_epoch(epochs, header.base_offset, epoch);
+        }
+        // The checkpoint may be from before a truncation, or begin at a log start offset that was not
+        // stored, so unflushed batches override it.
+        let is_contradicted = header.base_offset >= recovery_point
+            && [header.base_offset, header.last_offset()]
+                .iter()
+                .any(|it| epochs.epoch_for_offset(*it) != Some(epoch));
+        if is_contradicted && epoch >= 0 {
+            epochs.truncate_from_end(header.base_offset);
+        }
+        if epoch >= 0 && epochs.latest().is_none_or(|latest| epoch > latest.epoch) {
+            epochs.assign(epoch, header.base_offset);
+        }
+    }
+
+    /// Truncates a segment at its first invalid batch, which is at byte `valid_end` and should have the offset
+    /// `expected`. With `synced_appends`, it fails instead if a valid batch follows.
+    fn truncate_segment(
+        &self,
+        segment: &Segment,
+        handle: &FileHandle,
+        valid_end: u64,
+        expected: i64,
+        reason: &str,
+        window: &mut [u8],
+    ) -> Result<(), StorageError> {
+        let place = self.place(segment.base_offset);
+        let base = segment.base_offset;
+        let disk = self.shared.handles.disk();
+        let size = segment.size_bytes();
+        if self.options.synced_appends
+            && let Some((at, _)) = self.valid_batch_after(handle, window, valid_end, size, expected)?
+        {
+            let path = place.path(LOG_SUFFIX);
+            return Err(StorageError::CorruptFile {
+                reason: format!(
+                    "no complete batch begins at byte {valid_end} ({reason}), but one follows at byte {at}, \
+                     so this is not a partial write from a crash. Restore the file, or discard the rest by \
+                     truncating it to {valid_end} bytes (truncate -s {valid_end})"
+                ),
+                path,
+            });
+        }
+        count(&self.shared.counters.truncated_bytes, size - valid_end);
+        tracing::warn!(
+            partition = %self.name(),
+            segment = base,
+            position = valid_end,
+            size_bytes = size,
+            next_offset = expected,
+            reason,
+            "truncating the log at the first invalid batch"
+        );
+        let handle = segment.handle(place, Access::Write).map_err(|error| self.io("open", base, error))?;
+        // Not simulated: a file system that stores later writes before this truncation would join old batches to them.
+        disk.set_length(handle.file(), handle.path(), valid_end)
+            .and_then(|()| disk.sync_data(handle.file(), handle.path()))
+            .map_err(|error| self.io("truncate", base, error))?;
+        segment.set_size_bytes(valid_end);
+        Ok(())
     }
 }
