@@ -104,11 +104,7 @@ impl Log {
             LogFile::PartitionDir => {
                 self.unsynced.sync_dir(|| disk.sync_dir(&self.dir).context("sync", &self.dir))
             }
-            LogFile::LogDir => {
-                let parent = self.log_dir.path();
-                // Not simulated: a log that is created at run time can be flushed before a checkpoint syncs this directory.
-                self.unsynced.sync_parent(|| disk.sync_dir(parent).context("sync", parent))
-            }
+            LogFile::LogDir => self.unsynced.sync_parent(|| self.log_dir.sync_entries()),
         }
     }
 

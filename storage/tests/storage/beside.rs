@@ -288,6 +288,24 @@ fn what_is_flushed_has_a_name_on_the_disk_also_when_the_first_try_failed() {
     assert_eq!(flush(NOW + 2000).unwrap(), [dir]);
 }
 
+#[test]
+fn one_sync_of_the_log_directory_covers_only_the_logs_that_existed_before_it() {
+    let (root, syncs) = (tempfile::tempdir().unwrap(), Arc::new(Syncs::default()));
+    let disk = Disk::with_hook(Arc::clone(&syncs) as Arc<dyn FaultHook>);
+    let manager = LogManager::lock(&disk, &[root.path().into()], &LogManagerConfig::default()).unwrap();
+    manager.load(&|_: &TopicPartition| Claim::Ignore, NOW, &|_, _| {}).unwrap();
+    let create =
+        |index| manager.get_or_create(&TopicPartition::new("t", index), None, None, small(), NOW).unwrap();
+    let flush_syncs_log_dir = |log: Arc<Log>| {
+        Batch::new(1, 10, NOW).append(&log).unwrap();
+        syncs.done.lock().unwrap().clear();
+        log.flush(NOW).unwrap();
+        syncs.done.lock().unwrap().iter().any(|dir| dir == root.path())
+    };
+    assert_eq!([create(0), create(1)].map(flush_syncs_log_dir), [true, false]);
+    assert!(flush_syncs_log_dir(create(2)));
+}
+
 /// Runs `interfere` while a read of offset 0 is stopped at its first access to the segment.
 fn interrupted_read(
     isolation: Isolation,

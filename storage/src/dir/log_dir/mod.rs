@@ -49,6 +49,9 @@ pub struct LogDir {
     pub(crate) stays_offline: AtomicBool,
     pub(crate) failed_opens: AtomicU64,
     pub(crate) flushes: AtomicU64,
+    /// How many partition directories were marked as unsynced, and how many of those a sync has covered.
+    entries_marked: AtomicU64,
+    entries_synced: AtomicU64,
     offline_reason: RwLock<String>,
     id: OnceLock<Uuid>,
     starts: Mutex<LogStarts>,
@@ -175,6 +178,8 @@ impl LogDir {
             stays_offline: AtomicBool::new(false),
             failed_opens: AtomicU64::new(0),
             flushes: AtomicU64::new(0),
+            entries_marked: AtomicU64::new(0),
+            entries_synced: AtomicU64::new(0),
             offline_reason: RwLock::default(),
             id: OnceLock::new(),
             starts: Mutex::default(),
@@ -215,6 +220,22 @@ impl LogDir {
 
     pub(crate) fn maintain_reserve(&self, logs: usize) {
         self.reserve.maintain(logs, self.is_lock_lent.load(Ordering::Relaxed));
+    }
+
+    /// Notes that the name of a partition's directory, which already exists, may not be durable.
+    pub(crate) fn mark_entry_unsynced(&self) {
+        self.entries_marked.fetch_add(1, Ordering::AcqRel);
+    }
+
+    /// Makes the names of all marked partition directories durable, unless an earlier call has done so.
+    pub(crate) fn sync_entries(&self) -> Result<(), StorageError> {
+        let marked = self.entries_marked.load(Ordering::Acquire);
+        if self.entries_synced.load(Ordering::Acquire) < marked {
+            // Not simulated: a log that is created at run time can be flushed before the next checkpoint.
+            self.disk.sync_dir(&self.path).context("sync", &self.path)?;
+            self.entries_synced.fetch_max(marked, Ordering::AcqRel);
+        }
+        Ok(())
     }
 
     /// The path of the log directory.

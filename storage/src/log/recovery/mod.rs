@@ -122,6 +122,9 @@ impl Log {
             parent: loaded.is_new || loaded.topic_id_unsynced,
             topic_id: loaded.topic_id_unsynced,
         };
+        if metadata.parent {
+            log_dir.mark_entry_unsynced();
+        }
         let writer = Writer {
             active,
             snapshots: loaded.snapshots,
