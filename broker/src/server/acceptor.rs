@@ -8,7 +8,7 @@ use tokio::net::{TcpListener, TcpStream};
 use weir_metadata::properties::{Key, keys};
 use weir_net::{ConnectionState, Transport};
 
-use super::config::listener_limit;
+use super::connection_limits::listener_limit;
 use crate::api::connection;
 use crate::broker::Broker;
 use crate::net::listener::configure;

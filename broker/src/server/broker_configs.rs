@@ -8,16 +8,12 @@ use std::panic::resume_unwind;
 use std::sync::Arc;
 
 use weir_metadata::image::MetadataImage;
-use weir_metadata::properties::{BrokerConfig, ConfigMap, Note, keys};
+use weir_metadata::properties::{BrokerConfig, Note, keys};
 
-use super::config::connection_limits;
+use super::config::dynamic_configs;
+use super::connection_limits::connection_limits;
 use super::{cordon, ineffective, release};
 use crate::broker::{Broker, ConfigChanges};
-
-/// The dynamic configs of all brokers and of the broker `node_id`.
-pub(super) fn stored(image: &MetadataImage, node_id: i32) -> (ConfigMap, ConfigMap) {
-    (image.configs().broker_default(), image.configs().broker(node_id))
-}
 
 /// Applies the changes that wait for config providers. Runs until it is aborted.
 pub(super) async fn run(broker: Arc<Broker>) {
@@ -39,7 +35,7 @@ impl Broker {
 
     /// Applies the dynamic configs of `new`, or leaves that to [`run`]. The caller holds `apply_lock`.
     pub(super) fn follow_broker_configs(&self, old: &MetadataImage, new: &MetadataImage) {
-        let (config, (of_all, own)) = (self.config.load_full(), stored(new, self.node.id));
+        let (config, (of_all, own)) = (self.config.load_full(), dynamic_configs(new, self.node.id));
         // The old image is empty only at startup, when nothing may be served before the configs apply.
         let is_deferred = !old.is_empty() && config.asks_java_providers(&of_all, &own);
         if is_deferred {
@@ -60,7 +56,7 @@ impl Broker {
         let (before, (of_all, own), published) = {
             let _turn = self.metadata.apply_lock.lock_after(|_| false);
             let published = self.metadata.config_changes.borrow().published;
-            (self.config.load_full(), stored(&self.image(), self.node.id), published)
+            (self.config.load_full(), dynamic_configs(&self.image(), self.node.id), published)
         };
         let resolved = before.with_dynamic(&of_all, &own);
         let is_stopping = self.lifecycle.is_stopping.read();

@@ -12,7 +12,7 @@ use weir_budget::PlanError;
 use weir_metadata::properties::{BrokerConfig, keys};
 use weir_storage::disk::Disk;
 
-use super::config::raised_plan;
+use super::memory_plan::raised_plan;
 use crate::broker::Broker;
 use crate::plan::Layout;
 use crate::runtime::machine;

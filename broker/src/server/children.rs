@@ -10,6 +10,7 @@ use weir_metadata::properties::tiering::{StoreLocation, store_location, store_se
 use weir_metadata::properties::{BrokerConfig, PropertySet, keys};
 use weir_tier::store::{PluginConfig, StoreKind};
 
+use super::config::dynamic_configs;
 use crate::cluster::quorum;
 use crate::plan::ChildPlan;
 
@@ -105,7 +106,7 @@ pub(super) fn plans(config: &BrokerConfig) -> Vec<ChildPlan> {
 
 /// The child JVMs of `config` once the dynamic configs of `image` apply.
 pub(super) fn plans_under(config: &BrokerConfig, image: &MetadataImage) -> Vec<ChildPlan> {
-    let (of_all, own) = super::broker_configs::stored(image, config.node_id());
+    let (of_all, own) = dynamic_configs(image, config.node_id());
     plans_with(config, config.declares_java_providers(&of_all, &own))
 }
 

@@ -12,6 +12,7 @@ mod children;
 mod cleaning;
 mod combined;
 mod config;
+mod connection_limits;
 mod container;
 mod coordinator_health;
 mod coordinator_sizes;
@@ -30,6 +31,7 @@ mod java_providers;
 mod listeners;
 mod log_maintenance;
 mod membership;
+mod memory_plan;
 mod moves;
 mod offline;
 mod offline_replicas;
@@ -70,7 +72,6 @@ use crate::runtime::now_ms;
 use crate::telemetry::progress;
 
 pub use self::budget::startup_plan;
-pub use self::config::plan_of;
 pub use self::container::{
     ContainerFit, check_memory_limit, fit_container, fit_default_budget, largest_plan, memory_limit_bytes,
     stored_children,
@@ -78,6 +79,7 @@ pub use self::container::{
 pub use self::descriptors::raise_descriptor_limit;
 pub use self::error::ServerError;
 pub use self::java_providers::{is_provider_misconfigured, query_java_providers};
+pub use self::memory_plan::plan_of;
 pub use self::offline::alter_scram_credentials_offline;
 pub use self::sole_voter::SoleVoter;
 pub use self::tiering::check_remote_store;

@@ -41,7 +41,8 @@ pub fn alter_scram_credentials_offline(
     let (paths, metadata_dir) = config::directories(config);
     directories::refuse_doubtful_first_start(&paths, config)?;
     super::own_quorum::check(config)?;
-    let settings = LogManagerConfig { metadata_dir, ..log_manager_config(config, &layout, &descriptors) };
+    let settings =
+        LogManagerConfig { metadata_dir, ..log_manager_config(config, &layout, descriptors.cached_files()) };
     let logs =
         LogManager::lock_with_budgets(&Disk::new(), &paths, &settings, &budgets.producers, &budgets.segments)
             .map_err(ServerError::LogDirs)?;

@@ -8,7 +8,7 @@ use weir_metadata::properties::{BrokerConfig, Listener, keys};
 use weir_net::SocketBuffers;
 use weir_storage::LogManager;
 
-use super::config::connection_limits;
+use super::connection_limits::connection_limits;
 use super::descriptors::Descriptors;
 use crate::api::table;
 use crate::broker::{AdvertisedListener, BrokerMemory, Network, Node, Replicas, Role, Security};

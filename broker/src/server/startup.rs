@@ -254,7 +254,10 @@ impl Planned {
         directories::refuse_doubtful_first_start(&paths, config)?;
         own_quorum::check(config)?;
         tls::check_first_start(&paths, config)?;
-        let options = LogManagerConfig { metadata_dir, ..log_manager_config(config, layout, descriptors) };
+        let options = LogManagerConfig {
+            metadata_dir,
+            ..log_manager_config(config, layout, descriptors.cached_files())
+        };
         let lock =
             || LogManager::lock_with_budgets(disk, &paths, &options, &budgets.producers, &budgets.segments);
         let mut logs = combined::lock_directories(config, lock).await.map_err(ServerError::LogDirs)?;
