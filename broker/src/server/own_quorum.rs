@@ -23,7 +23,6 @@ use weir_metadata::properties::BrokerConfig;
 use weir_metadata::properties::standalone::{UnidentifiedServer, has_dynamic_quorum, unidentified_server};
 
 use super::error::ServerError;
-use super::takeover::{Finding, Report};
 use crate::cluster::quorum::{StoredQuorum, stored_quorum};
 
 /// How long a first startup waits for the bootstrap server's name to resolve.
@@ -87,24 +86,9 @@ fn warn_of(server: &UnidentifiedServer) {
     );
 }
 
-/// Checks the node's quorum settings like [`check`], but for the takeover report and without a DNS lookup.
-pub(super) fn report(config: &BrokerConfig, report: &mut Report) {
-    match (check_directory(config), unidentified_server(config)) {
-        (Err(reason), _) => report.blockers.push(Finding::new("quorum", reason)),
-        (Ok(StoredQuorum::Established), _) | (Ok(_), None) => {}
-        (Ok(_), Some(server)) if server.is_another => {
-            report.blockers.push(Finding::new("quorum", server.refusal));
-        }
-        (Ok(_), Some(server)) => {
-            let text = format!("whether {} in controller.quorum.bootstrap.servers is this node", server.host);
-            report.not_checked.push(Finding::new("quorum", text));
-        }
-    }
-}
-
 /// Checks the quorum stored in the metadata log directory. `kafka-storage.sh` formats the directory the same way for a
 /// static quorum and with `--no-initial-controllers`, so only the properties tell the two apart.
-fn check_directory(config: &BrokerConfig) -> Result<StoredQuorum, String> {
+pub(super) fn check_directory(config: &BrokerConfig) -> Result<StoredQuorum, String> {
     let dir = config.metadata_log_dir();
     match has_dynamic_quorum(config).then(|| stored_quorum(Path::new(&dir))) {
         Some(StoredQuorum::WithoutVoters) => Err(format!(

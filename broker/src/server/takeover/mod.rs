@@ -19,6 +19,7 @@ use weir_metadata::controller::unsupported_features;
 use weir_metadata::image::MetadataImage;
 use weir_metadata::metadata_version::FEATURE_NAME;
 use weir_metadata::properties::cluster::controllers;
+use weir_metadata::properties::standalone::unidentified_server;
 use weir_metadata::properties::{BrokerConfig, Release, is_authentication_property, keys};
 use weir_net::SocketBuffers;
 use weir_storage::MetaProperties;
@@ -28,9 +29,9 @@ use weir_storage::log_dir::META_PROPERTIES;
 pub use self::plugin::{decline_plugin, try_plugin};
 pub use self::sizing::Budget;
 pub(super) use self::stored_state::StoredState;
-use super::{children, config, ownership, plan_of, references, release, tiering};
+use super::{children, config, own_quorum, ownership, plan_of, references, release, tiering};
 use crate::cluster::member::check_features;
-use crate::cluster::quorum::{self, Inspected};
+use crate::cluster::quorum::{self, Inspected, StoredQuorum};
 use crate::net::peer::Dialer;
 use crate::security::sasl::Sasl;
 use crate::security::tls::check_tls;
@@ -129,7 +130,7 @@ impl Report {
 pub fn check(config: &BrokerConfig) -> Report {
     let mut report = Report::default();
     let stored = identify(config, &mut report).and_then(|id| Some((id, read_metadata(config, &mut report)?)));
-    super::own_quorum::report(config, &mut report);
+    check_own_quorum(config, &mut report);
     let Some((cluster_id, Inspected { image, cannot_lead, cannot_observe })) = stored else {
         check_security(config, config, &mut report);
         return report;
@@ -302,6 +303,19 @@ fn check_alone(config: &BrokerConfig, image: &MetadataImage, report: &mut Report
             abbreviated_list(others)
         );
         report.block("quorum", text);
+    }
+}
+
+/// Checks the node's quorum settings like [`own_quorum::check`], but without a DNS lookup.
+fn check_own_quorum(config: &BrokerConfig, report: &mut Report) {
+    match (own_quorum::check_directory(config), unidentified_server(config)) {
+        (Err(reason), _) => report.block("quorum", reason),
+        (Ok(StoredQuorum::Established), _) | (Ok(_), None) => {}
+        (Ok(_), Some(server)) if server.is_another => report.block("quorum", server.refusal),
+        (Ok(_), Some(server)) => {
+            let text = format!("whether {} in controller.quorum.bootstrap.servers is this node", server.host);
+            report.not_checked.push(Finding::new("quorum", text));
+        }
     }
 }
 
