@@ -12,7 +12,8 @@ use weir_metadata::controller::{BrokerRefusals, ConfigMode, Controller, check_co
 use weir_metadata::image::resource_type::{BROKER, BROKER_LOGGER, TOPIC};
 use weir_metadata::properties::{ConfigOp, Scope, apply_config_op};
 use weir_protocol::messages::{
-    ApiKey, ErrorCode, IncrementalAlterConfigsRequest as Changes,
+    AlterConfigsRequest, AlterConfigsRequestAlterableConfig, AlterConfigsResource, ApiKey, ErrorCode,
+    IncrementalAlterConfigsRequest as Changes,
     IncrementalAlterConfigsRequestAlterConfigsResource as ChangedResource, IncrementalAlterConfigsResponse,
     IncrementalAlterConfigsResponseAlterConfigsResourceResponse as ResourceResponse,
 };
@@ -21,7 +22,6 @@ use weir_protocol::wire::Reader;
 use super::denied::{Refusal, Responded};
 use super::error::ConnectionError;
 use super::handlers::k32_describe_configs::protected_by;
-use super::handlers::k33_alter_configs;
 use super::request::{Request, block_holding};
 use super::{forward, forwarded_changes, loggers};
 use crate::broker::{MemberRole, Role, StandaloneRole};
@@ -195,7 +195,7 @@ async fn forward(
     let envelope = match mode(request) {
         ConfigMode::Incremental => forward::envelope(request, |out| asked.encode(out, version))?,
         ConfigMode::Replace => {
-            let original = k33_alter_configs::from_incremental(asked);
+            let original = from_incremental(asked);
             forward::envelope(request, |out| original.encode(out, version))?
         }
     };
@@ -213,6 +213,27 @@ async fn forward(
         forwarded_changes::log(request, &result.resource_name);
     }
     Ok(decided)
+}
+
+/// The inverse of [`weir_metadata::controller::to_incremental`].
+fn from_incremental(asked: Changes) -> AlterConfigsRequest {
+    let resources = asked.resources.into_iter().map(|resource| AlterConfigsResource {
+        resource_type: resource.resource_type,
+        resource_name: resource.resource_name,
+        configs: (resource.configs.into_iter())
+            .map(|it| AlterConfigsRequestAlterableConfig {
+                name: it.name,
+                value: it.value,
+                ..Default::default()
+            })
+            .collect(),
+        ..Default::default()
+    });
+    AlterConfigsRequest {
+        resources: resources.collect(),
+        validate_only: asked.validate_only,
+        ..Default::default()
+    }
 }
 
 /// Rewrites sizes with a unit, such as `2MiB`, as plain numbers, which Apache Kafka's brokers and controllers can read.
