@@ -25,7 +25,8 @@ pub use server::takeover;
 pub use server::{
     ContainerFit, Server, ServerError, SoleVoter, alter_scram_credentials_offline, check_memory_limit,
     check_remote_store, fit_container, fit_default_budget, is_provider_misconfigured, largest_plan,
-    memory_limit_bytes, plan_of, query_java_providers, raise_descriptor_limit, startup_plan, stored_children,
+    memory_limit_bytes, ownership_warnings, plan_of, query_java_providers, raise_descriptor_limit,
+    startup_plan, stored_children,
 };
 pub use telemetry::advice::local_advice;
 pub use telemetry::log_levels::control_log_levels;

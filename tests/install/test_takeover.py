@@ -130,6 +130,11 @@ def test_root_is_warned_of_the_data_of_another_user(test):
     server.stop()
     file, remedy = server.dir / "server.properties", f"`chown -R {OTHER_USER} {server.data.resolve()}`"
     check(not server.said("chown"), "a warning about the user's own directory")
+
+    def create_user(code=0):
+        return run(test, "user", "create", "admin", "--offline", file, "--password-env=PASSWORD", env={"PASSWORD": "secret"}, code=code).stderr
+
+    check("chown" not in create_user(), "a warning of --offline about the user's own directory")
     for of_directory, of_file in [(0, 0), (OTHER_USER, 0), (0, OTHER_USER), (OTHER_USER, OTHER_USER)]:
         os.chown(server.data, of_directory, -1)
         os.chown(server.data / "meta.properties", of_file, -1)
@@ -143,12 +148,14 @@ def test_root_is_warned_of_the_data_of_another_user(test):
     before = state_of(server.data)
     test.expect_errors("Is a directory")
     said = server.start_fails()
-    equal(state_of(server.data), before, "the directory after the failed startup")
+    contains(create_user(code=1), "runs as user root", remedy)
+    equal(state_of(server.data), before, "the directory after the two failures")
     contains(said, "runs as user root", remedy)
     lock.rmdir()
+    contains(create_user(), remedy)
     server.start()
     server.said_soon("WARN", remedy)
-    test.prove("the check and the startup name the owner and the remedy before anything is written, and neither refuses")
+    test.prove("the check, --offline and the startup name the owner and the remedy before anything is written, and none refuses")
 
 
 def test_stored_throttles_are_not_called_unknown(test):

@@ -81,6 +81,7 @@ pub use self::error::ServerError;
 pub use self::java_providers::{is_provider_misconfigured, query_java_providers};
 pub use self::memory_plan::plan_of;
 pub use self::offline::alter_scram_credentials_offline;
+pub use self::ownership::ownership_warnings;
 pub use self::sole_voter::SoleVoter;
 pub use self::tiering::check_remote_store;
 

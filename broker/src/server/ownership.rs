@@ -4,9 +4,19 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use rustix::fs::{Access, access};
+use weir_metadata::properties::BrokerConfig;
 use weir_storage::log_dir::META_PROPERTIES;
 
+use super::config::directories;
+
 const ROOT: u32 = 0;
+
+/// A warning for each log directory of `config` that belongs to another user, if this process can write to it.
+#[doc(hidden)]
+pub fn ownership_warnings(config: &BrokerConfig) -> Vec<String> {
+    let (paths, _) = directories(config);
+    paths.iter().filter_map(|path| warning(path)).collect()
+}
 
 /// The warning for a log directory that belongs to another user, if this process can write to it.
 pub(super) fn warning(dir: &Path) -> Option<String> {

@@ -248,7 +248,7 @@ impl Planned {
         progress::begin("locking the log directories");
         let sasl = Sasl::new(config, budgets).await.map_err(ServerError::Sasl)?;
         let (paths, metadata_dir) = config::directories(config);
-        for warning in paths.iter().filter_map(|path| ownership::warning(path)) {
+        for warning in ownership::ownership_warnings(config) {
             tracing::warn!("{warning}");
         }
         directories::refuse_doubtful_first_start(&paths, config)?;

@@ -37,9 +37,9 @@ pub(crate) mod topic;
 pub(crate) mod user;
 mod user_offline;
 
-/// Prints notes about properties on standard error.
+/// Prints warnings, such as notes about properties, on standard error.
 #[cfg(feature = "broker")]
-fn warn_of<'a>(notes: impl IntoIterator<Item = &'a weir_metadata::properties::Note>) {
+fn warn_of(notes: impl IntoIterator<Item = impl std::fmt::Display>) {
     for note in notes {
         let _ = writeln!(io::stderr(), "weir: {}", crate::harmless(&note.to_string()));
     }
