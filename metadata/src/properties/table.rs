@@ -110,11 +110,6 @@ impl Property {
         self.change == Change::ReadOnly || self.by_restart
     }
 
-    /// Whether only a dynamic value has an effect, as for Kafka's replication throttles.
-    pub(super) fn is_dynamic_only(&self) -> bool {
-        self.text.starts_with("Dynamic only")
-    }
-
     /// The property's default, parsed as a value of its type.
     pub fn default_value(&self) -> Option<Value> {
         // Parse a default without checking its range, because some of Kafka's defaults lie outside their own range. The
@@ -126,6 +121,8 @@ impl Property {
 struct Table {
     rows: Vec<Property>,
     by_name: HashMap<(Scope, &'static str), usize>,
+    /// The names of the rows with the mark `dynamic-only`.
+    dynamic_only: Vec<&'static str>,
 }
 
 const FILES: [(Scope, bool, &str); 5] = [
@@ -137,14 +134,19 @@ const FILES: [(Scope, bool, &str); 5] = [
 ];
 
 static TABLE: LazyLock<Table> = LazyLock::new(|| {
-    let mut rows = Vec::new();
+    let (mut rows, mut dynamic_only) = (Vec::new(), Vec::new());
     for (scope, own, text) in FILES {
         for line in text.lines().filter(|line| !line.starts_with('#') && !line.trim().is_empty()) {
-            rows.push(row(scope, own, line).unwrap_or_else(|| panic!("property table row: {line}")));
+            let (property, marks) =
+                row(scope, own, line).unwrap_or_else(|| panic!("property table row: {line}"));
+            if marks.contains(&"dynamic-only") {
+                dynamic_only.push(property.name);
+            }
+            rows.push(property);
         }
     }
     let by_name = rows.iter().enumerate().map(|(index, row)| ((row.scope, row.name), index)).collect();
-    Table { rows, by_name }
+    Table { rows, by_name, dynamic_only }
 });
 
 /// All properties that weir knows, in the order of the property table.
@@ -162,7 +164,13 @@ pub(super) fn index_of(scope: Scope, name: &str) -> Option<usize> {
     TABLE.by_name.get(&(scope, name)).copied()
 }
 
-fn row(scope: Scope, own: bool, line: &'static str) -> Option<Property> {
+/// Whether only a dynamic value of this broker property has an effect, as for Kafka's replication throttles.
+pub(super) fn is_dynamic_only(name: &str) -> bool {
+    TABLE.dynamic_only.contains(&name)
+}
+
+/// Parses a row into its property and its marks.
+fn row(scope: Scope, own: bool, line: &'static str) -> Option<(Property, Vec<&'static str>)> {
     let mut columns = line.split(" | ").map(str::trim);
     let name = columns.next()?;
     let kind = match columns.next()? {
@@ -198,7 +206,7 @@ fn row(scope: Scope, own: bool, line: &'static str) -> Option<Property> {
         _ => return None,
     };
     let marks: Vec<_> = flags.collect();
-    if marks.iter().any(|mark| !["internal", "3.9", "4.x", "restart"].contains(mark)) {
+    if marks.iter().any(|mark| !["internal", "3.9", "4.x", "restart", "dynamic-only"].contains(mark)) {
         return None;
     }
     let handling = match columns.next()? {
@@ -214,7 +222,7 @@ fn row(scope: Scope, own: bool, line: &'static str) -> Option<Property> {
     };
     let text = columns.next()?;
     let memory = columns.next();
-    Some(Property {
+    let property = Property {
         name,
         scope,
         kind,
@@ -231,7 +239,8 @@ fn row(scope: Scope, own: bool, line: &'static str) -> Option<Property> {
         broker_names,
         text,
         memory,
-    })
+    };
+    Some((property, marks))
 }
 
 #[cfg(test)]
@@ -247,6 +256,7 @@ mod tests {
         assert_eq!(count(Scope::Group, false), 27);
         assert_eq!(count(Scope::ClientMetrics, false), 3);
         assert!(count(Scope::Broker, true) > 5);
+        assert_eq!(TABLE.dynamic_only.len(), 3);
     }
 
     #[test]

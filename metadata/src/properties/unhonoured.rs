@@ -5,7 +5,7 @@ use super::note::{Note, NoteLevel, note};
 use super::per_listener::{is_listener_override, overridden_property};
 use super::release::{Aspect, Release, differences_of_3_9};
 use super::suggest;
-use super::table::{Handling, Property, Scope, lookup};
+use super::table::{Handling, Property, Scope, is_dynamic_only, lookup};
 use super::value::Value;
 
 /// The prefix of the table's description for a property that Kafka's brokers do not read either.
@@ -38,10 +38,6 @@ const FAMILIES: &[(&str, &str)] = &[
 /// Whether `class` is Cruise Control's reporter, which weir implements itself. Forks may have it in another package.
 fn is_cruise_control(class: &str) -> bool {
     class.trim().ends_with(".CruiseControlMetricsReporter")
-}
-
-pub(super) fn is_dynamic_only(name: &str) -> bool {
-    lookup(Scope::Broker, name).is_some_and(Property::is_dynamic_only)
 }
 
 /// Builds the note that is reported for a name which is not a known property of the properties file.
@@ -138,7 +134,7 @@ impl BrokerConfig {
     /// How weir's handling of a static or dynamic broker property differs from Kafka's. The result never
     /// contains the value.
     pub fn unhonoured_property(&self, name: &str, text: &str) -> Option<String> {
-        let Some(row) = lookup(Scope::Broker, name).filter(|row| !row.is_dynamic_only()) else {
+        let Some(row) = lookup(Scope::Broker, name).filter(|row| !is_dynamic_only(row.name)) else {
             let is_read = is_listener_override(name)
                 || super::authorization::is_of_the_authorizer(name)
                 || READ_FAMILIES.iter().any(|family| name.starts_with(family));
