@@ -207,7 +207,7 @@ impl Shard {
         commit: bool,
         wall_ms: i64,
     ) -> u64 {
-        let mut applied = 0;
+        let (mut applied, mut changed_groups) = (0, Vec::new());
         let mut next = self.pending_offsets.first_from(producer_id).cloned();
         while let Some(entry) = next.take().filter(|entry| entry.0 == producer_id) {
             next = self
@@ -230,7 +230,11 @@ impl Shard {
                 if commit && own.value.is_some() {
                     all[..at].iter_mut().for_each(|earlier| earlier.value = None);
                     let (group, topic, partition) = entry.1;
-                    self.apply(Op::Offset { group, topic, partition, value: own.value }, wall_ms);
+                    // A producer's offsets are sorted by group.
+                    if changed_groups.last() != Some(&group) {
+                        changed_groups.push(Arc::clone(&group));
+                    }
+                    self.apply_unsettled(Op::Offset { group, topic, partition, value: own.value }, wall_ms);
                     applied += 1;
                 }
             }
@@ -238,6 +242,9 @@ impl Shard {
                 all.shrink_to_fit();
                 self.pending_offsets.by_key.insert(key, all);
             }
+        }
+        for group_id in &changed_groups {
+            self.settle(group_id);
         }
         self.account_queue();
         applied
