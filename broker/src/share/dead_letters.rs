@@ -348,10 +348,10 @@ async fn append(
 ) -> Result<Option<Uncommitted>, Failure> {
     let partition = topic.served(index)?;
     partition.check_leader(-1)?;
-    partition.check_min_isr(topic.settings.load().config.min_insync_replicas)?;
+    let settings = topic.settings.load_full();
+    partition.check_min_isr(settings.config.min_insync_replicas)?;
     let (header, body) = batch.split_first_chunk::<HEADER_SIZE_BYTES>().expect("a built batch has a header");
     let (header, is_replicated) = (BatchHeader::parse(header)?, broker.role.is_member());
-    let settings = topic.settings.load_full();
     let pending = PendingBatch::new(
         &broker.replicas.appender,
         settings,
