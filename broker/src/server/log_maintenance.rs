@@ -203,12 +203,8 @@ fn lacks_space(broker: &Broker) -> bool {
     broker.replicas.logs.dirs().iter().any(|dir| dir.is_online() && dir.is_nearly_full())
 }
 
-/// The scrubber's window is allocated by this call, so that it exists before startup ends.
-pub(super) fn maintain_logs(broker: Arc<Broker>) -> impl Future<Output = ()> {
-    run_rounds(broker, Schedule::begin())
-}
-
-async fn run_rounds(broker: Arc<Broker>, mut schedule: Schedule) {
+pub(super) async fn maintain_logs(broker: Arc<Broker>) {
+    let mut schedule = Schedule::begin();
     let mut timer = delaying_interval(LOGS_EVERY);
     loop {
         timer.tick().await;
