@@ -82,11 +82,11 @@ def rss_anon(pid):
     return 0
 
 
-class Peak:
-    """Samples RssAnon every 20 ms while it is open; `peak` in bytes."""
+class SampledPeak:
+    """Calls `read` at an interval while it is open; `peak` is the largest result."""
 
-    def __init__(self, pid):
-        self.pid, self.peak, self.samples, self._stop = pid, rss_anon(pid), 0, threading.Event()
+    def __init__(self, read, interval_s, initial=0):
+        self.peak, self._read, self._interval_s, self._stop = initial, read, interval_s, threading.Event()
 
     def __enter__(self):
         self._thread = threading.Thread(target=self._run, daemon=True)
@@ -94,13 +94,19 @@ class Peak:
         return self
 
     def _run(self):
-        while not self._stop.wait(0.02):
-            self.peak = max(self.peak, rss_anon(self.pid))
-            self.samples += 1
+        while not self._stop.wait(self._interval_s):
+            self.peak = max(self.peak, self._read())
 
     def __exit__(self, *_):
         self._stop.set()
         self._thread.join()
+
+
+class Peak(SampledPeak):
+    """Samples RssAnon every 20 ms while it is open; `peak` in bytes."""
+
+    def __init__(self, pid):
+        super().__init__(lambda: rss_anon(pid), 0.02, initial=rss_anon(pid))
 
 
 def socket_memory(address, state="connected"):
@@ -109,15 +115,11 @@ def socket_memory(address, state="connected"):
     return [int(received) + int(queued) for received, queued in re.findall(r"skmem:\(r(\d+),.*?,w(\d+)", listing)]
 
 
-class SocketPeak(Peak):
+class SocketPeak(SampledPeak):
     """Samples the sum of `socket_memory` every 250 ms while it is open."""
 
     def __init__(self, address):
-        self.address, self.peak, self._stop = address, 0, threading.Event()
-
-    def _run(self):
-        while not self._stop.wait(0.25):
-            self.peak = max(self.peak, sum(socket_memory(self.address)))
+        super().__init__(lambda: sum(socket_memory(address)), 0.25)
 
 
 def program(name, *args, timeout=600):
