@@ -7,7 +7,7 @@ use weir_jvm::Supervisor;
 use weir_metadata::image::{NO_LEADER, Partition};
 
 use crate::broker::Broker;
-use crate::telemetry::advice::local_advice;
+use crate::telemetry::advice::Deployment;
 use crate::telemetry::shortage::{SHORTAGE, Shortage};
 
 /// Remembers that the broker has caught up.
@@ -49,7 +49,7 @@ fn check_state(broker: &Broker) -> Result<(), Cow<'static, str>> {
         Some(Shortage { text, .. }) if lacks_memory || is_member => Err(format!("memory: {text}\n").into()),
         _ if lacks_memory => {
             let text = "the stored groups and transactions do not fit; raise memory.budget.bytes";
-            let advice = local_advice(text).map(|it| format!(" ({it})")).unwrap_or_default();
+            let advice = Deployment::current().set_budget().map(|it| format!(" ({it})")).unwrap_or_default();
             Err(format!("memory: {text}{advice}\n").into())
         }
         _ if !is_member && counts.iter().any(|it| it.loading > 0) => {

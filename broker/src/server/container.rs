@@ -18,8 +18,8 @@ use crate::broker::Broker;
 use crate::plan::{ChildPlan, Layout};
 use crate::runtime::machine;
 use crate::telemetry::advice::Deployment;
+use crate::telemetry::progress;
 use crate::telemetry::shortage::{SHORTAGE, Shortage};
-use crate::telemetry::{advice, progress};
 
 const MIB: u64 = 1 << 20;
 /// The smallest value of `memory.budget.bytes`.
@@ -200,7 +200,8 @@ pub fn fit_container(
     let (preferred, largest) = (largest_beside(page_cache_bytes)?, largest_beside(|_| 0)?);
     let Choice { bytes, reason, state } = sizing.choose(preferred.plan.limit, min_bytes);
     let wanted = first_plan_from(config, bytes).map_err(|error| error.to_string())?;
-    let (limit_mib, remedy) = (limit_bytes / MIB, advice::raise_memory(needs(&wanted).div_ceil(MIB)));
+    let (limit_mib, remedy) =
+        (limit_bytes / MIB, Deployment::current().raise_memory(needs(&wanted).div_ceil(MIB)));
     if needs(&largest) > limit_bytes {
         let children = sizing.children.iter().map(|it| {
             format!(", and {} MiB for {} [{}]", it.bytes.div_ceil(MIB), it.description, it.property)
@@ -313,7 +314,7 @@ pub fn check_memory_limit(layout: &Layout) -> Option<String> {
         mib(layout.socket_buffer_bytes),
         keys::SOCKET_BUFFERS_MAX_BYTES.name,
         children.collect::<String>(),
-        advice::raise_limit(),
+        Deployment::current().raise_limit(),
     ))
 }
 

@@ -22,7 +22,7 @@ use crate::cluster::quorum;
 use crate::cluster::{Assignment, random_uuid};
 use crate::runtime::machine;
 use crate::runtime::now_ms;
-use crate::telemetry::advice;
+use crate::telemetry::advice::Deployment;
 
 /// The number of partitions of a missing log directory that a message lists by name. The rest are only counted.
 const MAX_NAMED: usize = 5;
@@ -65,7 +65,7 @@ pub(crate) fn refuse_doubtful_first_start(
             "no log directory is formatted ({} has no {META_PROPERTIES}), and {property}=false: mount or \
              restore the missing directories; for a new node, format them with kafka-storage.sh, or {}",
             named(),
-            advice::format_once()
+            Deployment::current().format_once()
         )));
     }
     let is_wanted = config.written().get(property).is_some();
@@ -75,7 +75,7 @@ pub(crate) fn refuse_doubtful_first_start(
              mount it; if this is a new node, {}",
             named(),
             point.display(),
-            advice::format_once()
+            Deployment::current().format_once()
         ))),
         None => Ok(()),
     }
@@ -289,7 +289,7 @@ pub(super) fn confirm_format(
                  among them): mount or restore its disk; to discard their records, {}",
                 dir.path().display(),
                 names.join(", "),
-                advice::format_once()
+                Deployment::current().format_once()
             )));
         }
         dir.write_meta_properties(&properties)?;

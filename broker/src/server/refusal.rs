@@ -20,7 +20,7 @@ use super::{check_remote_store, children, combined, config, is_provider_misconfi
 use crate::net::peer::Dialer;
 use crate::runtime::machine;
 use crate::security::sasl::Sasl;
-use crate::telemetry::advice;
+use crate::telemetry::advice::Deployment;
 
 impl ServerError {
     /// Whether the startup with `config` that failed with this error will fail again until the operator changes something.
@@ -83,7 +83,11 @@ fn obstacle(dir: &Path) -> Option<String> {
     let (dir, user) = (dir.to_string_lossy(), user_name(rustix::process::geteuid().as_raw()));
     // For a user who lacks the permission too, access(2) does not report a read-only mount.
     if rustix::fs::statvfs(existing).ok()?.f_flag.contains(rustix::fs::StatVfsMountFlags::RDONLY) {
-        return Some(format!("{} is read-only: {}", existing.display(), advice::make_writable(&dir)));
+        return Some(format!(
+            "{} is read-only: {}",
+            existing.display(),
+            Deployment::current().make_writable(&dir)
+        ));
     }
     let needed = [(existing, Access::WRITE_OK | Access::EXEC_OK), (lock.as_path(), Access::WRITE_OK)];
     let (path, _) =
@@ -93,7 +97,7 @@ fn obstacle(dir: &Path) -> Option<String> {
         "the server runs as user {user}, and the owner of {} is {}: {}",
         path.display(),
         user_name(owner),
-        advice::grant_access(&dir, &user, owner)
+        Deployment::current().grant_access(&dir, &user, owner)
     ))
 }
 
