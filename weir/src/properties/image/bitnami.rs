@@ -1,12 +1,13 @@
 //! Bitnami's variables that are not properties: users, certificates, and values from files and commands.
 //!
-//! The source is its `libkafka.sh`. A property that the user sets takes precedence. Bitnami's default passwords are public, so
-//! a node that would need one exits.
+//! The source is its `libkafka.sh`. A property that the user sets takes precedence.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
 
 use super::files::BITNAMI_NAMES;
+use super::logins::{self, Account, Sources};
+use super::settings::{listeners, words};
 use super::{BITNAMI_PREFIX, Container};
 
 /// The variables whose value may be in the file that `NAME_FILE` names.
@@ -40,9 +41,6 @@ const REPLICATION: [&str; 5] = [
     "share.coordinator.state.topic.min.isr",
 ];
 const JAAS_OPTION: &str = "-Djava.security.auth.login.config=";
-
-/// A user's name and password.
-type Account = (String, String);
 
 /// The directory for mounted files, and the one to which Bitnami copies them.
 pub(super) fn config_dirs(container: &Container) -> [String; 2] {
@@ -107,21 +105,8 @@ pub(super) fn translate(container: &mut Container) -> Result<(), String> {
     sasl(container)
 }
 
-/// The lower-case names of the listeners whose security protocol contains `word`.
-fn listeners(container: &Container, word: &str) -> Vec<String> {
-    let map = container.setting("listener.security.protocol.map");
-    let entries = map
-        .or(container.setting("listeners"))
-        .unwrap_or_default()
-        .split(',')
-        .filter_map(|it| it.split_once(':'));
-    let secured = entries
-        .filter(|(name, protocol)| if map.is_some() { protocol.contains(word) } else { name.contains(word) });
-    secured.map(|(name, _)| name.trim().to_lowercase()).collect()
-}
-
 fn tls(container: &mut Container) -> Result<(), String> {
-    let listeners = listeners(container, "SSL");
+    let listeners = listeners(&container.settings, "SSL");
     if listeners.is_empty() {
         return Ok(());
     }
@@ -201,10 +186,6 @@ fn clients(container: &mut Container) -> Result<Vec<Account>, String> {
     Ok(users.into_iter().zip(passwords).collect())
 }
 
-fn words(text: &str) -> Vec<String> {
-    text.split([',', ';', ' ']).filter(|it| !it.is_empty()).map(str::to_owned).collect()
-}
-
 /// Whether a JAAS file applies. Compose files still name the one that older images of Bitnami wrote, so that option is dropped.
 fn settle_jaas_file(container: &mut Container) -> bool {
     let generated = format!("{}/kafka_jaas.conf", config_dirs(container)[1]);
@@ -220,97 +201,23 @@ fn settle_jaas_file(container: &mut Container) -> bool {
 }
 
 fn sasl(container: &mut Container) -> Result<(), String> {
-    let mut listeners = listeners(container, "SASL");
-    let list = |container: &Container, property: &str, default: &str| {
-        words(&container.setting(property).unwrap_or(default).to_lowercase())
-    };
-    let for_controllers = list(container, "controller.listener.names", "CONTROLLER");
-    let bound = list(container, "listeners", container.setting("advertised.listeners").unwrap_or_default());
-    listeners.retain(|name| {
-        for_controllers.contains(name) || bound.iter().any(|it| it.starts_with(&format!("{name}:")))
-    });
-    if listeners.is_empty() {
+    if logins::sasl_listeners(&container.settings).is_empty() {
         return Ok(());
     }
-    let has_file = settle_jaas_file(container);
+    let has_jaas_file = settle_jaas_file(container);
     let clients = clients(container)?;
-    let broker = account(container, "KAFKA_INTER_BROKER", "user");
-    let controller = account(container, "KAFKA_CONTROLLER", "controller_user");
-    if clients.is_empty() && broker.is_none() && controller.is_none() && (has_file || !is_meant(container)) {
-        return Ok(());
-    }
-    // A Kerberos module relies on Kafka's default.
-    if !container.settings.iter().any(|(name, _)| name.ends_with(".gssapi.sasl.jaas.config")) {
-        container.set_default("sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512");
-    }
-    let by_protocol = container.setting("security.inter.broker.protocol").unwrap_or("INTERNAL");
-    let for_brokers = list(container, "inter.broker.listener.name", by_protocol);
-    let is_in_cluster = matches!(container.setting("process.roles"), Some("broker" | "controller"))
-        || weir_metadata::properties::combined::is_combined(&container.settings);
-    for name in listeners {
-        let enabled = format!("listener.name.{name}.sasl.enabled.mechanisms");
-        // `login` has the mechanism with which the nodes log in on this listener.
-        let (login, own, others, variable) = if for_controllers.contains(&name) {
-            let login = list(container, "sasl.mechanism.controller.protocol", "PLAIN");
-            container.set_default(&enabled, &login.join(",").to_uppercase());
-            (login, controller.as_ref(), &[][..], "KAFKA_CONTROLLER_PASSWORD")
-        } else if for_brokers.contains(&name) {
-            let login = list(container, "sasl.mechanism.inter.broker.protocol", "");
-            (login, broker.as_ref(), &clients[..], "KAFKA_INTER_BROKER_PASSWORD")
-        } else {
-            (Vec::new(), None, &clients[..], "KAFKA_CLIENT_PASSWORDS")
-        };
-        for mechanism in
-            list(container, &enabled, container.setting("sasl.enabled.mechanisms").unwrap_or_default())
-        {
-            let property = format!("listener.name.{name}.{mechanism}.sasl.jaas.config");
-            let Some(module) = login_module(&mechanism, own, others) else { continue };
-            let (is_plain, logs_in) = (mechanism == "plain", is_in_cluster && login.contains(&mechanism));
-            // Bitnami stores the SCRAM users of its variables even if there is a file.
-            if container.setting(&property).is_some() || has_file && (is_plain || logs_in && own.is_none()) {
-                continue;
-            }
-            let refusal = |variable: &str| {
-                let listener = name.to_uppercase();
-                format!(
-                    "the listener {listener} would need Bitnami's default password, which is public; set {variable}"
-                )
-            };
-            if logs_in && own.is_none() {
-                return Err(refusal(variable));
-            }
-            if others.is_empty() && !has_file && !for_controllers.contains(&name) {
-                // SCRAM may have stored users, and the listener of the nodes may have no clients.
-                if is_plain && own.is_none() || container.variable("KAFKA_CLIENT_USERS").is_some() {
-                    return Err(refusal("KAFKA_CLIENT_PASSWORDS"));
-                }
-                container
-                    .warnings
-                    .push(format!("for the user `user`, {}", refusal("KAFKA_CLIENT_PASSWORDS")));
-                container.warnings.dedup();
-            }
-            container.set(&property, &module);
-        }
-    }
-    Ok(())
-}
-
-/// The JAAS module that logs in as `own`, and accepts that account and the `others`.
-fn login_module(mechanism: &str, own: Option<&Account>, others: &[Account]) -> Option<String> {
-    let (class, prefix) = match mechanism {
-        "plain" => ("plain.PlainLoginModule", "user_"),
-        "scram-sha-256" | "scram-sha-512" => ("scram.ScramLoginModule", "weir_user_"),
-        _ => return None,
+    let sources = Sources {
+        clients,
+        has_clients_without_passwords: container.variable("KAFKA_CLIENT_USERS").is_some(),
+        broker: account(container, "KAFKA_INTER_BROKER", "user"),
+        controller: account(container, "KAFKA_CONTROLLER", "controller_user"),
+        has_jaas_file,
+        is_bitnami: is_meant(container),
     };
-    // A dollar sign could begin a reference to a config provider.
-    let quoted =
-        |text: &str| format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\"").replace('$', "\\044"));
-    let login =
-        own.map(|(user, password)| format!(" username={} password={}", quoted(user), quoted(password)));
-    let users =
-        others.iter().chain(own).map(|(user, password)| format!(" {prefix}{user}={}", quoted(password)));
-    Some(format!(
-        "org.apache.kafka.common.security.{class} required{};",
-        users.chain(login).collect::<String>()
-    ))
+    let logins = logins::derive(&container.settings, &sources)?;
+    for (property, value) in &logins.properties {
+        container.set(property, value);
+    }
+    container.warnings.extend(logins.warnings);
+    Ok(())
 }

@@ -6,6 +6,8 @@ mod bitnami;
 mod data;
 mod files;
 mod init_scripts;
+mod logins;
+mod settings;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -93,7 +95,7 @@ impl Container {
     }
 
     pub(crate) fn setting(&self, property: &str) -> Option<&str> {
-        self.settings.get(property).map(|it| it.value.trim())
+        settings::value(&self.settings, property)
     }
 
     pub(crate) fn file_path(&self) -> Option<&Path> {
