@@ -1,14 +1,11 @@
 //! The properties of a cluster member (`process.roles=broker`, or a combined node), and the rules between them.
 
 use super::listeners::{protocol_map, split_host_port};
-use super::table::{Scope, lookup};
+use super::table::{Restriction, Scope, lookup};
 use super::{BrokerConfig, SecurityProtocol, keys};
 use crate::MetadataError;
 
 const RACK_AWARE_SELECTOR: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
-/// The text with which a property's description in the property table begins if a standalone server does not read that
-/// property.
-const MEMBERS_ONLY: &str = "In a cluster:";
 
 /// The address of a controller, as given in the broker's properties.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,7 +48,7 @@ pub fn selects_replicas_by_rack(config: &BrokerConfig) -> bool {
 }
 
 pub(super) fn is_for_members_only(name: &str) -> bool {
-    lookup(Scope::Broker, name).is_some_and(|row| row.text.starts_with(MEMBERS_ONLY))
+    lookup(Scope::Broker, name).is_some_and(|row| row.is_restricted_to(Restriction::Members))
 }
 
 fn voter(text: &str) -> Option<ControllerAddress> {

@@ -53,6 +53,17 @@ pub enum Handling {
     Nothing,
 }
 
+/// The only case in which a property has an effect.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Restriction {
+    /// A value in the properties file has no effect, as for Kafka's replication throttles.
+    Dynamic,
+    /// A standalone server does not read the property.
+    Members,
+    /// Kafka's brokers do not read the property either.
+    Controllers,
+}
+
 /// The definition of one property in the property table.
 #[derive(Debug)]
 pub struct Property {
@@ -110,6 +121,10 @@ impl Property {
         self.change == Change::ReadOnly || self.by_restart
     }
 
+    pub(super) fn is_restricted_to(&self, restriction: Restriction) -> bool {
+        TABLE.restrictions.get(&(self.scope, self.name)) == Some(&restriction)
+    }
+
     /// The property's default, parsed as a value of its type.
     pub fn default_value(&self) -> Option<Value> {
         // Parse a default without checking its range, because some of Kafka's defaults lie outside their own range. The
@@ -121,8 +136,8 @@ impl Property {
 struct Table {
     rows: Vec<Property>,
     by_name: HashMap<(Scope, &'static str), usize>,
-    /// The names of the rows with the mark `dynamic-only`.
-    dynamic_only: Vec<&'static str>,
+    /// These are kept beside the rows, because a new field of [`Property`] would break its released API.
+    restrictions: HashMap<(Scope, &'static str), Restriction>,
 }
 
 const FILES: [(Scope, bool, &str); 5] = [
@@ -134,19 +149,19 @@ const FILES: [(Scope, bool, &str); 5] = [
 ];
 
 static TABLE: LazyLock<Table> = LazyLock::new(|| {
-    let (mut rows, mut dynamic_only) = (Vec::new(), Vec::new());
+    let (mut rows, mut restrictions) = (Vec::new(), HashMap::new());
     for (scope, own, text) in FILES {
         for line in text.lines().filter(|line| !line.starts_with('#') && !line.trim().is_empty()) {
-            let (property, marks) =
+            let (property, restriction) =
                 row(scope, own, line).unwrap_or_else(|| panic!("property table row: {line}"));
-            if marks.contains(&"dynamic-only") {
-                dynamic_only.push(property.name);
+            if let Some(restriction) = restriction {
+                restrictions.insert((scope, property.name), restriction);
             }
             rows.push(property);
         }
     }
     let by_name = rows.iter().enumerate().map(|(index, row)| ((row.scope, row.name), index)).collect();
-    Table { rows, by_name, dynamic_only }
+    Table { rows, by_name, restrictions }
 });
 
 /// All properties that weir knows, in the order of the property table.
@@ -164,13 +179,11 @@ pub(super) fn index_of(scope: Scope, name: &str) -> Option<usize> {
     TABLE.by_name.get(&(scope, name)).copied()
 }
 
-/// Whether only a dynamic value of this broker property has an effect, as for Kafka's replication throttles.
 pub(super) fn is_dynamic_only(name: &str) -> bool {
-    TABLE.dynamic_only.contains(&name)
+    lookup(Scope::Broker, name).is_some_and(|row| row.is_restricted_to(Restriction::Dynamic))
 }
 
-/// Parses a row into its property and its marks.
-fn row(scope: Scope, own: bool, line: &'static str) -> Option<(Property, Vec<&'static str>)> {
+fn row(scope: Scope, own: bool, line: &'static str) -> Option<(Property, Option<Restriction>)> {
     let mut columns = line.split(" | ").map(str::trim);
     let name = columns.next()?;
     let kind = match columns.next()? {
@@ -206,8 +219,15 @@ fn row(scope: Scope, own: bool, line: &'static str) -> Option<(Property, Vec<&'s
         _ => return None,
     };
     let marks: Vec<_> = flags.collect();
-    if marks.iter().any(|mark| !["internal", "3.9", "4.x", "restart", "dynamic-only"].contains(mark)) {
-        return None;
+    let mut restriction = None;
+    for mark in &marks {
+        match *mark {
+            "dynamic-only" => restriction = Some(Restriction::Dynamic),
+            "members-only" => restriction = Some(Restriction::Members),
+            "controllers-only" => restriction = Some(Restriction::Controllers),
+            "internal" | "3.9" | "4.x" | "restart" => {}
+            _ => return None,
+        }
     }
     let handling = match columns.next()? {
         "served" => Handling::Served,
@@ -240,7 +260,7 @@ fn row(scope: Scope, own: bool, line: &'static str) -> Option<(Property, Vec<&'s
         text,
         memory,
     };
-    Some((property, marks))
+    Some((property, restriction))
 }
 
 #[cfg(test)]
@@ -256,7 +276,19 @@ mod tests {
         assert_eq!(count(Scope::Group, false), 27);
         assert_eq!(count(Scope::ClientMetrics, false), 3);
         assert!(count(Scope::Broker, true) > 5);
-        assert_eq!(TABLE.dynamic_only.len(), 3);
+    }
+
+    #[test]
+    fn a_description_states_the_restriction_of_its_property() {
+        for (restriction, words) in [
+            (Restriction::Dynamic, "Dynamic only"),
+            (Restriction::Members, "In a cluster:"),
+            (Restriction::Controllers, "read by Kafka's controllers only"),
+        ] {
+            for row in properties() {
+                assert_eq!(row.is_restricted_to(restriction), row.text.starts_with(words), "{}", row.name);
+            }
+        }
     }
 
     #[test]

@@ -5,11 +5,9 @@ use super::note::{Note, NoteLevel, note};
 use super::per_listener::{is_listener_override, overridden_property};
 use super::release::{Aspect, Release, differences_of_3_9};
 use super::suggest;
-use super::table::{Handling, Property, Scope, is_dynamic_only, lookup};
+use super::table::{Handling, Property, Restriction, Scope, is_dynamic_only, lookup};
 use super::value::Value;
 
-/// The prefix of the table's description for a property that Kafka's brokers do not read either.
-const FOR_CONTROLLERS: &str = "read by Kafka's controllers only";
 /// The name prefixes of properties that weir reads although its property table does not list them.
 const READ_FAMILIES: [&str; 4] =
     ["config.providers.", "rsm.config.", "rlmm.config.remote.log.metadata.topic.", CRUISE_CONTROL];
@@ -81,7 +79,7 @@ pub(super) fn unknown(name: &str, value: &str) -> Note {
 /// Describes how weir's handling of the property `row` with this `value` differs from Kafka's. Returns `None` if there is no
 /// difference, or if `value` is the default.
 fn reason(release: Release, row: &Property, value: &Value) -> Option<String> {
-    if Some(value) == release.default_of(row).as_ref() || row.text.starts_with(FOR_CONTROLLERS) {
+    if Some(value) == release.default_of(row).as_ref() || row.is_restricted_to(Restriction::Controllers) {
         return None;
     }
     if let Value::List(classes) = value
@@ -176,7 +174,9 @@ impl BrokerConfig {
                 return self.unhonoured_dynamic(name);
             }
             Some(row) if row.handling == Handling::Served => return None,
-            Some(row) if row.text.starts_with(FOR_CONTROLLERS) && self.is_cluster_member() => return None,
+            Some(row) if row.is_restricted_to(Restriction::Controllers) && self.is_cluster_member() => {
+                return None;
+            }
             // Do not warn about a topic config that has its default value, because tools that copy topics also set the
             // defaults.
             Some(row) if scope == Scope::Topic && row.parse_stored(text).ok() == row.default_value() => {
