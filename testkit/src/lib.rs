@@ -9,6 +9,7 @@
 mod environment;
 mod mutation;
 mod port;
+mod scratch;
 mod seed;
 mod wait;
 
@@ -16,5 +17,6 @@ pub use environment::{required_variable, skip};
 pub use fastrand::Rng;
 pub use mutation::{corpus, fuzz, mutate};
 pub use port::free_port;
+pub use scratch::memory_tempdir;
 pub use seed::{rng, rounds, seed, seeds};
 pub use wait::{eventually, wait_until, wait_until_or};

@@ -129,7 +129,7 @@ fn acknowledged_metadata_survives_power_failures_and_no_startup_is_refused() {
     let (mut power_failures, mut snapshots) = (0, 0);
     for seed in weir_testkit::seeds(40) {
         // The simulated disk decides what is durable, so real syncs would only take time.
-        let scratch = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();
+        let scratch = weir_testkit::memory_tempdir();
         let (mut rng, root) = (Rng::with_seed(seed), scratch.path().to_owned());
         let (listener, host) = ("CONTROLLER".to_owned(), "localhost".to_owned());
         let voter = rng.bool().then_some(Voter {

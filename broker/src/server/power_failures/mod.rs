@@ -154,7 +154,7 @@ fn simulate(is_synced: bool) {
     let (mut power_failures, mut compactions, mut commits) = (0, 0, 0);
     for seed in weir_testkit::seeds(3) {
         // The simulated disk decides what is durable, so real syncs would only take time.
-        let scratch = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();
+        let scratch = weir_testkit::memory_tempdir();
         let (mut seeds, disk) = (Rng::with_seed(seed), Arc::new(SimulatedDisk::new(scratch.path()).unwrap()));
         let (dir, flush_messages) = (scratch.path().display(), if is_synced { 1 } else { i64::MAX });
         let text = format!("{PROPERTIES}\nlog.dirs={dir}/logs\nlog.flush.interval.messages={flush_messages}");
