@@ -9,7 +9,7 @@ use weir_protocol::messages::ErrorCode;
 
 use super::leader_hints;
 use crate::api::error::ConnectionError;
-use crate::api::response::{Response, ResponseHeader};
+use crate::api::response::{ErrorField, Response, ResponseHeader};
 use crate::broker::Broker;
 use crate::replica::Watch;
 use crate::replica::append::Uncommitted;
@@ -30,8 +30,7 @@ const CHECK_MEMORY_EVERY: Duration = Duration::from_millis(250);
 
 struct Batch {
     uncommitted: Uncommitted,
-    /// Position of the batch's error code in the response.
-    error_position: usize,
+    error_field: ErrorField,
 }
 
 /// The state of a Produce request on a broker in a cluster. It is kept from when the request's header is read until its
@@ -93,9 +92,9 @@ impl DelayedProduce {
         Ok(())
     }
 
-    /// Adds a batch whose error code is at `error_position` of the response.
-    pub(in crate::api) fn push(&mut self, uncommitted: Uncommitted, error_position: usize) {
-        self.batches.push(Batch { uncommitted, error_position });
+    /// Adds a batch whose outcome goes into `error_field` of the response.
+    pub(in crate::api) fn push(&mut self, uncommitted: Uncommitted, error_field: ErrorField) {
+        self.batches.push(Batch { uncommitted, error_field });
     }
 
     /// Whether the response has to wait for replicas.
@@ -138,7 +137,7 @@ impl DelayedProduce {
     /// producer to a new leader is due.
     fn write_results(&mut self) -> Option<Duration> {
         let mut soonest = None::<Duration>;
-        self.batches.retain(|Batch { uncommitted, error_position }| {
+        self.batches.retain(|Batch { uncommitted, error_field }| {
             let Some(code) = uncommitted.outcome() else { return true };
             if code == ErrorCode::NOT_LEADER_OR_FOLLOWER
                 && let Some(delay) = uncommitted.partition.redirection_delay()
@@ -146,7 +145,7 @@ impl DelayedProduce {
                 soonest = Some(soonest.map_or(delay, |it| it.min(delay)));
                 return true;
             }
-            self.response.set_error(*error_position, code);
+            self.response.set_error(*error_field, code);
             false
         });
         soonest
@@ -194,7 +193,7 @@ impl DelayedProduce {
         }
         for batch in self.batches.drain(..) {
             let code = batch.uncommitted.outcome().unwrap_or(ErrorCode::REQUEST_TIMED_OUT);
-            self.response.set_error(batch.error_position, code);
+            self.response.set_error(batch.error_field, code);
         }
     }
 }

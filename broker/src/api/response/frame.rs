@@ -14,6 +14,12 @@ use crate::net::Holding;
 use crate::replica::RecordSource;
 use crate::runtime::lease_with_timeout;
 
+/// An error code in an encoded response, which [`Response::set_error`] can replace. Only the encoder makes one.
+#[derive(Clone, Copy)]
+pub(in crate::api) struct ErrorField {
+    pub(super) position: usize,
+}
+
 /// A response to be sent: either bytes interleaved with file ranges that go by `sendfile`, or parts yet to be encoded.
 #[derive(Default)]
 pub(crate) struct Response {
@@ -101,9 +107,9 @@ impl Response {
         self.bytes
     }
 
-    /// Overwrites the error code at `position` of the frame, which was NONE.
-    pub(in crate::api) fn set_error(&mut self, position: usize, code: ErrorCode) {
-        self.bytes[position..position + 2].copy_from_slice(&code.0.to_be_bytes());
+    /// Replaces an error code that was encoded before the result was known.
+    pub(in crate::api) fn set_error(&mut self, field: ErrorField, code: ErrorCode) {
+        self.bytes[field.position..][..size_of::<i16>()].copy_from_slice(&code.0.to_be_bytes());
         note_error(&mut self.first_error, code.0);
     }
 

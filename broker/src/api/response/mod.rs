@@ -18,7 +18,7 @@ mod sinks;
 mod snapshot;
 mod throttle_time;
 
-pub(super) use frame::Response;
+pub(super) use frame::{ErrorField, Response};
 pub(super) use growing::GrowingResponse;
 pub(super) use header::ResponseHeader;
 pub(super) use memory::{FREE_RESPONSE_BYTES, SEND_BYTES};
