@@ -37,7 +37,7 @@ const NAME_UNITS: usize = 3;
 /// Up to this many new partitions are inserted into a fetch session one by one; more are merged in one sort.
 const FEW: usize = 16;
 /// Longest name that a session keeps; no topic has a longer one.
-const MAX_NAME_BYTES: usize = 249;
+pub(crate) const MAX_NAME_BYTES: usize = 249;
 /// The memory for one partition in a follower session's list of partitions to check ([`Worklist`]) and in its list of
 /// changed partitions.
 pub(crate) const AGENDA_BYTES: usize = 2 * size_of::<u32>() + size_of::<bool>();

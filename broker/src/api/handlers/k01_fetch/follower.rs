@@ -8,17 +8,17 @@ use std::time::{Duration, Instant};
 use weir_metadata::properties::keys;
 use weir_protocol::messages::k01_fetch::FetchRequest;
 
-use super::response::{RESPONSE_BYTES, RESULT_BYTES, Sending};
-use super::{MAX_NAME_BYTES, refuse, session_request, session_request_bytes};
+use super::request::{FIRST_BY_ID, session_request, session_request_bytes};
+use super::response::{RESPONSE_BYTES, RESULT_BYTES, Sending, refuse};
 use crate::api::error::ConnectionError;
 use crate::api::request::Request;
 use crate::api::response::Response;
 use crate::net::Holding;
 use crate::plan::WAITING_BYTES;
-use crate::replica::fetch_sessions::{AGENDA_BYTES, Context};
+use crate::replica::fetch_sessions::{AGENDA_BYTES, Context, MAX_NAME_BYTES, SessionError};
 use crate::replica::leader::Urgency;
 use crate::replica::leader::fetch::{FIRST_RESULTS, FollowerFetch, Leaders};
-use crate::replica::read::FetchParams;
+use crate::replica::read::{FetchParams, FetchPlan};
 use crate::runtime;
 
 /// The memory for the future of [`serve`], and for the temporary session of a follower fetch that has no fetch session,
@@ -45,25 +45,15 @@ pub(super) async fn serve(
         0.. => (fetch.replica_id, -1),
         _ => (fetch.replica_state.replica_id, fetch.replica_state.replica_epoch),
     };
-    let result_bytes = RESULT_BYTES + if request.version >= 13 { 0 } else { MAX_NAME_BYTES };
+    let result_bytes = RESULT_BYTES + if request.version >= FIRST_BY_ID { 0 } else { MAX_NAME_BYTES };
     let own_bytes = FUTURE_BYTES + RESPONSE_BYTES + FIRST_RESULTS * result_bytes;
     let more = session_request_bytes(&fetch, result_bytes + AGENDA_BYTES).saturating_add(own_bytes);
     let mut lease = request.move_to(&leaders.budget, more).await?;
     let (request, broker) = (&*request, &*request.broker);
-    let context =
-        match leaders.sessions.begin(session_request(request, fetch), arrived, || broker.random_i32()) {
-            Ok((context, limit)) => {
-                if limit.is_some() {
-                    let what = format_args!(
-                        "cannot create a fetch session for follower {replica_id}; replication will be \
-                             slower"
-                    );
-                    broker.telemetry.limit_reached(keys::MEMORY_BUDGET_BYTES.name, &what);
-                }
-                context
-            }
-            Err(error) => return refuse(request, error).map(Response::unmetered),
-        };
+    let context = match begin_session(request, leaders, fetch, replica_id, arrived) {
+        Ok(context) => context,
+        Err(error) => return refuse(request, error).map(Response::unmetered),
+    };
     let resting_bytes = match context {
         Context::Incremental(_) => WAITING_BYTES + own_bytes as u64,
         _ => lease.bytes(),
@@ -87,16 +77,7 @@ pub(super) async fn serve(
         if plan.has_deferred {
             Box::pin(plan.read_deferred(follower.sources, &params, true)).await;
         }
-        let reports_offsets = match context {
-            Context::Incremental(_) => {
-                now >= lingers_until && plan.results.iter().any(|result| result.records.is_none())
-            }
-            // Respond at once to a fetch that creates a session: the follower's next fetch is incremental, and can wait with
-            // less memory.
-            Context::Full(_) => true,
-            Context::Sessionless(_) => false,
-        };
-        let is_due = reports_offsets || plan.is_due(&params);
+        let is_due = reports_offsets(&context, &plan, now < lingers_until) || plan.is_due(&params);
         if is_due || now >= params.deadline {
             broker.telemetry.metrics.replication.expired_follower_fetches.inc_by(u64::from(!is_due));
             follower.count(&plan);
@@ -118,6 +99,34 @@ pub(super) async fn serve(
         runtime::until(until, inbox.wait(awaited)).await;
         request.connection.waited(now);
         now = Instant::now();
+    }
+}
+
+fn begin_session(
+    request: &Request,
+    leaders: &Leaders,
+    fetch: FetchRequest,
+    replica_id: i32,
+    now: Instant,
+) -> Result<Context, SessionError> {
+    let (broker, asked) = (&request.broker, session_request(request, fetch));
+    let (context, limit) = leaders.sessions.begin(asked, now, || broker.random_i32())?;
+    if limit.is_some() {
+        let what = format_args!(
+            "cannot create a fetch session for follower {replica_id}; replication will be slower"
+        );
+        broker.telemetry.limit_reached(keys::MEMORY_BUDGET_BYTES.name, &what);
+    }
+    Ok(context)
+}
+
+/// Whether the plan is sent for its offsets, however few records it has.
+fn reports_offsets(context: &Context, plan: &FetchPlan, is_lingering: bool) -> bool {
+    match context {
+        Context::Incremental(_) => !is_lingering && plan.results.iter().any(|it| it.records.is_none()),
+        // The follower's next fetch is incremental, and can wait with less memory.
+        Context::Full(_) => true,
+        Context::Sessionless(_) => false,
     }
 }
 

@@ -1,10 +1,11 @@
 //! Encodes a fetch plan: headers in memory, and between them the file ranges of the records.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use weir_metadata::image::MetadataImage;
 use weir_protocol::messages::k01_fetch::{
-    FetchResponseEpochEndOffset, FetchResponseLeaderIdAndEpoch, FetchResponseNodeEndpoint,
+    FetchResponse, FetchResponseEpochEndOffset, FetchResponseLeaderIdAndEpoch, FetchResponseNodeEndpoint,
 };
 use weir_protocol::messages::{ApiKey, ErrorCode};
 use weir_protocol::wire::{
@@ -15,11 +16,11 @@ use weir_replication::EpochEnd;
 
 use crate::api::error::ConnectionError;
 use crate::api::request::Request;
-use crate::api::response::{Response, count};
+use crate::api::response::{Response, ResponseHeader, count};
 use crate::net::Holding;
 use crate::replica::RecordSource;
 use crate::replica::append::TailCache;
-use crate::replica::fetch_sessions::{Context, TopicKey};
+use crate::replica::fetch_sessions::{Context, SessionError, TopicKey};
 use crate::replica::read::{FetchParams, FetchPlan, PartitionFetch};
 use crate::replica::replay::read_exact_at;
 
@@ -28,6 +29,8 @@ const CURRENT_LEADER_TAG: u32 = 1;
 const NODE_ENDPOINTS_TAG: u32 = 0;
 /// The first Fetch version in which a partition's leadership error also names its current leader (KIP-951).
 const FIRST_WITH_LEADER_HINTS: i16 = 16;
+/// The maximum encoded size of a response without its topics and endpoints.
+const TOP_LEVEL_BYTES: usize = 64;
 /// The maximum encoded size of one partition's header, including its share of the topic header but not the topic name.
 const HEADER_BYTES: usize = 96;
 /// Memory of one partition in a response: its entry in the plan, its encoded header and its file range.
@@ -47,6 +50,31 @@ const COPY_BYTES: u64 = 64 * 1024;
 pub(super) struct Sending {
     pub(super) throttle_ms: i32,
     pub(super) holding: Holding,
+}
+
+/// The response to a request that cannot use its fetch session.
+pub(super) fn refuse(request: &Request, error: SessionError) -> Result<Response, ConnectionError> {
+    let error_code = match error {
+        SessionError::NotFound | SessionError::Full => ErrorCode::FETCH_SESSION_ID_NOT_FOUND,
+        SessionError::InvalidEpoch => ErrorCode::INVALID_FETCH_SESSION_EPOCH,
+        SessionError::TopicIdMode => ErrorCode::FETCH_SESSION_TOPIC_ID_ERROR,
+    };
+    let response = FetchResponse { error_code, ..FetchResponse::default() };
+    Response::small(request.header(), |w| response.encode(w, request.version))
+}
+
+/// The response to an incremental fetch whose partitions cannot be read now.
+pub(super) async fn empty(
+    request: &Request,
+    context: &Context,
+    throttle_time: Duration,
+) -> Result<Response, ConnectionError> {
+    let response = FetchResponse {
+        throttle_time_ms: throttle_time.as_millis() as i32,
+        session_id: context.session_id(),
+        ..FetchResponse::default()
+    };
+    request.respond(|w| response.encode(w, request.version)).await
 }
 
 /// The state of a fetch response while it is encoded.
@@ -84,62 +112,29 @@ impl FetchPlan {
         params: &FetchParams,
         sending: Sending,
     ) -> Result<Response, ConnectionError> {
-        if !matches!(context, Context::Sessionless(_)) {
-            let mut session = context.session().lock();
-            for result in &self.results {
-                // Forget the offsets last sent for a partition with an error, so that the fetch session sends it again once
-                // it has recovered.
-                let offsets = match result.error_code {
-                    ErrorCode::NONE => Some((result.high_watermark, result.log_start_offset)),
-                    _ => None,
-                };
-                session.note_sent(&result.topic, result.partition, offsets);
-            }
-        }
+        self.note_sent(context);
         let first_error = self.first_error();
         let has_hints = first_error.is_some()
             && params.version >= FIRST_WITH_LEADER_HINTS
             && request.broker.role.is_member();
         let image = has_hints.then(|| request.broker.image());
         let endpoints = image.as_ref().map_or(Vec::new(), |image| self.leader_endpoints(request, image));
-        let endpoints_bytes: usize = endpoints.iter().map(endpoint_bytes).sum();
         let copy_bytes = self.lease_copies();
-        let (mut topics, mut names) = (0, 0);
-        for results in self.results.chunk_by(|a, b| a.topic == b.topic) {
-            (topics, names) = (topics + 1, names + results[0].topic.name_bytes());
-        }
-        let ranges = self.results.iter().filter(|result| result.records.is_some()).count();
-        let aborted: usize = self.results.iter().map(|result| result.aborted.len()).sum();
-        let header_bytes = 64 + self.results.len() * HEADER_BYTES + names + aborted * ENCODED_ABORTED_BYTES;
-        let (tails, size) =
-            (&request.broker.replicas.appender.tails, header_bytes + endpoints_bytes + copy_bytes as usize);
-        let spare = (copy_bytes > 0).then(|| tails.take_buffer(size)).flatten();
-        let spare = spare.filter(|it| self.lease.try_grow((it.capacity() - size) as u64).is_ok());
+        let tails = &request.broker.replicas.appender.tails;
         let mut encoder = Encoder {
             params,
             flexible: ApiKey::Fetch.is_flexible(params.version),
-            bytes: spare.unwrap_or_else(|| Vec::with_capacity(size)),
+            bytes: self.buffer(tails, &endpoints, copy_bytes),
             files: Vec::new(),
-            ranges,
+            ranges: self.results.iter().filter(|result| result.records.is_some()).count(),
             copy_bytes,
             tails,
             image,
         };
-        request.header().put(&mut encoder.bytes, 0);
-        put_i32(&mut encoder.bytes, sending.throttle_ms);
-        if params.version >= 7 {
-            put_i16(&mut encoder.bytes, ErrorCode::NONE.0);
-            put_i32(&mut encoder.bytes, context.session_id());
-        }
-        put_array_len(&mut encoder.bytes, encoder.flexible, Some(topics))?;
-        for results in self.results.chunk_by_mut(|a, b| a.topic == b.topic) {
-            encoder.topic(results)?;
-        }
+        encoder.begin(request.header(), sending.throttle_ms, context);
+        encoder.topics(&mut self.results)?;
         encoder.end(&endpoints)?;
-        let Encoder { mut bytes, files, .. } = encoder;
-        let file_bytes: u64 = files.iter().map(|(_, records)| records.size_bytes()).sum();
-        let frame_bytes = (bytes.len() - 4 + file_bytes as usize) as i32;
-        bytes[..4].copy_from_slice(&frame_bytes.to_be_bytes());
+        let (bytes, files) = encoder.into_frame();
         let needed =
             RESPONSE_BYTES + bytes.capacity() + files.capacity() * size_of::<(usize, RecordSource)>();
         let surplus = self.lease.bytes().saturating_sub(needed as u64);
@@ -147,6 +142,41 @@ impl FetchPlan {
             Response::with_files(bytes, files, (Some(self.lease), sending.holding), first_error);
         response.surplus_bytes = surplus.try_into().unwrap_or(u32::MAX);
         Ok(response)
+    }
+
+    fn note_sent(&self, context: &Context) {
+        let (Context::Full(session) | Context::Incremental(session)) = context else { return };
+        let mut session = session.lock();
+        for result in &self.results {
+            // The session forgets the offsets of a partition with an error, and so sends them again once the
+            // partition has recovered.
+            let offsets = match result.error_code {
+                ErrorCode::NONE => Some((result.high_watermark, result.log_start_offset)),
+                _ => None,
+            };
+            session.note_sent(&result.topic, result.partition, offsets);
+        }
+    }
+
+    /// Returns an empty buffer with capacity for all headers and for `copy_bytes` of records.
+    fn buffer(
+        &mut self,
+        tails: &TailCache,
+        endpoints: &[FetchResponseNodeEndpoint],
+        copy_bytes: u64,
+    ) -> Vec<u8> {
+        let name_bytes: usize = self.results.chunk_by(is_same_topic).map(|it| it[0].topic.name_bytes()).sum();
+        let aborted: usize = self.results.iter().map(|result| result.aborted.len()).sum();
+        let topics_bytes = name_bytes + self.results.len() * HEADER_BYTES + aborted * ENCODED_ABORTED_BYTES;
+        let endpoints_bytes: usize = endpoints.iter().map(endpoint_bytes).sum();
+        let size = TOP_LEVEL_BYTES + topics_bytes + endpoints_bytes + copy_bytes as usize;
+        if copy_bytes > 0
+            && let Some(spare) = tails.take_buffer(size)
+            && self.lease.try_grow((spare.capacity() - size) as u64).is_ok()
+        {
+            return spare;
+        }
+        Vec::with_capacity(size)
     }
 
     /// Leases memory for copying small file ranges of records into the response buffer, and returns their total size.
@@ -201,7 +231,26 @@ fn current_leader(image: &MetadataImage, result: &PartitionFetch) -> Option<(i32
     }
 }
 
+fn is_same_topic(a: &PartitionFetch, b: &PartitionFetch) -> bool {
+    a.topic == b.topic
+}
+
 impl Encoder<'_> {
+    /// Writes the fields before the topics, with a placeholder for the frame's size.
+    fn begin(&mut self, header: ResponseHeader, throttle_ms: i32, context: &Context) {
+        header.put(&mut self.bytes, 0);
+        put_i32(&mut self.bytes, throttle_ms);
+        if self.params.version >= 7 {
+            put_i16(&mut self.bytes, ErrorCode::NONE.0);
+            put_i32(&mut self.bytes, context.session_id());
+        }
+    }
+
+    fn topics(&mut self, results: &mut [PartitionFetch]) -> Result<(), ConnectionError> {
+        put_array_len(&mut self.bytes, self.flexible, Some(results.chunk_by(is_same_topic).count()))?;
+        results.chunk_by_mut(is_same_topic).try_for_each(|results| self.topic(results))
+    }
+
     fn topic(&mut self, results: &mut [PartitionFetch]) -> Result<(), ConnectionError> {
         match &results[0].topic {
             TopicKey::Id(id) => put_uuid(&mut self.bytes, *id),
@@ -245,6 +294,13 @@ impl Encoder<'_> {
         if version >= 11 {
             put_i32(bytes, result.preferred_replica);
         }
+        self.records(result)?;
+        self.partition_tags(result)
+    }
+
+    /// Copies a partition's records into the response if they are small and cached, or else adds their ranges.
+    fn records(&mut self, result: &mut PartitionFetch) -> Result<(), ConnectionError> {
+        let (flexible, bytes) = (self.flexible, &mut self.bytes);
         put_bytes_len(bytes, flexible, Some(result.record_bytes() as usize))?;
         match result.records.take() {
             Some(ref records @ RecordSource::Local(_))
@@ -263,6 +319,11 @@ impl Encoder<'_> {
             }
             None => {}
         }
+        Ok(())
+    }
+
+    fn partition_tags(&mut self, result: &PartitionFetch) -> Result<(), ConnectionError> {
+        let version = self.params.version;
         let leader = self.image.as_ref().and_then(|image| current_leader(image, result));
         if let Some(EpochEnd { epoch, end_offset }) = result.diverging {
             let value = FetchResponseEpochEndOffset { epoch, end_offset, ..Default::default() };
@@ -291,6 +352,15 @@ impl Encoder<'_> {
         };
         self.begin_only_tag(NODE_ENDPOINTS_TAG, count(&encode)?);
         Ok(encode(&mut self.bytes)?)
+    }
+
+    /// Fills in the frame's size, and returns its bytes and file ranges.
+    fn into_frame(self) -> (Vec<u8>, Vec<(usize, RecordSource)>) {
+        let Encoder { mut bytes, files, .. } = self;
+        let file_bytes: u64 = files.iter().map(|(_, records)| records.size_bytes()).sum();
+        let frame_bytes = (bytes.len() - 4 + file_bytes as usize) as i32;
+        bytes[..4].copy_from_slice(&frame_bytes.to_be_bytes());
+        (bytes, files)
     }
 
     fn begin_only_tag(&mut self, tag: u32, size_bytes: usize) {
