@@ -15,7 +15,7 @@ use crate::api::request::Request;
 use crate::api::response::Response;
 use crate::net::Holding;
 use crate::plan::WAITING_BYTES;
-use crate::replica::fetch_sessions::{AGENDA_BYTES, Context, MAX_NAME_BYTES, SessionError};
+use crate::replica::fetch_sessions::{Context, MAX_NAME_BYTES, SessionError, WORKLIST_BYTES};
 use crate::replica::leader::Urgency;
 use crate::replica::leader::fetch::{FIRST_RESULTS, FollowerFetch, Leaders};
 use crate::replica::read::{FetchParams, FetchPlan};
@@ -47,7 +47,7 @@ pub(super) async fn serve(
     };
     let result_bytes = RESULT_BYTES + if request.version >= FIRST_BY_ID { 0 } else { MAX_NAME_BYTES };
     let own_bytes = FUTURE_BYTES + RESPONSE_BYTES + FIRST_RESULTS * result_bytes;
-    let more = session_request_bytes(&fetch, result_bytes + AGENDA_BYTES).saturating_add(own_bytes);
+    let more = session_request_bytes(&fetch, result_bytes + WORKLIST_BYTES).saturating_add(own_bytes);
     let mut lease = request.move_to(&leaders.budget, more).await?;
     let (request, broker) = (&*request, &*request.broker);
     let context = match begin_session(request, leaders, fetch, replica_id, arrived) {
