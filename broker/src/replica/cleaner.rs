@@ -264,28 +264,44 @@ impl Cleaner {
         true
     }
 
-    /// Waits until a pass over `log` would get its share of the key maps, or would be the only pass: a small map multiplies the
-    /// passes that a log needs. Returns the settings of the pass, or `None` if it is no longer wanted.
+    /// Waits until a pass over `log` can get its share of the key maps, because a smaller map multiplies the passes
+    /// that the log needs. Returns the settings of the pass, or `None` if it is no longer wanted.
+    ///
+    /// This polls instead of queueing for a lease, because the share changes with the number of busy threads.
     fn wait_for_memory(&self, context: &CleanerContext<'_>, log: &Log) -> Option<CleanerConfig> {
-        let mut has_waited = false;
-        loop {
-            let mut config =
-                context.config_of(log).filter(|_| !*self.is_stopping.lock() && !self.is_suspended())?;
-            if let busy @ 2.. = self.busy.load(Ordering::Relaxed) {
-                config.max_map_bytes = config.max_map_bytes.min(context.memory.attainable() / 2 / busy);
-            }
-            // A pass in a hung directory may never return its memory.
-            if !self.passes.is_locked()
-                || context.logs.dirs().iter().any(|dir| dir.is_hung())
-                || context.memory.available() >= config.max_map_bytes + PASS_BYTES
-            {
-                return Some(config);
-            }
-            if !std::mem::replace(&mut has_waited, true) {
+        let mut config = self.pass_config(context, log)?;
+        let mut is_logged = false;
+        while self.should_wait(context, &config) {
+            if !is_logged {
                 tracing::info!(partition = %log.topic_partition(), "a compaction waits for the memory of others");
+                is_logged = true;
             }
             std::thread::sleep(MEMORY_POLL);
+            config = self.pass_config(context, log)?;
         }
+        Some(config)
+    }
+
+    /// The settings of a pass over `log` that begins now, or `None` if none should begin.
+    fn pass_config(&self, context: &CleanerContext<'_>, log: &Log) -> Option<CleanerConfig> {
+        let mut config = context.config_of(log)?;
+        if *self.is_stopping.lock() || self.is_suspended() {
+            return None;
+        }
+        let busy_threads = self.busy.load(Ordering::Relaxed);
+        if busy_threads > 1 {
+            let all_maps_bytes = context.memory.attainable() / 2;
+            config.max_map_bytes = config.max_map_bytes.min(all_maps_bytes / busy_threads);
+        }
+        Some(config)
+    }
+
+    /// Whether a pass lacks memory that other passes will release. A pass in a hung directory may never do so.
+    fn should_wait(&self, context: &CleanerContext<'_>, config: &CleanerConfig) -> bool {
+        let others_run = self.passes.is_locked();
+        let is_any_dir_hung = context.logs.dirs().iter().any(|dir| dir.is_hung());
+        let needed_bytes = config.max_map_bytes + PASS_BYTES;
+        others_run && !is_any_dir_hung && context.memory.available() < needed_bytes
     }
 
     /// Pauses a pass until its latest `bytes` of I/O no longer exceed the rate `log.cleaner.io.max.bytes.per.second`. Returns

@@ -234,7 +234,9 @@ pub(crate) struct DiskQueue {
     /// A disk call needs a permit from each of these queues. The one with the narrowest scope is acquired first.
     limits: Vec<Queue>,
     check: fn(&LogDir) -> Result<(), StorageError>,
-    /// The spare calls of this directory and of all. Together they replace the last of `limits`, which all directories share.
+    /// Keeps this directory working while slow directories hold all permits of the last of `limits`. A call may
+    /// then take one permit from each of these queues instead: the first allows one such call in this directory,
+    /// and the second limits such calls in the whole broker.
     spare: Option<[Queue; 2]>,
     waiting: AtomicU64,
 }

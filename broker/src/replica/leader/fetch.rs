@@ -95,8 +95,9 @@ impl FollowerFetch<'_> {
         let mut plan = FetchPlan::new(if is_incremental { FIRST_RESULTS } else { partitions.len() }, lease);
         plan.is_urgent = partitions.is_empty();
         let (inbox, now_ms) = (Arc::clone(&worklist.inbox), arrived.map(|_| clock_ms()));
-        // The number of other partitions that may still follow the records of the awaited ones.
-        let mut catch_ups = u64::MAX;
+        // How many more partitions that are only catching up may add records. There is no limit until the
+        // response has records that a high watermark waits for. It is then one, plus one for each MiB so far.
+        let mut catch_ups_left = u64::MAX;
         // Returns whether the partition stays in the queue.
         let mut serve = |plan: &mut FetchPlan, cached: &mut Cached, slot: u32| {
             let found = self.check(cached, now_ms, (&inbox, slot));
@@ -107,7 +108,7 @@ impl FollowerFetch<'_> {
             let (result, has_more) = match found {
                 Ok(partition) => {
                     let has_more = cached.wanted.fetch_offset < partition.log_end_offset().get();
-                    let is_postponed = has_more && catch_ups == 0 && !partition.awaits(self.replica_id);
+                    let is_postponed = has_more && catch_ups_left == 0 && !partition.awaits(self.replica_id);
                     // Waiting for `min_bytes` would not add a postponed partition's records.
                     plan.is_urgent |= is_postponed;
                     let result =
@@ -119,10 +120,10 @@ impl FollowerFetch<'_> {
                             None => partition.awaits(self.replica_id),
                         };
                         cached.is_catching_up = is_incremental && !is_awaited;
-                        catch_ups = if is_awaited {
+                        catch_ups_left = if is_awaited {
                             1 + (plan.record_bytes >> 20)
                         } else {
-                            catch_ups.saturating_sub(is_incremental.into())
+                            catch_ups_left.saturating_sub(is_incremental.into())
                         };
                     }
                     (result, has_more)
@@ -141,7 +142,8 @@ impl FollowerFetch<'_> {
             }
             cached.is_due
         };
-        // A partition changes its kind only when it gets records and leaves the queue, so each is checked once.
+        // One pass serves the partitions that are catching up, and one the others. No partition is served in
+        // both, because `is_catching_up` changes only when it gets records and leaves the queue.
         let catches_up_first = std::mem::take(&mut worklist.owes_catch_up);
         for is_catching_up in [catches_up_first, !catches_up_first] {
             let mut could_owe = is_catching_up && plan.results.iter().any(PartitionFetch::has_records);
@@ -151,7 +153,8 @@ impl FollowerFetch<'_> {
                     return true;
                 }
                 let stays = serve(&mut plan, cached, *slot);
-                // Only the head of the queue is owed the first place, which a large batch needs.
+                // If the first partition that is catching up did not fit, it comes first in the next response,
+                // where its batch may exceed the limits.
                 worklist.owes_catch_up |= std::mem::take(&mut could_owe) && stays;
                 stays
             });
