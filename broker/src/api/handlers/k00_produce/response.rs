@@ -6,9 +6,7 @@ use weir_budget::Budget;
 use weir_net::HoldGuard;
 use weir_protocol::messages::k00_produce::PartitionProduceResponse;
 use weir_protocol::messages::{ApiKey, ErrorCode};
-use weir_protocol::wire::{
-    EncodeError, Sink, put_array_len, put_empty_tags, put_i32, put_i64, put_string, put_uuid,
-};
+use weir_protocol::wire::{EncodeError, Sink, put_array_len, put_empty_tags, put_i32, put_string, put_uuid};
 
 use super::request::{ProduceParams, TopicKey};
 use crate::api::acks::DelayedProduce;
@@ -103,10 +101,7 @@ impl<'a> ResponseWriter<'a> {
         }
         let Some(out) = &mut self.out else { return Ok(()) };
         out.reserve(self.replies, encoded_bytes(&result)).await?;
-        match result.message.is_none() && result.record_errors.is_empty() {
-            true => encode_plain_partition(out, self.context.version, index, &result),
-            false => encode_partition(out, self.context.version, index, result)?,
-        }
+        encode_partition(out, self.context.version, index, result)?;
         if let (Some(batch), Some(delayed)) = (awaited, &mut self.delayed) {
             delayed.push(batch, out.last_error_field());
         }
@@ -158,25 +153,6 @@ fn encoded_bytes(response: &PartitionResponse) -> usize {
     PARTITION_BYTES + text(&response.message) + errors.sum::<usize>()
 }
 
-/// Writes a response without messages as [`encode_partition`] would, in a fifth of the instructions.
-fn encode_plain_partition(out: &mut dyn Sink, version: i16, index: i32, response: &PartitionResponse) {
-    put_i32(out, index);
-    out.put_error(response.error_code.0);
-    put_i64(out, response.base_offset);
-    if version >= 2 {
-        put_i64(out, response.log_append_time_ms);
-    }
-    if version >= 5 {
-        put_i64(out, response.log_start_offset);
-    }
-    // No record errors, a null message, and no tagged fields.
-    match version {
-        ..8 => {}
-        8 => out.put(&[0, 0, 0, 0, 0xff, 0xff]),
-        9.. => out.put(&[1, 0, 0]),
-    }
-}
-
 fn encode_partition(
     out: &mut dyn Sink,
     version: i16,
@@ -203,7 +179,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_partition_is_encoded_alike_in_both_ways_and_fits_in_its_reservation() {
+    fn a_partition_fits_in_its_reservation() {
         let plain = || PartitionResponse {
             base_offset: 1,
             log_append_time_ms: 2,
@@ -211,10 +187,6 @@ mod tests {
             ..PartitionResponse::code(ErrorCode::NOT_ENOUGH_REPLICAS)
         };
         for version in ProduceResponse::MIN_VERSION..=ProduceResponse::MAX_VERSION {
-            let (mut short, mut general) = (Vec::new(), Vec::new());
-            encode_plain_partition(&mut short, version, 7, &plain());
-            encode_partition(&mut general, version, 7, plain()).unwrap();
-            assert_eq!(short, general, "version {version}");
             for (count, length) in [(0, 0), (1, 200), (200, 20_000)] {
                 let mut response = PartitionResponse { message: Some("m".repeat(length)), ..plain() };
                 response.record_errors.resize_with(count, Default::default);
