@@ -153,10 +153,7 @@ impl<'a> Admission<'a> {
 }
 
 async fn peek_header(frame: &mut Frame<'_>) -> Result<BatchHeader, NotAdmitted> {
-    let arrived = match frame.arrived(HEADER_SIZE_BYTES) {
-        Some(arrived) => arrived,
-        None => frame.peek("record batch", HEADER_SIZE_BYTES).await.map_err(NotAdmitted::Unreadable)?,
-    };
+    let arrived = frame.peek("record batch", HEADER_SIZE_BYTES).await.map_err(NotAdmitted::Unreadable)?;
     let mut bytes = [0; HEADER_SIZE_BYTES];
     bytes.copy_from_slice(arrived);
     BatchHeader::parse(&bytes).map_err(|error| NotAdmitted::Refused(PartitionResponse::invalid(&error)))
