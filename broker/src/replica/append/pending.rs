@@ -225,10 +225,6 @@ impl<'a> PendingBatch<'a> {
             timestamp_after_max_ms: config.message_timestamp_after_max_ms,
             limits: self.appender.limits,
         };
-        // Setting the limit copies the validator, which is large.
-        if self.codec() == Codec::None {
-            return BatchValidator::new(&self.header, &options);
-        }
         let max_record_bytes = config.max_decompressed_message_bytes.max(0) as usize;
         Ok(BatchValidator::new(&self.header, &options)?.max_decompressed_record_bytes(max_record_bytes))
     }
