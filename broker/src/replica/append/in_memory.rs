@@ -66,14 +66,7 @@ impl<'a> PendingBatch<'a> {
         let waiting = {
             let prepared = self.validator().map_err(Stopped::from).and_then(|mut validator| {
                 validator.update(body);
-                if self.codec() != Codec::None {
-                    return self.prepare(&validator, &[IoSlice::new(body)], None, None);
-                }
-                let summary = validator.finish(&[IoSlice::new(body)], &mut Scratch::with_limit(0))?;
-                match self.rewrite(&summary) {
-                    Some(_) => Err(Stopped::NeedsMemory),
-                    None => Ok((self.stamped(&summary, self.received_ms), None)),
-                }
+                self.prepare(&validator, &[IoSlice::new(body)], None, None)
             });
             let header = match prepared {
                 // Only the header is needed: a batch is never recompressed here, because no memory was leased for that.
