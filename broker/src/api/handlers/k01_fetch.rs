@@ -54,15 +54,15 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
         let Some(lease) = memory.lease_for_plan(&mut request).await? else {
             return response::empty(&request, &context, fetch.throttle_time()).await.map(Some);
         };
+        // The plan's lease now covers the request.
+        request.park();
         let (mut plan, changes) = fetch.plan(&request, &context, lease);
         if plan.has_deferred {
-            request.park();
             Box::pin(plan.read_deferred(broker.sources(), &fetch.params, false)).await;
         }
         if fetch.is_due(&plan) {
             return fetch.respond(&request, &context, plan, memory.sending(Duration::ZERO)).map(Some);
         }
-        request.park();
         if !memory.may_wait(&request) {
             return fetch.respond(&request, &context, plan, memory.sending(fetch.throttle_time())).map(Some);
         }
