@@ -30,8 +30,6 @@ pub(crate) struct Response {
     /// How many bytes of the response were already sent.
     pub(super) sent: usize,
     pub(super) lease: Option<Lease>,
-    /// The part of the lease that was needed only to build the response. It is released before any wait for the peer.
-    pub(crate) surplus_bytes: u32,
     pub(super) holding: Option<Holding>,
     /// The first error code in the response, for the metrics.
     pub(crate) first_error: Option<i16>,
@@ -136,15 +134,11 @@ impl Response {
     /// Leases memory for a response that has no lease yet and must wait for a slow client. If no memory is free, the
     /// connection closes.
     pub(crate) fn lease_to_wait(
-        &mut self,
+        &self,
         replies: &Budget,
         connection: u64,
     ) -> Result<Option<Lease>, BudgetError> {
-        match (&mut self.lease, &self.parts) {
-            (Some(lease), _) => {
-                lease.shrink_to(lease.bytes() - u64::from(self.surplus_bytes));
-                Ok(None)
-            }
+        match (&self.lease, &self.parts) {
             (None, None) => {
                 let bytes = self.bytes.len() as u64 + SEND_BYTES;
                 replies.try_lease(bytes, Holder::new("unread reply", connection)).map(Some)

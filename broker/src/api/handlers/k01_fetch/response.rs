@@ -135,13 +135,12 @@ impl FetchPlan {
         encoder.topics(&mut self.results)?;
         encoder.end(&endpoints)?;
         let (bytes, files) = encoder.into_frame();
-        let needed =
-            RESPONSE_BYTES + bytes.capacity() + files.capacity() * size_of::<(usize, RecordSource)>();
-        let surplus = self.lease.bytes().saturating_sub(needed as u64);
-        let mut response =
-            Response::with_files(bytes, files, (Some(self.lease), sending.holding), first_error);
-        response.surplus_bytes = surplus.try_into().unwrap_or(u32::MAX);
-        Ok(response)
+
+        // A slow client holds only the memory of the encoded response.
+        drop((self.results, endpoints));
+        let files_bytes = files.capacity() * size_of::<(usize, RecordSource)>();
+        self.lease.shrink_to((RESPONSE_BYTES + bytes.capacity() + files_bytes) as u64);
+        Ok(Response::with_files(bytes, files, (Some(self.lease), sending.holding), first_error))
     }
 
     fn note_sent(&self, context: &Context) {
