@@ -32,12 +32,7 @@ impl RecordSource {
     }
 
     pub(crate) fn size_bytes(&self) -> u64 {
-        match self {
-            RecordSource::Local(records) => records.range.length.into(),
-            RecordSource::Remote(records, _) => {
-                records.ranges.iter().map(|range| u64::from(range.length)).sum()
-            }
-        }
+        self.ranges().iter().map(|range| u64::from(range.length)).sum()
     }
 
     /// Shortens the file ranges of these records so that they cover only `bytes`, counted from the start of the records.
