@@ -35,7 +35,6 @@ use crate::broker::Broker;
 use crate::net::Holding;
 use crate::net::registry::Registered;
 use crate::runtime::lease_or_retry;
-use crate::runtime::task::boxed;
 use crate::security::sasl::Login;
 use crate::telemetry::metrics::RequestTimes;
 
@@ -289,7 +288,7 @@ fn serve_produce(
             ),
         };
         let (response, delayed) =
-            throttle.timed(boxed(|| stream(broker, receiver, refusals, context, size, lease))).await?;
+            throttle.timed(Box::pin(stream(broker, receiver, refusals, context, size, lease))).await?;
         let response = throttle.charge(broker, (context.api, context.version), size, response);
         receiver.release_if_empty();
         // The time in which batches waited for their admission counts as time in the request queue.

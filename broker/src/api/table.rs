@@ -133,16 +133,16 @@ fn unsupported(request: Request, _: Arc<StandaloneRole>) -> Handling {
 macro_rules! authorized {
     (open, $request:ident, $handle:expr) => {{
         $request.authorized();
-        crate::runtime::task::boxed(|| $handle)
+        Box::pin($handle)
     }};
     (cluster($operation:ident, $denied:ident), $request:ident, $handle:expr) => {
         match $request.access().check(Operation::$operation, Resource::Cluster) {
-            Ok(()) => crate::runtime::task::boxed(|| $handle),
+            Ok(()) => Box::pin($handle),
             Err(code) => Box::pin(denied::$denied($request, code.into())),
         }
     };
     (resources, $request:ident, $handle:expr) => {
-        crate::runtime::task::boxed(|| $handle)
+        Box::pin($handle)
     };
 }
 

@@ -1,7 +1,5 @@
 //! Tasks that end with their handle, and work that blocks a thread.
 
-use std::pin::Pin;
-
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::task::JoinHandle;
 
@@ -40,12 +38,6 @@ pub(crate) fn block_in_place<R>(work: impl FnOnce() -> R) -> R {
         Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),
         _ => work(),
     }
-}
-
-/// Like `Box::pin(future())`, but builds the future in place. Most of a new future is uninitialized, and need not be copied.
-#[inline(always)]
-pub(crate) fn boxed<F: Future>(future: impl FnOnce() -> F) -> Pin<Box<F>> {
-    Box::into_pin(Box::write(Box::new_uninit(), future()))
 }
 
 /// What Tokio allocates for a task: a header, the future or its result, and a trailer, in whole cache line pairs.
