@@ -180,12 +180,10 @@ fn run(
             broker.telemetry.metrics.requests.inc();
             // A small request is received in full before anything is allocated for it, because the connection's own small buffer
             // needs no memory lease while it waits for the peer.
-            let mut is_late = receiver.available().len() < size;
             receiver.ensure(if size <= SMALL_BYTES { size } else { FIXED_HEADER_BYTES }).await?;
             let (api, version, correlation_id) = route(receiver.available(), size, broker.role.is_member())?;
             if pipeline.is_busy() && (api.key != ApiKey::Produce || pipeline.is_late()) {
                 pipeline.drain().await;
-                is_late = true;
             }
             if let Some(old) = &session
                 && old.is_renewed_by(api.key, broker, receiver)?
@@ -204,9 +202,7 @@ fn run(
             receiver.ensure(CLIENT_ID_POSITION.min(size)).await?;
             let end = client_id_end(receiver.available()).min(size);
             receiver.ensure(end).await?;
-            if is_late {
-                receiver.state.active();
-            }
+            receiver.state.active();
             // Build the request's context, with its API and client id, before any memory is leased for the request.
             let context = RequestContext::new(
                 last.take(),
@@ -355,19 +351,13 @@ fn serve_request(
             ..=SMALL_BYTES => &broker.memory.budgets.small,
             _ => &broker.memory.budgets.control,
         };
-        let mut has_waited = size > SMALL_BYTES;
-        let lease = 'lease: {
-            let waiting = {
-                let (bytes, holder) =
-                    (lease_bytes(api.decode_factor, size), Holder::new(api.key.name(), receiver.state.id));
-                if let Ok(lease) = share.try_lease(bytes, holder) {
-                    break 'lease lease;
-                }
-                lease_or_retry(share, bytes, holder)
-            };
-            has_waited = true;
-            waiting.await.inspect_err(|_| sizes::note_request(broker, context, size, false))?
-        };
+        let lease = lease_or_retry(
+            share,
+            lease_bytes(api.decode_factor, size),
+            Holder::new(api.key.name(), receiver.state.id),
+        )
+        .await
+        .inspect_err(|_| sizes::note_request(broker, context, size, false))?;
         sizes::note_request(broker, context, size, true);
         let (context, body) = if size <= SMALL_BYTES {
             let frame = &receiver.available()[..size];
@@ -382,17 +372,14 @@ fn serve_request(
             Box::pin(receive_body(receiver, context, size, is_replication)).await?
         };
         receiver.release_if_empty();
-        let queue_us = if has_waited { lap(&mut began) } else { 0 };
+        let queue_us = lap(&mut began);
         let handling = handler.handle(Request::new(Arc::clone(broker), context, body, lease, is_replication));
         let response =
             throttle.timed(unless_disconnected(handling, api.is_delayed.then_some(receiver))).await?;
         let response = throttle.charge(broker, (api.key, version), size, response);
-        let (remote_us, handled_us) = (receiver.state.take_waited_us(), lap(&mut began));
-        // The request's arrival has reset the idle time, which is counted in milliseconds.
-        if has_waited || handled_us >= 1000 {
-            receiver.state.active();
-        }
-        let local_us = handled_us.saturating_sub(remote_us);
+        receiver.state.active();
+        let remote_us = receiver.state.take_waited_us();
+        let local_us = lap(&mut began).saturating_sub(remote_us);
         // Follower fetches are exempt from client quotas; consumer fetches are not.
         let is_follower = response.as_ref().is_some_and(|response| response.is_unmetered);
         throttle.timed(send_response(broker, receiver, api.key, response)).await?;
