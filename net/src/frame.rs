@@ -1,12 +1,11 @@
 //! Reads the fields of one frame as they arrive, never past its end. Produce requests are parsed this way,
 //! because the memory budget does not limit their size. Input is untrusted.
 
-use std::pin::Pin;
-use std::task::{Context, Poll, ready};
+use std::future::poll_fn;
+use std::task::{Poll, ready};
 
 use weir_budget::ChunkChain;
 
-use super::progress::Awaited;
 use super::receive::{ReceiveError, Receiver, SMALL_BYTES};
 
 /// The longest string that a streamed request may carry, in bytes. Kafka's topic names have at most 249.
@@ -75,29 +74,28 @@ impl<'a> Frame<'a> {
     fn field<T>(
         &mut self,
         what: &'static str,
-        parse: impl Fn(&[u8], usize) -> Parsed<T> + Unpin,
+        parse: impl Fn(&[u8], usize) -> Parsed<T>,
     ) -> impl Future<Output = Result<T, FrameError>> {
-        Field { frame: self, what, parse, awaited: None }
-    }
-
-    #[cold]
-    fn poll_rest(
-        &mut self,
-        context: &mut Context<'_>,
-        what: &'static str,
-        unparsed: Unparsed,
-        awaited: &mut Option<Awaited>,
-    ) -> Poll<Result<(), FrameError>> {
-        match unparsed {
-            Unparsed::Needs(size) if size <= self.remaining => {
-                self.receiver.poll_missing(context, size, awaited).map_err(FrameError::from)
+        let mut awaited = None;
+        poll_fn(move |context| {
+            loop {
+                let arrived = self.receiver.available();
+                match parse(&arrived[..arrived.len().min(self.remaining)], self.remaining) {
+                    Ok((value, size)) => {
+                        self.take_arrived(size);
+                        return Poll::Ready(Ok(value));
+                    }
+                    Err(Unparsed::Needs(size)) if size <= self.remaining => {
+                        ready!(self.receiver.poll_missing(context, size, &mut awaited))?;
+                    }
+                    Err(Unparsed::Needs(size)) => return Poll::Ready(Err(self.malformed(what, size as i64))),
+                    Err(Unparsed::Invalid { value, size }) => {
+                        self.take_arrived(size);
+                        return Poll::Ready(Err(self.malformed(what, value)));
+                    }
+                }
             }
-            Unparsed::Needs(size) => Poll::Ready(Err(self.malformed(what, size as i64))),
-            Unparsed::Invalid { value, size } => {
-                self.take_arrived(size);
-                Poll::Ready(Err(self.malformed(what, value)))
-            }
-        }
+        })
     }
 
     /// Reads a 16-bit integer from the frame.
@@ -264,33 +262,6 @@ impl<'a> Frame<'a> {
             return Err(self.malformed("trailing bytes", self.remaining as i64));
         }
         Ok(())
-    }
-}
-
-/// The future of a field. It is flat and inlined, because calls of nested futures cost several times as much as the parsing.
-struct Field<'f, 'a, P> {
-    frame: &'f mut Frame<'a>,
-    what: &'static str,
-    parse: P,
-    awaited: Option<Awaited>,
-}
-
-impl<T, P: Fn(&[u8], usize) -> Parsed<T> + Unpin> Future for Field<'_, '_, P> {
-    type Output = Result<T, FrameError>;
-
-    #[inline(always)]
-    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let Field { frame, what, parse, awaited } = self.get_mut();
-        loop {
-            let arrived = frame.receiver.available();
-            match parse(&arrived[..arrived.len().min(frame.remaining)], frame.remaining) {
-                Ok((value, size)) => {
-                    frame.take_arrived(size);
-                    return Poll::Ready(Ok(value));
-                }
-                Err(unparsed) => ready!(frame.poll_rest(context, what, unparsed, awaited))?,
-            }
-        }
     }
 }
 
