@@ -173,10 +173,7 @@ impl<'a> Frame<'a> {
     /// Skips a string of any length without buffering it. Returns false if the string is null.
     pub async fn skip_string(&mut self, what: &'static str, flexible: bool) -> Result<bool, FrameError> {
         let length = self.string_length(what, flexible).await?;
-        match length.unwrap_or(0) {
-            count if self.arrived(count).is_some() => self.take_arrived(count),
-            count => self.skip(count).await?,
-        }
+        self.skip(length.unwrap_or(0)).await?;
         Ok(length.is_some())
     }
 
