@@ -95,8 +95,6 @@ pub struct Receiver {
     batches_are_large: bool,
     // Whether to release the pooled read buffer as soon as its bytes are consumed.
     is_draining: bool,
-    // Whether the next read should try the small buffer first.
-    expects_small: bool,
 }
 
 impl Receiver {
@@ -116,7 +114,6 @@ impl Receiver {
             end: 0,
             batches_are_large: false,
             is_draining: false,
-            expects_small: false,
         }
     }
 
@@ -180,25 +177,12 @@ impl Receiver {
                 Ok(0) => return Poll::Ready(Err(ReceiveError::Closed)),
                 Ok(count) => {
                     self.end += count;
-                    if std::mem::take(&mut self.expects_small) && self.end == SMALL_BYTES {
-                        self.read_rest();
-                    }
                     return Poll::Ready(Ok(()));
                 }
                 Err(error)
                     if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => {}
                 Err(error) => return Poll::Ready(Err(error.into())),
             }
-        }
-    }
-
-    /// After more has arrived than was expected, reads what a window would have taken at once. The next read finds a socket
-    /// that has failed or closed.
-    #[cold]
-    fn read_rest(&mut self) {
-        self.prepare_buffer();
-        if let Storage::Window(window, _) = &mut self.storage {
-            self.end += self.transport.try_read(&mut window[self.end..]).unwrap_or(0);
         }
     }
 
@@ -212,7 +196,6 @@ impl Receiver {
         if let Storage::None | Storage::Small(_) = self.storage
             && !self.batches_are_large
             && !self.is_draining
-            && !self.expects_small
             && let Ok(lease) =
                 self.windows.try_lease(WINDOW_BYTES as u64, Holder::new("window", self.state.id))
         {
@@ -258,11 +241,9 @@ impl Receiver {
         }
     }
 
-    /// Predicts that the next frame fits in the small buffer, which costs less than a window. A wrong prediction costs one read.
+    /// Has no effect. It remains because 0.4.0 exported it.
     #[doc(hidden)]
-    pub fn expect_small_frame(&mut self) {
-        self.expects_small = self.start == self.end && !self.transport.is_encrypted();
-    }
+    pub fn expect_small_frame(&mut self) {}
 
     /// Records the size of a batch, as a prediction of the next one's size.
     pub fn note_batch(&mut self, bytes: usize) {
@@ -614,20 +595,6 @@ pub(super) mod tests {
             limit.await.expect("it waits for a peer that was given up"),
             Err(ReceiveError::Closed)
         ));
-    }
-
-    #[tokio::test]
-    async fn a_frame_that_was_expected_to_be_small_takes_a_window_only_if_it_is_not() {
-        for size in [4, SMALL_BYTES - 1, SMALL_BYTES, SMALL_BYTES + 1, 20_000] {
-            let (mut peer, mut receiver) = connected().await;
-            receiver.windows = Budget::root("windows", WINDOW_BYTES as u64);
-            let sent: Vec<u8> = (0..size).map(|it| (it % 251) as u8).collect();
-            peer.write_all(&sent).unwrap();
-            wait_for_unread(&receiver.transport, size as u64);
-            receiver.expect_small_frame();
-            receiver.ensure(4).await.unwrap();
-            assert_eq!((receiver.available(), receiver.windows.used() > 0), (&sent[..], size >= SMALL_BYTES));
-        }
     }
 
     #[tokio::test]

@@ -53,10 +53,6 @@ impl Transport {
         assert!(self.tls.set(Box::new(AssertUnwindSafe(session))).is_ok(), "a connection has one handshake");
     }
 
-    pub(crate) fn is_encrypted(&self) -> bool {
-        self.tls.get().is_some()
-    }
-
     /// For how long a TLS session has held a partial, unread or unsent record without progress.
     pub fn tls_stalled_for(&self) -> Option<Duration> {
         self.tls.get()?.stalled_for()

@@ -364,9 +364,6 @@ fn serve_request(
             let (context, start) = context.finish_header(frame)?;
             let body = frame[start..].to_vec();
             receiver.consume(size);
-            if matches!(api.key, ApiKey::Fetch | ApiKey::OffsetCommit) {
-                receiver.expect_small_frame();
-            }
             (context, body)
         } else {
             Box::pin(receive_body(receiver, context, size, is_replication)).await?
