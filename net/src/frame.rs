@@ -70,7 +70,6 @@ impl<'a> Frame<'a> {
     }
 
     /// Reads one short field. `parse` gets the frame's bytes that have arrived, and the number of all that it has left.
-    #[inline]
     fn field<T>(
         &mut self,
         what: &'static str,
@@ -99,37 +98,31 @@ impl<'a> Frame<'a> {
     }
 
     /// Reads a 16-bit integer from the frame.
-    #[inline]
     pub fn i16(&mut self, what: &'static str) -> impl Future<Output = Result<i16, FrameError>> {
         self.field(what, |bytes, _| fixed(bytes, i16::from_be_bytes))
     }
 
     /// Reads a 32-bit integer from the frame.
-    #[inline]
     pub fn i32(&mut self, what: &'static str) -> impl Future<Output = Result<i32, FrameError>> {
         self.field(what, |bytes, _| fixed(bytes, i32::from_be_bytes))
     }
 
     /// Reads a 64-bit integer from the frame.
-    #[inline]
     pub fn i64(&mut self, what: &'static str) -> impl Future<Output = Result<i64, FrameError>> {
         self.field(what, |bytes, _| fixed(bytes, i64::from_be_bytes))
     }
 
     /// The 16 bytes of a topic id.
-    #[inline]
     pub fn uuid(&mut self, what: &'static str) -> impl Future<Output = Result<[u8; 16], FrameError>> {
         self.field(what, |bytes, _| fixed(bytes, |id| id))
     }
 
     /// Reads an unsigned varint from the frame.
-    #[inline]
     pub fn uvarint(&mut self, what: &'static str) -> impl Future<Output = Result<u32, FrameError>> {
         self.field(what, |bytes, _| uvarint(bytes))
     }
 
     /// Number of elements of an array; a null array reads as empty.
-    #[inline]
     pub fn array_length(
         &mut self,
         what: &'static str,
@@ -141,7 +134,6 @@ impl<'a> Frame<'a> {
     }
 
     /// Reads the length prefix of a bytes field; `None` for null.
-    #[inline]
     pub fn bytes_length(
         &mut self,
         what: &'static str,
@@ -151,7 +143,6 @@ impl<'a> Frame<'a> {
     }
 
     /// Reads the length prefix of a string; `None` for null.
-    #[inline]
     pub fn string_length(
         &mut self,
         what: &'static str,
@@ -161,7 +152,6 @@ impl<'a> Frame<'a> {
     }
 
     /// Reads a string of at most 512 bytes from the frame. Returns `None` for a null string.
-    #[inline]
     pub fn string(
         &mut self,
         what: &'static str,
@@ -213,7 +203,6 @@ impl<'a> Frame<'a> {
     }
 
     /// Consumes `count` bytes that [`Frame::arrived`] has returned.
-    #[inline]
     pub fn take_arrived(&mut self, count: usize) {
         self.remaining -= count;
         self.receiver.consume(count);
@@ -280,12 +269,10 @@ enum Unparsed {
     },
 }
 
-#[inline]
 fn fixed<const N: usize, T>(bytes: &[u8], value: impl Fn([u8; N]) -> T) -> Parsed<T> {
     bytes.first_chunk().map(|it| (value(*it), N)).ok_or(Unparsed::Needs(N))
 }
 
-#[inline]
 fn uvarint(bytes: &[u8]) -> Parsed<u32> {
     let mut value = 0_u32;
     for (index, &byte) in bytes.iter().enumerate() {
@@ -301,7 +288,6 @@ fn uvarint(bytes: &[u8]) -> Parsed<u32> {
 }
 
 /// Parses a length prefix, `None` for null. The result never exceeds the bytes of the frame that follow it.
-#[inline(always)]
 fn length(bytes: &[u8], left: usize, flexible: bool, width: Width) -> Parsed<Option<usize>> {
     let (value, size) = match width {
         _ if flexible => uvarint(bytes).map(|(value, size)| (i64::from(value) - 1, size))?,
@@ -315,7 +301,6 @@ fn length(bytes: &[u8], left: usize, flexible: bool, width: Width) -> Parsed<Opt
     }
 }
 
-#[inline]
 fn string(bytes: &[u8], left: usize, flexible: bool) -> Parsed<Option<String>> {
     match length(bytes, left, flexible, Width::Short)? {
         (None, size) => Ok((None, size)),

@@ -60,7 +60,6 @@ enum Storage {
 }
 
 impl Storage {
-    #[inline]
     fn bytes(&self) -> &[u8] {
         match self {
             Storage::None => &[],
@@ -118,13 +117,11 @@ impl Receiver {
     }
 
     /// Bytes received and not yet consumed.
-    #[inline]
     pub fn available(&self) -> &[u8] {
         &self.storage.bytes()[self.start..self.end]
     }
 
     /// Consumes the first `count` of the bytes that were received and not yet read.
-    #[inline]
     pub fn consume(&mut self, count: usize) {
         self.start += count;
         debug_assert!(self.start <= self.end);
@@ -135,7 +132,6 @@ impl Receiver {
     }
 
     /// Waits until at least `count` bytes are available. `count` must not exceed [`SMALL_BYTES`]. Cancel-safe.
-    #[inline]
     pub fn ensure(&mut self, count: usize) -> impl Future<Output = Result<(), ReceiveError>> {
         let mut awaited = None;
         poll_fn(move |context| match self.end - self.start >= count {
@@ -145,7 +141,6 @@ impl Receiver {
     }
 
     /// Reads until `count` bytes are available, which they are not yet. The caller keeps `awaited` between polls.
-    #[inline(never)]
     pub(crate) fn poll_missing(
         &mut self,
         context: &mut Context<'_>,
