@@ -1,8 +1,8 @@
 //! Produce, streamed: the unit of admission is a batch, not a request.
 //!
 //! `request` parses the request as it arrives. `admission` checks each batch before its body is read, and
-//! `replica::append` reads and appends that body. `response` encodes each result before the next batch is read.
-//! A batch that cannot be appended is skipped, and only its partition gets the error.
+//! `replica::append` reads and appends that body. `response` encodes each result before the next batch is
+//! read. A batch that cannot be appended is skipped, and only its partition gets the error.
 
 mod admission;
 mod batches;
@@ -21,8 +21,8 @@ use crate::api::response::Response;
 use crate::broker::Broker;
 
 /// Reads one Produce request, after its correlation id, and appends its batches. Returns `None` if the client
-/// wants no response (acks=0). A cluster member passes `delayed`, which collects the batches that the response
-/// must wait for.
+/// wants no response (acks=0). A cluster member passes `delayed`, which collects the batches that the
+/// response must wait for.
 pub(in crate::api) async fn stream(
     broker: &Broker,
     context: &RequestContext,

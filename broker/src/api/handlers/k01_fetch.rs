@@ -1,9 +1,10 @@
-//! Fetch: the response is a list of headers and file ranges. Records are sent with `sendfile`; they enter this
-//! process only with TLS, and where a range is small.
+//! Fetch: the response is a list of headers and file ranges. Records are sent with `sendfile`; they enter
+//! this process only with TLS, and where a range is small.
 //!
-//! A plan collects file ranges from the partitions of the session, or of the request, up to the byte limit. If
-//! they are less than the client's minimum, the request waits until a partition changes, and plans again. If
-//! `max.waiting.requests` requests are already waiting, the response has what is available, with a throttle time.
+//! A plan collects file ranges from the partitions of the session, or of the request, up to the byte limit.
+//! If they are less than the client's minimum, the request waits until a partition changes, and plans again.
+//! If `max.waiting.requests` requests are already waiting, the response has what is available, with a
+//! throttle time.
 //!
 //! A follower that has left the ISR returns OFFSET_NOT_AVAILABLE from its high watermark on, so that the
 //! consumer neither waits there nor resets its position.

@@ -1,7 +1,7 @@
 //! OffsetCommit: offsets of a group, by topic name or (from version 10) topic id.
 //!
-//! Partitions that are denied or do not exist get their results at once. The others go to the group's shard as
-//! one command.
+//! Partitions that are denied or do not exist get their results at once. The others go to the group's shard
+//! as one command.
 
 mod topics;
 
@@ -101,8 +101,8 @@ fn is_too_old(request: &Request, slot: &Slot, asked: &OffsetCommitRequest) -> bo
         && groups.look(slot, |shard| shard.commits_with_epoch(&asked.group_id, &asked.member_id))
 }
 
-/// After COORDINATOR_NOT_AVAILABLE a client drops its coordinator, and commits that keep failing can make it miss every
-/// heartbeat. After COORDINATOR_LOAD_IN_PROGRESS it retries on the same connection.
+/// After COORDINATOR_NOT_AVAILABLE a client drops its coordinator, and commits that keep failing can make it
+/// miss every heartbeat. After COORDINATOR_LOAD_IN_PROGRESS it retries on the same connection.
 fn keep_connected_if_stalled(broker: &Broker, group_id: &str, topics: &mut [OffsetCommitResponseTopic]) {
     let groups = &broker.coordinators.groups;
     let mut codes =
@@ -112,7 +112,8 @@ fn keep_connected_if_stalled(broker: &Broker, group_id: &str, topics: &mut [Offs
     }
 }
 
-/// The error code for a commit with a wrong generation or member epoch, which depends on the member's group protocol.
+/// The error code for a commit with a wrong generation or member epoch, which depends on the member's group
+/// protocol.
 pub(super) fn stale_code(broker: &Broker, group_id: &str, member_id: &str, version: i16) -> ErrorCode {
     let has_epoch = |shard: &Shard| {
         shard

@@ -20,15 +20,16 @@ pub(crate) struct GrowingResponse {
 }
 
 impl GrowingResponse {
-    /// Starts a response with its header and a placeholder for the frame's size, which [`GrowingResponse::finish`] fills in.
+    /// Starts a response with its header and a placeholder for the frame's size, which
+    /// [`GrowingResponse::finish`] fills in.
     pub(crate) fn new(header: ResponseHeader) -> Self {
         let mut bytes = Vec::with_capacity(FREE_RESPONSE_BYTES);
         header.put(&mut bytes, 0);
         GrowingResponse { connection: header.connection, bytes, last_error_field: None, lease: None }
     }
 
-    /// Whether the response holds a memory lease, which it needs once it outgrows the size that every connection may use
-    /// without one.
+    /// Whether the response holds a memory lease, which it needs once it outgrows the size that every
+    /// connection may use without one.
     pub(crate) fn is_leased(&self) -> bool {
         self.lease.is_some()
     }
@@ -38,8 +39,8 @@ impl GrowingResponse {
         self.last_error_field.expect("the caller has encoded an error code")
     }
 
-    /// Ensures capacity for `more` bytes. A buffer that grows waits for the memory of the whole new block while
-    /// it still holds the old one, so the wait has a timeout.
+    /// Ensures capacity for `more` bytes. A buffer that grows waits for the memory of the whole new block
+    /// while it still holds the old one, so the wait has a timeout.
     pub(crate) async fn reserve(&mut self, replies: &Budget, more: usize) -> Result<(), ConnectionError> {
         if more <= self.bytes.capacity() - self.bytes.len() {
             return Ok(());

@@ -28,8 +28,8 @@ pub(crate) struct FetchSessions {
     index: Index,
 }
 
-/// The fetch session mode in which a request is served, and the name of the broker property whose limit denied it a session,
-/// if any.
+/// The fetch session mode in which a request is served, and the name of the broker property whose limit
+/// denied it a session, if any.
 pub(crate) type Begun = (Context, Option<&'static str>);
 
 impl FetchSessions {
@@ -49,7 +49,8 @@ impl FetchSessions {
         (self.max_slots, self.max_units)
     }
 
-    /// Finds or creates the fetch session for a Fetch request. `new_id` generates random ids for new sessions.
+    /// Finds or creates the fetch session for a Fetch request. `new_id` generates random ids for new
+    /// sessions.
     pub(crate) fn begin(
         &self,
         request: SessionRequest,
@@ -89,7 +90,8 @@ impl FetchSessions {
         (Context::Full(table.insert(session, owner, now)), None)
     }
 
-    /// Applies an incremental fetch to its session. The table is locked only to change the session's size, never for the merge.
+    /// Applies an incremental fetch to its session. The table is locked only to change the session's size,
+    /// never for the merge.
     fn resume(&self, request: SessionRequest, now: Instant) -> Result<Context, SessionError> {
         let id = request.session_id;
         let entry = self.index.load().get(&id).filter(|it| it.owner == request.owner).cloned();
@@ -99,8 +101,8 @@ impl FetchSessions {
         session.check(&request)?;
         *entry.last_used.lock() = now;
         let added = session.count_new(&request);
-        // A fetch session is charged for the unknown topic names that it stores. Add all such names in the request, even
-        // those that the session already stores; the count is reset only with the session.
+        // A fetch session is charged for the unknown topic names that it stores. Add all such names in the
+        // request, even those that the session already stores; the count is reset only with the session.
         let more = added + request.own_names * NAME_UNITS;
         if more > 0 {
             let partitions = session.len() + added;
@@ -132,8 +134,8 @@ impl FetchSessions {
         let table = &mut *self.write();
         let is_over = !self.admits(table, more);
         if is_over || is_too_long {
-            // The error NotFound makes the client start a new fetch session, which is then refused a place in the session
-            // cache.
+            // The error NotFound makes the client start a new fetch session, which is then refused a place in
+            // the session cache.
             table.remove(request.session_id);
             return Err(if is_over { SessionError::Full } else { SessionError::NotFound });
         }
@@ -147,7 +149,8 @@ impl FetchSessions {
         self.table.write()
     }
 
-    /// Reserves `more` units. Returns false if they exceed the limit on cached partitions or the available memory.
+    /// Reserves `more` units. Returns false if they exceed the limit on cached partitions or the available
+    /// memory.
     fn admits(&self, table: &mut Table, more: usize) -> bool {
         table.units() + more <= self.max_units && table.try_reserve(more)
     }
@@ -157,8 +160,8 @@ impl FetchSessions {
         self.write().remove(id);
     }
 
-    /// Stops notifying idle fetch sessions of partition changes, so that abandoned sessions do not slow down appends. A
-    /// session subscribes again when it is next used.
+    /// Stops notifying idle fetch sessions of partition changes, so that abandoned sessions do not slow down
+    /// appends. A session subscribes again when it is next used.
     pub(crate) fn unsubscribe_idle(&self, now: Instant) {
         let table = self.table.read();
         let idle = table.entries().filter(|(_, entry)| entry.idle_time(now) >= UNSUBSCRIBE_AFTER);
@@ -175,8 +178,8 @@ impl FetchSessions {
         ids.into_iter().for_each(|id| table.evict(id));
     }
 
-    /// Evicts idle fetch sessions until a new one of size `units` fits, or returns the name of the broker property whose
-    /// limit prevents that.
+    /// Evicts idle fetch sessions until a new one of size `units` fits, or returns the name of the broker
+    /// property whose limit prevents that.
     fn evict_for(&self, table: &mut Table, units: usize, now: Instant) -> Result<(), &'static str> {
         const SLOTS: &str = keys::MAX_INCREMENTAL_FETCH_SESSION_CACHE_SLOTS.name;
         const PARTITIONS: &str = keys::MAX_FETCH_SESSION_PARTITIONS.name;

@@ -40,11 +40,13 @@ pub(crate) struct Wanted {
 #[derive(Clone, Debug)]
 pub(crate) struct Cached {
     pub(crate) wanted: Wanted,
-    /// High watermark and log start offset of the last response that named the partition; `None` before the first.
+    /// High watermark and log start offset of the last response that named the partition; `None` before the
+    /// first.
     pub(crate) sent_offsets: Option<(i64, i64)>,
     /// Whether the partition is queued in the session's worklist, to be checked by the follower's next fetch.
     pub(crate) is_due: bool,
-    /// Whether the follower's log is known not to diverge from the leader's, under the leader epoch that its fetch names.
+    /// Whether the follower's log is known not to diverge from the leader's, under the leader epoch that its
+    /// fetch names.
     pub(crate) is_checked: bool,
     /// Whether the follower was outside the ISR when it was last sent records.
     pub(crate) is_catching_up: bool,

@@ -15,7 +15,8 @@ pub(crate) struct SessionRequest {
     pub(crate) forgotten: Vec<(TopicKey, i32)>,
     /// The number of topic names in the request for which no topic exists.
     pub(crate) own_names: usize,
-    /// Identifies the principal that owns the fetch session. To any other principal, the session appears not to exist.
+    /// Identifies the principal that owns the fetch session. To any other principal, the session appears not
+    /// to exist.
     pub(crate) owner: u64,
 }
 
@@ -35,6 +36,7 @@ pub(crate) enum SessionError {
     Full,
     /// The request's fetch session epoch is not the one that the session expects next.
     InvalidEpoch,
-    /// The request is of a version that names topics by id where the session names them by name, or the reverse.
+    /// The request is of a version that names topics by id where the session names them by name, or the
+    /// reverse.
     TopicIdMode,
 }

@@ -12,8 +12,8 @@ use crate::replica::subscription::Subscription;
 
 /// The size charged for a fetch session itself and its slot, in units of one cached partition.
 pub(super) const SESSION_UNITS: usize = 3;
-/// The size charged for a topic name that a fetch session must store itself because no such topic exists, in units of one
-/// cached partition.
+/// The size charged for a topic name that a fetch session must store itself because no such topic exists, in
+/// units of one cached partition.
 pub(super) const NAME_UNITS: usize = 3;
 /// Up to this many new partitions are inserted into a fetch session one by one; more are merged in one sort.
 const FEW: usize = 16;
@@ -25,16 +25,17 @@ pub(crate) struct Session {
     pub(crate) uses_topic_ids: bool,
     /// It is 0 once the session has ended.
     next_epoch: i32,
-    /// The fetch session's partitions, sorted by topic and index. A session that serves only one request keeps them in the
-    /// client's order.
+    /// The fetch session's partitions, sorted by topic and index. A session that serves only one request
+    /// keeps them in the client's order.
     pub(super) partitions: Vec<Cached>,
     /// The number of topic names that the fetch session stores itself, because no such topic exists.
     own_names: usize,
     start: usize,
-    /// The partitions that the next fetch must check. Only a follower's session has this list, which is dropped when the
-    /// partitions' positions in the session change.
+    /// The partitions that the next fetch must check. Only a follower's session has this list, which is
+    /// dropped when the partitions' positions in the session change.
     worklist: Option<Box<Worklist>>,
-    /// For a consumer's session, tracks which partitions have changed. A follower's session uses `worklist` instead.
+    /// For a consumer's session, tracks which partitions have changed. A follower's session uses `worklist`
+    /// instead.
     subscription: Option<Subscription>,
 }
 
@@ -76,20 +77,21 @@ impl Session {
         match self.next_epoch {
             0 => Err(SessionError::NotFound),
             epoch if epoch != request.epoch => Err(SessionError::InvalidEpoch),
-            // A request must identify topics as its session does, by id or by name. That holds even if it names no topic,
-            // because its response would.
+            // A request must identify topics as its session does, by id or by name. That holds even if it
+            // names no topic, because its response would.
             _ if self.uses_topic_ids != request.uses_topic_ids => Err(SessionError::TopicIdMode),
             _ => Ok(()),
         }
     }
 
-    /// Applies an incremental fetch. Returns the subscription that this outdates, which the caller drops after unlocking,
-    /// because that visits all of its partitions.
+    /// Applies an incremental fetch. Returns the subscription that this outdates, which the caller drops
+    /// after unlocking, because that visits all of its partitions.
     pub(super) fn merge(&mut self, request: SessionRequest, added: usize) -> Option<Subscription> {
         self.own_names += request.own_names;
         let moves_positions = added > 0 || !request.forgotten.is_empty();
         let outdated = self.subscription.take_if(|_| moves_positions);
-        // Java's consumer removes a partition while it has records of it. The next partition must still come first.
+        // Java's consumer removes a partition while it has records of it. The next partition must still come
+        // first.
         let last_served = moves_positions.then(|| self.last_served()).flatten();
         self.put(request.wanted, added);
         self.forget(request.forgotten);
@@ -100,8 +102,8 @@ impl Session {
         outdated
     }
 
-    /// Adds or updates the partitions that a request names. If one is named twice, the last entry wins. Many new partitions
-    /// are merged in one sort, because inserting each would move all that follow it.
+    /// Adds or updates the partitions that a request names. If one is named twice, the last entry wins. Many
+    /// new partitions are merged in one sort, because inserting each would move all that follow it.
     fn put(&mut self, wanted: Vec<Cached>, added: usize) {
         let mut new = Vec::with_capacity(added);
         for Cached { wanted, .. } in wanted {
@@ -145,7 +147,8 @@ impl Session {
             forgotten.binary_search_by(|(topic, partition)| (topic, *partition).cmp(&cached.key())).is_ok()
         };
         self.partitions.retain(|cached| !is_forgotten(cached));
-        // Shrink the session's partition list, because the memory of the removed partitions is no longer charged.
+        // Shrink the session's partition list, because the memory of the removed partitions is no longer
+        // charged.
         let most = self.partitions.len() + self.partitions.len() / 8 + 1;
         if self.partitions.capacity() > most {
             self.partitions.shrink_to_fit();
@@ -178,8 +181,8 @@ impl Session {
             .sum()
     }
 
-    /// Returns the partitions of a consumer's fetch session, their indexes in the order in which this response should serve
-    /// them, and the tracker of which ones have changed.
+    /// Returns the partitions of a consumer's fetch session, their indexes in the order in which this
+    /// response should serve them, and the tracker of which ones have changed.
     pub(in crate::replica) fn visit(&mut self) -> (&[Cached], [Range<usize>; 2], &mut Subscription) {
         let count = self.partitions.len();
         let start = self.start.checked_rem(count).unwrap_or(0);
@@ -190,15 +193,15 @@ impl Session {
         )
     }
 
-    /// Returns the partitions of a follower's session, and its list of those that need checking. A new list begins with all
-    /// partitions.
+    /// Returns the partitions of a follower's session, and its list of those that need checking. A new list
+    /// begins with all partitions.
     pub(crate) fn worklist(&mut self) -> (&mut [Cached], &mut Worklist) {
         let worklist = self.worklist.get_or_insert_with(|| Box::new(Worklist::new(&mut self.partitions)));
         (&mut self.partitions, worklist)
     }
 
-    /// Starts the next response after the partition at `position`, which is the last that returned data in this response or
-    /// that fitted into it.
+    /// Starts the next response after the partition at `position`, which is the last that returned data in
+    /// this response or that fitted into it.
     pub(crate) fn rotate_after(&mut self, position: usize) {
         self.start = position + 1;
     }
@@ -208,8 +211,8 @@ impl Session {
         Some((wanted.topic.clone(), wanted.partition))
     }
 
-    /// Records in the fetch session which offsets were sent to the client for a partition. With `None`, the next response
-    /// includes the partition again.
+    /// Records in the fetch session which offsets were sent to the client for a partition. With `None`, the
+    /// next response includes the partition again.
     pub(crate) fn note_sent(&mut self, topic: &TopicKey, partition: i32, sent_offsets: Option<(i64, i64)>) {
         if let Ok(at) = self.find(topic, partition) {
             self.partitions[at].sent_offsets = sent_offsets;
@@ -220,8 +223,8 @@ impl Session {
 /// Sorts a fetch session's partitions. If a partition is listed twice, its last entry is kept.
 fn sort(partitions: &mut Vec<Cached>) {
     partitions.reverse();
-    // The sort is stable, so the entry that was named last is now first among its duplicates, and it is the one that is
-    // kept.
+    // The sort is stable, so the entry that was named last is now first among its duplicates, and it is the
+    // one that is kept.
     partitions.sort_by(|a, b| a.key().cmp(&b.key()));
     partitions.dedup_by(|a, b| a.key() == b.key());
 }
@@ -229,8 +232,8 @@ fn sort(partitions: &mut Vec<Cached>) {
 /// How a Fetch request is to be served with respect to fetch sessions.
 #[derive(Clone, Debug)]
 pub(crate) enum Context {
-    /// The fetch uses no session, so the response lists every requested partition. A temporary session holds the partitions
-    /// for this request only.
+    /// The fetch uses no session, so the response lists every requested partition. A temporary session holds
+    /// the partitions for this request only.
     Sessionless(Arc<Mutex<Session>>),
     /// A new fetch session. Every requested partition is in the response and is stored in the session.
     Full(Arc<Mutex<Session>>),

@@ -14,8 +14,8 @@ use super::session::Session;
 use crate::plan::SESSION_PARTITION_BYTES;
 use crate::replica::subscription::POSITION_BYTES;
 
-/// Fetch sessions keep the names of deleted topics in memory. A tenth of what the memory plan allows for sessions is for
-/// those names.
+/// Fetch sessions keep the names of deleted topics in memory. A tenth of what the memory plan allows for
+/// sessions is for those names.
 const _: () = assert!(SESSION_PARTITION_BYTES as usize >= size_of::<Cached>() * 9 / 8 + 16 + POSITION_BYTES);
 
 #[derive(Debug)]
@@ -82,7 +82,8 @@ impl Table {
         self.slots.iter().map(|(id, slot)| (*id, &*slot.entry))
     }
 
-    /// Leases the memory for `more` units, which the caller then adds with [`Table::insert`] or [`Table::grow`].
+    /// Leases the memory for `more` units, which the caller then adds with [`Table::insert`] or
+    /// [`Table::grow`].
     pub(super) fn try_reserve(&mut self, more: usize) -> bool {
         self.lease.try_cover((self.units + more) as u64 * SESSION_PARTITION_BYTES).is_ok()
     }

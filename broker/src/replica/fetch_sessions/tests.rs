@@ -208,8 +208,8 @@ fn many_partitions_come_and_go_at_once_as_one_by_one() {
     let each = |range: std::ops::Range<i32>| range.map(|partition| wanted(partition, 1)).rev();
     let list = each(0..1000).filter(|it| it.partition % 3 == 0).collect();
     sessions.begin(request(0, 0, list), now, || 1).unwrap();
-    // The next request names the partitions already in the fetch session, and new ones before, between and after them.
-    // It names some partitions twice.
+    // The next request names the partitions already in the fetch session, and new ones before, between and
+    // after them. It names some partitions twice.
     let mut list: Vec<Wanted> = each(0..1200).collect();
     list.extend((0..1200).filter(|partition| partition % 2 == 0).map(|partition| wanted(partition, 2)));
     let (context, _) = sessions.begin(request(1, 1, list), now, || 0).unwrap();
@@ -220,7 +220,8 @@ fn many_partitions_come_and_go_at_once_as_one_by_one() {
     let (context, _) = sessions.begin(forgets, now, || 0).unwrap();
     assert_eq!(positions(&context), [(-1, 3), (0, 2), (5000, 3)]);
     assert_eq!(sessions.stats().partitions, 3);
-    // The fetch session is no longer charged for the removed partitions, so its vector must have freed their capacity.
+    // The fetch session is no longer charged for the removed partitions, so its vector must have freed their
+    // capacity.
     assert!(context.session().lock().partitions.capacity() <= 4);
 }
 

@@ -11,12 +11,13 @@ use crate::replica::subscription::POSITION_BYTES;
 pub(crate) const WORKLIST_BYTES: usize = 2 * size_of::<u32>() + size_of::<bool>();
 const _: () = assert!(WORKLIST_BYTES <= POSITION_BYTES);
 
-/// The partitions that the next Fetch response to a follower may have to include, identified by their positions in the fetch
-/// session.
+/// The partitions that the next Fetch response to a follower may have to include, identified by their
+/// positions in the fetch session.
 #[derive(Debug)]
 pub(crate) struct Worklist {
     pub(crate) inbox: Arc<Inbox>,
-    /// The positions in the fetch session of the partitions that need to be read, in the order in which they are served.
+    /// The positions in the fetch session of the partitions that need to be read, in the order in which they
+    /// are served.
     pub(crate) due: Vec<u32>,
     /// Whether the last response had no room for the next partition that is catching up.
     pub(crate) owes_catch_up: bool,
@@ -42,8 +43,8 @@ impl Worklist {
         }
     }
 
-    /// Whether it is time for the follower's fetch to check all partitions of its session again, and not only the changed
-    /// ones.
+    /// Whether it is time for the follower's fetch to check all partitions of its session again, and not only
+    /// the changed ones.
     pub(crate) fn begins_sweep(&mut self, now: Instant, every: Duration) -> bool {
         let is_time = self.swept.is_none_or(|swept| now.duration_since(swept) >= every);
         if is_time {
@@ -52,8 +53,8 @@ impl Worklist {
         is_time
     }
 
-    /// Queues the fetch session's changed partitions for the next response to the follower, or every partition if `all` is
-    /// set.
+    /// Queues the fetch session's changed partitions for the next response to the follower, or every
+    /// partition if `all` is set.
     pub(crate) fn collect(&mut self, partitions: &mut [Cached], all: bool) {
         self.inbox.drain(|slot| Self::add(&mut self.due, partitions, slot));
         if all {

@@ -143,8 +143,8 @@ fn is_in_rack_of(request: &Request, neighbour: &RegisterBrokerRecord) -> impl Fn
     }
 }
 
-/// Returns the authorization check for one fetch plan. It covers every partition that is read, so a revoked ACL stops
-/// incremental and waiting fetches.
+/// Returns the authorization check for one fetch plan. It covers every partition that is read, so a revoked
+/// ACL stops incremental and waiting fetches.
 fn authorize(request: &Request, has_replica_id: bool) -> impl Fn(&TopicKey) -> Result<(), ErrorCode> {
     let access = request.access();
     move |key| {
@@ -164,8 +164,8 @@ fn authorize(request: &Request, has_replica_id: bool) -> impl Fn(&TopicKey) -> R
     }
 }
 
-/// Builds the empty Fetch response for a client that is over its quota. The fetch session is kept only if the request was
-/// incremental.
+/// Builds the empty Fetch response for a client that is over its quota. The fetch session is kept only if the
+/// request was incremental.
 fn over_quota(request: &Request, context: &Context) -> Result<Response, ConnectionError> {
     let mut session_id = context.session_id();
     if matches!(context, Context::Full(_)) {

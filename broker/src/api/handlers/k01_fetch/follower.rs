@@ -1,7 +1,7 @@
 //! The fetch of another broker's replica fetcher.
 //!
-//! It shares nothing with clients: its memory is the replication budget's, its session is in a table of its own, and client
-//! quotas do not apply.
+//! It shares nothing with clients: its memory is the replication budget's, its session is in a table of its
+//! own, and client quotas do not apply.
 
 use std::time::{Duration, Instant};
 
@@ -21,14 +21,14 @@ use crate::replica::leader::fetch::{FIRST_RESULTS, FollowerFetch, Leaders};
 use crate::replica::read::{FetchParams, FetchPlan};
 use crate::runtime;
 
-/// The memory for the future of [`serve`], and for the temporary session of a follower fetch that has no fetch session,
-/// excluding its partitions.
+/// The memory for the future of [`serve`], and for the temporary session of a follower fetch that has no
+/// fetch session, excluding its partitions.
 const FUTURE_BYTES: usize = 2048;
-/// How long after a follower's fetch arrives a new high watermark is held back, so that it can be sent together with
-/// records. Under load this halves the number of fetches.
+/// How long after a follower's fetch arrives a new high watermark is held back, so that it can be sent
+/// together with records. Under load this halves the number of fetches.
 const LINGER: Duration = Duration::from_millis(25);
-/// How long a new high watermark is held back from a follower if consumers read from followers. It is shorter than `LINGER`,
-/// because those consumers wait for the high watermark.
+/// How long a new high watermark is held back from a follower if consumers read from followers. It is shorter
+/// than `LINGER`, because those consumers wait for the high watermark.
 const SHORT_LINGER: Duration = Duration::from_millis(2);
 
 /// Serves the fetch of a follower that is authorized for ClusterAction.

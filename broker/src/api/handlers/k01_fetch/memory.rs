@@ -1,8 +1,8 @@
 //! The memory of a consumer's fetch.
 //!
-//! A response is planned and sent under a lease of the `fetch` or `large_fetch` budget, whose holder waits only
-//! for its disk and its peer. A request that waits for records or for that lease holds a lease of the `waiting`
-//! budget, for which no request waits.
+//! A response is planned and sent under a lease of the `fetch` or `large_fetch` budget, whose holder waits
+//! only for its disk and its peer. A request that waits for records or for that lease holds a lease of the
+//! `waiting` budget, for which no request waits.
 
 use std::time::{Duration, Instant};
 
@@ -19,10 +19,11 @@ use crate::replica::read::{FEW_RESULTS, MAX_INCREMENTAL_RESULTS};
 use crate::replica::subscription::POSITION_BYTES;
 use crate::runtime::{lease_or_retry, lease_with_timeout};
 
-/// The part of a waiting fetch's fixed charge, [`WAITING_BYTES`], that covers its list of partitions if it has no fetch
-/// session.
+/// The part of a waiting fetch's fixed charge, [`WAITING_BYTES`], that covers its list of partitions if it
+/// has no fetch session.
 pub(crate) const PREPAID_BYTES: usize = 192;
-/// A fetch whose planned response needs at most this much memory does not queue for memory behind larger ones.
+/// A fetch whose planned response needs at most this much memory does not queue for memory behind larger
+/// ones.
 const SMALL_PLAN_BYTES: u64 = 16 * 1024;
 
 pub(super) struct FetchMemory<'a> {
@@ -60,7 +61,8 @@ impl<'a> FetchMemory<'a> {
         Self { plan_bytes, budget, holding, waiting_bytes, waiting: None, is_incremental }
     }
 
-    /// Leases the memory for one plan. Returns `None` if an incremental fetch can neither get it nor wait for it.
+    /// Leases the memory for one plan. Returns `None` if an incremental fetch can neither get it nor wait for
+    /// it.
     pub(super) async fn lease_for_plan(
         &mut self,
         request: &mut Request,
@@ -100,7 +102,8 @@ impl<'a> FetchMemory<'a> {
 fn lease_to_wait(request: &Request, bytes: u64) -> Option<Lease> {
     let waiting = &request.broker.memory.budgets.waiting;
     let holder = Holder::new("waiting fetch", request.connection.id);
-    // A large fetch may wait only if a quarter of the `waiting` memory budget stays free for fetches of the usual size.
+    // A large fetch may wait only if a quarter of the `waiting` memory budget stays free for fetches of the
+    // usual size.
     let is_large = bytes > 2 * WAITING_BYTES;
     let fits = !is_large || waiting.stays_within(bytes, waiting.limit() / 4 * 3);
     let lease = fits.then(|| waiting.try_lease(bytes, holder).ok()).flatten();

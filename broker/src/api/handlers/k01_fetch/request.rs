@@ -9,8 +9,8 @@ use crate::api::request::Request;
 use crate::replica::fetch_sessions::{Cached, SessionRequest, TopicKey, Wanted};
 use crate::replica::read::FetchParams;
 
-/// The maximum bytes of records in one response, whatever the client and the broker allow. With its headers, the response must
-/// fit the frame's size field.
+/// The maximum bytes of records in one response, whatever the client and the broker allow. With its headers,
+/// the response must fit the frame's size field.
 const MOST_RECORD_BYTES: i32 = i32::MAX - (512 << 20);
 
 /// From this version on a consumer may read from followers (KIP-392).
@@ -25,7 +25,8 @@ pub(super) fn is_from_replica(fetch: &FetchRequest) -> bool {
 }
 
 impl FetchParams {
-    /// Derives the limits of a fetch from its request. `quota_bytes` is the largest response that the client's quota allows.
+    /// Derives the limits of a fetch from its request. `quota_bytes` is the largest response that the
+    /// client's quota allows.
     pub(super) fn new(request: &Request, fetch: &FetchRequest, quota_bytes: u64) -> Self {
         let max_bytes =
             fetch.max_bytes.min(request.broker.network.fetch_max_bytes).clamp(0, MOST_RECORD_BYTES) as u64;
@@ -34,7 +35,8 @@ impl FetchParams {
             connection: request.connection.id,
             version: request.version,
             read_committed: fetch.isolation_level == 1,
-            // Cap the fetch's `min_bytes` at the response's maximum size, because a larger minimum could never be reached.
+            // Cap the fetch's `min_bytes` at the response's maximum size, because a larger minimum could
+            // never be reached.
             min_bytes: (fetch.min_bytes.max(0) as u64).min(max_bytes),
             max_bytes,
             deadline: Instant::now() + Duration::from_millis(fetch.max_wait_ms.max(0) as u64),
@@ -43,8 +45,8 @@ impl FetchParams {
     }
 }
 
-/// The memory for a Fetch request's partitions, both as decoded and as stored in a fetch session, plus `extra_bytes` for
-/// each. The result is at least the memory for sorting them.
+/// The memory for a Fetch request's partitions, both as decoded and as stored in a fetch session, plus
+/// `extra_bytes` for each. The result is at least the memory for sorting them.
 pub(super) fn session_request_bytes(fetch: &FetchRequest, extra_bytes: usize) -> usize {
     let partitions: usize = fetch.topics.iter().map(|topic| topic.partitions.len()).sum();
     let forgotten: usize = fetch.forgotten_topics_data.iter().map(|topic| topic.partitions.len()).sum();

@@ -31,18 +31,19 @@ const NODE_ENDPOINTS_TAG: u32 = 0;
 const FIRST_WITH_LEADER_HINTS: i16 = 16;
 /// The maximum encoded size of a response without its topics and endpoints.
 const TOP_LEVEL_BYTES: usize = 64;
-/// The maximum encoded size of one partition's header, including its share of the topic header but not the topic name.
+/// The maximum encoded size of one partition's header, including its share of the topic header but not the
+/// topic name.
 const HEADER_BYTES: usize = 96;
 /// Memory of one partition in a response: its entry in the plan, its encoded header and its file range.
 pub(super) const RESULT_BYTES: usize =
     size_of::<PartitionFetch>() + HEADER_BYTES + size_of::<(usize, RecordSource)>();
-/// The memory of a response excluding its partitions: its own fields, one topic name that the rotating start position
-/// can repeat, and the future that sends it.
+/// The memory of a response excluding its partitions: its own fields, one topic name that the rotating start
+/// position can repeat, and the future that sends it.
 pub(super) const RESPONSE_BYTES: usize = 1280;
 /// Encoded size of an aborted transaction.
 const ENCODED_ABORTED_BYTES: usize = 17;
-/// The most bytes of segment file ranges that are copied into a fetch response's buffer. Copying small ranges is cheaper
-/// than sending each with its own system calls and packet.
+/// The most bytes of segment file ranges that are copied into a fetch response's buffer. Copying small ranges
+/// is cheaper than sending each with its own system calls and packet.
 const COPY_BYTES: u64 = 64 * 1024;
 
 /// The settings for sending the planned response to a fetch.
@@ -82,18 +83,21 @@ struct Encoder<'a> {
     params: &'a FetchParams,
     flexible: bool,
     bytes: Vec<u8>,
-    /// The file ranges of the fetched records, each with the position in the encoded headers at which it is inserted.
+    /// The file ranges of the fetched records, each with the position in the encoded headers at which it is
+    /// inserted.
     files: Vec<(usize, RecordSource)>,
     /// The number of partitions with records, which `files` cannot exceed.
     ranges: usize,
-    /// How many more bytes of records may be copied into the response buffer instead of being sent from their files.
+    /// How many more bytes of records may be copied into the response buffer instead of being sent from their
+    /// files.
     copy_bytes: u64,
     tails: &'a TailCache,
     /// The cluster metadata, present only if the Fetch response names partition leaders.
     image: Option<Arc<MetadataImage>>,
 }
 
-/// Whether a file range is copied into the response buffer. If so, its size is deducted from the allowance `copy_bytes`.
+/// Whether a file range is copied into the response buffer. If so, its size is deducted from the allowance
+/// `copy_bytes`.
 fn takes_copy(copy_bytes: &mut u64, size_bytes: u64) -> bool {
     let is_copied = size_bytes <= *copy_bytes;
     if is_copied {
@@ -103,8 +107,8 @@ fn takes_copy(copy_bytes: &mut u64, size_bytes: u64) -> bool {
 }
 
 impl FetchPlan {
-    /// Builds the Fetch response from encoded headers and the file ranges of the records, and records in the fetch session
-    /// which offsets were sent.
+    /// Builds the Fetch response from encoded headers and the file ranges of the records, and records in the
+    /// fetch session which offsets were sent.
     pub(super) fn into_response(
         mut self,
         request: &Request,
@@ -178,21 +182,22 @@ impl FetchPlan {
         Vec::with_capacity(size)
     }
 
-    /// Leases memory for copying small file ranges of records into the response buffer, and returns their total size.
+    /// Leases memory for copying small file ranges of records into the response buffer, and returns their
+    /// total size.
     fn lease_copies(&mut self) -> u64 {
         let mut left = COPY_BYTES;
         for result in &self.results {
             takes_copy(&mut left, result.record_bytes());
         }
         let (total, budget) = (COPY_BYTES - left, self.lease.budget());
-        // Copy records into the response only while at most a quarter of its memory budget is in use, so that slow clients
-        // cannot take the memory that other fetches need.
+        // Copy records into the response only while at most a quarter of its memory budget is in use, so that
+        // slow clients cannot take the memory that other fetches need.
         let is_spare = total > 0 && budget.stays_within(total, budget.limit() / 4);
         if is_spare && self.lease.try_grow(total).is_ok() { total } else { 0 }
     }
 
-    /// Returns the endpoints of the leaders that the Fetch response names, as many as there is memory for. Clients work
-    /// without them.
+    /// Returns the endpoints of the leaders that the Fetch response names, as many as there is memory for.
+    /// Clients work without them.
     fn leader_endpoints(
         &mut self,
         request: &Request,
@@ -206,7 +211,8 @@ impl FetchPlan {
             let Some(address) = leader.end_points.iter().find(|it| it.name == listener) else { continue };
             let (host, port, rack) = (address.host.clone(), address.port.into(), leader.rack.clone());
             let endpoint = FetchResponseNodeEndpoint { node_id, host, port, rack, ..Default::default() };
-            // Lease twice the endpoint's size as a value and encoded, because the list of endpoints grows by doubling.
+            // Lease twice the endpoint's size as a value and encoded, because the list of endpoints grows by
+            // doubling.
             if self.lease.try_grow(2 * (size_of_val(&endpoint) + endpoint_bytes(&endpoint)) as u64).is_ok() {
                 endpoints.push(endpoint);
             }
@@ -272,8 +278,8 @@ impl Encoder<'_> {
         if version >= 5 {
             put_i64(bytes, result.log_start_offset);
         }
-        // A read_uncommitted consumer gets a null list of aborted transactions. If there was no partition to read from,
-        // Kafka sends an empty list.
+        // A read_uncommitted consumer gets a null list of aborted transactions. If there was no partition to
+        // read from, Kafka sends an empty list.
         let unknown = matches!(
             result.error_code,
             ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
@@ -297,7 +303,8 @@ impl Encoder<'_> {
         self.partition_tags(result)
     }
 
-    /// Copies a partition's records into the response if they are small and cached, or else adds their ranges.
+    /// Copies a partition's records into the response if they are small and cached, or else adds their
+    /// ranges.
     fn records(&mut self, result: &mut PartitionFetch) -> Result<(), ConnectionError> {
         let (flexible, bytes) = (self.flexible, &mut self.bytes);
         put_bytes_len(bytes, flexible, Some(result.record_bytes() as usize))?;
