@@ -108,7 +108,7 @@ impl Simulation {
         let mut network = Network::default();
         (network.fault_percent, network.breaks_responses) = (rng.u32(0..15), settings.breaks_responses);
         // The simulated disks decide what is durable, so real syncs would only take time.
-        let scratch = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();
+        let scratch = weir_testkit::memory_tempdir();
         let machine =
             |id: i32| (id, Machine::new(scratch.path().join(id.to_string()), settings.log_config()));
         Simulation {

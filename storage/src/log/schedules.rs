@@ -68,7 +68,7 @@ pub(super) struct Partition {
 
 impl Partition {
     pub(super) fn new(is_compacted: bool, flushed: i64, end: i64) -> Self {
-        let root = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();
+        let root = weir_testkit::memory_tempdir();
         let config = LogConfig {
             segment_bytes: 250,
             index_interval_bytes: 50,

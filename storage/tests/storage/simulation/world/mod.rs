@@ -72,7 +72,7 @@ pub(super) struct World {
 impl World {
     pub(super) fn new(settings: Settings, removed_sync: Option<SyncSite>) -> Result<Self, String> {
         // The simulated disk decides what is durable, so real syncs would only take time.
-        let scratch = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();
+        let scratch = weir_testkit::memory_tempdir();
         let root = scratch.path().join("live");
         for (name, id) in DIRS {
             let (cluster_id, other) = Default::default();
