@@ -220,7 +220,9 @@ impl IsrUpdates<'_> {
         }
         if let Some(suppressed) = self.telemetry.change_log.allow() {
             let (name, change, isr) = (partition.name(), proposal.change, &result.isr);
-            if is_accepted {
+            if error_code == ErrorCode::NEW_LEADER_ELECTED {
+                tracing::info!(partition = %name, ?change, suppressed, "ISR updated, and a new leader elected");
+            } else if is_accepted {
                 tracing::info!(partition = %name, ?change, ?isr, suppressed, "ISR updated");
             } else {
                 tracing::info!(partition = %name, ?change, suppressed, "ISR update rejected: {error_code}");
