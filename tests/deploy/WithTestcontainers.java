@@ -1,5 +1,6 @@
 // Uses an image through Testcontainers' KafkaContainer, as an application's test does. Its argument is the image's name.
 
+import java.io.IOException;
 import java.time.Duration;
 import java.util.List;
 import java.util.Map;
@@ -9,18 +10,41 @@ import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
 import org.testcontainers.containers.Container.ExecResult;
+import org.testcontainers.containers.ExecConfig;
 import org.testcontainers.containers.GenericContainer;
 import org.testcontainers.containers.Network;
+import org.testcontainers.images.builder.Transferable;
 import org.testcontainers.kafka.KafkaContainer;
 import org.testcontainers.utility.DockerImageName;
 
 public class WithTestcontainers {
     private static final Duration TIMEOUT = Duration.ofMinutes(2);
 
+    /**
+     * KafkaContainer runs its start script as soon as the file exists, which fails with any image if the copy is not complete
+     * (issue 11682 of testcontainers-java). Here the script gets its name only after the copy.
+     */
+    private static final class AtomicallyStarted extends KafkaContainer {
+        AtomicallyStarted(DockerImageName image) {
+            super(image);
+        }
+
+        @Override
+        public void copyFileToContainer(Transferable content, String path) {
+            super.copyFileToContainer(content, path + ".part");
+            try {
+                ExecResult result = execInContainer(ExecConfig.builder().user("0").command(new String[] {"mv", path + ".part", path}).build());
+                check(result.getExitCode() == 0, "mv succeeds: " + result);
+            } catch (IOException | InterruptedException e) {
+                throw new IllegalStateException(e);
+            }
+        }
+    }
+
     public static void main(String[] arguments) throws Exception {
         DockerImageName image = DockerImageName.parse(arguments[0]).asCompatibleSubstituteFor("apache/kafka");
         try (Network network = Network.newNetwork();
-             KafkaContainer kafka = new KafkaContainer(image).withNetwork(network).withListener("kafka:19092").withStartupTimeout(TIMEOUT);
+             KafkaContainer kafka = new AtomicallyStarted(image).withNetwork(network).withListener("kafka:19092").withStartupTimeout(TIMEOUT);
              GenericContainer<?> neighbour = new GenericContainer<>(image).withNetwork(network).withCommand("sleep", "infinity")) {
             kafka.start();
             check(run(kafka, "pgrep", "--list-name", "^(weir|java)$").matches("\\d+ weir\n"), "weir and no JVM runs");
