@@ -46,15 +46,23 @@ impl Log {
 
     /// Calls `sync` for one file that cannot wait for the next flush or repair. The file must be one that is
     /// never modified, because it may be rewritten without the writer's lock.
+    ///
+    /// After a failure the file is rewritten at once, while its pages are still cached. The rest of the log needs
+    /// a repair only if that fails too.
     pub(super) fn sync_before_flush<T>(
         &self,
         file: LogFile<'_>,
         sync: impl FnOnce() -> Result<T, StorageError>,
     ) -> Result<T, StorageError> {
+        let rewrite = || self.rewrite_file(file, &mut vec![0; LOOKUP_WINDOW_BYTES]);
         if self.needs_repair() {
-            self.rewrite_file(file, &mut vec![0; LOOKUP_WINDOW_BYTES])?;
+            rewrite()?;
         }
-        sync().inspect_err(|_| self.unsynced.count_failed_sync())
+        sync().inspect_err(|_| {
+            if rewrite().is_err() {
+                self.unsynced.count_failed_sync();
+            }
+        })
     }
 
     /// Makes the log read-only until its unflushed records are written again.

@@ -320,6 +320,21 @@ fn retention_keeps_the_segments_while_their_snapshot_cannot_be_synced() {
 }
 
 #[test]
+fn a_failed_sync_of_a_snapshot_rewrites_that_file_at_once_and_no_records() {
+    let home = Home::new(LogConfig { retention_ms: 1000, ..LogConfig::default() });
+    let (log, now_ms) = (home.open(false), NOW + 5000);
+    Batch::idempotent(2, 1, 0, 0).append(&log).unwrap();
+    home.faults.fail(&[Op::Sync], ".snapshot", EIO, 0);
+    log.apply_retention(now_ms).unwrap_err();
+    let writes = home.faults.count(Op::Write);
+    log.apply_retention(now_ms).unwrap_err();
+    assert_eq!(home.faults.count(Op::Write), writes + 1);
+    home.faults.lift();
+    home.faults.fail(&[Op::Write], ".log", EIO, 0);
+    assert_eq!(log.flush(now_ms).unwrap().get(), 2);
+}
+
+#[test]
 fn a_snapshot_that_retention_could_not_sync_is_not_durable_until_it_is_rewritten() {
     let home = Home::new(LogConfig { retention_ms: 1000, ..LogConfig::default() });
     let (log, now_ms) = (home.open(false), NOW + 5000);

@@ -85,7 +85,7 @@ fn a_shutdown_that_syncs_the_file_system_first_rewrites_a_topic_id_whose_sync_ha
     let (root, faults) = (tempfile::tempdir().unwrap(), Faults::new());
     let (manager, _) = start(&Disk::with_hook(Arc::new(faults.clone())), root.path(), &Topics::default());
     let log = open(&manager, TOPIC_ID);
-    faults.fail(&[Op::Sync], PARTITION_METADATA, EIO, 0);
+    faults.fail(&[Op::Sync, Op::Write], PARTITION_METADATA, EIO, 0);
     Batch::new(1, 10, NOW).append(&log).unwrap_err();
     faults.lift();
     faults.fail(&[Op::Write], PARTITION_METADATA, EIO, 0);
