@@ -62,10 +62,10 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
             Box::pin(plan.read_deferred(broker.sources(), &fetch.params, false)).await;
         }
         if fetch.is_due(&plan) {
-            return fetch.respond(&request, &context, plan, memory.sending(Duration::ZERO)).map(Some);
+            return fetch.respond(&request, context, plan, memory.sending(Duration::ZERO)).map(Some);
         }
         if !memory.may_wait(&request) {
-            return fetch.respond(&request, &context, plan, memory.sending(fetch.throttle_time())).map(Some);
+            return fetch.respond(&request, context, plan, memory.sending(fetch.throttle_time())).map(Some);
         }
         drop(plan);
         fetch.wait_for_records(&request, &changes).await;

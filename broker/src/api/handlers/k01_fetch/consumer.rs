@@ -86,13 +86,13 @@ impl ConsumerFetch {
     pub(super) fn respond(
         &self,
         request: &Request,
-        context: &Context,
+        context: Context,
         plan: FetchPlan,
         sending: Sending,
     ) -> Result<Response, ConnectionError> {
         let quotas = &request.broker.security.quotas;
         if let Err(delay_ms) = quotas.admit_fetch(self.quota_client, plan.record_bytes) {
-            return Ok(over_quota(request, context)?.throttled(delay_ms));
+            return Ok(over_quota(request, &context)?.throttled(delay_ms));
         }
         plan.count(&request.broker.telemetry.metrics);
         let response = plan.into_response(request, context, &self.params, sending)?;

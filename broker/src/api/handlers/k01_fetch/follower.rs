@@ -83,7 +83,7 @@ pub(super) async fn serve(
             follower.count(&plan);
             inbox.note_response(&request.connection, plan.record_bytes);
             let sending = Sending { throttle_ms: 0, holding: Holding::Replication };
-            return Ok(plan.into_response(request, &context, &params, sending)?.unmetered());
+            return Ok(plan.into_response(request, context, &params, sending)?.unmetered());
         }
         lease = plan.into_lease();
         lease.shrink_to(resting_bytes);

@@ -112,11 +112,11 @@ impl FetchPlan {
     pub(super) fn into_response(
         mut self,
         request: &Request,
-        context: &Context,
+        context: Context,
         params: &FetchParams,
         sending: Sending,
     ) -> Result<Response, ConnectionError> {
-        self.note_sent(context);
+        self.note_sent(&context);
         let first_error = self.first_error();
         let has_hints = first_error.is_some()
             && params.version >= FIRST_WITH_LEADER_HINTS
@@ -135,13 +135,13 @@ impl FetchPlan {
             tails,
             image,
         };
-        encoder.begin(request.header(), sending.throttle_ms, context);
+        encoder.begin(request.header(), sending.throttle_ms, &context);
         encoder.topics(&mut self.results)?;
         encoder.end(&endpoints)?;
         let (bytes, files) = encoder.into_frame();
 
         // A slow client holds only the memory of the encoded response.
-        drop((self.results, endpoints));
+        drop((self.results, endpoints, context));
         let files_bytes = files.capacity() * size_of::<(usize, RecordSource)>();
         self.lease.shrink_to((RESPONSE_BYTES + bytes.capacity() + files_bytes) as u64);
         Ok(Response::with_files(bytes, files, (Some(self.lease), sending.holding), first_error))
