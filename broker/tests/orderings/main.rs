@@ -11,7 +11,7 @@ mod error {
 
 mod sync {
     use loom::sync::MutexGuard;
-    pub(crate) use loom::sync::atomic::{AtomicBool, AtomicI64};
+    pub(crate) use loom::sync::atomic::{AtomicBool, AtomicI64, AtomicU64};
 
     #[derive(Debug, Default)]
     pub(crate) struct Mutex<T>(loom::sync::Mutex<T>);
