@@ -98,7 +98,7 @@ impl Decompression {
                 self.record = Some(record).filter(|record| record.filled < record.size_bytes);
                 result?
             }
-            None => self.begin_records(header, piece, account)?,
+            None => self.begin_records(header, piece, position, account)?,
         };
         decompressor.consume(consumed);
         Ok(output)
@@ -137,13 +137,22 @@ impl Decompression {
         Ok(())
     }
 
-    /// Copies the whole records at the start of `piece`, or starts a record that continues in the next piece.
+    /// Copies the whole records at the start of `piece`, or starts a record that continues in the next piece. A record
+    /// before `position` is skipped instead.
     fn begin_records(
         &mut self,
         header: &BatchHeader,
         piece: &[u8],
+        position: i64,
         account: &Account,
     ) -> Result<(usize, Output), Failure> {
+        if self.prefix.is_empty()
+            && let Ok(Some((size_bytes, offset_delta @ 0..))) = RecordSpan::peek(piece)
+            && size_bytes <= piece.len()
+            && header.base_offset.saturating_add(offset_delta.into()) < position
+        {
+            return Ok((size_bytes, Output::Skipped));
+        }
         let window = &piece[..piece.len().min(MAX_OUTPUT_BYTES).min(account.pool.limit() / 32)];
         let mut len = 0;
         while self.prefix.is_empty()
