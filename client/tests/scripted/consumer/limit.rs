@@ -212,6 +212,24 @@ async fn codec_state_changes_hands_within_one_poll_and_without_a_second_fetch() 
 }
 
 #[tokio::test]
+async fn a_warning_names_a_limit_when_codec_state_keeps_changing_hands() {
+    crate::warnings::record();
+    let cluster = cluster(1, 1);
+    Data::new(100, 9000).codec(Codec::Zstd).fill(&cluster, 1);
+    let limit = MemoryLimit::new(7 * MIB).unwrap();
+    let mut readers = Vec::new();
+    for _ in 0..24 {
+        readers.push((member(&cluster, &limit, 10).await, Progress::default()));
+    }
+    for _ in 0..10 {
+        for (consumer, progress) in &mut readers {
+            progress.poll(consumer).await;
+        }
+    }
+    crate::warnings::logged(&["memory limit of 7 MiB is too low", "MiB would suffice"]).await;
+}
+
+#[tokio::test]
 async fn a_broker_that_stalls_within_its_batches_delays_only_its_own_partitions() {
     let (cluster, gate) = (Arc::new(cluster(2, 2)), Gate::default());
     Data::new(10, 100_000).append(&cluster, 0, 2);

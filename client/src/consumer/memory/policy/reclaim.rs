@@ -8,7 +8,7 @@
 use std::cmp::Reverse;
 use std::time::{Duration, Instant};
 
-use super::{FIRST_TICKET, LATE_AFTER, MAX_TURN, Pace, Policy, Purpose};
+use super::{FIRST_TICKET, LATE_AFTER, MAX_TURN, Pace, Policy, Purpose, WARN_AFTER};
 
 /// A consumer gives up its codec's state after this long without a poll, or after a turn of this length.
 const STATE_IDLE: Duration = Duration::from_millis(10);
@@ -184,6 +184,10 @@ impl Policy {
             ))
         });
         let ((reason, ..), index, release) = candidates.min_by_key(|(rank, ..)| *rank)?;
+        if reason == Reason::StateTurn {
+            // The waiter goes on at once, but the holder has to decompress again. A hundred such turns cause a warning.
+            self.contended_for += WARN_AFTER / 100;
+        }
         if reason == Reason::SameThread {
             for (other, _) in holdings.iter().filter(|(_, holding)| holding.thread == blocked_thread) {
                 self.members.entry(*other).and_modify(|member| member.halved_at = Some(now));
