@@ -114,13 +114,15 @@ set_up() {
   needed_by deploy 'systemd and a virtual machine' 900 tests/deploy/setup_systemd.sh "${full[@]}"
 }
 
-# The quiet tests have sessions of a few seconds, which expire on a busy machine.
-quiet=() busy=()
+# The quiet tests have sessions of a few seconds, which expire on a busy machine. The attacks run alone, because they limit how long a
+# healthy client waits while they saturate the machine.
+quiet=() attacks=() busy=()
 for file in tests/*/test_*.py; do
   IFS=/ read -r _ suite _ <<<"$file"
   selected "$suite" || continue
   case $file in
     tests/cluster/* | tests/kafka_suite/* | tests/upstream/test_kafka_python.py) quiet+=("$file") ;;
+    tests/benchmarks/test_attacks.py) attacks+=("$file") ;;
     *) busy+=("$file") ;;
   esac
 done
@@ -159,6 +161,7 @@ keep_going=1
 in_parallel quiet_tests lints
 # Not beside the process tests: the scheduler gives each of those, a session of its own, as much time as all Rust tests together.
 resumable 'Rust with Kafka' 3600 python3 tests/with_kafka.py cargo xtask test --rest
+[ ${#attacks[@]} -eq 0 ] || step 'attacks' 14400 tests/pytest.sh "${attacks[@]}" "${options[@]}" -n 0 --junit-xml "$dir/attacks.xml"
 [ ${#busy[@]} -eq 0 ] || step 'process tests' 28800 tests/pytest.sh "${busy[@]}" "${options[@]}" --durations 15 --junit-xml "$dir/suites.xml"
 if [ ${#full[@]} -gt 0 ]; then
   resumable 'simulations' 14400 tests/simulate.sh

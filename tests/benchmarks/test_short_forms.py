@@ -7,33 +7,8 @@ import sys
 
 import pytest
 
+from benchmarks.scripts import one_at_a_time, run
 from weirtest import brokers
-
-# Each saturates two cores, and each has clients with timeouts.
-one_at_a_time = pytest.mark.xdist_group("saturating")
-
-
-def run(script, *arguments):
-    code = subprocess.call([*brokers.DIE_WITH_PARENT, sys.executable, brokers.ROOT / "bench" / script, *arguments],
-                           stdin=subprocess.DEVNULL, stderr=subprocess.STDOUT)
-    assert code == 0, f"bench/{script} exited with {code}"
-
-
-@pytest.mark.external
-@pytest.mark.seconds(210)
-@pytest.mark.timeout(3000)
-@one_at_a_time
-def test_memory_attacks(pytestconfig):
-    run("attack.py", "--start", "weir", "--budget", "64MiB", "--check", *[] if pytestconfig.option.full else ["--short"])
-
-
-@pytest.mark.full
-@pytest.mark.external
-@pytest.mark.timeout(3000)
-@one_at_a_time
-@pytest.mark.parametrize("flags", ["64MiB", "256MiB", "256MiB --full-pool"])
-def test_memory_attacks_on_a_large_machine(flags):
-    run("attack.py", "--start", "weir", "--budget", *flags.split(), "--check", "--short", "--large-machine")
 
 
 @pytest.mark.seconds(25)
