@@ -1,6 +1,7 @@
 """Group and transaction coordinators follow the leadership of their partitions, between weir and JVM brokers."""
 
 import itertools
+import time
 
 import pytest
 from confluent_kafka import Consumer
@@ -9,6 +10,7 @@ from weirtest import frames, replicas
 from weirtest.cluster import JVM, KAFKA_3, KAFKA_4, WEIR, Cluster, errors_in
 from weirtest.kit import check, equal, wait_until
 from weirtest.session import INVALID_PRODUCER_EPOCH, INVALID_TXN_STATE, UNSTABLE_OFFSET_COMMIT, Session, ask, is_settled, stable_offset
+from weirtest.slow_disk import Volume
 from weirtest.weir import read_all
 
 pytestmark = pytest.mark.jvm
@@ -189,6 +191,28 @@ def test_coordinators_with_a_frozen_broker(test):
         check(code in (0, NOT_COORDINATOR), "the waiting commit", code)
         wait_until(lambda: ask(one, lambda it: it.committed("g", topic, 0)) == (0, 2), "the replicated offset")
         test.prove("an offset is served only once it is replicated")
+
+
+@pytest.mark.root
+@pytest.mark.seconds(20)
+def test_a_broker_whose_metadata_waits_for_its_disk_delays_not_coordinator(test):
+    test.expect_errors("the disk does not respond", "its disk has not responded")
+    with Volume(test.scratch / "volume") as volume, \
+            Cluster(test, [WEIR, WEIR], properties=ONE_PARTITION, overrides={1: {"log.dirs": volume.path / "logs"}}) as cluster:
+        create_internal_topics(cluster)
+        topic, client = cluster.create_topic([[2]]), cluster[1].wire()
+        lead(cluster, OFFSETS, cluster[2])
+        wait_until(lambda: client.commit("g", topic, 0, 1) == NOT_COORDINATOR, "the refusal of broker 1")
+
+        def refusal_seconds():
+            began = time.monotonic()
+            equal(client.commit("g", topic, 0, 1), NOT_COORDINATOR, "OffsetCommit")
+            return time.monotonic() - began
+        with volume.frozen():
+            wait_until(lambda: refusal_seconds() >= 10, "a refusal that takes the longest delay")
+            equal(client.find_coordinator("g"), 0, "FindCoordinator")
+        wait_until(lambda: refusal_seconds() < 5, "a refusal without the delay")
+        test.prove("NOT_COORDINATOR waits for 10 s while the disk of the metadata log is frozen, and not afterwards")
 
 
 @pytest.mark.full

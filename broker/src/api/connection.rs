@@ -26,6 +26,7 @@ use super::context::{CLIENT_ID_POSITION, FIXED_HEADER_BYTES, RequestContext, cli
 use super::error::ConnectionError;
 use super::login::{self, Session};
 use super::sizes;
+use super::stale_metadata::delay_refusal;
 use super::table::{self, Api, Buffered, Handler, Handling};
 use super::throttle::{Throttle, mute};
 use crate::api::handlers::{k00_produce, k18_api_versions};
@@ -371,6 +372,7 @@ fn serve_request(
         receiver.release_if_empty();
         let queue_us = lap(&mut began);
         let handling = handler.handle(Request::new(Arc::clone(broker), context, body, lease, is_replication));
+        let handling = delay_refusal(broker, receiver.state.id, handling);
         let response =
             throttle.timed(unless_disconnected(handling, api.is_delayed.then_some(receiver))).await?;
         let response = throttle.charge(broker, (api.key, version), size, response);

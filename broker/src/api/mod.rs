@@ -17,6 +17,7 @@ mod response;
 mod share_session;
 mod share_state;
 pub(crate) mod sizes;
+mod stale_metadata;
 pub(crate) mod table;
 mod throttle;
 mod tokens;

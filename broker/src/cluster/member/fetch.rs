@@ -11,6 +11,7 @@ use weir_protocol::wire::Reader;
 use weir_rpc::fetch::{PartitionHeader, PartitionTags, ResponseStream, Watchdog};
 use weir_storage::{Log, Spool, StorageError};
 
+use super::Member;
 use crate::net::peer::PeerError;
 use crate::runtime::now_ms;
 
@@ -58,13 +59,14 @@ pub(super) trait Destination {
 }
 
 pub(super) struct LogDestination<'a> {
+    member: &'a Member,
     log: &'a Log,
     spool: Option<Spool>,
 }
 
 impl<'a> LogDestination<'a> {
-    pub(super) fn new(log: &'a Log) -> Self {
-        Self { log, spool: None }
+    pub(super) fn new(member: &'a Member, log: &'a Log) -> Self {
+        Self { member, log, spool: None }
     }
 }
 
@@ -74,16 +76,18 @@ impl Destination for LogDestination<'_> {
     }
 
     fn spool(&mut self, piece: &[u8]) -> Result<(), StorageError> {
-        let spool = self.spool.take().map_or_else(|| self.log.spool(), Ok)?;
-        self.spool.insert(spool).write(&[IoSlice::new(piece)])
+        self.member.write_metadata(|| {
+            let spool = self.spool.take().map_or_else(|| self.log.spool(), Ok)?;
+            self.spool.insert(spool).write(&[IoSlice::new(piece)])
+        })
     }
 
     fn append(&mut self, header: &BatchHeader, body: &[u8]) -> Result<(), StorageError> {
-        match self.spool.take() {
+        let appended = self.member.write_metadata(|| match self.spool.take() {
             Some(spool) => self.log.append_spooled_as_is(header, &spool, now_ms()),
             None => self.log.append_as_is(header, &[IoSlice::new(body)], now_ms()),
-        }
-        .map(drop)
+        });
+        appended.map(drop)
     }
 }
 

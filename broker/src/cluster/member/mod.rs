@@ -99,6 +99,7 @@ pub(crate) struct Member {
     status: watch::Sender<Status>,
     broker_epoch: AtomicI64,
     is_shutting_down: AtomicBool,
+    is_writing_metadata: AtomicBool,
     /// The last offset of the metadata image that the server uses; `i64::MAX` before it uses any.
     published_offset: AtomicI64,
     /// The offset of each RemoveTopicRecord that is not published yet, and its topic.
@@ -126,6 +127,7 @@ impl Member {
             status: watch::Sender::default(),
             broker_epoch: AtomicI64::new(-1),
             is_shutting_down: AtomicBool::new(false),
+            is_writing_metadata: AtomicBool::new(false),
             published_offset: AtomicI64::new(i64::MAX),
             removed_topics: Mutex::default(),
             fetched_snapshot_offset: AtomicI64::new(0),
@@ -142,6 +144,18 @@ impl Member {
     /// Whether this broker has begun its controlled shutdown.
     pub(crate) fn is_shutting_down(&self) -> bool {
         self.is_shutting_down.load(Ordering::Acquire)
+    }
+
+    /// Whether fetched metadata is being written to the local log. The status changes after that fetch.
+    pub(crate) fn is_writing_metadata(&self) -> bool {
+        self.is_writing_metadata.load(Ordering::Acquire)
+    }
+
+    fn write_metadata<T>(&self, write: impl FnOnce() -> T) -> T {
+        self.is_writing_metadata.store(true, Ordering::Release);
+        let written = write();
+        self.is_writing_metadata.store(false, Ordering::Release);
+        written
     }
 
     pub(crate) fn kraft_version(&self) -> i16 {

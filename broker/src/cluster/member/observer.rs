@@ -188,7 +188,7 @@ impl Observer {
         self.discovery.reject();
         let timeout = MAX_WAIT + self.request_timeout();
         let fetch_offset = self.log.end().0;
-        let fetch = async { tokio::time::timeout(timeout, self.fetch(target)).await };
+        let fetch = async { tokio::time::timeout(timeout, self.fetch(member, target)).await };
         let response = match member.run_until_stopped(runtime, fetch).ok_or(Interruption::Stopped)? {
             Ok(Ok(response)) => response,
             Ok(Err(FetchError::Storage(error))) => return Err(MetadataLogError::from(error).into()),
@@ -270,7 +270,7 @@ impl Observer {
     }
 
     /// The connection to the controller is reused only if a whole response was read from it.
-    async fn fetch(&mut self, target: &Endpoint) -> Result<fetch::Response, FetchError> {
+    async fn fetch(&mut self, member: &Member, target: &Endpoint) -> Result<fetch::Response, FetchError> {
         let is_target = |it: &Endpoint| (&it.host, it.port) == (&target.host, target.port);
         let mut connection = match self.connection.take().filter(|it| is_target(it.endpoint())) {
             Some(connection) => connection,
@@ -313,7 +313,7 @@ impl Observer {
             ..FetchRequest::default()
         };
         let mut frame = connection.stream(&request, version).await?;
-        let (mut log, epoch) = (LogDestination::new(self.log.log()), self.discovery.epoch());
+        let (mut log, epoch) = (LogDestination::new(member, self.log.log()), self.discovery.epoch());
         let response = fetch::read_response(&mut frame, version, &mut log, epoch, &mut self.buffer).await?;
         self.connection = Some(connection);
         Ok(response)
