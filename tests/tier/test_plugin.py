@@ -228,6 +228,8 @@ def test_a_broken_copy_is_replaced_although_it_cannot_be_deleted(test):
         server.store.set_fault("undeletable")
         await_offloaded(server, "t")
         check_history(client, "t", 0, 33)
+        server.store.set_fault("")
+        await_stored(server, "t", [0])
         test.prove("a partition is tiered while every deletion fails")
 
 
@@ -251,6 +253,8 @@ def test_a_failed_upload_is_replaced_while_every_deletion_fails(test):
         server.store.set_fault("undeletable")
         await_offloaded(server, "t")
         check_history(client, "t", 0, 33)
+        server.store.set_fault("")
+        await_stored(server, "t", [0])
         test.prove("a partition is tiered although neither the partial upload nor the next one can be deleted")
 
 

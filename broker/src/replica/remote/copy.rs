@@ -122,17 +122,17 @@ impl RemoteLogManager {
             // This broker no longer leads the partition. The next leader deletes the segment's remote copy.
             _ if lead.is_deposed() => Ok(true),
             Ok(()) => self.finish_copy(remote, &described).await.map(|()| true),
-            // Delete the unreadable remote copy now. Its replacement gets different custom metadata, after which this copy
-            // can no longer be deleted.
+            // Delete the unreadable remote copy now, because a replacement with the same id overwrites its custom metadata.
             Err(_) if unchecked.is_given_up(self.plugin_timeout, Instant::now()) => {
                 // A plug-in may never be able to delete a broken copy, and that must not stop the partition's copies.
                 if let Err(error) = self.delete_objects(remote, &described).await {
                     tracing::warn!(
                         partition = %remote.id,
                         base_offset = segment.start_offset,
-                        "cannot delete an unreadable copy, which may stay in the store: {error}"
+                        "cannot delete an unreadable copy, will retry after it is replaced: {error}"
                     );
-                    self.forget_cached(remote, &segment);
+                    // The replacement takes another id, so that retention finds and deletes this copy.
+                    remote.state.lock().own_copy = None;
                 }
                 Ok(false)
             }
@@ -198,11 +198,11 @@ impl RemoteLogManager {
                 if is_first && let Err(error) = discarded {
                     // What a failed upload has left can be deleted only without custom metadata, which would delete this
                     // copy too. The store works again, so start over. That happens once, as a plug-in may never delete.
-                    match self.discard_copy(&described).await {
-                        Ok(()) => self.annotate(remote, &mut described, None)?,
+                    if self.discard_copy(&described).await.is_err() {
                         // The copy may be half deleted, and the plug-in unable to overwrite it. Take another id.
-                        Err(_) => remote.state.lock().own_copy = None,
+                        remote.state.lock().own_copy = None;
                     }
+                    self.annotate(remote, &mut described, None)?;
                     return Err(error.into());
                 }
                 let (place, mut state) = ((lead.epoch, segment.start_offset), remote.state.lock());
