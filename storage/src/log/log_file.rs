@@ -184,6 +184,7 @@ impl Log {
         if was_evicted {
             // The file was closed after a write, so the sync may have missed a write-back error. The cached pages are then
             // gone too, so reading the unflushed batches verifies what is on disk.
+            let _no_shortening = self.shortening.lock();
             let verified = self.verify_unflushed(segment, &handle, &mut [0; 4 * LOOKUP_WINDOW_BYTES]);
             verified.map_err(io::Error::other)?;
             if handle.file().metadata()?.len() > size_bytes {

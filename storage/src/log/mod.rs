@@ -67,7 +67,7 @@ use crate::producer::state::{ActiveProducer, ProducerState};
 use crate::segment::index_file::Place;
 use crate::segment::quota::{SegmentAccount, SegmentQuota};
 use crate::segment::{IndexBuilder, Segment};
-use crate::sync::rank::{RECENT_BATCHES, SPOOL_COPY, WRITER};
+use crate::sync::rank::{RECENT_BATCHES, SHORTENING, SPOOL_COPY, WRITER};
 use crate::sync::{Mutex, RwLock};
 use crate::topic_partition::TopicPartition;
 
@@ -209,6 +209,8 @@ pub struct Log {
     recent: Mutex<RecentBatches, RECENT_BATCHES>,
     /// A lock that is held while a large batch is copied from its temporary spool file into the log.
     spool_copy: Mutex<(), SPOOL_COPY>,
+    /// Keeps a truncation from shortening a segment whose batches a flush is verifying.
+    shortening: Mutex<(), SHORTENING>,
     /// Whether any segment of the log may have a transaction index. If so, `read_committed` reads must look for aborted
     /// transactions.
     may_have_aborted: AtomicBool,

@@ -231,6 +231,16 @@ fn any_four_operations_can_run_at_once() {
 }
 
 #[test]
+fn the_check_of_an_evicted_file_does_not_mistake_a_truncation_for_corruption() {
+    schedules(200, || {
+        let it = Partition::new(false, 3, 6);
+        it.log.all_segments().iter().for_each(|segment| segment.mark_evicted_writes());
+        concurrently(&[&|| _ = it.log.flush(0).unwrap(), &|| it.truncate()]);
+        it.verify();
+    });
+}
+
+#[test]
 fn a_shutdown_leaves_no_part_of_a_followers_batch() {
     schedules(100, || {
         let it = Partition::new(false, 1, 2);

@@ -206,8 +206,11 @@ impl Log {
         let (disk, place) = (self.shared.handles.disk(), self.place(segment.base_offset));
         let failed = |error: io::Error| self.io_error("truncate", segment.base_offset, error);
         let handle = segment.handle(place, Access::Write).map_err(failed)?;
-        disk.set_length(handle.file(), handle.path(), position).map_err(failed)?;
-        segment.set_size_bytes(position);
+        {
+            let _no_verification = self.shortening.lock();
+            disk.set_length(handle.file(), handle.path(), position).map_err(failed)?;
+            segment.set_size_bytes(position);
+        }
         self.publish_truncation(end_offset);
         if end_offset < self.log_start_offset().get() {
             self.offsets.set_log_start(end_offset);

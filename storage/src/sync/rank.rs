@@ -25,6 +25,7 @@ ranks! {
     FILES,
     SYNC_TURN,
     WRITER,
+    SHORTENING,
     CHECKPOINTING,
     LOG_STARTS_FILE,
     LOGS,

@@ -162,6 +162,7 @@ impl Log {
             epochs: Mutex::new(loaded.epochs),
             recent: Mutex::new(RecentBatches::default()),
             spool_copy: Mutex::default(),
+            shortening: Mutex::default(),
             may_have_aborted: AtomicBool::new(loaded.may_have_aborted),
             last_append_ms: AtomicI64::new(options.now_ms),
             segment_account,
