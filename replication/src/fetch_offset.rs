@@ -15,7 +15,7 @@ pub enum Cause {
     /// The leader has the follower's fetch offset only in remote storage.
     Tiered,
     /// The follower's last records lack the sync that `flush.messages` requires, and a fetch at its log end would acknowledge
-    /// them. The sync has failed, or the connection broke before it.
+    /// them. The sync has failed, or the connection broke before it. A truncation that failed halfway has the same effect.
     Unsynced,
 }
 
@@ -34,7 +34,7 @@ pub struct FollowerLog {
     pub last_epoch: Option<i32>,
     /// The first offset of a gap that either compaction or a power failure has left.
     pub unverified_gap: Option<i64>,
-    /// Whether records still need the sync that `flush.messages` requires.
+    /// Whether records still need the sync that `flush.messages` requires, or a truncation is unfinished.
     pub awaits_sync: bool,
     /// Whether the replica is in the ISR or is an eligible leader replica. It must then keep all its committed records.
     pub is_electable: bool,

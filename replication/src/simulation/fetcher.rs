@@ -19,7 +19,7 @@ impl Broker {
             log_end: self.log_end(),
             last_epoch: log.epoch_for_offset(self.log_end() - 1),
             unverified_gap: log.unverified_gap().filter(|_| self.planted != Some(Planted::IgnoresGap)),
-            awaits_sync: log.awaits_sync() && self.planted != Some(Planted::FetchesPastUnsynced),
+            awaits_sync: log.is_end_unsettled() && self.planted != Some(Planted::FetchesPastUnsynced),
             is_electable: self.image.is_electable(self.id),
         }
     }
@@ -45,7 +45,7 @@ impl Broker {
             }
             Err(Cause::Unsynced) => {
                 self.events.push("fetches that waited for a sync");
-                return self.log.flush(now_ms).map(drop);
+                return self.log.settle_end(now_ms);
             }
             Err(Cause::Gap(gap)) => {
                 self.events.push("resets at a gap");

@@ -65,17 +65,31 @@ impl Log {
         self.truncate(Some(Truncation::Full(offset)), now_ms)
     }
 
+    /// Whether the log end offset may promise records that the disk lacks, because they await the sync that
+    /// `flush.messages` requires or a truncation has failed halfway. It never blocks.
+    #[doc(hidden)]
+    pub fn is_end_unsettled(&self) -> bool {
+        self.awaits_sync() || self.lifecycle.has_failed_truncation()
+    }
+
+    /// Ends the state of [`Self::is_end_unsettled`], which may change the log end offset.
+    ///
+    /// # Errors
+    /// As [`Self::truncate_to`] and [`Self::flush`].
+    #[doc(hidden)]
+    pub fn settle_end(&self, now_ms: i64) -> Result<(), StorageError> {
+        self.finish_truncation(now_ms)?;
+        self.flush(now_ms).map(drop)
+    }
+
     /// Repeats a truncation that failed halfway, if there is one.
     pub(crate) fn finish_truncation(&self, now_ms: i64) -> Result<(), StorageError> {
-        if self.is_read_only() { self.truncate(None, now_ms) } else { Ok(()) }
+        if self.lifecycle.has_failed_truncation() { self.truncate(None, now_ms) } else { Ok(()) }
     }
 
     /// Truncates the log as `wanted` says. If `wanted` is `None`, completes an unfinished earlier truncation, if there is
     /// one.
     fn truncate(&self, wanted: Option<Truncation>, now_ms: i64) -> Result<(), StorageError> {
-        if wanted.is_none() && self.writer.lock().truncation.is_none() {
-            return Ok(());
-        }
         let _reserve = self.log_dir.use_reserve();
         let mut no_lookups = self.segments.truncations().write();
         let unfinished = self.writer.lock().truncation;
@@ -115,6 +129,7 @@ impl Log {
             _ => self.restart_empty(&mut writer, end_offset, now_ms),
         });
         self.unsynced.mark_dir_changed();
+        self.lifecycle.set_failed_truncation(done.is_err());
         done.map_err(|error| self.note_failure(&mut writer, "truncate", error, now_ms))?;
         if end_offset <= self.integrity.unverified_gap() {
             self.forget_unverified_gap();

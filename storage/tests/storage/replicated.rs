@@ -203,11 +203,13 @@ fn a_truncation_that_fails_refuses_writes_until_it_is_finished() {
         log.flush(NOW).unwrap();
         home.faults.fail(&[op], suffix, EIO, 0);
         assert!(log.truncate_to(5, NOW).is_err(), "{op:?}");
+        assert!(log.settle_end(NOW).is_err() && log.is_end_unsettled(), "{op:?}");
         home.faults.lift();
         assert!(
             log.append_replicated(&batches(50, 1, 3, 10), 3, NOW).is_err() && log.close(NOW, true).is_err()
         );
         assert_eq!(log.truncate_to(5, NOW).unwrap(), 4);
+        assert!(!log.is_end_unsettled());
         append(&log, &batches(4, 1, 3, 10));
         assert_eq!(read_all(&log, 0).unwrap(), [batches(0, 2, 1, 10), batches(4, 1, 3, 10)].concat());
     }

@@ -37,7 +37,7 @@ impl Assignment {
             log_end,
             last_epoch,
             unverified_gap: partition.log().unverified_gap(),
-            awaits_sync: partition.log().awaits_sync(),
+            awaits_sync: partition.log().is_end_unsettled(),
             is_electable: self.is_electable,
         }
     }
@@ -151,7 +151,7 @@ impl Reset {
         let Assignment { partition, leader, leader_epoch, .. } = &self.assignment;
         let mut target = Target { assignment: &self.assignment, log_end: self.log_end };
         let (offset, why) = match self.cause {
-            Cause::Unsynced => return Ok(target.blocking(|log| log.flush(now_ms()).map(drop)).await?),
+            Cause::Unsynced => return Ok(target.blocking(|log| log.settle_end(now_ms())).await?),
             Cause::Empty => (self.log_end, "it is empty"),
             Cause::NoEpoch => (partition.high_watermark().get(), "its last batch has no leader epoch"),
             Cause::Gap(gap) => (gap, "a crash may have lost records between two of its segments"),

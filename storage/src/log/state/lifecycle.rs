@@ -18,6 +18,8 @@ pub(in crate::log) struct Lifecycle {
     is_out_of_service: AtomicBool,
     /// Whether the log is read-only. It mirrors `Writer::read_only`, and changes under the writer's lock.
     is_read_only: AtomicBool,
+    /// Whether the last truncation failed halfway. It changes under the writer's lock.
+    has_failed_truncation: AtomicBool,
 }
 
 impl Lifecycle {
@@ -34,6 +36,14 @@ impl Lifecycle {
 
     pub(in crate::log) fn is_out_of_service(&self) -> bool {
         self.is_out_of_service.load(Ordering::Acquire)
+    }
+
+    pub(in crate::log) fn has_failed_truncation(&self) -> bool {
+        self.has_failed_truncation.load(Ordering::Acquire)
+    }
+
+    pub(in crate::log) fn set_failed_truncation(&self, has_failed: bool) {
+        self.has_failed_truncation.store(has_failed, Ordering::Release);
     }
 
     pub(in crate::log) fn is_read_only(&self) -> bool {
