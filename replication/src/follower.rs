@@ -4,6 +4,8 @@
 //! `LastFetchedEpoch` is the epoch of the last batch in the log: an epoch that this replica led without an append does not
 //! count, or the leader would report a divergence that no truncation removes.
 
+use weir_protocol::records::{FetchedBatchError, check_fetched_batch};
+
 use crate::EpochEnd;
 
 /// The offset to which a follower truncates its log after a Fetch response with a `DivergingEpoch`, given as `leader`
@@ -35,12 +37,10 @@ pub enum Verdict {
 ///
 /// The broker need not call this, because a log refuses the same batches when they are appended.
 pub fn check_batch(request_epoch: i32, log_end: i64, batch_epoch: i32, base_offset: i64) -> Verdict {
-    if batch_epoch > request_epoch {
-        Verdict::LaterEpoch
-    } else if base_offset < log_end {
-        Verdict::Overlaps
-    } else {
-        Verdict::Append
+    match check_fetched_batch(request_epoch, log_end, batch_epoch, base_offset) {
+        Ok(()) => Verdict::Append,
+        Err(FetchedBatchError::LaterEpoch) => Verdict::LaterEpoch,
+        Err(FetchedBatchError::Overlaps) => Verdict::Overlaps,
     }
 }
 

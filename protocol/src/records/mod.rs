@@ -29,6 +29,7 @@ mod crc;
 mod cursor;
 mod deflate;
 mod error;
+mod fetched;
 pub mod fuzz;
 mod header;
 mod in_place;
@@ -55,6 +56,8 @@ pub use crc::{Crc32c, crc_of};
 pub use cursor::{Header, Headers, RecordCursor, RecordView};
 pub use deflate::compressor_memory_bytes;
 pub use error::{BatchError, BatchErrorKind, Field, RecordError, RecordFault, RefusedBecause};
+#[doc(hidden)]
+pub use fetched::{FetchedBatchError, check_fetched_batch};
 pub use header::{
     BatchHeader, CRC_COVERED_START, HEADER_SIZE_BYTES, LOG_OVERHEAD_BYTES, MAGIC_POSITION, MAGIC_V2,
     MAX_BATCH_LENGTH, MIN_BATCH_LENGTH, NO_LEADER_EPOCH, NO_PRODUCER_EPOCH, NO_PRODUCER_ID, NO_SEQUENCE,

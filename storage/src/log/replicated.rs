@@ -8,7 +8,8 @@ use std::sync::Arc;
 
 use crc_fast::{CrcAlgorithm, checksum};
 use weir_protocol::records::{
-    BatchHeader, CRC_COVERED_START, Crc32c, HEADER_SIZE_BYTES, LOG_OVERHEAD_BYTES, MAGIC_POSITION,
+    BatchHeader, CRC_COVERED_START, Crc32c, FetchedBatchError, HEADER_SIZE_BYTES, LOG_OVERHEAD_BYTES,
+    MAGIC_POSITION, check_fetched_batch,
 };
 
 use crate::config::LogConfig;
@@ -68,16 +69,16 @@ fn has_right_crc(header: &BatchHeader, batch: &[u8]) -> bool {
 pub(super) fn check_header(header: &BatchHeader, next_offset: i64, leader_epoch: i32) -> Result<(), String> {
     let (offset, delta, epoch) =
         (header.base_offset, header.last_offset_delta, header.partition_leader_epoch);
-    if epoch > leader_epoch {
-        return Err(format!(
-            "offset {offset} has leader epoch {epoch}, but was fetched under {leader_epoch}"
-        ));
-    }
     let has_valid_end = delta >= 0 && offset.checked_add(i64::from(delta) + 1).is_some();
-    if offset < next_offset || !has_valid_end {
-        return Err(format!("its base offset is {offset} and its last offset delta {delta}"));
+    match check_fetched_batch(leader_epoch, next_offset, epoch, offset) {
+        Ok(()) if has_valid_end => Ok(()),
+        Ok(()) | Err(FetchedBatchError::Overlaps) => {
+            Err(format!("its base offset is {offset} and its last offset delta {delta}"))
+        }
+        Err(FetchedBatchError::LaterEpoch) => {
+            Err(format!("offset {offset} has leader epoch {epoch}, but was fetched under {leader_epoch}"))
+        }
     }
-    Ok(())
 }
 
 impl Log {
