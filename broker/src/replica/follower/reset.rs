@@ -181,7 +181,6 @@ impl Reset {
             if start < offset {
                 tracing::info!(partition = %partition.name(), offset, start, "restarting an empty log at the leader's log start");
                 target.blocking(|log| log.truncate_fully_and_start_at(start, now_ms())).await?;
-                partition.log().forget_unverified_gap();
                 return Ok(());
             }
         }
@@ -237,10 +236,8 @@ pub(super) fn truncate(log: &Log, offset: i64, why: &str) -> Result<(), StorageE
         tracing::info!(%partition, offset, log_end, "truncating the log: {why}");
     }
     if (log.local_start_offset()..=log_end).contains(&offset) {
-        log.truncate_to(offset, now_ms())?;
+        log.truncate_to(offset, now_ms()).map(drop)
     } else {
-        log.truncate_fully_and_start_at(offset, now_ms())?;
+        log.truncate_fully_and_start_at(offset, now_ms())
     }
-    log.forget_unverified_gap();
-    Ok(())
 }
