@@ -28,17 +28,8 @@ impl<A> CountingAllocator<A> {
     }
 }
 
-#[inline]
 fn grew(bytes: usize) {
-    if !LIVE.try_collect(bytes as i64) {
-        grew_past_batch(bytes);
-    }
-}
-
-#[cold]
-#[inline(never)]
-fn grew_past_batch(bytes: usize) {
-    let live = LIVE.pass_on(bytes as i64);
+    let Some(live) = LIVE.add(bytes as i64) else { return };
     if live > PEAK.load(Ordering::Relaxed) {
         PEAK.fetch_max(live, Ordering::Relaxed);
     }
@@ -59,7 +50,6 @@ fn unaccounted_now() -> i64 {
     reading().min(reading())
 }
 
-#[inline]
 fn shrank(bytes: usize) {
     LIVE.add(-(bytes as i64));
 }

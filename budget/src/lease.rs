@@ -194,15 +194,10 @@ impl Budget {
 
     /// Leases `bytes` at once or not at all. It may overtake queued requests, but each of them at most `MAX_PASSES` times.
     pub fn try_lease(&self, bytes: u64, holder: Holder) -> Result<Lease, BudgetError> {
-        match self.0.credits.try_hold(holder, bytes) {
-            Some(place) => Ok(self.lease_of(bytes, place)),
-            None => self.lease_from_ledger(bytes, holder),
-        }
-    }
-
-    #[inline(never)]
-    fn lease_from_ledger(&self, bytes: u64, holder: Holder) -> Result<Lease, BudgetError> {
-        let place = self.admit(0, bytes)?.hold(self.0.index, holder, bytes);
+        let place = match self.0.credits.try_hold(holder, bytes) {
+            Some(place) => place,
+            None => self.admit(0, bytes)?.hold(self.0.index, holder, bytes),
+        };
         Ok(self.lease_of(bytes, place))
     }
 
@@ -389,15 +384,10 @@ impl Lease {
         let before = self.bytes;
         self.set_bytes(after.unwrap_or(0));
         if !self.budget.0.credits.try_resize(self.place, before, after) {
-            self.release_to_ledger(before, after);
+            let mut ledger = self.budget.ledger();
+            ledger.resize(self.budget.0.index, self.place, before, after);
+            grant(ledger);
         }
-    }
-
-    #[inline(never)]
-    fn release_to_ledger(&self, before: u64, after: Option<u64>) {
-        let mut ledger = self.budget.ledger();
-        ledger.resize(self.budget.0.index, self.place, before, after);
-        grant(ledger);
     }
 
     fn with_holders<T>(&self, change: impl FnOnce(&mut Holders) -> T) -> T {

@@ -116,7 +116,6 @@ impl BatchHeader {
     /// [`BatchError::Magic`] for any magic but 2, [`BatchError::BatchLength`] for a length that cannot hold the header
     /// or does not fit an `i32` in total. Whether counts and offsets make sense is for `validate` to decide: recovery
     /// must be able to look at a header that it is going to refuse.
-    #[inline(always)]
     pub fn parse(bytes: &[u8; HEADER_SIZE_BYTES]) -> Result<Self, BatchError> {
         let header = Self {
             base_offset: i64::from_be_bytes(at(bytes, 0)),
@@ -150,9 +149,8 @@ impl BatchHeader {
     ///
     /// # Errors
     /// As [`Self::parse`].
-    #[inline(always)]
     pub fn parse_prefix(bytes: &[u8]) -> Option<Result<Self, BatchError>> {
-        Some(Self::parse(bytes.first_chunk()?))
+        bytes.first_chunk().map(Self::parse)
     }
 
     /// Writes the 61 bytes of the batch header.

@@ -291,10 +291,7 @@ impl Reader<'_> {
         let old = list.capacity();
         let step = old.max(FIRST_LIST_BYTES / size).max(1).min(left);
         self.charge((old + step).saturating_mul(size))?;
-        match old {
-            0 => *list = Vec::with_capacity(step),
-            _ => list.reserve_exact(step),
-        }
+        list.reserve_exact(step);
         self.charged -= old * size;
         Ok(())
     }
@@ -383,9 +380,6 @@ impl Reader<'_> {
         let Some(length) = self.length16(flexible)? else {
             return if nullable { Ok(None) } else { Err(DecodeError::UnexpectedNull { at }) };
         };
-        if length == 0 {
-            return Ok(Some(String::new()));
-        }
         let bytes = self.take(length)?;
         if let Ok(text) = std::str::from_utf8(bytes) {
             self.charge(length)?;

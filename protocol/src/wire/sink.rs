@@ -46,7 +46,6 @@ pub fn encoded_len(encode: &dyn Fn(&mut dyn Sink) -> Result<(), EncodeError>) ->
 macro_rules! put_number {
     ($($name:ident $type:ty),*) => {$(
         #[doc = concat!("Writes a big-endian `", stringify!($type), "`.")]
-        #[inline]
         pub fn $name(w: &mut dyn Sink, value: $type) {
             w.put(&value.to_be_bytes());
         }
@@ -60,17 +59,13 @@ pub fn put_bool(w: &mut dyn Sink, value: bool) {
 }
 
 /// Writes a UUID as 16 bytes.
-#[inline]
 pub fn put_uuid(w: &mut dyn Sink, value: Uuid) {
     w.put(&value.0);
 }
 
 /// Writes an unsigned varint of 1 to 5 bytes.
 pub fn put_uvarint(w: &mut dyn Sink, value: u32) {
-    match value {
-        ..0x80 => w.put(&[value as u8]),
-        _ => put_uvarlong(w, u64::from(value)),
-    }
+    put_uvarlong(w, u64::from(value));
 }
 
 /// Writes an unsigned varint of 1 to 10 bytes.
@@ -142,7 +137,6 @@ pub fn put_nullable_string(w: &mut dyn Sink, flexible: bool, value: Option<&str>
 ///
 /// # Errors
 /// More than 2^31-2 elements.
-#[inline]
 pub fn put_array_len(w: &mut dyn Sink, flexible: bool, count: Option<usize>) -> Result<(), EncodeError> {
     let plus_one = count.map_or(0, |count| count.saturating_add(1));
     check_len(plus_one, i32::MAX as usize)?;

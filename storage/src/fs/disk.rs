@@ -295,20 +295,6 @@ impl Disk {
         path: &Path,
         header: &[u8],
         body: &[IoSlice<'_>],
-        position: u64,
-    ) -> io::Result<()> {
-        match body {
-            [_] => self.write_in_groups::<2>(file, path, header, body, position),
-            _ => self.write_in_groups::<SLICES_PER_WRITE>(file, path, header, body, position),
-        }
-    }
-
-    fn write_in_groups<const SLICES: usize>(
-        &self,
-        file: &File,
-        path: &Path,
-        header: &[u8],
-        body: &[IoSlice<'_>],
         mut position: u64,
     ) -> io::Result<()> {
         let mut next = 0;
@@ -317,7 +303,7 @@ impl Disk {
             if index == 0 { Some(header) } else { body.get(index - 1).map(|slice| &**slice) }
         };
         loop {
-            let mut slices = [IoSlice::new(&[]); SLICES];
+            let mut slices = [IoSlice::new(&[]); SLICES_PER_WRITE];
             let mut used = 0;
             for (slot, index) in slices.iter_mut().zip(next..) {
                 let Some(bytes) = part(index) else { break };

@@ -30,13 +30,14 @@ impl RecentBatches {
         self.count = (self.count + 1).min(BATCHES as u8);
     }
 
-    /// The batch that contains `offset`.
+    /// The batch that contains `offset`, searched from newest to oldest.
     pub(crate) fn find(&self, offset: i64) -> Option<RecentBatch> {
-        let stored = self.batches.as_ref()?.get(..usize::from(self.count))?;
-        let (newer, older) = stored.split_at_checked(usize::from(self.next))?;
-        let sorted = if newer.first().is_some_and(|it| it.base_offset <= offset) { newer } else { older };
-        let found = sorted.get(sorted.partition_point(|it| it.last_offset < offset))?;
-        (found.base_offset <= offset).then_some(*found)
+        let batches = self.batches.as_ref()?;
+        (1..=usize::from(self.count))
+            .filter_map(|back| batches.get((usize::from(self.next) + BATCHES - back) % BATCHES))
+            .take_while(|batch| batch.last_offset >= offset)
+            .find(|batch| batch.base_offset <= offset)
+            .copied()
     }
 
     /// Forgets all batches, once their positions no longer refer to the active segment.
