@@ -121,7 +121,6 @@ impl Broker {
             self.promised_end = 0;
             self.log.truncate_fully_and_start_at(offset, now_ms)?;
         }
-        self.log.forget_unverified_gap();
         Ok(())
     }
 }
