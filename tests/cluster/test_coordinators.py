@@ -194,7 +194,7 @@ def test_coordinators_with_a_frozen_broker(test):
 
 
 @pytest.mark.root
-@pytest.mark.seconds(20)
+@pytest.mark.seconds(12)
 def test_a_broker_whose_metadata_waits_for_its_disk_delays_not_coordinator(test):
     test.expect_errors("the disk does not respond", "its disk has not responded")
     with Volume(test.scratch / "volume") as volume, \
@@ -209,10 +209,10 @@ def test_a_broker_whose_metadata_waits_for_its_disk_delays_not_coordinator(test)
             equal(client.commit("g", topic, 0, 1), NOT_COORDINATOR, "OffsetCommit")
             return time.monotonic() - began
         with volume.frozen():
-            wait_until(lambda: refusal_seconds() >= 10, "a refusal that takes the longest delay")
+            wait_until(lambda: refusal_seconds() >= 3, "a refusal that takes the longest delay")
             equal(client.find_coordinator("g"), 0, "FindCoordinator")
-        wait_until(lambda: refusal_seconds() < 5, "a refusal without the delay")
-        test.prove("NOT_COORDINATOR waits for 10 s while the disk of the metadata log is frozen, and not afterwards")
+        wait_until(lambda: refusal_seconds() < 3, "a refusal without the delay")
+        test.prove("NOT_COORDINATOR waits for 3 s while the disk of the metadata log is frozen, and not afterwards")
 
 
 @pytest.mark.full

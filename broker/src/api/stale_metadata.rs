@@ -13,8 +13,8 @@ use weir_protocol::messages::ErrorCode;
 use super::table::Handling;
 use crate::broker::{Broker, Role};
 
-/// Well below the clients' default request and session timeouts.
-const MAX_DELAY: Duration = Duration::from_secs(10);
+/// Half of the shortest session that Kafka allows by default, because the refusal may be correct.
+const MAX_DELAY: Duration = Duration::from_secs(3);
 /// The memory of a small response and of the future that delays it.
 const DELAY_BYTES: u64 = 3 * SMALL_BYTES as u64;
 
@@ -26,11 +26,12 @@ pub(super) fn delay_refusal(broker: &Arc<Broker>, connection: u64, handling: Han
     };
     Box::pin(async move {
         let Some(response) = handling.await? else { return Ok(None) };
+        let waiting = &broker.memory.budgets.waiting;
         // A large response is not delayed, because it holds memory that other responses need.
         if response.first_error == Some(ErrorCode::NOT_COORDINATOR.0)
             && response.frame_bytes() <= SMALL_BYTES as u64
-            && let Ok(_lease) =
-                broker.memory.budgets.waiting.try_lease(DELAY_BYTES, Holder::new("reply", connection))
+            && waiting.stays_within(DELAY_BYTES, waiting.limit() / 2)
+            && let Ok(_lease) = waiting.try_lease(DELAY_BYTES, Holder::new("reply", connection))
         {
             let written = role.cluster.wait_for(|_| !role.cluster.is_writing_metadata());
             let _ = Box::pin(tokio::time::timeout(MAX_DELAY, written)).await;
