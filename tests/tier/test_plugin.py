@@ -243,13 +243,15 @@ def test_a_failed_upload_leaves_nothing_if_the_store_recovers_after_its_deletion
         test.prove("the upload that followed the failed deletion is deleted with the partial one, and made again")
 
 
-def test_a_failed_upload_is_replaced_while_every_deletion_fails(test):
+# After four failures, the plug-in has a partial object with that segment id in each of its buckets.
+@pytest.mark.parametrize("failures", [1, 5])
+def test_a_failed_upload_is_replaced_while_every_deletion_fails(test, failures):
     with hosting(test) as server:
         server.store.set_fault("throw")
         client = server.wire()
         small_topic(client, "t")
         write(client, "t", 0, 33)
-        wait_until(lambda: total(server, "copyerrors_total") > 0, "a failed upload")
+        wait_until(lambda: total(server, "copyerrors_total") >= failures, "failed uploads")
         server.store.set_fault("undeletable")
         await_offloaded(server, "t")
         check_history(client, "t", 0, 33)

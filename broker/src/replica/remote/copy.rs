@@ -14,6 +14,19 @@ use super::{LedPartition, RemoteLog, RemoteLogManager, TaskError, blocking};
 use crate::replica::remote_log::UncheckedCopy;
 use crate::runtime::now_ms;
 
+/// The number of stuck uploads after which the segment id first changes.
+const MIN_STUCK_UPLOADS: u32 = 8;
+
+/// Notes that a plug-in has failed both to delete and to repeat an upload. Either the store is down, or the partial object
+/// blocks its segment id. The id therefore changes at doubling intervals, so that an outage adds little metadata.
+fn note_stuck_upload(remote: &RemoteLog) {
+    let mut state = remote.state.lock();
+    state.stuck_uploads = state.stuck_uploads.wrapping_add(1);
+    if state.stuck_uploads >= MIN_STUCK_UPLOADS && state.stuck_uploads.is_power_of_two() {
+        state.own_copy = None;
+    }
+}
+
 impl RemoteLogManager {
     /// Returns the partition of the remote log `remote`, if this broker leads it and a closed segment is waiting to be
     /// copied.
@@ -122,18 +135,8 @@ impl RemoteLogManager {
             // This broker no longer leads the partition. The next leader deletes the segment's remote copy.
             _ if lead.is_deposed() => Ok(true),
             Ok(()) => self.finish_copy(remote, &described).await.map(|()| true),
-            // Delete the unreadable remote copy now, because a replacement with the same id overwrites its custom metadata.
             Err(_) if unchecked.is_given_up(self.plugin_timeout, Instant::now()) => {
-                // A plug-in may never be able to delete a broken copy, and that must not stop the partition's copies.
-                if let Err(error) = self.delete_objects(remote, &described).await {
-                    tracing::warn!(
-                        partition = %remote.id,
-                        base_offset = segment.start_offset,
-                        "cannot delete an unreadable copy, will retry after it is replaced: {error}"
-                    );
-                    // The replacement takes another id, so that retention finds and deletes this copy.
-                    remote.state.lock().own_copy = None;
-                }
+                self.abandon_copy(remote, &described).await;
                 Ok(false)
             }
             Err(error) => Err(error),
@@ -180,7 +183,6 @@ impl RemoteLogManager {
             let is_own = |it: &RemoteSegment| owns_all || state.own_copy == Some(it.id);
             let segment = state.table.unfinished_copy(&new, epochs).filter(is_own).unwrap_or(new);
             (state.uploading, state.own_copy) = (Some(segment.id), Some(segment.id));
-            state.has_completed_own_copy &= segment.id != new.id;
             segment
         };
         let discarded = if segment.id == new.id {
@@ -192,19 +194,21 @@ impl RemoteLogManager {
         let mut described = remote.describe(&segment);
         let uploaded = self.upload(remote, lead, &mut described, sealed, slot).await;
         if !lead.is_deposed() {
-            uploaded?;
-            if self.has_plugin() {
-                let is_first = !std::mem::replace(&mut remote.state.lock().has_completed_own_copy, true);
-                if is_first && let Err(error) = discarded {
-                    // What a failed upload has left can be deleted only without custom metadata, which would delete this
-                    // copy too. The store works again, so start over. That happens once, as a plug-in may never delete.
-                    if self.discard_copy(&described).await.is_err() {
-                        // The copy may be half deleted, and the plug-in unable to overwrite it. Take another id.
-                        remote.state.lock().own_copy = None;
-                    }
-                    self.annotate(remote, &mut described, None)?;
+            match (discarded, uploaded) {
+                (Ok(()), uploaded) => uploaded?,
+                // What a failed upload has left can be deleted only without custom metadata, which would delete this
+                // copy too. The store works again, so start over.
+                (Err(error), Ok(())) => {
+                    remote.state.lock().doubled_copy = Some(Box::new(segment.id));
+                    self.abandon_copy(remote, &described).await;
                     return Err(error.into());
                 }
+                (Err(_), Err(error)) => {
+                    note_stuck_upload(remote);
+                    return Err(error);
+                }
+            }
+            if self.has_plugin() {
                 let (place, mut state) = ((lead.epoch, segment.start_offset), remote.state.lock());
                 let earlier = state.unchecked_copy.take().map(|it| *it).filter(|it| it.place == place);
                 state.unchecked_copy =
@@ -219,6 +223,19 @@ impl RemoteLogManager {
         self.conclude_copy(remote, &described).await
     }
 
+    /// Deletes a plug-in's complete copy while its custom metadata is known. The replacement takes another segment id, so
+    /// that retention can repeat a deletion that fails.
+    async fn abandon_copy(&self, remote: &RemoteLog, described: &Described) {
+        remote.state.lock().own_copy = None;
+        if let Err(error) = self.delete_objects(remote, described).await {
+            tracing::warn!(
+                partition = %remote.id,
+                base_offset = described.segment.start_offset,
+                "cannot delete an unusable copy, will retry after it is replaced: {error}"
+            );
+        }
+    }
+
     /// Records that a segment's copy to remote storage is finished, after the copy has passed its check.
     async fn finish_copy(&self, remote: &Arc<RemoteLog>, described: &Described) -> Result<(), TaskError> {
         if self.has_plugin() {
@@ -226,7 +243,7 @@ impl RemoteLogManager {
             // finished. That record may be committed even if its write reports a failure, and a retry would then delete a
             // finished copy.
             let mut state = remote.state.lock();
-            (state.own_copy, state.unchecked_copy) = (None, None);
+            (state.own_copy, state.unchecked_copy, state.stuck_uploads) = (None, None, 0);
         }
         let finished = [Change::Moved(described.segment.id, SegmentState::CopyFinished)];
         self.in_turn(self.metadata.write(remote, &finished)).await?;

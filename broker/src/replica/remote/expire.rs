@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use weir_storage::Tiering;
 use weir_tier::metadata::record::Change;
-use weir_tier::metadata::{Described, RemoteSegment, SegmentState};
+use weir_tier::metadata::{Annotation, Described, RemoteSegment, SegmentState};
 
 use super::{LedPartition, RemoteLog, RemoteLogManager, TaskError, blocking};
 use crate::replica::Partition;
@@ -26,10 +26,11 @@ impl RemoteLogManager {
         } else {
             return Ok(false);
         }
+        let skipped = std::mem::take(&mut remote.state.lock().skipped_deletions);
         let due: Vec<RemoteSegment> = {
             let state = remote.state.lock();
             let due = state.table.iter().filter(|it| it.is_deleting() && state.uploading != Some(it.id));
-            due.take(AT_ONCE).copied().collect()
+            due.skip(skipped.into()).take(AT_ONCE).copied().collect()
         };
         if due.is_empty() {
             return self.forget_if_deleted(remote).await.map(|()| false);
@@ -57,6 +58,9 @@ impl RemoteLogManager {
             finished.push(moved(segment, SegmentState::DeleteFinished));
         }
         self.metadata.write(remote, &finished).await?;
+        if self.has_plugin() && due.len() == AT_ONCE {
+            remote.state.lock().skipped_deletions = skipped.wrapping_add((AT_ONCE - finished.len()) as u16);
+        }
         if !finished.is_empty() {
             tracing::info!(partition = %remote.id, segments = finished.len(), "deleted remote segments");
         }
@@ -79,6 +83,11 @@ impl RemoteLogManager {
     ) -> Result<(), TaskError> {
         self.reads.counters.delete_requests.inc();
         self.store.delete_segment(described).await?;
+        if remote.state.lock().doubled_copy.as_deref() == Some(&described.segment.id) {
+            let mut partial = described.clone();
+            partial.annotation = Annotation::new(self.node_id, now_ms(), None);
+            self.store.delete_segment(&partial).await?;
+        }
         self.forget_cached(remote, &described.segment);
         Ok(())
     }

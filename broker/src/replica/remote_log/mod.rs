@@ -59,8 +59,12 @@ pub(super) struct State {
     pub(super) uploading: Option<Uuid>,
     /// The id of the last segment upload that this process started, for as long as a retry may reuse that id.
     pub(super) own_copy: Option<Uuid>,
-    /// Whether a storage plug-in has completed an upload with that id.
-    pub(super) has_completed_own_copy: bool,
+    /// How often a storage plug-in has failed both to delete and to repeat an upload, since the last finished copy.
+    pub(super) stuck_uploads: u32,
+    /// The last segment id under which a storage plug-in may have both a partial and a complete upload.
+    pub(super) doubled_copy: Option<Box<Uuid>>,
+    /// How many segments the next round of deletions skips, because the previous rounds could not delete them.
+    pub(super) skipped_deletions: u16,
     pub(super) unchecked_copy: Option<Box<UncheckedCopy>>,
     /// Why no further segment is copied to remote storage in this leader epoch.
     pub(super) copy_refusal: Option<Box<(i32, StoreError)>>,
@@ -95,7 +99,9 @@ impl RemoteLog {
                 table,
                 uploading: None,
                 own_copy: None,
-                has_completed_own_copy: false,
+                stuck_uploads: 0,
+                doubled_copy: None,
+                skipped_deletions: 0,
                 unchecked_copy: None,
                 copy_refusal: None,
                 replay: Replay::default(),
