@@ -23,7 +23,9 @@ class Faulty(stores.Directory):
 
     def set_fault(self, fault: str) -> None:
         """One of FaultyStorage.java, or "" for none."""
-        self.faults.write_text(fault)
+        new = self.faults.with_suffix(".new")
+        new.write_text(fault)
+        new.replace(self.faults)
 
     def properties(self) -> dict[str, object]:
         return _properties("FaultyStorage", self.version, root=self.dir, faults=self.faults, password=self.secret)

@@ -87,9 +87,12 @@ def test_socket_buffers(test, properties, total, is_sudden):
                 except ConnectionError:
                     del unsent[s]
                 time.sleep(0 if is_sudden else 0.0001)
-        if is_sudden:
-            wait_until(lambda: sum(socket_memory(server.bootstrap, "established")) <= total, "enough stalled connections are closed")
+            if not is_sudden:
+                # To a broker that gets no CPU time, any flood is sudden.
+                server.health()
         used = socket_memory(server.bootstrap, "established")
+        if is_sudden:
+            used = wait_until(lambda: sum(it := socket_memory(server.bootstrap, "established")) <= total and it, "enough stalled connections are closed")
         check(len(used) == 200 or is_sudden, f"{len(used)} connections are open")
         figure = f"{len(used)} blocked connections hold {sum(used) / MIB:.1f} of {total // MIB} MiB in the kernel"
         check(0 < sum(used) <= total, figure)
