@@ -9,7 +9,10 @@ use super::application::{Application, Pattern};
 /// The defaults of `max.partition.fetch.bytes` and `fetch.max.bytes`.
 const PARTITION_BYTES: usize = 1 << 20;
 const FETCH_BYTES: usize = 50 << 20;
-const BUFFER_BYTES: usize = 256 << 10;
+/// As in `fetch` and `delivery`.
+const CHUNK_BYTES: usize = 256 << 10;
+const SMALL_FETCH_BYTES: usize = 32 << 10;
+const QUANTUM_BYTES: isize = 128 << 10;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
@@ -35,6 +38,8 @@ struct Partition {
     busy_until: Option<Instant>,
     /// Orders the partitions of a fetch, as a fetch session does.
     served: usize,
+    is_ready: bool,
+    credit: isize,
 }
 
 impl Partition {
@@ -60,8 +65,10 @@ pub(super) struct Consumer<'a> {
     responses: Vec<VecDeque<Part>>,
     /// The broker whose response last got memory. They get it in turn.
     last_broker: usize,
-    /// The partition that the next poll reads first.
-    turn: usize,
+    /// The partitions that polls read, in the order in which their records arrived or they were resumed.
+    ready: VecDeque<usize>,
+    /// The partition whose first buffer is being read.
+    decoding: Option<usize>,
     records: usize,
 }
 
@@ -81,7 +88,8 @@ impl<'a> Consumer<'a> {
             partitions,
             responses,
             last_broker: 0,
-            turn: 0,
+            ready: VecDeque::new(),
+            decoding: None,
             records: 0,
         };
         consumer.report(policy, now);
@@ -180,8 +188,10 @@ impl<'a> Consumer<'a> {
             let led = self.partitions.iter().enumerate().skip(broker).step_by(brokers);
             let mut wanted = Vec::from_iter(led.filter_map(|(number, it)| {
                 let load = self.load(it);
+                let taken_bytes = if self.decoding == Some(number) { it.buffers[0].1 } else { 0 };
+                let has_fetch = it.held_bytes - taken_bytes > SMALL_FETCH_BYTES;
                 let bytes = match shares {
-                    _ if load.is_paused || load.is_fetched || it.buffers.len() > 1 => None,
+                    _ if load.is_paused || load.is_fetched || has_fetch => None,
                     Some(shares) => {
                         (it.held_bytes <= shares.refill_bytes(&load)).then(|| shares.fetch_bytes(&load, None))
                     }
@@ -224,17 +234,15 @@ impl<'a> Consumer<'a> {
             .find(|it| !self.responses[*it].is_empty())
     }
 
-    pub(super) fn next_buffer_bytes(&self) -> Option<usize> {
-        let batch_bytes = self.application.batch_bytes;
-        Some(
-            (BUFFER_BYTES / batch_bytes).clamp(1, self.responses[self.next_broker()?][0].batches)
-                * batch_bytes,
-        )
+    pub(super) fn next_buffer_bytes(&self, policy: &Policy) -> Option<usize> {
+        let (part, batch_bytes) = (&self.responses[self.next_broker()?][0], self.application.batch_bytes);
+        let shared_bytes = CHUNK_BYTES.min(policy.reserve() / 2);
+        Some((shared_bytes / batch_bytes).clamp(1, part.batches) * batch_bytes)
     }
 
-    /// Receives the next buffer of a response, and returns its size.
-    pub(super) fn receive(&mut self) -> usize {
-        let (broker, bytes) = self.next_broker().zip(self.next_buffer_bytes()).unwrap();
+    /// Receives the next buffer of a response, which has `bytes`.
+    pub(super) fn receive(&mut self, bytes: usize) {
+        let broker = self.next_broker().unwrap();
         self.last_broker = broker;
         let (part, batches) = (&mut self.responses[broker][0], bytes / self.application.batch_bytes);
         let it = &mut self.partitions[part.partition];
@@ -245,8 +253,16 @@ impl<'a> Consumer<'a> {
         it.held_bytes += bytes;
         it.buffers.push_back((it.next_batch, bytes));
         part.batches -= batches;
+        let number = part.partition;
         self.responses[broker].pop_front_if(|part| part.batches == 0);
-        bytes
+        self.mark_ready(number);
+    }
+
+    fn mark_ready(&mut self, number: usize) {
+        let it = &mut self.partitions[number];
+        if it.has_records() && !std::mem::replace(&mut it.is_ready, true) {
+            self.ready.push_back(number);
+        }
     }
 
     pub(super) fn holding(&self, policy: &Policy, now: Instant) -> Holding {
@@ -273,6 +289,12 @@ impl<'a> Consumer<'a> {
         (it.next_batch, it.held_bytes) = (it.position / self.application.batch_records, 0);
         it.buffers.clear();
         it.history.rewind();
+        self.decoding.take_if(|current| *current == number);
+        if self.kind == Kind::Stock {
+            // Kafka's consumer queues fetches, so the next one does not inherit the place of this one.
+            it.is_ready = false;
+            self.ready.retain(|other| *other != number);
+        }
         self.responses[number % self.application.brokers].retain(|part| part.partition != number);
     }
 
@@ -303,30 +325,52 @@ impl<'a> Consumer<'a> {
         Some(if pattern == Pattern::Workers { Duration::ZERO } else { record_work * count as u32 })
     }
 
-    /// Takes one poll's records. Kafka's consumer finishes a partition's fetch before it goes on, and weir's a buffer.
+    /// Takes one poll's records.
     fn deliver(&mut self, now: Instant) -> usize {
-        let Application { partitions, poll_records, batch_records, record_work, .. } = *self.application;
-        let (mut left, mut skipped) = (poll_records, 0);
-        while left > 0 && skipped < partitions {
-            let it = &mut self.partitions[self.turn];
-            skipped += 1;
-            if it.has_records() {
-                let (end_batch, bytes) = it.buffers[0];
-                let count = left.min(end_batch * batch_records - it.position);
-                (it.position, left, skipped) = (it.position + count, left - count, 0);
-                it.busy_until =
-                    Some(it.busy_until.map_or(now, |at| at.max(now)) + record_work * count as u32);
-                if it.position < end_batch * batch_records {
-                    break;
-                }
+        let Application { poll_records, batch_records, record_work, .. } = *self.application;
+        let mut left = poll_records;
+        self.decoding.take_if(|number| !self.partitions[*number].has_records());
+        while left > 0
+            && let Some(number) = self.decoding.take().or_else(|| self.next_partition())
+        {
+            let it = &mut self.partitions[number];
+            let (end_batch, bytes) = it.buffers[0];
+            let count = left.min(end_batch * batch_records - it.position);
+            (it.position, left) = (it.position + count, left - count);
+            it.busy_until = Some(it.busy_until.map_or(now, |at| at.max(now)) + record_work * count as u32);
+            if it.position < end_batch * batch_records {
+                self.decoding = Some(number);
+            } else {
                 it.buffers.pop_front();
                 it.held_bytes -= bytes;
-            }
-            if self.kind != Kind::Stock || !it.has_records() {
-                self.turn = (self.turn + 1) % partitions;
+                if self.kind == Kind::Stock && it.held_bytes == 0 {
+                    it.is_ready = false;
+                    self.ready.pop_front();
+                }
             }
         }
         poll_records - left
+    }
+
+    /// Kafka's `FetchCollector` finishes a partition's fetch before it goes on. weir's `begin_next_chunk` is a deficit round
+    /// robin.
+    fn next_partition(&mut self) -> Option<usize> {
+        loop {
+            let number = *self.ready.front()?;
+            let it = &mut self.partitions[number];
+            if !it.has_records() {
+                (it.is_ready, it.credit) = (false, it.credit.min(0));
+                self.ready.pop_front();
+            } else if self.kind == Kind::Stock {
+                return Some(number);
+            } else if it.credit <= 0 {
+                it.credit += QUANTUM_BYTES;
+                self.ready.rotate_left(1);
+            } else {
+                it.credit -= it.buffers[0].1 as isize;
+                return Some(number);
+            }
+        }
     }
 
     fn pause_and_resume(&mut self, now: Instant) {
@@ -339,22 +383,26 @@ impl<'a> Consumer<'a> {
             }
             _ => return,
         };
-        for it in &mut self.partitions {
+        for number in 0..self.partitions.len() {
+            let it = &mut self.partitions[number];
             if max_position.map_or(it.busy_until > Some(now), |max| it.position > max) {
                 it.paused_since.get_or_insert(now);
             } else if let Some(since) = it.paused_since.take().filter(|_| it.held_bytes > 0) {
                 it.history.resume(now - since);
+                self.mark_ready(number);
             }
         }
     }
 
     fn restart(&mut self, policy: &mut Policy, now: Instant) {
         policy.leave(self.id, now);
-        (self.id, self.turn) = (policy.join(now), 0);
+        self.id = policy.join(now);
+        self.ready.clear();
         for number in 0..self.partitions.len() {
             self.discard(number);
             let it = &mut self.partitions[number];
             (it.history, it.is_end_known, it.served) = (History::default(), false, 0);
+            (it.is_ready, it.credit) = (false, 0);
         }
     }
 }

@@ -74,8 +74,11 @@ impl<'a> World<'a> {
             self.next_consumer = (self.next_consumer + 1) % self.consumers.len();
             let index = self.next_consumer;
             idle += 1;
-            if self.consumers[index].next_buffer_bytes().is_some_and(|bytes| self.admit(index, bytes)) {
-                self.network_debt += self.consumers[index].receive();
+            if let Some(bytes) = self.consumers[index].next_buffer_bytes(&self.policy)
+                && self.admit(index, bytes)
+            {
+                self.consumers[index].receive(bytes);
+                self.network_debt += bytes;
                 idle = 0;
             }
         }
