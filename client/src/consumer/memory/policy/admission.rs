@@ -142,7 +142,10 @@ impl Policy {
         let is_admitted = if ahead.has_large {
             false
         } else if self.is_within_reserve(want) {
-            taken + headroom.saturating_sub(self.margin()) <= self.limit
+            // The reserves shrink as pools open, so those of the earlier pools add up to more than their part of the limit.
+            let may_stay = want.purpose == Purpose::Prefetch && member.pace(now) != Pace::Fast;
+            let spare = if may_stay { self.limit / 4 } else { 0 };
+            taken + headroom.saturating_sub(self.margin()) + spare <= self.limit
         } else if self.is_confined(want, now) && self.exceeds_slow_part(want, &demand, &ahead) {
             false
         } else {
