@@ -36,8 +36,10 @@ struct Partition {
     history: History,
     paused_since: Option<Instant>,
     busy_until: Option<Instant>,
-    /// Orders the partitions of a fetch, as a fetch session does.
+    /// When the partition last got records. The least recently served one joins a fetch session first.
     served: usize,
+    /// Whether Kafka's consumer holds a fetch from before a seek.
+    is_stale: bool,
     is_ready: bool,
     credit: isize,
 }
@@ -63,6 +65,8 @@ pub(super) struct Consumer<'a> {
     pub(super) received_bytes: usize,
     partitions: Vec<Partition>,
     responses: Vec<VecDeque<Part>>,
+    /// The partitions of each broker's fetch session, in the order in which it serves them.
+    sessions: Vec<Vec<usize>>,
     /// The broker whose response last got memory. They get it in turn.
     last_broker: usize,
     /// The partitions that polls read, in the order in which their records arrived or they were resumed.
@@ -87,6 +91,7 @@ impl<'a> Consumer<'a> {
             received_bytes: 0,
             partitions,
             responses,
+            sessions: vec![Vec::new(); application.brokers],
             last_broker: 0,
             ready: VecDeque::new(),
             decoding: None,
@@ -199,8 +204,18 @@ impl<'a> Consumer<'a> {
                 };
                 Some((number, bytes?))
             }));
-            wanted.sort_by_key(|(number, _)| self.partitions[*number].served);
+            if wanted.is_empty() {
+                continue;
+            }
+            // A partition goes to the end of a session when it joins, and when it gets records (KIP-227).
+            wanted.sort_by_cached_key(|(number, _)| {
+                let place = self.sessions[broker].iter().position(|other| other == number);
+                (place.unwrap_or(usize::MAX), self.partitions[*number].served)
+            });
+            let served_before = self.received_bytes;
             self.respond(broker, &wanted, max_bytes);
+            self.sessions[broker] = wanted.iter().map(|(number, _)| *number).collect();
+            self.sessions[broker].sort_by_key(|number| self.partitions[*number].served > served_before);
         }
     }
 
@@ -289,12 +304,8 @@ impl<'a> Consumer<'a> {
         (it.next_batch, it.held_bytes) = (it.position / self.application.batch_records, 0);
         it.buffers.clear();
         it.history.rewind();
+        it.is_stale = false;
         self.decoding.take_if(|current| *current == number);
-        if self.kind == Kind::Stock {
-            // Kafka's consumer queues fetches, so the next one does not inherit the place of this one.
-            it.is_ready = false;
-            self.ready.retain(|other| *other != number);
-        }
         self.responses[number % self.application.brokers].retain(|part| part.partition != number);
     }
 
@@ -312,17 +323,25 @@ impl<'a> Consumer<'a> {
         self.records += count;
         match pattern {
             _ if period(self.records) == period(self.records - count) => {}
-            Pattern::Seeking => {
-                let number = period(self.records) % self.application.hot_partitions;
-                self.partitions[number].position =
-                    self.partitions[number].position.saturating_sub(poll_records);
-                self.discard(number);
-            }
+            Pattern::Seeking => self.seek_back(period(self.records) % self.application.hot_partitions),
             Pattern::Restarting => self.restart(policy, now),
             _ => {}
         }
         self.report(policy, now);
         Some(if pattern == Pattern::Workers { Duration::ZERO } else { record_work * count as u32 })
+    }
+
+    /// Kafka's consumer drops a fetch only when its turn comes and it does not match the position. weir's drops it at once.
+    fn seek_back(&mut self, number: usize) {
+        let it = &mut self.partitions[number];
+        let records = it.position.min(self.application.poll_records);
+        it.position -= records;
+        if self.kind != Kind::Stock || records > 0 && it.held_bytes == 0 {
+            self.discard(number);
+        } else if records > 0 {
+            it.is_stale = true;
+            self.decoding.take_if(|current| *current == number);
+        }
     }
 
     /// Takes one poll's records.
@@ -361,6 +380,8 @@ impl<'a> Consumer<'a> {
             if !it.has_records() {
                 (it.is_ready, it.credit) = (false, it.credit.min(0));
                 self.ready.pop_front();
+            } else if it.is_stale {
+                self.discard(number);
             } else if self.kind == Kind::Stock {
                 return Some(number);
             } else if it.credit <= 0 {
@@ -398,6 +419,7 @@ impl<'a> Consumer<'a> {
         policy.leave(self.id, now);
         self.id = policy.join(now);
         self.ready.clear();
+        self.sessions.fill(Vec::new());
         for number in 0..self.partitions.len() {
             self.discard(number);
             let it = &mut self.partitions[number];
