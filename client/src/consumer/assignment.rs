@@ -282,10 +282,7 @@ impl Assignment {
     /// no position until one is looked up.
     pub(super) fn relocate(&mut self, id: &TopicPartition, position: Option<Position>, phase: Phase) {
         let Some(partition) = self.partitions.get_mut(id) else { return };
-        (partition.position, partition.before_poll, partition.retry_at) = (position, None, None);
-        (partition.stored, partition.announced_end, partition.failure) = (None, None, None);
-        (partition.is_unverified, partition.tail) = (false, 0);
-        partition.start_offset = position.map_or(-1, |position| position.offset);
+        partition.start_at(position);
         self.discard(id);
         if let Some(partition) = self.partitions.get_mut(id) {
             partition.phase = if partition.needs_validation() { Phase::Validating } else { phase };
@@ -294,6 +291,22 @@ impl Assignment {
 
     pub(super) fn seek(&mut self, id: &TopicPartition, position: Position) {
         self.relocate(id, Some(position), Phase::Fetching);
+    }
+
+    /// Seeks to `offset`, but keeps the prefetched records if that is already the position, as Java's consumer does.
+    pub(super) fn seek_keeping_records(&mut self, id: &TopicPartition, offset: i64) {
+        let position = Position { offset, epoch: -1 };
+        match self.partitions.get_mut(id) {
+            Some(partition)
+                if partition.phase == Phase::Fetching
+                    && partition.position.is_some_and(|old| old.offset == offset)
+                    && !partition.is_caught_up()
+                    && !self.returned.has(id) =>
+            {
+                partition.start_at(Some(position));
+            }
+            _ => self.seek(id, position),
+        }
     }
 
     /// Marks the partition's position for validation against the leader's log, even if the position already has the leader's
@@ -453,6 +466,33 @@ impl Assignment {
             && partition.needs_validation()
         {
             partition.phase = Phase::Validating;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::decode::Chunk;
+    use super::*;
+
+    #[test]
+    fn a_seek_keeps_prefetched_data_only_at_the_position_of_a_readable_partition() {
+        for (offset, is_stopped, fetch_offset) in [(5, false, 9), (4, false, 4), (6, false, 6), (5, true, 5)]
+        {
+            let backoff = Backoff::new(&crate::ClientConfig::new("127.0.0.1:9092"));
+            let mut assignment =
+                Assignment::new(OffsetReset::None, backoff, MemoryPool::new(1 << 20).unwrap());
+            let id = TopicPartition::new("t", 0);
+            assignment.add(std::slice::from_ref(&id));
+            assignment.seek(&id, Position { offset: 5, epoch: -1 });
+            let chunk = Chunk { spans: VecDeque::new(), end: Position { offset: 9, epoch: 0 } };
+            assignment.partitions.get_mut(&id).unwrap().push(chunk);
+            if is_stopped {
+                assignment.stop(&id, Stop::OutOfRange);
+            }
+            assignment.seek_keeping_records(&id, offset);
+            let partition = &assignment.partitions[&id];
+            assert_eq!((partition.phase, partition.fetch_offset), (Phase::Fetching, fetch_offset));
         }
     }
 }

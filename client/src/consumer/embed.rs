@@ -330,7 +330,12 @@ impl Control {
     pub fn move_to(&self, partition: &TopicPartition, start: Start) -> Result<()> {
         check_start(partition, start)?;
         self.seek_each(std::slice::from_ref(partition), |assignment, id| {
-            move_to(assignment, id, start);
+            match start {
+                Start::Offset { offset, leader_epoch: None } if self.shared.cluster.follows_java() => {
+                    assignment.seek_keeping_records(id, offset);
+                }
+                _ => move_to(assignment, id, start),
+            }
             assignment.verify(id);
         })
     }

@@ -148,6 +148,14 @@ impl Partition {
         }
     }
 
+    /// Sets the position after a seek or an offset lookup, and forgets what applied to the former one.
+    pub(super) fn start_at(&mut self, position: Option<Position>) {
+        (self.position, self.before_poll, self.retry_at) = (position, None, None);
+        (self.stored, self.announced_end, self.failure) = (None, None, None);
+        (self.is_unverified, self.tail) = (false, 0);
+        self.start_offset = position.map_or(-1, |position| position.offset);
+    }
+
     /// The id of the broker to fetch this partition from: the preferred read replica if there is one, or else the leader. It
     /// is -1 if neither is known.
     pub(super) fn source(&self) -> i32 {

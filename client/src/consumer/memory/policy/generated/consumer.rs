@@ -331,12 +331,12 @@ impl<'a> Consumer<'a> {
         Some(if pattern == Pattern::Workers { Duration::ZERO } else { record_work * count as u32 })
     }
 
-    /// Kafka's consumer drops a fetch only when its turn comes and it does not match the position. weir's drops it at once.
+    /// Kafka's consumer drops a fetch that no longer matches the position when its turn comes. weir's drops it at once.
     fn seek_back(&mut self, number: usize) {
         let it = &mut self.partitions[number];
         let records = it.position.min(self.application.poll_records);
         it.position -= records;
-        if self.kind != Kind::Stock || records > 0 && it.held_bytes == 0 {
+        if records > 0 && (self.kind != Kind::Stock || it.held_bytes == 0) {
             self.discard(number);
         } else if records > 0 {
             it.is_stale = true;
