@@ -195,3 +195,8 @@ fn the_applications_find_that_undivided_fetches_leave_partitions_unread() {
     let applications = Application::generate(0, 100);
     assert!(applications.iter().any(|it| fault(it, Kind::Undivided) == Some(Fault::UnreadPartition)));
 }
+
+#[test]
+fn slow_consumers_that_start_first_leave_memory_for_the_later_ones() {
+    assert_eq!(fault(&Application::generate(246, 1)[0], Kind::Divided), None);
+}
