@@ -57,7 +57,7 @@ class Application:
 
     @property
     def hard_bytes(self) -> int:
-        """The guide's sizing rule for the hard limit."""
+        """The guide's sizing rule for the hard limit, without its term for zstd. Applications that lack that memory may only be slower."""
         return max(3 * self.batch_bytes * (self.consumers + self.paused_partitions), 8 * self.record_bytes)
 
     @property

@@ -39,6 +39,8 @@ const LATE_AFTER: Duration = Duration::from_secs(2);
 const MAX_TURN: Duration = Duration::from_secs(30);
 /// The limit is reported as too low when pools have waited for this long in total.
 const WARN_AFTER: Duration = Duration::from_secs(1);
+/// That total falls by a second in this many seconds without a wait, so that rare shortages never add up to a warning.
+const CONTENTION_DECAY: u32 = 100;
 /// Tickets count up from here. Those that go to the head of the wait queue count down.
 const FIRST_TICKET: u64 = 1 << 63;
 
@@ -112,6 +114,8 @@ struct Member {
     /// The most that the pool has needed for one batch, and for decompression, since it last had nothing to read.
     batch_bytes: usize,
     decoding_bytes: usize,
+    /// The most delivered records that it has held while it decompressed more, in the same period.
+    output_bytes: usize,
     /// The bytes of one batch of each partition, if the paused ones have left the others no memory.
     crowded_bytes: usize,
     /// When the pool, or another of its thread, last had to give up half of a partition's data.
@@ -191,6 +195,7 @@ impl Policy {
             state_since: now,
             batch_bytes: 0,
             decoding_bytes: 0,
+            output_bytes: 0,
             crowded_bytes: 0,
             halved_at: None,
         };
@@ -229,6 +234,8 @@ impl Policy {
         });
         if !self.queue.is_empty() || self.slow_transfers.has_waiters() {
             self.contended_for += elapsed;
+        } else {
+            self.contended_for = self.contended_for.saturating_sub(elapsed / CONTENTION_DECAY);
         }
     }
 
@@ -250,6 +257,7 @@ impl Policy {
         } else {
             usage.decoding += bytes;
             member.decoding_bytes = member.decoding_bytes.max(usage.decoding);
+            member.output_bytes = member.output_bytes.max(usage.held);
         }
         if fits {
             if purpose == Purpose::State {
@@ -292,7 +300,8 @@ impl Policy {
             member.reading_since = now;
         }
         if !usage.is_reading {
-            (member.batch_bytes, member.decoding_bytes, member.crowded_bytes) = (0, 0, 0);
+            (member.batch_bytes, member.crowded_bytes) = (0, 0);
+            (member.decoding_bytes, member.output_bytes) = (0, 0);
         }
         let total = &mut self.total;
         total.prefetched = total.prefetched - old.prefetched + usage.prefetched;
@@ -325,8 +334,8 @@ impl Policy {
         self.queue.retain(|_, want| want.member != id || want.purpose == Purpose::Batch);
     }
 
-    /// Records that a pool has evicted a paused partition's batches for those of another. Ten such evictions cause a warning.
-    /// `bytes` would hold one batch of each of its partitions.
+    /// Records that a pool has evicted a paused partition's batches for those of another. About ten such evictions
+    /// in quick succession cause a warning. `bytes` would hold one batch of each of its partitions.
     pub(super) fn report_crowding(&mut self, id: u64, bytes: usize) {
         self.members.entry(id).and_modify(|it| it.crowded_bytes = bytes);
         self.contended_for += WARN_AFTER / 10;
@@ -337,8 +346,12 @@ impl Policy {
     }
 
     /// A limit under which the pools that are reading would not wait for each other: each has two batches, and decompresses.
+    /// Prefetch fills half of any limit, so decompression and its output must fit in the other half.
     pub(super) fn sufficient_bytes(&self) -> usize {
-        let bytes = |it: &Member| 2 * it.batch_bytes.max(it.crowded_bytes) + it.decoding_bytes / 3 * 4;
+        let bytes = |it: &Member| {
+            let decoding_bytes = it.decoding_bytes + it.output_bytes;
+            (2 * it.batch_bytes.max(it.crowded_bytes)).max(decoding_bytes) + decoding_bytes / 3 * 4
+        };
         self.members.values().map(bytes).sum()
     }
 

@@ -519,3 +519,17 @@ fn a_blocked_thread_keeps_the_memory_that_it_frees_while_others_wait() {
     let longest_wait = world.consumers[..30].iter().map(|it| it.longest_wait).max().unwrap();
     assert!(longest_wait < 4 * SECOND, "{longest_wait:?}");
 }
+
+#[test]
+fn only_frequent_evictions_add_up_to_a_warning() {
+    for (interval, warns) in [(SECOND, true), (60 * SECOND, false)] {
+        let start = Instant::now();
+        let mut policy = Policy::new(LIMIT, start);
+        let id = policy.join(start);
+        for count in 0..20 {
+            policy.advance(start + count * interval);
+            policy.report_crowding(id, LIMIT);
+        }
+        assert_eq!(policy.take_advice().is_some(), warns);
+    }
+}
