@@ -16,7 +16,8 @@ from weirtest.weir import Weir
 SOURCE = brokers.ROOT / "tests/java/generated/Generated.java"
 TOPIC = "generated"
 WORK_MS = 4000
-MAX_READ_BYTES = 600 * MIB
+READ_BYTES, MAX_READ_BYTES = 600 * MIB, 3600 * MIB
+BATCH_PERCENTS = (70, 80, 90, 100)
 # What two runs of the same program may differ by, with the classes of an agent.
 NOISE_BYTES = 3 * MIB
 
@@ -44,13 +45,20 @@ class Run:
 
 
 def goal_records(application: Application) -> int:
-    """All records for an idling application. The others stop while there is a backlog."""
+    """All records for an idling application. The others stop while there is a backlog.
+
+    The stock consumer reads a whole fetch of each partition in turn, so its least-served partition is a matter of chance until the end
+    of the first round. A run includes that round if it is affordable."""
     hot = application.consumers * application.hot_partitions
     backlog = hot * application.backlog_batches * application.batch_records
     if application.pattern == "idling":
         return backlog + (application.consumers * application.partitions - hot) * application.batch_records
     workers = hot if application.pattern == "workers" else application.threads
-    return min(backlog * 3 // 4, workers * application.poll_records * WORK_MS // application.poll_ms, MAX_READ_BYTES // application.record_bytes)
+    most = min(backlog * 3 // 4, workers * application.poll_records * WORK_MS // application.poll_ms, MAX_READ_BYTES // application.record_bytes)
+    smallest_batch_bytes = application.batch_bytes * (100 if application.codec == "none" else min(BATCH_PERCENTS)) // 100
+    one_round = hot * (MIB // smallest_batch_bytes) * application.batch_records
+    usual = min(most, READ_BYTES // application.record_bytes)
+    return one_round if usual < one_round <= most else usual
 
 
 def fill(application: Application, leaders: list) -> None:
@@ -61,7 +69,7 @@ def fill(application: Application, leaders: list) -> None:
         random_bytes = application.record_bytes // application.ratio * percent // 100
         values = [source.randbytes(random_bytes).ljust(application.record_bytes) for _ in range(application.batch_records)]
         return batches.build(values, codec=application.codec)
-    choices = [batch(percent) for percent in (70, 80, 90, 100)]
+    choices = [batch(percent) for percent in BATCH_PERCENTS]
     for partition in range(application.partitions):
         for _ in range(application.backlog_batches if partition < application.hot_partitions else 1):
             equal(leaders[partition % application.brokers].produce(TOPIC, partition, source.choice(choices))[0], 0, "the error of Produce")
