@@ -233,6 +233,17 @@ def test_a_broken_copy_is_replaced_although_it_cannot_be_deleted(test):
         test.prove("a partition is tiered while every deletion fails")
 
 
+def test_undeletable_segments_do_not_stop_the_deletion_of_later_ones(test):
+    with hosting(test) as server:
+        client = with_history(server, "t", 1113)
+        server.store.set_fault("undeletable below 1000")
+        client.delete_records("t", 0, 1080)
+        await_stored(server, "t", [*range(0, 1000, 30), 1080])
+        server.store.set_fault("")
+        await_stored(server, "t", [1080])
+        test.prove("34 undeletable segments, which are more than one round of deletions takes, are skipped and tried again")
+
+
 def test_a_failed_upload_leaves_nothing_if_the_store_recovers_after_its_deletion_has_failed(test):
     with hosting(test) as server:
         server.store.set_fault("throw until a deletion")

@@ -176,7 +176,9 @@ public final class FaultyStorage extends OneFileStorage {
         if (fault.equals("throw until a deletion")) {
             Files.writeString(faults, "");
         }
-        if (!List.of("", "buffers", "unreadable").contains(fault)) {
+        long baseOffset = Long.parseLong(Path.of(name).getFileName().toString().split("_")[0]);
+        boolean isSpared = fault.equals("undeletable below 1000") && baseOffset >= 1000;
+        if (!isSpared && !List.of("", "buffers", "unreadable").contains(fault)) {
             throw new IOException("deletions fail during a fault");
         }
         Files.deleteIfExists(root.resolve(name));
