@@ -197,6 +197,7 @@ impl Simulation {
         let log_end = broker.log_end();
         let has_lost = log_end < broker.promised_end && self.history.deleted_end < broker.promised_end;
         let kind = if broker.log.unverified_gap().is_some() { "startups with a gap" } else { "startups" };
+        self.history.gaps.extend(broker.log.unverified_gap().map(|gap| gap..log_end));
         self.brokers.insert(id, broker);
         self.note(id, kind);
         if has_lost {

@@ -69,6 +69,8 @@ pub(super) struct History {
     decisions: BTreeMap<i64, (i64, bool)>,
     /// The highest offset of any DeleteRecords request.
     pub(super) deleted_end: i64,
+    /// Where a power failure has left a gap in a compacted log. Its uncommitted offsets stay unused if that replica leads next.
+    pub(super) gaps: Vec<Range<i64>>,
 }
 
 impl History {
@@ -106,7 +108,8 @@ impl History {
     /// Adds the batches that the high watermark of `log` is the first to pass.
     pub(super) fn extend(&mut self, log: &Log) -> Result<(), Violation> {
         for (offset, batch) in read_batches(log, self.end()..log.high_watermark().get())? {
-            if offset != self.end() {
+            let follows_gap = |gap: &Range<i64>| gap.start <= self.end() && offset <= gap.end;
+            if offset != self.end() && !self.gaps.iter().any(follows_gap) {
                 return Err(Violation::Lost(self.end()));
             }
             self.decisions.retain(|producer_id, (first_id, _)| {
