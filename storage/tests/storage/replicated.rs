@@ -195,6 +195,17 @@ fn an_epoch_that_was_led_without_an_append_gives_way_to_older_batches() {
 }
 
 #[test]
+fn recovery_drops_a_truncated_epoch_that_begins_in_a_gap() {
+    let home = Home::new(LogConfig { compact: true, ..LogConfig::default() });
+    let log = home.open(false);
+    append(&log, &[batches(0, 2, 1, 10), batches(6, 2, 1, 10)].concat());
+    let checkpoint = log.dir().join("leader-epoch-checkpoint");
+    drop(log);
+    std::fs::write(checkpoint, "0\n2\n1 0\n2 4\n").unwrap();
+    assert_eq!(epochs(&home.open(false)), [(1, 0)]);
+}
+
+#[test]
 fn a_truncation_that_fails_refuses_writes_until_it_is_finished() {
     for (op, suffix) in [(Op::Remove, ".log"), (Op::SetLength, ".log"), (Op::Rename, "checkpoint.tmp")] {
         let home = Home::small_segments(500);

@@ -403,7 +403,11 @@ impl Loader<'_> {
                 .iter()
                 .any(|it| epochs.epoch_for_offset(*it) != Some(epoch));
         if is_contradicted && epoch >= 0 {
-            epochs.truncate_from_end(header.base_offset);
+            // A truncated epoch can also begin in the gap that compaction has left before this batch.
+            let later =
+                epochs.entries().iter().find(|it| it.start_offset >= recovery_point && it.epoch > epoch);
+            let later_start = later.map_or(i64::MAX, |it| it.start_offset);
+            epochs.truncate_from_end(header.base_offset.min(later_start));
         }
         if epoch >= 0 && epochs.latest().is_none_or(|latest| epoch > latest.epoch) {
             epochs.assign(epoch, header.base_offset);
