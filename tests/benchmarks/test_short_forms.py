@@ -74,6 +74,7 @@ def test_bystanders_make_progress_under_every_fault():
 @pytest.mark.seconds(65)
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("seed", ["6027", "27"])
+@one_at_a_time
 def test_no_limit_acts_on_an_ordinary_day(tmp_path, capfd, seed):
     """A snapshot on one small broker with 2,000 clients, and an election in a cluster. All requests of their light clients together are
     under half of the budget, so a broker that waits for a CPU has no real shortage."""
