@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from weirtest import agent, brokers
+from weirtest import agent, brokers, network
 from weirtest.kit import check, equal, wait_until
 
 pytestmark = pytest.mark.jvm
@@ -181,7 +181,7 @@ def test_temporary_buffers_stay_within_two_windows_for_each_thread(test):
     agent.check_two_windows(status)
     equal(agent.rows(status, "cached")[0]["bytes"], host("direct -"), "the cached bytes, against the JVM's direct pool")
     equal([len(agent.rows(status, it)) for it in ("group", "thread")], [33, 10], "the rows")
-    sockets = {os.readlink(it) for it in Path(f"/proc/{host.pid}/fd").iterdir()}
+    sockets = set(network.open_files(host.pid))
     ports = {f"socket:[{line.split()[9]}]" for it in Path(f"/proc/{host.pid}/net").glob("[tu][cd]p*") for line in it.read_text().splitlines()}
     equal(sockets & ports, set(), "the JVM's ports")
     test.prove("the status is bounded and equals the direct pool, and the agent opens no port")

@@ -14,7 +14,7 @@ import pytest
 from confluent_kafka import Consumer, TopicPartition
 from confluent_kafka.admin import ConfigResource
 
-from weirtest import brokers, wire
+from weirtest import brokers, measure, wire
 from weirtest.budgeted import Server, create, tmpfs
 from weirtest.cgroups import cpu_group
 from weirtest.cluster import WEIR, Cluster
@@ -164,8 +164,7 @@ def test_a_dynamic_config_turns_the_reporter_on_and_off(test):
     client = server.wire()
 
     def threads():
-        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
-            return [it for it in Path(f"/proc/{server.pid}/task").glob("*/comm") if "reporter" in it.read_text()]
+        return [name for name in measure.thread_names(server.pid) if "reporter" in name]
     equal(threads(), [], "the reporter's threads while it is off")
     equal(client.alter("", {"metric.reporters": CLASS}, kind=4)[0], 0, "IncrementalAlterConfigs")
     with Reports(server) as reports:

@@ -12,7 +12,7 @@ import pytest
 from install.program import contains, run
 from tier.partition import await_offset, check_history, first_result, health, list_offset, offset_of, small_topic, total, write
 from tier.test_committed import interleaved
-from weirtest import frames, jvm, measure, plugins, records
+from weirtest import frames, jvm, measure, network, plugins, records
 from weirtest.kit import check, equal, wait_until
 from weirtest.tiered import EARLIEST_LOCAL, Tiered, await_offloaded, tiered_topic
 from weirtest.wire import TIME
@@ -37,7 +37,7 @@ def with_history(server, topic, end=93):
 
 
 def files_below(pid, directory):
-    return [it for it in Path(f"/proc/{pid}/fd").iterdir() if os.path.realpath(it).startswith(f"{directory.resolve()}/")]
+    return [it for it in network.open_files(pid) if it.startswith(f"{directory.resolve()}/")]
 
 
 def await_stored(server, topic, bases):

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
-from weirtest import frames, log_dirs
+from weirtest import frames, log_dirs, measure
 from weirtest.batches import MIB, now_ms
 from weirtest.brokers import Broker
 from weirtest.budgeted import create, produce_to_all
@@ -74,11 +74,7 @@ class Disks(Broker):
         return sum(len(glob.glob(pattern, root_dir=disk)) for disk in self.disks)
 
     def threads(self) -> list[str]:
-        names = []
-        for task in Path(f"/proc/{self.pid}/task").iterdir():
-            with contextlib.suppress(FileNotFoundError, ProcessLookupError):
-                names.append((task / "comm").read_text().strip())
-        return names
+        return measure.thread_names(self.pid)
 
     def after(self, config: dict[str, Any], metric: str) -> Condition:
         before = self.metric(metric)

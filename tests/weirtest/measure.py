@@ -36,6 +36,15 @@ def cpu_seconds(pid):
     return time.clock_gettime(clock.value)
 
 
+def thread_names(pid: int) -> list[str]:
+    """Without the threads that end meanwhile."""
+    names = []
+    for thread in Path(f"/proc/{pid}/task").iterdir():
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+            names.append((thread / "comm").read_text().strip())
+    return names
+
+
 def compiler_seconds(pid):
     """The part of `cpu_seconds` that the compilers of a JVM have used; 0 for any other process."""
     ticks = 0
