@@ -249,6 +249,20 @@ def retention(cluster):
     wait_until(lambda: client.offset_for(held, 0, -2) == (0, 1), "retention below the high watermark")
 
 
+def deleted_records(cluster):
+    leader, topic = cluster[1], cluster.create_topic([[1]])
+    append(leader, topic, 2)
+    equal(leader.wire().delete_records(topic, 0, 2), (0, 2), "DeleteRecords")
+    cluster.reassign(topic, 0, [1, 2], wait=False)
+    wait_until(lambda: Fetcher(leader, topic).one(2, "error") == (0,), "the leader knows of the new replica")
+    follower = Fetcher(leader, topic, session=True)
+    for offsets in ({0: 2}, {}, {}):
+        equal(follower.ask(offsets, max_wait_ms=200)[0]["log_start"], 2, "the log start for a follower that has not applied it")
+    equal(cluster.wait_partition(topic)["isr"], [1], "the ISR meanwhile")
+    equal(follower.ask({0: 2}, log_start=2), {}, "the response once it has")
+    cluster.wait_isr(topic, 0, [1, 2])
+
+
 def quotas(cluster):
     leader, topic = cluster[1], cluster.create_topic([[1, 2]])
     append(leader, topic, size=100_000)
@@ -273,7 +287,7 @@ def test_scripted_follower(test):
     with Cluster(test, properties=properties, overrides={n: {"broker.rack": rack} for n, rack in enumerate("abc", 1)},
                  controller_properties={"broker.session.timeout.ms": FOREVER_MS}) as cluster:
         cluster[2].kill()
-        parts = (high_watermark_and_acks, sessions, election, sequence_gaps, racks, retention, quotas)
+        parts = (high_watermark_and_acks, sessions, election, sequence_gaps, racks, retention, deleted_records, quotas)
         for part in parts:
             part(cluster)
         test.prove(", ".join(part.__name__.replace("_", " ") for part in parts))

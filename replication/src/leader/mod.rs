@@ -415,6 +415,14 @@ pub fn effective_min_isr(min_insync_replicas: i32, replica_count: usize) -> usiz
     usize::try_from(min_insync_replicas).unwrap_or(0).min(replica_count)
 }
 
+/// Whether a follower reports records that the leader has deleted. [`divergence`] cannot check those, so the follower is not
+/// eligible for the ISR until it has deleted them too. Kafka admits it one fetch earlier, and can then elect a replica with
+/// records that were never committed.
+#[doc(hidden)]
+pub fn keeps_deleted_records(follower_log_start: i64, leader_log_start: i64) -> bool {
+    follower_log_start != UNKNOWN && follower_log_start < leader_log_start
+}
+
 /// Where a fetcher's log diverges from the leader's, if it does (KIP-595). `end` is the end of `last_fetched_epoch` in the
 /// leader's log.
 ///

@@ -63,6 +63,12 @@ fn nothing_acknowledged_is_lost_and_replicas_converge() {
 }
 
 #[test]
+fn a_follower_that_diverges_below_the_leaders_log_start_stays_out_of_the_isr() {
+    passed(1429);
+    passed(1766);
+}
+
+#[test]
 fn a_seed_repeats_exactly() {
     for seed in weir_testkit::seeds(3) {
         let (first, second) = (passed(seed), passed(seed));

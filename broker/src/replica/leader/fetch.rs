@@ -19,7 +19,7 @@ use weir_metadata::image::MetadataImage;
 use weir_metadata::properties::cluster::selects_replicas_by_rack;
 use weir_metadata::properties::{BrokerConfig, keys};
 use weir_protocol::messages::ErrorCode;
-use weir_replication::leader::Position;
+use weir_replication::leader::{Position, keeps_deleted_records};
 use weir_storage::Isolation;
 
 use super::{Inbox, Urgency, active_epoch, clock_ms};
@@ -130,7 +130,10 @@ impl FollowerFetch<'_> {
                 }
                 Err(result) => (*result, false),
             };
-            let is_included = !is_incremental || result.differs_from_sent(cached);
+            // The log start is repeated until the follower reports it, because a follower ignores that of a diverging response.
+            let is_included = !is_incremental
+                || result.differs_from_sent(cached)
+                || keeps_deleted_records(cached.wanted.log_start_offset, result.log_start_offset);
             cached.is_due = (is_included || has_more) && !result.has_records();
             if result.has_records() {
                 // Move the partition to the end of the queue, because only the first partition may exceed the limits with a
@@ -216,8 +219,12 @@ impl FollowerFetch<'_> {
                 fetch_offset: offset,
                 log_start_offset: wanted.log_start_offset,
             };
-            let active_epoch = || active_epoch(&self.image.load(), self.replica_id);
-            if partition.follower_fetched(epoch, position, at, subscriber, active_epoch).map_err(refuse)? {
+            let eligible_epoch = || {
+                let log_start = partition.log_start_offset().get();
+                active_epoch(&self.image.load(), self.replica_id)
+                    .filter(|_| !keeps_deleted_records(position.log_start_offset, log_start))
+            };
+            if partition.follower_fetched(epoch, position, at, subscriber, eligible_epoch).map_err(refuse)? {
                 self.leaders.proposed.notify_one();
             }
         }

@@ -325,7 +325,8 @@ impl Partition {
     /// moves, a [`super::Watch`] is woken.
     ///
     /// A follower with a full disk leaves the ISR and stops fetching, where Kafka's would exit. Such a follower no longer counts
-    /// as live once the request has `waited` for 3 s.
+    /// as live once the request has `waited` for 3 s. It cannot report its log start, because only a fetch carries that, and a
+    /// fetch would bring it back into the ISR.
     pub(crate) fn low_watermark(&self, image: &MetadataImage, waited: Duration) -> i64 {
         const STOPPED_MS: i64 = 3000;
         let (log_start, now_ms) = (self.log_start_offset().get(), clock_ms());
