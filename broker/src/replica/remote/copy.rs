@@ -14,19 +14,6 @@ use super::{LedPartition, RemoteLog, RemoteLogManager, TaskError, blocking};
 use crate::replica::remote_log::UncheckedCopy;
 use crate::runtime::now_ms;
 
-/// The number of stuck uploads after which the segment id first changes.
-const MIN_STUCK_UPLOADS: u32 = 8;
-
-/// Notes that a plug-in has failed both to delete and to repeat an upload. Either the store is down, or the partial object
-/// blocks its segment id. The id therefore changes at doubling intervals, so that an outage adds little metadata.
-fn note_stuck_upload(remote: &RemoteLog) {
-    let mut state = remote.state.lock();
-    state.stuck_uploads = state.stuck_uploads.wrapping_add(1);
-    if state.stuck_uploads >= MIN_STUCK_UPLOADS && state.stuck_uploads.is_power_of_two() {
-        state.own_copy = None;
-    }
-}
-
 impl RemoteLogManager {
     /// Returns the partition of the remote log `remote`, if this broker leads it and a closed segment is waiting to be
     /// copied.
@@ -173,16 +160,15 @@ impl RemoteLogManager {
             sealed.transaction_index.is_none(),
         );
         new.has_txn_index = !new.txn_index_empty;
-        // A failed segment upload is retried with the same segment id, so that a remote store that is down for days causes
-        // no extra metadata records or objects.
         let segment = {
             let mut state = remote.state.lock();
             // Reuse an unfinished copy only if it is this broker's own. A broker that started another copy may still write
             // or delete its objects.
             let owns_all = !remote.is_replicated && !self.has_plugin();
-            let is_own = |it: &RemoteSegment| owns_all || state.own_copy == Some(it.id);
+            let is_own = |it: &RemoteSegment| owns_all || state.copy_ids.may_reuse(it.id);
             let segment = state.table.unfinished_copy(&new, epochs).filter(is_own).unwrap_or(new);
-            (state.uploading, state.own_copy) = (Some(segment.id), Some(segment.id));
+            state.uploading = Some(segment.id);
+            state.copy_ids.note_started(segment.id);
             segment
         };
         let discarded = if segment.id == new.id {
@@ -199,12 +185,12 @@ impl RemoteLogManager {
                 // What a failed upload has left can be deleted only without custom metadata, which would delete this
                 // copy too. The store works again, so start over.
                 (Err(error), Ok(())) => {
-                    remote.state.lock().doubled_copy = Some(Box::new(segment.id));
+                    remote.state.lock().copy_ids.note_doubled(segment.id);
                     self.abandon_copy(remote, &described).await;
                     return Err(error.into());
                 }
                 (Err(_), Err(error)) => {
-                    note_stuck_upload(remote);
+                    remote.state.lock().copy_ids.note_stuck();
                     return Err(error);
                 }
             }
@@ -226,7 +212,7 @@ impl RemoteLogManager {
     /// Deletes a plug-in's complete copy while its custom metadata is known. The replacement takes another segment id, so
     /// that retention can repeat a deletion that fails.
     async fn abandon_copy(&self, remote: &RemoteLog, described: &Described) {
-        remote.state.lock().own_copy = None;
+        remote.state.lock().copy_ids.note_abandoned();
         if let Err(error) = self.delete_objects(remote, described).await {
             tracing::warn!(
                 partition = %remote.id,
@@ -243,7 +229,8 @@ impl RemoteLogManager {
             // finished. That record may be committed even if its write reports a failure, and a retry would then delete a
             // finished copy.
             let mut state = remote.state.lock();
-            (state.own_copy, state.unchecked_copy, state.stuck_uploads) = (None, None, 0);
+            state.copy_ids.note_finished();
+            state.unchecked_copy = None;
         }
         let finished = [Change::Moved(described.segment.id, SegmentState::CopyFinished)];
         self.in_turn(self.metadata.write(remote, &finished)).await?;

@@ -83,7 +83,7 @@ impl RemoteLogManager {
     ) -> Result<(), TaskError> {
         self.reads.counters.delete_requests.inc();
         self.store.delete_segment(described).await?;
-        if remote.state.lock().doubled_copy.as_deref() == Some(&described.segment.id) {
+        if remote.state.lock().copy_ids.is_doubled(described.segment.id) {
             let mut partial = described.clone();
             partial.annotation = Annotation::new(self.node_id, now_ms(), None);
             self.store.delete_segment(&partial).await?;

@@ -1,6 +1,7 @@
 //! Tracks the remote segments of one partition's log, and how they connect to its local segments. The partition owns this
 //! state; the `remote` module has the tasks that read and change it.
 
+mod copy_ids;
 mod error;
 mod replay;
 mod unchecked_copy;
@@ -17,6 +18,7 @@ use weir_tier::metadata::record::Record;
 use weir_tier::metadata::{Described, PartitionId, Readable, RemoteSegment, SegmentTable};
 use weir_tier::store::StoreError;
 
+use self::copy_ids::CopyIds;
 pub(super) use self::error::CONFIRMATION_KEY;
 pub(crate) use self::error::TaskError;
 use self::replay::Replay;
@@ -57,12 +59,7 @@ pub(super) struct State {
     pub(super) table: SegmentTable,
     /// The id of the segment that is being uploaded to remote storage. Its objects must not be deleted during the upload.
     pub(super) uploading: Option<Uuid>,
-    /// The id of the last segment upload that this process started, for as long as a retry may reuse that id.
-    pub(super) own_copy: Option<Uuid>,
-    /// How often a storage plug-in has failed both to delete and to repeat an upload, since the last finished copy.
-    pub(super) stuck_uploads: u32,
-    /// The last segment id under which a storage plug-in may have both a partial and a complete upload.
-    pub(super) doubled_copy: Option<Box<Uuid>>,
+    pub(super) copy_ids: CopyIds,
     /// How many segments the next round of deletions skips, because the previous rounds could not delete them.
     pub(super) skipped_deletions: u16,
     pub(super) unchecked_copy: Option<Box<UncheckedCopy>>,
@@ -98,9 +95,7 @@ impl RemoteLog {
             state: Mutex::new(State {
                 table,
                 uploading: None,
-                own_copy: None,
-                stuck_uploads: 0,
-                doubled_copy: None,
+                copy_ids: CopyIds::default(),
                 skipped_deletions: 0,
                 unchecked_copy: None,
                 copy_refusal: None,
