@@ -2,14 +2,11 @@
 
 use super::assignment::Assignment;
 use super::decode::{Outcome, Sink};
-use super::memory::{Account, Shortage};
+use super::memory::{Account, QUANTUM_BYTES, Shortage};
 use super::partition::{Partition, Phase, Stop};
 use super::quota::FetchQuota;
 use crate::{Error, TopicPartition};
 
-/// The bytes, as received, that a partition may deliver in each round of the round robin. Only batches that expand greatly
-/// when decompressed are split across rounds.
-const QUANTUM_BYTES: isize = 128 << 10;
 /// The most rounds of the round robin over partitions in which a partition is skipped after it has delivered a large batch.
 const MAX_DEBT_TURNS: isize = 8;
 

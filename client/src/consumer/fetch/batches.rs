@@ -13,14 +13,11 @@ use weir_rpc::fetch::Watchdog;
 use super::aborted::Aborted;
 use super::session::Wanted;
 use crate::consumer::decode::{Chunk, Position};
-use crate::consumer::memory::{Block, Charge, Grant, Link, MemoryPool, Receipt, Transfer};
+use crate::consumer::memory::{Block, CHUNK_BYTES, Charge, Grant, Link, MemoryPool, Receipt, Transfer};
 use crate::consumer::partition::{SHORT_PAUSE, Stop};
 use crate::consumer::record::Span;
 use crate::consumer::shared::Shared;
 use crate::{Error, TopicPartition};
-
-/// Small batches share a buffer of up to this size, and a large compressed batch is split into parts of it.
-const CHUNK_BYTES: usize = 256 << 10;
 
 pub(super) struct BatchReader<'a, 'g> {
     shared: &'a Shared,

@@ -32,7 +32,7 @@ use weir_rpc::fetch::Watchdog;
 
 use self::response::{ResponseParser, Summary};
 use self::session::{Session, TOPIC_ID_VERSION, Wanted};
-use super::memory::{Grant, Link};
+use super::memory::{Grant, Link, SMALL_FETCH_BYTES};
 use super::partition::Phase;
 use super::shared::Shared;
 use crate::cluster::{Address, Backoff, Connection, deadline};
@@ -43,9 +43,6 @@ use crate::{Error, Result, TopicPartition};
 
 /// After this many immediate responses without data, the fetcher backs off instead of spinning.
 const MAX_FRUITLESS_FETCHES: u32 = 3;
-/// When a consumer prefetches only one fetch per partition, it still fetches a partition again if no more than this many
-/// bytes of it are queued. Otherwise each record at the end of a log would need two requests.
-const SMALL_FETCH_BYTES: usize = 32 << 10;
 
 struct Fetcher<'a> {
     shared: &'a Shared,

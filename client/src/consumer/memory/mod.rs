@@ -33,7 +33,10 @@ pub(super) use self::block::{Block, Charge};
 use self::ledger::Ledger;
 use self::limit::Loan;
 pub use self::limit::{LimitMetrics, MemoryLimit};
-pub(super) use self::policy::{History, Holding, Link, Load, Paused, Receipt, Release, Shares};
+pub(super) use self::policy::{
+    CHUNK_BYTES, History, Holding, Link, Load, Paused, QUANTUM_BYTES, Receipt, Release, SMALL_FETCH_BYTES,
+    Shares,
+};
 pub(super) use self::transfer::Transfer;
 use crate::Result;
 use crate::config::at_least;

@@ -23,7 +23,9 @@ mod transfers;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-pub(in crate::consumer) use self::partitions::{Allowance, History, Load, Paused, Receipt, Shares};
+pub(in crate::consumer) use self::partitions::{
+    Allowance, CHUNK_BYTES, History, Load, Paused, QUANTUM_BYTES, Receipt, SMALL_FETCH_BYTES, Shares,
+};
 pub(in crate::consumer) use self::reclaim::{Holding, Release};
 pub(in crate::consumer) use self::transfers::Link;
 pub(super) use self::transfers::{CHECK_INTERVAL, Progress, SlowTransfers};

@@ -5,6 +5,14 @@
 
 use std::time::Duration;
 
+/// Small batches share a buffer of up to this size, and a large compressed batch is split into parts of it.
+pub(in crate::consumer) const CHUNK_BYTES: usize = 256 << 10;
+/// When a consumer prefetches only one fetch per partition, it still fetches a partition again if no more than this many
+/// bytes of it are queued. Otherwise each record at the end of a log would need two requests.
+pub(in crate::consumer) const SMALL_FETCH_BYTES: usize = 32 << 10;
+/// The bytes, as received, that a partition may deliver in each round of the round robin. Only batches that expand greatly
+/// when decompressed are split across rounds.
+pub(in crate::consumer) const QUANTUM_BYTES: isize = 128 << 10;
 /// The smallest `max_bytes` of a fetch.
 const MIN_GRANT_BYTES: usize = 64 << 10;
 /// The smallest share of a partition.

@@ -3,16 +3,15 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use super::super::{History, Holding, Link, Load, Paused, Policy, Receipt, Release, Shares, Usage};
+use super::super::{
+    CHUNK_BYTES, History, Holding, Link, Load, Paused, Policy, QUANTUM_BYTES, Receipt, Release,
+    SMALL_FETCH_BYTES, Shares, Usage,
+};
 use super::application::{Application, Pattern};
 
 /// The defaults of `max.partition.fetch.bytes` and `fetch.max.bytes`.
 const PARTITION_BYTES: usize = 1 << 20;
 const FETCH_BYTES: usize = 50 << 20;
-/// As in `fetch` and `delivery`.
-const CHUNK_BYTES: usize = 256 << 10;
-const SMALL_FETCH_BYTES: usize = 32 << 10;
-const QUANTUM_BYTES: isize = 128 << 10;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
@@ -26,6 +25,8 @@ pub(super) enum Kind {
 #[derive(Default)]
 struct Partition {
     position: usize,
+    /// The records that polls have returned. Unlike the position, a seek does not lower this.
+    delivered: usize,
     /// The number of the next batch to fetch, and the number of batches in the log.
     next_batch: usize,
     end_batch: usize,
@@ -101,8 +102,8 @@ impl<'a> Consumer<'a> {
         consumer
     }
 
-    pub(super) fn positions(&self) -> impl Iterator<Item = usize> {
-        self.partitions.iter().map(|it| it.position)
+    pub(super) fn delivered(&self) -> impl Iterator<Item = usize> {
+        self.partitions.iter().map(|it| it.delivered)
     }
 
     fn has_backlog(&self, partition: &Partition) -> bool {
@@ -356,6 +357,7 @@ impl<'a> Consumer<'a> {
             let (end_batch, bytes) = it.buffers[0];
             let count = left.min(end_batch * batch_records - it.position);
             (it.position, left) = (it.position + count, left - count);
+            it.delivered += count;
             it.busy_until = Some(it.busy_until.map_or(now, |at| at.max(now)) + record_work * count as u32);
             if it.position < end_batch * batch_records {
                 self.decoding = Some(number);

@@ -127,16 +127,16 @@ impl<'a> World<'a> {
 
     fn outcome(&self) -> Outcome {
         let served = |partition| {
-            let positions = self.consumers.iter().filter_map(|it| it.positions().nth(partition));
+            let counts = self.consumers.iter().filter_map(|it| it.delivered().nth(partition));
             match self.application.pattern {
-                // These consumers start one after another, so the last one's position says nothing about fairness.
-                Pattern::Idling => positions.sum(),
-                _ => positions.min().unwrap_or(0),
+                // These consumers start one after another, so the last one's count says nothing about fairness.
+                Pattern::Idling => counts.sum(),
+                _ => counts.min().unwrap_or(0),
             }
         };
         Outcome {
             least_served: (0..self.application.hot_partitions).map(served).min().unwrap_or(0),
-            records: self.consumers.iter().flat_map(Consumer::positions).sum(),
+            records: self.consumers.iter().flat_map(Consumer::delivered).sum(),
             received_bytes: self.consumers.iter().map(|it| it.received_bytes).sum(),
             pending_bytes: self.consumers.iter().map(Consumer::pending_bytes).sum(),
         }
@@ -160,14 +160,15 @@ enum Fault {
     Wasteful,
 }
 
-/// How `kind` falls short of Kafka's consumer in the same time.
+/// How `kind` falls short of Kafka's consumer in the same time. Traffic is compared for each delivered record.
 fn fault(application: &Application, kind: Kind) -> Option<Fault> {
     let mut worlds = [Kind::Stock, kind].map(|kind| World::new(application, kind));
     while worlds[0].ticks < if worlds[0].is_done() { MIN_TICKS } else { MAX_TICKS } {
         worlds.iter_mut().for_each(World::step);
     }
     let [stock, own] = worlds.map(|world| world.outcome());
-    let exceeds = |bytes: fn(&Outcome) -> usize| bytes(&own) * 4 > bytes(&stock) * 5;
+    let exceeds =
+        |bytes: fn(&Outcome) -> usize| bytes(&own) * stock.records * 4 > bytes(&stock) * own.records * 5;
     let fault = if own.least_served * 2 < stock.least_served {
         if own.least_served == 0 { Fault::UnreadPartition } else { Fault::Unfair }
     } else if own.records * 5 < stock.records * 4 {
