@@ -58,7 +58,7 @@ def test_startup_reads_only_the_logs_that_have_changed(test):
 def test_a_summary_that_kafka_has_outdated_hides_no_record(test, kafka):
     server, idempotent = summarized(test, **{"log.dirs.format.release": "3.9", "log.retention.ms": -1})
     summary = (server.data / "weir-summary").read_bytes()
-    other = brokers.Broker(kafka, test.scratch / kafka, {"log.dirs": str(server.data), "log.retention.ms": -1}, heap="256m",
+    other = brokers.Broker(kafka, test.scratch / kafka, {"log.dirs": str(server.data), "log.retention.ms": -1}, heap="512m",
                            java_options=jvm.quick(kafka))
     one = wire.Wire(other.bootstrap)
     wait_until(lambda: all(one.offset_for("t", n, -1)[0] == 0 for n in (1, 2)), f"the leaders on {kafka}")

@@ -256,7 +256,7 @@ def test_failed_requests_of_every_kind_are_listed(test):
 
 @pytest.mark.parametrize("topics, groups, client_ids", [
     pytest.param(150, 300, 1000, id="hundreds", marks=pytest.mark.seconds(5)),
-    pytest.param(10_000, 10_000, 1_000_000, id="a_million_client_ids", marks=[pytest.mark.full, pytest.mark.seconds(200)]),
+    pytest.param(10_000, 10_000, 1_000_000, id="a_million_client_ids", marks=[pytest.mark.full, pytest.mark.seconds(200), pytest.mark.timeout(1800)]),
 ])
 @pytest.mark.external
 def test_long_lists_are_truncated(test, topics, groups, client_ids):

@@ -120,7 +120,7 @@ def settle(server, churn, limits):
 
 @pytest.mark.parametrize("days, day_s", [
     pytest.param(36, 0.2, id="36_days", marks=pytest.mark.seconds(30)),
-    pytest.param(366, 0.55, id="366_days", marks=[pytest.mark.full, pytest.mark.seconds(240)]),
+    pytest.param(366, 0.55, id="366_days", marks=[pytest.mark.full, pytest.mark.seconds(240), pytest.mark.timeout(1800)]),
 ])
 def test_soak(test, days, day_s):
     """A day lasts at least `day_s`."""
