@@ -289,7 +289,7 @@ class Application:
             tasks = [{(task, number) for number, it in running.items() for task in it[role]} for role in ("active", "standby")]
             is_running = all(it["state"] == "RUNNING" for it in running.values()) and count in (None, len(tasks[0]))
             return is_running and assigned == sorted([sorted(it["active"]), sorted(it["standby"])] for it in running.values()) and tasks
-        return wait_until(is_stable, "a stable application", pause=0.2)
+        return wait_until(is_stable, lambda: f"a stable application, not {[it('status') for it in self.instances.values()]}", pause=0.2)
 
     def process(self, counts):
         """Writes to each partition of these topics, and returns how often each result has arrived."""
