@@ -15,7 +15,7 @@ use super::machine::Machine;
 use super::network::{Fetch, Fetched, Message};
 use super::{CONTROLLER, LAG_MS, MIN_ISR, Planted, SESSION_MS, Violation};
 use crate::EpochEnd;
-use crate::leader::{Committed, Follower, Leader, Moment, Proposal, divergence, keeps_deleted_records};
+use crate::leader::{Committed, Follower, Leader, Moment, Proposal, divergence};
 
 const REQUEST_TIMEOUT_MS: i64 = 25;
 const FETCH_BYTES: u32 = 1200;
@@ -290,10 +290,7 @@ impl Broker {
         }
         let (bytes, high_watermark) = (read_bytes(&self.log, offset, FETCH_BYTES)?, self.high_watermark());
         let leader = self.leader.as_mut().unwrap();
-        let active_epoch = self.image.active.get(&position.replica_id).copied();
-        let eligible_epoch =
-            active_epoch.filter(|_| !keeps_deleted_records(position.log_start_offset, log_start));
-        Ok(leader.fetched(position, at, || eligible_epoch).map(|_| {
+        Ok(leader.fetched(position, at, || self.image.active.get(&position.replica_id).copied()).map(|_| {
             if !bytes.is_empty() {
                 leader.note_served(position.replica_id);
             }

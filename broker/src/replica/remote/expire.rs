@@ -19,7 +19,12 @@ impl RemoteLogManager {
     pub(super) async fn expire_next(&self, remote: &Arc<RemoteLog>) -> Result<bool, TaskError> {
         let lead = self.led(remote);
         if let Some(lead) = &lead {
-            apply_retention(remote, Arc::clone(&lead.partition)).await?;
+            let copies = matches!(lead.partition.log().tiering(), Tiering::Copying { .. });
+            if !copies && has_unfinished_copy(remote) {
+                // That copy is about to be deleted, but a write that has reported a failure may have finished it.
+                self.metadata.refresh(remote).await?;
+            }
+            apply_retention(remote, Arc::clone(&lead.partition), copies).await?;
         } else if self.is_deleted(remote) {
             self.metadata.refresh(remote).await?;
             remote.state.lock().table.doom(|_| true);
@@ -105,9 +110,17 @@ impl RemoteLogManager {
     }
 }
 
+fn has_unfinished_copy(remote: &RemoteLog) -> bool {
+    remote.state.lock().table.iter().any(|it| it.state == SegmentState::CopyStarted && !it.is_deleting())
+}
+
 /// Durably advances the log start offset as retention requires, and then marks the remote segments that are no longer needed
-/// for deletion.
-async fn apply_retention(remote: &RemoteLog, partition: Arc<Partition>) -> Result<(), TaskError> {
+/// for deletion. `copies` says whether the partition still copies segments.
+async fn apply_retention(
+    remote: &RemoteLog,
+    partition: Arc<Partition>,
+    copies: bool,
+) -> Result<(), TaskError> {
     let log = Arc::clone(partition.log());
     remote.abandon_if_disabled(&log);
     let (config, chain, copied_end) = (log.config(), log.leader_epochs(), remote.copied_end(&log));
@@ -128,8 +141,7 @@ async fn apply_retention(remote: &RemoteLog, partition: Arc<Partition>) -> Resul
             blocking(move || partition.persist_log_start(partition.move_log_start(start)?)).await?;
         }
     }
-    let (log_start, copies) =
-        (log.log_start_offset().get(), matches!(log.tiering(), Tiering::Copying { .. }));
+    let log_start = log.log_start_offset().get();
     let mut state = remote.state.lock();
     let uploading = state.uploading;
     state.table.doom(|segment| {
