@@ -57,6 +57,13 @@ pub fn log_start_offset(current: i64, leader_log_start: i64, high_watermark: i64
     current.max(leader_log_start.min(high_watermark))
 }
 
+/// Whether a follower must make its new log start offset durable before it fetches again. `high_watermark` is its own from
+/// before the response. The records between the two may diverge without the leader's knowledge, so a crash must not restore them.
+#[doc(hidden)]
+pub fn must_persist_log_start(log_start: i64, high_watermark: i64) -> bool {
+    log_start > high_watermark
+}
+
 /// How a follower continues after OFFSET_OUT_OF_RANGE.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reset {

@@ -268,6 +268,18 @@ impl Leader {
         at: Moment,
         active_epoch: impl FnOnce() -> Option<i64>,
     ) -> Result<bool, ErrorCode> {
+        self.fetched_with_log_start(position, at, UNKNOWN, active_epoch)
+    }
+
+    /// As [`Leader::fetched`], but a follower joins the ISR only once it has applied the leader's `log_start`.
+    #[doc(hidden)]
+    pub fn fetched_with_log_start(
+        &mut self,
+        position: Position,
+        at: Moment,
+        log_start: i64,
+        active_epoch: impl FnOnce() -> Option<i64>,
+    ) -> Result<bool, ErrorCode> {
         let Position { replica_id, broker_epoch, fetch_offset, log_start_offset } = position;
         let index = self
             .followers
@@ -309,7 +321,8 @@ impl Leader {
         // To join the ISR, a follower must also have reached the start of this leader epoch, because an earlier leader may
         // have committed records up to there.
         let has_all_committed = fetch_offset >= self.high_watermark.max(self.epoch_start_offset);
-        let Some(epoch) = eligible_epoch.filter(|_| has_all_committed && self.pending.is_none()) else {
+        let is_in_sync = has_all_committed && !keeps_deleted_records(log_start_offset, log_start);
+        let Some(epoch) = eligible_epoch.filter(|_| is_in_sync && self.pending.is_none()) else {
             return Ok(false);
         };
         self.propose(Change::Expand, |_| true, Some((replica_id, epoch)));
@@ -415,12 +428,12 @@ pub fn effective_min_isr(min_insync_replicas: i32, replica_count: usize) -> usiz
     usize::try_from(min_insync_replicas).unwrap_or(0).min(replica_count)
 }
 
-/// Whether a follower reports records that the leader has deleted. [`divergence`] cannot check those, so the follower is not
-/// eligible for the ISR until it has deleted them too. Kafka admits it one fetch earlier, and can then elect a replica with
+/// Whether a follower reports records that the leader has deleted. [`divergence`] cannot check those, so the follower stays
+/// out of the ISR until it has deleted them too. Kafka admits it one fetch earlier, and can then elect a replica with
 /// records that were never committed.
 #[doc(hidden)]
 pub fn keeps_deleted_records(follower_log_start: i64, leader_log_start: i64) -> bool {
-    follower_log_start != UNKNOWN && follower_log_start < leader_log_start
+    (0..leader_log_start).contains(&follower_log_start)
 }
 
 /// Where a fetcher's log diverges from the leader's, if it does (KIP-595). `end` is the end of `last_fetched_epoch` in the

@@ -46,6 +46,17 @@ fn the_high_watermark_is_the_shortest_log_of_the_isr_and_never_falls() {
 }
 
 #[test]
+fn the_high_watermark_waits_for_a_follower_that_lacks_only_the_log_start() {
+    let mut leader = elected(&[1], 1);
+    for (log_start_offset, joins) in [(0, false), (7, false), (8, true)] {
+        let position = Position { log_start_offset, ..position(2, 10) };
+        assert_eq!(leader.fetched_with_log_start(position, at(10, 1), 8, || Some(BROKER_EPOCH)), Ok(joins));
+        leader.advance(20);
+        assert_eq!(leader.high_watermark(), 10);
+    }
+}
+
+#[test]
 fn the_high_watermark_stands_still_below_the_minimum_isr() {
     let mut leader = elected(&[1], 2);
     assert_eq!(leader.advance(30), None);

@@ -290,7 +290,8 @@ impl Broker {
         }
         let (bytes, high_watermark) = (read_bytes(&self.log, offset, FETCH_BYTES)?, self.high_watermark());
         let leader = self.leader.as_mut().unwrap();
-        Ok(leader.fetched(position, at, || self.image.active.get(&position.replica_id).copied()).map(|_| {
+        let active_epoch = || self.image.active.get(&position.replica_id).copied();
+        Ok(leader.fetched_with_log_start(position, at, log_start, active_epoch).map(|_| {
             if !bytes.is_empty() {
                 leader.note_served(position.replica_id);
             }

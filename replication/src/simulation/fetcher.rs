@@ -98,13 +98,17 @@ impl Broker {
                 if self.log.append_replicated(&bytes, self.image.leader_epoch, now_ms)?.needs_flush {
                     self.log.flush(now_ms)?;
                 }
+                let must_persist = follower::must_persist_log_start(log_start, self.high_watermark());
                 let high_watermark =
                     follower::high_watermark(self.high_watermark(), high_watermark, self.log_end());
                 self.log.advance_high_watermark(high_watermark);
                 let old_start = self.log.log_start_offset().get();
                 let new_start = follower::log_start_offset(old_start, log_start, high_watermark);
                 if new_start > old_start {
-                    let _ = self.log.move_log_start(new_start)?;
+                    let moved = self.log.move_log_start(new_start)?;
+                    if must_persist {
+                        self.log.persist_log_start(moved)?;
+                    }
                 }
                 self.is_checked = true;
             }

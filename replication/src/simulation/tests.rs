@@ -63,7 +63,8 @@ fn nothing_acknowledged_is_lost_and_replicas_converge() {
 }
 
 #[test]
-fn a_follower_that_diverges_below_the_leaders_log_start_stays_out_of_the_isr() {
+fn no_electable_replica_diverges_below_the_leaders_log_start() {
+    passed(533);
     passed(1429);
     passed(1766);
 }

@@ -346,11 +346,12 @@ pub(super) async fn apply(
     }
     let outcome = match (header.error, read, diverging) {
         (ErrorCode::NONE, Err(halt), _) => Err(halt.into()),
-        // Moving the follower's log start takes the log's writer lock, so it goes through the disk queue like a write.
+        // Moving the follower's log start takes the log's writer lock, and may write a checkpoint.
         (ErrorCode::NONE, Ok(()), None)
             if header.log_start_offset > target.assignment.partition.log_start_offset().get() =>
         {
-            target.write(|log| follow(log, header)).await.map_err(Failure::from)
+            let _stopped = watchdog.stop();
+            target.blocking(|log| follow(log, header)).await.map_err(Failure::from)
         }
         (ErrorCode::NONE, Ok(()), None) => target.change(|log| follow(log, header)).map_err(Failure::from),
         (ErrorCode::NONE, Ok(()), Some((epoch, end_offset))) => {
@@ -367,12 +368,16 @@ pub(super) async fn apply(
 /// Advances the follower's high watermark and log start offset to follow those in the leader's Fetch response.
 fn follow(log: &Log, leader: &PartitionHeader) -> Result<Outcome, StorageError> {
     let (log_start, log_end) = (log.log_start_offset().get(), log.log_end_offset().get());
+    let must_persist = follower::must_persist_log_start(leader.log_start_offset, log.high_watermark().get());
     let high_watermark = follower::high_watermark(log.high_watermark().get(), leader.high_watermark, log_end);
     log.advance_high_watermark(high_watermark);
     let new_start = follower::log_start_offset(log_start, leader.log_start_offset, high_watermark);
     if new_start > log_start {
-        // As in Kafka, the new log start offset becomes durable with the next periodic checkpoint.
-        let _ = log.move_log_start(new_start)?;
+        // As in Kafka, the new log start offset normally becomes durable with the next periodic checkpoint.
+        let moved = log.move_log_start(new_start)?;
+        if must_persist {
+            log.persist_log_start(moved)?;
+        }
     }
     Ok(Outcome::Followed(leader.high_watermark.saturating_sub(log_end).max(0) as u64))
 }

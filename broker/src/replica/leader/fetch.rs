@@ -219,12 +219,8 @@ impl FollowerFetch<'_> {
                 fetch_offset: offset,
                 log_start_offset: wanted.log_start_offset,
             };
-            let eligible_epoch = || {
-                let log_start = partition.log_start_offset().get();
-                active_epoch(&self.image.load(), self.replica_id)
-                    .filter(|_| !keeps_deleted_records(position.log_start_offset, log_start))
-            };
-            if partition.follower_fetched(epoch, position, at, subscriber, eligible_epoch).map_err(refuse)? {
+            let active_epoch = || active_epoch(&self.image.load(), self.replica_id);
+            if partition.follower_fetched(epoch, position, at, subscriber, active_epoch).map_err(refuse)? {
                 self.leaders.proposed.notify_one();
             }
         }
@@ -241,13 +237,17 @@ impl FollowerFetch<'_> {
         has_more: bool,
     ) -> PartitionFetch {
         let is_throttled = has_more && self.throttle.is_throttled(partition.name().topic(), wanted.partition);
-        if !has_more
-            || (is_throttled && !partition.has_in_sync(self.replica_id) && self.throttle.is_exceeded())
-        {
-            return PartitionFetch::of(wanted, partition);
-        }
-        let mut result = plan.read(self.sources, wanted, partition, params, Isolation::LogEnd);
+        let is_withheld =
+            is_throttled && !partition.has_in_sync(self.replica_id) && self.throttle.is_exceeded();
+        let mut result = if has_more && !is_withheld {
+            plan.read(self.sources, wanted, partition, params, Isolation::LogEnd)
+        } else {
+            PartitionFetch::of(wanted, partition)
+        };
         result.is_throttled = is_throttled;
+        // The log start may have moved since the fetch offset was checked. Kafka's follower stops fetching a partition whose
+        // log start is above the high watermark that it derives from the response.
+        result.log_start_offset = result.log_start_offset.min(wanted.fetch_offset).min(result.high_watermark);
         result
     }
 
