@@ -1,16 +1,16 @@
 """The launcher, signals, threads, fork and exit."""
 
-import contextlib
 import json
+import os
 import signal
 import threading
 import time
-from pathlib import Path
 
 import pytest
 from confluent_kafka import Producer, TopicPartition
 
 from python.support import MARK, PROGRAMS, outcome, read
+from weirtest import measure
 from weirtest.kit import WAIT, check, equal, wait_until
 
 pytestmark = MARK
@@ -220,10 +220,7 @@ print(sum(json.loads(text)["buffer_memory"]["discarded_bytes"] for text in stati
 
 def test_a_dropped_consumer_ends_its_thread(t):
     def threads():
-        names = []
-        for task in Path("/proc/self/task").iterdir():
-            with contextlib.suppress(OSError):
-                names.append((task / "comm").read_text())
+        names = measure.thread_names(os.getpid())
         return sum(name.startswith("weir") for name in [*names, *(it.name for it in threading.enumerate())])
 
     topic, consumers = t.filled(1), [t.consumer(), t.consumer()]

@@ -93,12 +93,12 @@ class Network:
         """The id of the node whose process, or a child of it, holds this end of a connection, or None."""
         name = f"socket:[{_inode(local_port, remote_port)}]"
         running = [node for node in list(self.nodes.values()) if node.running]
-        return next((node.id for node in running for pid in (node.pid, *node.children()) if name in open_files(pid)), None)
+        return next((node.id for node in running for pid in (node.pid, *node.children()) if name in _open_files_if_alive(pid)), None)
 
 
 def receive_buffers(node, remote_port):
     """The kernel's receive buffer sizes of a node's connections to a port."""
-    own, sizes = set(open_files(node.pid)), []
+    own, sizes = set(_open_files_if_alive(node.pid)), []
     for row in map(str.split, Path("/proc/net/tcp").read_text().splitlines()[1:]):
         if f"socket:[{row[9]}]" in own and int(row[2][-4:], 16) == remote_port:
             response, at = _describe(int(row[1][-4:], 16), remote_port, 1 << (INET_DIAG_SKMEMINFO - 1)), 88
@@ -128,7 +128,11 @@ def _describe(local_port, remote_port, extensions=0):
 
 def open_files(pid):
     """The targets of a process's descriptors, without those that it closes meanwhile."""
+    for descriptor in os.listdir(f"/proc/{pid}/fd"):
+        with contextlib.suppress(FileNotFoundError):
+            yield os.readlink(f"/proc/{pid}/fd/{descriptor}")
+
+
+def _open_files_if_alive(pid):
     with contextlib.suppress(OSError):
-        for descriptor in os.listdir(f"/proc/{pid}/fd"):
-            with contextlib.suppress(OSError):
-                yield os.readlink(f"/proc/{pid}/fd/{descriptor}")
+        yield from open_files(pid)
