@@ -42,11 +42,12 @@ class Step(NamedTuple):
 # The figures of the README come first. The limits keep a gate that is close to its ratio from taking all the time.
 STEPS = {
     "end-to-end": Step(7, "bench/end_to_end.py --check --warm-up 60 --max-seconds 120", "Java clients: CPU time and p99"),
-    "tailing": Step(8, "bench/end_to_end.py --check --only tailing --without-kafka --against {baseline} --max-seconds 420", "the same against 0.2.0"),
-    "run": Step(14, "bench/run.py --gates --quick --warm-seconds 120 --max-seconds 60", "seven of the produce loads, and fetch: CPU time, rates, p99 and memory"),
+    "tailing": Step(5, "bench/end_to_end.py --check --without-kafka --rounds 15 --against {baseline}", "the same beside the last release"),
+    "run": Step(14, "bench/run.py --gates --quick --warm-seconds 120 --max-seconds 60 --against {baseline}", "seven produce loads, and fetches"),
     "uncached": Step(2, "bench/run.py --gates --only uncached --warm-seconds 170 --max-seconds 120 --max-turns 100", "a backlog from the disk"),
     "replication": Step(9, "bench/replication.py --check --only speed --warm-up 180 --warm-seconds 240 --max-seconds 240", "three replicas: CPU time and p99"),
-    "tier": Step(6, "bench/tier.py --check --max-seconds 45", "remote reads"),
+    "replication-baseline": Step(4, "bench/replication.py --check --only speed --against {baseline}", "the same beside the last release"),
+    "tier": Step(6, "bench/tier.py --check --max-seconds 45 --against {baseline}", "remote reads"),
     "attack": Step(6, "bench/attack.py --start weir --budget 64MiB --check", "memory when idle and under attack"),
     "attack-tuned": Step(16, f"bench/attack.py --start {TUNED_KAFKA}", "the same for a tuned Kafka"),
     "run-tuned": Step(2, f"bench/run.py --contenders {TUNED_KAFKA} --quick --only producer --pieces 1 --warm-seconds 0", "its memory under produce loads"),
@@ -64,9 +65,10 @@ STEPS = {
     "replay-3": Step(6, "bench/replay.py --check", "the third"),
     "replay-tuned": Step(5, "bench/replay.py --tuned", "the incident's load on a tuned Kafka"),
     "tls": Step(6, "bench/tls.py --check", "produce and fetch over TLS"),
-    "cleaner": Step(3, "bench/cleaner.py --check --records 1000000 --max-seconds 60", "compaction"),
-    "transactions": Step(2, "bench/transactions.py --check --seconds 3", "transactions"),
-    "share": Step(2, "bench/share.py --check --seconds 2", "share groups"),
+    "tls-baseline": Step(2, "bench/tls.py --check --against {baseline}", "the same beside the last release"),
+    "cleaner": Step(3, "bench/cleaner.py --check --records 1000000 --max-seconds 60 --against {baseline}", "compaction"),
+    "transactions": Step(2, "bench/transactions.py --check --seconds 3 --against {baseline}", "transactions"),
+    "share": Step(2, "bench/share.py --check --seconds 2 --against {baseline}", "share groups"),
     "large-machine": Step(15, "bench/large_machine.py --check --max-seconds 60", "12 slow disks, and 200 remote readers"),
     "instructions": Step(2, "bench/instructions.py", "instructions of small requests"),
     "slow-disk": Step(5, "bench/slow_disk.py --check --max-seconds 60", "slow and frozen disks; needs root"),
@@ -107,7 +109,7 @@ def main() -> int:
     parser.add_argument("steps", nargs="*", metavar="STEP")
     parser.add_argument("--list", action="store_true")
     parser.add_argument("--binary", type=Path, default=brokers.BINARY, metavar="FILE", help="default: WEIR_BIN, or target/release/weir")
-    parser.add_argument("--baseline", default="ed2e3980", metavar="REV", help="weir 0.2.0, as a binary or as a commit to build (default %(default)s)")
+    parser.add_argument("--baseline", default="5c4144c3", metavar="REV", help="the last release, as a binary or as a commit to build (default %(default)s)")
     parser.add_argument("--out", type=Path, default=brokers.ROOT / "target" / "figures", metavar="DIRECTORY", help="default: target/figures")
     parser.add_argument("--skip", action="append", default=[], choices=STEPS, metavar="STEP")
     parser.add_argument("--again", action="store_true", help="also run the steps that have a result")

@@ -6,6 +6,7 @@ import functools
 from collections.abc import Callable
 
 import paired
+import revisions
 from weirtest import brokers, measure
 
 KAFKA = "kafka-4.4.0"
@@ -18,6 +19,7 @@ def parser(description: str) -> argparse.ArgumentParser:
     paired.add_flags(flags, "--rounds")
     flags.add_argument("--warm-up", type=float, default=30, metavar="SECONDS", help="the shortest warm-up of Kafka")
     flags.add_argument("--seconds", type=float, default=5, help="of each turn")
+    flags.add_argument("--against", type=revisions.binary, metavar="REV", help=revisions.HELP)
     return flags
 
 
@@ -33,14 +35,14 @@ def compare(options: argparse.Namespace, unit: str, gate: paired.Gate, prepare: 
     measure.in_venv()
     with contextlib.ExitStack() as stack:
         turns = {}
-        for kind in ("weir", KAFKA):
-            broker = stack.enter_context(brokers.shared(kind, settings))
+        for name, (kind, binary) in revisions.contenders(KAFKA, options.against).items():
+            broker = stack.enter_context(brokers.shared(kind, settings, binary=binary))
             load = prepare(broker)
             if kind == KAFKA:
                 load(options.warm_up)
-            turns[kind] = functools.partial(_turn, broker.pid, load, options.seconds)
+            turns[name] = functools.partial(_turn, broker.pid, load, options.seconds)
         results = paired.take(turns, paired.limits_of(options), warm_share=paired.WARM_SHARE,
-                              compare=lambda it: [it.compare(f"{unit} per CPU-second, weir / Kafka", "rate", "weir", KAFKA, gate)])
+                              compare=lambda it: revisions.compare(it, f"{unit} per CPU-second", gate))
     for kind in turns:
         print(f"{kind}: {results.median(kind, 'rate'):.0f} {unit} per CPU-second")
     verdicts = paired.report(results.comparisons)

@@ -17,6 +17,7 @@ from weirtest import measure
 measure.in_venv()
 
 import paired
+import revisions
 from weirtest import brokers, keyed
 from weirtest.kit import equal, wait_until
 from weirtest.wire import Wire
@@ -43,12 +44,12 @@ def turn(broker: brokers.Broker, load: list[bytes]) -> paired.Figures:
     return {"rate": sum(map(len, load)) / measure.MIB / cpu.working, paired.COMPILING: cpu.compiling}
 
 
-def compare(both: list[brokers.Broker], codec: str, load: list[bytes], options: argparse.Namespace) -> paired.Results:
-    turns = {broker.kind: functools.partial(turn, broker, load) for broker in both}
+def compare(running: dict[str, brokers.Broker], codec: str, load: list[bytes], options: argparse.Namespace) -> paired.Results:
+    turns = {name: functools.partial(turn, broker, load) for name, broker in running.items()}
     for _ in range(options.warm_up):
         turns[KAFKA]()
     return paired.take(turns, paired.limits_of(options), warm_share=paired.WARM_SHARE,
-                       compare=lambda it: [it.compare(f"{codec}, weir / Kafka", "rate", "weir", KAFKA, GATE)])
+                       compare=lambda it: revisions.compare(it, codec, GATE))
 
 
 def main() -> int:
@@ -56,15 +57,18 @@ def main() -> int:
     paired.add_flags(parser, "--rounds")
     parser.add_argument("--records", type=int, default=2_000_000, help="records per turn")
     parser.add_argument("--warm-up", type=int, default=0, help="turns of Kafka before the warm-up that ends by itself")
+    parser.add_argument("--against", type=revisions.binary, metavar="REV", help=revisions.HELP)
     options = parser.parse_args()
     source, then_ms = random.Random(1), int(time.time() * 1000) - 2 * HOUR_MS
     keys = list(range(options.records // 4)) * 4
     source.shuffle(keys)
     loads = {codec: [keyed.batch(keys[at:at + RECORDS_PER_BATCH], source.randbytes(VALUE_BYTES), then_ms, codec)
                      for at in range(0, len(keys), RECORDS_PER_BATCH)] for codec in ("none", "lz4", "zstd")}
-    with brokers.shared("weir", PROPERTIES) as weir, brokers.shared(KAFKA, PROPERTIES) as kafka:
-        results = {codec: compare([weir, kafka], codec, load, options) for codec, load in loads.items()}
-    measure.print_table([["codec", "weir, stored MiB/CPU-s", "Kafka 4.4.0"],
+    with contextlib.ExitStack() as stack:
+        running = {name: stack.enter_context(brokers.shared(kind, PROPERTIES, binary=binary))
+                   for name, (kind, binary) in revisions.contenders(KAFKA, options.against).items()}
+        results = {codec: compare(running, codec, load, options) for codec, load in loads.items()}
+    measure.print_table([["stored MiB per CPU-second", *running],
                          *([codec, *(f"{it.median(kind, 'rate'):.1f}" for kind in it.turns)] for codec, it in results.items())])
     verdicts = paired.report([each for it in results.values() for each in it.comparisons])
     return paired.exit_code(verdicts) if options.check else 0

@@ -26,8 +26,6 @@ from weirtest.kit import check
 KAFKA, FLOOR = "kafka-4.4.0", "floor"
 GROUPS_PER_TOPIC = 2
 KAFKA_GATE = Gate(1, goal=5)
-# The only gate against an earlier build is that of the tailing load against this release.
-BASELINE_VERSION, BASELINE_GATE = "0.2.0", Gate(1.15)
 # Runs for so many seconds, and returns its figures.
 Turn = Callable[[float], dict[str, float]]
 
@@ -100,11 +98,10 @@ def main() -> int:
     parser.add_argument("--seconds", type=float, default=2, help="of each turn")
     measure.in_venv()
     options = parser.parse_args()
-    is_baseline = options.against and BASELINE_VERSION in subprocess.check_output([options.against, "--version"], text=True).split()
     rows, comparisons = [["load", "broker", "records per CPU-second", "p50, ms", "p99, ms"]], []
     late = []
     for title in [options.only] if options.only else LOADS:
-        gates = {EARLIER: BASELINE_GATE if is_baseline and title == "tailing" else paired.NO_GATE} if options.against else {}
+        gates = {EARLIER: revisions.GATE} if options.against else {}
         if not options.without_kafka:
             gates[KAFKA] = KAFKA_GATE
         if title == "tailing":

@@ -55,8 +55,8 @@ def disk_turn(machine: Any, load: str, disks: int) -> Figures:
 
 def on_disks(directory: Path, load: str, limits: Limits) -> Results:
     machine = Machine(directory)
-    turns: dict[str, paired.Turn] = {str(it): functools.partial(disk_turn, machine, load, it) for it in (DISKS, 1)}
-    return tier.compare(f"{load}, segments/s beside one directory", turns, Gate(8), limits, None)
+    turns: dict[str, paired.Turn] = {name: functools.partial(disk_turn, machine, load, disks) for name, disks in (("weir", DISKS), ("one directory", 1))}
+    return tier.compare(f"{load}, segments/s", turns, Gate(8), limits, None)
 
 
 def remote_turn(broker: Any) -> Figures:
@@ -88,7 +88,7 @@ def from_store(directory: Path, limits: Limits) -> Results:
             fill(broker)
             turns[kind] = functools.partial(remote_turn, broker)
         with machine.delaying(50, "open", "*/store/*.log"):
-            return tier.compare("remote, MiB/s beside Kafka 3.9.2", turns, Gate(1), limits)
+            return tier.compare("remote, MiB/s", turns, Gate(1), limits)
 
 
 def main() -> int:

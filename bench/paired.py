@@ -89,6 +89,8 @@ class Gate(NamedTuple):
 
     least: float | None = None
     goal: float | None = None
+    # For contenders that may well be equal, which no number of turns can show. An interval that contains `least` then holds.
+    allows_tie: bool = False
 
 
 NO_GATE = Gate()
@@ -112,7 +114,9 @@ class Comparison(NamedTuple):
     def verdict(self) -> Verdict:
         if self.gate.least is None:
             return Verdict.HOLDS
-        return self.ratio.against(self.gate.least) if self.is_warm else Verdict.UNDECIDED
+        if not self.is_warm or self.ratio.turns < MIN_TURNS:
+            return Verdict.UNDECIDED
+        return Verdict.of(self.ratio.high >= self.gate.least) if self.gate.allows_tie else self.ratio.against(self.gate.least)
 
 
 def geometric_mean(name: str, parts: Sequence[Comparison], gate: Gate = NO_GATE) -> Comparison:
@@ -223,9 +227,9 @@ def report(comparisons: Sequence[Comparison]) -> list[Verdict]:
     goals = {Verdict.HOLDS: "met", Verdict.MISSED: "not met", Verdict.UNDECIDED: "undecided"}
     rows = [["comparison", f"ratio ({1 - ERROR:.0%} interval)", "turns", "gate", "goal"]]
     for it in comparisons:
-        least, goal = it.gate
+        least, goal, allows_tie = it.gate
         rows.append([it.name + ("" if it.is_warm else "; a JVM is not warm, so raise --warm-seconds"), str(it.ratio), str(it.ratio.turns),
-                     "" if least is None else f"{least:g}: {it.verdict}",
+                     "" if least is None else f"{least:g}{' or a tie' if allows_tie else ''}: {it.verdict}",
                      "" if goal is None else f"{goal:g}: {goals[it._replace(gate=Gate(goal)).verdict]}"])
     if comparisons:
         print()

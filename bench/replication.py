@@ -92,7 +92,7 @@ def turn(cluster: Cluster, options: argparse.Namespace) -> Figures:
 
 
 def compare(results: Results) -> list[Comparison]:
-    peer, title, gate, goal = (JVM, "Kafka", GATE, P99_GOAL) if JVM in results.turns else (EARLIER, EARLIER, paired.NO_GATE, paired.NO_GATE)
+    peer, title, gate, goal = (JVM, "Kafka", GATE, P99_GOAL) if JVM in results.turns else (EARLIER, EARLIER, revisions.GATE, paired.NO_GATE)
     loads = [results.compare(f"{name}, weir / {title}", f"{name}: per_cpu_second", WEIR, peer) for name in LOADS]
     return [*loads, paired.geometric_mean("their geometric mean", loads, gate),
             results.compare(f"paced p99, {title} / weir", f"{PACED}: p99_ms", peer, WEIR, goal)]
@@ -162,8 +162,6 @@ def main() -> int:
     parser.add_argument("--peers", type=int, default=6, help="for the memory")
     parser.add_argument("--against", type=revisions.binary, metavar="REV", help=revisions.INSTEAD_HELP)
     options = parser.parse_args()
-    if options.check and options.against:
-        parser.error("--check needs Kafka, which --against replaces")
     if min(options.replicas, options.peers, options.touch_mib) < 1 or (options.check and options.only == "memory"):
         parser.error("counts must be at least 1, and --check needs the speed")
     verdicts = []

@@ -8,12 +8,14 @@ import sys
 import tempfile
 from pathlib import Path
 
+from paired import Comparison, Gate, Results
 from weirtest.brokers import INTEROP, ROOT
 
 # The name of the other build among the contenders.
 EARLIER = "earlier"
+GATE = Gate(1, allows_tie=True)
 HELP = "also run another build of weir: a commit, which is built once, or the path of a binary"
-INSTEAD_HELP = "run another build of weir in place of Kafka, without a gate: a commit, which is built once, or the path of a binary"
+INSTEAD_HELP = "run another build of weir in place of Kafka: a commit, which is built once, or the path of a binary"
 
 
 def binary(revision: str) -> Path:
@@ -35,3 +37,14 @@ def binary(revision: str) -> Path:
             subprocess.run(["cargo", "build", "--release", "--locked", "--package", "weir", "--target-dir", "target"], cwd=source, check=True)
             os.rename(shutil.copy(Path(source, "target/release/weir"), built.with_suffix(".part")), built)
     return built
+
+
+def contenders(kafka: str, earlier: Path | None) -> dict[str, tuple[str, Path | None]]:
+    """The kind of broker and the binary of each contender. weir's turn is next to those of both peers."""
+    return {kafka: (kafka, None), "weir": ("weir", None), **({EARLIER: ("weir", earlier)} if earlier else {})}
+
+
+def compare(results: Results, load: str, gate: Gate) -> list[Comparison]:
+    """Compares weir's rate with that of each peer. `gate` applies to those that are not an earlier build."""
+    return [results.compare(f"{load}, weir / {peer}", "rate", "weir", peer, GATE if peer == EARLIER else gate)
+            for peer in results.turns if peer != "weir"]

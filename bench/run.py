@@ -10,7 +10,7 @@ receives, checks, appends and answers and does nothing else: what a broker could
     run.py --gates                                    --check without the bare server, which no gate needs
     run.py --contenders weir,kafka-4.4.0              who takes part, in turns of seconds, each on a fresh directory
     run.py --contenders kafka-4.4.0-tuned             a Kafka that is tuned for memory
-    run.py --against REV                              also a build of that commit (or a binary), without a gate
+    run.py --against REV                              also a build of that commit (or a binary)
     run.py --report FILE                              everything as JSON
 
 The load is librdkafka's (rdload.c) with its default linger. Absolute figures move from run to run; the ratios of
@@ -60,7 +60,7 @@ BARE = "bare"
 UNCACHED = "fetch, 1 KiB, uncached (raw reader)"
 CONSUME = "consume, 1 KiB, cached (librdkafka)"
 FETCH = "fetch, 1 KiB, cached (raw reader)"
-# The figures that are compared, with their gates against Kafka. Comparisons with other peers have none.
+# The figures that are compared, with their gates against Kafka.
 PRODUCE_GATES = {"records_per_cpu_second": Gate(1.5, goal=3)}
 READ_GATES = {CONSUME: {"records_per_cpu_second": Gate(1, goal=3), "records_per_second": Gate(1)},
               FETCH: {"cpu": Gate(1, goal=3), "wall": NO_GATE},
@@ -215,7 +215,8 @@ def measure_load(contenders, name, piece, argument, gates, limits):
     """Runs `piece` in turns, so that what else the machine does meets all contenders. Returns the comparisons."""
     def compare(results):
         peers = [kind for kind in results.turns if kind != "weir" and "weir" in results.turns]
-        return [results.compare(f"{name}, {MEASURES[figure]}, weir / {peer}", figure, "weir", peer, gate if peer.startswith("kafka") else NO_GATE)
+        return [results.compare(f"{name}, {MEASURES[figure]}, weir / {peer}", figure, "weir", peer,
+                                {BARE: NO_GATE, EARLIER: revisions.GATE}.get(peer, gate))
                 for figure, gate in gates.items() for peer in peers]
 
     results = paired.take({c.kind: functools.partial(piece, c, argument) for c in contenders}, limits, compare, warm_share=paired.WARM_SHARE)
@@ -249,7 +250,7 @@ def one_round(kinds, directory, loads, options):
             # The bare server does not decompress.
             measured = measure_load(brokers if "codec" in load else contenders, name, Contender.produce, load, PRODUCE_GATES, limits)
             comparisons += measured
-            uncompressed += [it for it in measured if it.gate != NO_GATE and "codec" not in load]
+            uncompressed += [it for it in measured if it.gate in PRODUCE_GATES.values() and "codec" not in load]
         if len(uncompressed) > 1:
             comparisons.append(paired.geometric_mean(f"geometric mean of {len(uncompressed)} uncompressed loads, weir / Kafka", uncompressed))
         if not options.only or any(o in "consume fetch" for o in options.only):

@@ -26,6 +26,7 @@ measure.in_venv()
 
 import page_supply
 import paired
+import revisions
 from paired import Figures, Gate, Limits, Results
 from weirtest import batches, jvm, plugins, records, stores
 from weirtest.brokers import Broker
@@ -37,7 +38,7 @@ from weirtest.wire import Wire
 MIB = 1 << 20
 SEGMENTS, READERS = 4, 24
 FILE_GATE, PLUGIN_GATE, COLD_GATE = Gate(2, goal=5), Gate(1, goal=2), Gate(0.55, goal=0.8)
-TOPIC = "history"
+KAFKA, TOPIC = "kafka-3.9.2", "history"
 # With the tests' intervals of 100 ms, the idle background tasks would count against the reads.
 INTERVALS = {"remote.log.manager.task.interval.ms": 1000, "log.retention.check.interval.ms": 1000}
 # With the default send buffer, Kafka needs three times the CPU.
@@ -60,12 +61,11 @@ def read_turn(broker: Any, partitions: int, end: int, count: int) -> Figures:
 
 
 def compare(name: str, turns: dict[str, paired.Turn], gate: Gate, limits: Limits, warm_share: float | None = paired.WARM_SHARE) -> Results:
-    """`turns` has weir's first."""
-    ours, peer = turns
-    return paired.take(turns, limits, lambda it: [it.compare(name, "rate", ours, peer, gate)], warm_share=warm_share)
+    return paired.take(turns, limits, lambda it: revisions.compare(it, name, gate), warm_share=warm_share)
 
 
-def on_directory(kind: str, directory: Path, more: dict[str, Any] | None = None, budget: str = "64MiB", prefix: Sequence[str] = ()) -> Any:
+def on_directory(kind: str, directory: Path, more: dict[str, Any] | None = None, budget: str = "64MiB", prefix: Sequence[str] = (),
+                 binary: Path | None = None) -> Any:
     if kind == "weir":
         settings = stores.Directory(directory / "store").properties()
     else:
@@ -75,21 +75,21 @@ def on_directory(kind: str, directory: Path, more: dict[str, Any] | None = None,
             "rsm.config.dir": directory / "store",
             **FOR_KAFKA,
         }
-    return Broker(kind, directory, {**QUICK, **INTERVALS, **settings, **(more or {})}, heap="3g", budget=budget, prefix=prefix)
+    return Broker(kind, directory, {**QUICK, **INTERVALS, **settings, **(more or {})}, heap="3g", budget=budget, prefix=prefix, binary=binary)
 
 
-def from_directory(directory: Path, segment_mib: int, limits: Limits) -> Results:
+def from_directory(directory: Path, segment_mib: int, limits: Limits, earlier: Path | None) -> Results:
     with contextlib.ExitStack() as running:
         turns: dict[str, paired.Turn] = {}
-        for kind in ("weir", "kafka-3.9.2"):
-            broker = on_directory(kind, directory / kind)
+        for name, (kind, binary) in revisions.contenders(KAFKA, earlier).items():
+            broker = on_directory(kind, directory / name, binary=binary)
             running.callback(broker.remove)
             running.callback(broker.kill)
-            turns[kind] = functools.partial(read_turn, broker, 1, fill(broker, segment_mib), min(55, segment_mib))
-        return compare("file://, MiB per CPU-second beside Kafka 3.9.2", turns, FILE_GATE, limits)
+            turns[name] = functools.partial(read_turn, broker, 1, fill(broker, segment_mib), min(55, segment_mib))
+        return compare("file://, MiB per CPU-second", turns, FILE_GATE, limits)
 
 
-def through_plugin(directory: Path, limits: Limits, with_sharing: bool) -> list[Results]:
+def through_plugin(directory: Path, limits: Limits, earlier: Path | None, with_sharing: bool) -> list[Results]:
     """Each partition has one segment of 55 MiB."""
     def write(client: Wire) -> None:
         tiered_topic(client, TOPIC, READERS, end * MIB, {"max.message.bytes": 2 * MIB})
@@ -103,15 +103,16 @@ def through_plugin(directory: Path, limits: Limits, with_sharing: bool) -> list[
         hdfs = stores.Hdfs(directory / "hdfs")
         running.callback(hdfs.stop)
         settings = {**QUICK, **INTERVALS, **FOR_KAFKA, **plugins.on_hdfs(hdfs), "remote.log.cache.bytes": 512 * MIB}
-        both = [Broker(kind, directory / f"plugin-{kind}", settings, heap="3g", budget="64MiB") for kind in ("weir", "kafka-3.9.2")]
-        for broker in both:
+        brokers = {name: Broker(kind, directory / f"plugin-{name}", settings, heap="3g", budget="64MiB", binary=binary)
+                   for name, (kind, binary) in revisions.contenders(KAFKA, earlier).items()}
+        for broker in brokers.values():
             running.callback(broker.kill)
             write(Wire(broker.bootstrap))
-        wait_until(lambda: all(len(list(it.data.glob(f"{TOPIC}-*/*.log"))) == READERS for it in both), "both have offloaded the topic", 600)
+        wait_until(lambda: all(len(list(it.data.glob(f"{TOPIC}-*/*.log"))) == READERS for it in brokers.values()), "the topic is offloaded", 600)
         results = []
         loads = [("each reader its own partition", READERS), (f"{READERS // SEGMENTS} readers of a partition", SEGMENTS)]
         for name, partitions in loads if with_sharing else loads[:1]:
-            turns: dict[str, paired.Turn] = {it.kind: functools.partial(read_turn, it, partitions, end, end) for it in both}
+            turns: dict[str, paired.Turn] = {who: functools.partial(read_turn, it, partitions, end, end) for who, it in brokers.items()}
             results.append(compare(f"plug-in, {name}, MiB per CPU-second", turns, PLUGIN_GATE, limits))
         return results
 
@@ -152,7 +153,7 @@ def cold_reader(directory: Path, segment_mib: int, delay_ms: int, limits: Limits
 
     try:
         end = fill(broker, segment_mib)
-        return compare(f"MinIO + {delay_ms} ms, MiB/s beside a plain download", {"weir": ours, "plain": plain}, COLD_GATE, limits, None)
+        return compare(f"MinIO + {delay_ms} ms, MiB/s", {"weir": ours, "plain download": plain}, COLD_GATE, limits, None)
     finally:
         broker.kill()
         store.stop()
@@ -164,17 +165,19 @@ def main() -> int:
     paired.add_flags(parser, "--turns")
     parser.add_argument("--segment-mib", type=int, default=128, help=f"of each of the {SEGMENTS} segments")
     parser.add_argument("--only", choices=("file", "plugin", "plugin-unshared", "minio"))
+    parser.add_argument("--against", type=revisions.binary, metavar="REV", help=revisions.HELP)
     options = parser.parse_args()
     results, limits = [], paired.limits_of(options)
     with tempfile.TemporaryDirectory(prefix="weir-tier-bench-") as scratch:
         if options.only in (None, "file"):
-            results.append(from_directory(Path(scratch), options.segment_mib, limits))
+            results.append(from_directory(Path(scratch), options.segment_mib, limits, options.against))
         if options.only in (None, "plugin", "plugin-unshared"):
-            results += through_plugin(Path(scratch), limits, with_sharing=options.only != "plugin-unshared")
+            results += through_plugin(Path(scratch), limits, options.against, with_sharing=options.only != "plugin-unshared")
         if options.only in (None, "minio"):
             results += [cold_reader(Path(scratch, f"minio-{delay_ms}"), options.segment_mib, delay_ms, limits) for delay_ms in (0, 30)]
-    measure.print_table([["", "weir", "peer"], *([it.comparisons[0].name, *(f"{it.median(name, 'rate'):.0f}" for name in it.turns)] for it in results)])
-    verdicts = paired.report([it.comparisons[0] for it in results])
+    measure.print_table([["load", "medians"], *(
+        [it.comparisons[0].name, ", ".join(f"{name}: {it.median(name, 'rate'):.0f}" for name in it.turns)] for it in results)])
+    verdicts = paired.report([each for it in results for each in it.comparisons])
     return paired.exit_code(verdicts) if options.check else 0
 
 

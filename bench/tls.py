@@ -82,10 +82,8 @@ class Contender:
 
 
 def compare(contenders: list[Contender], piece: Callable[[Contender], Figures], limits: paired.Limits) -> Results:
-    peer = contenders[-1].kind
-    title, gate = ("Kafka", GATE) if peer == PEER else (peer, paired.NO_GATE)
     return paired.take({it.kind: functools.partial(piece, it) for it in contenders}, limits, warm_share=paired.WARM_SHARE,
-                       compare=lambda it: [it.compare(f"{piece.__name__} over TLS, weir / {title}", "rate", "weir", peer, gate)])
+                       compare=lambda it: revisions.compare(it, f"{piece.__name__} over TLS", GATE))
 
 
 def main() -> int:
@@ -93,8 +91,6 @@ def main() -> int:
     paired.add_flags(parser, "--pieces")
     parser.add_argument("--against", type=revisions.binary, metavar="REV", help=revisions.INSTEAD_HELP)
     options = parser.parse_args()
-    if options.check and options.against:
-        parser.error("--check needs Kafka, which --against replaces")
     other = EARLIER if options.against else PEER
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     with tempfile.TemporaryDirectory(prefix="weir-bench-") as directory:

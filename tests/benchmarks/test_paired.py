@@ -128,6 +128,11 @@ def test_the_geometric_mean_combines_the_turns_that_all_loads_have():
     assert mean.ratios == pytest.approx([2, 4])
 
 
+@pytest.mark.parametrize(("ratios", "verdict"), [([0.9, 1.1] * 4, Verdict.HOLDS), ([0.9, 0.99] * 4, Verdict.MISSED), ([0.5] * 6, Verdict.UNDECIDED)])
+def test_a_gate_that_allows_a_tie_needs_an_interval_that_reaches_it(ratios, verdict):
+    assert paired.Comparison("load", ratios, Gate(1, allows_tie=True)).verdict is verdict
+
+
 def test_a_missed_gate_outranks_an_undecided_one_in_the_exit_code(capsys):
     holds, undecided, missed = (paired.Comparison("load", [0.9, 1.1] * 4, Gate(least)) for least in (0.9, 1, 1.2))
     assert [paired.exit_code(paired.report(it)) for it in ([holds], [holds, undecided], [undecided, missed])] == [0, 3, 1]
