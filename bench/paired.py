@@ -77,8 +77,8 @@ class Ratio(NamedTuple):
         low, high = (ordered[rank - 1], ordered[-rank]) if rank else (0, math.inf)
         return Ratio(statistics.median(ordered), low, high, len(ordered))
 
-    def against(self, least: float) -> Verdict:
-        return Verdict.HOLDS if self.low >= least else Verdict.MISSED if self.high < least else Verdict.UNDECIDED
+    def against(self, least: float, tolerance: float = 0) -> Verdict:
+        return Verdict.MISSED if self.high < least else Verdict.HOLDS if self.low >= least - tolerance else Verdict.UNDECIDED
 
     def __str__(self) -> str:
         return f"{self.median:.2f} ({f'{self.low:.2f} to {self.high:.2f}' if self.turns >= MIN_TURNS else 'no interval'})"
@@ -89,8 +89,9 @@ class Gate(NamedTuple):
 
     least: float | None = None
     goal: float | None = None
-    # For contenders that may well be equal, which no number of turns can show. An interval that contains `least` then holds.
-    allows_tie: bool = False
+    # For contenders that may well be equal, which no number of turns can show. An interval that contains `least` holds if it ends
+    # at most this far below it.
+    tolerance: float = 0
 
 
 NO_GATE = Gate()
@@ -114,9 +115,7 @@ class Comparison(NamedTuple):
     def verdict(self) -> Verdict:
         if self.gate.least is None:
             return Verdict.HOLDS
-        if not self.is_warm or self.ratio.turns < MIN_TURNS:
-            return Verdict.UNDECIDED
-        return Verdict.of(self.ratio.high >= self.gate.least) if self.gate.allows_tie else self.ratio.against(self.gate.least)
+        return self.ratio.against(self.gate.least, self.gate.tolerance) if self.is_warm else Verdict.UNDECIDED
 
 
 def geometric_mean(name: str, parts: Sequence[Comparison], gate: Gate = NO_GATE) -> Comparison:
@@ -227,9 +226,9 @@ def report(comparisons: Sequence[Comparison]) -> list[Verdict]:
     goals = {Verdict.HOLDS: "met", Verdict.MISSED: "not met", Verdict.UNDECIDED: "undecided"}
     rows = [["comparison", f"ratio ({1 - ERROR:.0%} interval)", "turns", "gate", "goal"]]
     for it in comparisons:
-        least, goal, allows_tie = it.gate
+        least, goal, _ = it.gate
         rows.append([it.name + ("" if it.is_warm else "; a JVM is not warm, so raise --warm-seconds"), str(it.ratio), str(it.ratio.turns),
-                     "" if least is None else f"{least:g}{' or a tie' if allows_tie else ''}: {it.verdict}",
+                     "" if least is None else f"{least:g}: {it.verdict}",
                      "" if goal is None else f"{goal:g}: {goals[it._replace(gate=Gate(goal)).verdict]}"])
     if comparisons:
         print()

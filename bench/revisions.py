@@ -13,7 +13,7 @@ from weirtest.brokers import INTEROP, ROOT
 
 # The name of the other build among the contenders.
 EARLIER = "earlier"
-GATE = Gate(1, allows_tie=True)
+GATE = Gate(1, tolerance=0.05)
 HELP = "also run another build of weir: a commit, which is built once, or the path of a binary"
 INSTEAD_HELP = "run another build of weir in place of Kafka: a commit, which is built once, or the path of a binary"
 

@@ -128,9 +128,10 @@ def test_the_geometric_mean_combines_the_turns_that_all_loads_have():
     assert mean.ratios == pytest.approx([2, 4])
 
 
-@pytest.mark.parametrize(("ratios", "verdict"), [([0.9, 1.1] * 4, Verdict.HOLDS), ([0.9, 0.99] * 4, Verdict.MISSED), ([0.5] * 6, Verdict.UNDECIDED)])
-def test_a_gate_that_allows_a_tie_needs_an_interval_that_reaches_it(ratios, verdict):
-    assert paired.Comparison("load", ratios, Gate(1, allows_tie=True)).verdict is verdict
+@pytest.mark.parametrize(("ratios", "verdict"), [
+    ([0.96, 1.1] * 4, Verdict.HOLDS), ([0.96, 0.99] * 4, Verdict.MISSED), ([0.7] * 6 + [1.01], Verdict.UNDECIDED)])
+def test_a_gate_with_a_tolerance_needs_a_narrow_interval_that_reaches_it(ratios, verdict):
+    assert paired.Comparison("load", ratios, Gate(1, tolerance=0.05)).verdict is verdict
 
 
 def test_a_missed_gate_outranks_an_undecided_one_in_the_exit_code(capsys):
