@@ -11,6 +11,10 @@ use tokio::net::TcpStream;
 use super::Direction;
 use crate::sockopt;
 
+/// The window of a small buffer is limited only by its free space. A clamped window grows again only when data arrives, and a
+/// peer sends none into a window below its segment size, which can be 64 KiB.
+const MIN_CLAMP_BYTES: usize = 128 << 10;
+
 pub(super) fn size(socket: &TcpStream, direction: Direction) -> u32 {
     let bytes = match direction {
         Direction::Receive => SockRef::from(socket).recv_buffer_size(),
@@ -57,7 +61,7 @@ fn set_receive_size(socket: &TcpStream, bytes: usize) -> io::Result<()> {
             options.set_recv_buffer_size(bytes / 2)?;
         }
     }
-    sockopt::clamp_window(socket, bytes)
+    sockopt::clamp_window(socket, bytes.max(MIN_CLAMP_BYTES))
 }
 
 /// Returns the locks that the socket had.

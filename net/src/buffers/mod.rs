@@ -14,11 +14,10 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use socket2::SockRef;
 use tokio::net::TcpStream;
 
 pub use self::total::SocketBuffers;
-use crate::sockopt;
+use crate::sockopt::{self, Arrivals};
 
 const KIB: u32 = 1024;
 /// The first size of a receive buffer. It is a little above Kafka's default, which is above the kernel's.
@@ -29,6 +28,10 @@ const MIN_BYTES: [u32; 2] = [16 * KIB, 4 * KIB];
 const MIN_SEGMENTS: u32 = 2;
 /// A socket measures its own queues whenever this much has passed through them.
 const MEASURE_EVERY_BYTES: u16 = 32 * 1024;
+/// A segment was dropped if it has arrived since the last rebalance, although the socket has accepted none for this long.
+const SILENCE_MS: u32 = 750;
+/// The least space that a receive buffer gets for the segments that it has dropped.
+const RETRANSMISSION_BYTES: u32 = 128 * KIB;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Direction {
@@ -48,6 +51,17 @@ struct Queue {
     tuned_kib: u16,
 }
 
+/// What a receive buffer must have room for during a shortage, however small its share is.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Need {
+    #[default]
+    Nothing,
+    /// The socket was read during this shortage, so it needs [`MIN_SEGMENTS`] while it is busy.
+    Segments,
+    /// The buffer keeps its ceiling until it has accepted a segment, and all of that counts as queued.
+    Retransmission,
+}
+
 /// Every connection has one, so its fields are small.
 #[derive(Debug, Default)]
 struct State {
@@ -56,10 +70,19 @@ struct State {
     /// For each direction, whether the total counts the queue as busy.
     is_busy: [bool; 2],
     is_replication: bool,
-    /// Whether the last read was during a shortage. A socket that is no longer read needs no room for [`MIN_SEGMENTS`].
-    is_read_in_shortage: bool,
+    need: Need,
+    /// The number of segments that had arrived at the last check for drops, modulo 256.
+    arrived_segments: u8,
     /// The second in which the passed bytes were last halved, modulo 256.
     halved_second: u8,
+}
+
+impl State {
+    /// The size of a receive buffer that waits for a retransmission, or else zero.
+    fn promised_bytes(&self) -> u32 {
+        let ceiling_bytes = u32::from(self.queues[Direction::Receive as usize].ceiling_kib) * KIB;
+        if self.need == Need::Retransmission { ceiling_bytes } else { 0 }
+    }
 }
 
 /// The kernel's receive buffer and send buffer of one socket.
@@ -98,7 +121,9 @@ impl Buffers {
     pub(crate) fn received(&self, socket: &TcpStream, bytes: usize) {
         let state = &mut *self.lock();
         self.record(socket, state, Direction::Receive, bytes);
-        state.is_read_in_shortage = self.total.is_short(Direction::Receive);
+        if state.need == Need::Nothing && self.total.is_short(Direction::Receive) {
+            state.need = Need::Segments;
+        }
         self.apply_rule(socket, state, Direction::Receive);
     }
 
@@ -130,6 +155,11 @@ impl Buffers {
         if state.queues.iter().any(|queue| queue.queued_bytes > 0) {
             self.measure(socket, state);
         }
+        if !self.total.is_short(Direction::Receive) {
+            state.need = Need::Nothing;
+        } else if state.queues[Direction::Receive as usize].queued_bytes > 0 {
+            self.admit_retransmission(socket, state);
+        }
         for direction in [Direction::Receive, Direction::Send] {
             state.queues[direction as usize].passed_bytes >>= u32::from(is_new_second);
             self.count_traffic(state, direction);
@@ -144,6 +174,41 @@ impl Buffers {
         self.lock().queues[at].tuned_kib > 0 && sockopt::queued_bytes(socket)[at] >= MIN_BYTES[at] / 2
     }
 
+    /// Enlarges a receive buffer that is dropping segments. TCP doubles its wait after each loss, so the peer would otherwise
+    /// stay silent long after its request has got memory, and so delay the requests that wait for that memory.
+    fn admit_retransmission(&self, socket: &TcpStream, state: &mut State) {
+        let ([queued_bytes, _], size) = sockopt::queued_bytes_and_receive_size(socket);
+        let Arrivals { segments, silence_ms, .. } = sockopt::arrivals(socket);
+        let has_arrivals = std::mem::replace(&mut state.arrived_segments, segments as u8) != segments as u8;
+        if queued_bytes == 0 || silence_ms < SILENCE_MS {
+            if state.need == Need::Retransmission {
+                state.need = Need::Segments;
+            }
+            return;
+        }
+        let queue = &mut state.queues[Direction::Receive as usize];
+        // The kernel offers no window while less than a sixteenth of a buffer is free.
+        let room_bytes = RETRANSMISSION_BYTES + queued_bytes / 6;
+        let is_full = |size| size < queued_bytes + room_bytes / 2;
+        if !(has_arrivals && is_full(size) && queue.ceiling_kib > 0) {
+            return;
+        }
+        // Above `net.core.rmem_max`, the kernel may give only half of a size.
+        for bytes in [1, 2].map(|factor| factor * (queued_bytes + room_bytes)) {
+            if !self.total.usage().can_spare(bytes - queued_bytes) {
+                break;
+            }
+            kernel::set_size(socket, Direction::Receive, bytes);
+            let size = kernel::size(socket, Direction::Receive);
+            if !is_full(size) {
+                (queue.ceiling_kib, state.need) = (kib(size), Need::Retransmission);
+                self.measure(socket, state);
+                return;
+            }
+        }
+        kernel::set_size(socket, Direction::Receive, size);
+    }
+
     fn record(&self, socket: &TcpStream, state: &mut State, direction: Direction, bytes: usize) {
         let queue = &mut state.queues[direction as usize];
         queue.passed_bytes = queue.passed_bytes.saturating_add(bytes.try_into().unwrap_or(u32::MAX));
@@ -156,7 +221,8 @@ impl Buffers {
     fn measure(&self, socket: &TcpStream, state: &mut State) -> u64 {
         let (measured, receive_size) = sockopt::queued_bytes_and_receive_size(socket);
         state.unmeasured_bytes = 0;
-        for (at, bytes) in measured.into_iter().enumerate() {
+        let counted = [measured[0].max(state.promised_bytes()), measured[1]];
+        for (at, bytes) in counted.into_iter().enumerate() {
             let old_bytes = std::mem::replace(&mut state.queues[at].queued_bytes, bytes);
             if bytes != old_bytes {
                 self.total.account.queued_bytes[at]
@@ -166,10 +232,10 @@ impl Buffers {
         // One batch can make the kernel choose 32 MiB, which a throttled producer then fills. The kernel grows a buffer during
         // a read and its window only later, so this takes back nothing that the peer was offered.
         let largest_bytes = self.total.largest_bytes(Direction::Receive);
-        if receive_size > largest_bytes.max(INITIAL_BYTES) {
+        if receive_size > largest_bytes.max(INITIAL_BYTES).max(state.promised_bytes()) {
             kernel::set_size(socket, Direction::Receive, largest_bytes);
         }
-        measured.into_iter().map(u64::from).sum()
+        counted.into_iter().map(u64::from).sum()
     }
 
     /// Counts a queue as busy or quiet in the total, and returns the bytes that it has recently moved.
@@ -205,10 +271,13 @@ impl Buffers {
 
     /// The rule's ceiling, within the sizes that work for this buffer.
     fn ceiling(&self, socket: &TcpStream, state: &mut State, direction: Direction) -> u32 {
+        if direction == Direction::Receive && state.promised_bytes() > 0 {
+            return state.promised_bytes();
+        }
         let (moved_bytes, at) = (self.count_traffic(state, direction), direction as usize);
         let mut least_bytes = MIN_BYTES[at];
-        if direction == Direction::Receive && state.is_busy[at] && state.is_read_in_shortage {
-            least_bytes = least_bytes.max(MIN_SEGMENTS * SockRef::from(socket).tcp_mss().unwrap_or(0));
+        if direction == Direction::Receive && state.is_busy[at] && state.need == Need::Segments {
+            least_bytes = least_bytes.max(MIN_SEGMENTS * sockopt::arrivals(socket).segment_bytes);
         }
         let most_bytes = self.total.largest_bytes(direction);
         let share_bytes = self.total.usage().ceiling_bytes(moved_bytes, state.is_replication);
@@ -243,6 +312,7 @@ mod tests {
     use std::io::IoSlice;
     use std::time::Duration;
 
+    use socket2::SockRef;
     use tokio::net::TcpListener;
     use tokio::time::timeout;
 
@@ -287,6 +357,38 @@ mod tests {
             assert_eq!(sizes_at(0), first);
             assert_eq!(sockopt::buffer_locks(pairs[0].0.socket()).unwrap(), locks);
         }
+    }
+
+    #[tokio::test]
+    async fn a_buffer_that_drops_segments_gets_room_for_them_unless_the_total_is_nearly_used() {
+        let total = SocketBuffers::new(8 << 20, -1, -1);
+        let others = &total.account.queued_bytes[Direction::Receive as usize];
+        // With this many queues, each has the lowest ceiling.
+        total.account.queues[0][0].fetch_add(1000, Relaxed);
+        let (transport, peer) = connect(&total).await;
+        let mut peer = peer.into_std().unwrap();
+        others.fetch_add(6 << 20, Relaxed);
+        transport.rebalance_buffers();
+        while std::io::Write::write(&mut peer, &[0; 1 << 16]).is_ok() {}
+        let rebalance = || {
+            transport.queued_bytes();
+            transport.rebalance_buffers();
+            u64::from(sockopt::queued_bytes(transport.socket())[0])
+        };
+        let arrivals = || sockopt::arrivals(transport.socket());
+        let wait_until =
+            |holds: &dyn Fn() -> bool| weir_testkit::wait_until_or(holds, || format!("{:?}", arrivals()));
+
+        wait_until(&|| rebalance() > 0 && arrivals().silence_ms >= SILENCE_MS);
+        let segments = arrivals().segments;
+        wait_until(&|| arrivals().segments > segments);
+        let stuck_bytes = rebalance();
+        assert_eq!(kernel::size(transport.socket(), Direction::Receive), 16 * KIB);
+
+        others.fetch_sub(2 << 20, Relaxed);
+        let promised_bytes = || (total.granted() - (4 << 20)).saturating_sub(stuck_bytes);
+        wait_until(&|| rebalance() > 0 && promised_bytes() >= u64::from(RETRANSMISSION_BYTES) / 2);
+        wait_until(&|| rebalance() > stuck_bytes);
     }
 
     #[tokio::test]

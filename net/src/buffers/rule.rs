@@ -56,6 +56,11 @@ impl Usage {
         least_free_bytes.saturating_sub(self.free_bytes())
     }
 
+    /// Whether a queue may have `bytes` beyond its share. A quarter of the limit stays free for the shares of all queues.
+    pub(super) fn can_spare(&self, bytes: u32) -> bool {
+        self.free_bytes() >= self.limit_bytes / 4 + u64::from(bytes)
+    }
+
     /// The most that a queue may hold during a shortage, if it has recently moved `moved_bytes`.
     pub(super) fn ceiling_bytes(&self, moved_bytes: u32, is_replication: bool) -> u64 {
         let reserve_bytes = if is_replication { self.reserve_bytes() } else { 0 };

@@ -63,7 +63,7 @@ impl SocketBuffers {
         self.limit
     }
 
-    /// The bytes in the queues of all sockets, as last measured.
+    /// The bytes in the queues of all sockets, as last measured, and the room that they keep for dropped segments.
     pub fn granted(&self) -> u64 {
         self.queued_bytes().iter().sum()
     }

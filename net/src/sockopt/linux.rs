@@ -6,6 +6,8 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use libc::{c_int, socklen_t};
 use rustix::net::SendFlags;
 
+use super::Arrivals;
+
 /// The send flag that makes the kernel hold back a last short packet, because more data follows.
 pub(crate) const MORE: SendFlags = SendFlags::MORE;
 /// The send flag that makes a send to a closed peer return an error instead of raising SIGPIPE.
@@ -20,7 +22,7 @@ pub(crate) fn lock_buffers(socket: &impl AsFd, locks: usize) -> io::Result<()> {
 
 /// The buffers that the kernel does not tune, as for [`lock_buffers`].
 pub(crate) fn buffer_locks(socket: &impl AsFd) -> io::Result<usize> {
-    get(socket, SO_BUF_LOCK).map(|[locks]| locks as usize)
+    get(socket, libc::SOL_SOCKET, SO_BUF_LOCK).map(|[locks]| locks as usize)
 }
 
 /// Limits the TCP receive window that the socket advertises to `bytes`.
@@ -66,18 +68,28 @@ pub(crate) fn unsent_bytes(socket: &impl AsFd) -> usize {
     bytes.max(0) as usize
 }
 
-/// The first fields of `SO_MEMINFO` (sock_diag(7)).
-fn memory_info(socket: &impl AsFd) -> [u32; 6] {
-    get(socket, libc::SO_MEMINFO).unwrap_or_default()
+/// Reads `TCP_INFO`. A field is zero if the kernel does not report it.
+pub(crate) fn arrivals(socket: &impl AsFd) -> Arrivals {
+    // The positions in `struct tcp_info`, in units of 32 bits.
+    const SND_MSS: usize = 4;
+    const RCV_MSS: usize = 5;
+    const LAST_DATA_RECV: usize = 13;
+    const DATA_SEGS_IN: usize = 38;
+    let info = get(socket, libc::IPPROTO_TCP, libc::TCP_INFO).unwrap_or([0; DATA_SEGS_IN + 1]);
+    let segment_bytes = info[SND_MSS].max(info[RCV_MSS]);
+    Arrivals { segments: info[DATA_SEGS_IN], segment_bytes, silence_ms: info[LAST_DATA_RECV] }
 }
 
-fn get<const N: usize>(socket: &impl AsFd, name: c_int) -> io::Result<[u32; N]> {
+/// The first fields of `SO_MEMINFO` (sock_diag(7)).
+fn memory_info(socket: &impl AsFd) -> [u32; 6] {
+    get(socket, libc::SOL_SOCKET, libc::SO_MEMINFO).unwrap_or_default()
+}
+
+fn get<const N: usize>(socket: &impl AsFd, level: c_int, name: c_int) -> io::Result<[u32; N]> {
     let mut values = [0_u32; N];
     let (descriptor, mut length) = (socket.as_fd().as_raw_fd(), size_of_val(&values) as socklen_t);
     // SAFETY: the descriptor is open, and the kernel writes at most `length` bytes, which is the size of `values`.
-    match unsafe {
-        libc::getsockopt(descriptor, libc::SOL_SOCKET, name, values.as_mut_ptr().cast(), &mut length)
-    } {
+    match unsafe { libc::getsockopt(descriptor, level, name, values.as_mut_ptr().cast(), &mut length) } {
         0 => Ok(values),
         _ => Err(io::Error::last_os_error()),
     }

@@ -11,9 +11,20 @@ use std::os::fd::{AsFd, AsRawFd};
 use libc::{c_int, socklen_t};
 
 pub(crate) use self::system::{
-    MORE, NO_SIGNAL, buffer_locks, clamp_window, free_send_bytes, lock_buffers,
+    MORE, NO_SIGNAL, arrivals, buffer_locks, clamp_window, free_send_bytes, lock_buffers,
     queued_bytes_and_receive_size, send_file, unsent_bytes, unsent_limit,
 };
+
+/// What the kernel knows about the data segments from a socket's peer.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Arrivals {
+    /// The number that have arrived, including dropped ones.
+    pub(crate) segments: u32,
+    /// An estimate of their largest size.
+    pub(crate) segment_bytes: u32,
+    /// The time since the socket last accepted one.
+    pub(crate) silence_ms: u32,
+}
 
 /// Kernel memory in the receive queue and in the send queue.
 pub(crate) fn queued_bytes(socket: &impl AsFd) -> [u32; 2] {

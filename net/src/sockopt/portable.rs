@@ -5,6 +5,8 @@ use std::os::fd::{AsFd, BorrowedFd};
 
 use rustix::net::SendFlags;
 
+use super::Arrivals;
+
 pub(crate) const MORE: SendFlags = SendFlags::empty();
 /// No send flag is needed to suppress SIGPIPE, because Rust programs ignore that signal.
 pub(crate) const NO_SIGNAL: SendFlags = SendFlags::empty();
@@ -49,4 +51,8 @@ pub(crate) fn free_send_bytes(_: &impl AsFd) -> usize {
 
 pub(crate) fn unsent_bytes(_: &impl AsFd) -> usize {
     0
+}
+
+pub(crate) fn arrivals(_: &impl AsFd) -> Arrivals {
+    Arrivals::default()
 }
