@@ -91,7 +91,7 @@ impl Transport {
         self.buffers.as_ref().is_some_and(|buffers| buffers.may_have_dropped(&self.stream))
     }
 
-    /// Measures the kernel memory in the socket's queues, in bytes.
+    /// Measures the kernel memory in the socket's queues, in bytes. It includes any room that is kept for dropped segments.
     pub fn queued_bytes(&self) -> u64 {
         match &self.buffers {
             Some(buffers) => buffers.queued_bytes(&self.stream),
