@@ -19,7 +19,7 @@ def parser(description: str) -> argparse.ArgumentParser:
     paired.add_flags(flags, "--rounds")
     flags.add_argument("--warm-up", type=float, default=30, metavar="SECONDS", help="the shortest warm-up of Kafka")
     flags.add_argument("--seconds", type=float, default=5, help="of each turn")
-    flags.add_argument("--against", type=revisions.binary, metavar="REV", help=revisions.HELP)
+    revisions.add_flag(flags)
     return flags
 
 

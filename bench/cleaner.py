@@ -57,7 +57,7 @@ def main() -> int:
     paired.add_flags(parser, "--rounds")
     parser.add_argument("--records", type=int, default=2_000_000, help="records per turn")
     parser.add_argument("--warm-up", type=int, default=0, help="turns of Kafka before the warm-up that ends by itself")
-    parser.add_argument("--against", type=revisions.binary, metavar="REV", help=revisions.HELP)
+    revisions.add_flag(parser)
     options = parser.parse_args()
     source, then_ms = random.Random(1), int(time.time() * 1000) - 2 * HOUR_MS
     keys = list(range(options.records // 4)) * 4

@@ -91,7 +91,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     paired.add_flags(parser, "--rounds", max_seconds=240)
     parser.add_argument("--only", choices=LOADS)
-    parser.add_argument("--against", type=revisions.binary, metavar="REV", help=revisions.HELP)
+    revisions.add_flag(parser)
     parser.add_argument("--without-kafka", action="store_true")
     parser.add_argument("--warm-up", type=float, default=90, metavar="SECONDS",
                         help="the shortest warm-up of Kafka; the clients of other brokers get a ninth")

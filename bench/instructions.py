@@ -55,7 +55,7 @@ def print_tree(stacks: list[tuple[str, ...]], least: int, depth: int = 0) -> Non
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--against", type=revisions.binary, metavar="REV", help=revisions.HELP)
+    revisions.add_flag(parser)
     parser.add_argument("--profile", type=int, metavar="N", help="print the calls that take at least N instructions, with their own in brackets")
     options = parser.parse_args()
     ours, theirs = traces(brokers.BINARY), traces(options.against) if options.against else {}

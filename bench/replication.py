@@ -160,7 +160,7 @@ def main() -> int:
     parser.add_argument("--touch-mib", type=int, default=3072, help="memory to touch before each piece")
     parser.add_argument("--replicas", type=int, default=1000, help="of each kind, for the memory")
     parser.add_argument("--peers", type=int, default=6, help="for the memory")
-    parser.add_argument("--against", type=revisions.binary, metavar="REV", help=revisions.INSTEAD_HELP)
+    revisions.add_flag(parser, revisions.INSTEAD_HELP)
     options = parser.parse_args()
     if min(options.replicas, options.peers, options.touch_mib) < 1 or (options.check and options.only == "memory"):
         parser.error("counts must be at least 1, and --check needs the speed")

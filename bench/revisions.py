@@ -39,6 +39,10 @@ def binary(revision: str) -> Path:
     return built
 
 
+def add_flag(parser: argparse.ArgumentParser, description: str = HELP) -> None:
+    parser.add_argument("--against", type=binary, metavar="REV", help=description)
+
+
 def contenders(kafka: str, earlier: Path | None) -> dict[str, tuple[str, Path | None]]:
     """The kind of broker and the binary of each contender. weir's turn is next to those of both peers."""
     return {kafka: (kafka, None), "weir": ("weir", None), **({EARLIER: ("weir", earlier)} if earlier else {})}

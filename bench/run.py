@@ -280,7 +280,7 @@ def main():
     parser.add_argument("--only", action="append", default=[])
     parser.add_argument("--quick", action="store_true")
     parser.add_argument("--gates", action="store_true")
-    parser.add_argument("--against", type=revisions.binary, metavar="REV", help=revisions.HELP)
+    revisions.add_flag(parser)
     parser.add_argument("--report")
     options = parser.parse_args()
     options.check |= options.gates

@@ -165,7 +165,7 @@ def main() -> int:
     paired.add_flags(parser, "--turns")
     parser.add_argument("--segment-mib", type=int, default=128, help=f"of each of the {SEGMENTS} segments")
     parser.add_argument("--only", choices=("file", "plugin", "plugin-unshared", "minio"))
-    parser.add_argument("--against", type=revisions.binary, metavar="REV", help=revisions.HELP)
+    revisions.add_flag(parser)
     options = parser.parse_args()
     results, limits = [], paired.limits_of(options)
     with tempfile.TemporaryDirectory(prefix="weir-tier-bench-") as scratch:

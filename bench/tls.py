@@ -89,7 +89,7 @@ def compare(contenders: list[Contender], piece: Callable[[Contender], Figures], 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     paired.add_flags(parser, "--pieces")
-    parser.add_argument("--against", type=revisions.binary, metavar="REV", help=revisions.INSTEAD_HELP)
+    revisions.add_flag(parser, revisions.INSTEAD_HELP)
     options = parser.parse_args()
     other = EARLIER if options.against else PEER
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
