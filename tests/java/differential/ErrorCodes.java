@@ -47,8 +47,11 @@ public final class ErrorCodes {
             "group.protocol", protocol, "enable.auto.commit", false, "auto.offset.reset", "earliest", "retry.backoff.ms", 10,
             "fetch.max.wait.ms", 50, "enable.metrics.push", false, "metric.reporters", ""));
         if (protocol.equals("classic")) {
-            // A static member replaces itself, so the group does not wait for a member id that an error has hidden from it.
-            properties.putAll(Map.of("group.instance.id", "static", "heartbeat.interval.ms", 50));
+            // A static member replaces itself, so the group does not wait for a member id that an error has hidden from it. It must
+            // send no heartbeat: Kafka's heartbeat thread can send one just after clearing the member id, which fences the member.
+            properties.putAll(id.startsWith("Heartbeat.")
+                ? Map.of("heartbeat.interval.ms", 50, "session.timeout.ms", 6_000)
+                : Map.of("group.instance.id", "static", "heartbeat.interval.ms", 40_000));
         }
         consumer = new KafkaConsumer<>(properties, new ByteArrayDeserializer(), new ByteArrayDeserializer());
     }
