@@ -26,11 +26,14 @@ public final class LogViews implements Extension {
     @Override
     public void withWeir() {
         Views.define("LogManager.liveLogDirs", call -> call.node().logDirs());
-        Views.define("*.getLog ReplicaManager.localLog ReplicaManager.localLogOrException ReplicaManager.onlinePartition "
+        Views.define("*.getLog ReplicaManager.localLog ReplicaManager.localLogOrException "
             + "ReplicaManager.getPartitionOrException LogManager.getOrCreateLog", call -> {
                 boolean future = call.args().length > 1 && Boolean.TRUE.equals(call.args()[1]);
                 return find(call.node(), (TopicPartition) call.args()[0], future).map(call::view).orElse(null);
             });
+        // A stopped leader would look like a follower, because its view has the controller's newer metadata.
+        Views.define("ReplicaManager.onlinePartition", call -> find(call.node(), (TopicPartition) call.args()[0], false)
+            .filter(replica -> call.node().alive()).map(call::view).orElse(null));
         Views.define("UnifiedLog.topicPartition", call -> replica(call).partition());
         Views.define("UnifiedLog.dir", call -> replica(call).directory());
         Views.define("UnifiedLog.parentDir", call -> replica(call).directory().getParent());
