@@ -3,7 +3,7 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 # With the whole workspace selected, Cargo reuses the build of tests/all.sh.
-run() { cargo test --profile checked --workspace "$@" --nocapture; }
+run() { cargo test --profile checked --workspace --no-fail-fast "$@" --nocapture; }
 
 WEIR_ROUNDS=70 run --test storage -- simulation::a_log_
 run --test storage -- every_sync_is_needed --ignored

@@ -9,6 +9,8 @@ source tests/install.sh
 release=5c4144c3
 home=$dir/semver
 [ -x "$dir/bin/cargo-semver-checks" ] || again cargo install --quiet --locked cargo-semver-checks@0.51.0 --root "$dir"
+# Other set-ups need not wait for the comparison.
+flock --unlock 9
 
 # describe TREE OUTPUT: rustdoc's JSON of each crate. The tool's own builds would compile the dependencies again for each one.
 describe() {
