@@ -114,8 +114,13 @@ impl<'a> Consumer<'a> {
         !self.partitions.iter().any(|it| self.has_backlog(it))
     }
 
-    pub(super) fn has_records(&self) -> bool {
+    fn has_records(&self) -> bool {
         self.partitions.iter().any(Partition::has_records)
+    }
+
+    /// Whether the next poll would have to wait for a fetch.
+    pub(super) fn needs_batch(&self) -> bool {
+        !self.has_records() && self.partitions.iter().any(|it| it.paused_since.is_none())
     }
 
     pub(super) fn held_bytes(&self) -> usize {

@@ -93,7 +93,7 @@ impl<'a> World<'a> {
         if !it.may_prefetch(&self.policy, bytes, now) {
             return false;
         }
-        let (id, purpose) = (it.id, if it.has_records() { Purpose::Prefetch } else { Purpose::Batch });
+        let (id, purpose) = (it.id, if it.needs_batch() { Purpose::Batch } else { Purpose::Prefetch });
         while !self.policy.borrow(id, purpose, bytes, now) {
             if !self.policy.is_near_head(id, now) {
                 return false;
@@ -134,8 +134,11 @@ impl<'a> World<'a> {
                 _ => counts.min().unwrap_or(0),
             }
         };
+        // A partition with only one batch counts until that has been read.
+        let Application { partitions, hot_partitions, batch_records, .. } = *self.application;
+        let unread = (hot_partitions..partitions).map(served).filter(|records| *records < batch_records);
         Outcome {
-            least_served: (0..self.application.hot_partitions).map(served).min().unwrap_or(0),
+            least_served: (0..hot_partitions).map(served).chain(unread).min().unwrap_or(0),
             records: self.consumers.iter().flat_map(Consumer::delivered).sum(),
             received_bytes: self.consumers.iter().map(|it| it.received_bytes).sum(),
             pending_bytes: self.consumers.iter().map(Consumer::pending_bytes).sum(),
