@@ -13,7 +13,17 @@ CLIENTS = [("3.9.2", "classic"), ("4.4.0", "classic"), ("4.4.0", "consumer")]
 @pytest.mark.seconds(60)
 @pytest.mark.parametrize("number", range(4 * len(applications.PATTERNS)))
 def test_both_limits_serve_as_the_stock_consumer(test, weir_jar, number):
-    application, client = applications.generate(test.seed + number), CLIENTS[number // len(applications.PATTERNS) % len(CLIENTS)]
+    compare(test, weir_jar, applications.generate(test.seed + number), CLIENTS[number // len(applications.PATTERNS) % len(CLIENTS)])
+
+
+@pytest.mark.seconds(60)
+def test_consumers_that_restart_within_their_first_fetch_read_from_every_broker(test, weir_jar):
+    application = applications.generate(20285)
+    equal((application.pattern, application.brokers, application.poll_records), ("restarting", 6, 5), "the application")
+    compare(test, weir_jar, application, CLIENTS[-1])
+
+
+def compare(test, weir_jar, application, client):
     print(application, *client)
     with application_runs.deployed(test, application) as bootstrap:
         runs = {kind: application_runs.run(test, application, bootstrap, jar, *client)

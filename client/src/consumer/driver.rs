@@ -224,7 +224,10 @@ impl Driver {
             }
             is_needed
         });
-        for id in needs.sources.into_iter().filter(|id| *id >= 0) {
+        // The first fetchers get memory first. In a fixed order, short-lived consumers would rarely read from the last broker.
+        let mut sources = Vec::from_iter(needs.sources.into_iter().filter(|id| *id >= 0));
+        fastrand::shuffle(&mut sources);
+        for id in sources {
             self.fetchers.entry(id).or_insert_with(|| {
                 (address(id), self.tasks.spawn(inherit(fetch::run(shared.clone(), id, address(id)))))
             });

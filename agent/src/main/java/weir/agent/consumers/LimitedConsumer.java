@@ -7,6 +7,7 @@ import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
+import java.util.concurrent.ThreadLocalRandom;
 import weir.agent.core.Members;
 
 /**
@@ -151,6 +152,8 @@ final class LimitedConsumer {
             }
             requests.add(request);
         }
+        // This order decides the first turns. If it were fixed, short-lived consumers would rarely read from the last broker.
+        Collections.shuffle(requests, ThreadLocalRandom.current());
         followSubscriptions(fetcher);
         List<Object> readable = Fetchers.readable(fetcher);
         Set<?> pending = (Set<?>) Members.get(fetcher, "nodesWithPendingFetchRequests");
