@@ -128,6 +128,8 @@ def test_a_report_has_every_metric_that_the_sampler_needs_with_true_values(test)
 @pytest.mark.root
 def test_cpu_use_is_a_fraction_of_the_cgroups_quota(test):
     server = Weir(test, overrides={**ON, f"{CLIENT}kubernetes.mode": "true"})
+    # Otherwise the reader's group id creates its topic just before the first measurement, and a later report includes that work.
+    wait_until(lambda: server.wire().find_coordinator("none") == 0, "the coordinator")
     with cpu_group(0.5) as group:
         (group.inner / "cgroup.procs").write_text(str(server.pid))
         with Reports(server) as reports:

@@ -49,9 +49,8 @@ public class SharkSizes {
         HeapGraph graph = HprofHeapGraph.Companion.openHeapGraph(new File(arguments[0]), null, HprofIndex.Companion.defaultIndexedGcRootTags());
         var owner = graph.findClassByName(arguments[1]);
         var field = owner.get(arguments[2]) != null ? owner.get(arguments[2]) : owner.getInstances().iterator().next().get(arguments[1], arguments[2]);
-        // As for the doctor, a local variable that points into the holder keeps nothing alive.
-        graph.getGcRoots().removeIf(root -> root instanceof GcRoot.JavaFrame
-            && !(graph.findObjectByIdOrNull(root.getId()) instanceof HeapObject.HeapInstance instance && instance.instanceOf(owner)));
+        // The readers below follow no local variables. That suits those which point into the holder, but its owner needs a root.
+        owner.getInstances().iterator().forEachRemaining(instance -> graph.getGcRoots().add(new GcRoot.MonitorUsed(instance.getObjectId())));
         var weak = List.of("referent", "discovered").stream()
             .map(name -> new IgnoredReferenceMatcher(new ReferencePattern.InstanceFieldPattern("java.lang.ref.Reference", name))).toList();
         // Shark's ObjectDominators follows weak references whatever it is told, so its parts are put together here.

@@ -22,7 +22,7 @@ pytestmark = pytest.mark.jvm
 SOURCES = Path(__file__).parent / "clients"
 JARS = Path(INTEROP) / "java/clients"
 AS_IN_KAFKA = "produce,records,deserializers,failingOnce,noEarlyCommit,lazyPositions,interruptedClose,callbacks,listenerFailure,threads,metrics"
-ALL = AS_IN_KAFKA + ",limits,errors,panic"
+ALL = AS_IN_KAFKA + ",clusterListener,limits,errors,panic"
 BROKER = {"num.partitions": 2, "auto.create.topics.enable": "true", "group.initial.rebalance.delay.ms": 0}
 REFUSAL = "org.apache.kafka.common.config.ConfigException: buffer.memory is set, but weir's consumer cannot be used: "
 
@@ -92,7 +92,9 @@ def test_behaves_as_kafkas_consumer(test, weir_jar, classes, version, way):
 @pytest.mark.full
 @pytest.mark.parametrize("version", ["3.4.0", "3.7.0", "4.4.0"])
 def test_the_checks_hold_for_kafkas_consumer(test, classes, version):
-    test.driver(*java("-cp", class_path(classes, version), "Checks"), checks_for(version, AS_IN_KAFKA), broker(test), timeout=500)
+    # Kafka 3.4 reports the cluster id only to deserializers that were passed to the constructor.
+    checks = checks_for(version, AS_IN_KAFKA if version == "3.4.0" else f"{AS_IN_KAFKA},clusterListener")
+    test.driver(*java("-cp", class_path(classes, version), "Checks"), checks, broker(test), timeout=500)
 
 
 @pytest.mark.parametrize("consumer", ["weir", pytest.param("stock", marks=pytest.mark.full)])

@@ -245,7 +245,7 @@ def test_each_release_relocated_with_its_logging(test, weir_jar, classes, versio
     if version == "3.3.2":
         falls_back(test, "kafka-clients before 3.4 is not supported", *command, "choice", refusal="app." + test_consumer.REFUSAL)
     else:
-        test.driver(*command, AS_IN_KAFKA + ",limits", broker(test), timeout=500)
+        test.driver(*command, AS_IN_KAFKA + ",clusterListener,limits", broker(test), timeout=500)
 
 
 @pytest.mark.full

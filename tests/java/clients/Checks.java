@@ -119,11 +119,19 @@ public final class Checks {
         return "records, positions and lookups are exact";
     }
 
+    static String clusterListener() {
+        try (Consumer<String, String> consumer = open("value.deserializer", FailsAtSix.class)) {
+            consumer.assign(List.of(first));
+            read(consumer, 6);
+            equal(CALLS.get(0), "cluster");
+        }
+        return "a deserializer learns the cluster id before its first record";
+    }
+
     static String deserializers() {
         try (Consumer<String, String> consumer = open("value.deserializer", FailsAtSix.class)) {
             consumer.assign(List.of(first));
             equal(read(consumer, 6).size(), 6);
-            equal(CALLS.get(0), "cluster");
             for (int attempt = 0; attempt < 2; attempt++) {
                 equal(fails(RecordDeserializationException.class, () -> read(consumer, 1)).offset(), 6L);
                 equal(consumer.position(first), 6L);
