@@ -172,10 +172,12 @@ impl Transport {
     }
 
     fn read_with(&self, capacity: usize, read: impl FnOnce() -> io::Result<usize>) -> io::Result<usize> {
-        let count = try_read(&self.stream, capacity, read)?;
-        if let Some(buffers) = &self.buffers {
-            buffers.received(&self.stream, count);
-        }
+        let Some(buffers) = &self.buffers else { return try_read(&self.stream, capacity, read) };
+        let count = try_read(&self.stream, capacity, || {
+            buffers.prepare_read(&self.stream, capacity);
+            read()
+        })?;
+        buffers.received(&self.stream, count);
         Ok(count)
     }
 

@@ -117,10 +117,32 @@ impl Buffers {
         }
     }
 
+    /// Prepares for a read of up to `capacity` bytes, by giving the buffer the ceiling that the read will earn. The kernel
+    /// announces a window during a read, but not when a buffer grows, so the peer would wait for its next window probe.
+    pub(crate) fn prepare_read(&self, socket: &TcpStream, capacity: usize) {
+        if !self.total.is_short(Direction::Receive) {
+            return;
+        }
+        let state = &mut *self.lock();
+        if state.is_busy[Direction::Receive as usize] && state.need != Need::Nothing {
+            return;
+        }
+        let bytes = rustix::io::ioctl_fionread(socket).unwrap_or(0).min(capacity as u64);
+        let queue = &mut state.queues[Direction::Receive as usize];
+        if bytes > 0 && u64::from(queue.passed_bytes) + bytes >= rule::BUSY_BYTES.into() {
+            queue.passed_bytes = queue.passed_bytes.max(rule::BUSY_BYTES);
+            self.apply_rule_to_reader(socket, state);
+        }
+    }
+
     /// Records a read of `bytes`.
     pub(crate) fn received(&self, socket: &TcpStream, bytes: usize) {
         let state = &mut *self.lock();
         self.record(socket, state, Direction::Receive, bytes);
+        self.apply_rule_to_reader(socket, state);
+    }
+
+    fn apply_rule_to_reader(&self, socket: &TcpStream, state: &mut State) {
         if state.need == Need::Nothing && self.total.is_short(Direction::Receive) {
             state.need = Need::Segments;
         }
@@ -389,6 +411,26 @@ mod tests {
         let promised_bytes = || (total.granted() - (4 << 20)).saturating_sub(stuck_bytes);
         wait_until(&|| rebalance() > 0 && promised_bytes() >= u64::from(RETRANSMISSION_BYTES) / 2);
         wait_until(&|| rebalance() > stuck_bytes);
+    }
+
+    #[tokio::test]
+    async fn a_shrunk_buffer_has_room_for_segments_before_a_large_read_announces_its_window() {
+        let total = SocketBuffers::new(8 << 20, -1, -1);
+        let (transport, socket) = connect(&total).await;
+        let buffers = Buffers::new(&total, &socket);
+        transport.send_vectored(&mut [IoSlice::new(&[0; 1 << 16])]).await.unwrap();
+        weir_testkit::wait_until_or(
+            || rustix::io::ioctl_fionread(&socket) == Ok(1 << 16),
+            || "too little has arrived".to_owned(),
+        );
+        total.account.queued_bytes[Direction::Receive as usize].fetch_add(total.limit(), Relaxed);
+        buffers.rebalance(&socket);
+
+        let sizes = [100, 1 << 20].map(|capacity| {
+            buffers.prepare_read(&socket, capacity);
+            kernel::size(&socket, Direction::Receive)
+        });
+        assert_eq!(sizes, [16 * KIB, MIN_SEGMENTS * sockopt::arrivals(&socket).segment_bytes]);
     }
 
     #[tokio::test]
