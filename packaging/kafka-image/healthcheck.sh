@@ -2,6 +2,8 @@
 # The JVM image's health check. A controller-only node runs Kafka, which has no /readyz, so it passes once it accepts connections.
 set -u
 { read -r roles && read -r listeners && read -r address; } < <(weir image show) || exit 1
+# A controller's JVM would inherit that process, and never reap it.
+wait $!
 
 # A container of this image may also run Kafka's tools, Connect or Kafka itself. apache/kafka has no health check, so
 # `docker compose up --wait` does not wait for those. A node that is configured but not running is still unhealthy.

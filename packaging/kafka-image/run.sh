@@ -8,6 +8,7 @@ export WEIR_DEPLOYMENT=${WEIR_DEPLOYMENT:-image}
 announce_readiness() {
   local roles address
   { read -r roles && read -r _ && read -r address; } < <(weir image show -- "$@" 2>/dev/null) || return 0
+  wait $! # A controller's JVM would inherit that process, and never reap it.
   [[ -n $address && $roles != controller ]] || return 0
   until healthcheck.sh "$address" >/dev/null; do
     kill -0 $$ 2>/dev/null || return 0
