@@ -99,7 +99,7 @@ pub fn fuzz_reader(data: &[u8]) {
             _ => r.f64().map(drop),
         };
         assert!(r.peak_charged() <= 1024);
-        assert!(before <= r.position() && r.position() + r.remaining() == body.len() || result.is_err());
+        assert!(before <= r.position() && r.position() + r.remaining() == body.len(), "{result:?}");
     }
 }
 

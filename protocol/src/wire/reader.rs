@@ -25,9 +25,6 @@ pub struct Reader<'a> {
     peak: usize,
 }
 
-/// The reader's saved end position, which is restored after a tagged field has been read.
-pub(super) struct Outer(usize);
-
 impl<'a> Reader<'a> {
     /// A reader over all of `buf` that may allocate `budget_bytes` (`usize::MAX` for bytes that we wrote ourselves).
     #[must_use]
@@ -121,19 +118,15 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Narrows the reader to the next `size` bytes, `None` if there are fewer.
-    pub(super) fn enter(&mut self, size: usize) -> Option<Outer> {
+    /// Calls `read` with the reader narrowed to the next `size` bytes. Returns `None` if there are fewer.
+    pub(super) fn narrowed<T>(&mut self, size: usize, read: impl FnOnce(&mut Self) -> T) -> Option<T> {
         if size > self.remaining() {
             return None;
         }
-        let outer = Outer(self.end);
-        self.end = self.pos + size;
-        Some(outer)
-    }
-
-    /// Restores the reader's end position, which `enter` had narrowed to one tagged field.
-    pub(super) fn leave(&mut self, outer: Outer) {
-        self.end = outer.0;
+        let end = std::mem::replace(&mut self.end, self.pos + size);
+        let result = read(self);
+        self.end = end;
+        Some(result)
     }
 }
 

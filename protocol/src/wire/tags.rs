@@ -82,22 +82,18 @@ impl<'a> Reader<'a> {
             }
             previous = Some(tag);
             let size = self.uvarint()? as usize;
-            let wrong_size = DecodeError::TagSize { at: self.position(), tag, declared: size };
-            let Some(outer) = self.enter(size) else { return Err(wrong_size) };
-            let is_known = known(self, tag).map_err(|error| match error {
-                DecodeError::Truncated { .. } => wrong_size.clone(),
-                error => error,
-            })?;
-            if is_known {
-                if self.remaining() > 0 {
-                    return Err(wrong_size);
+            let start = self.position();
+            match self.narrowed(size, |field| known(field, tag)) {
+                Some(Ok(true)) if self.position() == start + size => {}
+                Some(Ok(false)) => {
+                    self.reserve_one(&mut unknown, count - done)?;
+                    unknown.push(RawTag { tag, data: self.owned_bytes(size)? });
                 }
-            } else {
-                self.reserve_one(&mut unknown, count - done)?;
-                let data = self.owned_bytes(size)?;
-                unknown.push(RawTag { tag, data });
+                None | Some(Ok(true) | Err(DecodeError::Truncated { .. })) => {
+                    return Err(DecodeError::TagSize { at: start, tag, declared: size });
+                }
+                Some(Err(error)) => return Err(error),
             }
-            self.leave(outer);
         }
         if unknown.is_empty() {
             return Ok(UnknownTags(None));
