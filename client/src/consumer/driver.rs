@@ -225,12 +225,13 @@ impl Driver {
             is_needed
         });
         // The first fetchers get memory first. In a fixed order, short-lived consumers would rarely read from the last broker.
-        let mut sources = Vec::from_iter(needs.sources.into_iter().filter(|id| *id >= 0));
-        fastrand::shuffle(&mut sources);
-        for id in sources {
-            self.fetchers.entry(id).or_insert_with(|| {
-                (address(id), self.tasks.spawn(inherit(fetch::run(shared.clone(), id, address(id)))))
-            });
+        let mut missing = Vec::from_iter(
+            needs.sources.into_iter().filter(|id| *id >= 0 && !self.fetchers.contains_key(id)),
+        );
+        fastrand::shuffle(&mut missing);
+        for id in missing {
+            let task = self.tasks.spawn(inherit(fetch::run(shared.clone(), id, address(id))));
+            self.fetchers.insert(id, (address(id), task));
         }
     }
 }
