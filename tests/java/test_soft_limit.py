@@ -86,10 +86,21 @@ class Application:
 
 
 def test_the_policy(test):
-    java = [agent.java(17), *agent.QUICK, "-ea", "-cp", f"{agent.jar().parent}/tests:{agent.jar()}"]
     count = 120 if test.full else len(applications.PATTERNS)
-    test.driver(*java, "weir.agent.consumers.Scenarios", test.seed, timeout=500)
-    test.driver(*java, "weir.agent.consumers.Simulation", *map(applications.generate, range(test.seed, test.seed + count)), timeout=500)
+    simulate(test, "Scenarios", test.seed)
+    simulate(test, "Simulation", *map(applications.generate, range(test.seed, test.seed + count)))
+
+
+@pytest.mark.parametrize("seed", [20292, 20322])
+def test_consumers_that_start_together_leave_memory_for_each_other(test, seed):
+    application = applications.generate(seed)
+    equal((application.consumers, application.record_bytes), (50, 200_000), "the application")
+    simulate(test, "Simulation", application)
+
+
+def simulate(test, name, *arguments):
+    classpath = f"{agent.jar().parent}/tests:{agent.jar()}"
+    test.driver(agent.java(17), *agent.QUICK, "-ea", "-cp", classpath, f"weir.agent.consumers.{name}", *arguments, timeout=500)
 
 
 @pytest.mark.seconds(10)

@@ -75,9 +75,9 @@ final class Account {
         return heldBytes + Math.max(expectedBytes, arrivingBytes) + pollBytes;
     }
 
-    /** The share with which nothing would be lowered. */
+    /** The share with which nothing would be lowered. First fetches count, or the first consumers to start would take the whole limit. */
     long demandBytes(long nowMs) {
-        long wantedBytes = (long) backlogs * settings.partitionBytes * 3 / 2 + 2 * pollBytes;
+        long wantedBytes = (long) backlogs * settings.partitionBytes * 3 / 2 + 2 * pollBytes + probeBytes;
         return Math.max(usedBytes(), nowMs - activeMs > STALL_MS ? 0 : wantedBytes);
     }
 
