@@ -71,7 +71,7 @@ STEPS = {
     "transactions": Step(2, "bench/transactions.py --check --seconds 3 --against {baseline}", "transactions"),
     "share": Step(2, "bench/share.py --check --seconds 2 --against {baseline}", "share groups"),
     "large-machine": Step(15, "bench/large_machine.py --check --max-seconds 60", "12 slow disks, and 200 remote readers"),
-    "instructions": Step(2, "bench/instructions.py", "instructions of small requests"),
+    "instructions": Step(2, "bench/instructions.py", "instructions of small requests", is_default=False),
     "slow-disk": Step(5, "bench/slow_disk.py --check --max-seconds 60", "slow and frozen disks; needs root"),
     "slow-link": Step(5, "bench/slow_link.py --check --seconds 1 --max-seconds 60", "slow links; needs root"),
     "client": Step(7, "bench/client.py --check --max-seconds 30", "weir-client: CPU time and memory", ("examples/bench_peer",)),
