@@ -6,6 +6,7 @@ everything is answered, read once more, stopped cleanly, and judged by Kafka's o
 all of the load. How fast it serves again is reported, not judged, but for a limit on a hang."""
 
 import random
+import re
 import statistics
 import threading
 import time
@@ -193,14 +194,21 @@ def dump(test, dirs):
     jobs = [(["--deep-iteration"], files[".log"]), (["--verify-index-only"], indexes), (["--index-sanity-check"], indexes),
             ([], files[".snapshot"] + files[".txnindex"]), (["--cluster-metadata-decoder"], decoded), (["--offsets-decoder"], offsets)]
     for options, names in jobs:
-        if names:
-            code, out, err = test.tool("4.4.0", "DumpLogSegments", *options, "--files", ",".join(map(str, names)), ok=False, timeout=HANG)
-            complaints = [line for line in err.splitlines() if line.strip() and not known(line)]
+        # One file at a time, because the tools' JVM keeps the whole output in its heap.
+        for name in names:
+            code, out, err = test.tool("4.4.0", "DumpLogSegments", *options, "--files", str(name), ok=False, timeout=HANG)
+            complaints = [line for line in err.splitlines() if line.strip() and not known(line) and not (name in offsets and is_gap(line))]
             complaints += [line for line in out.splitlines() if "isvalid: false" in line or "invalid" in line.lower()
                            or "could not" in line.lower() or "not found" in line.lower() or "mismatch" in line.lower()]
             if code or complaints or "Dumping" not in out:
-                raise Failure(f"DumpLogSegments {' '.join(options)} exits with {code}:\n" + "\n".join(complaints[:10]))
+                raise Failure(f"DumpLogSegments {' '.join(options)} of {name} exits with {code}:\n" + "\n".join(complaints[:10]))
     return sum(len(names) for _, names in jobs)
+
+
+def is_gap(line):
+    """Whether the line reports skipped offsets, which compaction leaves."""
+    found = re.fullmatch(r" *(\d+) is followed by (\d+)", line)
+    return found and int(found[1]) < int(found[2])
 
 
 def known(line):
