@@ -68,7 +68,7 @@ STEPS = {
     "cleaner": Step(3, "bench/cleaner.py --check --records 1000000 --max-seconds 60 --against {baseline}", "compaction"),
     "transactions": Step(2, "bench/transactions.py --check --seconds 3 --against {baseline}", "transactions"),
     "share": Step(2, "bench/share.py --check --seconds 2 --against {baseline}", "share groups"),
-    "large-machine": Step(15, "bench/large_machine.py --check --max-seconds 60", "12 slow disks, and 200 remote readers"),
+    "large-machine": Step(15, "bench/large_machine.py --check --max-seconds 60", "12 slow disks, and 200 remote readers", is_default=False),
     "instructions": Step(2, "bench/instructions.py", "instructions of small requests", is_default=False),
     "slow-disk": Step(5, "bench/slow_disk.py --check --max-seconds 60", "slow and frozen disks; needs root"),
     "slow-link": Step(5, "bench/slow_link.py --check --seconds 1 --max-seconds 60", "slow links; needs root"),
