@@ -118,6 +118,7 @@ class Checker:
             expected = dict(self.ledger.commits)
         for group in (GROUP, SIMPLE_GROUP):
             topics = [{"name": t, "partitions": list(range(count))} for t, (count, _) in load.TOPICS.items()]
+            topics.append({"name": load.PROBE[0], "partitions": [load.PROBE[1]]})
             deadline = time.monotonic() + 300
             while True:
                 answer = client.call("OffsetFetch", group=group, topics=topics)

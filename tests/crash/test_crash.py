@@ -16,6 +16,8 @@ import pytest
 from crash import checks, load, tails
 from weirtest import brokers
 from weirtest.frames import Client, Failure, Unanswered, batch, values_of
+from weirtest.kit import wait_until
+from weirtest.wire import Wire
 
 KILL, RECOVERY, STOP, CLEAN = "kill -9", "kill -9 in recovery", "kill -9 in stop", "clean stop"
 HANG = 600  # seconds until a start or a stop counts as none
@@ -54,6 +56,8 @@ class Rounds:
         tails.create(self.client, [load.PROBE[0]], 1, {})
         for topic, (count, configs) in load.TOPICS.items():
             tails.create(self.client, [topic], count, configs)
+        for group in (load.GROUP, load.SIMPLE_GROUP):
+            self.commit_once(group)
         self.load = load.Load(self.ledger, self.broker.bootstrap, self.test.seed)
         for number, kind in zip(range(1, self.count + 1), self.schedule()):
             began = time.monotonic()
@@ -74,6 +78,13 @@ class Rounds:
             for worker in self.load.all():
                 worker.lives()
         self.finish()
+
+    def commit_once(self, group):
+        """The load never replaces this commit, so every compaction has to keep it."""
+        wire = Wire(self.broker.bootstrap)
+        wait_until(lambda: wire.find_coordinator(group) == 0 and wire.commit(group, *load.PROBE, 1) == 0, f"a commit of {group}")
+        wire.close()
+        self.ledger.commits[(group, *load.PROBE)] = 1
 
     def check_under_load(self):
         """Producers stop after a while. Otherwise a slow check leaves more records to the next one, which is slower still."""
@@ -191,15 +202,19 @@ def dump(test, dirs):
     decoded = [f for d in metadata for pattern in ("*.log", "*.checkpoint") for f in sorted(d.glob(pattern))]
     indexes = files[".index"] + files[".timeindex"]
     offsets = [f for f in files[".log"] if f.parent.name.startswith("__consumer_offsets-")]
+    cleanable = [f for f in offsets if f != max(f.parent.glob("*.log"))]
     jobs = [(["--deep-iteration"], files[".log"]), (["--verify-index-only"], indexes), (["--index-sanity-check"], indexes),
             ([], files[".snapshot"] + files[".txnindex"]), (["--cluster-metadata-decoder"], decoded), (["--offsets-decoder"], offsets)]
     for options, names in jobs:
         # One file at a time, because the tools' JVM keeps the whole output in its heap.
         for name in names:
             code, out, err = test.tool("4.4.0", "DumpLogSegments", *options, "--files", str(name), ok=False, timeout=HANG)
-            complaints = [line for line in err.splitlines() if line.strip() and not known(line) and not (name in offsets and is_gap(line))]
+            complaints = [line for line in err.splitlines() if line.strip() and not known(line) and not (name in cleanable and is_gap(line))]
             complaints += [line for line in out.splitlines() if "isvalid: false" in line or "invalid" in line.lower()
                            or "could not" in line.lower() or "not found" in line.lower() or "mismatch" in line.lower()]
+            # The tool keeps one complaint for each offset, so a gap can hide a duplicate before it.
+            dumped = [int(it) for it in re.findall(r"^\| offset: (\d+)", out, re.MULTILINE)]
+            complaints += [f"offset {a} is followed by {b}" for a, b in zip(dumped, dumped[1:]) if a >= b]
             if code or complaints or "Dumping" not in out:
                 raise Failure(f"DumpLogSegments {' '.join(options)} of {name} exits with {code}:\n" + "\n".join(complaints[:10]))
     return sum(len(names) for _, names in jobs)
