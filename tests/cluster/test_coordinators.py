@@ -112,6 +112,9 @@ def hand_over(cluster, first, second, bumps_epoch):
     lead(cluster, OFFSETS, second)
     for committed, offset in ((topic, 42), (remote_only, 7)):
         wait_until(lambda it=committed, at=offset: stable_offset(second, name, it) == (0, at), f"the offset of {committed} on {second}")
+    if first.kind == JVM:
+        # Kafka reports the new leader in Metadata before another thread unloads the groups.
+        wait_until(lambda: stable_offset(first, name, topic)[0] != 0, f"the resignation of {first}")
     equal(stable_offset(first, name, topic)[0], NOT_COORDINATOR, f"OffsetFetch on {first}")
 
 
