@@ -140,6 +140,14 @@ fn tags_must_ascend_and_fill_their_size() {
 }
 
 #[test]
+fn an_error_in_a_tagged_field_leaves_the_rest_of_the_frame_readable() {
+    let mut r = reader(&[1, 0, 1, 0, 0xff]);
+    let result = r.tags(&mut |field, _| field.i32().map(|_| true));
+    assert_eq!(result, Err(DecodeError::TagSize { at: 3, tag: 0, declared: 1 }));
+    assert_eq!(r.remaining(), 2);
+}
+
+#[test]
 fn unknown_tags_are_written_between_known_ones_in_order() {
     let unknown: UnknownTags =
         [RawTag { tag: 7, data: vec![1] }, RawTag { tag: 1, data: vec![] }].into_iter().collect();
