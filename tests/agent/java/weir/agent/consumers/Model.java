@@ -164,7 +164,8 @@ final class Model {
                 }
             }
         }
-        response.arrivalMs = world.nowMs + world.roundTripMs[request.broker] + (response.bytes < request.minBytes ? request.maxWaitMs : 0);
+        int waitMs = response.bytes < request.minBytes ? request.maxWaitMs : 0;
+        response.arrivalMs = world.transfer(response.bytes) + world.roundTripMs[request.broker] + waitMs;
         return response;
     }
 

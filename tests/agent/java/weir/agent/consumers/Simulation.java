@@ -18,6 +18,9 @@ final class Simulation {
     private static final int IDLE_MICROS = 2000;
     /** A thread copies records at 200 MB/s. */
     private static final int BYTES_PER_MICRO = 200;
+    /** All consumers share 10 Gbit/s. That limits their sustained rate: an idle network saves up its capacity for a burst. */
+    private static final int NETWORK_BYTES_PER_MICRO = 1250;
+    private static final int BURST_MS = 100;
 
     final int partitions;
     final int brokers;
@@ -41,6 +44,7 @@ final class Simulation {
     private final long[] records;
     private final long[][] busyUntilMicros;
     private long elapsedMs;
+    private long networkBusyUntilMicros = Long.MIN_VALUE;
     /** The idling consumers that have processed their backlog. */
     private int finished;
 
@@ -95,6 +99,12 @@ final class Simulation {
 
     int batchBytes(int partition, long batch) {
         return batchSizes[(int) ((31 * partition + batch) % batchSizes.length)];
+    }
+
+    /** Sends a response after the earlier ones, and returns the millisecond in which it has been sent. */
+    long transfer(int bytes) {
+        networkBusyUntilMicros = Math.max(networkBusyUntilMicros, 1000 * (nowMs - BURST_MS)) + bytes / NETWORK_BYTES_PER_MICRO;
+        return Math.max(nowMs, Math.floorDiv(networkBusyUntilMicros, 1000));
     }
 
     long records() {
