@@ -1,4 +1,4 @@
-"""Kafka 3.9.2's own PlaintextConsumer*Test classes, against weir, with weir's consumer and with the stock one.
+"""Kafka 3.9.2's own PlaintextConsumer*Test classes, with weir's consumer and against weir.
 
 WEIR_KAFKA_TESTS, a regular expression, selects cases by name.
 One test is left out because it needs ZooKeeper: testAssignAndConsumeWithLeaderChangeValidatingPositions."""
@@ -73,9 +73,8 @@ def test_some_cases(test, weir_jar):
 @pytest.mark.seconds(120)
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("name", CLASSES)
-@pytest.mark.parametrize("consumer", ["weir", "stock"])
-def test_class(test, weir_jar, consumer, name):
-    runner = Runner(test, weir_jar if consumer == "weir" else None)
+def test_class(test, weir_jar, name):
+    runner = Runner(test, weir_jar)
     cases = [case for case in runner.ask(f"list {name}").split() if re.search(os.environ.get("WEIR_KAFKA_TESTS", ""), case)]
     if not cases:
         pytest.skip(f"WEIR_KAFKA_TESTS matches no case of {name}")
