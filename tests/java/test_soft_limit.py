@@ -86,16 +86,25 @@ class Application:
 
 
 def test_the_policy(test):
-    count = 120 if test.full else len(applications.PATTERNS)
     simulate(test, "Scenarios", test.seed)
-    simulate(test, "Simulation", *map(applications.generate, range(test.seed, test.seed + count)))
+    simulate(test, "Simulation", "invariants", *generated(test, test.seed))
+
+
+def test_the_ratios_of_the_policy_on_fixed_seeds(test):
+    """Seed 20305 saturates the network."""
+    simulate(test, "Simulation", "ratios", *generated(test, 0), applications.generate(20305))
 
 
 @pytest.mark.parametrize("seed", [20292, 20322])
 def test_consumers_that_start_together_leave_memory_for_each_other(test, seed):
     application = applications.generate(seed)
     equal((application.consumers, application.record_bytes), (50, 200_000), "the application")
-    simulate(test, "Simulation", application)
+    simulate(test, "Simulation", "ratios", application)
+
+
+def generated(test, first_seed):
+    count = 120 if test.full else len(applications.PATTERNS)
+    return map(applications.generate, range(first_seed, first_seed + count))
 
 
 def simulate(test, name, *arguments):

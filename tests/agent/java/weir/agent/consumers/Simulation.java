@@ -8,7 +8,10 @@ import java.util.Map;
 import java.util.Random;
 import java.util.stream.IntStream;
 
-/** Runs applications on {@link Model}s, with and without the soft limit. Each argument is a line of weirtest/applications.py. */
+/**
+ * Runs applications on {@link Model}s, with and without the soft limit. The first argument is `invariants`, or `ratios` to check those as
+ * well. Each further one is a line of weirtest/applications.py.
+ */
 final class Simulation {
     static final int LIMIT = 32 << 20;
     private static final int DURATION_MS = 8000;
@@ -74,7 +77,9 @@ final class Simulation {
         Arrays.stream(busyUntilMicros).forEach(it -> Arrays.fill(it, Long.MIN_VALUE));
     }
 
-    public static void main(String[] descriptions) {
+    public static void main(String[] arguments) {
+        boolean checksRatios = !arguments[0].equals("invariants");
+        String[] descriptions = Arrays.copyOfRange(arguments, 1, arguments.length);
         List<String> failures = new ArrayList<>();
         for (String description : descriptions) {
             Simulation stock = new Simulation(description, 0).run(DURATION_MS);
@@ -84,13 +89,16 @@ final class Simulation {
             double speed = progress * stock.elapsedMs / (soft.elapsedMs - soft.finished * FIRST_FETCH_MS);
             double least = (soft.leastRecords() + 1.0) / (stock.leastRecords() + 1);
             double received = soft.receivedBytes() / Math.max(1, progress) / stock.receivedBytes();
-            if (heap > 1.5 || soft.adviceMib > 0 || speed < (stock.peakBytes <= LIMIT / 2 ? 0.97 : 0.8) || least < 0.5 || received > 1.25) {
+            boolean isStuck = soft.records() == 0 || soft.leastRecords() == 0 && stock.leastRecords() > 0;
+            boolean missesRatio = soft.adviceMib > 0 || speed < (stock.peakBytes <= LIMIT / 2 ? 0.97 : 0.8) || least < 0.5 || received > 1.25;
+            if (heap > 1.5 || isStuck || checksRatios && missesRatio) {
                 failures.add(String.format("heap %.2f, advice %d, speed %.2f, least %.2f, received %.2f, Kafka 4 %b: %s",
                     heap, soft.adviceMib, speed, least, received, soft.isKafka4, description));
             }
         }
         assert failures.isEmpty() : "\n" + String.join("\n", failures);
-        System.out.println("proved: " + descriptions.length + " generated applications keep the limit, and are served as without it");
+        System.out.println("proved: " + descriptions.length + " generated applications keep the limit, and "
+            + (checksRatios ? "are served as without it" : "read every partition if they do so without it"));
     }
 
     long endOffset(int partition) {
