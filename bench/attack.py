@@ -26,6 +26,7 @@ import time
 from pathlib import Path
 
 from weirtest import measure
+import figures
 import progress
 from weirtest import cgroups, server_log
 from weirtest.kit import wait_until
@@ -172,6 +173,7 @@ def burst(bootstrap, short, hold=0, few=None):
     finally:
         measure.drop_topic(bootstrap, "attack")
     cut = seen["cut_while_sending"] + seen["cut_while_holding"] + seen["cut_after_sending"]
+    seen["acknowledged"] = seen["good_partitions"] // 79
     wrong = []
     if seen["bad_partitions"] or seen["good_partitions"] != seen["answered"] * 79:
         wrong.append(f"partitions: {seen['good_partitions']} good, errors {seen['errors']}")
@@ -348,6 +350,18 @@ def run(name, what, attack, bootstrap, pid, budget, base, broker):
     return result
 
 
+def record(base, results):
+    """An attack that the broker did not serve has no figures."""
+    figures.record("idle, MiB", base / MIB)
+    for r in (r for r in results if "attacker" in r):
+        figures.record(f"{r['attack']}, peak MiB", r["peak"] / MIB)
+        for count in {"acknowledged", "closed_by_the_broker"} & set(r["attacker"]):
+            figures.record(f"{r['attack']}, {count.replace('_', ' ')}", r["attacker"][count])
+    if others := [r["well_behaved"] for r in results if r["well_behaved"]]:
+        figures.record("other clients, most errors in one attack", max(it["errors"] for it in others))
+        figures.record("other clients, slowest delivery, s", max(it["slowest_delivery_s"] for it in others))
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--start")
@@ -438,6 +452,7 @@ def main():
                      f"{r['back_after_s']} s" if r["back_after_s"] is not None else "no"))
     print()
     measure.print_table(rows)
+    record(base, results)
     if options.report:
         Path(options.report).write_text(json.dumps({"broker": options.start or options.bootstrap, "base": base, "attacks": results, "ended": ended}, indent=1) + "\n")
     failed = sum(bool(r["wrong"]) for r in results) + (ended is not None)

@@ -17,7 +17,6 @@ from weirtest import measure
 measure.in_venv()
 
 import paired
-import revisions
 from weirtest import brokers, keyed
 from weirtest.kit import equal, wait_until
 from weirtest.wire import Wire
@@ -49,7 +48,7 @@ def compare(running: dict[str, brokers.Broker], codec: str, load: list[bytes], o
     for _ in range(options.warm_up):
         turns[KAFKA]()
     return paired.take(turns, paired.limits_of(options), warm_share=paired.WARM_SHARE,
-                       compare=lambda it: revisions.compare(it, codec, GATE))
+                       compare=lambda it: it.compare_rates(codec, GATE))
 
 
 def main() -> int:
@@ -57,7 +56,6 @@ def main() -> int:
     paired.add_flags(parser, "--rounds")
     parser.add_argument("--records", type=int, default=2_000_000, help="records per turn")
     parser.add_argument("--warm-up", type=int, default=0, help="turns of Kafka before the warm-up that ends by itself")
-    revisions.add_flag(parser)
     options = parser.parse_args()
     source, then_ms = random.Random(1), int(time.time() * 1000) - 2 * HOUR_MS
     keys = list(range(options.records // 4)) * 4
@@ -65,8 +63,7 @@ def main() -> int:
     loads = {codec: [keyed.batch(keys[at:at + RECORDS_PER_BATCH], source.randbytes(VALUE_BYTES), then_ms, codec)
                      for at in range(0, len(keys), RECORDS_PER_BATCH)] for codec in ("none", "lz4", "zstd")}
     with contextlib.ExitStack() as stack:
-        running = {name: stack.enter_context(brokers.shared(kind, PROPERTIES, binary=binary))
-                   for name, (kind, binary) in revisions.contenders(KAFKA, options.against).items()}
+        running = {kind: stack.enter_context(brokers.shared(kind, PROPERTIES)) for kind in (KAFKA, "weir")}
         results = {codec: compare(running, codec, load, options) for codec, load in loads.items()}
     measure.print_table([["stored MiB per CPU-second", *running],
                          *([codec, *(f"{it.median(kind, 'rate'):.1f}" for kind in it.turns)] for codec, it in results.items())])

@@ -23,12 +23,14 @@ from weirtest import measure
 
 measure.in_venv()
 
+import figures
 from ordinary import clients, plan, run, verdict
 from ordinary.verdict import Result
 from weirtest import brokers
 from weirtest.cluster import JVM, WEIR
 
 HOLDS, MISSED, FAILED, NOT_ORDINARY, STORED = "holds", "MISSED", "FAILED", "differs, but uses half of the budget or more", "is stored"
+RECORDED_COUNTS = ("disconnections, java", "dropped packets")
 
 
 def digest(content: bytes) -> str:
@@ -39,6 +41,7 @@ class Campaign:
     def __init__(self, options: argparse.Namespace, classes: Path) -> None:
         self.options, self.classes, self.compiling = options, classes, threading.Lock()
         self.pairs: list[tuple[Result, Result]] = []
+        self.runs: dict[str, list[Result]] = {"weir": [], "Kafka": []}
         self.build = "" if options.only == "kafka" else f"weir-{digest(brokers.BINARY.read_bytes())}"
 
     def result(self, day: plan.Day, kind: str, name: str) -> Result:
@@ -66,12 +69,15 @@ class Campaign:
         if self.options.only:
             missed += verdict.counts_alone(ours, day)
         else:
-            kafka = self.result(day, JVM, "kafka-1")
-            self.pairs.append((ours, kafka))
-            if verdict.counts(ours, [kafka]):
-                missed += verdict.counts(ours, [kafka, self.result(day, JVM, "kafka-2")])
+            kafka = [self.result(day, JVM, "kafka-1")]
+            self.pairs.append((ours, kafka[0]))
+            if verdict.counts(ours, kafka):
+                kafka.append(self.result(day, JVM, "kafka-2"))
+                missed += verdict.counts(ours, kafka)
             if self.options.latency:
-                missed += verdict.latencies(ours, kafka)
+                missed += verdict.latencies(ours, kafka[0])
+            self.runs["weir"].append(ours)
+            self.runs["Kafka"] += kafka
         if not missed:
             return HOLDS, []
         return MISSED if ours.budget_share < verdict.MAX_BUDGET_SHARE else NOT_ORDINARY, missed
@@ -90,6 +96,11 @@ class Campaign:
             days = [(ours.counts.get(name, 0), kafka.counts.get(name, 0)) for ours, kafka in self.pairs]
             rows.append([name, *map(sum, zip(*days)), sum(ours > kafka for ours, kafka in days), sum(ours < kafka for ours, kafka in days)])
         measure.print_table(rows)
+
+    def record(self) -> None:
+        for broker, runs in self.runs.items():
+            for name in RECORDED_COUNTS:
+                figures.record(f"{name}, {broker}, worst run", max(it.counts.get(name, 0) for it in runs))
 
 
 def seeds(text: str) -> range:
@@ -124,6 +135,8 @@ def main() -> int:
         outcomes = Counter(pool.map(campaign.report, days))
     if campaign.pairs:
         campaign.print_totals()
+    if campaign.pairs and FAILED not in outcomes:
+        campaign.record()
     print("; ".join(f"{outcome}: {count} of {len(days)} days" for outcome, count in outcomes.items()))
     return int(FAILED in outcomes or options.check and MISSED in outcomes)
 

@@ -5,7 +5,6 @@ that is in the page cache, and the medians count.
     doctor.py                    makes its dumps with a Java program; the largest has 50 million objects and 2.3 GB
     doctor.py --dump FILE        uses your dump for plain, members, single and tenfold
     doctor.py --only holders     runs one of holders, plain, members, single, tenfold, buffers, log
-    doctor.py --against BINARY   also compares the analysis of a direct memory failure with that of an earlier weir
     doctor.py --check            exits with 1 if any of this is missed, or else with 3 if it is undecided:
 
 The search for holders takes at most 1.5 µs of CPU time per object at 50 million objects, and grows no faster than n log n from
@@ -29,6 +28,7 @@ import zlib
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import figures
 import paired
 from paired import Comparison, Gate, Verdict
 from weirtest import measure
@@ -254,13 +254,12 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--dump", type=Path, metavar="FILE")
     parser.add_argument("--only", action="append", choices=KINDS)
-    parser.add_argument("--against", type=Path, metavar="BINARY")
     paired.add_flags(parser, "--rounds")
     parser.add_argument("--report", help="a file for everything as JSON")
     options = parser.parse_args()
     WORK.mkdir(parents=True, exist_ok=True)
     wanted = options.only or KINDS
-    dump = options.dump.resolve() if options.dump else None if set(wanted) <= {"holders", "buffers", "log"} and not options.against else make_dump("heap")
+    dump = options.dump.resolve() if options.dump else None if set(wanted) <= {"holders", "buffers", "log"} else make_dump("heap")
 
     # With this log the doctor analyzes a direct memory failure, for which it builds no object graph.
     failure = WORK / "failure.log"
@@ -273,10 +272,12 @@ def main():
         comparisons.extend(results.comparisons)
         note_figures(kind, path, {name: summary(results, name) for name in results.turns})
 
-    def note_figures(kind, path, figures):
-        report[kind] = {"bytes": path.stat().st_size, **figures}
-        ours = figures["weir"]
-        for name, figure in figures.items():
+    def note_figures(kind, path, measured):
+        report[kind] = {"bytes": path.stat().st_size, **measured}
+        ours = measured["weir"]
+        for name, figure in measured.items():
+            for unit, value in (("s", figure["wall"]), ("CPU s", figure["cpu"]), ("MiB", figure["peak"] / MIB)):
+                figures.record(f"{kind}, {name}, {unit}", value)
             rows.append((f"{kind}, {mib(path.stat().st_size)} MiB" if name == "weir" else "", name, f"{figure['wall']:.2f}",
                          f"{figure['cpu']:.2f}", f"{figure['peak'] / MIB:.1f}"))
         if ours["peak"] > MEMORY:
@@ -306,11 +307,6 @@ def main():
         warm(dump)
         note("plain", dump, in_turns({"weir": [WEIR, "doctor", dump, failure], peer: [slurp(), dump]}, limits,
                                      lambda it: [it.compare(f"plain: time of {peer} / weir's", "wall", peer, "weir", Gate(FASTER))]))
-    if options.against:
-        warm(dump)
-        programs = {"weir": WEIR, "earlier weir": options.against.resolve()}
-        note("direct", dump, in_turns({name: [program, "doctor", dump, failure] for name, program in programs.items()}, limits,
-                                      lambda it: [it.compare("direct: CPU time of the earlier weir / weir's", "cpu", "earlier weir", "weir")]))
     for kind, make in (("members", of_members), ("single", of_one_member)):
         if kind in wanted:
             path = make(dump)

@@ -15,11 +15,10 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
+import figures
 import page_supply
 import paired
-import revisions
 from paired import Comparison, Gate, Results
-from revisions import EARLIER
 from weirtest import brokers, measure
 from weirtest.kit import check
 
@@ -41,9 +40,8 @@ LOADS = {"tailing": Load(1, 16, 1, 10_000), "wide": Load(10, 100, 5, 1_000)}
 
 
 @contextlib.contextmanager
-def running(name: str, load: Load, earlier: Path | None) -> Iterator[Turn]:
-    with brokers.shared(KAFKA if name == KAFKA else "weir", binary=earlier if name == EARLIER else None, budget="64MiB",
-                        java_options=["-XX:-UseDynamicNumberOfCompilerThreads"]) as broker:
+def running(name: str, load: Load) -> Iterator[Turn]:
+    with brokers.shared(name, budget="64MiB", java_options=["-XX:-UseDynamicNumberOfCompilerThreads"]) as broker:
         for number in range(load.topics):
             measure.make_topic(broker.bootstrap, f"t{number}", load.partitions_per_topic)
         command = [*brokers.DIE_WITH_PARENT, *brokers.java_command("4.4.0", heap="1g"), Path(__file__).parent / "clients" / "EndToEnd.java",
@@ -54,8 +52,8 @@ def running(name: str, load: Load, earlier: Path | None) -> Iterator[Turn]:
                     print(seconds, file=clients.stdin, flush=True)
                     line = next((it for it in clients.stdout or () if it.startswith("{")), "")
                     check(line, f"the clients of {name} have failed")
-                figures = json.loads(line)
-                return {**figures, "rate": figures["records"] / cpu.working, paired.COMPILING: cpu.compiling}
+                seen = json.loads(line)
+                return {**seen, "rate": seen["records"] / cpu.working, paired.COMPILING: cpu.compiling}
             yield turn
 
 
@@ -81,7 +79,7 @@ def measure_load(title: str, gates: dict[str, Gate], options: argparse.Namespace
     with contextlib.ExitStack() as stack:
         turns = {}
         for name in ("weir", *gates):
-            turn = functools.partial(floor_turn, load) if name == FLOOR else stack.enter_context(running(name, load, options.against))
+            turn = functools.partial(floor_turn, load) if name == FLOOR else stack.enter_context(running(name, load))
             turn(options.warm_up if name == KAFKA else options.warm_up / 9)
             turns[name] = functools.partial(measured, turn)
         return paired.take(turns, paired.limits_of(options), compare, warm_share=paired.WARM_SHARE if KAFKA in gates else None)
@@ -91,7 +89,6 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     paired.add_flags(parser, "--rounds", max_seconds=240)
     parser.add_argument("--only", choices=LOADS)
-    revisions.add_flag(parser)
     parser.add_argument("--without-kafka", action="store_true")
     parser.add_argument("--warm-up", type=float, default=90, metavar="SECONDS",
                         help="the shortest warm-up of Kafka; the clients of other brokers get a ninth")
@@ -101,9 +98,7 @@ def main() -> int:
     rows, comparisons = [["load", "broker", "records per CPU-second", "p50, ms", "p99, ms"]], []
     late = []
     for title in [options.only] if options.only else LOADS:
-        gates = {EARLIER: revisions.GATE} if options.against else {}
-        if not options.without_kafka:
-            gates[KAFKA] = KAFKA_GATE
+        gates = {} if options.without_kafka else {KAFKA: KAFKA_GATE}
         if title == "tailing":
             gates[FLOOR] = paired.NO_GATE
         results = measure_load(title, gates, options)
@@ -113,6 +108,7 @@ def main() -> int:
                 rows.append([title, name, f"{results.median(name, 'rate'):,.0f}", "", ""])
                 continue
             rate, p50, p99 = (results.median(name, what) for what in ("rate", "p50_ms", "p99_ms"))
+            figures.record(f"{title}, {name}, p99 ms", p99)
             rows.append([title, name, f"{rate:,.0f}", f"{p50:.1f}", f"{p99:.1f}"])
             if (seconds := max(results.values(name, "seconds"))) >= 1.1 * options.seconds:
                 late.append(f"MISSED {name} did not keep up with the {title} load: a turn took {seconds:.1f} s")

@@ -20,6 +20,7 @@ from weirtest import measure
 
 measure.in_venv()
 
+import figures
 import page_supply
 import paired
 import tier
@@ -99,11 +100,11 @@ def turn(load: Callable[[Any], int], broker: Any, repeats: int) -> paired.Figure
     return {"ms": 1000 * cpu.working / requests, "calls": (system_calls(broker.pid) - calls) / requests, paired.COMPILING: cpu.compiling}
 
 
-def direct_mib(pid: int) -> str:
-    """Native Memory Tracking counts temporary buffers on every JDK. Older ones report no peak."""
+def direct_mib(pid: int) -> list[float]:
+    """At rest, and the peak. Native Memory Tracking counts temporary buffers on every JDK. Older ones report no peak."""
     text = subprocess.check_output(["jcmd", str(pid), "VM.native_memory", "summary"], text=True)
     [(now, rest)] = re.findall(r"Other \(reserved=\d+KB, committed=(\d+)KB\)\n(.*)", text)
-    return ", ".join(f"{int(it) / 1024:.1f}" for it in [now, *([now] if "at peak" in rest else re.findall(r"peak=(\d+)KB", rest))])
+    return [int(it) / 1024 for it in [now, *([now] if "at peak" in rest else re.findall(r"peak=(\d+)KB", rest))]]
 
 
 def cpu_comparisons(load: str, results: paired.Results) -> list[paired.Comparison]:
@@ -141,8 +142,15 @@ def main() -> int:
             verdicts += paired.report(results[title].comparisons)
             print(flush=True)
         small = results.pop("small request")
-        rows = [[name, direct_mib(broker.pid), *(f"{it.median(name, 'ms'):.0f}, {it.median(name, 'calls'):.0f}" for it in results.values()),
-                 f"{small.median(name, 'calls'):.2f}"] for name, broker in running.items()]
+        direct = {name: direct_mib(broker.pid) for name, broker in running.items()}
+    rows = []
+    for name, sizes in direct.items():
+        for peak in sizes[1:]:
+            figures.record(f"{name}, peak direct MiB", peak)
+        for title, it in results.items():
+            figures.record(f"{name}, {title}, CPU ms", it.median(name, "ms"))
+        costs = (f"{it.median(name, 'ms'):.0f}, {it.median(name, 'calls'):.0f}" for it in results.values())
+        rows.append([name, ", ".join(f"{it:.1f}" for it in sizes), *costs, f"{small.median(name, 'calls'):.2f}"])
     measure.print_table([["Kafka", "direct MiB: at rest, peak", *(f"{it}: CPU ms, calls" for it in results), "small request: calls"], *rows])
     # One more call for either kind of request would add 0.5. Heartbeats and merged wake-ups change the figure by much less.
     verdicts.append(paired.Verdict.of(round(2 * (small.median(DEFAULT, "calls") - small.median(ALONE, "calls"))) <= 0))

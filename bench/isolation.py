@@ -17,6 +17,7 @@ from weirtest import measure
 
 measure.in_venv()
 
+import figures
 from isolated.bystanders import Bystanders, Figures
 from isolated.faults import FAULTS, REMOVING
 from isolated.site import Site
@@ -87,11 +88,13 @@ def main() -> int:
         check_states(options)
         return 0
     ours, kafka = measured(WEIR, options), measured(JVM, options)
-    rows = [["fault", "bystander", "weir, MB/s", "Kafka", "weir, p99 ms", "Kafka", "weir, kinds of error", "Kafka", "missed"]]
+    rows = [["fault", "bystander", "weir, MB/s", "Kafka", "weir, p99 ms", "Kafka", "weir, kinds of error", "Kafka", "result"]]
     for cell in ours:
         both = ours[cell], kafka[cell]
+        for broker, it in zip(("weir", "Kafka"), both, strict=True):
+            figures.record(f"{', '.join(cell)}, {broker}, p99 ms", it.p99_ms)
         rows.append([*cell, *(f"{it.mb_per_second:.2f}" for it in both), *(f"{it.p99_ms:.0f}" for it in both),
-                     *(str(len(it.errors)) for it in both), ", ".join(misses(*both))])
+                     *(str(len(it.errors)) for it in both), ", ".join(f"MISSED {it}" for it in misses(*both))])
     measure.print_table(rows)
     return int(options.check and any(row[-1] for row in rows[1:]))
 

@@ -31,6 +31,7 @@ measure.in_venv()
 
 import page_supply
 import paired
+from figures import record
 from paired import Comparison, Figures, Gate, Results, Verdict
 from weirtest import batches, brokers, kit, stores, tiered
 from weirtest.cluster import JVM, KAFKA_3, KAFKA_4, MIB, WEIR, Cluster
@@ -193,6 +194,9 @@ def compare_steps(results: Results) -> Iterator[Comparison]:
 def print_loads(results: Results) -> None:
     columns = {"offered": "offered, MiB/s", "acknowledged": "acknowledged", BACKLOG: "backlog readers", REMOTE: "remote readers",
                "p99_ms": "small producer's p99, ms"}
+    for name in results.turns:
+        for figure in ("acknowledged", BACKLOG, REMOTE):
+            record(f"{name}, {figure}, MiB/s", results.median(name, figure))
     measure.print_table([["load", *columns.values(), "compiling"], *(
         [name, *(f"{results.median(name, it):.1f}" for it in columns), f"{results.median(name, paired.COMPILING):.0%}"] for name in results.turns)])
 
@@ -209,7 +213,7 @@ def run(contenders: list[Contender], options: argparse.Namespace) -> list[Verdic
         it.find_rate()
     sustained = {}
     if "sustained" in phases:
-        sustained = {f"{it.name}, 4 × for {options.sustained_seconds:g} s": [it.step(4, options.sustained_seconds)] for it in contenders}
+        sustained = {f"{it.name}, sustained 4 ×": [it.step(4, options.sustained_seconds)] for it in contenders}
         # That load has warmed the JVMs further.
         for it in uncalibrated if "steps" in phases else ():
             it.find_rate()

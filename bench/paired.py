@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
+import figures
 from weirtest import measure
 
 ERROR = 0.05
@@ -77,8 +78,8 @@ class Ratio(NamedTuple):
         low, high = (ordered[rank - 1], ordered[-rank]) if rank else (0, math.inf)
         return Ratio(statistics.median(ordered), low, high, len(ordered))
 
-    def against(self, least: float, tolerance: float = 0) -> Verdict:
-        return Verdict.MISSED if self.high < least else Verdict.HOLDS if self.low >= least - tolerance else Verdict.UNDECIDED
+    def against(self, least: float) -> Verdict:
+        return Verdict.MISSED if self.high < least else Verdict.HOLDS if self.low >= least else Verdict.UNDECIDED
 
     def __str__(self) -> str:
         return f"{self.median:.2f} ({f'{self.low:.2f} to {self.high:.2f}' if self.turns >= MIN_TURNS else 'no interval'})"
@@ -89,9 +90,6 @@ class Gate(NamedTuple):
 
     least: float | None = None
     goal: float | None = None
-    # For contenders that may well be equal, which no number of turns can show. An interval that contains `least` holds if it ends
-    # at most this far below it.
-    tolerance: float = 0
 
 
 NO_GATE = Gate()
@@ -115,7 +113,7 @@ class Comparison(NamedTuple):
     def verdict(self) -> Verdict:
         if self.gate.least is None:
             return Verdict.HOLDS
-        return self.ratio.against(self.gate.least, self.gate.tolerance) if self.is_warm else Verdict.UNDECIDED
+        return self.ratio.against(self.gate.least) if self.is_warm else Verdict.UNDECIDED
 
 
 def geometric_mean(name: str, parts: Sequence[Comparison], gate: Gate = NO_GATE) -> Comparison:
@@ -143,6 +141,10 @@ class Results:
         pairs = zip(self.values(dividend, figure), self.values(divisor, figure), strict=sole_peer is None)
         return Comparison(name, [one / other if other else math.inf if one else 1 for one, other in pairs], gate,
                           self.cold.isdisjoint((dividend, divisor)), sole_peer)
+
+    def compare_rates(self, load: str, gate: Gate) -> list[Comparison]:
+        """Compares weir's figure "rate" with that of each peer."""
+        return [self.compare(f"{load}, weir / {peer}", "rate", "weir", peer, gate) for peer in self.turns if peer != "weir"]
 
 
 class Limits(NamedTuple):
@@ -222,11 +224,13 @@ def take(contenders: Mapping[str, Turn], limits: Limits, compare: Callable[[Resu
 
 
 def report(comparisons: Sequence[Comparison]) -> list[Verdict]:
-    """Prints the table of ratios, and returns their verdicts."""
+    """Prints and records the ratios, and returns their verdicts."""
     goals = {Verdict.HOLDS: "met", Verdict.MISSED: "not met", Verdict.UNDECIDED: "undecided"}
     rows = [["comparison", f"ratio ({1 - ERROR:.0%} interval)", "turns", "gate", "goal"]]
     for it in comparisons:
-        least, goal, _ = it.gate
+        for suffix, value in (("", it.ratio.median), (", low", it.ratio.low), (", high", it.ratio.high)):
+            figures.record(it.name + suffix, value)
+        least, goal = it.gate
         rows.append([it.name + ("" if it.is_warm else "; a JVM is not warm, so raise --warm-seconds"), str(it.ratio), str(it.ratio.turns),
                      "" if least is None else f"{least:g}: {it.verdict}",
                      "" if goal is None else f"{goal:g}: {goals[it._replace(gate=Gate(goal)).verdict]}"])

@@ -6,7 +6,8 @@
 3. weir takes over the directories, properties and HDFS files, and serves the full load in 64 MiB per broker.
 4. Kafka's own producers and consumers repeat a part of the load, at their default timeouts.
 5. Kafka takes the cluster back, and reads what either has tiered.
-6. A new cluster of Kafka, with the incident's settings and the agent's option heap, serves the load of step 3. --short omits this step.
+6. A new cluster of Kafka, with the incident's settings and the agent's option heap, serves the load of step 3. --short and
+   --without-agent omit this step.
 
 With --tuned, a Kafka 3.9.2 that is tuned for memory gets the load of step 3 instead, and no other step runs.
 With --agent, step 1 is followed by its own load again, on the same Kafka with weir-agent.jar: after a restart, or attached without one.
@@ -39,6 +40,7 @@ from weirtest import measure
 
 measure.in_venv()
 
+import figures
 from incident import chart, copies, deployment, stock
 from incident.chart import size_text
 from incident.clients import TIMEOUT_S, Client, Load, is_remote_only, write_history
@@ -84,6 +86,14 @@ def stored_records(cluster: Cluster, failed: Load) -> Values:
         with contextlib.closing(node.wire()) as client:
             ends |= client.offsets([(LARGE, n) for n, leader in enumerate(failed.form.leaders) if leader == node.id], -1)
     return {(it.partition, 0): it.value for it in failed.producers if it.offset is not None or ends[LARGE, it.partition]}
+
+
+def record_load(load: Load, peak_bytes: int) -> None:
+    figures.record("client errors", sum(bool(it.error) for it in load.clients))
+    figures.record("peak MiB", peak_bytes / MIB)
+    if waits := [it.longest_wait_s for it in load.producers if it.offset is not None]:
+        figures.record("median batch, s", statistics.median(waits))
+        figures.record("slowest batch, s", max(waits))
 
 
 class Replay:
@@ -165,6 +175,7 @@ class Replay:
         self.report("remote reads", f"{size_text(load.read_bytes())}; longest wait of a reader {max(it.longest_wait_s for it in load.readers):.0f} s")
         self.report("client errors", "; ".join([f"{len(errors)} in {samples[-1][0]:.0f} s", *errors[:3]]))
         self.report("peak RssAnon", f"{', '.join(measure.mib(max(it)) for it in zip(*(sizes for _, sizes in samples), strict=True))} MiB")
+        record_load(load, max(max(sizes) for _, sizes in samples))
         self.report("CPU time", f"{cpu.total:.0f} s in the three brokers, or {cpu.working:.0f} s without their compilers")
         time.sleep(HADOOP_METRICS_CACHE_S)
         self.report("calls to the store", f"{hdfs.opened_files() - opened:,}")
@@ -268,6 +279,8 @@ class Replay:
         self.report("failure", failure[1])
         self.report("until then", f"{acknowledged} batches acknowledged, {size_text(load.read_bytes())} read, in {samples[-1][0]:.0f} s")
         self.report("peak RssAnon", f"{size_text(chart.peak_bytes(samples))} on broker 1")
+        figures.record("Kafka fails after, s", samples[-1][0])
+        figures.record("Kafka fails at, GiB", chart.peak_bytes(samples) / (1 << 30))
         return samples, int(failure[2])
 
     def diagnose(self, cluster: Cluster, requested_bytes: int) -> None:
@@ -396,6 +409,8 @@ class Replay:
         largest = max(status_bytes(pid, "VmHWM") for pid in children)
         check(largest < CHILD_MIB * MIB, f"a plug-in's JVM took {largest} bytes")
         self.report("the plug-in's JVM", f"at most {size_text(max(max(sizes[3:]) for _, sizes in samples))}; with mapped files {size_text(largest)}")
+        record_load(load, max(peaks))
+        figures.record("the plug-in's JVM, peak MiB", max(max(sizes[3:]) for _, sizes in samples) / MIB)
         return samples
 
 
@@ -408,6 +423,7 @@ def main() -> int:
     parser.add_argument("--tuned", action="store_true", help="only run the load of step 3 on a Kafka that is tuned for memory; writes no chart")
     parser.add_argument("--agent", choices=["restart", "attach", "heap"],
                         help="after step 1, only repeat its load with the agent; heap runs only step 6; writes no chart")
+    parser.add_argument("--without-agent", action="store_true", help="omit step 6")
     parser.add_argument("--heap-mib", type=int, default=deployment.FULL.heap_mib, help="the brokers' heaps in step 6 (default %(default)s)")
     options = parser.parse_args()
     if options.agent and (options.tuned or options.check or options.copies):
@@ -427,7 +443,7 @@ def main() -> int:
             replay.run_with_agent(options.agent == "attach")
             return 0
         samples = replay.run()
-        if not options.short:
+        if not options.short and not options.without_agent:
             # Each cluster stores 17 GiB.
             shutil.rmtree(scratch / "cluster")
             replay.run_with_heap_limit(options.heap_mib)

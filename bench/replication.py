@@ -19,15 +19,13 @@ measure.in_venv()
 
 import page_supply
 import paired
-import revisions
 from paired import Comparison, Figures, Gate, Results, Verdict
-from revisions import EARLIER
 from weirtest import kit, wire
 from weirtest.cluster import JVM, KAFKA_4, WEIR, Cluster
 
 GATE, P99_GOAL = Gate(2.4, goal=4), Gate(goal=2)
 PARTITIONS = 9
-TITLES = {WEIR: "weir", JVM: f"Kafka {KAFKA_4}", EARLIER: "earlier weir"}
+TITLES = {WEIR: "weir", JVM: f"Kafka {KAFKA_4}"}
 PACED = "paced, 8 producers, 40 k/s of 1 KiB"
 # Arguments of rdload.
 Load = dict[str, int | str]
@@ -92,24 +90,20 @@ def turn(cluster: Cluster, options: argparse.Namespace) -> Figures:
 
 
 def compare(results: Results) -> list[Comparison]:
-    peer, title, gate, goal = (JVM, "Kafka", GATE, P99_GOAL) if JVM in results.turns else (EARLIER, EARLIER, revisions.GATE, paired.NO_GATE)
-    loads = [results.compare(f"{name}, weir / {title}", f"{name}: per_cpu_second", WEIR, peer) for name in LOADS]
-    return [*loads, paired.geometric_mean("their geometric mean", loads, gate),
-            results.compare(f"paced p99, {title} / weir", f"{PACED}: p99_ms", peer, WEIR, goal)]
+    loads = [results.compare(f"{name}, weir / Kafka", f"{name}: per_cpu_second", WEIR, JVM) for name in LOADS]
+    return [*loads, paired.geometric_mean("their geometric mean", loads, GATE),
+            results.compare("paced p99, Kafka / weir", f"{PACED}: p99_ms", JVM, WEIR, P99_GOAL)]
 
 
 def speed(test: kit.Test, options: argparse.Namespace) -> list[Verdict]:
     """Prints the medians of each load, over turns of the two clusters."""
-    peer = EARLIER if options.against else JVM
     with contextlib.ExitStack() as stack:
         turns = {}
-        for kind in (peer, WEIR):
-            cluster = stack.enter_context(Cluster(test, [JVM if kind == JVM else WEIR] * 3, properties=PROPERTIES, heap="1g", start=False,
+        for kind in (JVM, WEIR):
+            cluster = stack.enter_context(Cluster(test, [kind] * 3, properties=PROPERTIES, heap="1g", start=False,
                                                   controller_properties=CONTROLLER_PROPERTIES, name=kind))
             for node in cluster.brokers.values():
                 node.java_options = measure.brokers.JVM_PERFORMANCE
-                if kind == EARLIER:
-                    node.binary = options.against
             cluster.start()
             small_requests(cluster, options.warm_up)
             turns[kind] = functools.partial(turn, cluster, options)
@@ -117,7 +111,7 @@ def speed(test: kit.Test, options: argparse.Namespace) -> list[Verdict]:
     measure.print_table([["load", "broker", "records per CPU-second", "records per second", "p99, ms", "compiling"]] + [
         [name, TITLES[kind],
          *(f"{results.median(kind, f'{name}: {key}'):.0f}" for key in ("per_cpu_second", "per_second", "p99_ms")),
-         f"{results.median(kind, f'{name}: {paired.COMPILING}'):.0%}"] for name in LOADS for kind in (WEIR, peer)])
+         f"{results.median(kind, f'{name}: {paired.COMPILING}'):.0%}"] for name in LOADS for kind in (WEIR, JVM)])
     return paired.report(results.comparisons)
 
 
@@ -160,7 +154,6 @@ def main() -> int:
     parser.add_argument("--touch-mib", type=int, default=3072, help="memory to touch before each piece")
     parser.add_argument("--replicas", type=int, default=1000, help="of each kind, for the memory")
     parser.add_argument("--peers", type=int, default=6, help="for the memory")
-    revisions.add_flag(parser, revisions.INSTEAD_HELP)
     options = parser.parse_args()
     if min(options.replicas, options.peers, options.touch_mib) < 1 or (options.check and options.only == "memory"):
         parser.error("counts must be at least 1, and --check needs the speed")

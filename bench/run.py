@@ -10,7 +10,6 @@ receives, checks, appends and answers and does nothing else: what a broker could
     run.py --gates                                    --check without the bare server, which no gate needs
     run.py --contenders weir,kafka-4.4.0              who takes part, in turns of seconds, each on a fresh directory
     run.py --contenders kafka-4.4.0-tuned             a Kafka that is tuned for memory
-    run.py --against REV                              also a build of that commit (or a binary)
     run.py --report FILE                              everything as JSON
 
 The load is librdkafka's (rdload.c) with its default linger. Absolute figures move from run to run; the ratios of
@@ -31,11 +30,10 @@ import time
 from pathlib import Path
 
 from weirtest import measure
+import figures
 import page_supply
 import paired
-import revisions
 from paired import COMPILING, NO_GATE, Gate
-from revisions import EARLIER
 from weirtest import server_log
 from weirtest.measure import INTEROP, MIB, CpuTime, Peak, mib, program, rss_anon
 
@@ -71,21 +69,19 @@ MEASURES = {"records_per_cpu_second": "per CPU-second", "cpu": "per CPU-second",
 class Contender:
     """A broker on a fresh directory, and what was measured of it: by load and figure, a value for each piece."""
 
-    def __init__(self, kind, directory, budget, binary=None):
-        self.kind, self.figures, self.binary = kind, {}, binary
+    def __init__(self, kind, directory, budget):
+        self.kind, self.figures = kind, {}
         self.broker = self.start(directory, budget)
         self.note("start", {"rss": rss_anon(self.broker.pid), "seconds": self.broker.start_seconds})
 
     def start(self, directory, budget):
         settings = {"log.segment.delete.delay.ms": "500", "num.partitions": str(PARTITIONS)}
-        if self.kind == EARLIER:
-            return measure.brokers.Broker("weir", directory, settings, budget=budget, binary=self.binary)
         return measure.brokers.Broker(self.kind, directory, settings, budget=budget if self.kind == "weir" else None)
 
     def note(self, load, values):
-        figures = self.figures.setdefault(load, {})
+        noted = self.figures.setdefault(load, {})
         for name, value in values.items():
-            figures.setdefault(name, []).append(value)
+            noted.setdefault(name, []).append(value)
 
     def end(self):
         self.broker.stop()
@@ -216,13 +212,13 @@ def measure_load(contenders, name, piece, argument, gates, limits):
     def compare(results):
         peers = [kind for kind in results.turns if kind != "weir" and "weir" in results.turns]
         return [results.compare(f"{name}, {MEASURES[figure]}, weir / {peer}", figure, "weir", peer,
-                                {BARE: NO_GATE, EARLIER: revisions.GATE}.get(peer, gate))
+                                NO_GATE if peer == BARE else gate)
                 for figure, gate in gates.items() for peer in peers]
 
     results = paired.take({c.kind: functools.partial(piece, c, argument) for c in contenders}, limits, compare, warm_share=paired.WARM_SHARE)
     for c in contenders:
-        for figures in results.turns[c.kind]:
-            c.note(name, figures)
+        for turn in results.turns[c.kind]:
+            c.note(name, turn)
         print(f"  {name}: {c.kind}:", ", ".join(f"{results.median(c.kind, figure):,.0f} {MEASURES[figure]}" for figure in gates), flush=True)
     return results.comparisons
 
@@ -244,7 +240,7 @@ def one_round(kinds, directory, loads, options):
     contenders, comparisons, uncompressed, limits = [], [], [], paired.limits_of(options)
     try:
         for kind in kinds:
-            contenders.append((Bare if kind == BARE else Contender)(kind, directory / kind, options.budget, options.against))
+            contenders.append((Bare if kind == BARE else Contender)(kind, directory / kind, options.budget))
         brokers = [c for c in contenders if c.kind != BARE]
         for name, load in loads.items():
             # The bare server does not decompress.
@@ -280,7 +276,6 @@ def main():
     parser.add_argument("--only", action="append", default=[])
     parser.add_argument("--quick", action="store_true")
     parser.add_argument("--gates", action="store_true")
-    revisions.add_flag(parser)
     parser.add_argument("--report")
     options = parser.parse_args()
     options.check |= options.gates
@@ -291,8 +286,6 @@ def main():
         if only != "uncached" and not any(only in name for name in [*loads, "consume fetch"]):
             parser.error(f"--only {only} matches no load")
     contenders = [c for c in options.contenders.split(",") if c != BARE or not options.gates]
-    if options.against:
-        contenders.append(EARLIER)
     if options.check and not ("weir" in contenders and any(c.startswith("kafka") for c in contenders)):
         parser.error(f"--check needs weir and a Kafka among the contenders, which are {options.contenders}")
     rounds, floors, comparisons = [], [], []
@@ -301,8 +294,8 @@ def main():
         for number in range(options.rounds):
             print(f"round {number + 1}", flush=True)
             floors.append(floor(directory, WRITTEN))
-            figures, compared = one_round(contenders, directory / str(number), loads, options)
-            rounds.append(figures)
+            measured, compared = one_round(contenders, directory / str(number), loads, options)
+            rounds.append(measured)
             comparisons += [it._replace(name=f"round {number + 1}: {it.name}") for it in compared] if options.rounds > 1 else compared
     finally:
         shutil.rmtree(directory, ignore_errors=True)
@@ -312,6 +305,11 @@ def main():
 
     def median(kind, load, what):
         return statistics.median(values(kind, load, what))
+
+    for c in contenders:
+        if peaks := [max(values(c, n, "peak")) / MIB for n in loads if values(c, n, "peak")]:
+            figures.record(f"{c}, lowest peak of a produce load, MiB", min(peaks))
+            figures.record(f"{c}, highest peak of a produce load, MiB", max(peaks))
 
     print("\nProduce and consume, medians")
     heading = ["load"]

@@ -26,7 +26,6 @@ measure.in_venv()
 
 import page_supply
 import paired
-import revisions
 from paired import Figures, Gate, Limits, Results
 from weirtest import batches, jvm, plugins, records, stores
 from weirtest.brokers import Broker
@@ -61,11 +60,10 @@ def read_turn(broker: Any, partitions: int, end: int, count: int) -> Figures:
 
 
 def compare(name: str, turns: dict[str, paired.Turn], gate: Gate, limits: Limits, warm_share: float | None = paired.WARM_SHARE) -> Results:
-    return paired.take(turns, limits, lambda it: revisions.compare(it, name, gate), warm_share=warm_share)
+    return paired.take(turns, limits, lambda it: it.compare_rates(name, gate), warm_share=warm_share)
 
 
-def on_directory(kind: str, directory: Path, more: dict[str, Any] | None = None, budget: str = "64MiB", prefix: Sequence[str] = (),
-                 binary: Path | None = None) -> Any:
+def on_directory(kind: str, directory: Path, more: dict[str, Any] | None = None, budget: str = "64MiB", prefix: Sequence[str] = ()) -> Any:
     if kind == "weir":
         settings = stores.Directory(directory / "store").properties()
     else:
@@ -75,21 +73,21 @@ def on_directory(kind: str, directory: Path, more: dict[str, Any] | None = None,
             "rsm.config.dir": directory / "store",
             **FOR_KAFKA,
         }
-    return Broker(kind, directory, {**QUICK, **INTERVALS, **settings, **(more or {})}, heap="3g", budget=budget, prefix=prefix, binary=binary)
+    return Broker(kind, directory, {**QUICK, **INTERVALS, **settings, **(more or {})}, heap="3g", budget=budget, prefix=prefix)
 
 
-def from_directory(directory: Path, segment_mib: int, limits: Limits, earlier: Path | None) -> Results:
+def from_directory(directory: Path, segment_mib: int, limits: Limits) -> Results:
     with contextlib.ExitStack() as running:
         turns: dict[str, paired.Turn] = {}
-        for name, (kind, binary) in revisions.contenders(KAFKA, earlier).items():
-            broker = on_directory(kind, directory / name, binary=binary)
+        for name in (KAFKA, "weir"):
+            broker = on_directory(name, directory / name)
             running.callback(broker.remove)
             running.callback(broker.kill)
             turns[name] = functools.partial(read_turn, broker, 1, fill(broker, segment_mib), min(55, segment_mib))
         return compare("file://, MiB per CPU-second", turns, FILE_GATE, limits)
 
 
-def through_plugin(directory: Path, limits: Limits, earlier: Path | None, with_sharing: bool) -> list[Results]:
+def through_plugin(directory: Path, limits: Limits, with_sharing: bool) -> list[Results]:
     """Each partition has one segment of 55 MiB."""
     def write(client: Wire) -> None:
         tiered_topic(client, TOPIC, READERS, end * MIB, {"max.message.bytes": 2 * MIB})
@@ -103,8 +101,7 @@ def through_plugin(directory: Path, limits: Limits, earlier: Path | None, with_s
         hdfs = stores.Hdfs(directory / "hdfs")
         running.callback(hdfs.stop)
         settings = {**QUICK, **INTERVALS, **FOR_KAFKA, **plugins.on_hdfs(hdfs), "remote.log.cache.bytes": 512 * MIB}
-        brokers = {name: Broker(kind, directory / f"plugin-{name}", settings, heap="3g", budget="64MiB", binary=binary)
-                   for name, (kind, binary) in revisions.contenders(KAFKA, earlier).items()}
+        brokers = {kind: Broker(kind, directory / f"plugin-{kind}", settings, heap="3g", budget="64MiB") for kind in (KAFKA, "weir")}
         for broker in brokers.values():
             running.callback(broker.kill)
             write(Wire(broker.bootstrap))
@@ -165,14 +162,13 @@ def main() -> int:
     paired.add_flags(parser, "--turns")
     parser.add_argument("--segment-mib", type=int, default=128, help=f"of each of the {SEGMENTS} segments")
     parser.add_argument("--only", choices=("file", "plugin", "plugin-unshared", "minio"))
-    revisions.add_flag(parser)
     options = parser.parse_args()
     results, limits = [], paired.limits_of(options)
     with tempfile.TemporaryDirectory(prefix="weir-tier-bench-") as scratch:
         if options.only in (None, "file"):
-            results.append(from_directory(Path(scratch), options.segment_mib, limits, options.against))
+            results.append(from_directory(Path(scratch), options.segment_mib, limits))
         if options.only in (None, "plugin", "plugin-unshared"):
-            results += through_plugin(Path(scratch), limits, options.against, with_sharing=options.only != "plugin-unshared")
+            results += through_plugin(Path(scratch), limits, with_sharing=options.only != "plugin-unshared")
         if options.only in (None, "minio"):
             results += [cold_reader(Path(scratch, f"minio-{delay_ms}"), options.segment_mib, delay_ms, limits) for delay_ms in (0, 30)]
     measure.print_table([["load", "medians"], *(

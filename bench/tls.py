@@ -17,9 +17,7 @@ from typing import Any
 
 import page_supply
 import paired
-import revisions
 from paired import Figures, Gate, Results
-from revisions import EARLIER
 from run import PARTITIONS, PIECE, TOUCHED
 from weirtest import measure
 from weirtest.encrypted import Listeners
@@ -34,10 +32,10 @@ SUITE = "TLS_AES_256_GCM_SHA384"
 class Contender:
     """A broker with an SSL listener. Topics are managed through its PLAINTEXT one."""
 
-    def __init__(self, kind: str, directory: Path, binary: Path | None = None) -> None:
+    def __init__(self, kind: str, directory: Path) -> None:
         self.kind, listeners = kind, Listeners(directory, SSL="SSL")
         settings = listeners.properties() | {"ssl.cipher.suites": SUITE, "log.segment.delete.delay.ms": "100"}
-        self.broker = measure.brokers.Broker("weir" if binary else kind, directory, settings, budget="64MiB", ports=listeners.ports, binary=binary)
+        self.broker = measure.brokers.Broker(kind, directory, settings, budget="64MiB", ports=listeners.ports)
         self.client = ["--bootstrap", listeners.addresses["SSL"], "--set", "security.protocol=SSL",
                        "--set", f"ssl.ca.location={listeners.authority.certificate}"]
         self.filled = ""
@@ -83,26 +81,24 @@ class Contender:
 
 def compare(contenders: list[Contender], piece: Callable[[Contender], Figures], limits: paired.Limits) -> Results:
     return paired.take({it.kind: functools.partial(piece, it) for it in contenders}, limits, warm_share=paired.WARM_SHARE,
-                       compare=lambda it: revisions.compare(it, f"{piece.__name__} over TLS", GATE))
+                       compare=lambda it: it.compare_rates(f"{piece.__name__} over TLS", GATE))
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     paired.add_flags(parser, "--pieces")
-    revisions.add_flag(parser, revisions.INSTEAD_HELP)
     options = parser.parse_args()
-    other = EARLIER if options.against else PEER
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     with tempfile.TemporaryDirectory(prefix="weir-bench-") as directory:
         try:
-            ours, peer = Contender("weir", Path(directory, "weir")), Contender(other, Path(directory, "peer"), options.against)
+            ours, peer = Contender("weir", Path(directory, "weir")), Contender(PEER, Path(directory, "peer"))
             paired.warm_up(peer.small_requests, min(options.warm_seconds, SMALL_REQUESTS_SECONDS))
             loads = {it.__name__: compare([ours, peer], it, paired.limits_of(options)) for it in (Contender.produce, Contender.fetch)}
         finally:
             for broker in measure.brokers.STARTED:
                 broker.kill()
-    measure.print_table([["over TLS", "weir, MiB per CPU-s", other, "compiling"], *(
-        [name, *(f"{it.median(kind, 'rate'):,.0f}" for kind in it.turns), f"{it.median(other, paired.COMPILING):.0%}"] for name, it in loads.items())])
+    measure.print_table([["over TLS", "weir, MiB per CPU-s", PEER, "compiling"], *(
+        [name, *(f"{it.median(kind, 'rate'):,.0f}" for kind in it.turns), f"{it.median(PEER, paired.COMPILING):.0%}"] for name, it in loads.items())])
     verdicts = paired.report([each for it in loads.values() for each in it.comparisons])
     return paired.exit_code(verdicts) if options.check else 0
 

@@ -1,4 +1,4 @@
-// The Java client's peer for bench/client.py, which describes the commands, and for bench/bindings.py.
+// The Java client's peer for bench/client.py, which describes the commands, and for bench/consumers.py.
 
 import java.io.BufferedOutputStream;
 import java.io.BufferedReader;

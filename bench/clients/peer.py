@@ -1,4 +1,4 @@
-"""confluent-kafka's consumer as a peer for bench/bindings.py; bench/client.py describes the commands.
+"""confluent-kafka's consumer as a peer for bench/consumers.py; bench/client.py describes the commands.
 
 Arguments: the method that reads, "poll" or "consume", and the bootstrap server."""
 

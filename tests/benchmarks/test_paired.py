@@ -1,22 +1,17 @@
 """The intervals and the turn-taking of bench/paired.py, on simulated turns."""
 
 import argparse
-import importlib.util
 import itertools
 import math
-import os
 import random
 
 import pytest
 
-from weirtest import brokers
+from benchmarks.scripts import load
 
-_spec = importlib.util.spec_from_file_location("paired", brokers.ROOT / "bench" / "paired.py")
-paired = importlib.util.module_from_spec(_spec)
-_spec.loader.exec_module(paired)
+paired = load("paired")
 Gate, Limits, Ratio, Verdict = paired.Gate, paired.Limits, paired.Ratio, paired.Verdict
 
-SEED = int(os.environ.get("WEIR_SEED", "0"))
 # Factors with a median of 1.
 NOISES = {
     "log-normal": lambda source: source.lognormvariate(0, 0.15),
@@ -50,8 +45,8 @@ class Machine:
 
 @pytest.fixture
 def source():
-    print("WEIR_SEED", SEED)
-    return random.Random(SEED)
+    """The seed is fixed, because these tests check rates of error, which another seed may exceed by chance."""
+    return random.Random(0)
 
 
 def test_the_exact_error_over_all_looks_is_at_most_five_percent():
@@ -126,12 +121,6 @@ def test_a_peer_that_never_gets_warm_decides_nothing(source):
 def test_the_geometric_mean_combines_the_turns_that_all_loads_have():
     mean = paired.geometric_mean("mean", [paired.Comparison("a", [1, 2, 7]), paired.Comparison("b", [4, 8])])
     assert mean.ratios == pytest.approx([2, 4])
-
-
-@pytest.mark.parametrize(("ratios", "verdict"), [
-    ([0.96, 1.1] * 4, Verdict.HOLDS), ([0.96, 0.99] * 4, Verdict.MISSED), ([0.7] * 6 + [1.01], Verdict.UNDECIDED)])
-def test_a_gate_with_a_tolerance_needs_a_narrow_interval_that_reaches_it(ratios, verdict):
-    assert paired.Comparison("load", ratios, Gate(1, tolerance=0.05)).verdict is verdict
 
 
 def test_a_missed_gate_outranks_an_undecided_one_in_the_exit_code(capsys):

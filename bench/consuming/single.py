@@ -1,41 +1,26 @@
-#!/usr/bin/env python3
-"""weir's Java and Python consumers beside the stock ones in one run: records per CPU-second, and peak memory.
-
-    bindings.py                 speed and memory, about eight minutes
-    bindings.py --only TEXT     the loads whose name contains TEXT, such as "Java", "zstd" or "memory"
-    bindings.py --short         the memory of weir's consumers only, in one scenario
-    bindings.py --check         exit code 1 if a gate is missed, or else 3 if one is undecided
-
-Needs `tests/setup.sh && tests/java/setup.sh && cargo build --release --workspace`. WEIR_BIN names another `weir`; the native
-libraries are taken from its directory, or from --libraries.
+"""One Java or Python consumer beside the stock one: records per CPU-second, and peak memory.
 
 Both consumers of a language run the same program (clients/Peer.java, clients/peer.py), with `-javaagent` or `python -m weir`
 as the only difference. client.py describes the programs' commands, the loads and the scenarios."""
 
-import argparse
 import contextlib
 import functools
-import json
-import signal
 import sys
-import tempfile
 from collections.abc import Iterator
-from pathlib import Path
 from typing import NamedTuple
 
 import client
 import paired
 from client import BUFFER_MEMORY, Backlog, Load, Process, Scenario
+from consuming.site import JVM_MEMORY_OPTIONS, Site, check_consumer, matching
 from paired import Comparison, Gate, Results, Verdict
 from weirtest import measure
-from weirtest.measure import MIB, brokers
+from weirtest.measure import MIB
 
 CONSUMERS = ("weir", "stock")
 MEAN_GATE, LOAD_GATE = Gate(1, goal=1.5), Gate(0.9)
 # Beyond the idle process and buffer.memory: one poll's copies, compiled code, and what the allocators keep.
 MEMORY_ALLOWANCE = 16 * MIB
-# A heap that is resident from the start and grows only for live objects. The optimizing compiler's scratch memory would hide the rest.
-JVM_MEMORY_OPTIONS = ["-Xms32m", "-Xmn8m", "-XX:+AlwaysPreTouch", "-XX:-UseParallelGC", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"]
 SHORT_SCENARIOS = {"10 × partitions, fetch size and compression ratio": Scenario(Backlog(partitions=100, value_bytes=10_000), 50 * MIB, 10 * MIB)}
 LOADS = [load for load in client.LOADS if load.action == "consume"]
 
@@ -54,15 +39,14 @@ PROGRAMS = (Program("Java", "poll"), Program("Python", "poll"), Program("Python"
 
 
 class Launcher:
-    """Builds the peers and weir's packages, and starts the peers."""
+    """Builds and starts the peers."""
 
-    def __init__(self, directory: Path, libraries: Path, languages: set[str], bootstrap: str) -> None:
-        from weirtest import java_package, python_package
-        self.bootstrap = bootstrap
-        if "Java" in languages:
-            self.java, self.jar = client.build("Java", directory), java_package.assemble(libraries / "libweir_java.so")
-        if "Python" in languages:
-            self.package = python_package.assemble(directory / "package", libraries / "libweir_python.so")
+    def __init__(self, site: Site) -> None:
+        self.site, self.bootstrap = site, site.broker.bootstrap
+
+    @functools.cached_property
+    def java(self) -> list[str]:
+        return client.build("Java", self.site.directory)
 
     @contextlib.contextmanager
     def start(self, program: Program, consumer: str, limits_memory: bool) -> Iterator[Process]:
@@ -70,15 +54,14 @@ class Launcher:
         environment = [f"BUFFER_MEMORY={BUFFER_MEMORY}"] * (is_weir and limits_memory)
         if program.language == "Java":
             *java, main_class = self.java
-            command = [*java, *JVM_MEMORY_OPTIONS * limits_memory, *([f"-javaagent:{self.jar}"] if is_weir else []), main_class]
+            command = [*java, *JVM_MEMORY_OPTIONS * limits_memory, *([f"-javaagent:{self.site.jar}"] if is_weir else []), main_class]
         else:
-            environment.append(f"PYTHONPATH={self.package}")
+            environment.append(f"PYTHONPATH={self.site.package}")
             command = [sys.executable, *["-m", "weir"] * is_weir, str(client.PEERS / "peer.py"), program.method]
         with contextlib.closing(Process(f"{program}, {consumer}", ["env", *environment, *command, self.bootstrap])) as process:
             process.read_line()
             yield process
-            if any(name in Path(f"/proc/{process.pid}/maps").read_text() for name in ("libweir_java", "weir/_native")) != is_weir:
-                raise RuntimeError(f"{process.name} ran the wrong consumer")
+            check_consumer(process.pid, is_weir)
 
 
 def measure_speed(speed: client.Speed, program: Program, topics: dict[Load, str], limits: paired.Limits) -> Results:
@@ -145,56 +128,26 @@ def judge_memory(results: dict[str, dict[str, dict[str, int]]], consumers: tuple
     return holds
 
 
-def main() -> int:
-    from weirtest import server_log
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--libraries", type=Path, default=client.WEIR.parent, metavar="DIRECTORY", help="has libweir_java.so and libweir_python.so")
-    paired.add_flags(parser, "--turns")
-    parser.add_argument("--only", default="", metavar="TEXT")
-    parser.add_argument("--short", action="store_true")
-    parser.add_argument("--report", type=Path, metavar="FILE", help="write every measurement as JSON")
-    options = parser.parse_args()
-    loads = {load: programs for load in LOADS
-             if not options.short and (programs := [program for program in PROGRAMS if options.only in name_of(program, load)])}
-    scenarios = {program: each for program in PROGRAMS if program.method == "poll" and (each := {
-        name: scenario for name, scenario in (SHORT_SCENARIOS if options.short else client.SCENARIOS).items()
-        if options.only in f"memory, {program.language}, {name}"})}
-    if not loads and not scenarios:
-        parser.error(f"--only {options.only} matches no load")
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
-    timed = {program for programs in loads.values() for program in programs}
-    verdicts, rates, memory = [], {}, {}
-    with contextlib.ExitStack() as stack:
-        directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="weir-bindings-bench-")))
-        broker = brokers.Broker("weir", directory / "broker", {"log.segment.delete.delay.ms": "500"}, budget="256MiB")
-        stack.callback(broker.kill)
-        launcher = Launcher(directory, options.libraries.absolute(), {program.language for program in (*timed, *scenarios)}, broker.bootstrap)
-        if loads:
-            with contextlib.ExitStack() as running:
-                producer = running.enter_context(contextlib.closing(Process("librdkafka", [*client.build("librdkafka", directory), broker.bootstrap])))
-                producer.read_line()
-                peers = [running.enter_context(launcher.start(program, consumer, limits_memory=False)) for program in timed for consumer in CONSUMERS]
-                speed = client.Speed(broker, {peer.name: peer for peer in (producer, *peers)}, directory)
-                topics = {load: running.enter_context(speed.topic()) for load in loads}
-                for load, topic in topics.items():
-                    speed.produce("librdkafka", load, topic)
-                for program in sorted(timed):
-                    own = {load: topics[load] for load in loads if program in loads[load]}
-                    results = measure_speed(speed, program, own, paired.limits_of(options))
-                    verdicts += paired.report(results.comparisons)
-                    for name in (name_of(program, load) for load in own):
-                        rates[name] = {consumer: results.values(f"{name}: {consumer}", "rate") for consumer in CONSUMERS}
-        if scenarios:
-            consumers = ("weir",) if options.short else CONSUMERS
-            memory = measure_memory(launcher, scenarios, consumers)
-            verdicts.append(Verdict.of(judge_memory(memory, consumers)))
-        if problems := server_log.check(broker):
-            raise RuntimeError(problems)
-    if options.report:
-        options.report.write_text(json.dumps({"records_per_cpu_second": rates, "peak_rss_anon_bytes": memory}, indent=1) + "\n")
-    return paired.exit_code(verdicts) if options.check else 0
+def speed(site: Site) -> list[Verdict]:
+    names = matching([name_of(program, load) for program in PROGRAMS for load in LOADS], site.options.only)
+    loads = {program: own for program in PROGRAMS if (own := [load for load in LOADS if name_of(program, load) in names])}
+    launcher, verdicts = Launcher(site), []
+    with contextlib.ExitStack() as running:
+        producer = running.enter_context(contextlib.closing(Process("librdkafka", [*client.build("librdkafka", site.directory), launcher.bootstrap])))
+        producer.read_line()
+        peers = [running.enter_context(launcher.start(program, consumer, limits_memory=False)) for program in loads for consumer in CONSUMERS]
+        runner = client.Speed(site.broker, {peer.name: peer for peer in (producer, *peers)}, site.directory)
+        topics = {load: running.enter_context(runner.topic()) for load in LOADS if any(load in own for own in loads.values())}
+        for load, topic in topics.items():
+            runner.produce("librdkafka", load, topic)
+        for program, own in loads.items():
+            verdicts += paired.report(measure_speed(runner, program, {load: topics[load] for load in own}, site.limits).comparisons)
+    return verdicts
 
 
-if __name__ == "__main__":
-    measure.in_venv()
-    sys.exit(main())
+def memory(site: Site) -> list[Verdict]:
+    known, consumers = (SHORT_SCENARIOS, CONSUMERS[:1]) if site.options.short else (client.SCENARIOS, CONSUMERS)
+    programs = [it for it in PROGRAMS if it.method == "poll"]
+    names = matching([f"{program.language}, {name}" for program in programs for name in known], site.options.only)
+    scenarios = {program: own for program in programs if (own := {name: it for name, it in known.items() if f"{program.language}, {name}" in names})}
+    return [Verdict.of(judge_memory(measure_memory(Launcher(site), scenarios, consumers), consumers))]

@@ -1,4 +1,4 @@
-"""The cases of many_consumers.py that measure what a shared memory limit costs a Java application: traffic, round trips, poll sizes and rate."""
+"""What a shared memory limit costs a Java application: traffic, round trips, poll sizes and rate."""
 
 import contextlib
 import functools
@@ -14,9 +14,9 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-import client
+import figures
 import paired
-from bindings import JVM_MEMORY_OPTIONS
+from consuming.site import JVM_MEMORY_OPTIONS, LIMIT_BYTES, MAX_TRAFFIC, Site, check_consumer, create_topic, jars_of, matching
 from weirtest import measure
 from weirtest.measure import MIB, brokers
 
@@ -26,7 +26,6 @@ BATCHES = {"16 KiB": 16384, "1 MB": 1_000_000}
 # The records that each consumer reads, by the microseconds of work for each record.
 RECORDS = {0: 20_000, 2000: 3000}
 MIRRORED_RECORDS, MIRRORED_PARTITIONS = 24_000, 4
-MAX_TRAFFIC = 1.25
 RATE_GATE = paired.Gate(0.8)
 TIMEOUT_SECONDS = 300
 
@@ -71,34 +70,29 @@ class Link:
 
 
 class Bench:
-    def __init__(self, stack: contextlib.ExitStack, directory: Path, jar: Path, limit_bytes: int, limits: paired.Limits) -> None:
+    def __init__(self, site: Site) -> None:
         from confluent_kafka import Producer
-        self.directory, self.jar, self.limit_bytes, self.limits = directory, jar, limit_bytes, limits
-        self.log = directory / "java.log"
+        self.directory, self.jar, self.limits = site.directory, site.jar, site.limits
+        self.log = self.directory / "java.log"
         self.far, self.slow = Link(), Link(SLOW_BYTES_PER_SECOND)
         ports = brokers.free_port(), brokers.free_port()
         listeners = {"PLAINTEXT": ports[0], "CONTROLLER": ports[1], "FAR": self.far.broker_port, "SLOW": self.slow.broker_port}
-        broker = brokers.Broker("weir", directory / "far-broker", {
+        broker = brokers.Broker("weir", self.directory / "far-broker", {
             "listeners": ",".join(f"{name}://127.0.0.1:{port}" for name, port in listeners.items()),
             "advertised.listeners": f"PLAINTEXT://127.0.0.1:{ports[0]},FAR://{self.far.address},SLOW://{self.slow.address}",
             "listener.security.protocol.map": ",".join(f"{name}:PLAINTEXT" for name in listeners)}, ports=ports)
-        stack.callback(broker.kill)
+        site.stack.callback(broker.kill)
         self.near = broker.bootstrap
         for batch_bytes, records in itertools.product(BATCHES.values(), RECORDS.values()):
             producer = Producer({"bootstrap.servers": self.near, "linger.ms": 1000, "batch.size": batch_bytes})
-            self.create(topic := f"{batch_bytes}-{records}", 1)
+            create_topic(self.near, topic := f"{batch_bytes}-{records}", 1)
             producer.list_topics(topic)
             for _ in range(records):
                 producer.produce(topic, os.urandom(VALUE_BYTES), partition=0)
             if producer.flush(TIMEOUT_SECONDS):
                 raise RuntimeError(f"cannot fill {topic}")
-        self.create("empty", 1)
-        self.class_path = f"{directory}:{brokers.INTEROP}/kafka-4.4.0/libs/*"
-        subprocess.run(["javac", "-proc:none", "-cp", self.class_path, "-d", directory, client.PEERS / "Backlog.java"], check=True)
-
-    def create(self, topic: str, partitions: int) -> None:
-        subprocess.run([brokers.BINARY, "topic", "--create", "--topic", topic, "--partitions", str(partitions), "-b", self.near],
-                       check=True, stdout=subprocess.DEVNULL)
+        create_topic(self.near, "empty", 1)
+        self.class_path = site.class_path("Backlog")
 
     @contextlib.contextmanager
     def java(self, limit_bytes: int | None, *arguments: object) -> Iterator[subprocess.Popen[bytes]]:
@@ -109,8 +103,7 @@ class Bench:
                                        stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, cwd=self.directory)
         try:
             yield process
-            if ("libweir_java" in Path(f"/proc/{process.pid}/maps").read_text()) != bool(agent):
-                raise RuntimeError(f"{process.args!r} ran the wrong consumer")
+            check_consumer(process.pid, bool(agent))
         finally:
             process.kill()
             process.communicate()
@@ -125,7 +118,7 @@ class Bench:
         assert process.stdin and process.stdout
         self.far.fetches = self.far.received_bytes = resident_bytes = 0
         process.stdin.write(b"\n")
-        while not select.select([process.stdout], [], [], 0.02)[0]:
+        while not select.matching([process.stdout], [], [], 0.02)[0]:
             resident_bytes = max(resident_bytes, int(measure.rss_anon(process.pid)))
         if not (line := process.stdout.readline()):
             raise RuntimeError(f"the program has ended:\n{self.log.read_text()[-3000:]}")
@@ -137,7 +130,7 @@ class Bench:
                  "MB/s", "longest wait, s", "result"]]
         verdicts, batch_bytes = [], BATCHES[name]
         for work_micros, count in itertools.product(RECORDS, (1, 16, 50)):
-            records, pending = RECORDS[work_micros] * count, [None, self.limit_bytes]
+            records, pending = RECORDS[work_micros] * count, [None, LIMIT_BYTES]
             while pending:
                 limit_bytes = pending.pop(0)
                 self.log.write_text("")
@@ -145,28 +138,28 @@ class Bench:
                     it = self.turn(process)
                 traffic = it["received_bytes"] / records / VALUE_BYTES
                 advice = re.findall(r"a limit of (\d+) MiB would suffice", self.log.read_text())
-                if advice and limit_bytes == self.limit_bytes:
+                if advice and limit_bytes == LIMIT_BYTES:
                     pending.append(int(advice[-1]) * MIB)
                 if limit_bytes:
                     must_warn = work_micros and count * batch_bytes > limit_bytes
-                    is_advice_right = limit_bytes == self.limit_bytes if advice else not must_warn
+                    is_advice_right = limit_bytes == LIMIT_BYTES if advice else not must_warn
                     verdicts.append(paired.Verdict.of(it["charged_bytes"] <= limit_bytes and traffic <= MAX_TRAFFIC and is_advice_right))
+                consumer = {None: "stock", LIMIT_BYTES: "limited"}.get(limit_bytes, "as advised")
+                rate_mb = records * VALUE_BYTES / it["seconds"] / 1e6
+                figures.record(f"{name}, {work_micros / 1000:g} ms per record, {count} consumers, {consumer}, MB/s", rate_mb)
                 rows.append([name, f"{work_micros / 1000:g}", str(count), str(limit_bytes // MIB) if limit_bytes else "stock",
                              f"{it['resident_bytes'] / MIB:.0f}", f"{it['charged_bytes'] / MIB:.1f}" if limit_bytes else "", f"{traffic:.2f}",
-                             str(it["fetches"]), f"{records / it['polls']:.0f}", f"{records * VALUE_BYTES / it['seconds'] / 1e6:.1f}",
+                             str(it["fetches"]), f"{records / it['polls']:.0f}", f"{rate_mb:.1f}",
                              f"{it['wait_seconds']:.1f}", str(verdicts[-1]) + ", warns" * bool(advice) if limit_bytes else ""])
                 print(" ", *rows[-1], flush=True)
         print("\nOne run each. Memory is the peak in MiB.")
         measure.print_table(rows)
         return verdicts
 
-    def neighbours(self) -> list[paired.Verdict]:
-        return paired.report([it for name in BATCHES for it in self._neighbours(name)])
-
-    def _neighbours(self, batch: str) -> list[paired.Comparison]:
+    def neighbours(self, batch: str) -> list[paired.Comparison]:
         others = {"49 idle ones": (self.near, "empty", 49), "ten on a slow link": (self.slow.address, f"{BATCHES[batch]}-{RECORDS[0]}", 10)}
         with contextlib.ExitStack() as stack:
-            turns = {name: functools.partial(self.turn, stack.enter_context(self.backlog(self.limit_bytes, BATCHES[batch], 1, 0, *arguments)))
+            turns = {name: functools.partial(self.turn, stack.enter_context(self.backlog(LIMIT_BYTES, BATCHES[batch], 1, 0, *arguments)))
                      for name, arguments in {"alone": (), **others}.items()}
             for turn in turns.values():
                 turn()
@@ -174,7 +167,7 @@ class Bench:
                 results.compare(f"{batch}: a consumer's rate beside {name} / alone", "seconds", "alone", name, RATE_GATE) for name in others]).comparisons
 
     def mirror(self, jars: Path, target: str) -> list[paired.Verdict]:
-        with self._mirror("stock", None, jars, target) as stock, self._mirror("limited", self.limit_bytes, jars, target) as limited:
+        with self._mirror("stock", None, jars, target) as stock, self._mirror("limited", LIMIT_BYTES, jars, target) as limited:
             for turn in (stock, limited) * 2:
                 turn()
             results = paired.take({"stock": stock, "limited": limited}, self.limits, lambda results: [
@@ -187,7 +180,7 @@ class Bench:
     def _mirror(self, name: str, limit_bytes: int | None, jars: Path, target: str) -> Iterator[paired.Turn]:
         """`name` is the source cluster's alias and its topic. A turn commits a backlog at once, and waits for its committed copy."""
         from confluent_kafka import OFFSET_BEGINNING, Consumer, Producer, TopicPartition
-        self.create(name, MIRRORED_PARTITIONS)
+        create_topic(self.near, name, MIRRORED_PARTITIONS)
         internal = ("", "checkpoints.topic.", "heartbeats.topic.", "offset-syncs.topic.", "offset.storage.", "status.storage.", "config.storage.")
         properties = {
             "clusters": f"{name},target", f"{name}.bootstrap.servers": self.far.address, "target.bootstrap.servers": target,
@@ -217,3 +210,17 @@ class Bench:
         with contextlib.closing(copies), self.java(limit_bytes, *brokers.QUICK, f"-Dlog4j.configuration=file:{brokers.JAVA}/log4j.properties", "-cp",
                                                    f"{jars}/*", "org.apache.kafka.connect.mirror.MirrorMaker", name, "--clusters", "target"):
             yield turn
+
+
+def traffic(site: Site) -> list[paired.Verdict]:
+    names, bench = matching(list(BATCHES), site.options.only), Bench(site)
+    return [verdict for name in names for verdict in bench.traffic(name)]
+
+
+def neighbours(site: Site) -> list[paired.Verdict]:
+    names, bench = matching(list(BATCHES), site.options.only), Bench(site)
+    return paired.report([it for name in names for it in bench.neighbours(name)])
+
+
+def mirror(site: Site) -> list[paired.Verdict]:
+    return Bench(site).mirror(jars_of("MirrorMaker"), site.broker.bootstrap)

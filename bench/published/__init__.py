@@ -1,0 +1,1 @@
+"""The published figures: what measures them, the file that holds them, and the tables that show them."""

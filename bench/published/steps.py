@@ -1,0 +1,43 @@
+"""The benchmarks whose results are published. tables.md names the figures that each must record."""
+
+from typing import NamedTuple
+
+LIBRARIES = ("libweir_java.so", "libweir_python.so")
+TUNED_KAFKA = "kafka-4.4.0-tuned"
+ATTACKS = " ".join(f"--only {it}" for it in ("large-batch", "burst-held", "prefix", "idle", "questions"))
+
+
+class Step(NamedTuple):
+    # On two idle cores, once the peers are built.
+    minutes: int
+    # What the manual calls its figures.
+    subject: str
+    # A script of bench/ with its arguments. {scratch} is an empty directory.
+    command: str
+    # Files that must be in the directory of the binary.
+    needs: tuple[str, ...] = ()
+
+
+# The limits keep a gate that is close to its ratio from taking all the time.
+STEPS = {
+    "attack": Step(6, "abusive clients", "attack.py --start weir --budget 64MiB --check"),
+    "attack-tuned": Step(10, "the tuned Kafka", f"attack.py --start {TUNED_KAFKA} {ATTACKS}"),
+    "run-tuned": Step(2, "the tuned Kafka", f"run.py --contenders {TUNED_KAFKA} --quick --only producer --pieces 1 --warm-seconds 0"),
+    "end-to-end": Step(7, "the broker's speed", "end_to_end.py --check --warm-up 60 --max-seconds 120"),
+    "run": Step(12, "the broker's speed", "run.py --gates --quick --warm-seconds 120 --max-seconds 60"),
+    "replication": Step(9, "the broker's speed", "replication.py --check --only speed --warm-up 180 --warm-seconds 240 --max-seconds 240"),
+    "replay": Step(10, "the incident", "replay.py --without-agent"),
+    "replay-tuned": Step(5, "the incident on a tuned Kafka", "replay.py --tuned"),
+    "replay-agent": Step(5, "the incident with the agent", "replay.py --agent heap --heap-mib 1024"),
+    "io-window": Step(4, "the agent", "io_window.py --check --only flag=1"),
+    "doctor": Step(5, "the doctor", "doctor.py --check --only holders --only plain"),
+    "consumer-speed": Step(4, "the speed of one consumer", "consumers.py speed --check --only poll --max-seconds 60", LIBRARIES),
+    "many-consumers": Step(4, "many consumers", "consumers.py many --check", LIBRARIES),
+    "traffic": Step(3, "many consumers", "consumers.py traffic --check --only '1 MB'", LIBRARIES),
+    "zstd-states": Step(3, "consumers of large zstd batches", "consumers.py generated --check --only hard --seeds 3", LIBRARIES),
+    "seeks": Step(2, "consumers that seek", "consumers.py generated --only hard --seeds 21 --turns 3", LIBRARIES),
+    "overload": Step(8, "overload", "overload.py --check --only sustained"),
+    "isolation": Step(9, "slow and restarting followers", "isolation.py --check --only slow-follower --only restart"),
+    "frozen-election": Step(4, "frozen disks", "days.py 34 --check --out {scratch}"),
+    "frozen-disk": Step(4, "frozen disks", "days.py 18 --check --out {scratch}"),
+}
