@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::process::Command;
 use std::time::Duration;
 
+use super::consumer::PARTITION_BYTES;
+
 const GENERATOR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/weirtest/applications.py");
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,6 +43,12 @@ impl Application {
         let output = Command::new("python3").args(arguments).output().unwrap();
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         String::from_utf8(output.stdout).unwrap().lines().map(Self::parse).collect()
+    }
+
+    /// The records of one whole fetch of each partition with a backlog, by each consumer.
+    pub(super) fn round_records(&self) -> usize {
+        let batches = (PARTITION_BYTES / self.batch_bytes).clamp(1, self.backlog_batches);
+        self.consumers * self.hot_partitions * batches * self.batch_records
     }
 
     fn parse(line: &str) -> Self {

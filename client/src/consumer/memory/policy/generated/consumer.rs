@@ -10,7 +10,7 @@ use super::super::{
 use super::application::{Application, Pattern};
 
 /// The defaults of `max.partition.fetch.bytes` and `fetch.max.bytes`.
-const PARTITION_BYTES: usize = 1 << 20;
+pub(super) const PARTITION_BYTES: usize = 1 << 20;
 const FETCH_BYTES: usize = 50 << 20;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

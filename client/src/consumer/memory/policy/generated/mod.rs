@@ -18,6 +18,8 @@ const TICK: Duration = Duration::from_millis(10);
 const NETWORK_BYTES_PER_TICK: usize = 1 << 20;
 const MIN_TICKS: usize = 200;
 const MAX_TICKS: usize = 1000;
+/// Kafka's consumer may reach its last partition in the last poll of a run, so the policy gets the time for a few more.
+const GRACE_TICKS: usize = 100;
 
 struct World<'a> {
     application: &'a Application,
@@ -163,44 +165,83 @@ enum Fault {
     Wasteful,
 }
 
-/// How `kind` falls short of Kafka's consumer in the same time. Traffic is compared for each delivered record.
-fn fault(application: &Application, kind: Kind) -> Option<Fault> {
+/// Runs `kind` and Kafka's consumer for the same time: until that has read everything, but for at most `MAX_TICKS`.
+fn run_both(application: &Application, kind: Kind) -> [World<'_>; 2] {
     let mut worlds = [Kind::Stock, kind].map(|kind| World::new(application, kind));
     while worlds[0].ticks < if worlds[0].is_done() { MIN_TICKS } else { MAX_TICKS } {
         worlds.iter_mut().for_each(World::step);
     }
-    let [stock, own] = worlds.map(|world| world.outcome());
+    worlds
+}
+
+/// Whether a partition stays unread although Kafka's consumer has read from all.
+fn leaves_partition_unread(worlds: &mut [World<'_>; 2]) -> bool {
+    let [stock, own] = worlds.each_ref().map(|world| world.outcome().least_served);
+    own == 0 && stock > 0 && {
+        (0..GRACE_TICKS).for_each(|_| worlds.iter_mut().for_each(World::step));
+        worlds[1].outcome().least_served == 0
+    }
+}
+
+/// Whether the least-served partition has less than half of what Kafka's consumer gives it. That consumer reads a whole
+/// fetch of each partition in turn, so a shortfall is a matter of chance until its first round ends. A round can take minutes,
+/// so only a run with a shortfall continues.
+fn is_unfair(worlds: &mut [World<'_>; 2]) -> bool {
+    let falls_short =
+        |[stock, own]: &[World<'_>; 2]| own.outcome().least_served * 2 < stock.outcome().least_served;
+    falls_short(worlds) && {
+        while worlds[0].outcome().records < worlds[0].application.round_records() {
+            worlds.iter_mut().for_each(World::step);
+        }
+        falls_short(worlds)
+    }
+}
+
+/// How `kind` falls short of Kafka's consumer in the same time. Traffic is compared for each delivered record.
+fn faults(application: &Application, kind: Kind) -> Vec<Fault> {
+    let mut worlds = run_both(application, kind);
+    let [stock, own] = worlds.each_ref().map(World::outcome);
     let exceeds =
         |bytes: fn(&Outcome) -> usize| bytes(&own) * stock.records * 4 > bytes(&stock) * own.records * 5;
-    let fault = if own.least_served * 2 < stock.least_served {
-        if own.least_served == 0 { Fault::UnreadPartition } else { Fault::Unfair }
-    } else if own.records * 5 < stock.records * 4 {
-        Fault::Slow
-    } else if exceeds(|it| it.received_bytes) && exceeds(|it| it.received_bytes - it.pending_bytes) {
+    let is_unread = leaves_partition_unread(&mut worlds);
+    let checks = [
+        (Fault::UnreadPartition, is_unread),
+        (Fault::Unfair, !is_unread && is_unfair(&mut worlds)),
+        (Fault::Slow, own.records * 5 < stock.records * 4),
         // The first figure alone also rises if the run ends between a fetch and the same one of Kafka's consumer.
-        Fault::Wasteful
-    } else {
-        return None;
-    };
-    println!("{fault:?}: {own:?} against {stock:?} in {application:?}");
-    Some(fault)
+        (
+            Fault::Wasteful,
+            exceeds(|it| it.received_bytes) && exceeds(|it| it.received_bytes - it.pending_bytes),
+        ),
+    ];
+    let faults = Vec::from_iter(checks.into_iter().filter_map(|(fault, applies)| applies.then_some(fault)));
+    if !faults.is_empty() {
+        println!("{faults:?}: {own:?} against {stock:?} in {application:?}");
+    }
+    faults
 }
 
 #[test]
 fn every_partition_is_served_as_by_kafkas_consumer() {
     let applications = Application::generate(weir_testkit::seed(), weir_testkit::rounds(18));
-    let faults =
-        Vec::from_iter(applications.iter().filter_map(|it| Some((it.seed, fault(it, Kind::Divided)?))));
-    assert_eq!(faults, []);
+    let all = applications.iter().map(|it| (it.seed, faults(it, Kind::Divided)));
+    assert_eq!(Vec::from_iter(all.filter(|(_, faults)| !faults.is_empty())), []);
+}
+
+#[test]
+fn a_shortfall_within_the_first_round_is_not_unfair() {
+    for seed in [39, 368] {
+        assert_eq!(faults(&Application::generate(seed, 1)[0], Kind::Divided), []);
+    }
 }
 
 #[test]
 fn the_applications_find_that_undivided_fetches_leave_partitions_unread() {
     let applications = Application::generate(0, 100);
-    assert!(applications.iter().any(|it| fault(it, Kind::Undivided) == Some(Fault::UnreadPartition)));
+    assert!(applications.iter().any(|it| leaves_partition_unread(&mut run_both(it, Kind::Undivided))));
 }
 
 #[test]
 fn slow_consumers_that_start_first_leave_memory_for_the_later_ones() {
-    assert_eq!(fault(&Application::generate(246, 1)[0], Kind::Divided), None);
+    assert_eq!(faults(&Application::generate(246, 1)[0], Kind::Divided), []);
 }
