@@ -145,7 +145,7 @@ def test_zeros_in_place_of_a_batch_header(test):
     server.start()
     one = server.wire()
     equal(one.fetch(topic, 0, base)[0], wire.CORRUPT, "a fetch of the zeros, without a scrub")
-    check(server.said("ERROR", f"{topic}-0", "is corrupt"), "nothing is said")
+    server.said_soon("ERROR", f"{topic}-0", "is corrupt")
     test.prove("a fetch that finds zeros while locating a batch gets CORRUPT_MESSAGE, even with the scrub off")
 
 

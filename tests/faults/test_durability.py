@@ -143,7 +143,7 @@ def test_failed_sync(test):
         equal(one.create_topic(name), wire.STORAGE, "error of a creation that cannot be synced")
         check(name not in admin(server).list_topics(timeout=60).topics, "a refused topic is shown")
     check(one.commit("group", topic, 0, 8) in (14, 15, 16), "error of a commit that cannot be synced")
-    check(server.said("ERROR", "Input/output error"), "nothing is said")
+    server.said_soon("ERROR", "Input/output error")
     server.lives()
     syncs.set(0)
     wait_until(lambda: one.produce(topic, 0, again) == (0, 1), "the batch, sent again, is acknowledged at its offset")

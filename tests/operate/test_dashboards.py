@@ -68,7 +68,7 @@ def test_a_standalone_server_serves_the_listed_series(test):
         ("kafka_server_raftmetrics_current_state", {"current_state": "leader"}, 1),
         ("kafka_server_raftmetrics_current_vote", {}, 1),
     ]:
-        equal(total(server, name, **labels), expected, name)
+        wait_until(lambda name=name, labels=labels, expected=expected: total(server, name, **labels) == expected, f"{name} is {expected}")
     for name in ("kafka_server_raftmetrics_append_records_rate", "kafka_server_raftmetrics_commit_latency_avg",
                  "kafka_controller_controllereventmanager_eventqueueprocessingtimems"):
         check(total(server, name) > 0, f"{name} is not positive after a topic was created")
@@ -105,7 +105,7 @@ def test_tiered_storage_serves_confluents_series(test):
     for _ in range(3):
         equal(client.produce("t", 0, wire.batch([bytes(600_000)]))[0], 0, "Produce")
     wait_until(lambda: total(server, "kafka_log_log_tiersize") > 1_200_000, "two remote segments")
-    check(total(server, "kafka_tier_tasks_archive_tierarchiver_bytespersec") > 0, "no upload rate")
+    wait_until(lambda: total(server, "kafka_tier_tasks_archive_tierarchiver_bytespersec") > 0, "an upload rate")
     check_list(test, server, "standalone", "tiered")
 
 

@@ -161,8 +161,8 @@ def test_a_store_that_is_gone_also_across_a_restart(test):
             response = fetch_all(client, {("t", 0): 0, ("local", 0): 0})
             equal([(p["error"], len(batches(p["records"]))) for p in response.values()], [(0, 0), (0, 1)], "(error, batches)")
         check(list_offset(client, "t", TIME, timeout_ms=300)["error"] in (7, 78), "ListOffsets must be retriable")
-        wait_until(lambda: health(server)["status"] == "degraded", "/health is degraded")
-        equal(health(server)["remote_storage"]["first"][0]["partition"], "t-0", "the partition in /health")
+        page = wait_until(lambda: (it := health(server))["status"] == "degraded" and it, "/health is degraded")
+        equal(page["remote_storage"]["first"][0]["partition"], "t-0", "the partition in /health")
         equal((offset_of(client, "t", -2), offset_of(client, "t", EARLIEST_LOCAL), total(server, "copylagsegments")), (0, 60, 2), "state")
         store.restore(away)
         await_offset(client, "t", EARLIEST_LOCAL, 120)
@@ -214,9 +214,13 @@ def test_more_reads_than_fit_in_memory_are_postponed_and_all_are_served(test):
                         equal(frames.values_of(p["records"])[0], (0, value(0)), "the first record")
                         del offsets[name]
             return not any(offsets for _, offsets in readers)
-        fetch_once()
-        running = server.metric("weir_remote_reads")
-        check(100 < running < 1200 and server.said("a remote read is postponed"), f"{running} reads are running")
+
+        def many_are_running():
+            fetch_once()
+            return (running := server.metric("weir_remote_reads")) > 100 and running
+        running = wait_until(many_are_running, "more than 100 reads are running")
+        check(running < 1200, f"{running} reads are running")
+        server.said_soon("a remote read is postponed")
         store.restore(away)
         wait_until(fetch_once, "records for every reader and partition")
         test.prove(f"{running:.0f} of 1,200 reads waited for a dead store within the budget")

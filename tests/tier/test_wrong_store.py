@@ -18,10 +18,10 @@ WRONG = "has none of the recorded segments"
 def await_failing(server, reasons):
     """Waits until /health gives each partition a reason that has these words."""
     def is_shown():
-        shown = {it["partition"]: str(it) for it in health(server)["remote_storage"]["first"]}
-        return all(words in shown.get(partition, "") for partition, words in reasons.items())
-    wait_until(is_shown, lambda: f"/health shows {reasons}: {health(server)}")
-    equal(health(server)["status"], "degraded", "/health")
+        page = health(server)
+        shown = {it["partition"]: str(it) for it in page["remote_storage"]["first"]}
+        return all(words in shown.get(partition, "") for partition, words in reasons.items()) and page
+    equal(wait_until(is_shown, lambda: f"/health shows {reasons}: {health(server)}")["status"], "degraded", "/health")
 
 
 def await_ok(server):

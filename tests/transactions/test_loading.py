@@ -45,8 +45,12 @@ def test_state_that_fitted_fits_again(test):
     before = server.metric("kafka_coordinator_group_groupmetadatamanager_numoffsets")
     equal(server.stop(), 0, "the exit code")
     server.start()
-    wait_until(lambda: server.metrics()['kafka_server_group_coordinator_metrics_num_partitions{state="active"}'] == "2", "the load")
-    equal(server.metric("kafka_coordinator_group_groupmetadatamanager_numoffsets"), before, "offsets")
+
+    def is_loaded():
+        metrics = server.metrics()
+        return (metrics['kafka_server_group_coordinator_metrics_num_partitions{state="active"}'] == "2"
+                and float(metrics["kafka_coordinator_group_groupmetadatamanager_numoffsets"]) == before)
+    wait_until(is_loaded, f"both partitions are loaded, with {before:.0f} offsets")
     test.prove(f"{before:.0f} offsets load although each partition's deleted groups once filled the memory")
 
 
@@ -65,7 +69,7 @@ def test_past_a_corrupt_batch(test):
     server = Weir(test, "skipping", server.data, {**PROPERTIES, "skip.corrupt.coordinator.batches": "true"})
     client = connect(server)
     equal([client.committed(group, topic, 0) for group in ("before", "lost", "after")], [(0, 1), (0, -1), (0, 3)], "offsets")
-    check(server.said("skipped corrupt batches"), server.tail())
+    server.said_soon("skipped corrupt batches")
     test.prove("the error names skip.corrupt.coordinator.batches, with which only the corrupt commit is lost")
 
 

@@ -153,8 +153,8 @@ def test_a_corrupt_partition_is_reported_and_does_not_stop_the_others(test):
         flip()
         end = seal(client, "bad")
         wait_until(lambda: server.metric("kafka_log_logcleanermanager_uncleanable_partitions_count") == 1, "the metric")
-        first = health()["uncleanable_logs"]["first"][0]
-        equal((health()["status"], first["partition"], "CRC" in first["reason"]), ("degraded", "bad-0", True), "/health")
+        first = wait_until(lambda: (it := health())["status"] == "degraded" and it, "/health is degraded")["uncleanable_logs"]["first"][0]
+        equal((first["partition"], "CRC" in first["reason"]), ("bad-0", True), "/health")
         await_clean(server.data, "good", seal(client, "good"))
         flip()
         await_clean(server.data, "bad", end)
