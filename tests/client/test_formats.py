@@ -47,8 +47,7 @@ def produce(t, client, topic, codec, records):
 @pytest.mark.seconds(15)
 @pytest.mark.usefixtures("programs")
 def test_records_of_and_for_java_and_librdkafka(t):
-    seed = random.getrandbits(32)
-    print("seed", seed, flush=True)
+    seed = t.seed
     records, topic = sample(seed), t.topic(partitions=PARTITIONS)
     readers = [peers.consumer(t, client, [topic]) for client in (OURS, JAVA, RDKAFKA)]
     expected = []

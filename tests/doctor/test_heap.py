@@ -17,6 +17,8 @@ from weirtest import brokers, devtools, kit, skips
 
 HEAP_BYTES = 24 << 20
 TIMEOUT_S = 300
+# The heaps on which a ratio is checked. WEIR_SEED does not change them.
+RATIO_SEEDS = [0, pytest.param(1, marks=pytest.mark.full), pytest.param(2, marks=pytest.mark.full)]
 
 pytestmark = [pytest.mark.jvm, pytest.mark.xdist_group("doctor-heap")]
 
@@ -114,9 +116,10 @@ def check_sizes(check, dump: Path, field: str) -> int:
     return ours
 
 
-def test_the_sizes_of_a_seeded_heap_agree_with_shark_and_with_the_collector(test, scratch, check):
+@pytest.mark.parametrize("seed", RATIO_SEEDS)
+def test_the_sizes_of_a_seeded_heap_agree_with_shark_and_with_the_collector(scratch, check, seed):
     # Shark's time is quadratic in the length of a chain.
-    dump, freed = seeded_heap(scratch, test.seed, 500)
+    dump, freed = seeded_heap(scratch, seed, 500)
     check(f"the collector frees as much ({freed} bytes)", check_sizes(check, dump, "SeededHeap.entries") == pytest.approx(freed, rel=0.02))
 
 
@@ -126,8 +129,8 @@ def test_the_sizes_of_a_failure_agree_with_shark(dump_of, check):
 
 
 @pytest.mark.full
-def test_a_chain_of_ten_million_links_has_the_size_that_the_collector_frees(test, scratch, check):
-    dump, freed = seeded_heap(scratch, test.seed, 10_000_000)
+def test_a_chain_of_ten_million_links_has_the_size_that_the_collector_frees(scratch, check):
+    dump, freed = seeded_heap(scratch, RATIO_SEEDS[0], 10_000_000)
     holder = json.loads(doctor(dump, "json"))["heaps"][0]["holders"][0]
     check("the chain is the holder", holder["field"] == "SeededHeap$Entry.chain" and holder["entries"] == 10_000_000, holder)
     check(f"it has most of the {freed} bytes that the collector frees", 0.95 * freed < holder["retained_bytes"] == 160_000_000 < freed, holder)

@@ -1,6 +1,6 @@
 """Clients behind a failed link hold neither the memory for batches nor more than the total of the socket buffers."""
 
-import os
+import random
 import re
 import socket
 import subprocess
@@ -27,7 +27,7 @@ def socket_figures(field, port, *conditions):
 @pytest.mark.parametrize("codec", ["none", "zstd"])
 def test_a_complete_batch_does_not_wait_behind_incomplete_ones(test, codec):
     with Server(test, 32, NEVER_STALLED) as server:
-        client, batch = server.wire(), batches.build([os.urandom(900_000)], codec=codec)
+        client, batch = server.wire(), batches.build([random.randbytes(900_000)], codec=codec)
         create(client, "t")
         request, (host, port) = batches.produce_prefix("t", 0, len(batch)) + batch, server.bootstrap.split(":")
         stalled = [socket.create_connection((host, int(port))) for _ in range(36)]

@@ -1,6 +1,7 @@
 """confluent-kafka, the Python face of librdkafka."""
 
 import os
+import random
 import signal
 import sys
 import time
@@ -182,11 +183,11 @@ def test_large_messages(t):
     topic = t.topic("large")
     limit = 1048588  # the default of message.max.bytes
     p = producer(t, message_max_bytes=64 << 20)
-    near = os.urandom(limit - 100)
+    near = random.randbytes(limit - 100)
     produce_all(p, topic, [{"value": near}])
     errors = []
-    p.produce(topic, os.urandom(limit + 1), on_delivery=lambda e, m: errors.append(e))
-    p.produce(topic, os.urandom(10 << 20), on_delivery=lambda e, m: errors.append(e))
+    p.produce(topic, random.randbytes(limit + 1), on_delivery=lambda e, m: errors.append(e))
+    p.produce(topic, random.randbytes(10 << 20), on_delivery=lambda e, m: errors.append(e))
     p.flush(WAIT)
     equal([e and e.code() for e in errors], [KafkaError.MSG_SIZE_TOO_LARGE] * 2, "errors of records above the limit")
     produce_all(p, topic, [{"value": b"after"}])
@@ -201,7 +202,7 @@ def test_large_messages(t):
 
 def test_batches_of_10_mib(t):
     big_topic = t.topic("big", max_message_bytes=11 << 20)
-    big = os.urandom(10 << 20)
+    big = random.randbytes(10 << 20)
     produce_all(producer(t, message_max_bytes=64 << 20), big_topic, [{"value": big}, {"value": b"small"}])
     c = consumer(t, fetch_max_bytes=1 << 20, message_max_bytes=1 << 20, max_partition_fetch_bytes=1 << 16,
                  receive_message_max_bytes=64 << 20)

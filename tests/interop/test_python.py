@@ -1,6 +1,7 @@
 """kafka-python and aiokafka."""
 
 import asyncio
+import random
 import threading
 import time
 
@@ -59,10 +60,9 @@ def test_kafka_python_offsets_and_limits(t):
         p.send(topic, b"%d" % i, timestamp_ms=1_700_000_000_000 + i * 1000)
     p.flush(WAIT)
     p.close()
-    import os
     p = KafkaProducer(bootstrap_servers=t.bootstrap, max_request_size=32 << 20, retries=0)
     try:
-        p.send(topic, os.urandom(3 << 20)).get(WAIT)
+        p.send(topic, random.randbytes(3 << 20)).get(WAIT)
         check(False, "3 MiB were taken")
     except MessageSizeTooLargeError:
         pass

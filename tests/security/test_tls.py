@@ -2,6 +2,7 @@
 
 import json
 import os
+import random
 import shutil
 import ssl
 import subprocess
@@ -80,7 +81,7 @@ def logs(server, words, attempt, *arguments):
 
 
 def weir_round_trip(file):
-    value = os.urandom(50_000).hex() + "\n"
+    value = random.randbytes(50_000).hex() + "\n"
     succeeds("produce", "--command-config", file, "-t", "t", stdin=value)
     check(succeeds("consume", "--command-config", file, "-t", "t", "-o", "-1", "-c", "1") == value, f"weir's record differs with {file}")
 
@@ -98,7 +99,7 @@ def franz(test, address, authority, identity=None):
 def librdkafka(properties, identity=None):
     """"ok" after a round trip, or the first TLS error."""
     own = {"ssl.certificate.location": str(identity.certificate), "ssl.key.location": str(identity.key)} if identity else {}
-    outcomes, value = [], os.urandom(100_000)
+    outcomes, value = [], random.randbytes(100_000)
     properties = {**properties, **own, "log_level": 0}
     producer = Producer({**properties, "error_cb": lambda error: error.code() != KafkaError._ALL_BROKERS_DOWN and outcomes.append((error, None))})
     producer.produce("t", value, partition=0, on_delivery=lambda error, message: outcomes.append((error, message.offset())))

@@ -4,6 +4,7 @@ import contextlib
 import faulthandler
 import json
 import os
+import random
 import signal
 import sys
 import tempfile
@@ -16,7 +17,9 @@ from weirtest import brokers
 
 
 def call(function):
-    """Returns what `function` returns, which must be JSON. Fails the running test if it raises or its process dies."""
+    """Returns what `function` returns, which must be JSON. Fails the running test if it raises or its process dies.
+
+    In that process, the functions of the module `random` start from WEIR_SEED."""
     sys.stdout.flush()
     with tempfile.TemporaryFile("w+") as file, tempfile.TemporaryFile("w+") as stack:
         pid = os.fork()
@@ -24,6 +27,7 @@ def call(function):
             try:
                 os.setsid()
                 brokers.die_with_parent()
+                random.seed(int(os.environ.get("WEIR_SEED", "0")))
                 faulthandler.enable(2)
                 faulthandler.register(signal.SIGUSR1, stack, all_threads=False)
                 json.dump(_outcome(function), file)

@@ -78,8 +78,8 @@ class Test:
         self.expected_errors += patterns
 
     def name(self, prefix):
-        """A topic or group name of this case alone."""
-        return prefix + "-" + "".join(random.choices(string.ascii_lowercase + string.digits, k=8))
+        """A topic or group name of this case alone. It is not seeded, because cases with the same seed share a broker."""
+        return prefix + "-" + "".join(random.SystemRandom().choices(string.ascii_lowercase + string.digits, k=8))
 
     @property
     def admin(self):
