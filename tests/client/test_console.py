@@ -137,6 +137,7 @@ def test_arguments_of_other_tools_work_or_name_their_replacement(t):
 
 @on(WEIR)
 @pytest.mark.seconds(4)
+@pytest.mark.alone  # A partition that stays paused for 2 s may lose its prefetched batches.
 def test_a_slow_group_reader_fetches_nothing_twice(t):
     broker = brokers.Broker(WEIR, t.scratch / "own", {"num.partitions": 12, "offsets.topic.num.partitions": 1})
     t.bootstrap, buffer, delivered = broker.bootstrap, 4 * MIB, 0
@@ -184,6 +185,7 @@ def test_a_topic_that_is_created_again_is_read_from_its_beginning(t):
 
 @on(WEIR)
 @pytest.mark.seconds(6)
+@pytest.mark.alone  # Each command must find the address within its limit of 1 s.
 def test_a_wrong_advertised_address_is_named(t):
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
@@ -400,6 +402,7 @@ def test_a_dead_broker_is_not_an_idle_topic(t):
 
 @on(WEIR)
 @pytest.mark.seconds(7)
+@pytest.mark.alone  # The command must exit within 20 s.
 def test_produce_gives_up_soon_after_a_signal(t):
     broker = brokers.Broker(WEIR, t.scratch / "gone", {"num.partitions": 1})
     process = subprocess.Popen([t.weir, "produce", "-b", broker.bootstrap, "-t", "t", "--linger-ms", "60000"],

@@ -262,7 +262,7 @@ class Administering(Worker):
         configs = {k: CHURN_CONFIGS[k](self.random) for k in keys}
         after = SimpleNamespace(id=None, partitions=count, configs=configs, records={})
         self.outcome(name, None, after, False, 0)
-        answer = self.client.call("CreateTopics", timeout_ms=30000, validate=False, topics=[{
+        answer = self.client.call("CreateTopics", timeout_ms=60000, validate=False, topics=[{
             "name": name, "partitions": count, "replication": 1, "assignments": [],
             "configs": [{"name": k, "value": v} for k, v in configs.items()]}])["topics"][0]
         after.id = answer["id"]
@@ -272,7 +272,7 @@ class Administering(Worker):
     def delete(self, name):
         before = self.ledger.names[name][0]
         self.outcome(name, before, None, False, 0)
-        answer = self.client.call("DeleteTopics", names=[name], timeout_ms=30000)["topics"][0]
+        answer = self.client.call("DeleteTopics", names=[name], timeout_ms=60000)["topics"][0]
         self.outcome(name, before, None, True, answer["error"])
         self.ledger.count("deleted")
 
@@ -317,7 +317,7 @@ class Administering(Worker):
             return
         after = SimpleNamespace(id=before.id, partitions=before.partitions + 1, configs=before.configs, records=before.records)
         self.outcome(name, before, after, False, 0)
-        answer = self.client.call("CreatePartitions", timeout_ms=30000, validate=False,
+        answer = self.client.call("CreatePartitions", timeout_ms=60000, validate=False,
                                   topics=[{"name": name, "count": after.partitions, "assignments": None}])["topics"][0]
         self.outcome(name, before, after, True, answer["error"], answer["message"])
         self.ledger.count("partitions added")
@@ -349,7 +349,7 @@ class Administering(Worker):
         if self.random.random() < 0.02:
             asked = end
         self.ledger.trims_asked[key] = max(low, asked)
-        answer = self.client.call("DeleteRecords", timeout_ms=30000, topics=[{
+        answer = self.client.call("DeleteRecords", timeout_ms=60000, topics=[{
             "name": TRIMMED, "partitions": [{"index": index, "offset": asked}]}])["topics"][0]["partitions"][0]
         self.passing(answer["error"])
         if answer["error"] or answer["low_watermark"] < asked:
@@ -371,7 +371,7 @@ class Administering(Worker):
         self.ledger.count("simple commits")
 
     def producer_id(self, _):
-        answer = self.client.call("InitProducerId", transactional_id=None, timeout_ms=30000)
+        answer = self.client.call("InitProducerId", transactional_id=None, timeout_ms=60000)
         self.passing(answer["error"])
         if answer["error"]:
             raise Failure(f"InitProducerId: error {answer['error']}")

@@ -137,7 +137,7 @@ def old_log(broker, serving, short):
         error, start, end, _ = client.fetch(name, 0, sent, 1)
         if error or (start, end) != (0, sent + 10):
             raise Failure(f"{name}: {start} to {end} after {sent + 10} records, error {error}")
-        client.call("DeleteTopics", names=[name], timeout_ms=30000)
+        client.call("DeleteTopics", names=[name], timeout_ms=60000)
         client.close()
         said.append(f"{name}: {sent * len(large) / MIB:,.0f} MiB with an unflushed tail of {unflushed / MIB:.1f} MiB: checked "
                     f"{checked / MIB:.1f} MiB, read {read / MIB:.1f} MiB, served after {seconds:.2f} s")

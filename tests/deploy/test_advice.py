@@ -21,6 +21,7 @@ def test_an_empty_directory_names_the_way_to_format_it(test):
     test.prove("each of five deployments gets its own setting")
 
 
+@pytest.mark.alone  # The warning must precede a timeout of 1.5 s.
 def test_a_broker_that_waits_for_a_sole_voter_names_the_variable(test):
     properties = ["process.roles=broker", "controller.listener.names=C", f"controller.quorum.voters=0@127.0.0.1:{brokers.free_port()}",
                   "initial.broker.registration.timeout.ms=1500"]

@@ -357,6 +357,7 @@ def test_exhausted_by_connections(test):
 
 
 @pytest.mark.seconds(6)
+@pytest.mark.alone  # A connection counts as idle after 3 s.
 def test_leaked_connections_lock_out_nobody(test):
     server = Weir(test, overrides={"connections.max.idle.ms": 30_000}, prefix=["prlimit", "--nofile=256:256"])
     busy, leaked = server.wire(), [server.wire() for _ in range(140)]
@@ -369,7 +370,7 @@ def test_leaked_connections_lock_out_nobody(test):
         time.sleep(0.5)
     newcomers = [server.wire() for _ in range(20)]
     equal([it.call("ListGroups")["error"] for it in (*newcomers, busy)], [0] * 21, "errors of new connections and of the busy one")
-    check(server.said("closed the idle connection", "raise ulimit -n"), "nothing is said")
+    server.said_soon("closed the idle connection", "raise ulimit -n")
     test.prove("at the descriptor limit, new connections replace those that were idle for a tenth of connections.max.idle.ms")
 
 

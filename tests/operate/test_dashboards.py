@@ -76,6 +76,7 @@ def test_a_standalone_server_serves_the_listed_series(test):
     test.prove("records, conversions, errors, metadata commits and a stray directory show in their series")
 
 
+@pytest.mark.alone  # The acceptor blocks only if more than 50 connections arrive within a second.
 def test_connections_are_counted_by_software_in_a_bounded_table(test):
     server = Weir(test, overrides={"max.connection.creation.rate": 50})
     # librdkafka closes its bootstrap connection; this request opens one that stays.

@@ -7,7 +7,7 @@ import pytest
 
 from weirtest import brokers, frames, wire
 from weirtest.access import fetch, frame_as, librdkafka, log_in, manage, secured, weir
-from weirtest.kit import check, equal, wait_until
+from weirtest.kit import WAIT, check, equal, wait_until
 from weirtest.weir import fill
 
 # Nothing expires during a test, and a quota of one per second admits BURST at once.
@@ -18,7 +18,7 @@ QUICK = {"quota.window.num": 2}
 
 
 def produce_fields(size):
-    return {"transactional_id": None, "acks": 1, "timeout_ms": 1000,
+    return {"transactional_id": None, "acks": 1, "timeout_ms": 60_000,
             "topics": [{"name": "t", "partitions": [{"index": 0, "records": wire.batch([bytes(size)])}]}]}
 
 
@@ -61,6 +61,7 @@ def test_clients_are_slowed_down_and_lose_nothing(test):
 
 
 @pytest.mark.seconds(5)
+@pytest.mark.alone  # A connection is closed after 2 s without a request.
 def test_a_muted_connection_is_not_read_and_is_not_idle(test):
     with opened(test, {**QUICK, "connections.max.idle.ms": 2000}) as server:
         manage(test, server, "quota --alter --user alice --add-config producer_byte_rate=10000")
@@ -115,11 +116,11 @@ def test_controller_mutations(test):
         manage(test, server, "quota --alter --user alice --add-config controller_mutation_rate=0.001")
         topics = [{"name": name, "partitions": count, "replication": 1, "assignments": [], "configs": []}
                   for name, count in (("t", 100), ("a", 5), ("b", 5), ("c", 1))]
-        response = log_in(server, "alice").call("CreateTopics", topics=topics, timeout_ms=1000, validate=False)
+        response = log_in(server, "alice").call("CreateTopics", topics=topics, timeout_ms=60_000, validate=False)
         equal([topic["error"] for topic in response["topics"]], [36, 0, 0, 89], "errors with a burst of 6.6 partitions")
         check(3_300_000 < response["throttle_ms"] <= 3_400_001, response["throttle_ms"])
         log_in(server, "alice").call("Metadata", topics=[{"id": bytes(16), "name": "auto"}], create=True, authorized=False)
-        response = log_in(server, "alice").call("DeleteTopics", names=["a"], timeout_ms=1000)
+        response = log_in(server, "alice").call("DeleteTopics", names=["a"], timeout_ms=60_000)
         check(response["topics"][0]["error"] == 0 and response["throttle_ms"] > 8_000_000, "an old version is only delayed", response)
         equal(sorted(server.wire().topics()), ["b", "t"], "topics")
 
@@ -134,7 +135,7 @@ def test_connection_rates_of_an_address_and_of_a_listener(test):
         served = []
         while False not in served:
             began = time.monotonic()
-            served.append(brokers.is_ready(server.bootstrap))
+            served.append(brokers.is_ready(server.bootstrap, WAIT))
             check(len(served) <= 121, "no connection was refused")
         check(len(served) > 60 and time.monotonic() - began >= 0.5, "a refusal came early", served)
         equal(throttled(server, "connection_creation_rate"), served.count(False), "refused connections")

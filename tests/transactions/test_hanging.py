@@ -46,6 +46,7 @@ def test_a_batch_that_arrives_after_its_marker(test):
     test.prove("a spooled batch that was verified before the marker and completed after it is refused")
 
 
+@pytest.mark.alone  # A transaction times out after 3 s, and its id expires after 10 s.
 def test_timeout_fencing_and_expiration(test):
     server = Weir(test, overrides={**PROPERTIES, "transactional.id.expiration.ms": 10_000,
                                    "transaction.remove.expired.transaction.cleanup.interval.ms": 100})

@@ -69,7 +69,7 @@ def free_port():
     if not _LOCKS:
         _LOCKS.append(os.open(Path(tempfile.gettempdir(), f"weir-ports-{os.getuid()}"), os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600))
     while True:
-        port = random.randrange(15000, first_given if first_given > 17000 else 60000)
+        port = random.SystemRandom().randrange(15000, first_given if first_given > 17000 else 60000)
         try:
             fcntl.lockf(_LOCKS[0], fcntl.LOCK_EX | fcntl.LOCK_NB, 1, port)
             with socket.socket() as s:
@@ -127,10 +127,10 @@ def _exchange(address, api_key, api_version, body, timeout=10.0):
         return answer[8:]
 
 
-def is_ready(address):
+def is_ready(address, timeout=10.0):
     """True when the broker names itself in Metadata: then it serves."""
     try:
-        answer = _exchange(address, 3, 1, struct.pack(">i", 0))
+        answer = _exchange(address, 3, 1, struct.pack(">i", 0), timeout)
         return struct.unpack(">i", answer[:4])[0] >= 1
     except (OSError, struct.error):
         return False

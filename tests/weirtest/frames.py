@@ -298,7 +298,7 @@ class Client:
         wanted = {}
         for (topic, index), records in batches.items():
             wanted.setdefault(topic, []).append({"index": index, "records": records})
-        answer = self.call("Produce", transactional_id=None, acks=acks, timeout_ms=30000,
+        answer = self.call("Produce", transactional_id=None, acks=acks, timeout_ms=60000,
                            topics=[{"name": t, "partitions": p} for t, p in wanted.items()])
         return {(t["name"], p["index"]): (p["error"], p["base_offset"]) for t in answer["topics"] for p in t["partitions"]}
 

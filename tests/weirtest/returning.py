@@ -10,9 +10,9 @@ COORDINATOR_NOT_AVAILABLE = 15
 frames.APIS["LeaveGroup"] = (13, 1, False, (("group", "str"), ("member", "str")), (("throttle_ms", "i32"), ("error", "i16")))
 
 
-def join(client: frames.Client, group: str, size_bytes: int = 200) -> tuple[int, str]:
+def join(client: frames.Client, group: str, size_bytes: int = 200, rebalance_ms: int = 120_000) -> tuple[int, str]:
     """The only member joins and gets its assignment. Returns the error code and the member id."""
-    joined = client.call("JoinGroup", group=group, session_ms=120_000, rebalance_ms=2000, member="", type="connect",
+    joined = client.call("JoinGroup", group=group, session_ms=120_000, rebalance_ms=rebalance_ms, member="", type="connect",
                          protocols=[{"name": "sessioned", "metadata": bytes(size_bytes)}])
     member = joined["member"]
     return joined["error"] or client.call("SyncGroup", group=group, generation=joined["generation"], member=member,

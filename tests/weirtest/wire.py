@@ -79,7 +79,7 @@ class Wire(Client):
 
     def delete_records(self, topic, partition, offset):
         """(error code, low watermark)"""
-        p = self._of_one("DeleteRecords", topics=_one(topic, partition, offset=offset), timeout_ms=10_000)
+        p = self._of_one("DeleteRecords", topics=_one(topic, partition, offset=offset), timeout_ms=60_000)
         return p["error"], p["low_watermark"]
 
     def find_coordinator(self, group):

@@ -1,6 +1,7 @@
 """Abandoned groups fill their budget. Groups that worked a moment ago come back, and the operator can find and delete the others."""
 
 import itertools
+import random
 import time
 import uuid
 
@@ -32,7 +33,7 @@ def ready(server):
 
 
 def random_names():
-    return (f"anonymous.{uuid.uuid4()}" for _ in itertools.count())
+    return (f"anonymous.{uuid.UUID(bytes=random.randbytes(16), version=4)}" for _ in itertools.count())
 
 
 def exhaust(client):
@@ -92,6 +93,7 @@ def test_groups_that_come_and_go_lock_out_no_new_one(test):
 
 
 @pytest.mark.seconds(7)
+@pytest.mark.alone  # Each command must start within RECLAIM_S.
 def test_groups_are_deleted_by_idle_time_and_prefix(test):
     def weir_group(*arguments):
         return access.weir(test, server, "group", *arguments).split()

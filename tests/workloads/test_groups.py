@@ -29,6 +29,7 @@ def test_many(test, budget, count, width):
 
 
 @pytest.mark.seconds(6)
+@pytest.mark.alone  # All members must join during the initial delay of 3 s.
 def test_20_members_subscribe_to_1000_topics(test):
     def consumer_protocol(items, kind):
         return b"\0\0" + frames.encode(items, [kind], False) + b"\xff" * 4

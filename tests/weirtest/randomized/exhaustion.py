@@ -40,7 +40,7 @@ class Exhaustion:
             return self.actions.clients.router.coordinator(OFFSETS, RETURNING)
 
         def visit() -> bool:
-            error, member = returning.join(coordinator(), RETURNING, 20_000)
+            error, member = returning.join(coordinator(), RETURNING, 20_000, rebalance_ms=2000)
             return not error and not returning.leave(coordinator(), RETURNING, member)
 
         _succeeds(visit, "a new group joins")
