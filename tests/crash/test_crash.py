@@ -245,6 +245,7 @@ def test_rounds_of_kill_9_under_load(test):
 @pytest.mark.parametrize("case", [tails.many_tails, tails.old_log])
 def test_recovery_reads_only_the_tails(test, case):
     # A budget that has room for the batches of 2,000 partitions and their logs.
-    broker = brokers.Broker("weir", test.scratch / "broker", budget="128MiB")
+    # The scrubber would add to the bytes that the process reads.
+    broker = brokers.Broker("weir", test.scratch / "broker", {"scrub.bytes.per.second": 0}, budget="128MiB")
     tails.create(Client(broker.bootstrap), [load.PROBE[0]], 1, {})
     test.prove(case(broker, serving, not test.full))
