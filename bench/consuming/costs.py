@@ -118,7 +118,7 @@ class Bench:
         assert process.stdin and process.stdout
         self.far.fetches = self.far.received_bytes = resident_bytes = 0
         process.stdin.write(b"\n")
-        while not select.matching([process.stdout], [], [], 0.02)[0]:
+        while not select.select([process.stdout], [], [], 0.02)[0]:
             resident_bytes = max(resident_bytes, int(measure.rss_anon(process.pid)))
         if not (line := process.stdout.readline()):
             raise RuntimeError(f"the program has ended:\n{self.log.read_text()[-3000:]}")
