@@ -4,37 +4,16 @@ use std::collections::BTreeMap;
 use std::process::Command;
 use std::time::Duration;
 
-use super::consumer::PARTITION_BYTES;
+use super::super::simulation::spec::{PARTITION_BYTES, Pattern, Spec};
 
 const GENERATOR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/weirtest/applications.py");
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Pattern {
-    Steady,
-    Workers,
-    Aligned,
-    Seeking,
-    Idling,
-    Restarting,
-}
-
-#[derive(Debug)]
+#[derive(Debug, Clone, Copy)]
 pub(super) struct Application {
-    pub(super) seed: usize,
-    pub(super) pattern: Pattern,
+    pub(super) seed: u64,
     pub(super) consumers: usize,
     pub(super) threads: usize,
-    pub(super) brokers: usize,
-    pub(super) partitions: usize,
-    pub(super) hot_partitions: usize,
-    pub(super) backlog_batches: usize,
-    pub(super) batch_records: usize,
-    /// The size of a batch as it is stored.
-    pub(super) batch_bytes: usize,
-    pub(super) is_compressed: bool,
-    pub(super) poll_records: usize,
-    pub(super) record_work: Duration,
-    pub(super) period_polls: usize,
+    pub(super) spec: Spec,
 }
 
 impl Application {
@@ -47,15 +26,17 @@ impl Application {
 
     /// The records of one whole fetch of each partition with a backlog, by each consumer.
     pub(super) fn round_records(&self) -> usize {
-        let batches = (PARTITION_BYTES / self.batch_bytes).clamp(1, self.backlog_batches);
-        self.consumers * self.hot_partitions * batches * self.batch_records
+        let Spec { hot_partitions, backlog_batches, batch_records, batch_bytes, .. } = self.spec;
+        self.consumers
+            * hot_partitions
+            * (PARTITION_BYTES / batch_bytes).clamp(1, backlog_batches)
+            * batch_records
     }
 
     fn parse(line: &str) -> Self {
         let words: BTreeMap<_, _> = line.split(' ').filter_map(|word| word.split_once('=')).collect();
         let number = |name: &str| words[name].parse::<usize>().unwrap();
-        Self {
-            seed: number("seed"),
+        let spec = Spec {
             pattern: match words["pattern"] {
                 "steady" => Pattern::Steady,
                 "workers" => Pattern::Workers,
@@ -65,8 +46,6 @@ impl Application {
                 "restarting" => Pattern::Restarting,
                 other => panic!("the simulation lacks the pattern {other}"),
             },
-            consumers: number("consumers"),
-            threads: number("threads"),
             brokers: number("brokers"),
             partitions: number("partitions"),
             hot_partitions: number("hot_partitions"),
@@ -74,9 +53,13 @@ impl Application {
             batch_records: number("batch_records"),
             batch_bytes: number("batch_records") * number("record_bytes") / number("ratio"),
             is_compressed: words["codec"] != "none",
+            state_bytes: 0,
+            output_bytes: 0,
+            link_bytes: usize::MAX,
             poll_records: number("poll_records"),
             record_work: Duration::from_millis(number("poll_ms") as u64) / number("poll_records") as u32,
             period_polls: number("period_polls"),
-        }
+        };
+        Self { seed: number("seed") as u64, consumers: number("consumers"), threads: number("threads"), spec }
     }
 }

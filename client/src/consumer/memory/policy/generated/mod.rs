@@ -1,21 +1,15 @@
-//! Runs generated applications in simulated time, with the policy and with a model of Kafka's consumer, and compares them.
-//!
-//! `simulation` has the consumers that exceed the limit, their codecs and slow connections. This one has their partitions.
+//! Runs generated applications on the model of `simulation`, with the policy and as Kafka's consumer, and compares them.
 
 mod application;
-mod consumer;
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use self::application::{Application, Pattern};
-use self::consumer::{Consumer, Kind};
-use super::{Policy, Purpose};
+use self::application::Application;
+use super::simulation::consumer::{Consumer, Kind};
+use super::simulation::spec::{Pattern, Spec};
+use super::simulation::world::{LIMIT_BYTES, Network, World};
 
-/// The pools' part of a process's 32 MiB.
-const LIMIT_BYTES: usize = 24 << 20;
-/// One step of the simulation, which is also the round trip to a broker.
-const TICK: Duration = Duration::from_millis(10);
-const NETWORK_BYTES_PER_TICK: usize = 1 << 20;
+const NETWORK: Network = Network { tick: Duration::from_millis(10), bytes_per_tick: 1 << 20 };
 const MIN_TICKS: usize = 200;
 const MAX_TICKS: usize = 1000;
 /// Kafka's consumer may reach its last partition in the last poll of a run, so the policy gets the time for a few more.
@@ -23,129 +17,57 @@ const GRACE_TICKS: usize = 100;
 /// Expected failures. After a seek, weir fetches the partition again at once, while Kafka's consumer waits for its turn.
 const WASTEFUL_SEEDS: [u64; 3] = [357, 20469, 20517];
 
-struct World<'a> {
+/// An application on one kind of consumer.
+struct Run<'a> {
     application: &'a Application,
-    kind: Kind,
-    policy: Policy,
-    now: Instant,
-    ticks: usize,
-    consumers: Vec<Consumer<'a>>,
-    /// For each thread, when it polls next and how many polls it has made.
-    threads: Vec<(Instant, usize)>,
-    /// The bytes that the network has yet to carry, and the consumer that has its next turn.
-    network_debt: usize,
-    next_consumer: usize,
+    world: World,
 }
 
-impl<'a> World<'a> {
+impl<'a> Run<'a> {
     fn new(application: &'a Application, kind: Kind) -> Self {
-        let now = Instant::now();
-        let (policy, threads) = (Policy::new(LIMIT_BYTES, now), vec![(now, 0); application.threads]);
-        Self {
-            application,
-            kind,
-            policy,
-            now,
-            ticks: 0,
-            consumers: Vec::new(),
-            threads,
-            network_debt: 0,
-            next_consumer: 0,
+        let mut world = World::new(kind, LIMIT_BYTES, NETWORK, application.seed);
+        for _ in 0..application.threads {
+            world.add_thread(Duration::ZERO);
         }
+        Self { application, world }
     }
 
     fn step(&mut self) {
-        (self.now, self.ticks) = (self.now + TICK, self.ticks + 1);
+        let (Application { consumers, threads, spec, .. }, started) =
+            (*self.application, &self.world.consumers);
         // The consumers start one after another, so that the first ones size their fetches for too few readers.
-        let is_due = match self.application.pattern {
-            Pattern::Idling => self.consumers.iter().all(Consumer::is_done),
-            _ => self.ticks > self.consumers.len() * MIN_TICKS / 2 / self.application.consumers,
+        let is_due = match spec.pattern {
+            Pattern::Idling => started.iter().all(Consumer::is_done),
+            _ => self.world.ticks >= started.len() * MIN_TICKS / 2 / consumers,
         };
-        if is_due && self.consumers.len() < self.application.consumers {
-            self.consumers.push(Consumer::new(self.application, self.kind, &mut self.policy, self.now));
+        if is_due && started.len() < consumers {
+            self.world.add_consumer(spec, started.len() % threads);
         }
-        self.run_network();
-        (0..self.threads.len()).for_each(|thread| self.run_thread(thread));
-        self.consumers.iter_mut().for_each(|it| it.fetch(&self.policy, self.now));
-        let held_bytes: usize = self.consumers.iter().map(Consumer::held_bytes).sum();
-        assert!(self.kind == Kind::Stock || held_bytes <= LIMIT_BYTES, "{:?}", self.application);
-    }
-
-    fn run_network(&mut self) {
-        let mut idle = 0;
-        self.network_debt = self.network_debt.saturating_sub(NETWORK_BYTES_PER_TICK);
-        while idle < self.consumers.len() && self.network_debt < NETWORK_BYTES_PER_TICK {
-            self.next_consumer = (self.next_consumer + 1) % self.consumers.len();
-            let index = self.next_consumer;
-            idle += 1;
-            if let Some(bytes) = self.consumers[index].next_buffer_bytes(&self.policy)
-                && self.admit(index, bytes)
-            {
-                self.consumers[index].receive(bytes);
-                self.network_debt += bytes;
-                idle = 0;
-            }
-        }
-    }
-
-    /// Asks for a buffer's memory, and takes from the other consumers what the policy allows.
-    fn admit(&mut self, index: usize, bytes: usize) -> bool {
-        let (it, now) = (&self.consumers[index], self.now);
-        if self.kind == Kind::Stock {
-            return true;
-        }
-        if !it.may_prefetch(&self.policy, bytes, now) {
-            return false;
-        }
-        let (id, purpose) = (it.id, if it.needs_batch() { Purpose::Batch } else { Purpose::Prefetch });
-        while !self.policy.borrow(id, purpose, bytes, now) {
-            if !self.policy.is_near_head(id, now) {
-                return false;
-            }
-            let others = self.consumers.iter().filter(|other| other.id != id);
-            let holdings = Vec::from_iter(others.map(|other| (other.id, other.holding(&self.policy, now))));
-            let Some((at, release)) = self.policy.next_release(id, None, &holdings, now) else {
-                return false;
-            };
-            self.consumers[at + usize::from(at >= index)].release(release, &mut self.policy, now);
-        }
-        true
-    }
-
-    fn run_thread(&mut self, thread: usize) {
-        let mut own = Vec::from_iter(self.consumers.iter_mut().skip(thread).step_by(self.threads.len()));
-        let ((poll_at, polls), count, mut empty_polls) = (&mut self.threads[thread], own.len(), 0);
-        *poll_at = self.now.max(*poll_at);
-        while *poll_at < self.now + TICK && empty_polls < count {
-            *polls += 1;
-            match own[*polls % count].poll(&mut self.policy, self.now) {
-                Some(work) => (*poll_at, empty_polls) = (*poll_at + work, 0),
-                None => empty_polls += 1,
-            }
-        }
+        self.world.step();
     }
 
     fn is_done(&self) -> bool {
-        self.consumers.len() == self.application.consumers && self.consumers.iter().all(Consumer::is_done)
+        self.world.consumers.len() == self.application.consumers
+            && self.world.consumers.iter().all(Consumer::is_done)
     }
 
     fn outcome(&self) -> Outcome {
         let served = |partition| {
-            let counts = self.consumers.iter().filter_map(|it| it.delivered().nth(partition));
-            match self.application.pattern {
+            let counts = self.world.consumers.iter().filter_map(|it| it.delivered().nth(partition));
+            match self.application.spec.pattern {
                 // These consumers start one after another, so the last one's count says nothing about fairness.
                 Pattern::Idling => counts.sum(),
                 _ => counts.min().unwrap_or(0),
             }
         };
         // A partition with only one batch counts until that has been read.
-        let Application { partitions, hot_partitions, batch_records, .. } = *self.application;
+        let Spec { partitions, hot_partitions, batch_records, .. } = self.application.spec;
         let unread = (hot_partitions..partitions).map(served).filter(|records| *records < batch_records);
         Outcome {
             least_served: (0..hot_partitions).map(served).chain(unread).min().unwrap_or(0),
-            records: self.consumers.iter().flat_map(Consumer::delivered).sum(),
-            received_bytes: self.consumers.iter().map(|it| it.received_bytes).sum(),
-            pending_bytes: self.consumers.iter().map(Consumer::pending_bytes).sum(),
+            records: self.world.consumers.iter().flat_map(Consumer::delivered).sum(),
+            received_bytes: self.world.consumers.iter().map(|it| it.received_bytes).sum(),
+            pending_bytes: self.world.consumers.iter().map(Consumer::pending_bytes).sum(),
         }
     }
 }
@@ -168,47 +90,47 @@ enum Fault {
 }
 
 /// Runs `kind` and Kafka's consumer for the same time: until that has read everything, but for at most `MAX_TICKS`.
-fn run_both(application: &Application, kind: Kind) -> [World<'_>; 2] {
-    let mut worlds = [Kind::Stock, kind].map(|kind| World::new(application, kind));
-    while worlds[0].ticks < if worlds[0].is_done() { MIN_TICKS } else { MAX_TICKS } {
-        worlds.iter_mut().for_each(World::step);
+fn run_both(application: &Application, kind: Kind) -> [Run<'_>; 2] {
+    let mut runs = [Kind::Stock, kind].map(|kind| Run::new(application, kind));
+    while runs[0].world.ticks < if runs[0].is_done() { MIN_TICKS } else { MAX_TICKS } {
+        runs.iter_mut().for_each(Run::step);
     }
-    worlds
+    runs
 }
 
 /// Whether a partition stays unread although Kafka's consumer has read from all.
-fn leaves_partition_unread(worlds: &mut [World<'_>; 2]) -> bool {
-    let [stock, own] = worlds.each_ref().map(|world| world.outcome().least_served);
+fn leaves_partition_unread(runs: &mut [Run<'_>; 2]) -> bool {
+    let [stock, own] = runs.each_ref().map(|run| run.outcome().least_served);
     own == 0 && stock > 0 && {
-        (0..GRACE_TICKS).for_each(|_| worlds.iter_mut().for_each(World::step));
-        worlds[1].outcome().least_served == 0
+        (0..GRACE_TICKS).for_each(|_| runs.iter_mut().for_each(Run::step));
+        runs[1].outcome().least_served == 0
     }
 }
 
 /// Whether the least-served partition has less than half of what Kafka's consumer gives it. That consumer reads a whole
 /// fetch of each partition in turn, so a shortfall is a matter of chance until its first round ends. A round can take minutes,
 /// so only a run with a shortfall continues.
-fn is_unfair(worlds: &mut [World<'_>; 2]) -> bool {
+fn is_unfair(runs: &mut [Run<'_>; 2]) -> bool {
     let falls_short =
-        |[stock, own]: &[World<'_>; 2]| own.outcome().least_served * 2 < stock.outcome().least_served;
-    falls_short(worlds) && {
-        while worlds[0].outcome().records < worlds[0].application.round_records() {
-            worlds.iter_mut().for_each(World::step);
+        |[stock, own]: &[Run<'_>; 2]| own.outcome().least_served * 2 < stock.outcome().least_served;
+    falls_short(runs) && {
+        while runs[0].outcome().records < runs[0].application.round_records() {
+            runs.iter_mut().for_each(Run::step);
         }
-        falls_short(worlds)
+        falls_short(runs)
     }
 }
 
 /// How `kind` falls short of Kafka's consumer in the same time. Traffic is compared for each delivered record.
 fn faults(application: &Application, kind: Kind) -> Vec<Fault> {
-    let mut worlds = run_both(application, kind);
-    let [stock, own] = worlds.each_ref().map(World::outcome);
+    let mut runs = run_both(application, kind);
+    let [stock, own] = runs.each_ref().map(Run::outcome);
     let exceeds =
         |bytes: fn(&Outcome) -> usize| bytes(&own) * stock.records * 4 > bytes(&stock) * own.records * 5;
-    let is_unread = leaves_partition_unread(&mut worlds);
+    let is_unread = leaves_partition_unread(&mut runs);
     let checks = [
         (Fault::UnreadPartition, is_unread),
-        (Fault::Unfair, !is_unread && is_unfair(&mut worlds)),
+        (Fault::Unfair, !is_unread && is_unfair(&mut runs)),
         (Fault::Slow, own.records * 5 < stock.records * 4),
         // The first figure alone also rises if the run ends between a fetch and the same one of Kafka's consumer.
         (
@@ -226,9 +148,10 @@ fn faults(application: &Application, kind: Kind) -> Vec<Fault> {
 #[test]
 fn any_application_keeps_the_limit_and_reads_every_partition() {
     for application in Application::generate(weir_testkit::seed(), weir_testkit::rounds(18)) {
-        let mut worlds = run_both(&application, Kind::Divided);
-        assert!(worlds[1].outcome().records > 0, "{application:?}");
-        assert!(!leaves_partition_unread(&mut worlds), "{application:?}");
+        println!("WEIR_SEED={}", application.seed);
+        let mut runs = run_both(&application, Kind::Divided);
+        assert!(runs[1].outcome().records > 0, "{application:?}");
+        assert!(!leaves_partition_unread(&mut runs), "{application:?}");
     }
 }
 
@@ -236,7 +159,7 @@ fn any_application_keeps_the_limit_and_reads_every_partition() {
 #[test]
 fn every_partition_is_served_as_by_kafkas_consumer() {
     let applications = Application::generate(0, weir_testkit::rounds(18).min(450));
-    let others = applications.iter().filter(|it| !WASTEFUL_SEEDS.contains(&(it.seed as u64)));
+    let others = applications.iter().filter(|it| !WASTEFUL_SEEDS.contains(&it.seed));
     let all = others.map(|it| (it.seed, faults(it, Kind::Divided)));
     assert_eq!(Vec::from_iter(all.filter(|(_, faults)| !faults.is_empty())), []);
 }
