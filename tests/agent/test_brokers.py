@@ -107,6 +107,7 @@ def test_kafka_2_8_on_java_8_with_zookeeper(test):
 
 
 @pytest.mark.full
+@pytest.mark.alone
 def test_twenty_attaches_and_detaches_lose_no_record_and_shrink_no_isr(test):
     defaults = {"broker.session.timeout.ms": None, "broker.heartbeat.interval.ms": None}
     with Cluster(test, [JVM, JVM], KAFKA_3, security="SASL_PLAINTEXT", controller_properties=defaults) as cluster, ThreadPoolExecutor() as pool:

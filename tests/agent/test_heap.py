@@ -210,6 +210,7 @@ def check_waking(test, kafka, *command):
     test.prove(f"{' '.join(command)} admits all that wait")
 
 
+@pytest.mark.alone
 @pytest.mark.seconds(35)
 @pytest.mark.parametrize(("version", "queued_bytes"), [(KAFKA_3, -1), pytest.param(KAFKA_4, 120 * MIB, marks=pytest.mark.full)])
 def test_large_buffers_come_from_a_pool(test, version, queued_bytes):
@@ -279,6 +280,7 @@ def test_replica_fetchers_have_a_pool_of_their_own(test):
 
 
 @pytest.mark.full
+@pytest.mark.alone
 def test_fetchers_that_time_out_in_the_queue_catch_up(test):
     fetchers, timeout_s = 8, 8
     properties = {"num.replica.fetchers": fetchers, "request.timeout.ms": 1000 * timeout_s}

@@ -150,6 +150,7 @@ def test_kerberos(test, weir_jar, classes):
 
 
 @pytest.mark.full
+@pytest.mark.alone
 def test_tokens_are_renewed_while_the_application_is_busy(test, weir_jar, classes):
     server = {"listener.name.sasl.oauthbearer.sasl.jaas.config": logins.jaas("OAUTHBEARER", unsecuredLoginStringClaim_sub="broker"),
               "connections.max.reauth.ms": 3000}

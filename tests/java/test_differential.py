@@ -85,7 +85,7 @@ def test_each_authentication_asks_the_client_callback_handler(test, weir_jar):
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("codes", [pytest.param(SOME_CODES, id="some", marks=pytest.mark.seconds(20)),
                                    pytest.param([], id="all", marks=[pytest.mark.full, pytest.mark.seconds(120)])])
-@pytest.mark.parametrize("protocol", ["classic", "consumer"])
+@pytest.mark.parametrize("protocol", [pytest.param("classic", marks=pytest.mark.alone), "consumer"])
 def test_each_error_code_has_the_same_outcome(test, weir_jar, protocol, codes):
     server = Weir(test, overrides=BROKER, budget="256MiB")
     topic = topic_of(test, server)

@@ -70,6 +70,7 @@ def test_some_cases(test, weir_jar):
 
 
 @pytest.mark.full
+@pytest.mark.alone
 @pytest.mark.seconds(120)
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("name", CLASSES)
