@@ -4,11 +4,11 @@ import json
 import os
 from pathlib import Path
 
-from compat import format4
 from weirtest.kit import check
 from weirtest.kubernetes import BIN, helm
 
-RECORDED = [Path(__file__).with_name(f"chart-{it}.json") for it in format4.RELEASES]
+# The chart of 0.5.0 differs from that of 0.4.0 only in its version.
+RECORDED = [Path(__file__).with_name(f"chart-{it}.json") for it in ("997fa519", "5c4144c3")]
 
 
 def leaves(path, value):

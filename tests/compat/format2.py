@@ -17,12 +17,12 @@ PASSWORD = "pässword"
 OPEN_TOPIC = "__open"
 
 
-def serve(test, home, more=None):
+def serve(test, home, more=None, **options):
     """A standalone server on `home`, which has the log directory and the remote store."""
     ports, users_port = (brokers.free_port(), brokers.free_port()), brokers.free_port()
     (home / "store").mkdir(parents=True, exist_ok=True)
     properties = {**access.properties(ports, users_port), **PROPERTIES, "remote.log.storage.url": (home / "store").as_uri()}
-    server = Weir(test, f"{home.name}-server", home / "data", properties | (more or {}), ports=ports)
+    server = Weir(test, f"{home.name}-server", home / "data", properties | (more or {}), ports=ports, **options)
     server.users = f"127.0.0.1:{users_port}"
     return server
 

@@ -1,4 +1,4 @@
-"""What the data of releases 0.3.0 and 0.4.0 in data/ holds beyond that of format2.py: `weir-summary` and `weir-reserve`."""
+"""What the data of the releases from 0.3.0 on in data/ holds beyond that of format2.py: `weir-summary` and `weir-reserve`."""
 
 import re
 
@@ -6,7 +6,7 @@ from compat import format2, stored, summary
 from weirtest import batches
 from weirtest.kit import check, equal
 
-RELEASES = ("997fa519", "5c4144c3")
+RELEASES = ("997fa519", "5c4144c3", "a11d266a")
 RESERVE = "weir-reserve"
 # Only a directory with this many logs gets a summary. `stored.observe` does not read a topic with such a name.
 FILLER, FILLER_PARTITIONS = "__filler", 1000

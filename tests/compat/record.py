@@ -12,7 +12,7 @@ from weirtest import measure
 
 measure.in_venv()
 
-from compat import agent, bindings, format2, format3, format4, interface, stored
+from compat import agent, bindings, format2, format3, format4, format5, interface, stored
 from weirtest import jvm, kit
 
 
@@ -107,6 +107,7 @@ def record_summarized(test, release):
     for how in ("clean", "killed"):
         server = format2.serve(test, test.scratch / f"summarized-{how}")
         expected = {"producer": format4.write(test, server), "state": format2.observe(test, server)}
+        kit.wait_until(lambda: format5.sizes(server.data), "the coordinators' sizes")
         end(server, how)
         save(f"{release}-{how}", {".": server.data.parent}, expected | {"summarized": format4.summarized(server.data)})
 

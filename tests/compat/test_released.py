@@ -5,7 +5,7 @@ import re
 
 import pytest
 
-from compat import agent, bindings, format2, format3, format4, interface, stored, summary
+from compat import agent, bindings, format2, format3, format4, format5, interface, stored, summary
 from weirtest.kit import check, equal, wait_until
 from weirtest.session import Session, is_settled
 
@@ -94,6 +94,22 @@ def test_released_summary_and_reserve_open(test, release, how, is_in_place):
     equal(reserve.stat().st_ino, reserve_before.st_ino, "the reserve's inode")
     check(reserve.stat().st_blocks * 512 >= reserve_before.st_size >= 4 << 20, reserve.stat(), reserve_before)
     test.prove("in a copy, the summary is ignored without a warning and then replaced; the reserve file keeps its space")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("how", ["clean", "killed"])
+@pytest.mark.parametrize("release", format5.RELEASES)
+def test_released_coordinator_sizes_open(test, release, how):
+    name = f"{release}-{how}"
+    home = stored.unpack(test, name)
+    released = format5.sizes(home / "data")
+    check(released, "the release left no record")
+    # Startup reads the record only if it has to choose the budget.
+    server = format2.serve(test, home, budget=None)
+    check_state(format2.observe(test, server), expected_of(name))
+    current = wait_until(lambda: (it := format5.sizes(server.data)) != released and it, "the record of this run")
+    check(current.broker_epoch > released.broker_epoch and current.budget_bytes >= released.budget_bytes, current, released)
+    test.prove("a server that chooses its budget starts on the released record with all of its state, and writes its own record")
 
 
 @pytest.mark.seconds(20)
