@@ -5,6 +5,8 @@
 //! | `WEIR_SEED` | the first seed of every randomized test; 0 by default |
 //! | `WEIR_ROUNDS` | multiplies the number of random cases; 1 by default |
 //! | `WEIR_ALLOWED_SKIPS` | if set, a [`skip`] that it does not list fails |
+//!
+//! New seeds check only invariants. A ratio or a coverage count uses [`assert_on_fixed_seeds!`].
 
 mod environment;
 mod mutation;
@@ -18,5 +20,5 @@ pub use fastrand::Rng;
 pub use mutation::{corpus, fuzz, mutate};
 pub use port::free_port;
 pub use scratch::memory_tempdir;
-pub use seed::{rng, rounds, seed, seeds};
+pub use seed::{has_fixed_seeds, rng, rounds, seed, seeds};
 pub use wait::{eventually, wait_until, wait_until_or};

@@ -90,7 +90,10 @@ mod tests {
                 seen[(bytes.len().cmp(&length) as i8 + 1) as usize] += 1;
             }
         }
-        assert!(seen.iter().all(|count| *count > 400), "shorter, same length, longer: {seen:?}");
+        crate::assert_on_fixed_seeds!(
+            seen.iter().all(|count| *count > 400),
+            "shorter, same length, longer: {seen:?}"
+        );
     }
 
     #[test]

@@ -37,3 +37,19 @@ pub fn seeds(count: u64) -> impl Iterator<Item = u64> {
 pub fn rounds(count: u64) -> u64 {
     count * number("WEIR_ROUNDS", 1).max(1)
 }
+
+/// Whether the tests have their default seeds, as in every run without `WEIR_SEED` and `WEIR_ROUNDS`.
+pub fn has_fixed_seeds() -> bool {
+    first_seed() == 0 && rounds(1) == 1
+}
+
+/// Like `assert!`, for a ratio or for how much the random cases have covered. A new seed can miss such a figure without any
+/// fault, so the condition is evaluated only with [the default seeds](has_fixed_seeds).
+#[macro_export]
+macro_rules! assert_on_fixed_seeds {
+    ($($arguments:tt)+) => {
+        if $crate::has_fixed_seeds() {
+            assert!($($arguments)+);
+        }
+    };
+}

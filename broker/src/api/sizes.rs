@@ -189,11 +189,18 @@ impl Drop for ProduceSizes<'_> {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
     use weir_protocol::wire::{put_array_len, put_empty_tags, put_i32, put_string, put_uuid};
 
     use super::*;
 
     proptest! {
+        #![proptest_config(ProptestConfig {
+            rng_seed: RngSeed::Fixed(weir_testkit::seed()),
+            failure_persistence: None,
+            ..ProptestConfig::default()
+        })]
+
         #[test]
         fn the_first_batch_is_found_only_in_a_prefix_that_reaches_it(
             version in 3..=13_i16,

@@ -429,7 +429,7 @@ mod tests {
             assert!(added_bytes <= least.pool_bytes - full.pool_bytes, "{case}");
             raised_plans += u32::from(added_bytes > 0);
         }
-        assert!(raised_plans > 1000, "{raised_plans}");
+        weir_testkit::assert_on_fixed_seeds!(raised_plans > 1000, "{raised_plans}");
     }
 
     #[test]

@@ -125,7 +125,10 @@ fn mixed_demand_stays_within_the_budget_and_never_deadlocks() {
             assert!(requests.iter().any(Request::is_runnable), "deadlock");
             requests.retain_mut(|request| !request.step());
         }
-        assert!(memory.root.report(0).iter().any(|it| it.waited > 0), "the demand was too low");
+        weir_testkit::assert_on_fixed_seeds!(
+            memory.root.report(0).iter().any(|it| it.waited > 0),
+            "the demand was too low"
+        );
         drop((state, chunks));
         assert_eq!(memory.uses.iter().map(Budget::used).sum::<u64>() + memory.pool.report().used, 0);
     }

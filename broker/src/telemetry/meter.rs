@@ -95,6 +95,7 @@ impl Meter {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
 
     use super::*;
 
@@ -130,6 +131,12 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(ProptestConfig {
+            rng_seed: RngSeed::Fixed(weir_testkit::seed()),
+            failure_persistence: None,
+            ..ProptestConfig::default()
+        })]
+
         #[test]
         fn a_client_that_obeys_its_delays_gets_its_quota(sizes in prop::collection::vec(1000..20_000_u32, 1..20)) {
             let (mut meter, mut now_ms, mut total) = (Meter::default(), 0, 0.0);

@@ -247,5 +247,6 @@ fn simulate(seed: u64) -> usize {
 
 #[test]
 fn transactions_are_atomic_and_never_hang() {
-    assert!(weir_testkit::seeds(200).map(simulate).sum::<usize>() > 500);
+    let total: usize = weir_testkit::seeds(200).map(simulate).sum();
+    weir_testkit::assert_on_fixed_seeds!(total > 500, "{total}");
 }

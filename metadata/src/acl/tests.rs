@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use proptest::prelude::*;
 use proptest::sample::select;
+use proptest::test_runner::RngSeed;
 use weir_protocol::messages::AccessControlEntryRecord as Acl;
 use weir_protocol::wire::Uuid;
 
@@ -67,6 +68,12 @@ fn model(acls: &[Acl], operation: Operation, topic: &str) -> Verdict {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig {
+        rng_seed: RngSeed::Fixed(weir_testkit::seed()),
+        failure_persistence: None,
+        ..ProptestConfig::default()
+    })]
+
     #[test]
     fn the_index_decides_as_the_model_does(
         mut acls in prop::collection::vec(acl(), 0..60),

@@ -2,6 +2,7 @@
 //! name every difference.
 
 use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
 use weir_protocol::messages::*;
 use weir_protocol::wire::Uuid;
 
@@ -143,7 +144,12 @@ fn replay(records: Vec<MetadataRecord>) -> (Vec<MetadataRecord>, Vec<MetadataIma
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 64, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig {
+        cases: 64,
+        rng_seed: RngSeed::Fixed(weir_testkit::seed()),
+        failure_persistence: None,
+        ..ProptestConfig::default()
+    })]
 
     #[test]
     fn an_image_is_the_image_of_its_snapshot(records in prop::collection::vec(any_record(), 0..80)) {

@@ -94,7 +94,7 @@ fn mutated() {
         assert!(peak <= announced as u64, "held {peak}, announced {announced}: {bytes:02x?}");
     }
     println!("{planned} planned, {valid} valid");
-    assert!(planned > 2000 && valid > 100, "{planned} planned, {valid} valid");
+    weir_testkit::assert_on_fixed_seeds!(planned > 2000 && valid > 100, "{planned} planned, {valid} valid");
 }
 
 /// The memory bound computed from only the batch header and the first 64 bytes of the body, which may be all that a receiver

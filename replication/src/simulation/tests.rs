@@ -59,7 +59,8 @@ fn nothing_acknowledged_is_lost_and_replicas_converge() {
         *counts.entry("committed batches").or_default() += simulation.history.committed.len();
     }
     println!("{counts:?}");
-    assert_eq!(REQUIRED_EVENTS.iter().find(|kind| !counts.contains_key(*kind)), None);
+    let missing = REQUIRED_EVENTS.iter().find(|kind| !counts.contains_key(*kind));
+    weir_testkit::assert_on_fixed_seeds!(missing.is_none(), "no run had {missing:?}");
 }
 
 #[test]

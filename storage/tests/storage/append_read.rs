@@ -44,7 +44,7 @@ fn every_offset_is_found_in_its_batch_whatever_the_index_holds() {
             let info = batch.append(&log).unwrap();
             batches.push((info.first_offset, info.last_offset));
         }
-        assert!(log.segment_count() > 1);
+        weir_testkit::assert_on_fixed_seeds!(log.segment_count() > 1);
         for reopened in [false, true] {
             if reopened {
                 log.close(NOW, true).unwrap();
@@ -263,7 +263,7 @@ fn timestamps_are_found_as_a_linear_search_finds_them() {
         let info = Batch::new(count, random.usize(..200), timestamp).append(&log).unwrap();
         records.extend((0..count as i64).map(|n| (info.first_offset + n, timestamp + n)));
     }
-    assert!(log.segment_count() > 2);
+    weir_testkit::assert_on_fixed_seeds!(log.segment_count() > 2);
     for reopened in [false, true] {
         if reopened {
             drop(log);

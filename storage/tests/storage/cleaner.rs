@@ -281,7 +281,8 @@ fn a_crash_at_any_step_of_a_pass_or_of_the_next_startup_loses_nothing() {
         let _ = clean(&log, &config, NOW + DAY);
         drop(log);
         if !home.faults.has_crashed() {
-            return assert!(step > 40, "only {step} steps");
+            weir_testkit::assert_on_fixed_seeds!(step > 40, "only {step} steps");
+            return;
         }
         home.faults.lift();
         home.faults.crash_at(random.u64(..12), 0);
@@ -327,7 +328,8 @@ fn a_failure_at_any_step_leaves_the_log_readable_and_cleanable() {
         hook.0.store(step, Ordering::Relaxed);
         let _ = clean(&log, &config, NOW + DAY);
         if hook.0.swap(-1, Ordering::Relaxed) >= 0 {
-            return assert!(step > 20, "only {step} steps");
+            weir_testkit::assert_on_fixed_seeds!(step > 20, "only {step} steps");
+            return;
         }
         model.check(&log);
         if let Err(error) = clean(&log, &config, NOW + DAY) {
@@ -376,7 +378,8 @@ fn readers_and_the_scrub_see_a_consistent_log_while_segments_are_swapped() {
         });
         let passes = clean(&log, &with_map(300), NOW);
         is_done.store(true, Ordering::Relaxed);
-        assert!(passes.unwrap() > 5);
+        let passes = passes.unwrap();
+        weir_testkit::assert_on_fixed_seeds!(passes > 5, "only {passes} passes");
     });
     assert_eq!(bytes_of(&held), held_bytes);
     assert_eq!(log.shared.counters.index_rebuilds.load(Ordering::Relaxed), 0);

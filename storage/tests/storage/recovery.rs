@@ -119,7 +119,7 @@ fn a_crash_at_any_change_of_the_disk_loses_nothing_that_was_acknowledged() {
         assert_eq!(read_all(&log, 0).unwrap(), tail);
         if !crashed {
             println!("{crash_at} crashes");
-            assert!(crash_at > 60);
+            weir_testkit::assert_on_fixed_seeds!(crash_at > 60);
             break;
         }
         crash_at += 1 + random.u64(..3);

@@ -186,7 +186,7 @@ fn simulate(is_synced: bool) {
         commits += clients.transactors.iter().map(|it| it.committed.len()).sum::<usize>();
     }
     println!("{power_failures} power failures, {compactions} compactions, {commits} committed transactions");
-    assert!(compactions > 0 && commits > 0);
+    weir_testkit::assert_on_fixed_seeds!(compactions > 0 && commits > 0);
 }
 
 #[test]

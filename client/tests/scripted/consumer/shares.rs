@@ -59,8 +59,11 @@ async fn uneven_batches_above_the_share_come_several_to_a_response_and_once() {
     }
     read_everything(&cluster, config(&cluster, 2 * MIB)).await;
     let (fetches, fetched_bytes) = (cluster.count(ApiKey::Fetch), fetched_bytes(&cluster));
-    assert!(fetches < batches as usize / 3, "{fetches} fetches");
-    assert!(fetched_bytes < stored_bytes / 4 * 5, "{fetched_bytes} bytes were fetched for {stored_bytes}");
+    weir_testkit::assert_on_fixed_seeds!(fetches < batches as usize / 3, "{fetches} fetches");
+    weir_testkit::assert_on_fixed_seeds!(
+        fetched_bytes < stored_bytes / 4 * 5,
+        "{fetched_bytes} bytes were fetched for {stored_bytes}"
+    );
 }
 
 #[tokio::test]

@@ -72,7 +72,7 @@ fn whole_and_bytewise_walks_say_the_same_of_any_bytes() {
         }
         if whole.is_ok() { valid += 1 } else { errors += 1 }
     }
-    assert!(errors > 500 && valid > 500, "{errors} errors, {valid} valid");
+    weir_testkit::assert_on_fixed_seeds!(errors > 500 && valid > 500, "{errors} errors, {valid} valid");
 }
 
 /// Encodes one record by prefixing its length to `bytes`, which start with the attributes.
