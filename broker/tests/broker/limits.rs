@@ -431,8 +431,8 @@ fn join(server: &Running, group: &str) -> (Client, ErrorCode) {
         JoinGroupRequestProtocol { name: "range".to_string(), metadata: vec![1], ..Default::default() };
     let request = JoinGroupRequest {
         group_id: group.to_string(),
-        session_timeout_ms: 10_000,
-        rebalance_timeout_ms: 300,
+        session_timeout_ms: 600_000,
+        rebalance_timeout_ms: 600_000,
         protocol_type: "consumer".to_string(),
         protocols: vec![protocol],
         ..JoinGroupRequest::default()

@@ -10,7 +10,8 @@ use weir_client::{
 };
 use weir_protocol::messages::*;
 
-use crate::broker::{Action, Cluster, Request};
+use crate::broker::{Action, Cluster, Request, wait_until};
+use crate::producer::advance;
 
 async fn connect(cluster: &Cluster) -> Admin {
     Admin::connect(ClientConfig::new(cluster.bootstrap()).retry_backoff(Duration::from_millis(1)))
@@ -169,8 +170,14 @@ async fn groups_are_listed_from_every_broker_or_not_at_all() {
     cluster.intercept(ApiKey::ListGroups, move |request| {
         if request.node == 1 { loading(request) } else { listing(request) }
     });
-    let config = ClientConfig::new(cluster.bootstrap()).api_timeout(Duration::from_millis(200));
-    let outcome = Admin::connect(config).await.unwrap().list_groups().await;
+    let timeout = Duration::from_secs(100);
+    let admin = Admin::connect(ClientConfig::new(cluster.bootstrap()).api_timeout(timeout)).await.unwrap();
+    let before = cluster.count(ApiKey::ListGroups);
+    let expire = async {
+        wait_until("the listing is retried", || cluster.count(ApiKey::ListGroups) > before + 3).await;
+        advance(timeout).await;
+    };
+    let (outcome, ()) = tokio::join!(admin.list_groups(), expire);
     assert!(matches!(outcome, Err(Error::Timeout { .. })), "{outcome:?}");
 }
 

@@ -28,7 +28,9 @@ pub(crate) fn cluster() -> Cluster {
 }
 
 pub(crate) fn config(cluster: &Cluster, properties: &[&str]) -> ConsumerConfig {
-    let config = configure(&cluster.bootstrap(), "g", &["heartbeat.interval.ms=30", "retry.backoff.ms=10"]);
+    // A heartbeat times out after at most a third of the session.
+    let defaults = ["session.timeout.ms=180000", "heartbeat.interval.ms=30", "retry.backoff.ms=10"];
+    let config = configure(&cluster.bootstrap(), "g", &defaults);
     crate::member::with(config, properties)
 }
 

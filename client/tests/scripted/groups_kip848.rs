@@ -1,6 +1,7 @@
 //! The consumer group protocol (KIP-848) against a coordinator whose every response the test chooses.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use weir_client::{Error, ErrorCode};
@@ -13,6 +14,7 @@ use crate::groups::{cluster, commit_result, config};
 use crate::identity::create_again;
 use crate::member::Event::{Assigned, Lost, Revoked};
 use crate::member::Member;
+use crate::producer::advance;
 
 const KIP_848: &str = "group.protocol=consumer";
 const MANUAL: &str = "enable.auto.commit=false";
@@ -146,7 +148,7 @@ async fn a_fenced_member_loses_its_partitions_and_joins_with_epoch_zero() {
 async fn a_failed_heartbeat_is_followed_by_a_full_one_and_silence_loses_the_partitions() {
     let cluster = cluster();
     let coordinator = Coordinator::start(&cluster);
-    let mut member = joined(&cluster, &["session.timeout.ms=3000"]).await;
+    let mut member = joined(&cluster, &["session.timeout.ms=100000"]).await;
     coordinator.fail_once(ErrorCode::NOT_COORDINATOR);
     let is_resent = |request: &ConsumerGroupHeartbeatRequest| {
         request.member_epoch == 1 && request.subscribed_topic_names.is_some()
@@ -155,6 +157,14 @@ async fn a_failed_heartbeat_is_followed_by_a_full_one_and_silence_loses_the_part
     assert_eq!(member.events(), [(Assigned, 2)]);
     cluster.clear_hooks();
     cluster.intercept(ApiKey::ConsumerGroupHeartbeat, |_| Action::Stall);
+    // The session passes in steps, between which a response would renew it.
+    for _ in 0..30 {
+        if member.events().last() == Some(&(Lost, 2)) {
+            break;
+        }
+        advance(Duration::from_secs(5)).await;
+        member.poll_for(Duration::ZERO).await;
+    }
     member.until("the partitions are lost", |member| member.events().last() == Some(&(Lost, 2))).await;
 }
 

@@ -149,6 +149,7 @@ async fn read(consumer: &mut Consumer, reader: &str, mut remaining: usize) {
     let (mut held, mut bytes) = (Vec::new(), 0);
     let mut last_record = Instant::now();
     if reader == "waiting" {
+        prefetch(consumer).await;
         return assert!(consumer.poll(Duration::from_secs(1)).await.unwrap().is_empty());
     }
     if reader == "slow" {

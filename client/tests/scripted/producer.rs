@@ -335,7 +335,7 @@ async fn without_idempotence_retries_are_limited_and_acks_0_has_no_offset() {
 }
 
 /// Moves the client's clock forward. It runs in real time otherwise, or timeouts would overtake the cluster's responses.
-async fn advance(duration: Duration) {
+pub(crate) async fn advance(duration: Duration) {
     tokio::time::pause();
     tokio::time::advance(duration).await;
     tokio::time::resume();

@@ -13,7 +13,7 @@ use crate::broker::{Action, Cluster, TIMEOUT, wait_until};
 use crate::groups::{cluster, config};
 use crate::member::Event::{Assigned, Revoked};
 use crate::member::Member;
-use crate::producer::within;
+use crate::producer::{advance, within};
 
 const MANUAL: &str = "enable.auto.commit=false";
 
@@ -104,7 +104,7 @@ async fn a_callback_stands_still_while_its_poll_is_cancelled() {
 #[tokio::test]
 async fn an_interrupted_callback_releases_its_lock_but_cannot_commit() {
     let cluster = cluster();
-    let mut member = joined(&cluster, &[MANUAL, "max.poll.interval.ms=5000"]).await;
+    let mut member = joined(&cluster, &[MANUAL]).await;
     let (batch, began, refusals) =
         (Arc::new(Mutex::new(())), Arc::new(Notify::new()), Arc::new(AtomicUsize::new(0)));
     let proceed = Arc::new(Notify::new());
@@ -126,6 +126,8 @@ async fn an_interrupted_callback_releases_its_lock_but_cannot_commit() {
         () = within(began.notified()) => {}
     }
     proceed.notify_one();
+    // An interrupted callback waits this long for the next poll.
+    advance(Duration::from_secs(15)).await;
     drop(within(batch.lock()).await);
     assert_eq!((refusals.load(Ordering::Relaxed), committed(&cluster), member.owned()), (1, None, 2));
 }

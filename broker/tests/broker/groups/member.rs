@@ -30,7 +30,7 @@ impl Member {
             id: String::new(),
             instance: None,
             generation: -1,
-            session_timeout_ms: 30_000,
+            session_timeout_ms: 60_000,
             metadata: b"topics".to_vec(),
         }
     }
@@ -45,7 +45,7 @@ impl Member {
         JoinGroupRequest {
             group_id: self.group.clone(),
             session_timeout_ms: self.session_timeout_ms,
-            rebalance_timeout_ms: if version >= 1 { 30_000 } else { -1 },
+            rebalance_timeout_ms: if version >= 1 { 60_000 } else { -1 },
             member_id: self.id.clone(),
             group_instance_id: self.instance.clone().filter(|_| version >= 5),
             protocol_type: "consumer".to_string(),

@@ -187,7 +187,7 @@ fn invalid_member_requests_get_kafkas_errors() {
     let mut member = Member::new(&server, "g");
     member.session_timeout_ms = 50;
     assert_eq!(member.join(9).error_code, ErrorCode::INVALID_SESSION_TIMEOUT);
-    member.session_timeout_ms = 30_000;
+    member.session_timeout_ms = 60_000;
     member.id = "made up".to_string();
     assert_eq!(member.join(9).error_code, ErrorCode::UNKNOWN_MEMBER_ID);
     member.id = String::new();

@@ -133,7 +133,9 @@ impl Running {
     /// Starts a server with the given properties in addition to those that every test needs. Retention is disabled, because
     /// test records may have any timestamp.
     pub(crate) fn start(properties: &str) -> Running {
-        Running::start_plain(&format!("log.initial.task.delay.ms=86400000\n{properties}"))
+        Running::start_plain(&format!(
+            "log.initial.task.delay.ms=86400000\nreceive.stall.timeout.ms=60000\n{properties}"
+        ))
     }
 
     /// Starts a server like [`Running::start`], but does not disable retention, because a test of all properties would
