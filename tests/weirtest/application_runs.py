@@ -40,8 +40,9 @@ class Run:
         return max(used for _, used in self.samples)
 
     def __str__(self) -> str:
-        return (f"heap {self.heap_bytes // MIB} MiB (finally {self.samples[-1][0] // MIB}), UsedBytes {self.used_bytes // MIB} MiB, "
-                f"{self.records} records in {self.ms} ms, least-served {self.least_records}, received {self.received_bytes // MIB} MiB")
+        return (f"heap {self.heap_bytes // MIB} MiB (finally {self.samples[-1][0] // MIB}, emptied {self.emptied[0] // MIB}), "
+                f"UsedBytes {self.used_bytes // MIB} MiB, {self.records} records in {self.ms} ms, least-served {self.least_records}, "
+                f"received {self.received_bytes // MIB} MiB")
 
 
 def goal_records(application: Application) -> int:
@@ -111,7 +112,7 @@ def faults(application: Application, kind: str, limited: Run, stock: Run) -> lis
     metrics_bytes = max(0, min(heap - used for heap, used in (limited.emptied, stock.emptied)))
     error_bytes = max(max(used - heap, heap - metrics_bytes - used) for heap, used in limited.samples)
     found = {
-        "the live heap exceeds 1.5 times the limit": kind == "soft" and limited.heap_bytes > 1.5 * LIMIT_BYTES,
+        "the live heap exceeds 1.5 times the limit": kind == "soft" and limited.heap_bytes - metrics_bytes > 1.5 * LIMIT_BYTES,
         "UsedBytes is not the live heap": kind == "soft" and error_bytes > LIMIT_BYTES / 4,
         "the limit is exceeded": kind == "hard" and limited.used_bytes > LIMIT_BYTES,
         "a partition starves": limited.least_records < stock.least_records // 2,
