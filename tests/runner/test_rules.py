@@ -35,7 +35,7 @@ def is_left_out(marks: str, is_sampled: bool) -> bool:
 def short_waits(source: str, is_sampled: bool) -> Iterator[int]:
     """The lines on which a test of `.ci/run`, or a helper beside it, gives a wait a literal timeout of less than a minute."""
     module = ast.parse(source)
-    shared = [it for it in module.body if ast.unparse(it).startswith("pytestmark =")]
+    shared = [it for it in module.body if isinstance(it, ast.Assign) and ast.unparse(it.targets[0]) == "pytestmark"]
     for statement in module.body:
         if is_left_out(" ".join(map(ast.unparse, [*shared, *getattr(statement, "decorator_list", [])])), is_sampled):
             continue
