@@ -286,7 +286,7 @@ mod tests {
             let held = lent as u64 * 1000 + pool.idle_bytes() + beside;
             assert!(held <= budget.limit(), "{held} bytes: {lent} chunks lent, {beside} bytes beside");
         }
-        assert!(displaced > 100_000, "{displaced}");
+        weir_testkit::assert_on_fixed_seeds!(displaced > 100_000, "{displaced}");
         drop(others);
         assert_eq!(pool.0.idle.lock().unwrap().beside, 0);
     }

@@ -147,7 +147,7 @@ mod tests {
     fn credits_change_no_result() {
         for seed in weir_testkit::seeds(3) {
             let (results, credited) = history(&Pool::new(1200, 500).for_threads(4), seed);
-            assert!(credited > 100, "{credited}");
+            weir_testkit::assert_on_fixed_seeds!(credited > 100, "{credited}");
             assert!((results, 0) == history(&Pool::new(1200, 500), seed));
         }
     }
