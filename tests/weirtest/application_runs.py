@@ -45,21 +45,28 @@ class Run:
                 f"received {self.received_bytes // MIB} MiB")
 
 
+def round_records(application: Application) -> int:
+    """The records of one whole fetch of each partition with a backlog, by each consumer."""
+    smallest_batch_bytes = application.batch_bytes * (100 if application.codec == "none" else min(BATCH_PERCENTS)) // 100
+    return application.consumers * application.hot_partitions * (MIB // smallest_batch_bytes) * application.batch_records
+
+
 def goal_records(application: Application) -> int:
     """All records for an idling application. The others stop while there is a backlog.
 
     The stock consumer reads a whole fetch of each partition in turn, so its least-served partition is a matter of chance until the end
-    of the first round. A run includes that round if it is affordable."""
+    of the first round. A run includes that round if it is affordable. An aligned application has a shorter round, because it pauses
+    each partition after two polls. A run takes the time for that one."""
     hot = application.consumers * application.hot_partitions
     backlog = hot * application.backlog_batches * application.batch_records
     if application.pattern == "idling":
         return backlog + (application.consumers * application.partitions - hot) * application.batch_records
     workers = hot if application.pattern == "workers" else application.threads
-    most = min(backlog * 3 // 4, workers * application.poll_records * WORK_MS // application.poll_ms, MAX_READ_BYTES // application.record_bytes)
-    smallest_batch_bytes = application.batch_bytes * (100 if application.codec == "none" else min(BATCH_PERCENTS)) // 100
-    one_round = hot * (MIB // smallest_batch_bytes) * application.batch_records
-    usual = min(most, READ_BYTES // application.record_bytes)
-    return one_round if usual < one_round <= most else usual
+    readable = min(backlog * 3 // 4, MAX_READ_BYTES // application.record_bytes)
+    most = min(readable, workers * application.poll_records * WORK_MS // application.poll_ms)
+    usual, one_round = min(most, READ_BYTES // application.record_bytes), round_records(application)
+    aligned_round = min(readable, one_round, hot * 2 * application.poll_records) if application.pattern == "aligned" else 0
+    return max(aligned_round, one_round if usual < one_round <= most else usual)
 
 
 def fill(application: Application, leaders: list) -> None:
