@@ -1,4 +1,4 @@
-"""Generated applications on the stock consumer, and under the soft and the hard limit. bench/generated_consumers.py adds their speed."""
+"""Generated applications on the stock consumer, and under the soft and the hard limit. A benchmark adds their speed."""
 
 import pytest
 
@@ -8,29 +8,39 @@ from weirtest.kit import equal
 pytestmark = [pytest.mark.jvm, pytest.mark.full]
 
 CLIENTS = [("3.9.2", "classic"), ("4.4.0", "classic"), ("4.4.0", "consumer")]
+COUNT = 4 * len(applications.PATTERNS)
+# Seed 266 needs a whole round to be fair, and most of the heap of seed 20271 is Kafka's metrics.
+FIXED_SEEDS = [*range(COUNT), 266, 20271]
 # Each seed must have exactly these faults. After a seek, weir fetches again at once, while Kafka's consumer waits for the partition's turn.
 EXPECTED_FAILURES = {21: ["hard: too many bytes are received"]}
 
 
 @pytest.mark.seconds(60)
-@pytest.mark.parametrize("number", range(4 * len(applications.PATTERNS)))
-def test_both_limits_serve_as_the_stock_consumer(test, weir_jar, number):
-    compare(test, weir_jar, applications.generate(test.seed + number), CLIENTS[number // len(applications.PATTERNS) % len(CLIENTS)])
+@pytest.mark.parametrize("number", range(COUNT))
+def test_both_limits_keep_the_invariants(test, weir_jar, number):
+    compare(test, weir_jar, applications.generate(test.seed + number), application_runs.broken_invariants)
+
+
+@pytest.mark.seconds(60)
+@pytest.mark.parametrize("seed", FIXED_SEEDS)
+def test_both_limits_serve_as_the_stock_consumer(test, weir_jar, seed):
+    compare(test, weir_jar, applications.generate(seed), application_runs.faults, EXPECTED_FAILURES.get(seed, ()))
 
 
 @pytest.mark.seconds(60)
 def test_consumers_that_restart_within_their_first_fetch_read_from_every_broker(test, weir_jar):
     application = applications.generate(20285)
     equal((application.pattern, application.brokers, application.poll_records), ("restarting", 6, 5), "the application")
-    compare(test, weir_jar, application, CLIENTS[-1])
+    compare(test, weir_jar, application, application_runs.faults)
 
 
-def compare(test, weir_jar, application, client):
+def compare(test, weir_jar, application, find_faults, expected=()):
+    client = CLIENTS[application.seed // len(applications.PATTERNS) % len(CLIENTS)]
     print(application, *client)
     with application_runs.deployed(test, application) as bootstrap:
         runs = {kind: application_runs.run(test, application, bootstrap, jar, *client)
                 for kind, jar in {"stock": None, "soft": agent.jar(), "hard": weir_jar}.items()}
     figures = "; ".join(f"{kind}: {run}" for kind, run in runs.items())
-    faults = [f"{kind}: {fault}" for kind in ("soft", "hard") for fault in application_runs.faults(application, kind, runs[kind], runs["stock"])]
-    equal(faults, EXPECTED_FAILURES.get(application.seed, []), f"the faults ({figures})")
-    test.prove(figures)
+    faults = [f"{kind}: {fault}" for kind in ("soft", "hard") for fault in find_faults(application, kind, runs[kind], runs["stock"])]
+    equal(faults, list(expected), f"the faults ({figures})")
+    test.prove(figures + "".join(f"; expected failure: {it}" for it in expected))

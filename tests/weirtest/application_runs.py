@@ -112,18 +112,28 @@ def run(test, application: Application, bootstrap: str, jar: Path | None, versio
     return Run(**json.loads(out))
 
 
-def faults(application: Application, kind: str, limited: Run, stock: Run) -> list[str]:
-    """Everything that does not concern speed. `kind` is soft or hard."""
-    is_idle = application.pattern == "idling"
-    # Kafka creates the metrics of brokers and partitions after the start. No limit counts them, and they remain without any record.
-    metrics_bytes = max(0, min(heap - used for heap, used in (limited.emptied, stock.emptied)))
-    error_bytes = max(max(used - heap, heap - metrics_bytes - used) for heap, used in limited.samples)
+def metrics_bytes(limited: Run, stock: Run) -> int:
+    """Kafka creates the metrics of brokers and partitions after the start. No limit counts them, and they remain without any record."""
+    return max(0, min(heap - used for heap, used in (limited.emptied, stock.emptied)))
+
+
+def broken_invariants(application: Application, kind: str, limited: Run, stock: Run) -> list[str]:
+    """The bounds and the progress that hold for any seed. A run itself fails if it skips or reorders a record, or misses its goal."""
     found = {
-        "the live heap exceeds 1.5 times the limit": kind == "soft" and limited.heap_bytes - metrics_bytes > 1.5 * LIMIT_BYTES,
-        "UsedBytes is not the live heap": kind == "soft" and error_bytes > LIMIT_BYTES / 4,
+        "the live heap exceeds 1.5 times the limit": kind == "soft" and limited.heap_bytes - metrics_bytes(limited, stock) > 1.5 * LIMIT_BYTES,
         "the limit is exceeded": kind == "hard" and limited.used_bytes > LIMIT_BYTES,
+        "a round misses a partition": limited.records >= round_records(application) and limited.least_records == 0 < stock.least_records}
+    return [name for name, applies in found.items() if applies]
+
+
+def faults(application: Application, kind: str, limited: Run, stock: Run) -> list[str]:
+    """The invariants, and every comparison that does not concern speed. `kind` is soft or hard."""
+    is_idle = application.pattern == "idling"
+    error_bytes = max(max(used - heap, heap - metrics_bytes(limited, stock) - used) for heap, used in limited.samples)
+    found = {
+        "UsedBytes is not the live heap": kind == "soft" and error_bytes > LIMIT_BYTES / 4,
         "a partition starves": limited.least_records < stock.least_records // 2,
         "too many bytes are received": limited.received_bytes > 1.25 * stock.received_bytes,
         "idle consumers hold more than stock ones": is_idle and limited.samples[-1][0] > stock.samples[-1][0] + NOISE_BYTES,
         "a small application holds more": not is_idle and stock.heap_bytes <= LIMIT_BYTES / 2 and limited.heap_bytes > stock.heap_bytes + NOISE_BYTES}
-    return [name for name, applies in found.items() if applies]
+    return broken_invariants(application, kind, limited, stock) + [name for name, applies in found.items() if applies]
