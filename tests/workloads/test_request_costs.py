@@ -6,7 +6,7 @@ and memset, which the compiler calls for every copy or fill whose length is not 
 Calls that only wake a thread or let it sleep are not counted (`costs.SCHEDULING`).
 
 `shared locks` are those of the memory pool, the chunk pools, the producer quota, the fetch sessions and the coordinators' leases, which call
-`count_shared_lock`. A table without them expects none. bench/scaling.py finds any other."""
+`count_shared_lock`. A table without them expects none."""
 
 import itertools
 

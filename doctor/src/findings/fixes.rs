@@ -49,7 +49,7 @@ pub(super) fn allow_transfers(model: &Model<'_>) -> Option<(Text, Fix)> {
     Some((sentence, fix.caution(caution)))
 }
 
-/// The caution for every fix that puts `jdk.nio.maxCachedBufferSize` into effect. `bench/buffer_cache.py` measures the cost.
+/// The caution for every fix that puts `jdk.nio.maxCachedBufferSize` into effect. `bench/io_window.py` measures the cost.
 pub(super) fn cost_of_capping() -> Text {
     text!(
         "larger buffers are then freed after each transfer, but concurrent transfers still need them; this can stall large \
