@@ -243,7 +243,7 @@ def test_the_default_budget_of_an_empty_member_holds_what_its_cluster_has(test, 
 @pytest.mark.full
 @pytest.mark.external
 @pytest.mark.timeout(3600)
-@pytest.mark.xdist_group("saturating")
+@pytest.mark.alone
 def test_the_memory_attacks_in_a_cgroup_of_the_planned_size(test):
     _, limit_mib, _ = plan([], properties=["memory.budget.bytes=64MiB"])
     with memory_group(int(limit_mib * MIB)) as group:

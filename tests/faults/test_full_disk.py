@@ -64,6 +64,7 @@ def restart(server, is_clean):
 
 @pytest.mark.seconds(15)
 @pytest.mark.parametrize("file_system", ["tmpfs", "ext4"])
+@pytest.mark.alone
 def test_every_remedy_works_again_and_again(test, file_system):
     """With the default intervals, Kafka would check retention after 30 s and remove a deleted topic after 60 s."""
     server = Weir(test, data=data_on(test, file_system))
@@ -135,6 +136,7 @@ def test_appends_work_as_soon_as_space_is_free(test):
 
 
 @pytest.mark.seconds(5)
+@pytest.mark.alone
 def test_a_restart_with_a_lower_retention(test):
     server = Weir(test, data=data_on(test, "tmpfs"))
     create(server.wire(), "t")

@@ -200,7 +200,7 @@ def test_kafka_loads_a_share_group_whose_name_had_aborted_offsets(test):
     equal(transaction.end(commit=False), 0, "the abort")
     equal(server.stop(), 0, "weir's exit code")
     server.start()
-    wait_until(lambda: join(server) == 0, "the share group", 20)
+    wait_until(lambda: join(server) == 0, "the share group")
     equal(server.stop(), 0, "weir's exit code")
     kafka = brokers.Broker("kafka-4.4.0", test.scratch / "kafka", PROPERTIES | {"log.dirs": str(server.data)}, java_options=jvm.quick("4.4.0"))
     wait_until(lambda: join(kafka) == 0, "the group on Kafka")

@@ -13,6 +13,7 @@ TOPOLOGY = [{"subtopology_id": "0", "source_topics": ["t"], "state_changelog_top
 QUICK = {"group.streams.initial.rebalance.delay.ms": 0, "group.streams.assignment.interval.ms": 0, "group.streams.num.standby.replicas": 1}
 
 
+@pytest.mark.alone
 def test_a_failover_promotes_each_threads_standby_also_if_a_response_is_lost(test):
     with Server(test, 64, ENABLED | QUICK) as server:
         client = Connection(server.bootstrap)

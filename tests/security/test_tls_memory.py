@@ -146,6 +146,7 @@ def evictions(server):
     pytest.param(80, 1000, 2000, 0, id="batches_and_connections", marks=[pytest.mark.full, pytest.mark.seconds(150)]),
     pytest.param(0, 0, 0, 5000, id="stalled_handshakes", marks=[pytest.mark.full, pytest.mark.seconds(30)]),
 ])
+@pytest.mark.alone
 def test_loads(test, batches, readers, idle, handshakes):
     listeners = Listeners(test.scratch, **{LISTENER: "SASL_SSL"})
     half = b"\x16\3\1\x40\0" + b"\1\0\x7f\0" + bytes(0x4000 - 4) + b"\x16\3\1\x3f\4"
@@ -211,6 +212,7 @@ def test_sasl_plaintext_keeps_sendfile(test):
 
 
 @pytest.mark.seconds(10)
+@pytest.mark.alone
 def test_leaked_sessions_keep_out_neither_clients_nor_a_new_certificate(test):
     listeners = Listeners(test.scratch, **{LISTENER: "SSL"})
     renewed, context = listeners.authority.issue("renewed", subject="/CN=broker", days=(-1, 100)), listeners.context()

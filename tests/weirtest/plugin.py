@@ -45,7 +45,7 @@ def pytest_xdist_auto_num_workers(config):
 
 
 def pytest_itemcollected(item):
-    if seconds(item) >= SLOW_SECONDS:
+    if seconds(item) >= SLOW_SECONDS or item.get_closest_marker("alone"):
         item.add_marker(pytest.mark.slow)
 
 
