@@ -107,7 +107,7 @@ def record_summarized(test, release):
     for how in ("clean", "killed"):
         server = format2.serve(test, test.scratch / f"summarized-{how}")
         expected = {"producer": format4.write(test, server), "state": format2.observe(test, server)}
-        kit.wait_until(lambda: format5.sizes(server.data), "the coordinators' sizes")
+        kit.wait_until(lambda data=server.data: format5.sizes(data), "the coordinators' sizes")
         end(server, how)
         save(f"{release}-{how}", {".": server.data.parent}, expected | {"summarized": format4.summarized(server.data)})
 
