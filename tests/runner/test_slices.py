@@ -1,5 +1,6 @@
 """The options --slice and --journal, on a small suite of their own."""
 
+import os
 import subprocess
 import sys
 
@@ -27,7 +28,7 @@ def run(scratch, *arguments):
     (scratch / "test_it.py").write_text(SUITE)
     (scratch / "pytest.ini").write_text("[pytest]\nmarkers = seconds\naddopts = -p weirtest.slices --journal journal")
     with open(scratch / "journal", "a+") as journal:
-        code = subprocess.call([sys.executable, "-m", "pytest", *arguments], cwd=scratch)
+        code = subprocess.call([sys.executable, "-m", "pytest", *arguments], cwd=scratch, env=os.environ | {"WEIR_DURATIONS": str(scratch / "durations")})
         return code, {line.partition("::test_")[2]: line.split()[0] for line in journal.read().splitlines()}
 
 
@@ -39,3 +40,4 @@ def test_slices_are_balanced_and_resume_with_what_has_not_passed(scratch):
     (scratch / "broken").unlink()
     assert run(scratch, "--slice", "2/2") == (0, {"teardown": "passed"})
     assert run(scratch, *workers) == (0, {})
+    assert (scratch / "durations").read_text() == (scratch / "journal").read_text()

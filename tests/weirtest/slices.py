@@ -1,7 +1,8 @@
-"""The pytest plugin that divides a long run into slices, and resumes it from a journal."""
+"""The pytest plugin that divides a long run into slices, resumes it from a journal, and records durations."""
 
 import argparse
 import collections
+import os
 import re
 from pathlib import Path
 
@@ -24,8 +25,8 @@ def pytest_addoption(parser):
 
 
 def pytest_configure(config):
-    if config.option.journal:
-        config.pluginmanager.register(Journal(config))
+    for file in filter(None, (config.option.journal, os.environ.get("WEIR_DURATIONS"))):
+        config.pluginmanager.register(Journal(Path(file)))
 
 
 def seconds(item):
@@ -80,8 +81,8 @@ def pytest_sessionfinish(session, exitstatus):
 class Journal:
     """Appends `OUTCOME SECONDS NAME` after each teardown. tests/steps.sh writes the same lines for its steps."""
 
-    def __init__(self, config):
-        self.file, self.reports = config.option.journal, []
+    def __init__(self, file):
+        self.file, self.reports = file, []
 
     def pytest_runtest_logreport(self, report):
         self.reports.append(report)

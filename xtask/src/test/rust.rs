@@ -4,11 +4,11 @@
 //! timeout, and hides what a passing test says that it skipped.
 
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, Write};
 use std::path::Path;
 use std::process::Stdio;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use super::binaries::{self, Binary};
 use super::{Options, Selection, targets};
@@ -111,6 +111,7 @@ fn run_all<'a>(jobs: &'a [Job<'a>], forbids_skips: bool, directory: &Path) -> Ve
             let timeout_seconds = TIMEOUT_SECONDS * if job.is_long() { 3 } else { 1 };
             let outcome = (job.run(forbids_skips, timeout_seconds, &log))
                 .unwrap_or_else(|error| Err(format!("cannot run the test: {error}")));
+            job.record(&outcome, start.elapsed()).expect("cannot write to WEIR_DURATIONS");
             match (&outcome, start.elapsed().as_secs()) {
                 (Err(output), seconds) => println!("FAILED {seconds:>4} s  {}\n{output}", job.title()),
                 (_, seconds @ SLOW_SECONDS..) => println!("passed {seconds:>4} s  {}", job.title()),
@@ -135,6 +136,14 @@ impl Job<'_> {
 
     fn is_long(&self) -> bool {
         LONG.iter().any(|part| self.title().contains(part))
+    }
+
+    /// Appends `OUTCOME SECONDS NAME` to the file `WEIR_DURATIONS`, if that is set, as the process tests do.
+    fn record(&self, outcome: &Outcome, duration: Duration) -> io::Result<()> {
+        let Some(path) = std::env::var_os("WEIR_DURATIONS") else { return Ok(()) };
+        let outcome = if outcome.is_ok() { "passed" } else { "failed" };
+        let line = format!("{outcome} {:.0} {}\n", duration.as_secs_f64(), self.title());
+        File::options().append(true).create(true).open(path)?.write_all(line.as_bytes())
     }
 
     /// The output goes to the file `log`, because a child that outlives the test would keep a pipe open.
