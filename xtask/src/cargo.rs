@@ -41,7 +41,7 @@ pub(crate) fn workspace(subcommand: &str) -> Command {
 pub(crate) fn package(subcommand: &str, name: &str) -> Command {
     let mut command = with_profile(subcommand);
     command.args(["--package", name, "--package", "weir"]);
-    for setting in ["opt-level=0", "incremental=true", "codegen-units=256", "debug-assertions=true"] {
+    for setting in ["opt-level=0", "incremental=true", "codegen-units=256"] {
         command.arg(format!("--config=profile.{}.package.{name}.{setting}", profile()));
     }
     command

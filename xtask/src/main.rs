@@ -16,7 +16,7 @@ usage: cargo xtask COMMAND
   corpus               generate the fuzz corpus of the messages
   docs                 generate docs/reference/properties.md
 
-WEIR_PROFILE=checked selects the build of tests/all.sh, which has assertions.";
+WEIR_PROFILE=checked selects the build of tests/all.sh, which optimizes more.";
 
 fn main() -> ExitCode {
     let arguments: Vec<_> = std::env::args_os().skip(1).collect();

@@ -91,8 +91,7 @@ pub fn run(options: Options<'_>) -> Result<(), String> {
     }
     if options.selection == Selection::Quick {
         eprintln!(
-            "tests/all.sh also runs the doc tests, the slow tests, and those that need a JVM, another program or root. \
-             Its build has debug assertions."
+            "tests/all.sh also runs the doc tests, the slow tests, and those that need a JVM, another program or root."
         );
     }
     eprint!("\n{summary}");
