@@ -178,6 +178,7 @@ def test_a_throttled_pass_delays_neither_retention_nor_shutdown(test):
         await_clean(server.data, "t", end)
 
 
+@pytest.mark.slow
 @pytest.mark.seconds(5)
 def test_the_offsets_topic_stays_small(test):
     with Server(test, 64, EAGER | {"offsets.topic.num.partitions": 1, "offsets.topic.segment.bytes": MIB}) as server:

@@ -12,6 +12,7 @@ def topic_names(count):
     return [f"warehouse.public.table-{n:017}" for n in range(count)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("budget, count, width", [
     pytest.param(1024, 6000, 1, id="6000_of_one_offset", marks=pytest.mark.seconds(3)),
     pytest.param(None, 2000, 64, id="2000_of_64_offsets", marks=pytest.mark.seconds(3)),
@@ -55,6 +56,7 @@ def test_20_members_subscribe_to_1000_topics(test):
         equal(sorted(member["assignment"] for member in members), sorted(shares), "assignments after kill -9")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [
     pytest.param(40, id="one_commit_of_2000_partitions", marks=pytest.mark.seconds(4)),
     pytest.param(60, id="one_commit_of_3000_partitions", marks=pytest.mark.seconds(5)),
@@ -77,6 +79,7 @@ def test_follows_every_topic(test, count):
         check_committed(client, "mirror", topics, 50, 7)
 
 
+@pytest.mark.slow
 @pytest.mark.seconds(5)
 def test_commit_metadata_that_fragments_the_heap(test):
     """Fills the pool with strings of one size, frees all but one in 32, and repeats with the next size."""

@@ -124,6 +124,7 @@ def test_more_transactional_ids_in_the_log_than_fit(test):
         test.prove(f"the takeover plan estimates {count:,} ids within 20 %; half the budget loads them, and groups displace them")
 
 
+@pytest.mark.slow
 @pytest.mark.seconds(5)
 def test_a_fenced_producer_stays_fenced_after_an_eviction(test):
     with Server(test, 32, {"transaction.state.log.num.partitions": 50, "transaction.max.timeout.ms": 1}) as server:

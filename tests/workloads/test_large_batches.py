@@ -55,6 +55,7 @@ def test_one_record(test, codec):
     round_trip(test, codec, value_bytes=LARGE)
 
 
+@pytest.mark.slow
 @pytest.mark.seconds(5)
 @pytest.mark.parametrize("codec", CODECS)
 def test_codec(test, codec):
@@ -174,6 +175,7 @@ def check_nothing_left(server):
     server.test.prove("nothing is left in the log or in a spool file")
 
 
+@pytest.mark.slow
 @pytest.mark.seconds(5)
 def test_corrupt(test):
     with Server(test, 64, LIMIT) as server:

@@ -46,6 +46,7 @@ def test_expired_before_a_crash(test):
         produce_to_all(client, jobs, first_batch(client), 160)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("age_ms", [
     pytest.param(3 * 86_400_000, id="recovery_of_300000_expired_ids_in_one_partition", marks=pytest.mark.seconds(6)),
     pytest.param(600_000, id="recovery_of_300000_recent_ids_in_one_partition", marks=pytest.mark.seconds(6)),
