@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Installs what the tests need, then runs `cargo xtask test` and every test that it leaves out. A failure of the build, a set-up or
-# the quick run ends the run. A later one only sets the exit code.
+# The daily tier, and with --full that of a release. Installs what the tests need, then runs `cargo xtask test` and every test that it
+# leaves out. A failure of the build, a set-up or the quick run ends the run. A later one only sets the exit code.
 set -euo pipefail
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 cd "$root"
@@ -12,9 +12,9 @@ usage() {
   cat >&2 <<END
 usage: $0 [OPTION...]
 
-  --changed [REV]      only the suites and set-ups for the paths changed since REV (default: the upstream branch, or main)
-  --without NAME,...   omit these steps or suites
-  --lint               also run clippy and rustdoc
+  --changed [REV]      only the tests and set-ups for the paths changed since REV (default: the upstream branch, or main)
+  --without NAME,...   omit these steps, suites or test files
+  --lint               also run clippy, which .ci/run does for every change
   --full               the long forms with a random WEIR_SEED, the simulations, cargo-semver-checks and the fuzzer;
                        with the same sources and seed, it omits what has passed
   --slice K/N          only the Kth of N parts
@@ -50,8 +50,11 @@ while [ $# -gt 0 ]; do
   esac
   shift
 done
+# The long forms repeat the process tests of the quick run. If that run is omitted, they run with the other tests of their files.
+markers=
+if [ ${#full[@]} -eq 0 ] && selected quick; then markers=" and $BEYOND_QUICK"; fi
 # These steps cannot be divided, so the slices take them in turn.
-whole=(quick 'Rust with Kafka' simulations semver fuzzing)
+whole=(quick 'Rust with Kafka' simulations semver fuzzing rustdoc)
 for index in "${!whole[@]}"; do
   [ $((index % slices + 1)) -eq "$slice" ] || without+=,${whole[index]}
 done
@@ -59,6 +62,7 @@ done
 # A test that skips fails, unless it is named here (CONTRIBUTING.md).
 export WEIR_ALLOWED_SKIPS=${WEIR_ALLOWED_SKIPS-}
 dir=$WEIR_INTEROP_DIR
+record_durations "$dir/durations.txt"
 # The attacks write some gigabytes, and the doctor's heap dumps take one: not into a temporary directory that is too small.
 if [ "$(df --output=avail -k "${TMPDIR:-/tmp}" | tail -1)" -lt 14000000 ]; then
   printf '%s has less than 14 GB: temporary files go to %s\n' "${TMPDIR:-/tmp}" "$dir/tmp"
@@ -76,12 +80,11 @@ export WEIR_ORACLE_CLASSPATH=$WEIR_KAFKA_LIBS:$WEIR_KAFKA_3_9_LIBS
 
 build() { step 'build' 3600 cargo build --profile checked --workspace --all-targets; }
 lints() {
-  [ -n "$lint" ] || return 0
   # With the tests' profile, whose build scripts (an allocator and a codec in C) have run already.
   local cargo=(nice -n 19 env RUSTC_WORKSPACE_WRAPPER="$root/.ci/clippy.sh" RUSTDOCFLAGS='-D warnings' cargo)
-  step 'lints' 3600 "${cargo[@]}" check --jobs 2 --profile checked --workspace --all-targets
+  [ -z "$lint" ] || step 'lints' 3600 "${cargo[@]}" check --jobs 2 --profile checked --workspace --all-targets
   # With an example among the targets, the dependencies have the same features as for clippy.
-  step 'docs' 1800 "${cargo[@]}" doc --jobs 2 --profile checked --workspace --no-deps --lib --bin weir --example properties
+  step 'rustdoc' 3600 "${cargo[@]}" doc --jobs 2 --profile checked --workspace --no-deps --lib --bin weir --example properties
 }
 
 # needed_by SUITE,... NAME LIMIT COMMAND...: a set-up, unless all of those suites are omitted.
@@ -114,15 +117,13 @@ set_up() {
   needed_by deploy 'systemd and a virtual machine' 900 tests/deploy/setup_systemd.sh "${full[@]}"
 }
 
-# The quiet tests have sessions of a few seconds, which expire on a busy machine. The attacks run alone, because they limit how long a
-# healthy client waits while they saturate the machine.
-quiet=() attacks=() busy=()
+# The quiet tests have sessions of a few seconds, which expire on a busy machine.
+quiet=() busy=()
 for file in tests/*/test_*.py; do
   IFS=/ read -r _ suite _ <<<"$file"
-  selected "$suite" || continue
+  if ! selected "$suite" || ! selected "$file"; then continue; fi
   case $file in
     tests/cluster/* | tests/kafka_suite/* | tests/upstream/test_kafka_python.py) quiet+=("$file") ;;
-    tests/benchmarks/test_attacks.py) attacks+=("$file") ;;
     *) busy+=("$file") ;;
   esac
 done
@@ -138,20 +139,19 @@ open_journal() {
   journal=$home/journal-$WEIR_SEED.txt
   echo "WEIR_SEED=$WEIR_SEED; the journal is $journal"
 }
-options=(--slice "$slice/$slices")
+options=(--slice "$slice/$slices") workers=auto
 if [ ${#full[@]} -gt 0 ]; then
   open_journal
   # Each long form may need much of the machine's memory and disk.
-  options+=(--full -n 2 --journal "$journal")
-else
-  # What `cargo xtask test` leaves out.
-  options+=(-m 'jvm or root or external or slow')
+  options+=(--full --journal "$journal") workers=2
 fi
 
-# Without other tests. These mostly wait, so two compilers at the lowest priority use the idle time.
-quiet_tests() {
-  [ ${#quiet[@]} -eq 0 ] || step 'quiet tests' 28800 tests/pytest.sh "${quiet[@]}" "${options[@]}" -n 2 --junit-xml "$dir/cluster.xml"
+# process_tests NAME MARKERS WORKERS FILE...
+process_tests() {
+  [ $# -eq 3 ] || step "$1" 28800 tests/pytest.sh "${@:4}" "${options[@]}" -m "$2$markers" -n "$3" --junit-xml "$dir/${1// /-}.xml"
 }
+# One test for each of two cores. They mostly wait, so two compilers at the lowest priority use the idle time.
+quiet_tests() { process_tests 'quiet tests' 'not alone' 2 "${quiet[@]}"; }
 
 in_parallel build set_up
 # Set-up may need them to reach the network; the JVMs of the tests print a line for each, where none is expected.
@@ -161,8 +161,9 @@ keep_going=1
 in_parallel quiet_tests lints
 # Not beside the process tests: the scheduler gives each of those, a session of its own, as much time as all Rust tests together.
 resumable 'Rust with Kafka' 3600 python3 tests/with_kafka.py cargo xtask test --rest
-[ ${#attacks[@]} -eq 0 ] || step 'attacks' 14400 tests/pytest.sh "${attacks[@]}" "${options[@]}" -n 0 --junit-xml "$dir/attacks.xml"
-[ ${#busy[@]} -eq 0 ] || step 'process tests' 28800 tests/pytest.sh "${busy[@]}" "${options[@]}" --durations 15 --junit-xml "$dir/suites.xml"
+process_tests 'tests alone' alone 0 "${quiet[@]}" "${busy[@]}"
+# More workers than cores: some faults of the broker show only on a busy machine.
+process_tests 'tests under load' 'not alone' "$workers" "${busy[@]}"
 if [ ${#full[@]} -gt 0 ]; then
   resumable 'simulations' 14400 tests/simulate.sh
   resumable 'semver' 3600 tests/compat/semver.sh

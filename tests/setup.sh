@@ -5,6 +5,7 @@
 # Idempotent: what is there already is left alone. Everything lands under target/interop (WEIR_INTEROP_DIR
 # chooses another place) except Debian packages, which are installed only when what is in them is missing.
 # Needs Go (the version in tests/interop/go/go.mod), and root for Debian packages.
+# With --java, it omits the clients in JavaScript, Go and C.
 set -euo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
@@ -28,7 +29,7 @@ if [ ! -x "$dir/bin/promtool" ]; then
 fi
 # A browser for the doctor's page: a machine that cannot have one goes without the checks that need it.
 (debian chromium chromium) || say "no chromium: the doctor's page is not looked at in a browser"
-for tool in java javac mvn python3 node npm go gcc kcat; do
+for tool in java javac mvn python3 node npm gcc kcat; do
   command -v "$tool" >/dev/null || die "$tool is missing"
 done
 
@@ -89,6 +90,7 @@ again "$root/tests/pytest.sh" --version
 # --- JVM start-up ------------------------------------------------------------------------------------------
 say "archiving Kafka's classes"
 PYTHONPATH=$root/tests "$dir/venv/bin/python" -m weirtest.jvm
+[ "${1-}" != --java ] || exit 0
 
 # --- JavaScript client -------------------------------------------------------------------------------------
 if done_with js "$here/js/package.json" && [ -d "$dir/js/node_modules/kafkajs" ]; then
@@ -103,6 +105,7 @@ else
 fi
 
 # --- Go clients --------------------------------------------------------------------------------------------
+command -v go >/dev/null || die "go is missing"
 mkdir -p "$dir/bin"
 go_inputs=("$here"/go/go.mod "$here"/go/go.sum $(find "$here/go" -name '*.go' | sort))
 if done_with go "${go_inputs[@]}" && [ -x "$dir/bin/franz" ] && [ -x "$dir/bin/sarama" ]; then

@@ -7,7 +7,23 @@ permissions:
   contents: read
 jobs:
   tests:
-    uses: ./.github/workflows/nightly.yml
+    strategy:
+      fail-fast: false
+      matrix:
+        command:
+          - .ci/run
+          - tests/all.sh
+          - tests/all.sh --full --slice 1/8
+          - tests/all.sh --full --slice 2/8
+          - tests/all.sh --full --slice 3/8
+          - tests/all.sh --full --slice 4/8
+          - tests/all.sh --full --slice 5/8
+          - tests/all.sh --full --slice 6/8
+          - tests/all.sh --full --slice 7/8
+          - tests/all.sh --full --slice 8/8
+    uses: ./.github/workflows/tests.yml
+    with:
+      command: ${{ matrix.command }}
   build:
     runs-on: ubuntu-latest
     container: rust:1.95-bookworm

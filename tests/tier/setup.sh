@@ -3,6 +3,7 @@
 #
 # Idempotent. Everything lands in target/interop/tier (WEIR_INTEROP_DIR chooses another parent). Run tests/setup.sh first,
 # which installs Java, Maven and npm. MinIO comes from conda-forge and needs micromamba.
+# With --plugins, it installs only the plug-ins and their libraries.
 set -euo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
@@ -21,12 +22,6 @@ quietly() {
   say "installing $what"
   again "$@" >"$home/setup.log" 2>&1 || { tail -30 "$home/setup.log" >&2; die "cannot install $what"; }
 }
-
-if [ ! -x "$home/minio/bin/minio" ]; then
-  command -v micromamba >/dev/null \
-    || die "micromamba is missing: install it (https://mamba.readthedocs.io), or put a MinIO server at $home/minio/bin/minio"
-  quietly MinIO micromamba create -y -q -p "$home/minio" --override-channels -c conda-forge minio-server=2025.01.20
-fi
 
 if [ ! -f "$home/kafka-storage-3.9.2-test.jar" ]; then
   quietly "Kafka's LocalTieredStorage" mvn -q -B dependency:copy \
@@ -54,6 +49,14 @@ if ! done_with tier-plugin "${inputs[@]}" || [ ! -d "$home/plugin" ]; then
   javac -proc:none -Xlint:all,-path -Werror -d "$home/plugin/classes" -cp "$dir/kafka-3.9.2/libs/*:$home/hdfs/libs/*" "${inputs[@]}"
   cp "$home"/hdfs/libs/{hadoop-client-api,hadoop-client-runtime,commons-logging}-*.jar "$home/plugin"
   mark_done tier-plugin "${inputs[@]}"
+fi
+
+[ "${1-}" != --plugins ] || exit 0
+
+if [ ! -x "$home/minio/bin/minio" ]; then
+  command -v micromamba >/dev/null \
+    || die "micromamba is missing: install it (https://mamba.readthedocs.io), or put a MinIO server at $home/minio/bin/minio"
+  quietly MinIO micromamba create -y -q -p "$home/minio" --override-channels -c conda-forge minio-server=2025.01.20
 fi
 
 # Later versions need Node 22.
