@@ -49,7 +49,7 @@ RULES = {
     r"docs/reference/metrics\.md": MANUAL | tests("benchmarks/days", "compat/released"),
     r"docs/reference/monitoring\.md": MANUAL | tests("operate/dashboards"),
     r"bench/(.*\.(py|json)$|published/)": MANUAL | tests("benchmarks"),
-    r"docs/|.*\.md$": MANUAL,
+    r"docs/|(?!.*/corpus/).*\.md$": MANUAL,
     r"\.github/": set(),
     r"\.ci/": tests("runner"),
     r"broker/src/server/": SERVER | tests("deploy", "install"),

@@ -114,6 +114,7 @@ def test_released_coordinator_sizes_open(test, release, how):
 
 @pytest.mark.seconds(20)
 @pytest.mark.jvm
+@pytest.mark.alone
 def test_released_cluster_opens(test):
     name = f"{format2.RELEASE}-cluster"
     with format2.cluster_on(test, stored.unpack(test, name)) as cluster:
@@ -146,6 +147,7 @@ def test_released_groups_tokens_moves_and_plugin_segments_open(test, release, ho
 
 
 @pytest.mark.seconds(25)
+@pytest.mark.alone
 @pytest.mark.jvm
 @pytest.mark.parametrize("release", [format3.RELEASE, *LATER_RELEASES])
 def test_released_combined_nodes_open(test, release):

@@ -146,6 +146,7 @@ def test_callbacks_may_change_the_subscription_and_the_partitions(t):
     t.prove("unsubscribe, subscribe and assign work inside on_assign")
 
 
+@pytest.mark.alone
 def test_a_slow_program_loses_its_partitions(t):
     topic, calls = t.filled(3), []
     consumer = t.consumer(group_id=topic, session_timeout_ms=2000, heartbeat_interval_ms=200, max_poll_interval_ms=2000)

@@ -118,7 +118,8 @@ def test_a_component_selects_the_tests_that_use_it_and_none_of_the_broker(path, 
 
 
 def test_a_page_that_a_rust_test_includes_selects_the_quick_run():
-    included = subprocess.check_output(["git", "grep", "-hoP", r'include_str!\("[./]*\Kdocs/[^"]*', "--", "*.rs"], cwd=ROOT, text=True).split()
+    found = subprocess.check_output(["git", "grep", "-oP", r'include_str!\("\K[^"]*\.md', "--", "*.rs"], cwd=ROOT, text=True).split()
+    included = [os.path.normpath(f"{source}/../{page}") for source, page in (it.split(":") for it in found)]
     assert included and all(changed.QUICK in changed.selected_by(it) for it in included), included
 
 
