@@ -7,7 +7,7 @@
     all.py --tables        measures nothing: writes the tables after a change of published/tables.md
 
 A step that fails keeps its earlier figures. One that misses a gate is published, because its figures are true.
-The exit code is 1 if a step fails or misses a gate, or else 3 if a gate is undecided."""
+The exit code is 1 if a step fails or misses a gate, or else 3 if a gate is undecided. A step that was measured earlier counts with its stored verdict."""
 
 import argparse
 import os
@@ -58,12 +58,12 @@ def run(step: Step, binary: Path, log: Path) -> tuple[Verdict, dict[str, float]]
     return Verdict(code), figures.read(recorded)
 
 
-def publish(root: Path, name: str, recorded: dict[str, float], build: store.Build) -> None:
+def publish(root: Path, name: str, recorded: dict[str, float], build: store.Build, verdict: Verdict) -> None:
     """Replaces all of the step's figures, or none."""
     wanted = pages.published(name)
     if missing := wanted - set(recorded):
         raise StepFailed(f"it did not record: {'; '.join(sorted(missing))}")
-    entry = store.Entry(build=build, machine=store.this_machine(), figures={it: round(recorded[it], 3) for it in wanted})
+    entry = store.Entry(build=build, machine=store.this_machine(), figures={it: round(recorded[it], 3) for it in wanted}, verdict=verdict.name)
     store.save(root, store.load(root) | {name: entry})
     pages.write(root)
 
@@ -96,17 +96,20 @@ def main() -> int:
     for name, step in steps.items():
         build, stored = store.build_of(binary, step.needs, options.kind or binary.parent.name), store.load(root).get(name)
         is_current = stored and (stored["build"]["sha256"], stored["machine"]) == (build["sha256"], store.this_machine())
-        log, began, result = logs / f"{name}.log", time.monotonic(), "measured earlier"
-        if options.steps or not is_current:
+        log, began = logs / f"{name}.log", time.monotonic()
+        if stored and is_current and "verdict" in stored and not options.steps:
+            verdict = Verdict[stored["verdict"]]
+            result = f"{verdict}, measured earlier"
+        else:
             print(f"{time.strftime('%H:%M')} {name}: about {step.minutes} min", flush=True)
             try:
                 verdict, recorded = run(step, binary, log)
-                publish(root, name, recorded, build)
+                publish(root, name, recorded, build, verdict)
                 result = str(verdict)
             except StepFailed as failure:
                 verdict, result = Verdict.MISSED, f"FAILED: {failure}"
             print(f"{time.strftime('%H:%M')} {name}: {result}", flush=True)
-            verdicts.append(verdict)
+        verdicts.append(verdict)
         rows.append([name, result, f"{(time.monotonic() - began) / 60:.1f}", str(log)])
     measure.print_table(rows)
     return paired.exit_code(verdicts)

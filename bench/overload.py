@@ -227,9 +227,11 @@ def run(contenders: list[Contender], options: argparse.Namespace) -> list[Verdic
         print("ISR shrinks:", seen(shrinks, "d"))
     verdicts = paired.report(results.comparisons)
     errors: Figures = {it.name: it.errors for it in contenders}
+    verdicts.append(Verdict.of(not errors[WEIR]))
     print("failed records:", seen(errors, "d"))
+    print(f"no record fails on weir: {verdicts[-1]}")
     print(f"weir's {contenders[0].cluster.peaks()}")
-    return [*verdicts, Verdict.of(not errors[WEIR])]
+    return verdicts
 
 
 def main() -> int:

@@ -400,6 +400,7 @@ class Replay:
         equal(cluster.compare_replicas(LARGE), len(large), "identical batches on all replicas")
         shrinks = sum(node.metric("kafka_server_replicamanager_isrshrinks_total") for node in nodes)
         self.report("cluster", f"no broker fenced, no leader change, {shrinks:.0f} ISR shrinks, replicas identical")
+        figures.record("ISR shrinks", shrinks)
 
         peaks = [max(node.peak_bytes(), *(sizes[n] for _, sizes in samples)) for n, node in enumerate(nodes)]
         check(max(peaks) <= BUDGET_MIB * MIB, f"peak RssAnon of {peaks} bytes exceeds the budget")

@@ -41,3 +41,14 @@ STEPS = {
     "frozen-election": Step(4, "frozen disks", "days.py 34 --check --out {scratch}"),
     "frozen-disk": Step(4, "frozen disks", "days.py 18 --check --out {scratch}"),
 }
+
+# Entries of figures.json that no step measures, with what the manual calls their figures. Each keeps its version and states its method.
+# They are the cases in which weir is worse, until those are fixed, and the cost of a flag that the doctor advises.
+CARRIED_OVER = {
+    "overload-steps": "backlog readers at one, two and four times the sustainable rate",
+    "ordinary-days": "ordinary days",
+    "simulated-seeks": "simulated applications that seek",
+    "cold-jvm": "a JVM that is not warm",
+    "framework-memory": "Spring Boot, Connect and Flink",
+    "buffer-cache": "the flag on Kafka 4.4.0",
+}

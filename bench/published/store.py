@@ -8,7 +8,7 @@ import re
 import subprocess
 from collections.abc import Iterable
 from pathlib import Path
-from typing import TypedDict
+from typing import NotRequired, TypedDict
 
 FILE = "bench/figures.json"
 
@@ -24,8 +24,13 @@ class Build(TypedDict):
 
 class Entry(TypedDict):
     build: Build
-    machine: str
+    # None for the results of a simulation.
+    machine: str | None
     figures: dict[str, float]
+    # The name of the step's paired.Verdict. Without it, all.py measures the step again.
+    verdict: NotRequired[str]
+    # One sentence. Only an entry of steps.CARRIED_OVER has it, in place of a step's command.
+    method: NotRequired[str]
 
 
 def load(root: Path) -> dict[str, Entry]:

@@ -1,6 +1,8 @@
 """What bench/all.py publishes when a step's benchmark holds, misses its gate or fails. A small script takes the benchmark's place."""
 
 import sys
+from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
@@ -10,6 +12,8 @@ from weirtest import brokers
 command, pages, store = load("all"), load("published.pages"), load("published.store")
 STEP = "io-window"
 RECORD = f"for name in {sorted(pages.published(STEP))}: figures.record(name, 7654)"
+each_verdict = pytest.mark.parametrize(("ending", "code"), [("", 0), ("sys.exit(3)", 3), ("print('MISSED'); sys.exit(1)", 1)],
+                                       ids=["holds", "undecided", "missed"])
 
 
 @pytest.fixture
@@ -38,7 +42,7 @@ def contents(root):
     return [(root / it).read_text("utf-8") for it in (store.FILE, *pages.PAGES)]
 
 
-@pytest.mark.parametrize(("ending", "code"), [("", 0), ("sys.exit(3)", 3), ("print('MISSED'); sys.exit(1)", 1)], ids=["holds", "undecided", "missed"])
+@each_verdict
 def test_a_step_with_a_verdict_replaces_only_its_own_figures(root, measure, ending, code):
     before = store.load(root)
     assert measure(f"{RECORD}\nfigures.record('not published', 1)\n{ending}") == code
@@ -62,3 +66,30 @@ def test_a_failed_step_changes_nothing_and_runs_again(root, measure, code):
 def test_a_measured_step_runs_again_only_if_it_is_named_or_the_binary_changes(measure):
     assert measure(RECORD) == 0
     assert [measure("sys.exit(9)"), measure("sys.exit(9)", STEP), measure("sys.exit(9)", version="9.8.8")] == [0, 1, 1]
+
+
+@each_verdict
+def test_a_second_call_prints_and_counts_the_stored_verdict(measure, capsys, ending, code):
+    assert measure(f"{RECORD}\n{ending}") == code
+    capsys.readouterr()
+    assert measure("sys.exit(9)") == code
+    assert f"{command.Verdict(code)}, measured earlier" in capsys.readouterr().out
+
+
+def test_a_step_without_a_stored_verdict_runs_again(root, measure):
+    assert measure(RECORD) == 0
+    entries = store.load(root)
+    del entries[STEP]["verdict"]
+    store.save(root, entries)
+    assert measure(f"{RECORD}\nsys.exit(3)") == 3
+
+
+@pytest.mark.parametrize(("failed_records", "code"), [(0, 0), (5, 1)])
+def test_a_sustained_overload_is_published_with_its_verdict(root, measure, capsys, failed_records, code):
+    """That phase has no ratio, so only the line about failed records distinguishes a missed gate from a crash."""
+    overload = load("overload")
+    turn = dict.fromkeys(("offered", "acknowledged", overload.BACKLOG, overload.REMOTE, "p99_ms", overload.paired.COMPILING), 1)
+    weir = SimpleNamespace(name=overload.WEIR, errors=failed_records, step=lambda *_: turn, shrinks=lambda: 0, cluster=Mock())
+    verdicts = overload.run([weir], SimpleNamespace(only=["sustained"], rate=1, sustained_seconds=1))
+    assert measure(f"{RECORD}\nprint({capsys.readouterr().out!r})\nsys.exit({overload.paired.exit_code(verdicts)})") == code
+    assert store.load(root)[STEP].get("verdict") == command.Verdict(code).name

@@ -32,11 +32,36 @@ def test_no_result_is_typed_beside_the_generated_ones():
     assert results and re.findall(r"(?m)^\|.*|.*\d ×.*", results + performance) == []
 
 
-def test_the_steps_measure_exactly_what_the_pages_show():
+def test_the_pages_show_exactly_what_is_measured_or_carried_over():
     assert {name for it in TEXTS.values() for _, name, _ in pages.MARKED.findall(it)} == {*pages.BLOCKS, pages.SOURCES}
-    assert {step for it in pages.BLOCKS.values() for step, _, _ in pages.FIGURE.findall(it)} == set(steps.STEPS)
-    assert {name: set(it["figures"]) for name, it in ENTRIES.items()} == {name: pages.published(name) for name in steps.STEPS}
+    assert {step for it in pages.BLOCKS.values() for step, _, _ in pages.FIGURE.findall(it)} == {*steps.STEPS, *steps.CARRIED_OVER}
+    assert {name: set(it["figures"]) for name, it in ENTRIES.items()} == {name: pages.published(name) for name in (*steps.STEPS, *steps.CARRIED_OVER)}
     assert [it.command for it in steps.STEPS.values() if not (ROOT / "bench" / it.command.split()[0]).is_file()] == []
+
+
+def test_only_worse_cases_and_the_cost_of_the_flag_are_carried_over():
+    assert {name for name, it in ENTRIES.items() if "method" in it} == set(steps.CARRIED_OVER) == set(ENTRIES) - set(steps.STEPS)
+    blocks = {name for name, it in pages.BLOCKS.items() for step, _, _ in pages.FIGURE.findall(it) if step in steps.CARRIED_OVER}
+    assert blocks <= {"worse-broker", "worse-consumer", "buffer-cache"}
+
+
+@pytest.mark.parametrize("name", steps.CARRIED_OVER)
+def test_a_figure_that_is_carried_over_is_shown_with_its_version_and_method(name):
+    for paragraph in (it for block in pages.BLOCKS.values() for it in block.split("\n\n")):
+        lines = paragraph.splitlines()
+        assert [it for it in lines if f"{{{name}/" in it and f"{{version of {name}}}" not in lines[0] + it] == []
+    entries = store.load(ROOT)
+    entries[name]["build"]["version"] = "9.8.7"
+    cases, _, sources = pages.generate(TEXTS["docs/reference/performance.md"], entries).partition("\n## Builds and machines\n")
+    assert "version 9.8.7" in cases
+    assert re.search(rf"are from version 9\.8\.7.*\. {re.escape(entries[name]['method'])}\n", sources)
+
+
+def test_the_demo_quotes_the_stored_figures_of_kafka():
+    source, figures = (ROOT / "weir/src/demo/report.rs").read_text("utf-8"), ENTRIES["attack-tuned"]["figures"]
+    quoted = re.search(r'const KAFKA: [^=]*= \[[^]]*"peak ([\d,]+) MiB",\s*"(\d+) of 80 acknowledged"', source)
+    stored = [pages.formatted(figures[f"large-batch, {it}"], None) for it in ("peak MiB", "acknowledged")]
+    assert quoted and list(quoted.groups()) == stored, "copy the figures into KAFKA in weir/src/demo/report.rs"
 
 
 def test_the_figures_take_at_most_two_hours_to_measure():
