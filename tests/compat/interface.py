@@ -142,7 +142,10 @@ def third_facts(server):
 
 
 def combined_facts(cluster):
-    wait_until(lambda: "/metrics: kafka_server_raftmetrics_number_of_voters" in routes(cluster[1]), "the controller's first report", pause=0.5)
-    yield from (f"combined {fact}" for fact in routes(cluster[1]))
+    def of_active_controller():
+        """Kafka reports some metrics only on the leader of the quorum, which can be either node."""
+        found = (list(routes(node)) for node in cluster.nodes.values())
+        return next((it for it in found if "/metrics: kafka_server_raftmetrics_number_of_observers" in it), None)
+    yield from (f"combined {fact}" for fact in wait_until(of_active_controller, "the active controller's report", pause=0.5))
     for command in ("cluster wait-healthy --brokers 2 --timeout 120000", "cluster describe"):
         yield from (f"combined {fact}" for fact in output(command, "-b", cluster.bootstrap))
