@@ -5,9 +5,9 @@ import fcntl
 import json
 import os
 import random
+import select
 import signal
 import socket
-import struct
 import subprocess
 import termios
 import time
@@ -66,8 +66,9 @@ def members(t, group):
 
 
 def wait_blocked(process):
-    """Waits until the pipe of standard output is nearly full."""
-    wait_until(lambda: struct.unpack("i", fcntl.ioctl(process.stdout, termios.FIONREAD, b"\0" * 4))[0] > 60_000, "a full pipe")
+    """Waits until the pipe of standard output has no free page. Its bytes do not show that, because a short write can take a page."""
+    with open(f"/proc/self/fd/{process.stdout.fileno()}", "wb") as pipe:
+        wait_until(lambda: not select.select([], [pipe], [], 0)[1], "a full pipe")
 
 
 def rss_anon(process):
