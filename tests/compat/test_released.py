@@ -11,9 +11,8 @@ from weirtest.session import Session, is_settled
 
 # The beginnings of the facts that need more than a plain standalone server.
 MEMBER, THIRD, COMBINED, JAVA, PYTHON, AGENT = KINDS = ("member ", "third ", "combined ", "java", "python", "agent")
-# The short run opens the oldest and the newest data of each kind.
-*EARLIER, LATEST = format4.RELEASES
-LATER_RELEASES = [*(pytest.param(it, marks=pytest.mark.full) for it in EARLIER), LATEST]
+# The short run opens the oldest data of each kind, and that of the last two releases.
+LATER_RELEASES = [*(pytest.param(it, marks=pytest.mark.full) for it in format4.RELEASES[:-2]), *format4.RELEASES[-2:]]
 
 
 def expected_of(name):
