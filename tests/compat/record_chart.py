@@ -1,6 +1,7 @@
 """`PYTHONPATH=tests python3 -m compat.record_chart CHART` records the effect of every value of the released chart in that directory.
 
-It pins only what some value changes, so the rest of the manifests may change."""
+It writes the last file of `chart.RECORDED`, so add the release there first. It pins only what some value changes, so the rest of
+the manifests may change."""
 
 import json
 import re
