@@ -5,8 +5,7 @@ set -euo pipefail
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 cd "$root"
 exec </dev/null
-source tests/steps.sh
-source tests/environment.sh
+source tests/tier_settings.sh
 
 usage() {
   cat >&2 <<END
@@ -59,19 +58,8 @@ for index in "${!whole[@]}"; do
   [ $((index % slices + 1)) -eq "$slice" ] || without+=,${whole[index]}
 done
 
-# A test that skips fails, unless it is named here (CONTRIBUTING.md).
-export WEIR_ALLOWED_SKIPS=${WEIR_ALLOWED_SKIPS-}
-dir=$WEIR_INTEROP_DIR
-record_durations "$dir/durations.txt"
-# The attacks write some gigabytes, and the doctor's heap dumps take one: not into a temporary directory that is too small.
-if [ "$(df --output=avail -k "${TMPDIR:-/tmp}" | tail -1)" -lt 14000000 ]; then
-  printf '%s has less than 14 GB: temporary files go to %s\n' "${TMPDIR:-/tmp}" "$dir/tmp"
-  mkdir -p "$dir/tmp"
-  export TMPDIR=$dir/tmp
-fi
-
 # One build for everything that follows: optimised, with assertions.
-export WEIR_PROFILE=checked RUSTC_WRAPPER=${RUSTC_WRAPPER-$root/xtask/rustc.sh}
+export WEIR_PROFILE=checked
 WEIR_BIN=$(realpath -m "${CARGO_TARGET_DIR:-$root/target}")/checked/weir
 # Tests that compare with Apache Kafka's own classes find them here.
 export WEIR_KAFKA_LIBS=$dir/kafka-4.4.0/libs

@@ -11,8 +11,6 @@ WEIR_INTEROP_DIR=$(realpath -m "${WEIR_INTEROP_DIR:-${root:?}/target/interop}")
 builds=${CARGO_TARGET_DIR:-$root/target}
 if [ "$builds/quick/weir" -nt "$builds/checked/weir" ]; then : "${WEIR_PROFILE:=quick}"; else : "${WEIR_PROFILE:=checked}"; fi
 WEIR_BIN=$(realpath -ms "${WEIR_BIN:-$builds/$WEIR_PROFILE/weir}")
-# The markers of the process tests that `cargo xtask test` leaves out.
-export BEYOND_QUICK='(jvm or root or external or slow)'
 # Each worker and each script would otherwise compile all test modules again.
 unset PYTHONDONTWRITEBYTECODE
 export WEIR_INTEROP_DIR WEIR_PROFILE WEIR_BIN PATH=$PATH:$WEIR_INTEROP_DIR/bin

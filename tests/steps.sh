@@ -52,13 +52,6 @@ resumable() {
   [ "$outcome" = passed ] || [ -n "$keep_going" ] || summary
 }
 
-# record_durations FILE: each Rust test and process test of this check appends `OUTCOME SECONDS NAME` to that file.
-record_durations() {
-  export WEIR_DURATIONS=$1
-  mkdir -p "${1%/*}"
-  : >"$1"
-}
-
 # stop PID: ends a step or a lane, if there is one.
 stop() { [ -z "$1" ] || { kill "$1" 2>/dev/null; wait "$1"; } || true; }
 stop_on_signal() { trap 'stop "$running"; exit 130' INT TERM; }

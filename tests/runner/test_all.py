@@ -26,7 +26,7 @@ class Repository:
         self.write(".ci/lint", STUB)
         shutil.copy(ROOT / ".ci/run", self.root / ".ci")
         self.write("tests/with_kafka.py", "import os, sys; os.execvp(sys.argv[1], sys.argv[1:])")
-        for name in ("all.sh", "changed.py", "environment.sh", "steps.sh"):
+        for name in ("all.sh", "changed.py", "environment.sh", "steps.sh", "tier_settings.sh"):
             shutil.copy(ROOT / "tests" / name, self.root / "tests")
         self.run("sh", "-c", "git init -b main && git add . && git -c user.name=a -c user.email=a@example.com commit -m first")
 
