@@ -96,7 +96,9 @@ set_up() {
   needed_by python 'Python frameworks' 900 tests/python/setup.sh
   needed_by deploy,install packaging 1800 tests/install/setup.sh
   [ ${#full[@]} -eq 0 ] || needed_by deploy 'cross builds' 1800 tests/deploy/setup_release.sh
-  needed_by deploy containers 1800 tests/deploy/setup.sh
+  needed_by deploy,examples containers 1800 tests/deploy/setup.sh
+  needed_by examples examples 900 tests/examples/setup.sh
+  [ ${#full[@]} -eq 0 ] || needed_by interop 'Flink and MirrorMaker' 900 tests/interop/setup_pipelines.sh
   needed_by deploy,operate Prometheus 900 tests/operate/setup.sh
   [ ${#full[@]} -eq 0 ] || needed_by deploy Datadog 900 tests/deploy/setup_datadog.sh
   [ ${#full[@]} -eq 0 ] || needed_by deploy 'Cruise Control' 900 tests/deploy/setup_cruise_control.sh

@@ -28,13 +28,14 @@ def tests(*names):
     return found
 
 
-SERVER = ALL - tests("agent", "deploy", "doctor", "install", "java", "python")
+SERVER = ALL - tests("agent", "deploy", "doctor", "examples", "install", "java", "python")
 # Every program with a released interface, and every package.
 RELEASED = tests("compat/released", "deploy/release")
 JAVA = RELEASED | tests("java", "client/binding_failures", "benchmarks/short_forms")
-PYTHON = RELEASED | tests("python", "client/binding_failures", "benchmarks/short_forms")
+PYTHON = RELEASED | tests("python", "examples/applications", "client/binding_failures", "benchmarks/short_forms")
 # The Java consumer's jar contains the agent.
-AGENT = JAVA | tests("agent", "doctor/fixes", "install/packages", "deploy/images", "deploy/metric_mappings", "benchmarks/published")
+AGENT = JAVA | tests("agent", "doctor/fixes", "install/packages", "deploy/images", "deploy/metric_mappings", "benchmarks/published",
+                     "examples/applications")
 DOCTOR = {*STEPS} | tests("doctor", "agent/brokers", "benchmarks/published", "compat/released", "install/messages", "install/packages", "manual")
 CLIENT_COMMANDS = {QUICK, RUSTDOC} | tests(
     "client", "manual", "compat/released", "cluster/local_cluster", "cluster/combined", "groups/kafka_programs", "groups/share",
@@ -49,6 +50,7 @@ RULES = {
     r"docs/reference/metrics\.md": MANUAL | tests("benchmarks/days", "compat/released"),
     r"docs/reference/monitoring\.md": MANUAL | tests("operate/dashboards"),
     r"bench/(.*\.(py|json)$|published/)": MANUAL | tests("benchmarks"),
+    r"examples/": MANUAL | tests("examples"),
     r"docs/|(?!.*/corpus/).*\.md$": MANUAL,
     r"\.github/": set(),
     r"\.ci/": tests("runner"),
@@ -66,7 +68,7 @@ RULES = {
     r"bindings/python/native/": PYTHON | {RUSTDOC},
     r"bindings/python/": PYTHON,
     r"bindings/bridge/": JAVA | PYTHON | {*STEPS},
-    r"packaging/|Dockerfile$": tests("compat", "deploy", "install", "manual", "operate"),
+    r"packaging/|Dockerfile$": tests("compat", "deploy", "examples/compose", "install", "manual", "operate"),
     r"tests/compat/api/": {QUICK},
     r"tests/compat/": tests("compat", "deploy", "install"),
     r"tests/kafka_suite/": tests("kafka_suite"),
