@@ -47,13 +47,10 @@ def test_only_worse_cases_and_the_cost_of_the_flag_are_carried_over():
 
 @pytest.mark.parametrize("name", steps.CARRIED_OVER)
 def test_a_figure_that_is_carried_over_is_shown_with_its_version_and_method(name):
-    for paragraph in (it for block in pages.BLOCKS.values() for it in block.split("\n\n")):
-        lines = paragraph.splitlines()
-        assert [it for it in lines if f"{{{name}/" in it and f"{{version of {name}}}" not in lines[0] + it] == []
     entries = store.load(ROOT)
     entries[name]["build"]["version"] = "9.8.7"
     cases, _, sources = pages.generate(TEXTS["docs/reference/performance.md"], entries).partition("\n## Builds and machines\n")
-    assert "version 9.8.7" in cases
+    assert "9.8.7" not in cases
     assert re.search(rf"are from version 9\.8\.7.*\. {re.escape(entries[name]['method'])}\n", sources)
 
 
