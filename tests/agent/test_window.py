@@ -159,8 +159,8 @@ def test_calls_that_are_not_split_free_their_buffers(test):
 
 def test_new_options_apply_without_a_moment_of_unpatched_classes(test):
     log = test.scratch / "redefined.log"
-    host = Host(test, 17, agent.flag("window=1MB"), f"-Xlog:redefine+class+load:file={log}")
-    check("invalid option 'window=1MB'" in agent.run("status", host.pid, code=1))
+    host = Host(test, 17, agent.flag("window=1Mi"), f"-Xlog:redefine+class+load:file={log}")
+    check("invalid option 'window=1Mi'" in agent.run("status", host.pid, code=1))
     agent.run("attach", host.pid)
     check(f"window: {WINDOW} bytes" in agent.run("attach", host.pid, "window=64KiB") and host.is_patched())
     equal(log.read_text().count("name=sun.nio.ch.SocketChannelImpl,"), 1, "the changes of the class")

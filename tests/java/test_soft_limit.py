@@ -207,7 +207,7 @@ def test_a_relocated_kafka_in_a_loader_that_does_not_see_the_agent(test, classes
 @pytest.mark.parametrize(("old", "new", "limit", "expected"), [
     (b"createFetchRequest", b"createFetchRequesT", LIMIT, "unrecognized class"),
     full(b"nextInLineFetch", b"nextInLineFetcH", LIMIT, "unrecognized Kafka release"),
-    full(b"", b"", "-Dweir.memory=32MB", "invalid -Dweir.memory=32MB")], ids=["method", "field", "size"])
+    full(b"", b"", "-Dweir.memory=32Mi", "invalid -Dweir.memory=32Mi")], ids=["method", "field", "size"])
 def test_an_unrecognized_release_gets_one_line_and_no_change(test, classes, old, new, limit, expected):
     app, fork = Application(test, classes), test.scratch / "fork.jar"
     with zipfile.ZipFile(JARS / "kafka-clients-3.9.2.jar") as source, zipfile.ZipFile(fork, "w") as target:

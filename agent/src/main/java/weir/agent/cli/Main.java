@@ -17,15 +17,17 @@ public final class Main {
     private static final int TIMEOUT_SECONDS = 120;
     private static final String USAGE = String.join("\n",
         "usage: java -jar weir-agent.jar attach PID [OPTIONS]   start the agent in a running JVM",
-        "       java -jar weir-agent.jar status PID             show cached buffers and large requests",
+        "       java -jar weir-agent.jar status PID             show the limits and what uses them",
         "       java -jar weir-agent.jar detach PID             restore the JVM's classes",
         "       java -javaagent:weir-agent.jar[=OPTIONS] ...    start a JVM with the agent",
         "",
         "OPTIONS, separated by commas:",
-        "  window=SIZE|off     the most heap bytes in one system call (default up to " + (new Options("").windowBytes() >> 20) + "MiB)",
-        "  requests=SIZE|off   record a broker's requests and remote reads from this size (default 1MiB)",
-        "  heap=SIZE|off       limit a broker's large requests and remote reads; use a quarter of its heap (default off)",
+        "  memory=SIZE|auto|off   bound a broker, or an application's consumers and producers; auto is a quarter of the heap",
+        "  window=SIZE|off        the most heap bytes in one system call (default up to " + (new Options("").windowBytes() >> 20) + "MiB)",
+        "  requests=SIZE|off      record a broker's requests and remote reads from this size (default 1MiB)",
+        "  heap=SIZE|off          limit only a broker's requests and remote reads (default: the value of memory)",
         "",
+        "A SIZE has a form such as 256MiB, 256m or 256MB.",
         "The exit code is 1 if the command or a part of the agent has failed, and 2 for wrong arguments.");
 
     private Main() {}

@@ -50,7 +50,8 @@ public final class Controller implements Consumer<String> {
         }
         boolean hasNewOptions = ticker == null || !text.isEmpty();
         try {
-            options = hasNewOptions ? new Options(text, heap.budget().limitBytes()) : options;
+            long memoryBytes = ticker == null ? 0 : options.memoryBytes();
+            options = hasNewOptions ? new Options(text, heap.budget().limitBytes(), memoryBytes) : options;
         } catch (IllegalArgumentException e) {
             optionsFailure = "options: failed, and changes nothing: " + e.getMessage();
             System.err.println("weir-agent: " + optionsFailure);

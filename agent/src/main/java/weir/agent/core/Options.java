@@ -4,24 +4,29 @@ import java.util.Locale;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 
-/** Parses the agent's options, such as {@code window=1MiB,requests=off}. */
+/** Parses the agent's options, such as {@code memory=auto,requests=off}. */
 public final class Options {
     /** Two such windows hold the 128 KiB that java.net.Socket transfers at a time. */
     public static final int MIN_WINDOW_BYTES = 64 << 10;
-    private static final Pattern SIZE = Pattern.compile("\\+?([0-9]{1,18})\\s*(?:b|([kmg]|t(?=ib))(?:ib)?)?", Pattern.CASE_INSENSITIVE);
+    public static final long MIN_MEMORY_BYTES = 2 << 20;
+    private static final long MAX_LIMIT_BYTES = 1L << 40;
+    private static final Pattern SIZE = Pattern.compile("\\+?([0-9]{1,18})\\s*(?:b|([kmgt])(ib|b)?)?");
     private boolean setsWindow;
     private int windowBytes = 1 << 20;
     private int requestBytes = 1 << 20;
     private long heapBytes;
+    private long memoryBytes;
 
     /** Throws an IllegalArgumentException that names the wrong option. */
     public Options(String text) {
-        this(text, 0);
+        this(text, 0, 0);
     }
 
-    /** A running limit on the heap stays unless the text names it, because a broker may fail without it. */
-    Options(String text, long runningHeapBytes) {
+    /** A running limit stays unless the text names it, because the JVM may fail without it. */
+    Options(String text, long runningHeapBytes, long runningMemoryBytes) {
         heapBytes = runningHeapBytes;
+        memoryBytes = runningMemoryBytes;
+        boolean setsHeap = false;
         for (String option : text.isEmpty() ? new String[0] : text.split(",", -1)) {
             if (option.startsWith("window=")) {
                 setsWindow = true;
@@ -29,9 +34,14 @@ public final class Options {
             } else if (option.startsWith("requests=")) {
                 requestBytes = (int) size(option, 1 << 10, 1 << 30);
             } else if (option.startsWith("heap=")) {
-                heapBytes = size(option, 1 << 20, 1L << 40);
+                setsHeap = true;
+                heapBytes = size(option, 1 << 20, MAX_LIMIT_BYTES);
+            } else if (option.startsWith("memory=")) {
+                memoryBytes = option.equals("memory=auto") ? autoBytes() : size(option, MIN_MEMORY_BYTES, MAX_LIMIT_BYTES);
+                heapBytes = setsHeap ? heapBytes : memoryBytes;
             } else {
-                throw new IllegalArgumentException("unknown option '" + Text.escape(option) + "': use window=SIZE,requests=SIZE,heap=SIZE");
+                throw new IllegalArgumentException(
+                    "unknown option '" + Text.escape(option) + "': use memory=SIZE,window=SIZE,requests=SIZE,heap=SIZE");
             }
         }
     }
@@ -56,15 +66,25 @@ public final class Options {
         return heapBytes;
     }
 
-    /** The bytes of a size such as 32MiB, in the forms that weir's native consumer accepts, or -1. */
+    /** The limit that an application's consumers and producers share, or 0 for none. It also sets {@link #heapBytes}. */
+    public long memoryBytes() {
+        return memoryBytes;
+    }
+
+    /** The bytes of a size, or -1. 32MiB and the JVM's 32m are powers of 1,024, and 32MB is a power of 1,000. */
     public static long parseSize(String text) {
-        Matcher size = SIZE.matcher(text);
+        Matcher size = SIZE.matcher(text.toLowerCase(Locale.ROOT));
         if (!size.matches()) {
             return -1;
         }
-        int shift = size.group(2) == null ? 0 : 10 * (1 + "kmgt".indexOf(size.group(2).toLowerCase(Locale.ROOT)));
+        int power = size.group(2) == null ? 0 : 1 + "kmgt".indexOf(size.group(2));
+        long unitBytes = (long) Math.pow("b".equals(size.group(3)) ? 1000 : 1024, power);
         long number = Long.parseLong(size.group(1));
-        return number <= Long.MAX_VALUE >> shift ? number << shift : -1;
+        return number <= Long.MAX_VALUE / unitBytes ? number * unitBytes : -1;
+    }
+
+    private static long autoBytes() {
+        return Math.max(MIN_MEMORY_BYTES, Math.min(MAX_LIMIT_BYTES, Runtime.getRuntime().maxMemory() / 4));
     }
 
     private static long size(String option, long minBytes, long maxBytes) {
@@ -76,7 +96,7 @@ public final class Options {
         if (bytes >= minBytes && bytes <= maxBytes) {
             return bytes;
         }
-        throw new IllegalArgumentException(
-            "invalid option '" + Text.escape(option) + "': use " + (minBytes >> 10) + "KiB to " + (maxBytes >> 20) + "MiB, or off");
+        throw new IllegalArgumentException("invalid option '" + Text.escape(option) + "': use " + (minBytes >> 10) + "KiB to "
+            + (maxBytes >> 20) + "MiB, " + (option.startsWith("memory=") ? "auto " : "") + "or off");
     }
 }
