@@ -19,6 +19,7 @@ final class Model {
     final boolean[] paused;
     long receivedBytes;
     long largestResponseBytes;
+    long responses;
 
     private final Simulation world;
     private final Shares shares;
@@ -150,7 +151,8 @@ final class Model {
         Response response = new Response();
         for (Object partition : new ArrayList<>(session)) {
             Request.Item item = items.get(partition);
-            Request.Result result = read(item, Math.min(item.maxBytes, request.maxBytes - response.bytes), response.bytes == 0);
+            int freeBytes = world.isRemote && response.bytes > 0 ? 0 : request.maxBytes - response.bytes;
+            Request.Result result = read(item, Math.min(item.maxBytes, freeBytes), response.bytes == 0);
             if (result.bytes > 0 || !known.contains(partition)) {
                 response.results.add(result);
             }
@@ -190,6 +192,7 @@ final class Model {
 
     private void receive(int broker, Response response) {
         receivedBytes += response.bytes;
+        responses++;
         largestResponseBytes = Math.max(largestResponseBytes, response.bytes);
         response.fetches.forEach(fetch -> fetch.response = account != null && account.pauses ? null : response);
         buffer.addAll(response.fetches);

@@ -18,6 +18,11 @@ final class Scenarios {
         System.out.println("proved: closed and leaked consumers leave a busy one large fetches");
         silentBrokers();
         System.out.println("proved: brokers that never respond do not take the turns of the others");
+        for (String words : new String[] {"", "poll_ms=1", "brokers=3", "partitions=200 hot_partitions=200", "pattern=workers poll_ms=1"}) {
+            remoteBacklog(words, 2);
+        }
+        remoteBacklog("pattern=workers poll_records=50 poll_ms=500", Integer.MAX_VALUE);
+        System.out.println("proved: a broker that serves one partition in a response gets few fetches, within the limit");
         advice("consumers=50 brokers=3 batch_records=1000");
         advice("partitions=96 hot_partitions=96 batch_records=1000 pattern=workers poll_records=5 poll_ms=500");
         System.out.println("proved: the warning names a limit that holds");
@@ -47,6 +52,22 @@ final class Scenarios {
             long records = world.run(3000).records() - before;
             assert records > 0.8 * new Simulation(description, 0).run(3000).records() : records;
         }
+    }
+
+    /** {@code maxRatio} bounds the fetches for each byte, against the stock consumer's. The backlog finally reaches the local log. */
+    private static void remoteBacklog(String words, int maxRatio) {
+        Simulation stock = new Simulation(PLAIN + "consumers=4 " + words, 0);
+        Simulation soft = new Simulation(PLAIN + "consumers=4 " + words, LIMIT);
+        stock.isRemote = true;
+        soft.isRemote = true;
+        double ratio = responseBytes(stock.run(2000)) / responseBytes(soft.run(2000));
+        assert ratio <= maxRatio : ratio + " times the fetches with " + words;
+        soft.isRemote = false;
+        assert soft.run(1000).peakBytes <= 1.25 * LIMIT && soft.adviceMib == 0 : soft.peakBytes + " bytes with " + words;
+    }
+
+    private static double responseBytes(Simulation world) {
+        return world.models.stream().mapToDouble(it -> it.receivedBytes).sum() / world.models.stream().mapToLong(it -> it.responses).sum();
     }
 
     private static void advice(String words) {

@@ -35,6 +35,8 @@ final class Simulation {
     final int[] roundTripMs;
     final Shares shares;
     final List<Model> models = new ArrayList<>();
+    /** Whether a response has the records of only one partition, as from the remote store of Kafka 3.9. */
+    boolean isRemote;
     long nowMs;
     long peakBytes;
     long adviceMib;

@@ -7,6 +7,7 @@ import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
+import java.util.stream.Collectors;
 import weir.agent.consumers.Request.Item;
 import weir.agent.consumers.Request.Result;
 import weir.agent.consumers.Shares.Share;
@@ -200,6 +201,22 @@ final class Account {
         stream.isKnown = true;
         stream.tailBytes = Math.max(2 * tailBytes, stream.tailBytes / 2);
         count();
+        if (bytes > 0) {
+            stream.maxServed = maxServed(request, results, request.maxBytes - bytes);
+        }
+    }
+
+    /** The number of partitions that got records, if the broker skipped another whose batch would have fitted. */
+    private int maxServed(Request request, List<Result> results, long unusedBytes) {
+        Set<Object> served = results.stream().filter(it -> it.bytes > 0).map(it -> it.partition).collect(Collectors.toSet());
+        for (Item item : request.items) {
+            Partition partition = partitions.get(item.partition);
+            boolean fits = batchBytes <= Math.min(item.maxBytes, unusedBytes);
+            if (fits && partition != null && partition.hasBacklog() && !served.contains(item.partition)) {
+                return served.size();
+            }
+        }
+        return Integer.MAX_VALUE;
     }
 
     /**
@@ -228,7 +245,12 @@ final class Account {
         long maxBytes = Math.min(settings.maxBytes, share.responseBytes);
         // A third of the share is left for polls, decompressors, fast partitions and new backlogs.
         long evenBytes = Math.max(0, share.bytes - Math.max(share.bytes / 3, pollBytes)) / Math.max(1, backlogs);
-        long budgetBytes = Math.min(maxBytes, pauses ? Math.max(freeBytes, share.guaranteedBytes) : evenBytes * backlog.size());
+        // The partitions that a broker serves get the parts of those that it skips. One more turn fits, and shows when it serves more.
+        // Records that may stay paused leave every other partition half of its part.
+        long partBytes = pauses ? Math.min(evenBytes, spareBytes - evenBytes / 2) : evenBytes;
+        long grownBytes = (Math.min(maxBytes, partBytes * backlog.size()) - batchBytes) / (stream.maxServed + 1L);
+        boolean takesFreeBytes = pauses && grownBytes <= evenBytes;
+        long budgetBytes = Math.min(maxBytes, takesFreeBytes ? Math.max(freeBytes, share.guaranteedBytes) : evenBytes * backlog.size());
         long turnBytes = Math.min(budgetBytes, Math.max(evenBytes, TURN_BATCHES * batchBytes));
 
         // The response ends after a whole turn. Otherwise the same partitions could get the remainder each time.
@@ -236,7 +258,7 @@ final class Account {
         boolean fits = true;
         for (Item item : backlog) {
             Partition partition = partitions.get(item.partition);
-            long bytes = pauses ? partition.pausableBytes(evenBytes, spareBytes, nowMs) : turnBytes;
+            long bytes = Math.max(grownBytes, pauses ? partition.pausableBytes(evenBytes, spareBytes, nowMs) : turnBytes);
             if (bytes < item.maxBytes) {
                 item.maxBytes = (int) Math.min(item.maxBytes, partition.inBatches(bytes, batchBytes));
                 request.minBytes = Math.min(request.minBytes, 1);
@@ -328,6 +350,8 @@ final class Account {
         long expectedBytes;
         /** Twice the recent records of partitions that had no known backlog. */
         long tailBytes;
+        /** The most partitions that it serves in a response. Kafka 3.9 reads only one from its remote store. */
+        int maxServed = Integer.MAX_VALUE;
         /** The oldest turn of the partitions of its latest request that may have a backlog. */
         long turn;
         /** Whether one of its partitions is cut, and when the last one was. */
