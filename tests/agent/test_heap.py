@@ -2,6 +2,7 @@
 
 import contextlib
 import random
+import re
 import socket
 import struct
 import threading
@@ -81,10 +82,10 @@ class Kafka:
             done.set()
         sending.result()
 
-    def produce(self, listener):
+    def produce(self, listener, size_bytes=5 * MIB):
         """Starts a large request. The future has its offset, once the batch has been read back."""
         def run():
-            batch = batches.build([random.randbytes(5 * MIB)])
+            batch = batches.build([random.randbytes(size_bytes)])
             with contextlib.closing(self.listeners.connect(listener)) as client:
                 error, offset = client.produce("local", 0, batch)
                 check(error == 0 and batches.same(client.fetch("local", 0, offset, 1)[-1], batch), f"error {error}, or a changed batch")
@@ -130,9 +131,10 @@ def check_senders(test, kafka, segment_bytes):
 
 def check_queue(test, kafka, huge_bytes):
     with kafka.full_pool():
-        first = kafka.produce("TLS")
+        # Each exceeds the pool, so they are not admitted together.
+        first = kafka.produce("TLS", 9 * MIB)
         kafka.await_rows(waiting=1)
-        second = kafka.produce("PLAINTEXT")
+        second = kafka.produce("PLAINTEXT", 9 * MIB)
         kafka.await_rows(waiting=2)
         equal(kafka.client.produce("local", 0, SMALL)[0], 0, "the error of a small request")
         check(fetched_sizes(kafka.client, ["local"], 1, [{"name": "x" * 30_000, "partitions": []}] * 50)[0], "a large Fetch gets no records")
@@ -244,8 +246,63 @@ def test_large_buffers_come_from_a_pool(test, version, queued_bytes):
         test.prove("uploads from before the attach are charged, and Kafka's own pool keeps its limit")
 
 
-def test_the_pool(test):
-    test.driver("java", *agent.QUICK, "-ea", "-cp", f"{agent.jar().parent}/tests:{agent.jar()}", "weir.agent.heap.PoolSimulation", test.seed)
+def check_unfit_request(test, broker, status, failed_allocations):
+    with contextlib.closing(Wire(broker.bootstrap)) as client, contextlib.suppress(ConnectionResetError):
+        client.socket.sendall(batches.produce_prefix("local", 0, 99 * MIB))
+        equal(client.socket.recv(1), b"", "the response to a request that cannot fit")
+    wait_until(lambda: re.search(r"cannot hold.* api=PRODUCE client=tests", broker.log.read_text()), "the log names the sender")
+    limited = status("limited")[0]
+    equal((limited["refusals"], limited["failed_allocations"], status("held")), ("1", failed_allocations, []), "refusals, failures and leases")
+    test.prove("a request that the heap cannot hold is closed and named")
+
+
+def check_default_requests(test, broker, status):
+    """The uploads are steady, but they hold the pool until the others have been served or have timed out."""
+    batch, done = batches.build([bytes(1_000_000)]), threading.Event()
+
+    def upload(client):
+        client.socket.sendall(batches.produce_prefix("local", 0, len(batch)))
+        sent_bytes = 0
+        while not done.wait(0.1):
+            sent_bytes += client.socket.send(batch[sent_bytes:sent_bytes + 2500])
+        client.socket.sendall(batch[sent_bytes:])
+        return client.receive("Produce")["topics"][0]["partitions"][0]["error"]
+    with ThreadPoolExecutor(120) as threads, contextlib.closing(Wire(broker.bootstrap)) as client:
+        uploads = [threads.submit(upload, Wire(broker.bootstrap)) for _ in range(120)]
+        try:
+            wait_until(lambda: int(status("pool")[0]["waiting"]) > 90, "most uploads wait")
+            equal(client.produce("local", 0, batches.build([bytes(60_000)]))[0], 0, "the error of a small request")
+            check(fetched_sizes(client, ["local"], 1, [{"name": "x" * 30_000, "partitions": []}] * 5)[0], "a Fetch of 150 KB gets no records")
+            client.send("Produce", transactional_id=None, acks=1, timeout_ms=1000,
+                        topics=[{"name": "local", "partitions": [{"index": 0, "records": batches.build([bytes(70_000)])}]}])
+            wait_until(lambda: re.search(r"abandoned.* api=PRODUCE client=tests", broker.log.read_text()), "the log names the sender")
+        finally:
+            done.set()
+        equal({it.result() for it in uploads}, {0}, "the errors of the uploads")
+    equal(status("limited")[0]["abandoned_waits"], "1", "the abandoned waits")
+    test.prove("requests of the default size that exceed the heap together are all served, and a wait beyond its timeout is reported")
+
+
+@pytest.mark.alone
+@pytest.mark.seconds(20)
+@pytest.mark.parametrize(("version", "option", "failed_allocations"), [
+    (KAFKA_3, "ExitOnOutOfMemoryError", "0"), pytest.param(KAFKA_4, "DisableExplicitGC", "1", marks=pytest.mark.full)])
+def test_requests_beyond_a_small_heap(test, version, option, failed_allocations):
+    options = ["-XX:TieredStopAtLevel=1", f"-XX:+{option}", agent.flag("heap=16MiB")]
+    properties = {"log.cleaner.dedupe.buffer.size": 4 * MIB, "socket.listen.backlog.size": 200}
+    with brokers.shared(f"kafka-{version}", properties, test.scratch / "broker", heap="112m", java_options=options) as broker:
+        def status(kind):
+            return agent.rows(agent.run("status", broker.pid), kind)
+        client = Wire(broker.bootstrap)
+        equal(client.create_topic("local"), 0, "CreateTopics")
+        wait_until(lambda: client.produce("local", 0, SMALL)[0] == 0, "the topic has a leader")
+        check_default_requests(test, broker, status)
+        check_unfit_request(test, broker, status, failed_allocations)
+
+
+@pytest.mark.parametrize("simulation", ["PoolSimulation", "OverloadSimulation"])
+def test_the_pool(test, simulation):
+    test.driver("java", *agent.QUICK, "-ea", "-cp", f"{agent.jar().parent}/tests:{agent.jar()}", f"weir.agent.heap.{simulation}", test.seed)
 
 
 @pytest.mark.full

@@ -1,6 +1,7 @@
 package weir.agent.heap;
 
 import java.util.ArrayList;
+import java.util.EnumSet;
 import java.util.List;
 import java.util.Random;
 import weir.agent.heap.Pool.Use;
@@ -18,7 +19,7 @@ public final class PoolSimulation {
     }
 
     private static void run(Random random, long limitBytes) {
-        Pool pool = new Pool("test");
+        Pool pool = new Pool("test", () -> 0, abandoned -> { });
         pool.resize(limitBytes);
         List<Client> clients = new ArrayList<>();
         for (int step = 0; step < 500; step++) {
@@ -57,7 +58,11 @@ public final class PoolSimulation {
                 waiting.add(client.use);
             }
         }
-        long reserveBytes = 4 * MAX_LEASE_BYTES + Math.max(MAX_LEASE_BYTES, limitBytes / 4) + limitBytes / 4;
+        // One upload may begin in the last free byte.
+        long reserveBytes = Math.min(limitBytes, MAX_LEASE_BYTES);
+        for (Use use : EnumSet.complementOf(EnumSet.of(Use.SPARE))) {
+            reserveBytes += Math.max(use == Use.SUSPENDED ? 0 : MAX_LEASE_BYTES, (long) (limitBytes * use.share));
+        }
         assert clients.stream().filter(it -> it.use == Use.SUSPENDED).mapToLong(it -> it.lease.bytes()).sum() <= limitBytes / 4;
         assert heldBytes == pool.heldBytes() && heldBytes <= limitBytes + reserveBytes;
     }
@@ -70,13 +75,18 @@ public final class PoolSimulation {
         Client(Pool pool, Use use, int bytes) {
             this.use = use;
             lease = use == Use.SPARE ? pool.takeSpare(this, bytes)
-                : use == Use.SUSPENDED ? pool.trySuspend(this, bytes) : pool.request(this, use, bytes, pool.ticket());
+                : use == Use.SUSPENDED ? pool.trySuspend(this, bytes) : pool.request(this, use, bytes);
             isAwake = lease != null && lease.isGranted();
         }
 
         @Override
         public String sender() {
             return "use=" + use;
+        }
+
+        @Override
+        public Object key() {
+            return this;
         }
 
         @Override

@@ -17,6 +17,7 @@ public final class Invariants {
             options(random);
             escapes(random);
             header(random);
+            produceTimeout(random);
         }
         assert window("window=65535") < 0 && window("window=64k") == 65536 && window("window=64MiB") > 0 && window("window=67108865") < 0;
         assert window("requests=1023") < 0 && window("requests=1k") > 0 && window("requests=1g") > 0 && window("requests=1025m") < 0;
@@ -68,6 +69,24 @@ public final class Invariants {
         int arrived = random.nextInt(Header.MAX_BYTES + 1);
         Header header = Header.parse(request, arrived);
         assert arrived < request.position() ? header == null : Text.escape(header.clientId).equals(Text.escape(id)) : id;
+    }
+
+    private static void produceTimeout(Random random) {
+        short version = (short) random.nextInt(14);
+        int idBytes = random.nextInt(100) - 1;
+        int timeoutMs = 1 + random.nextInt(Integer.MAX_VALUE);
+        ByteBuffer request = ByteBuffer.allocate(Header.MAX_BYTES).putShort((short) 0).putShort(version).putInt(1).putShort((short) 1);
+        request.put((byte) 'a');
+        if (version >= 9) {
+            request.put((byte) 0).put((byte) (idBytes + 1)).put(new byte[Math.max(0, idBytes)]);
+        } else if (version >= 3) {
+            request.putShort((short) idBytes).put(new byte[Math.max(0, idBytes)]);
+        }
+        request.putShort((short) -1).putInt(timeoutMs);
+        int arrived = 11 + random.nextInt(150);
+        assert Header.parse(request, arrived).timeoutMs == (arrived < request.position() ? 0 : timeoutMs) : version;
+        request.put(11 + random.nextInt(8), (byte) random.nextInt()).put(11, (byte) (random.nextBoolean() ? 0 : random.nextInt()));
+        assert Header.parse(request, arrived).timeoutMs >= 0;
     }
 
     private static void table(Random random) {

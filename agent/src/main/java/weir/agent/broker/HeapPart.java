@@ -39,7 +39,7 @@ public final class HeapPart extends Part {
     protected void tick() {
         if (budget().isOn()) {
             hooks.tick(this);
-            hooks.warn(budget().takeLogLine());
+            budget().tick(hooks::warn);
         }
     }
 

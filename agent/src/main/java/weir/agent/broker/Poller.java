@@ -16,11 +16,6 @@ final class Poller {
     /** The selector's own map of open channels by id. */
     final Map<?, ?> channels;
     final boolean isFetcher;
-    /**
-     * A fetcher that lost its connection keeps this place in the queue. Its request's timeout runs while it waits, so at the end of a long
-     * queue it would always be admitted too late.
-     */
-    Long retryTicket;
     private final boolean isServer;
 
     Poller(Traffic traffic, Object selector) throws ReflectiveOperationException {
@@ -39,12 +34,17 @@ final class Poller {
         return isServer || isFetcher;
     }
 
+    /** Without a limit, only large receives are counted. There are too few fetchers to fill a heap with smaller ones. */
+    boolean isCharged(int bytes) {
+        return bytes > (traffic.budget.isOn() && !isFetcher ? Budget.FREE_BYTES : Budget.SMALL_BYTES);
+    }
+
     /** Charges the receives that began before the attach. */
     void adoptReceives() throws ReflectiveOperationException {
         for (Object channel : channels.values()) {
             Object networkReceive = Members.get(channel, "receive");
             ByteBuffer buffer = (ByteBuffer) Members.first(networkReceive, "buffer");
-            if (buffer != null && buffer.capacity() > Budget.SMALL_BYTES) {
+            if (buffer != null && isCharged(buffer.capacity())) {
                 receive(channel, networkReceive, buffer.capacity()).adopt(buffer);
             }
         }

@@ -15,15 +15,18 @@ import weir.agent.heap.Pool;
 import weir.agent.requests.Header;
 import weir.agent.requests.Senders;
 
-/** A large request, or a replica fetcher's large response, from the arrival of its size until it has been handled. */
+/** A request, or a replica fetcher's response, from the arrival of its size until it has been handled. */
 final class Receive extends Transfer implements Pool.Holder {
     private static final int STALL_TICKS = 5;
     /** Each failed allocation costs a full garbage collection. */
-    private static final int PAUSE_TICKS = 2;
-    /** A request that waits is read this far, which shows its sender and whether that sender is still sending. */
-    private static final int READ_AHEAD_BYTES = 16 << 10;
-    /** An upload that needs longer for READ_AHEAD_BYTES is about as slow as one that stalls. */
+    private static final int MAX_FAILURES = 3;
+    /** An upload that needs longer for one step is about as slow as one that stalls. */
     private static final long IDLE_NS = TimeUnit.MILLISECONDS.toNanos(250);
+    /** An upload has stalled if it moves fewer steps in STALL_TICKS. */
+    private static final int PROGRESS_STEPS = 16;
+    private static final int STEPS = 512;
+    /** The default of request.timeout.ms, for a message that does not state its timeout. */
+    private static final long DEFAULT_TIMEOUT_NS = TimeUnit.SECONDS.toNanos(30);
     final Object networkReceive;
     final int bytes;
     /** The handler has recorded this request. */
@@ -32,18 +35,24 @@ final class Receive extends Transfer implements Pool.Holder {
     private final Object channel;
     private final SelectionKey key;
     private final InetAddress address;
-    /** Null if the request is small, and is only recorded. */
+    /** The unit of progress. A request that waits is read this far, which shows its sender and whether that sender is still sending. */
+    private final int stepBytes;
+    private final long beganNs = System.nanoTime();
+    /** Null if the request is only recorded, or is about to be refused. */
     private volatile Pool.Lease lease;
     /** The charge for the received bytes of a suspended upload. It stays set, because an upload is suspended only once. */
     private volatile Pool.Lease kept;
     private volatile String sender;
-    private boolean lacksHeader;
+    private volatile long timeoutNs = DEFAULT_TIMEOUT_NS;
+    /** Kafka's ApiKeys constant, or null. */
+    private Object api;
     private boolean isReadingAhead;
-    private boolean lacksHeap;
+    private boolean isUnfit;
+    private int failures;
     private boolean isSuspended;
     private ByteBuffer buffer;
     private int activePosition;
-    private long activeNs = System.nanoTime();
+    private long activeNs = beganNs;
     private boolean wasIdle;
 
     Receive(Poller poller, Object id, Object channel, Object networkReceive, int bytes) throws ReflectiveOperationException {
@@ -54,13 +63,13 @@ final class Receive extends Transfer implements Pool.Holder {
         this.bytes = bytes;
         key = (SelectionKey) Members.get(channel, "selectionKey");
         address = ((SocketChannel) key.channel()).socket().getInetAddress();
-        lacksHeader = !poller.isFetcher;
+        stepBytes = Math.max(Header.MAX_BYTES, Math.min(bytes / STEPS, PROGRESS_BYTES / PROGRESS_STEPS));
         sender = poller.isFetcher ? Senders.of("REPLICA_FETCH", Thread.currentThread().getName(), null, address) : null;
     }
 
-    void adopt(ByteBuffer allocated) {
+    void adopt(ByteBuffer allocated) throws ReflectiveOperationException {
         buffer = allocated;
-        lease = pool.charge(this, Pool.Use.RECEIVE, bytes);
+        lease = pool.charge(this, use(), bytes);
     }
 
     /** Returns null if the receive must wait. Kafka then mutes the channel. */
@@ -68,49 +77,62 @@ final class Receive extends Transfer implements Pool.Holder {
         if (isDisconnected) {
             throw new EOFException();
         }
-        if (lease == null && bytes > Budget.SMALL_BYTES) {
-            lease = pool.request(this, Pool.Use.RECEIVE, bytes, poller.retryTicket != null ? poller.retryTicket : pool.ticket());
+        if (lease == null && poller.isCharged(bytes)) {
+            // Until all threads have adopted their receives, those would count as Kafka's own state.
+            isUnfit = !poller.isFetcher && traffic.ticks > 1 && !traffic.budget.canHold(bytes);
+            lease = isUnfit ? null : pool.request(this, use(), bytes);
         }
-        if (isSuspended) {
+        if (isUnfit || isSuspended || mustWait()) {
             readAhead(transport);
-            if (isReadingAhead) {
-                return null;
-            }
-            lease = pool.request(this, lease.use, bytes, lease.ticket);
-            isSuspended = false;
         }
-        if (!mustWait()) {
+        while (!isUnfit && !isSuspended && !mustWait()) {
             try {
-                isReadingAhead = false;
-                lacksHeap = false;
-                buffer = MemoryPools.tryAllocate(networkReceive, bytes);
-                activeNs = System.nanoTime();
-                if (buffer != null && kept != null) {
-                    kept.release();
-                }
-                return buffer;
+                return allocate();
             } catch (OutOfMemoryError e) {
+                readAhead(transport);
                 if (lease == null || !traffic.budget.isOn()) {
-                    readAhead(transport);
                     throw e;
                 }
                 // The error would abort each poll before it could finish or close the transfers that fill the heap.
-                lacksHeap = true;
-                traffic.pausedUntilTick = traffic.ticks + PAUSE_TICKS;
-                traffic.budget.failedAllocations.incrementAndGet();
+                awaitHeap();
             }
         }
-        readAhead(transport);
+        // The refusal of a request waits for its header, unless it holds a lease.
+        if (isUnfit && (sender != null || lease != null)) {
+            isDisconnected = true;
+            traffic.budget.refusals.record("bytes=" + bytes + " " + sender());
+            throw new IOException("the heap cannot hold " + bytes + " bytes");
+        }
         return null;
     }
 
+    private ByteBuffer allocate() throws ReflectiveOperationException {
+        isReadingAhead = false;
+        buffer = MemoryPools.tryAllocate(networkReceive, bytes);
+        activeNs = System.nanoTime();
+        if (buffer != null && kept != null) {
+            kept.release();
+        }
+        return buffer;
+    }
+
+    /** Waits until this pool holds a quarter less. That cannot help if this is its only lease. */
+    private void awaitHeap() throws ReflectiveOperationException {
+        traffic.budget.failedAllocations.incrementAndGet();
+        long heldBytes = pool.heldBytes();
+        isUnfit = heldBytes == bytes || ++failures == MAX_FAILURES;
+        if (!isUnfit) {
+            pool.setHeadroom(heldBytes - heldBytes / 4);
+            lease = lease.renew(use());
+        }
+    }
+
     private boolean mustWait() {
-        return lease != null && buffer == null && !isDisconnected
-            && (!lease.isGranted() || traffic.budget.isOn() && traffic.ticks < traffic.pausedUntilTick);
+        return lease != null && buffer == null && !isDisconnected && !lease.isGranted();
     }
 
     private void readAhead(ReadableByteChannel transport) throws IOException, ReflectiveOperationException {
-        ByteBuffer start = MemoryPools.defer(networkReceive, channel, Math.min(READ_AHEAD_BYTES, bytes / 2));
+        ByteBuffer start = MemoryPools.defer(networkReceive, channel, Math.min(stepBytes, bytes / 2));
         if (poller.isFetcher) {
             return;
         }
@@ -118,25 +140,49 @@ final class Receive extends Transfer implements Pool.Holder {
             throw new EOFException();
         }
         isReadingAhead = start.hasRemaining();
-        Object api = lacksHeader ? identify(start, start.position()) : null;
-        boolean isControl = api != null && (api.toString().equals("FETCH") || (Boolean) Members.get(api, "clusterAction"));
-        if (isControl && lease != null && !lease.isGranted()) {
-            lease.release();
-            lease = pool.request(this, Pool.Use.CONTROL, bytes, lease.ticket);
+        boolean hasNewHeader = sender == null && identify(start, start.position());
+        if (isSuspended ? !isReadingAhead : hasNewHeader && mustWait()) {
+            isSuspended = false;
+            requeue();
         }
     }
 
-    /** Records the sender if its header has arrived. Returns Kafka's ApiKeys constant, or null. */
-    private Object identify(ByteBuffer start, int arrivedBytes) throws ReflectiveOperationException {
+    /** The header has shown the request's use and its sender's place, or a suspended upload continues. */
+    private void requeue() throws ReflectiveOperationException {
+        Pool.Use use = use();
+        if (use == Pool.Use.REPLICATION && bytes <= Budget.SMALL_BYTES) {
+            // Consumers also send Fetch requests, and a follower must not wait for theirs.
+            lease.release();
+            lease = pool.charge(this, use, bytes);
+        } else {
+            lease = lease.renew(use);
+        }
+    }
+
+    /** A request whose API is unknown counts as Produce. */
+    private Pool.Use use() throws ReflectiveOperationException {
+        if (poller.isFetcher || api != null && (api.toString().equals("FETCH") || (Boolean) Members.get(api, "clusterAction"))) {
+            return Pool.Use.REPLICATION;
+        }
+        if (bytes > Budget.SMALL_BYTES) {
+            return Pool.Use.LARGE_REQUEST;
+        }
+        return api == null || api.toString().equals("PRODUCE") ? Pool.Use.SMALL_PRODUCE : Pool.Use.SMALL_REQUEST;
+    }
+
+    /** Records the sender. Returns false if its header has not arrived. */
+    private boolean identify(ByteBuffer start, int arrivedBytes) throws ReflectiveOperationException {
         Header header = Header.parse(start, arrivedBytes);
         if (header == null) {
-            return null;
+            return false;
         }
-        Object api = header.api(channel.getClass().getClassLoader());
+        api = header.api(channel.getClass().getClassLoader());
+        if (header.timeoutMs > 0) {
+            timeoutNs = TimeUnit.MILLISECONDS.toNanos(header.timeoutMs);
+        }
         sender = Senders.of(api == null ? header.apiKey : api, header.clientId, principal(), address);
-        lacksHeader = false;
         traffic.table.announce(sender, bytes, "", System.currentTimeMillis());
-        return api;
+        return true;
     }
 
     private Object principal() throws ReflectiveOperationException {
@@ -158,8 +204,9 @@ final class Receive extends Transfer implements Pool.Holder {
 
     @Override
     void inspect() throws ReflectiveOperationException {
-        boolean isComplete = Members.get(channel, "receive") != networkReceive;
-        if (lacksHeader && buffer != null) {
+        boolean isComplete = isComplete();
+        // Most requests are complete after one read, and nothing then asks for their sender.
+        if (sender == null && buffer != null && (!isComplete || bytes >= traffic.table.minBytes)) {
             identify(buffer, isComplete ? bytes : buffer.position());
         }
         if (!key.isValid() || isComplete && !isResponsePending(channel)) {
@@ -167,9 +214,10 @@ final class Receive extends Transfer implements Pool.Holder {
             if (!poller.isFetcher && !isRecorded) {
                 traffic.table.add(sender(), bytes, "", System.currentTimeMillis());
             }
-        } else if (lease != null && !isComplete && (isReadingAhead || lacksHeap || !(Boolean) Members.get(channel, "isMuted"))) {
+        } else if (lease != null && !isComplete && (isReadingAhead || !(Boolean) Members.get(channel, "isMuted"))) {
             int ownWaits = lease.isGranted() ? 0 : 1;
-            if (hasStalled(buffer == null ? activePosition : buffer.position(), STALL_TICKS) && pool.waitingCount() > ownWaits) {
+            int position = buffer == null ? activePosition : buffer.position();
+            if (hasStalled(position, PROGRESS_STEPS * stepBytes, STALL_TICKS) && pool.waitingCount() > ownWaits) {
                 disconnect(channel);
             } else if (buffer != null && kept == null && !poller.isFetcher && isIdle() && pool.waitingCount() > 0) {
                 suspend();
@@ -177,9 +225,18 @@ final class Receive extends Transfer implements Pool.Holder {
         }
     }
 
+    private boolean isComplete() {
+        try {
+            return Members.get(channel, "receive") != networkReceive;
+        } catch (ReflectiveOperationException e) {
+            traffic.fail(e);
+            return false;
+        }
+    }
+
     /** A whole poll must follow the idle time, so a peer is not blamed for a pause of this thread. */
     private boolean isIdle() {
-        if (buffer.position() - activePosition >= READ_AHEAD_BYTES) {
+        if (buffer.position() - activePosition >= stepBytes) {
             activePosition = buffer.position();
             activeNs = System.nanoTime();
         }
@@ -190,7 +247,7 @@ final class Receive extends Transfer implements Pool.Holder {
 
     /** Returns the buffer until the peer sends again, so that the timeouts of several stalled uploads run at the same time. */
     private void suspend() throws ReflectiveOperationException {
-        int keptBytes = buffer.position() + Math.min(READ_AHEAD_BYTES, buffer.remaining() / 2);
+        int keptBytes = buffer.position() + Math.min(stepBytes, buffer.remaining() / 2);
         kept = pool.trySuspend(this, keptBytes);
         if (kept != null) {
             MemoryPools.deallocate(networkReceive, channel, buffer, keptBytes);
@@ -204,10 +261,15 @@ final class Receive extends Transfer implements Pool.Holder {
     @Override
     void end() {
         traffic.receives.remove(id, this);
-        poller.transfers.remove(this);
-        if (lease != null) {
+        if (!poller.transfers.remove(this)) {
+            return;
+        }
+        // A request can arrive completely from the socket buffers of a sender that has timed out.
+        if (lease != null && (isDisconnected || isComplete() && System.nanoTime() - beganNs <= timeoutNs)) {
+            lease.endTurn();
             lease.release();
-            poller.retryTicket = poller.isFetcher && !key.isValid() && !isDisconnected ? Long.valueOf(lease.ticket) : null;
+        } else if (lease != null) {
+            lease.abandon();
         }
         if (kept != null) {
             kept.release();
@@ -217,6 +279,16 @@ final class Receive extends Transfer implements Pool.Holder {
     @Override
     public String sender() {
         return sender != null ? sender : Senders.of(null, null, null, address);
+    }
+
+    @Override
+    public Object key() {
+        return sender;
+    }
+
+    @Override
+    public long timeoutNs() {
+        return timeoutNs;
     }
 
     @Override

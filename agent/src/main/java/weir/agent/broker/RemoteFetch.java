@@ -44,7 +44,7 @@ final class RemoteFetch extends Transfer {
         }
         Object send = Members.first(Members.get(channel, "send"), "send");
         Number position = (Number) Members.first(send, "totalWritten", "remaining");
-        if (position != null && hasStalled(position.longValue(), STALL_TICKS) && pool.waitingCount() > 0) {
+        if (position != null && hasStalled(position.longValue(), PROGRESS_BYTES, STALL_TICKS) && pool.waitingCount() > 0) {
             disconnect(channel);
         }
     }

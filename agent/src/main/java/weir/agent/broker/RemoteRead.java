@@ -120,8 +120,7 @@ final class RemoteRead implements Pool.Holder {
     private void lease(long bytes) {
         release();
         if (mayWait) {
-            long ticket = fetch == null ? pool.ticket() : traffic.readTickets.computeIfAbsent(fetch.connectionId, id -> pool.ticket());
-            least = pool.request(this, batchBytes > Budget.SMALL_BYTES ? Pool.Use.LARGE_READ : Pool.Use.SMALL_READ, bytes, ticket);
+            least = pool.request(this, batchBytes > Budget.SMALL_BYTES ? Pool.Use.LARGE_READ : Pool.Use.SMALL_READ, bytes);
             long beganNs = System.nanoTime();
             while (!least.isGranted() && isWorthWaiting(System.nanoTime() - beganNs)) {
                 LockSupport.parkNanos(pool, TURN_NS);
@@ -165,7 +164,7 @@ final class RemoteRead implements Pool.Holder {
         if (hasRecords && fetch != null && !fetch.isOver()) {
             least.shrinkTo(least.bytes() - batchBytes);
             if (mayWait) {
-                traffic.readTickets.remove(fetch.connectionId);
+                least.endTurn();
             }
         } else {
             release();
@@ -192,6 +191,12 @@ final class RemoteRead implements Pool.Holder {
     @Override
     public String sender() {
         return fetch != null ? fetch.sender() : Senders.of(API, null, null, null);
+    }
+
+    /** A connection keeps its place until one of its reads is in time. */
+    @Override
+    public Object key() {
+        return fetch != null ? fetch.connectionId : null;
     }
 
     @Override

@@ -11,19 +11,17 @@ final class RemoteSearch implements Pool.Holder {
     private static final String API = "REMOTE_SEARCH";
     private final Thread thread = Thread.currentThread();
     private final Pool pool;
-    private final long ticket;
     private Pool.Lease lease;
 
     RemoteSearch(Pool pool) {
         this.pool = pool;
-        ticket = pool.ticket();
     }
 
     /** Kafka has dropped the previous batch. It interrupts a search that has expired, which then fails. */
     void awaitBatch(int bytes) {
         release();
         if (bytes > Budget.SMALL_BYTES) {
-            lease = pool.request(this, Pool.Use.SEARCH, bytes, ticket);
+            lease = pool.request(this, Pool.Use.SEARCH, bytes);
             while (!lease.isGranted()) {
                 if (thread.isInterrupted()) {
                     throw new CancellationException("the search was interrupted while it waited for weir-agent's pool");
@@ -33,7 +31,14 @@ final class RemoteSearch implements Pool.Holder {
         }
     }
 
-    void release() {
+    void end() {
+        release();
+        if (lease != null) {
+            lease.endTurn();
+        }
+    }
+
+    private void release() {
         if (lease != null) {
             lease.release();
         }
@@ -42,6 +47,11 @@ final class RemoteSearch implements Pool.Holder {
     @Override
     public String sender() {
         return Senders.of(API, null, null, null);
+    }
+
+    @Override
+    public Object key() {
+        return this;
     }
 
     @Override

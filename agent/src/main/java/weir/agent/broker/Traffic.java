@@ -21,15 +21,11 @@ final class Traffic extends Probe {
     final Budget budget = new Budget();
     /** The key is the connection id of a request, or the thread of a replica fetcher. */
     final Map<Object, Receive> receives = new ConcurrentHashMap<>();
-    /** A connection keeps its place in the queue until one of its remote reads is in time. Its channel keeps the key, its id, alive. */
-    final Map<Object, Long> readTickets = Collections.synchronizedMap(new WeakHashMap<>());
     volatile Table table = Table.OFF;
     /** The first failure, for which the agent's thread stops the parts. */
     volatile Throwable failure;
     /** Seconds in which the JVM has run. A pause of the garbage collector counts as at most one. */
     volatile long ticks;
-    /** After an OutOfMemoryError, no large receive is allocated before this tick. */
-    volatile long pausedUntilTick;
     private final Map<Thread, Poller> pollers = new ConcurrentHashMap<>();
     /** The key is the RemoteLogReader, which never runs if its task is cancelled or rejected. */
     private final Map<Object, RemoteRead> submitted = Collections.synchronizedMap(new WeakHashMap<>());
@@ -86,8 +82,8 @@ final class Traffic extends Probe {
 
     @Override
     public Object poolFor(Object networkReceive, Object transport, Object pool, int bytes) throws IOException {
-        Poller poller = bytes > Budget.SMALL_BYTES || bytes >= table.minBytes ? pollers.get(Thread.currentThread()) : null;
-        if (poller == null || !poller.isBroker()) {
+        Poller poller = bytes > Budget.FREE_BYTES || bytes >= table.minBytes ? pollers.get(Thread.currentThread()) : null;
+        if (poller == null || !poller.isBroker() || !poller.isCharged(bytes) && bytes < table.minBytes) {
             return pool;
         }
         try {
@@ -214,7 +210,7 @@ final class Traffic extends Probe {
         RemoteSearch search = currentSearch.get();
         if (search != null) {
             currentSearch.remove();
-            search.release();
+            search.end();
         }
     }
 

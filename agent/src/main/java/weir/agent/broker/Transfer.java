@@ -12,8 +12,8 @@ import weir.agent.heap.Pool;
  * <p>A transfer ends by the state of its channel at the latest, so it depends neither on Kafka's release nor on a garbage collection.
  */
 abstract class Transfer {
-    /** A peer that moves fewer bytes within its timeout has stalled. */
-    private static final int MIN_PROGRESS_BYTES = 256 << 10;
+    /** A peer that moves this many bytes of any transfer within its timeout has not stalled. */
+    static final int PROGRESS_BYTES = 256 << 10;
     final Poller poller;
     final Traffic traffic;
     final Pool pool;
@@ -44,8 +44,8 @@ abstract class Transfer {
     }
 
     /** Only ticks in which the thread has polled count, so a peer is not blamed for a blocked thread. */
-    final boolean hasStalled(long position, int timeoutTicks) {
-        if (Math.abs(position - seenPosition) >= MIN_PROGRESS_BYTES) {
+    final boolean hasStalled(long position, int minProgressBytes, int timeoutTicks) {
+        if (Math.abs(position - seenPosition) >= minProgressBytes) {
             seenPosition = position;
             stalledTicks = 0;
         } else if (seenTick != traffic.ticks) {
@@ -58,7 +58,7 @@ abstract class Transfer {
     /** Kafka's next read or write fails, and Kafka closes the channel as it does for any lost connection. */
     final void disconnect(Object channel) throws ReflectiveOperationException {
         isDisconnected = true;
-        traffic.budget.recordDisconnect(sender());
+        traffic.budget.disconnects.record(sender());
         try {
             ((SocketChannel) ((SelectionKey) Members.get(channel, "selectionKey")).channel()).shutdownInput().shutdownOutput();
         } catch (IOException e) {

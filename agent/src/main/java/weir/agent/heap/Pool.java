@@ -7,84 +7,146 @@ import java.util.Iterator;
 import java.util.LinkedHashSet;
 import java.util.List;
 import java.util.Set;
+import java.util.concurrent.TimeUnit;
+import java.util.function.Consumer;
+import java.util.function.LongSupplier;
 
 /**
- * Grants leases on a number of bytes, in the order of their tickets. It never blocks.
+ * Grants leases on a number of bytes. It never blocks.
+ *
+ * <p><b>The sender that has waited longest goes first, unless its lease is late.</b> A sender keeps its place over all its attempts.
+ * A lease is late when it may no longer have time to finish. Late leases follow all others, and the newest of them goes first.
  *
  * <p>Each use that waits has a reserve of at least one lease, which is granted even if the pool is full.
  * No use can therefore stop another.
  */
 public final class Pool {
     static final int MAX_ROWS = 32;
-    private static final int RESERVE_DIVISOR = 4;
+    /**
+     * By now, the sender of a late lease has left or has a long timeout, and only reading its connection shows which.
+     * Such leases go first, one at a time, so that none waits for ever.
+     */
+    static final long OVERDUE_NS = TimeUnit.MINUTES.toNanos(1);
+    /** No lease is late before this time, and a shorter wait is not the reason why a sender has given up. */
+    static final long MIN_WAIT_NS = TimeUnit.MILLISECONDS.toNanos(250);
+    /** What is known about the free heap holds for this long. */
+    static final long HEADROOM_NS = TimeUnit.SECONDS.toNanos(10);
+    private static final Comparator<Lease> ORDER =
+        Comparator.<Lease>comparingLong(lease -> lease.rank).thenComparingLong(lease -> lease.ticket);
     private final String name;
+    private final LongSupplier clockNs;
+    private final Consumer<String> onAbandoned;
+    private final Places places = new Places();
     private final Set<Lease> held = new LinkedHashSet<>();
     private final List<Lease> waiting = new ArrayList<>();
     private final long[] bytesByUse = new long[Use.values().length];
+    /** For each use, the longest time for which a lease has recently been held, and when that ended. */
+    private final long[] longestHoldNs = new long[Use.values().length];
+    private final long[] longestHoldAtNs = new long[Use.values().length];
     private long limitBytes = Long.MAX_VALUE;
+    private long headroomBytes = Long.MAX_VALUE;
+    private long headroomSinceNs;
     private long heldBytes;
     private long peakBytes;
     private long waits;
     private long nextTicket;
+    /** The overdue lease that has its turn, or null. */
+    private Lease overdue;
 
-    /** What a lease is for. */
+    /** What a lease is for. Its reserve is one lease, or a share of the pool if that is more. */
     public enum Use {
-        /** A large request, or the large response of a replica fetcher. */
-        RECEIVE,
-        /** A large request of the kinds that controllers and followers send. */
-        CONTROL,
+        /** A large request of a client. */
+        LARGE_REQUEST(true, 0),
+        /** A Produce request of up to the default maximum size. */
+        SMALL_PRODUCE(true, 0.25),
+        /** Any other request of a client, of up to that size. */
+        SMALL_REQUEST(true, 0.0625),
+        /** A request of the kinds that controllers and followers send, or the large response of a replica fetcher. */
+        REPLICATION(false, 0),
         /** The least that a remote read needs if its first batch is large. */
-        LARGE_READ,
-        /** The least that any other remote read needs. Its reserve is a quarter of the pool. */
-        SMALL_READ,
+        LARGE_READ(false, 0),
+        /** The least that any other remote read needs. */
+        SMALL_READ(false, 0.25),
         /** A large batch that a search by timestamp reads from the store. */
-        SEARCH,
-        /** The received part of an upload that has returned its buffer. These parts never wait, and get at most a quarter of the pool. */
-        SUSPENDED,
+        SEARCH(false, 0),
+        /** The received part of an upload that has returned its buffer. These parts never wait, and never exceed their share. */
+        SUSPENDED(false, 0.25),
         /** Bytes that their holder can do without. They are taken only if they are free. */
-        SPARE
+        SPARE(false, 0);
+
+        /** As with queued.max.request.bytes, an upload that is no larger than the pool needs only one free byte. */
+        final boolean isUpload;
+        final double share;
+
+        Use(boolean isUpload, double share) {
+            this.isUpload = isUpload;
+            this.share = share;
+        }
     }
 
     /** The pool calls these methods under its lock, so they must not block. */
     public interface Holder {
         String sender();
 
+        /** All attempts of one sender have equal keys. It is null while the sender is unknown. */
+        Object key();
+
+        /** After this time, the sender gives up an attempt. */
+        default long timeoutNs() {
+            return Long.MAX_VALUE;
+        }
+
         /** A lease that had to wait has been granted. */
         void wake();
     }
 
-    Pool(String name) {
+    /** {@code onAbandoned} gets the description of each abandoned wait, under the pool's lock. */
+    Pool(String name, LongSupplier clockNs, Consumer<String> onAbandoned) {
         this.name = name;
+        this.clockNs = clockNs;
+        this.onAbandoned = onAbandoned;
     }
 
     synchronized void resize(long bytes) {
         if (bytes != limitBytes) {
             limitBytes = bytes;
+            headroomBytes = Long.MAX_VALUE;
             peakBytes = heldBytes;
             admit(null);
         }
     }
 
-    public synchronized long ticket() {
-        return nextTicket++;
+    /** The heap can hold only this much for the pool, whatever the pool's size is. */
+    public synchronized void setHeadroom(long bytes) {
+        headroomBytes = bytes;
+        headroomSinceNs = clockNs.getAsLong();
     }
 
-    /** The lease is granted at once, or it waits behind those with earlier tickets. */
-    public synchronized Lease request(Holder holder, Use use, long bytes, long ticket) {
-        Lease lease = new Lease(holder, use, bytes, ticket);
-        int position = waiting.size();
-        while (position > 0 && waiting.get(position - 1).ticket > ticket) {
-            position--;
+    /** Applies the passing of time. */
+    synchronized void tick() {
+        long nowNs = clockNs.getAsLong();
+        if (nowNs - headroomSinceNs >= HEADROOM_NS) {
+            headroomBytes = Long.MAX_VALUE;
         }
-        waiting.add(position, lease);
-        admit(lease);
+        for (Lease lease : waiting) {
+            // A connection that is not read does not show that it has been closed.
+            if (lease.waitedNs(nowNs) > lease.holder.timeoutNs()) {
+                lease.reportAbandoned(nowNs);
+            }
+        }
+        admit(null);
+    }
+
+    /** The lease is granted at once, or it waits in its sender's place. */
+    public synchronized Lease request(Holder holder, Use use, long bytes) {
+        Lease lease = enqueue(new Lease(holder, use, bytes));
         waits += lease.isGranted ? 0 : 1;
         return lease;
     }
 
     /** Grants these bytes if they are free, and otherwise half of what is free. Nothing is free while a lease waits. */
     public synchronized Lease takeSpare(Holder holder, long bytes) {
-        long freeBytes = waiting.isEmpty() ? Math.max(0, limitBytes - heldBytes) : 0;
+        long freeBytes = waiting.isEmpty() ? Math.max(0, Math.min(limitBytes, headroomBytes) - heldBytes) : 0;
         return charge(holder, Use.SPARE, bytes <= freeBytes ? bytes : freeBytes / 2);
     }
 
@@ -93,10 +155,10 @@ public final class Pool {
         return fitsShare(Use.SUSPENDED, bytes) ? charge(holder, Use.SUSPENDED, bytes) : null;
     }
 
-    /** Grants a lease regardless of the limit, for bytes that are already allocated. */
+    /** Grants a lease regardless of the limit, for bytes that are already allocated or must not wait. */
     public synchronized Lease charge(Holder holder, Use use, long bytes) {
-        Lease lease = new Lease(holder, use, bytes, ticket());
-        grant(lease);
+        Lease lease = new Lease(holder, use, bytes);
+        grant(lease, lease.sinceNs);
         return lease;
     }
 
@@ -115,13 +177,30 @@ public final class Pool {
         waiting.stream().limit(MAX_ROWS).forEach(lease -> rows.add("waiting " + lease));
     }
 
+    private Lease enqueue(Lease lease) {
+        Object key = lease.holder.key();
+        lease.place = Math.min(lease.place, places.placeOf(key));
+        lease.abandonedAfterNs = places.abandonedAfterNs(key, lease.sinceNs);
+        waiting.add(lease);
+        admit(lease);
+        if (!lease.isGranted) {
+            places.keep(key, lease.place);
+        }
+        return lease;
+    }
+
     /** The holder of {@code requested} is the caller, and needs no waking. */
     private void admit(Lease requested) {
+        if (waiting.isEmpty()) {
+            return;
+        }
+        long nowNs = clockNs.getAsLong();
+        sort(nowNs);
         Set<Use> blocked = EnumSet.noneOf(Use.class);
         for (Iterator<Lease> queue = waiting.iterator(); queue.hasNext();) {
             Lease lease = queue.next();
-            if (blocked.isEmpty() && lease.bytes <= limitBytes - heldBytes || !blocked.contains(lease.use) && fitsReserve(lease)) {
-                grant(lease);
+            if ((blocked.isEmpty() && fitsPool(lease) || !blocked.contains(lease.use) && fitsReserve(lease)) && fitsHeap(lease)) {
+                grant(lease, nowNs);
                 queue.remove();
                 if (lease != requested) {
                     lease.holder.wake();
@@ -132,17 +211,62 @@ public final class Pool {
         }
     }
 
+    private void sort(long nowNs) {
+        Lease oldestLate = null;
+        for (Lease lease : waiting) {
+            boolean isLate = lease.waitedNs(nowNs) > maxWaitNs(lease);
+            lease.rank = isLate ? Long.MAX_VALUE - lease.ticket : lease.place;
+            if (isLate && (oldestLate == null || lease.ticket < oldestLate.ticket)) {
+                oldestLate = lease;
+            }
+        }
+        if (overdue == null && oldestLate != null && oldestLate.waitedNs(nowNs) >= OVERDUE_NS) {
+            overdue = oldestLate;
+        }
+        if (overdue != null) {
+            overdue.rank = Long.MIN_VALUE;
+        }
+        waiting.sort(ORDER);
+    }
+
+    /**
+     * A lease needs twice the longest recent transfer, and a tenth of its timeout for the response. It may always wait for an eighth of
+     * that timeout, because the slow transfer may be another sender's. A sender that has given up has shown its real timeout.
+     */
+    private long maxWaitNs(Lease lease) {
+        long timeoutNs = lease.holder.timeoutNs();
+        long statedNs = Math.max(timeoutNs / 8, timeoutNs - timeoutNs / 10 - 2 * longestHoldNs[lease.use.ordinal()]);
+        return Math.max(MIN_WAIT_NS, Math.min(statedNs, lease.abandonedAfterNs / 3));
+    }
+
+    private void recordHold(Use use, long holdNs, long nowNs) {
+        if (holdNs >= longestHoldNs[use.ordinal()] || nowNs - longestHoldAtNs[use.ordinal()] >= OVERDUE_NS) {
+            longestHoldNs[use.ordinal()] = holdNs;
+            longestHoldAtNs[use.ordinal()] = nowNs;
+        }
+    }
+
+    private boolean fitsPool(Lease lease) {
+        return (lease.use.isUpload && lease.bytes <= limitBytes ? 1 : lease.bytes) <= limitBytes - heldBytes;
+    }
+
     private boolean fitsReserve(Lease lease) {
-        return bytesByUse[lease.use.ordinal()] == 0 || lease.use == Use.SMALL_READ && fitsShare(lease.use, lease.bytes);
+        return bytesByUse[lease.use.ordinal()] == 0 || fitsShare(lease.use, lease.bytes);
     }
 
     private boolean fitsShare(Use use, long bytes) {
-        return bytesByUse[use.ordinal()] + bytes <= limitBytes / RESERVE_DIVISOR;
+        return bytesByUse[use.ordinal()] + bytes <= limitBytes * use.share;
     }
 
-    private void grant(Lease lease) {
+    /** In a heap that is nearly full, an upload waits for all uses, and any other lease only for its own. */
+    private boolean fitsHeap(Lease lease) {
+        return lease.bytes <= headroomBytes - heldBytes || (lease.use.isUpload ? heldBytes : bytesByUse[lease.use.ordinal()]) == 0;
+    }
+
+    private void grant(Lease lease, long nowNs) {
         held.add(lease);
         count(lease.use, lease.bytes);
+        lease.grantedNs = nowNs;
         lease.isGranted = true;
     }
 
@@ -152,19 +276,27 @@ public final class Pool {
         peakBytes = Math.max(peakBytes, heldBytes);
     }
 
-    /** A claim on bytes of this pool. */
+    /** One attempt's claim on bytes of this pool. Any of the methods that end it may be called repeatedly. */
     public final class Lease {
-        public final long ticket;
         public final Use use;
         private final Holder holder;
+        private final long requestedBytes;
+        private final long ticket = nextTicket++;
+        private final long sinceNs = clockNs.getAsLong();
+        /** The ticket of its sender's first attempt. */
+        private long place = ticket;
+        private long abandonedAfterNs;
+        private long rank;
+        private long grantedNs;
+        private boolean isReported;
         private volatile long bytes;
         private volatile boolean isGranted;
 
-        private Lease(Holder holder, Use use, long bytes, long ticket) {
+        private Lease(Holder holder, Use use, long bytes) {
             this.holder = holder;
             this.use = use;
             this.bytes = bytes;
-            this.ticket = ticket;
+            requestedBytes = bytes;
         }
 
         public boolean isGranted() {
@@ -185,12 +317,72 @@ public final class Pool {
             }
         }
 
-        /** Returns the bytes, or leaves the queue. A second call does nothing. */
+        /** Replaces this lease with one of the same size and place, whose wait begins now. */
+        public Lease renew(Use newUse) {
+            synchronized (Pool.this) {
+                Lease next = new Lease(holder, newUse, requestedBytes);
+                next.place = place;
+                remove();
+                return enqueue(next);
+            }
+        }
+
+        /** Returns the bytes, or leaves the queue. The sender keeps its place. */
         public void release() {
             synchronized (Pool.this) {
-                if (held.remove(this) || waiting.remove(this)) {
-                    shrinkTo(0);
+                if (remove()) {
+                    admit(null);
                 }
+            }
+        }
+
+        /** The sender has had its turn, so its next lease begins at the end of the queue. */
+        public void endTurn() {
+            synchronized (Pool.this) {
+                places.forget(holder.key());
+            }
+        }
+
+        /** The sender has given up. If the wait can be the reason, the sender keeps its place, and its next leases are late sooner. */
+        public void abandon() {
+            synchronized (Pool.this) {
+                long nowNs = clockNs.getAsLong();
+                if (!remove()) {
+                    return;
+                }
+                if (waitedNs(nowNs) > MIN_WAIT_NS) {
+                    places.recordAbandoned(holder.key(), waitedNs(nowNs), nowNs);
+                    reportAbandoned(nowNs);
+                } else if (isGranted) {
+                    endTurn();
+                }
+                admit(null);
+            }
+        }
+
+        private boolean remove() {
+            if (overdue == this) {
+                overdue = null;
+            }
+            if (held.remove(this)) {
+                long nowNs = clockNs.getAsLong();
+                recordHold(use, nowNs - grantedNs, nowNs);
+                count(use, -bytes);
+                bytes = 0;
+                return true;
+            }
+            return waiting.remove(this);
+        }
+
+        private long waitedNs(long nowNs) {
+            return (isGranted ? grantedNs : nowNs) - sinceNs;
+        }
+
+        private void reportAbandoned(long nowNs) {
+            if (!isReported) {
+                isReported = true;
+                long waitedMs = TimeUnit.NANOSECONDS.toMillis(waitedNs(nowNs));
+                onAbandoned.accept("bytes=" + requestedBytes + " " + holder.sender() + " waited_ms=" + waitedMs);
             }
         }
 

@@ -4,16 +4,22 @@ import java.nio.ByteBuffer;
 import java.nio.charset.StandardCharsets;
 import weir.agent.core.Members;
 
-/** The API key and the client id at the start of a request that Kafka has not parsed yet. */
+/** The API key, the client id and the timeout at the start of a request that Kafka has not parsed yet. */
 public final class Header {
     /** This covers as much of a client id as a row shows. */
-    static final int MAX_BYTES = 300;
+    public static final int MAX_BYTES = 300;
+    private static final short PRODUCE = 0;
+    private static final short FIRST_TRANSACTIONAL_VERSION = 3;
+    private static final short FIRST_FLEXIBLE_VERSION = 9;
     private static final int ID_LENGTH_OFFSET = 8;
     private static final int ID_OFFSET = ID_LENGTH_OFFSET + Short.BYTES;
     public final short apiKey;
     public final String clientId;
+    /** The timeout_ms of a Produce request, which Java's producer sets to its request.timeout.ms. It is 0 if it is unknown. */
+    public final int timeoutMs;
 
-    private Header(short apiKey, String clientId) {
+    private Header(short apiKey, String clientId, int timeoutMs) {
+        this.timeoutMs = timeoutMs;
         this.apiKey = apiKey;
         this.clientId = clientId;
     }
@@ -30,7 +36,30 @@ public final class Header {
             return null;
         }
         view.get(id);
-        return new Header(view.getShort(0), new String(id, StandardCharsets.UTF_8));
+        view.limit(arrivedBytes);
+        boolean hasTimeout = view.getShort(0) == PRODUCE && view.getShort(ID_LENGTH_OFFSET) <= id.length;
+        return new Header(view.getShort(0), new String(id, StandardCharsets.UTF_8), hasTimeout ? produceTimeoutMs(view) : 0);
+    }
+
+    /** The position is after the client id. It gives up at tagged fields, and at a transactional id whose length needs several bytes. */
+    private static int produceTimeoutMs(ByteBuffer view) {
+        short version = view.getShort(Short.BYTES);
+        int idBytes = 0;
+        if (view.remaining() < Short.BYTES) {
+            return 0;
+        }
+        if (version >= FIRST_FLEXIBLE_VERSION) {
+            byte taggedFields = view.get();
+            byte length = view.get();
+            if (taggedFields != 0 || length < 0) {
+                return 0;
+            }
+            idBytes = length - 1;
+        } else if (version >= FIRST_TRANSACTIONAL_VERSION) {
+            idBytes = view.getShort();
+        }
+        int afterAcks = view.position() + Math.max(0, idBytes) + Short.BYTES;
+        return afterAcks + Integer.BYTES <= view.limit() ? Math.max(0, view.getInt(afterAcks)) : 0;
     }
 
     /** Kafka's ApiKeys constant, or null if this release has no such API. */
