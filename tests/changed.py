@@ -35,7 +35,7 @@ JAVA = RELEASED | tests("java", "client/binding_failures", "benchmarks/short_for
 PYTHON = RELEASED | tests("python", "examples/applications", "client/binding_failures", "benchmarks/short_forms")
 # The Java consumer's jar contains the agent.
 AGENT = JAVA | tests("agent", "doctor/fixes", "install/packages", "deploy/images", "deploy/metric_mappings", "benchmarks/published",
-                     "examples/applications")
+                     "benchmarks/overloaded_days", "examples/applications")
 DOCTOR = {*STEPS} | tests("doctor", "agent/brokers", "benchmarks/published", "compat/released", "install/messages", "install/packages", "manual")
 CLIENT_COMMANDS = {QUICK, RUSTDOC} | tests(
     "client", "manual", "compat/released", "cluster/local_cluster", "cluster/combined", "groups/kafka_programs", "groups/share",

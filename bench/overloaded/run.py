@@ -1,0 +1,61 @@
+"""Runs one overloaded day on one kind of broker. Its peer and its controller are plain Kafka."""
+
+import tempfile
+import time
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from overloaded.plan import MIB, SUBJECT, Day
+from overloaded.senders import Sender, request_body
+from overloaded.verdict import AGENT, QUEUED, Result
+from weirtest import agent, batches, brokers, jvm, kit
+from weirtest.cluster import JVM, KAFKA_3, WEIR, Cluster
+
+MAX_REQUEST_BYTES, WARM_UP_REQUESTS, LOG_LINES = 200 * MIB, 20, 100
+PROPERTIES = {"socket.request.max.bytes": MAX_REQUEST_BYTES, "message.max.bytes": MAX_REQUEST_BYTES, "socket.listen.backlog.size": 1000}
+
+
+def run(day: Day, kind: str, jar: Path) -> Result:
+    def prepare(cluster: Cluster) -> None:
+        node = cluster[SUBJECT]
+        node.heap = f"{day.heap_mib}m"
+        node.java_options = [*brokers.JVM_PERFORMANCE, *(it for it in jvm.quick(KAFKA_3) if not it.endswith("GC"))]
+        if kind == QUEUED:
+            # Kafka refuses to start if one request can exceed its pool.
+            node.properties |= dict.fromkeys(("queued.max.request.bytes", "socket.request.max.bytes"), day.pool_bytes)
+        if kind == AGENT:
+            node.java_options.append(f"-javaagent:{jar}=heap={day.pool_bytes}")
+
+    with tempfile.TemporaryDirectory(prefix="weir-overloaded-") as scratch:
+        test = kit.Test(None, scratch, {})
+        with Cluster(test, [WEIR if kind == WEIR else JVM, JVM], KAFKA_3, properties=PROPERTIES, budget_mib=day.heap_mib, prepare=prepare,
+                     controller_properties={"broker.session.timeout.ms": 120_000}) as cluster:
+            counts, subject = _spend(day, cluster), cluster[SUBJECT]
+            errors = subject.log.read_text(errors="replace").count("OutOfMemoryError")
+            status = ""
+            if kind == AGENT and not errors:
+                status = agent.run("status", subject.pid, copy=jar)
+                errors = int(agent.rows(status, "limited")[0]["failed_allocations"])
+            if errors:
+                # Such a broker may have exited, which is part of the result.
+                subject.kill()
+            return Result(counts, errors, status + subject.tail(LOG_LINES))
+
+
+def _spend(day: Day, cluster: Cluster) -> dict[str, dict[str, int]]:
+    senders = []
+    for it in day.load + day.bystanders:
+        leader, body = cluster[it.replicas[0]], request_body(it)
+        cluster.create_topic([list(it.replicas)], {"min.insync.replicas": len(it.replicas)}, it.topic)
+        client = leader.wire()
+        for _ in range(WARM_UP_REQUESTS):
+            kit.equal(client.produce(it.topic, 0, batches.build([bytes(100)]))[0], 0, "the error of Produce")
+        client.close()
+        senders += [Sender(it, number, leader.bootstrap, body) for number in range(it.clients)]
+    counts = {it.topic: Counter[str]() for it in day.load + day.bystanders}
+    began = time.monotonic() + 1
+    with ThreadPoolExecutor(len(senders)) as threads:
+        for sender, own in zip(senders, threads.map(lambda it: it.run(began), senders)):
+            counts[sender.senders.topic] += own
+    return {topic: dict(it) for topic, it in counts.items()}
