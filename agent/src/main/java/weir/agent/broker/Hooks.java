@@ -60,7 +60,7 @@ public final class Hooks {
     }
 
     /** Writes a line to the broker's log, unless it is null. */
-    void warn(String line) {
+    public void warn(String line) {
         if (line == null) {
             return;
         }

@@ -12,6 +12,7 @@ import weir.agent.broker.Hooks;
 import weir.agent.broker.RequestsPart;
 import weir.agent.clients.WrongPortPart;
 import weir.agent.consumers.SoftLimitPart;
+import weir.agent.sizes.SizesPart;
 import weir.agent.window.WindowPart;
 
 /** Starts and stops the parts, for the JVM's flag and for each attach or detach. */
@@ -19,6 +20,7 @@ public final class Controller implements Consumer<String> {
     private final WindowPart window;
     private final RequestsPart requests;
     private final HeapPart heap;
+    private final SizesPart sizes;
     private final List<Part> parts;
     private Options options;
     private volatile String optionsFailure;
@@ -32,7 +34,8 @@ public final class Controller implements Consumer<String> {
         Hooks broker = new Hooks(jvm);
         requests = new RequestsPart(broker);
         heap = new HeapPart(broker);
-        parts = Arrays.asList(window, requests, heap, new SoftLimitPart(jvm), new WrongPortPart(jvm));
+        sizes = new SizesPart(jvm, broker::warn);
+        parts = Arrays.asList(window, requests, heap, sizes, new SoftLimitPart(jvm), new WrongPortPart(jvm));
         try {
             StatusProperty.publish(jvm, this::status);
         } catch (Exception | LinkageError e) {
@@ -60,7 +63,8 @@ public final class Controller implements Consumer<String> {
         List<Part> starting = new ArrayList<>();
         for (Part part : parts) {
             // These take new options while they run. Even a moment without the window would let the threads allocate large buffers.
-            if (ticker == null || part.hasFailed() || part == window || hasNewOptions && (part == requests || part == heap)) {
+            if (ticker == null || part.hasFailed() || part == window || part == sizes
+                    || hasNewOptions && (part == requests || part == heap)) {
                 starting.add(part);
             }
         }

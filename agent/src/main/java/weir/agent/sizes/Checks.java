@@ -1,0 +1,212 @@
+package weir.agent.sizes;
+
+import java.nio.ByteBuffer;
+import java.util.List;
+import java.util.concurrent.Semaphore;
+import java.util.concurrent.atomic.AtomicLong;
+import java.util.function.Consumer;
+import weir.agent.SizeProbe;
+import weir.agent.core.Members;
+
+/**
+ * Refuses what exceeds Kafka 4.4's limits or does not fit in the heap. The sizes are untrusted.
+ *
+ * <p>Estimates only decide when the heap is measured: each time a work has grown by one step. Smaller works are never refused, and
+ * never wait. Larger batches take turns, so that none is refused for the memory of another.
+ */
+final class Checks extends SizeProbe {
+    /** The values of Kafka's MessageUtil. */
+    private static final int MAX_ARRAY_LENGTH = 1_000_000;
+    private static final int MAX_TAGGED_FIELD_COUNT = 10_000;
+    private static final String INVALID_RECORD = "org.apache.kafka.common.InvalidRecordException";
+    /** Kafka closes the connection, or treats a group member's subscription as unreadable. */
+    private static final String MALFORMED = "org.apache.kafka.common.protocol.types.SchemaException";
+    /** A keyed array has two slots for each element. */
+    private static final int SLOT_BYTES = 8;
+    private static final int ELEMENT_BYTES = 100;
+    /** A record or a header, with the buffers that are its key and its value. */
+    private static final int ENTRY_BYTES = 160;
+    /** The response has the message as an object, as bytes and in its buffer. */
+    private static final int RECORD_ERROR_BYTES = 600;
+    /** The cleaner may find this many steps less than the validator did. */
+    private static final int CLEANER_STEPS = 2;
+
+    final AtomicLong refusals = new AtomicLong();
+    volatile String lastRefusal;
+    private final ClassLoader kafka;
+    private final Consumer<String> log;
+    private final Heap heap = new Heap();
+    private final ThreadLocal<Work> works = ThreadLocal.withInitial(Work::new);
+    /** Its holder takes none of Kafka's locks. */
+    private final Semaphore turn = new Semaphore(1, true);
+
+    Checks(ClassLoader kafka, Consumer<String> log) {
+        this.kafka = kafka;
+        this.log = log;
+    }
+
+    /** Admits all that wait. The holder of the turn will tell another probe that it has left. */
+    void close() {
+        turn.release(Integer.MAX_VALUE / 2);
+    }
+
+    @Override
+    public void enterRequest(Object processor, Object receive) {
+        enter(processor).receive = receive;
+    }
+
+    @Override
+    public void enterProduce(Object validator) {
+        Work work = enter(validator);
+        try {
+            work.isForCompactedTopic = Boolean.TRUE.equals(Members.first(validator, "compactedTopic"));
+        } catch (ReflectiveOperationException e) {
+            // The cleaner makes its own check.
+        }
+    }
+
+    @Override
+    public void enterRecords(Object owner) {
+        enter(owner);
+    }
+
+    private Work enter(Object owner) {
+        Work work = works.get();
+        if (work.depth++ == 0) {
+            work.clear();
+            work.owner = owner;
+        }
+        return work;
+    }
+
+    @Override
+    public Throwable leave(Throwable failure) {
+        Work work = works.get();
+        // Kafka wraps what Snappy's constructor throws, which would lose the error code.
+        Throwable thrown = failure != null && work.refusal != null && failure.getCause() == work.refusal ? work.refusal : failure;
+        // A method may have entered before these checks began.
+        if (work.depth > 0 && --work.depth == 0) {
+            if (work.hasTurn) {
+                turn.release();
+            }
+            work.clear();
+        }
+        return thrown;
+    }
+
+    @Override
+    public void cleaning(Object logToClean) {
+        try {
+            works.get().cleanedPartition = Members.first(logToClean, "topicPartition");
+        } catch (ReflectiveOperationException e) {
+            // Kafka's own line names the partition too.
+        }
+    }
+
+    @Override
+    public void arrayLength(int length) {
+        if (length > MAX_ARRAY_LENGTH) {
+            throw refuse(works.get(), MALFORMED, "an array of " + length + " elements exceeds the limit of " + MAX_ARRAY_LENGTH);
+        }
+        grow(works.get(), (long) length * SLOT_BYTES, 0, 0);
+    }
+
+    @Override
+    public void taggedField(List<?> fields) {
+        if (fields != null && fields.size() >= MAX_TAGGED_FIELD_COUNT) {
+            throw refuse(works.get(), MALFORMED, "its tagged fields exceed the limit of " + MAX_TAGGED_FIELD_COUNT);
+        }
+        element();
+    }
+
+    @Override
+    public void element() {
+        Work work = works.get();
+        // A handler makes an object of its own for most elements of a request.
+        grow(work, ELEMENT_BYTES, work.receive == null ? 0 : ELEMENT_BYTES, 0);
+    }
+
+    @Override
+    public void headers(int count) {
+        grow(works.get(), (long) count * ENTRY_BYTES, 0, 0);
+    }
+
+    @Override
+    public void skippedRecord(int bytes) {
+        Work work = works.get();
+        // The cleaner holds all records of a batch at once.
+        if (work.isForCompactedTopic && bytes > 0) {
+            grow(work, 0, heap.footprintBytes(bytes) + ENTRY_BYTES, bytes);
+        }
+    }
+
+    @Override
+    public void skippedHeader() {
+        Work work = works.get();
+        if (work.isForCompactedTopic) {
+            grow(work, 0, ENTRY_BYTES, 0);
+        }
+    }
+
+    @Override
+    public void recordError() {
+        grow(works.get(), ELEMENT_BYTES, RECORD_ERROR_BYTES, 0);
+    }
+
+    @Override
+    public ByteBuffer buffer(int bytes) {
+        return bytes < 0 ? super.buffer(bytes) : ByteBuffer.wrap(array(bytes));
+    }
+
+    @Override
+    public byte[] array(int bytes) {
+        // Outside any other work, a record is a work of its own.
+        Work work = enter(null);
+        try {
+            grow(work, Math.max(0, bytes), 0, bytes);
+            return super.array(bytes);
+        } finally {
+            leave(null);
+        }
+    }
+
+    private void grow(Work work, long bytes, long laterBytes, long arrayBytes) {
+        work.laterBytes += laterBytes;
+        work.unmeasuredBytes += bytes + laterBytes;
+        if (work.unmeasuredBytes >= heap.stepBytes && work.depth > 0) {
+            measure(work, bytes, arrayBytes);
+        }
+    }
+
+    private void measure(Work work, long bytes, long arrayBytes) {
+        work.unmeasuredBytes = 0;
+        boolean isRequest = work.receive != null;
+        // A network thread must not wait, because it also serves other connections.
+        if (!isRequest && !work.hasTurn) {
+            turn.acquireUninterruptibly();
+            work.hasTurn = true;
+        }
+        long neededBytes = bytes + work.laterBytes + (work.isForCompactedTopic ? CLEANER_STEPS * heap.stepBytes : 0);
+        long freeBytes = heap.freeBytes(neededBytes, arrayBytes);
+        if (neededBytes > freeBytes) {
+            String subject = isRequest ? "the decoded request" : work.isForCompactedTopic ? "compacting the batch" : "the decoded batch";
+            throw refuse(work, isRequest ? MALFORMED : INVALID_RECORD, subject + " needs at least another " + neededBytes
+                + " bytes, but only " + freeBytes + " are available in a heap of " + heap.maxBytes
+                + ": use smaller batches or requests, or raise the broker's -Xmx");
+        }
+    }
+
+    private RuntimeException refuse(Work work, String exceptionClass, String reason) {
+        String who = work.describe(kafka);
+        refusals.incrementAndGet();
+        lastRefusal = who;
+        log.accept((work.cleanedPartition != null ? "stopped cleaning a partition: " : "refused a request: ") + who + ": " + reason);
+        String message = "weir-agent: " + reason;
+        try {
+            work.refusal = (RuntimeException) Class.forName(exceptionClass, true, kafka).getConstructor(String.class).newInstance(message);
+        } catch (ReflectiveOperationException e) {
+            work.refusal = new IllegalStateException(message, e);
+        }
+        return work.refusal;
+    }
+}

@@ -1,0 +1,104 @@
+package weir.agent.sizes;
+
+import java.lang.management.ManagementFactory;
+import java.lang.management.MemoryType;
+import java.lang.ref.WeakReference;
+import java.util.Arrays;
+import javax.management.JMException;
+import javax.management.ObjectName;
+import javax.management.openmbean.CompositeData;
+
+/** Measures what the heap can hold. A trial allocation cannot do that, because -XX:+ExitOnOutOfMemoryError would end the JVM. */
+final class Heap {
+    private static final int FULL_COLLECTION_ATTEMPTS = 5;
+    private static final int ARRAY_HEADER_BYTES = 16;
+    final long maxBytes = Runtime.getRuntime().maxMemory();
+    /** A thread may allocate this much between two measurements. */
+    final long stepBytes = maxBytes / 64;
+    /** The collector, the other threads and the errors of our estimates need this part. */
+    private final long reserveBytes = maxBytes / 8;
+    /** It is found at its first use, because the management classes must not be loaded before the broker has started. */
+    private Layout layout;
+
+    /**
+     * Returns the free bytes, which are fewer than the needed ones only if a collection has not helped or cannot help.
+     *
+     * @param arrayBytes the largest array among the needed bytes
+     */
+    synchronized long freeBytes(long neededBytes, long arrayBytes) {
+        long capacityBytes = Math.min(maxBytes - reserveBytes, arrayBytes < stepBytes ? maxBytes : layout().largestPoolBytes - stepBytes);
+        if (neededBytes <= capacityBytes && neededBytes > capacityBytes - usedBytes()) {
+            collect("gcRun");
+            // With Kafka's -XX:+ExplicitGCInvokesConcurrent, that can leave much garbage.
+            if (neededBytes > capacityBytes - usedBytes()) {
+                collectFully();
+            }
+        }
+        return Math.max(0, capacityBytes - usedBytes());
+    }
+
+    /** G1 gives whole regions to an array of more than half a region. */
+    long footprintBytes(int arrayBytes) {
+        long bytes = (long) arrayBytes + ARRAY_HEADER_BYTES;
+        long regionBytes = layout().regionBytes;
+        return regionBytes == 0 || bytes <= regionBytes / 2 ? bytes : (bytes + regionBytes - 1) / regionBytes * regionBytes;
+    }
+
+    private static long usedBytes() {
+        return Runtime.getRuntime().totalMemory() - Runtime.getRuntime().freeMemory();
+    }
+
+    /** The JVM would do the same before it threw an OutOfMemoryError. It skips this collection while a codec has pinned an array. */
+    private static void collectFully() {
+        WeakReference<Object> garbage = new WeakReference<>(new Object());
+        for (int attempt = 0; attempt < FULL_COLLECTION_ATTEMPTS && garbage.get() != null; attempt++) {
+            collect("gcClassHistogram", (Object) new String[0]);
+        }
+    }
+
+    /** Unlike System.gc, the diagnostic commands also work with -XX:+DisableExplicitGC. */
+    private static void collect(String command, Object... arguments) {
+        try {
+            invoke("DiagnosticCommand", command, arguments);
+        } catch (JMException | RuntimeException e) {
+            System.gc();
+        }
+    }
+
+    private static Object invoke(String bean, String operation, Object... arguments) throws JMException {
+        String[] types = Arrays.stream(arguments).map(argument -> argument.getClass().getName()).toArray(String[]::new);
+        ObjectName name = new ObjectName("com.sun.management:type=" + bean);
+        return ManagementFactory.getPlatformMBeanServer().invoke(name, operation, arguments, types);
+    }
+
+    private Layout layout() {
+        Layout known = layout;
+        if (known == null) {
+            known = new Layout(maxBytes);
+            layout = known;
+        }
+        return known;
+    }
+
+    /** Its fields are final, so threads can share it without a lock. */
+    private static final class Layout {
+        /** An array must fit in one generation. */
+        final long largestPoolBytes;
+        /** 0 unless the collector is G1. */
+        final long regionBytes = regionBytes();
+
+        Layout(long maxBytes) {
+            largestPoolBytes = ManagementFactory.getMemoryPoolMXBeans().stream().filter(pool -> pool.getType() == MemoryType.HEAP)
+                .mapToLong(pool -> pool.getUsage().getMax()).filter(bytes -> bytes > 0).max().orElse(maxBytes);
+        }
+
+        private static long regionBytes() {
+            try {
+                Object option = invoke("HotSpotDiagnostic", "getVMOption", "G1HeapRegionSize");
+                return Long.parseLong((String) ((CompositeData) option).get("value"));
+            } catch (JMException | RuntimeException e) {
+                return 0;
+            }
+        }
+    }
+}

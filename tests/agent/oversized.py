@@ -1,0 +1,82 @@
+"""Batches and requests that are small on the wire, and large once a broker has decoded them."""
+
+import struct
+import zlib
+
+from weirtest import batches, frames
+from weirtest.frames import _uvarint, _varint
+from weirtest.kit import CODECS
+
+MIB = 1 << 20
+METADATA, API_VERSIONS = 3, 18
+
+
+def gzipped(*parts):
+    """A part that is a number stands for that many zeros."""
+    stream, output = zlib.compressobj(1, wbits=31), []
+    for part in parts:
+        pieces = (bytes(min(MIB, part - at)) for at in range(0, part, MIB)) if isinstance(part, int) else [part]
+        output += map(stream.compress, pieces)
+    return b"".join(output) + stream.flush()
+
+
+def batch(compressed, count=1, codec="gzip"):
+    now_ms = batches.now_ms()
+    covered = struct.pack(">hiqqqhii", CODECS.index(codec), count - 1, now_ms, now_ms, -1, -1, -1, count) + compressed
+    return struct.pack(">qiibI", 0, len(covered) + 9, -1, 2, frames.crc32c(covered)) + covered
+
+
+def zeros(value_bytes, count=1, declared_bytes=None):
+    """Records with different keys. `declared_bytes` replaces the true size of each."""
+    parts = []
+    for index in range(count):
+        start = b"\0\0" + _varint(index) + _varint(4) + struct.pack(">i", index) + _varint(value_bytes)
+        parts += [_varint(declared_bytes or len(start) + value_bytes + 1) + start, value_bytes + 1]
+    return batch(gzipped(*parts), count)
+
+
+def empty_records(count):
+    """They have no key, and all claim the first offset."""
+    return batch(gzipped(b"\x0c\0\0\0\1\1\0" * count), count)
+
+
+def empty_headers(count):
+    start = b"\0\0\0\0\0" + _varint(count)
+    return batch(gzipped(_varint(len(start) + 2 * count) + start, 2 * count))
+
+
+def snappy_block(declared_bytes, framed):
+    block = _uvarint(declared_bytes) + bytes(20)
+    return batch(batches.XERIAL + struct.pack(">i", len(block)) + block if framed else block, codec="snappy")
+
+
+def legacy_message(declared_bytes):
+    """A gzip message of format 1, whose inner message has only its size."""
+    value = gzipped(struct.pack(">qi", 0, declared_bytes))
+    covered = struct.pack(">bbqii", 1, 1, batches.now_ms(), -1, len(value)) + value
+    return struct.pack(">qiI", 0, len(covered) + 4, zlib.crc32(covered)) + covered
+
+
+def header(api, version):
+    """Without the tagged fields of a flexible version."""
+    return struct.pack(">hhih", api, version, 1, 5) + b"tests"
+
+
+def tagged_fields(count):
+    return _uvarint(count) + b"\x7f\0" * count
+
+
+def topic_names(count):
+    return header(METADATA, 4) + struct.pack(">i", count) + bytes(2 * count + 1)
+
+
+def tags_in_header(count):
+    return header(API_VERSIONS, 3) + tagged_fields(count) + b"\2a\x021\0"
+
+
+def tags_in_body(count):
+    return header(API_VERSIONS, 3) + b"\0\2a\x021" + tagged_fields(count)
+
+
+def tags_in_each_topic(topics, count):
+    return header(METADATA, 9) + b"\0" + _uvarint(topics + 1) + (b"\1" + tagged_fields(count)) * topics + bytes(4)
