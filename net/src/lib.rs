@@ -14,6 +14,7 @@ mod java;
 mod principal;
 mod progress;
 mod receive;
+mod review;
 pub mod sasl;
 mod sniff;
 mod sockopt;
@@ -26,5 +27,7 @@ pub use java::jvm_property;
 pub use principal::Principal;
 pub use progress::{ConnectionState, HoldGuard, MemoryWait};
 pub use receive::{ReceiveError, Receiver, SMALL_BYTES, WINDOW_BYTES};
+#[doc(hidden)]
+pub use review::{SocketReview, review_sockets};
 pub use sniff::foreign_protocol;
 pub use transport::Transport;

@@ -170,18 +170,28 @@ impl ConnectionState {
     /// awaited bytes have arrived but were not read yet.
     pub(crate) fn waits_for_peer(&self) -> bool {
         self.transport().is_some_and(|transport| match self.awaited.load(Ordering::Acquire) {
-            0 => transport.is_send_blocked(),
+            0 => transport.waits_for_reader(),
             awaited => !transport.has_arrived(awaited as usize),
         })
+    }
+
+    /// Whether bytes have arrived that wait for this process, and not for the peer. Closing would discard them.
+    #[doc(hidden)]
+    pub fn has_unread_requests(&self) -> bool {
+        self.transport().is_some_and(|transport| transport.has_arrived(1)) && !self.waits_for_peer()
+    }
+
+    /// The time until which the peer's silence is this host's fault, because it may have dropped the awaited segments.
+    pub(crate) fn excused_until_ms(&self) -> u64 {
+        if self.is_awaiting() { self.excused_until_ms.load(Ordering::Relaxed) } else { 0 }
     }
 
     /// Whether the connection holds one of the `contended` resources and its peer made no progress for `timeout_ms`.
     pub fn is_stalled(&self, contended: u32, now_ms: u64, timeout_ms: u64) -> bool {
         let since = self.holding_since_ms.load(Ordering::Acquire);
-        let excused = if self.is_awaiting() { self.excused_until_ms.load(Ordering::Relaxed) } else { 0 };
         since > 0
             && self.held() & contended != 0
-            && now_ms.saturating_sub(excused.max(since - 1)) >= timeout_ms
+            && now_ms.saturating_sub(self.excused_until_ms().max(since - 1)) >= timeout_ms
             && self.waits_for_peer()
             // Check the time of the last progress again, because a read in the meantime counts as progress.
             && self.holding_since_ms.load(Ordering::Acquire) == since
@@ -201,6 +211,11 @@ impl ConnectionState {
     /// Records that the peer has made progress on the transfer for which the connection holds resources. This restarts the
     /// time after which a stalled peer is disconnected.
     pub fn progressed(&self) {
+        self.holding_since_ms.store(self.end_pause() + 1, Ordering::Release);
+    }
+
+    /// Resets the idle time after a wait that may have been ours, and returns the time.
+    fn end_pause(&self) -> u64 {
         let now = self.now_ms();
         // TCP doubles the time between retransmissions. A peer whose segments were dropped while nobody read them can
         // therefore stay silent for as long again, through no fault of its own.
@@ -208,8 +223,8 @@ impl ConnectionState {
         if pause >= LONG_PAUSE_MS && self.transport().is_some_and(|transport| transport.may_have_dropped()) {
             self.excused_until_ms.fetch_max(now + pause.min(MAX_RETRANSMISSION_MS), Ordering::Relaxed);
         }
-        self.holding_since_ms.store(now + 1, Ordering::Release);
         self.last_active_ms.store(now, Ordering::Relaxed);
+        now
     }
 
     /// Records progress like [`ConnectionState::progressed`] if the connection holds resources. Otherwise it only resets the
@@ -218,7 +233,7 @@ impl ConnectionState {
         if self.holding_since_ms.load(Ordering::Relaxed) > 0 {
             self.progressed();
         } else {
-            self.active();
+            self.end_pause();
         }
     }
 }

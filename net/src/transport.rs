@@ -18,7 +18,7 @@ use rustix::net::{RecvFlags, SendFlags, Shutdown};
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 
-use crate::buffers::{Buffers, SocketBuffers};
+use crate::buffers::{Buffers, SocketBuffers, Stall};
 use crate::progress::ConnectionState;
 use crate::tls::Session;
 use crate::{arrival, sockopt};
@@ -93,10 +93,20 @@ impl Transport {
 
     /// Measures the kernel memory in the socket's queues, in bytes. It includes any room that is kept for dropped segments.
     pub fn queued_bytes(&self) -> u64 {
+        self.measure_queues().into_iter().map(u64::from).sum()
+    }
+
+    /// As [`Transport::queued_bytes`], for the receive queue and for the send queue.
+    pub(crate) fn measure_queues(&self) -> [u32; 2] {
         match &self.buffers {
             Some(buffers) => buffers.queued_bytes(&self.stream),
-            None => sockopt::queued_bytes(&self.stream).into_iter().map(u64::from).sum(),
+            None => sockopt::queued_bytes(&self.stream),
         }
+    }
+
+    /// Whether the limit on all socket buffers needs the memory of this stalled connection. The caller must then close it.
+    pub(crate) fn is_evicted(&self, stall: Stall) -> bool {
+        self.buffers.as_ref().is_some_and(|buffers| buffers.evicts(&self.stream, stall))
     }
 
     /// Makes closing reset the connection, so that the kernel drops unsent data at once.
@@ -214,6 +224,11 @@ impl Transport {
     /// Whether sending on this socket is blocked until the peer reads.
     pub(crate) fn is_send_blocked(&self) -> bool {
         self.send_blocked.load(Ordering::Relaxed)
+    }
+
+    /// Whether a blocked send still could not continue. The peer may have read while this process got no CPU time.
+    pub(crate) fn waits_for_reader(&self) -> bool {
+        self.is_send_blocked() && !sockopt::is_writable(&self.stream)
     }
 
     /// After a send has returned `WouldBlock`, waits until another attempt may succeed.

@@ -5,6 +5,7 @@
 //! [`Request::block`]).
 
 use std::sync::Arc;
+use std::task::Poll;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
@@ -214,6 +215,18 @@ impl Request {
         self.lease = lease;
         self.spare = 0;
         true
+    }
+
+    /// Whether the sockets are full, and later requests are queued behind this one. A long poll then ends early, because
+    /// only reading those requests frees their memory.
+    pub(crate) fn holds_up_full_sockets(&self) -> bool {
+        self.broker.network.socket_buffers.is_full() && self.connection.has_unread_requests()
+    }
+
+    /// Completes once [`Request::holds_up_full_sockets`]. It needs no waker: while a connection has unread bytes, its check for
+    /// a disconnect polls a delayed request every second.
+    pub(crate) fn crowded_out(&self) -> impl Future<Output = ()> {
+        std::future::poll_fn(|_| if self.holds_up_full_sockets() { Poll::Ready(()) } else { Poll::Pending })
     }
 
     /// Moves the decoded request's memory to `budget`: returns a lease of that budget with `more` extra bytes, and releases

@@ -388,7 +388,7 @@ impl Registry {
                 continue;
             }
             let stalled = state.is_stalled(mask, state.now_ms(), stall_timeout.as_millis() as u64);
-            let idle = state.idle() >= max_idle;
+            let idle = state.idle() >= max_idle && !state.has_unread_requests();
             if entry.task.is_none() || !(stalled || idle) {
                 continue;
             }

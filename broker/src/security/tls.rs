@@ -386,13 +386,20 @@ impl Tls {
     }
 
     /// Closes the connections that have held memory for a TLS record for `timeout` without progress, but only while other
-    /// connections wait for that memory.
-    pub(crate) fn close_stalled(&self, registry: &Registry, telemetry: &Telemetry, timeout: Duration) {
+    /// connections wait for that memory. A connection that `is_our_delay` stays open.
+    pub(crate) fn close_stalled(
+        &self,
+        registry: &Registry,
+        telemetry: &Telemetry,
+        timeout: Duration,
+        is_our_delay: impl Fn(&weir_net::ConnectionState) -> bool,
+    ) {
         if !self.budgets.buffers.has_waiters() {
             return;
         }
         for state in registry.states() {
             if state.transport().and_then(|it| it.tls_stalled_for()).is_some_and(|stalled| stalled >= timeout)
+                && !is_our_delay(&state)
             {
                 let (id, peer, ms) = (state.id, state.peer, timeout.as_millis());
                 let what = format_args!(

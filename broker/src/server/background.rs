@@ -107,7 +107,11 @@ async fn reap(broker: Arc<Broker>) {
         contended.extend(cache_is_full.then_some((Holding::RemoteCache, "the remote cache")));
         broker.network.registry.reap(&broker.telemetry, &contended, max_idle, stall);
         if let Some(tls) = &broker.security.tls {
-            tls.close_stalled(&broker.network.registry, &broker.telemetry, stall);
+            // A record that waits for a CPU or a disk will be read. One that waits for memory might never be.
+            let waits_for_disk = broker.replicas.disks.all().iter().any(|disk| disk.waiting() > 0);
+            tls.close_stalled(&broker.network.registry, &broker.telemetry, stall, |it| {
+                it.is_ready_to_read() || waits_for_disk && it.has_unread_requests()
+            });
         }
     }
 }
@@ -137,7 +141,7 @@ async fn trim(broker: Arc<Broker>) {
         broker.memory.chunk_pool.trim();
         broker.replicas.appender.scratches.trim();
         broker.replicas.appender.tails.trim();
-        broker.replicas.appender.deferred.expire(crate::runtime::now_ms());
+        broker.replicas.appender.retry_order.expire(crate::runtime::now_ms());
         broker.memory.window_pool.trim();
         broker.security.quotas.expire();
         broker.replicas.fetch_sessions.unsubscribe_idle(Instant::now());

@@ -1,87 +1,51 @@
-//! Measures the queues of all sockets, and enforces `socket.buffers.max.bytes`.
+//! Decides when the queues of all sockets are measured against `socket.buffers.max.bytes`.
 //!
 //! A socket that the broker does not read fills without any event, and measuring it takes a system call. All sockets are
 //! therefore measured twice a second, and at once when a cheap indicator rises: the kernel's count of all TCP memory on the
 //! machine, or the sum of what sockets have measured for themselves.
 
-use std::cmp::Reverse;
+use std::fmt::Arguments;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::time::Duration;
 
 use weir_metadata::properties::keys;
-use weir_net::{SocketBuffers, Transport};
+use weir_net::{ConnectionState, SocketBuffers, SocketReview, review_sockets};
 
 use crate::broker::Broker;
 
-const MEASURE_EVERY: Duration = Duration::from_millis(500);
-/// Nobody is closed after this many measurements that find the queues full, because a broker that was paused soon reads them.
-const PATIENT_ROUNDS: u64 = 2;
-/// A connection that has made progress within this time is never closed to free the memory of its socket queues.
-const STALLED: Duration = Duration::from_secs(1);
+const REVIEW_EVERY: Duration = Duration::from_millis(500);
 /// The margin above the threshold holds what arrives at this rate, 40 Gbit/s, between two looks at the indicators.
 const BURST_BYTES_PER_MS: u64 = 5_000_000;
 const SHORTEST_INTERVAL: Duration = Duration::from_millis(5);
 
 pub(super) async fn run(broker: Arc<Broker>) {
     watch_for_bursts(&broker);
-    let (total, mut full_rounds) = (&broker.network.socket_buffers, 0);
     loop {
-        tokio::time::sleep(MEASURE_EVERY).await;
-        measure(&broker);
-        let is_full = total.granted() > total.limit() || total.take_shortage() > 0;
-        full_rounds = if is_full { full_rounds + 1 } else { 0 };
-        if full_rounds > PATIENT_ROUNDS {
-            close_stalled(&broker);
-        }
+        tokio::time::sleep(REVIEW_EVERY).await;
+        review(&broker);
     }
 }
 
-/// Measures all sockets, and gives them their ceilings or lifts those.
-fn measure(broker: &Broker) {
-    let (total, connections) = (&broker.network.socket_buffers, broker.network.registry.states());
-    let to_brokers = broker.role.member().map(|role| role.cluster.peers.dialer().transports());
-    let accepted = connections.iter().filter_map(|connection| connection.transport());
-    let transports = accepted.chain(to_brokers.iter().flatten().cloned());
-    let queued_bytes: u64 = transports.clone().map(|transport| transport.queued_bytes()).sum();
-    let has_begun = total.review();
-    transports.for_each(|transport| transport.rebalance_buffers());
-    if has_begun {
-        let what =
-            format_args!("shrinking socket buffers: sockets hold {queued_bytes} of {} bytes", total.limit());
-        broker.telemetry.limit_reached(keys::SOCKET_BUFFERS_MAX_BYTES.name, &what);
-    }
-}
-
-/// While the queues exceed their limit, closes the stalled connections that hold the most. If they only leave too little for
-/// busy connections, it closes those that have been stalled for `receive.stall.timeout.ms`.
-fn close_stalled(broker: &Broker) {
-    let mut stalled: Vec<_> = (broker.network.registry.states().into_iter())
-        // An idle client whose next request has just arrived is not stalled.
-        .filter(|connection| connection.idle() >= STALLED && !connection.is_ready_to_read())
-        .map(|connection| (connection.transport().as_deref().map_or(0, Transport::queued_bytes), connection))
-        .filter(|(queued, _)| *queued > 0)
-        .collect();
-    stalled.sort_unstable_by_key(|(queued, _)| Reverse(*queued));
-    let buffers = &broker.network.socket_buffers;
-    let (limit, mut total, mut shortage) = (buffers.limit(), buffers.granted(), buffers.take_shortage());
-    let timeout =
+/// Applies the limit to all sockets, and reports what it has done.
+fn review(broker: &Broker) {
+    let (total, accepted) = (&broker.network.socket_buffers, broker.network.registry.states());
+    let outgoing = broker.role.member().map(|role| role.cluster.peers.dialer().transports());
+    let stall_timeout =
         Duration::from_millis(broker.config.load().get(keys::RECEIVE_STALL_TIMEOUT_MS).unsigned_abs());
-    for (queued, connection) in stalled {
-        if total <= limit && (shortage == 0 || connection.idle() < timeout) {
-            continue;
-        }
-        let (id, peer) = (connection.id, connection.peer);
-        let what = format_args!(
-            "closing stalled connection {id} from {peer}: sockets hold {total} of {limit} bytes"
-        );
+    let SocketReview { queued_bytes, has_begun, evicted } =
+        review_sockets(total, &accepted, &outgoing.unwrap_or_default(), stall_timeout);
+    let report = |action: Arguments<'_>| {
+        let what = format_args!("{action}: sockets hold {queued_bytes} of {} bytes", total.limit());
         broker.telemetry.limit_reached(keys::SOCKET_BUFFERS_MAX_BYTES.name, &what);
-        // Close the connection with a TCP reset. Without that, the kernel frees the socket's queue only when its own timeout
-        // ends.
-        let _ = connection.transport().map(|transport| transport.reset_on_close());
-        broker.network.registry.close(id);
-        (total, shortage) = (total.saturating_sub(queued), shortage.saturating_sub(queued));
+    };
+    if has_begun {
+        report(format_args!("shrinking socket buffers"));
+    }
+    for ConnectionState { id, peer, .. } in evicted {
+        report(format_args!("closing stalled connection {id} from {peer}"));
+        broker.network.registry.close(*id);
     }
 }
 
@@ -100,7 +64,7 @@ fn watch_for_bursts(broker: &Arc<Broker>) {
         if lowest.rises_to(Indicators { machine_bytes, own_bytes: total.granted() }, &total)
             && let Some(broker) = weak.upgrade()
         {
-            measure(&broker);
+            review(&broker);
             lowest = Indicators { machine_bytes, own_bytes: total.granted() };
         }
         interval

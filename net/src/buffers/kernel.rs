@@ -4,6 +4,7 @@
 //! while the kernel tunes the buffer, it grows at once to hold that many bytes.
 
 use std::io;
+use std::sync::OnceLock;
 
 use socket2::SockRef;
 use tokio::net::TcpStream;
@@ -30,6 +31,12 @@ pub(super) fn set_size(socket: &TcpStream, direction: Direction, bytes: u32) {
         Direction::Receive => set_receive_size(socket, bytes as usize),
         Direction::Send => SockRef::from(socket).set_send_buffer_size(bytes as usize / 2),
     };
+}
+
+/// Whether [`set_size`] can give a receive buffer more than `net.core.rmem_max`. An older kernel would shrink it for good.
+pub(super) fn can_set_large_sizes(socket: &TcpStream) -> bool {
+    static HAS_LOCKS: OnceLock<bool> = OnceLock::new();
+    *HAS_LOCKS.get_or_init(|| sockopt::buffer_locks(socket).is_ok())
 }
 
 /// Lets the kernel tune a buffer again, starting from `bytes`. An older kernel keeps that size.

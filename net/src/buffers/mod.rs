@@ -1,9 +1,10 @@
 //! Keeps the bytes that the kernel queues for all sockets within one limit.
 //!
 //! Until the queues hold half of the limit, the kernel sizes every buffer. From then on, each queue has a ceiling: a share of
-//! the bytes that are still free, most of which go to the queues that move data. Replication also shares a reserve.
+//! the bytes that are still free, most of which go to the queues that move data. Replication also shares a reserve. If the
+//! limit is exceeded all the same, stalled peers are closed. Requests that wait for this process are never discarded.
 //!
-//! `rule` computes the ceilings, and this module applies them to one socket. Sizes are as the kernel counts them, which is
+//! `rule` decides, and this module applies its verdict to one socket. Sizes are as the kernel counts them, which is
 //! twice the value of `SO_RCVBUF` or `SO_SNDBUF`.
 
 mod kernel;
@@ -16,6 +17,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::net::TcpStream;
 
+pub(crate) use self::rule::Stall;
+use self::rule::{Measurement, Verdict};
 pub use self::total::SocketBuffers;
 use crate::sockopt::{self, Arrivals};
 
@@ -146,7 +149,7 @@ impl Buffers {
         if state.need == Need::Nothing && self.total.is_short(Direction::Receive) {
             state.need = Need::Segments;
         }
-        self.apply_rule(socket, state, Direction::Receive);
+        self.apply_rule(socket, state, Direction::Receive, None);
     }
 
     /// Prepares for a send, and returns whether it must be shortened to the buffer's free space. The kernel itself would exceed
@@ -156,7 +159,7 @@ impl Buffers {
         if self.total.is_short(Direction::Send) {
             self.measure(socket, state);
         }
-        self.apply_rule(socket, state, Direction::Send);
+        self.apply_rule(socket, state, Direction::Send, None);
         state.queues[Direction::Send as usize].ceiling_kib > 0
     }
 
@@ -165,8 +168,8 @@ impl Buffers {
         self.record(socket, &mut self.lock(), Direction::Send, bytes);
     }
 
-    /// Measures both queues, and returns their sum.
-    pub(crate) fn queued_bytes(&self, socket: &TcpStream) -> u64 {
+    /// Measures the receive queue and the send queue.
+    pub(crate) fn queued_bytes(&self, socket: &TcpStream) -> [u32; 2] {
         self.measure(socket, &mut self.lock())
     }
 
@@ -185,8 +188,20 @@ impl Buffers {
         for direction in [Direction::Receive, Direction::Send] {
             state.queues[direction as usize].passed_bytes >>= u32::from(is_new_second);
             self.count_traffic(state, direction);
-            self.apply_rule(socket, state, direction);
+            self.apply_rule(socket, state, direction, None);
         }
+    }
+
+    /// Applies the rule to a stalled peer, and returns whether it must be closed. Its queues then leave the total at once, so
+    /// that no more peers are closed than necessary.
+    pub(crate) fn evicts(&self, socket: &TcpStream, stall: Stall) -> bool {
+        let state = &mut *self.lock();
+        let closes = |direction| self.apply_rule(socket, state, direction, Some(stall)) == Some(Verdict::Close);
+        let is_evicted = [Direction::Receive, Direction::Send].into_iter().any(closes);
+        if is_evicted {
+            self.count(state, [0, 0]);
+        }
+        is_evicted
     }
 
     /// Whether the kernel may have dropped segments from the peer. It does so when a receive buffer fills that has shrunk below
@@ -240,24 +255,31 @@ impl Buffers {
         }
     }
 
-    fn measure(&self, socket: &TcpStream, state: &mut State) -> u64 {
+    fn measure(&self, socket: &TcpStream, state: &mut State) -> [u32; 2] {
         let (measured, receive_size) = sockopt::queued_bytes_and_receive_size(socket);
         state.unmeasured_bytes = 0;
         let counted = [measured[0].max(state.promised_bytes()), measured[1]];
-        for (at, bytes) in counted.into_iter().enumerate() {
+        self.count(state, counted);
+        // One batch can make the kernel choose 32 MiB, which a throttled producer then fills. The kernel grows a buffer during
+        // a read and its window only later, so this takes back nothing that the peer was offered.
+        let largest_bytes = self.total.largest_bytes(Direction::Receive);
+        if receive_size > largest_bytes.max(INITIAL_BYTES).max(state.promised_bytes())
+            && kernel::can_set_large_sizes(socket)
+        {
+            kernel::set_size(socket, Direction::Receive, largest_bytes);
+        }
+        counted
+    }
+
+    /// Replaces this socket's part of the total.
+    fn count(&self, state: &mut State, queued_bytes: [u32; 2]) {
+        for (at, bytes) in queued_bytes.into_iter().enumerate() {
             let old_bytes = std::mem::replace(&mut state.queues[at].queued_bytes, bytes);
             if bytes != old_bytes {
                 self.total.account.queued_bytes[at]
                     .fetch_add(u64::from(bytes).wrapping_sub(old_bytes.into()), Relaxed);
             }
         }
-        // One batch can make the kernel choose 32 MiB, which a throttled producer then fills. The kernel grows a buffer during
-        // a read and its window only later, so this takes back nothing that the peer was offered.
-        let largest_bytes = self.total.largest_bytes(Direction::Receive);
-        if receive_size > largest_bytes.max(INITIAL_BYTES).max(state.promised_bytes()) {
-            kernel::set_size(socket, Direction::Receive, largest_bytes);
-        }
-        counted.into_iter().map(u64::from).sum()
     }
 
     /// Counts a queue as busy or quiet in the total, and returns the bytes that it has recently moved.
@@ -274,10 +296,47 @@ impl Buffers {
         moved_bytes
     }
 
-    fn apply_rule(&self, socket: &TcpStream, state: &mut State, direction: Direction) {
-        let ceiling_bytes =
-            if self.total.is_short(direction) { self.ceiling(socket, state, direction) } else { 0 };
-        let (queue, ceiling_kib) = (&mut state.queues[direction as usize], kib(ceiling_bytes));
+    /// Gives a buffer the ceiling of the rule, or lifts it. There is no verdict without a shortage.
+    fn apply_rule(
+        &self,
+        socket: &TcpStream,
+        state: &mut State,
+        direction: Direction,
+        stall: Option<Stall>,
+    ) -> Option<Verdict> {
+        let verdict = self.total.is_short(direction).then(|| {
+            let queue = Measurement {
+                moved_bytes: self.count_traffic(state, direction),
+                is_replication: state.is_replication,
+                bounds_bytes: self.bounds(socket, state, direction),
+                stall,
+            };
+            rule::decide(&self.total.usage(), &queue)
+        });
+        let queue = &mut state.queues[direction as usize];
+        match verdict {
+            None => self.resize(socket, queue, direction, 0),
+            Some(Verdict::Ceiling(bytes)) => self.resize(socket, queue, direction, bytes),
+            Some(Verdict::Close) => {}
+        }
+        verdict
+    }
+
+    /// The smallest and the largest size with which this buffer works.
+    fn bounds(&self, socket: &TcpStream, state: &State, direction: Direction) -> (u32, u32) {
+        let (at, most_bytes) = (direction as usize, self.total.largest_bytes(direction));
+        match (direction, state.promised_bytes()) {
+            (Direction::Receive, bytes @ 1..) => (bytes, bytes),
+            (Direction::Receive, _) if state.need == Need::Segments && state.is_busy[at] => {
+                (MIN_BYTES[at].max(MIN_SEGMENTS * sockopt::arrivals(socket).segment_bytes), most_bytes)
+            }
+            _ => (MIN_BYTES[at], most_bytes),
+        }
+    }
+
+    /// A ceiling of zero gives the buffer the size that it had before the shortage.
+    fn resize(&self, socket: &TcpStream, queue: &mut Queue, direction: Direction, ceiling_bytes: u32) {
+        let ceiling_kib = kib(ceiling_bytes);
         // Changes of less than an eighth are not worth their system calls.
         if ceiling_kib.abs_diff(queue.ceiling_kib) <= ceiling_kib / 8 {
             return;
@@ -289,21 +348,6 @@ impl Buffers {
             (0, None) => kernel::tune_from(socket, direction, u32::from(queue.tuned_kib) * KIB),
             (0, Some(bytes)) | (bytes, _) => kernel::set_size(socket, direction, bytes),
         }
-    }
-
-    /// The rule's ceiling, within the sizes that work for this buffer.
-    fn ceiling(&self, socket: &TcpStream, state: &mut State, direction: Direction) -> u32 {
-        if direction == Direction::Receive && state.promised_bytes() > 0 {
-            return state.promised_bytes();
-        }
-        let (moved_bytes, at) = (self.count_traffic(state, direction), direction as usize);
-        let mut least_bytes = MIN_BYTES[at];
-        if direction == Direction::Receive && state.is_busy[at] && state.need == Need::Segments {
-            least_bytes = least_bytes.max(MIN_SEGMENTS * sockopt::arrivals(socket).segment_bytes);
-        }
-        let most_bytes = self.total.largest_bytes(direction);
-        let share_bytes = self.total.usage().ceiling_bytes(moved_bytes, state.is_replication);
-        share_bytes.max(least_bytes.into()).min(most_bytes.into()) as u32
     }
 
     fn counter(&self, is_replication: bool, is_busy: bool) -> &AtomicU64 {

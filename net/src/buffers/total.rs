@@ -28,6 +28,9 @@ pub(super) struct Account {
     clock: Instant,
     /// For each direction, the sum of the queues' last measurements.
     pub(super) queued_bytes: [AtomicU64; 2],
+    /// The bytes that waited for this process to read them at the last review.
+    unread_bytes: AtomicU64,
+    is_full: AtomicBool,
     /// The numbers of queues, indexed by whether they carry replication and by whether they are busy.
     pub(super) queues: [[AtomicU64; 2]; 2],
     /// For each direction, whether a measurement of all queues has found a shortage, which has not ended yet.
@@ -42,6 +45,8 @@ impl SocketBuffers {
         let account = Arc::new(Account {
             clock: Instant::now(),
             queued_bytes: Default::default(),
+            unread_bytes: AtomicU64::new(0),
+            is_full: AtomicBool::new(false),
             queues: Default::default(),
             is_short: Default::default(),
             last_short_second: Default::default(),
@@ -55,7 +60,7 @@ impl SocketBuffers {
         Arc::new(SocketBuffers { limit: self.limit, fixed_bytes, account: Arc::clone(&self.account) })
     }
 
-    /// Does nothing, because connections start with the kernel's own receive window.
+    /// Has no effect. It remains because earlier releases exported it.
     pub fn prepare_listener(_listener: &impl AsFd) {}
 
     /// The limit on all socket buffers together, in bytes.
@@ -80,12 +85,12 @@ impl SocketBuffers {
         self.usage().all.queues as usize / 2
     }
 
-    /// Returns `None`, because the kernel tunes the buffers without any setting.
+    /// Returns `None`. It remains because earlier releases exported it.
     pub fn missing_sysctls(&self, _for_many: bool) -> Option<String> {
         None
     }
 
-    /// The bytes that stalled connections should free, because busy ones have too little to share.
+    /// The bytes that must be freed, because busy connections have too little to share.
     pub fn take_shortage(&self) -> u64 {
         self.usage().missing_bytes()
     }
@@ -96,10 +101,23 @@ impl SocketBuffers {
         rule::threshold_bytes(self.limit)
     }
 
-    /// Begins or ends a shortage. Call it when all sockets have just been measured. Returns whether a shortage has begun.
+    /// Whether the last review found the limit exceeded, or too little left for busy connections.
     #[doc(hidden)]
-    pub fn review(&self) -> bool {
+    pub fn is_full(&self) -> bool {
+        self.account.is_full.load(Relaxed)
+    }
+
+    /// The size up to which one receive buffer grows.
+    #[doc(hidden)]
+    pub fn largest_receive_bytes(&self) -> u64 {
+        self.largest_bytes(Direction::Receive).into()
+    }
+
+    /// Begins or ends a shortage, when all sockets have just been measured. Returns whether a shortage has begun.
+    pub(crate) fn record_review(&self, unread_bytes: u64) -> bool {
         let (account, second) = (&self.account, self.second());
+        account.unread_bytes.store(unread_bytes, Relaxed);
+        account.is_full.store(self.usage().is_full(), Relaxed);
         let was_short = account.is_short.each_ref().map(|it| it.load(Relaxed));
         let is_short = rule::is_short(self.limit, self.queued_bytes(), was_short);
         for (at, last_short_second) in account.last_short_second.iter().enumerate() {
@@ -138,7 +156,8 @@ impl SocketBuffers {
         });
         let all =
             Counts { queues: clients.queues + replication.queues, busy: clients.busy + replication.busy };
-        Usage { limit_bytes: self.limit, queued_bytes: self.granted(), all, replication }
+        let unread_bytes = self.account.unread_bytes.load(Relaxed);
+        Usage { limit_bytes: self.limit, queued_bytes: self.granted(), unread_bytes, all, replication }
     }
 }
 

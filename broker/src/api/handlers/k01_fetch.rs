@@ -64,7 +64,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
         if fetch.is_due(&plan) {
             return fetch.respond(&request, context, plan, memory.sending(Duration::ZERO)).map(Some);
         }
-        if !memory.may_wait(&request) {
+        if request.holds_up_full_sockets() || !memory.may_wait(&request) {
             return fetch.respond(&request, context, plan, memory.sending(fetch.throttle_time())).map(Some);
         }
         drop(plan);

@@ -67,12 +67,16 @@ impl ConsumerFetch {
         plan.is_due(&self.params) || Instant::now() >= self.params.deadline
     }
 
-    /// Waits until a partition changes or the deadline passes. In both cases the caller plans again.
+    /// Waits until a partition changes, the deadline passes or the sockets are full. The caller then plans again.
     pub(super) async fn wait_for_records(&self, request: &Request, changes: &Changes) {
         let metrics = &request.broker.telemetry.metrics;
         let (began, _counted) = (Instant::now(), metrics.waiting_fetch());
-        if until(self.params.deadline, changes.wait()).await.is_none() {
-            metrics.expired_fetches.inc();
+        tokio::select! {
+            biased;
+            changed = until(self.params.deadline, changes.wait()) => if changed.is_none() {
+                metrics.expired_fetches.inc();
+            },
+            () = request.crowded_out() => {}
         }
         request.connection.waited(began);
     }
