@@ -35,6 +35,8 @@ from weirtest.measure import MIB, Peak, SocketPeak, mib, program, rss_anon
 # What the well-behaved wait for before they call it an error: far more than they need on a starved machine.
 PATIENCE = {"api.version.request.timeout.ms": 120000, "socket.timeout.ms": 120000, "socket.connection.setup.timeout.ms": 120000}
 DESCRIPTORS = 20000
+# A thread's stack keeps every page that its deepest call has touched.
+STACK_GROWTH_BYTES = 16 << 10
 # When each attack began and ended, without its preparation.
 WINDOWS = []
 
@@ -301,10 +303,10 @@ def attacks(bootstrap, short, seed, hold_ms):
 
 
 def back_at_base(pid, base, seconds=30):
-    """Seconds until the memory is within a tenth and 4 MiB of its base; None when it does not come back."""
-    began = time.monotonic()
+    """Seconds until the memory is within a tenth and 4 MiB of its base, plus the growth of the stacks; None when it does not come back."""
+    began, stack_bytes = time.monotonic(), len(os.listdir(f"/proc/{pid}/task")) * STACK_GROWTH_BYTES
     while time.monotonic() - began < seconds:
-        if rss_anon(pid) <= base * 1.1 + 4 * MIB:
+        if rss_anon(pid) <= base * 1.1 + 4 * MIB + stack_bytes:
             return round(time.monotonic() - began, 1)
         time.sleep(0.1)
     return None

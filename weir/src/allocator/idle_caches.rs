@@ -1,4 +1,4 @@
-//! Empties the thread caches of sleeping workers after a burst, and trims their stacks.
+//! Empties the thread caches of sleeping workers after a burst.
 //!
 //! jemalloc trims a cache only while its thread allocates, and each cached object keeps a slab resident. Tokio wakes the worker
 //! that slept last, so on a large machine most workers sleep until the next burst.
@@ -44,7 +44,7 @@ pub(crate) async fn empty_idle_caches() {
         if attempts > 0 {
             // Idle blocking threads take tasks in turn. Many were workers, and periodic work keeps them alive.
             for _ in 0..workers {
-                let _ = tokio::task::spawn_blocking(release_thread_memory).await;
+                let _ = tokio::task::spawn_blocking(empty_cache).await;
             }
             attempts = if empty_on_workers(workers - FREE_WORKERS).await { 0 } else { attempts - 1 };
             // The workers' wait for each other is not load.
@@ -57,7 +57,7 @@ pub(crate) async fn empty_idle_caches() {
 async fn empty_on_workers(count: usize) -> bool {
     let (gathering, began) = (Arc::new((Mutex::new(count), Condvar::new())), Instant::now());
     let visit = |gathering: Arc<(Mutex<usize>, Condvar)>| async move {
-        release_thread_memory();
+        empty_cache();
         let (missing, complete) = &*gathering;
         let Ok(mut missing) = missing.lock() else { return false };
         *missing -= 1;
@@ -78,11 +78,10 @@ async fn empty_on_workers(count: usize) -> bool {
     has_reached_all
 }
 
-fn release_thread_memory() {
-    // Disabling this thread's cache empties it.
+/// Disabling this thread's cache empties it.
+fn empty_cache() {
     let enabled = "thread.tcache.enabled\0".name();
     if matches!(enabled.read(), Ok(true)) {
         let _ = enabled.write(false).and_then(|()| enabled.write(true));
     }
-    super::stack::trim();
 }

@@ -14,8 +14,6 @@ pub(crate) use self::counted::Jemalloc;
 mod counted;
 #[cfg(feature = "broker")]
 pub(crate) mod idle_caches;
-#[cfg(feature = "broker")]
-mod stack;
 
 /// Whether jemalloc is built with 64 KiB pages, which is its default on aarch64 whatever the kernel uses.
 #[cfg(target_os = "linux")]
