@@ -13,21 +13,24 @@
     reason = "the future of an `async fn` holds its arguments twice, in every connection"
 )]
 
+mod header;
+
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Instant;
 
 use weir_budget::{Holder, Lease};
-use weir_net::{ConnectionState, Frame, ReceiveError, Receiver, SMALL_BYTES, Transport, foreign_protocol};
+use weir_net::{ConnectionState, Frame, ReceiveError, Receiver, SMALL_BYTES, Transport};
 use weir_protocol::messages::{ApiKey, ErrorCode};
 
-use super::acks::{DELAYED_BYTES, DelayedProduce, Pipeline, Refusals};
-use super::context::{CLIENT_ID_POSITION, FIXED_HEADER_BYTES, RequestContext, client_id, client_id_end};
+use self::header::Header;
+use super::acks::{DELAYED_BYTES, DelayedProduce, Pipeline};
+use super::context::{FIXED_HEADER_BYTES, RequestContext};
 use super::error::ConnectionError;
 use super::login::{self, Session};
 use super::sizes;
 use super::stale_metadata::delay_refusal;
-use super::table::{self, Api, Buffered, Handler, Handling};
+use super::table::{Api, Buffered, Handler, Handling};
 use super::throttle::{Throttle, mute};
 use crate::api::handlers::{k00_produce, k18_api_versions};
 use crate::api::request::{Request, lease_bytes};
@@ -134,133 +137,115 @@ fn note_end(broker: &Broker, state: &ConnectionState, error: ConnectionError) {
 
 /// The request loop. Returns when the peer closes between two frames. This future is the memory cost of an idle connection: anything
 /// larger is boxed while it runs, and is leased if it waits for the peer.
-fn run(
-    broker: &Arc<Broker>,
-    receiver: &mut Receiver,
-    pipeline: &mut Pipeline,
+fn run<'a>(
+    broker: &'a Arc<Broker>,
+    receiver: &'a mut Receiver,
+    pipeline: &'a mut Pipeline,
     login: Option<Box<Login>>,
 ) -> impl Future<Output = Result<(), ConnectionError>> {
+    let mut is_first = login.is_none();
+    let mut requests =
+        Requests { broker, receiver, pipeline, throttle: Throttle::default(), session: None, context: None };
     async move {
-        let mut first = login.is_none();
-        let mut refusals = Refusals::default();
-        let mut session: Option<Session> = match login {
-            Some(login) => login::authenticate(broker, receiver, login, None).await?,
-            None => None,
-        };
-        let mut throttle = Throttle::default();
-        // The context of the last request. It is part of the connection's charge.
-        let mut last: Option<Arc<RequestContext>> = None;
+        requests.log_in(login).await?;
         loop {
-            if let Some(delay_ms) = throttle.due(receiver) {
-                last = None;
-                Box::pin(mute(receiver, delay_ms)).await;
-            }
-            if let Err(error) = receiver.ensure(4).await {
-                return match error {
-                    ReceiveError::Closed if receiver.available().is_empty() => Ok(()),
-                    error => Err(error.into()),
-                };
-            }
-            receiver.state.active();
-            let mut prefix = [0; 4];
-            prefix.copy_from_slice(&receiver.available()[..4]);
-            if first && let Some(protocol) = foreign_protocol(prefix) {
-                return Err(ConnectionError::Foreign(protocol));
-            }
-            first = false;
-            let size = i32::from_be_bytes(prefix);
-            let limit = broker.network.socket_request_max_bytes;
-            if size < FIXED_HEADER_BYTES as i32 || size > limit {
-                if size > limit {
-                    sizes::note_oversized(broker, &receiver.state, size as usize, &receiver.available()[4..]);
-                }
-                return Err(ConnectionError::FrameSize { size, limit });
-            }
-            let size = size as usize;
-            receiver.consume(4);
-            broker.telemetry.metrics.requests.inc();
-            // A small request is received in full before anything is allocated for it, because the connection's own small buffer
-            // needs no memory lease while it waits for the peer.
-            receiver.ensure(if size <= SMALL_BYTES { size } else { FIXED_HEADER_BYTES }).await?;
-            let (api, version, correlation_id) = route(receiver.available(), size, broker.role.is_member())?;
-            if pipeline.is_busy() && (api.key != ApiKey::Produce || pipeline.is_late()) {
-                pipeline.drain().await;
-            }
-            if let Some(old) = &session
-                && old.is_renewed_by(api.key, broker, receiver)?
-            {
-                let login = Box::new(broker.security.sasl.logins.resume(receiver.state.id));
-                session = login::authenticate(broker, receiver, login, Some((*old, size))).await?;
-                continue;
-            }
-            if !api.versions.contains(version) {
-                // An unknown version of ApiVersions may have any header and body; the response lists the known ones.
-                receiver.skip(size).await?;
-                let response = k18_api_versions::unsupported_version(broker, correlation_id)?;
-                send_response(broker, receiver, api.key, Some(response)).await?;
-                continue;
-            }
-            receiver.ensure(CLIENT_ID_POSITION.min(size)).await?;
-            let end = client_id_end(receiver.available()).min(size);
-            receiver.ensure(end).await?;
-            receiver.state.active();
-            // Build the request's context, with its API and client id, before any memory is leased for the request.
-            let context = RequestContext::new(
-                last.take(),
-                &receiver.state,
-                (api.key, version, correlation_id),
-                &receiver.available()[..end],
-            );
-            let context = &*last.insert(context);
-            broker.telemetry.metrics.apis.began(api.key, version);
-            throttle.begin(broker, context);
-            let took = match &api.handler {
-                Handler::Produce => {
-                    match serve_produce(
-                        broker,
-                        receiver,
-                        pipeline,
-                        &mut refusals,
-                        context,
-                        size,
-                        &mut throttle,
-                    )
-                    .await
-                    .transpose()
-                    {
-                        Some(took) => took,
-                        None => continue,
-                    }
-                }
-                Handler::Buffered(handler) => {
-                    serve_request(broker, receiver, (api, handler), context, size, &mut throttle).await
-                }
+            requests.pause_for_quota().await;
+            let Some(header) = Header::read(requests.broker, requests.receiver, is_first).await? else {
+                return Ok(());
             };
-            broker.telemetry.metrics.apis.ended(api.key, took.as_ref().ok().copied());
-            took?;
+            is_first = false;
+            requests.await_earlier_responses(&header).await;
+            if requests.begins_new_login(&header)? {
+                requests.log_in_again(&header).await?;
+            } else if header.has_supported_version() {
+                requests.serve(&header).await?;
+            } else {
+                requests.list_versions(&header).await?;
+            }
         }
     }
 }
 
-/// Reads the API, version and correlation id from the start of a request of `size` bytes. An unsupported version is an
-/// error, except for ApiVersions.
-fn route(prefix: &[u8], size: usize, is_member: bool) -> Result<(&'static Api, i16, i32), ConnectionError> {
-    let &[k0, k1, v0, v1, c0, c1, c2, c3, ..] = prefix else {
-        return Err(ConnectionError::Receive(ReceiveError::Closed));
-    };
-    let (key, version) = (i16::from_be_bytes([k0, k1]), i16::from_be_bytes([v0, v1]));
-    let supported = match table::find(key).filter(|api| api.is_supported(is_member)) {
-        Some(api) if api.versions.contains(version) || api.key == ApiKey::ApiVersions => {
-            return Ok((api, version, i32::from_be_bytes([c0, c1, c2, c3])));
+/// What the request loop keeps from one request to the next. Its methods are the steps of [`run`].
+struct Requests<'a> {
+    broker: &'a Arc<Broker>,
+    receiver: &'a mut Receiver,
+    pipeline: &'a mut Pipeline,
+    throttle: Throttle,
+    /// The SASL session, if it expires.
+    session: Option<Session>,
+    /// The context of the last request. It is part of the connection's charge.
+    context: Option<Arc<RequestContext>>,
+}
+
+impl Requests<'_> {
+    async fn log_in(&mut self, login: Option<Box<Login>>) -> Result<(), ConnectionError> {
+        if let Some(login) = login {
+            self.session = login::authenticate(self.broker, self.receiver, login, None).await?;
         }
-        Some(api) => format!("v{}-v{}", api.versions.min, api.versions.max),
-        None => "none".to_owned(),
-    };
-    let name = ApiKey::from_code(key).map_or_else(|| format!("API key {key}"), |api| api.name().to_owned());
-    let client = client_id(&prefix[..size.min(prefix.len())]);
-    Err(ConnectionError::Unsupported(format!(
-        "{name} v{version} from client {client:?} (supported: {supported})"
-    )))
+        Ok(())
+    }
+
+    async fn pause_for_quota(&mut self) {
+        if let Some(delay_ms) = self.throttle.due(self.receiver) {
+            self.context = None;
+            Box::pin(mute(self.receiver, delay_ms)).await;
+        }
+    }
+
+    /// Only a Produce request may be read while earlier ones wait for replication.
+    async fn await_earlier_responses(&mut self, header: &Header) {
+        if self.pipeline.is_busy() && (header.api.key != ApiKey::Produce || self.pipeline.is_late()) {
+            self.pipeline.drain().await;
+        }
+    }
+
+    fn begins_new_login(&self, header: &Header) -> Result<bool, ConnectionError> {
+        self.session.map_or(Ok(false), |it| it.is_renewed_by(header.api.key, self.broker, self.receiver))
+    }
+
+    async fn log_in_again(&mut self, header: &Header) -> Result<(), ConnectionError> {
+        let login = Box::new(self.broker.security.sasl.logins.resume(self.receiver.state.id));
+        let renewal = self.session.map(|old| (old, header.size));
+        self.session = login::authenticate(self.broker, self.receiver, login, renewal).await?;
+        Ok(())
+    }
+
+    /// An unknown version of ApiVersions may have any header and body. The response lists the known versions.
+    async fn list_versions(&mut self, header: &Header) -> Result<(), ConnectionError> {
+        self.receiver.skip(header.size).await?;
+        let response = k18_api_versions::unsupported_version(self.broker, header.correlation_id)?;
+        send_response(self.broker, self.receiver, header.api.key, Some(response)).await
+    }
+
+    /// Receives the rest of a request, and responds to it.
+    fn serve(&mut self, header: &Header) -> impl Future<Output = Result<(), ConnectionError>> {
+        async move {
+            let context = header.read_context(self.receiver, &mut self.context).await?;
+            self.broker.telemetry.metrics.apis.began(header.api.key, header.version);
+            self.throttle.begin(self.broker, context);
+            let (receiver, throttle) = (&mut *self.receiver, &mut self.throttle);
+            let took = match &header.api.handler {
+                Handler::Produce => {
+                    serve_produce(self.broker, receiver, self.pipeline, context, header.size, throttle).await
+                }
+                Handler::Buffered(handler) => serve_request(
+                    self.broker,
+                    receiver,
+                    (header.api, handler),
+                    context,
+                    header.size,
+                    throttle,
+                )
+                .await
+                .map(Some),
+            };
+            // A delayed response is counted when it is sent.
+            let Some(took) = took.transpose() else { return Ok(()) };
+            self.broker.telemetry.metrics.apis.ended(header.api.key, took.as_ref().ok().copied());
+            took.map(drop)
+        }
+    }
 }
 
 /// Receives a Produce request of `size` bytes, and responds to it. Returns `None` if the response is delayed, and so is sent
@@ -269,7 +254,6 @@ fn serve_produce(
     broker: &Arc<Broker>,
     receiver: &mut Receiver,
     pipeline: &mut Pipeline,
-    refusals: &mut Refusals,
     context: &RequestContext,
     size: usize,
     throttle: &mut Throttle,
@@ -285,7 +269,7 @@ fn serve_produce(
             ),
         };
         let (response, delayed) =
-            throttle.timed(Box::pin(stream(broker, receiver, refusals, context, size, lease))).await?;
+            throttle.timed(Box::pin(stream(broker, receiver, context, size, lease))).await?;
         let response = throttle.charge(broker, (context.api, context.version), size, response);
         receiver.release_if_empty();
         // The time in which batches waited for their admission counts as time in the request queue.
@@ -318,7 +302,6 @@ fn serve_produce(
 async fn stream(
     broker: &Arc<Broker>,
     receiver: &mut Receiver,
-    refusals: &mut Refusals,
     context: &RequestContext,
     size: usize,
     mut lease: Option<Lease>,
@@ -331,7 +314,7 @@ async fn stream(
     let _owes_progress = lease.is_some().then(|| receiver.state.holds(Holding::Stream));
     receiver.consume(FIXED_HEADER_BYTES);
     let frame = Frame::new(receiver, size - FIXED_HEADER_BYTES);
-    let response = k00_produce::stream(broker, context, frame, delayed.as_deref_mut(), refusals).await?;
+    let response = k00_produce::stream(broker, context, frame, delayed.as_deref_mut()).await?;
     Ok((response, delayed))
 }
 
@@ -482,14 +465,7 @@ mod tests {
     }
 
     fn size_of_stream<'a, F>(
-        _: impl Fn(
-            &'a Arc<Broker>,
-            &'a mut Receiver,
-            &'a mut Refusals,
-            &'a RequestContext,
-            usize,
-            Option<Lease>,
-        ) -> F,
+        _: impl Fn(&'a Arc<Broker>, &'a mut Receiver, &'a RequestContext, usize, Option<Lease>) -> F,
     ) -> usize {
         size_of::<F>()
     }
@@ -523,6 +499,6 @@ mod tests {
     #[test]
     fn a_member_that_waits_is_charged_with_the_look_at_its_peer_too() {
         let wait = size_of_wait(Receiver::peer_gone);
-        assert!(wait <= table::LOOK_BYTES, "{wait}");
+        assert!(wait <= crate::api::table::LOOK_BYTES, "{wait}");
     }
 }

@@ -5,8 +5,8 @@
 //! [`Request::block`]).
 
 use std::sync::Arc;
-use std::task::Poll;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::Poll;
 use std::time::Instant;
 
 use weir_budget::{Budget, Holder, Lease};

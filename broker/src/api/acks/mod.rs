@@ -16,8 +16,8 @@
 //!
 //! Two measures keep librdkafka from duplicating records when a leader changes. A former leader delays
 //! `NOT_LEADER_OR_FOLLOWER` until it has fetched from the new leader, for at most 500 ms. After a sequence gap, where Kafka
-//! returns the final error at once, the broker returns `NOT_LEADER_OR_FOLLOWER` for five requests of the connection, so
-//! that the producer can resend in order. It does that at most once a minute, or after a refusal.
+//! returns the final error at once, the broker returns `NOT_LEADER_OR_FOLLOWER` five times, so that the producer can
+//! resend in order (`replica::append::retry_order`).
 //!
 //! A waiting request holds 2.5 KiB of the `streams` budget, and up to 200 bytes for each partition beyond the first few.
 //! The connection's later produce requests are appended meanwhile, up to 64, or one at a time while half of the budget is
@@ -27,8 +27,6 @@
 mod delayed;
 mod leader_hints;
 mod pipeline;
-mod refusals;
 
 pub(super) use delayed::{DELAYED_BYTES, DelayedProduce};
 pub(super) use pipeline::Pipeline;
-pub(super) use refusals::Refusals;

@@ -14,7 +14,7 @@ use weir_net::Frame;
 use self::batches::Batches;
 use self::request::RequestReader;
 use self::response::ResponseWriter;
-use crate::api::acks::{DelayedProduce, Refusals};
+use crate::api::acks::DelayedProduce;
 use crate::api::context::RequestContext;
 use crate::api::error::ConnectionError;
 use crate::api::response::Response;
@@ -28,11 +28,10 @@ pub(in crate::api) async fn stream(
     context: &RequestContext,
     frame: Frame<'_>,
     delayed: Option<&mut DelayedProduce>,
-    refusals: &mut Refusals,
 ) -> Result<Option<Response>, ConnectionError> {
     let mut request = RequestReader::new(frame, context.version);
     let params = request.params(broker).await?;
-    let mut batches = Batches::new(broker, context, &params, refusals);
+    let mut batches = Batches::new(broker, context, &params);
     let mut response = ResponseWriter::new(&broker.memory.budgets.replies, context, &params, delayed)?;
 
     for _ in 0..params.topic_count {

@@ -98,7 +98,8 @@ pub(crate) async fn handle(mut request: Request) -> Responded {
     let (holder, mut watch) = (Holder::new("share fetch", request.connection.id), None);
     loop {
         let lease = lease_or_retry(&broker.memory.budgets.large_fetch, plan_bytes as u64, holder).await?;
-        let is_last = waiting.is_none() || Instant::now() >= fetch.deadline || request.holds_up_full_sockets();
+        let is_last =
+            waiting.is_none() || Instant::now() >= fetch.deadline || request.holds_up_full_sockets();
         let is_due = Box::pin(fetch.attempt(&request, is_last)).await;
         if is_due || is_last {
             let response = response::encode(&request, fetch.share, lease)?;

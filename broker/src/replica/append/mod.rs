@@ -11,10 +11,10 @@
 //! quarters of the memory, so one that has arrived does not wait for those that have not.
 
 mod in_memory;
-mod overtaking;
 pub(crate) mod pause;
 mod pending;
 mod response;
+mod retry_order;
 mod scratch_cache;
 mod spool_space;
 mod spooled;
@@ -29,9 +29,10 @@ use weir_protocol::records::InflateLimits;
 use weir_queue::{Queue, Wait};
 use weir_storage::LogShared;
 
-use self::overtaking::DeferredBatches;
 pub(crate) use self::pending::PendingBatch;
 pub(crate) use self::response::PartitionResponse;
+use self::retry_order::RetryOrder;
+pub(crate) use self::retry_order::Sequenced;
 use self::scratch_cache::ScratchCache;
 use self::spool_space::SpoolSpace;
 pub(crate) use self::tail_cache::TailCache;
@@ -51,7 +52,7 @@ pub(crate) struct Appender {
     pub(crate) spool_space: SpoolSpace,
     pub(crate) scratches: Arc<ScratchCache>,
     pub(crate) tails: Arc<TailCache>,
-    pub(crate) deferred: DeferredBatches,
+    pub(crate) retry_order: RetryOrder,
     receive: Budget,
     streams: Budget,
     chunks: ChunkPool,
@@ -79,7 +80,7 @@ impl Appender {
             spool_space: SpoolSpace::new(config.get(keys::MAX_SPOOL_BYTES) as u64, spool_files as usize),
             scratches: ScratchCache::new(budgets),
             tails: TailCache::new(budgets, concurrency.of(Work::TailCaches)),
-            deferred: DeferredBatches::new(&budgets.producers),
+            retry_order: RetryOrder::new(&budgets.producers, config.is_cluster_member()),
             receive: budgets.receive.clone(),
             streams: budgets.streams.clone(),
             chunks,

@@ -43,7 +43,7 @@ enum Destination {
 pub(crate) struct PendingBatch<'a> {
     pub(super) appender: &'a Appender,
     pub(super) partition: Producing,
-    pub(super) header: BatchHeader,
+    pub(crate) header: BatchHeader,
     pub(super) received_ms: i64,
     /// The guard from verifying the producer's transaction. Set only for a transactional batch.
     pub(super) guard: Option<VerificationGuard>,

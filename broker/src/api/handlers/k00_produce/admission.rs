@@ -11,7 +11,7 @@ use super::request::ProduceParams;
 use crate::api::transactional::verify;
 use crate::broker::Broker;
 use crate::replica::append::pause::Producing;
-use crate::replica::append::{PartitionResponse, PendingBatch};
+use crate::replica::append::{PartitionResponse, PendingBatch, Sequenced};
 use crate::replica::{Partition, Topic, VerificationGuard};
 
 /// First version whose clients may send zstd (KIP-110).
@@ -42,8 +42,6 @@ pub(super) struct Admission<'a> {
     pub(super) topic: &'a Topic,
     pub(super) index: i32,
     pub(super) size_bytes: usize,
-    /// Whether the batch may have been in flight together with a refused one.
-    pub(super) follows_refusal: bool,
 }
 
 impl<'a> Admission<'a> {
@@ -142,8 +140,9 @@ impl<'a> Admission<'a> {
 
     /// Refuses a batch that may have overtaken the first batch of its producer.
     async fn check_order(&self, partition: &Partition, header: &BatchHeader) -> Result<(), NotAdmitted> {
-        let deferred = &self.broker.replicas.appender.deferred;
-        if deferred.defers(self.topic.id, partition, header, self.follows_refusal).await {
+        if let Some(batch) = Sequenced::of(Some(self.topic.id), self.index, header)
+            && self.broker.replicas.appender.retry_order.defers(batch, partition).await
+        {
             // Every client retries after this error, and needs no new metadata for it.
             let text = "an earlier batch for this partition may be missing; retry in order";
             return refuse(ErrorCode::NOT_ENOUGH_REPLICAS, text);
@@ -152,7 +151,7 @@ impl<'a> Admission<'a> {
     }
 }
 
-async fn peek_header(frame: &mut Frame<'_>) -> Result<BatchHeader, NotAdmitted> {
+pub(super) async fn peek_header(frame: &mut Frame<'_>) -> Result<BatchHeader, NotAdmitted> {
     let arrived = frame.peek("record batch", HEADER_SIZE_BYTES).await.map_err(NotAdmitted::Unreadable)?;
     let mut bytes = [0; HEADER_SIZE_BYTES];
     bytes.copy_from_slice(arrived);

@@ -5,15 +5,15 @@ use std::sync::Arc;
 use weir_metadata::acl::{Operation, Resource};
 use weir_net::{Frame, FrameError};
 use weir_protocol::messages::ErrorCode;
+use weir_protocol::records::{BatchHeader, HEADER_SIZE_BYTES};
 
-use super::admission::{Admission, NotAdmitted};
+use super::admission::{Admission, NotAdmitted, peek_header};
 use super::request::{PartitionHeader, ProduceParams, TopicKey};
-use crate::api::acks::Refusals;
 use crate::api::context::RequestContext;
 use crate::api::sizes::ProduceSizes;
 use crate::broker::Broker;
 use crate::replica::Topic;
-use crate::replica::append::{PartitionResponse, Uncommitted};
+use crate::replica::append::{PartitionResponse, Sequenced, Uncommitted};
 
 /// A topic that the client may write, or the error that all of its batches get.
 type AuthorizedTopic = Result<Arc<Topic>, ErrorCode>;
@@ -25,24 +25,17 @@ pub(super) struct Batches<'a> {
     params: &'a ProduceParams,
     /// An error if the client may not use the request's transactional id.
     transaction_access: Result<(), ErrorCode>,
-    refusals: &'a mut Refusals,
     sizes: ProduceSizes<'a>,
 }
 
 impl<'a> Batches<'a> {
-    pub(super) fn new(
-        broker: &'a Broker,
-        context: &'a RequestContext,
-        params: &'a ProduceParams,
-        refusals: &'a mut Refusals,
-    ) -> Self {
-        refusals.begin_request();
+    pub(super) fn new(broker: &'a Broker, context: &'a RequestContext, params: &'a ProduceParams) -> Self {
         let transaction_access = match params.transactional_id() {
             Some(id) => may_write(broker, context, Resource::TransactionalId(id)),
             None => Ok(()),
         };
         let sizes = ProduceSizes::new(broker, context, params.request_bytes);
-        Self { broker, context, params, transaction_access, refusals, sizes }
+        Self { broker, context, params, transaction_access, sizes }
     }
 
     /// Finds the topic of the next batches. This consumes the key, because no lease covers a topic's name
@@ -90,15 +83,16 @@ impl<'a> Batches<'a> {
             Err(code) => Err(NotAdmitted::from(*code)),
         };
         let result = match admitted {
-            Ok(ref mut batch) => batch.receive(frame, self.params.timeout_ms).await,
+            Ok(ref mut batch) => (batch.receive(frame, self.params.timeout_ms).await)
+                .map(|response| self.keep_retries_in_order(topic, partition.index, &batch.header, response)),
             Err(NotAdmitted::Refused(response)) => {
-                self.skip(topic, size_bytes, frame).await.map(|()| response)
+                self.skip(topic, (partition.index, size_bytes), response, frame).await
             }
             Err(NotAdmitted::Unreadable(error)) => Err(error),
         };
         self.sizes.note_batch(topic, size_bytes, result.as_ref().ok());
         let mut response = result?;
-        self.keep_retries_in_order(topic, partition.index, &mut response);
+        delay_redirection(topic, partition.index, &mut response);
         self.note_limit(&response);
         Ok(response)
     }
@@ -114,7 +108,6 @@ impl<'a> Batches<'a> {
             topic,
             index,
             size_bytes,
-            follows_refusal: self.refusals.follows_refusal(topic.id, index),
         }
     }
 
@@ -122,34 +115,35 @@ impl<'a> Batches<'a> {
     async fn skip(
         &self,
         topic: &AuthorizedTopic,
-        size_bytes: usize,
+        (index, size_bytes): (i32, usize),
+        mut response: PartitionResponse,
         frame: &mut Frame<'_>,
-    ) -> Result<(), FrameError> {
+    ) -> Result<PartitionResponse, FrameError> {
+        // If the header cannot be read, skipping fails too.
+        if size_bytes >= HEADER_SIZE_BYTES
+            && self.broker.replicas.appender.retry_order.reviews(response.error_code)
+            && let Ok(header) = peek_header(frame).await
+        {
+            response = self.keep_retries_in_order(topic, index, &header, response);
+        }
         frame.skip(size_bytes).await?;
         let traffic = topic.as_ref().ok().map(|topic| &*topic.traffic);
         self.broker.telemetry.metrics.failed_produce(traffic, size_bytes);
-        Ok(())
+        Ok(response)
     }
 
-    /// Makes a sequence gap retriable, and delays NOT_LEADER_OR_FOLLOWER until the new leader is ready.
-    /// [`crate::api::acks`] explains both.
+    /// Remembers a refused batch of an idempotent producer, and makes a sequence gap retriable.
     fn keep_retries_in_order(
-        &mut self,
+        &self,
         topic: &AuthorizedTopic,
         index: i32,
-        response: &mut PartitionResponse,
-    ) {
-        if self.broker.role.is_member() {
-            let topic_id = topic.as_ref().map(|topic| topic.id).unwrap_or_default();
-            self.refusals.review(topic_id, index, response);
+        header: &BatchHeader,
+        mut response: PartitionResponse,
+    ) -> PartitionResponse {
+        if let Some(batch) = Sequenced::of(topic.as_ref().ok().map(|topic| topic.id), index, header) {
+            self.broker.replicas.appender.retry_order.review(batch, &mut response);
         }
-        if response.error_code == ErrorCode::NOT_LEADER_OR_FOLLOWER
-            && let Ok(topic) = topic
-            && let Ok(partition) = topic.served(index)
-            && partition.redirection_delay().is_some()
-        {
-            response.uncommitted = Some(Uncommitted::refused(partition));
-        }
+        response
     }
 
     /// Logs and counts a batch that a limit has refused.
@@ -161,6 +155,17 @@ impl<'a> Batches<'a> {
                 format_args!("rejected batch from client {client:?} at {peer} on connection {id}: {message}");
             self.broker.telemetry.limit_reached(limit, &what);
         }
+    }
+}
+
+/// Delays NOT_LEADER_OR_FOLLOWER until the new leader is ready, as [`crate::api::acks`] explains.
+fn delay_redirection(topic: &AuthorizedTopic, index: i32, response: &mut PartitionResponse) {
+    if response.error_code == ErrorCode::NOT_LEADER_OR_FOLLOWER
+        && let Ok(topic) = topic
+        && let Ok(partition) = topic.served(index)
+        && partition.redirection_delay().is_some()
+    {
+        response.uncommitted = Some(Uncommitted::refused(partition));
     }
 }
 
