@@ -23,8 +23,8 @@ pub use runtime::threads::{runtime, runtime_with};
 pub use security::tls::check_tls;
 pub use server::takeover;
 pub use server::{
-    ContainerFit, Server, ServerError, SoleVoter, alter_scram_credentials_offline, check_memory_limit,
-    check_remote_store, fit_container, fit_default_budget, is_provider_misconfigured, largest_plan,
+    BudgetFit, Server, ServerError, SoleVoter, alter_scram_credentials_offline, check_memory_limit,
+    check_remote_store, fit_budget, fit_default_budget, is_provider_misconfigured, largest_plan,
     memory_limit_bytes, ownership_warnings, plan_of, query_java_providers, raise_descriptor_limit,
     startup_plan, stored_children,
 };

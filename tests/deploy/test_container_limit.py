@@ -44,6 +44,15 @@ def test_the_budget_grows_with_the_limit_and_its_plan_fits(test):
     test.prove("the budget follows the limit, beside child JVMs, socket buffers and the page cache")
 
 
+def test_the_recommended_limit_covers_what_a_pause_queues(test):
+    for properties, each, pause in [([], 8 * MIB, 1024 * MIB), (["socket.buffers.max.bytes=64MiB", "max.connections=100"], 4 * MIB, 400 * MIB),
+                                    (["socket.receive.buffer.bytes=102400", "max.connections=1000"], 204_800, 204_800_000)]:
+        it = json.loads(plan("--format=json", properties=["memory.budget.bytes=256MiB", *properties]).stdout)
+        equal((it["pause_connection_bytes"], it["pause_bytes"]), (each, pause), f"the pause with {properties}")
+        check(it["recommended_container_bytes"] >= it["container_bytes"] + pause, it)
+    test.prove("the plan says what a pause queues for each connection and in all")
+
+
 def test_a_limit_that_cannot_be_used_is_explained(test):
     for properties in ([], COMBINED, ["max.partitions=100000"]):
         refused = plan("--container-limit=20MiB", properties=properties)

@@ -5,6 +5,7 @@
 //! property that limits a count is an optional cap; it reserves no memory.
 
 mod charges;
+mod choice;
 mod concurrency;
 mod memory;
 mod pressure;
@@ -16,6 +17,7 @@ mod uses;
 use std::collections::BTreeMap;
 
 use weir_budget::{Budget, BudgetError, Lifetime, Plan, PlanError, Pool};
+use weir_net::SocketBuffers;
 use weir_net::tls::TLS_WINDOW_BYTES;
 
 pub(crate) use self::charges::REPLICA_BYTES;
@@ -23,6 +25,7 @@ pub use self::charges::{
     CONNECTION_BYTES, FILE_BYTES, PARTITION_BYTES, PRODUCER_ID_BYTES, SEGMENT_BYTES, SESSION_PARTITION_BYTES,
     WAITING_BYTES,
 };
+pub(crate) use self::choice::Sizes;
 pub use self::concurrency::ConcurrencyLimit;
 use self::concurrency::Provided;
 pub(crate) use self::concurrency::{Concurrency, Work};
@@ -133,6 +136,8 @@ pub struct Layout {
     pub socket_buffer_bytes: u64,
     /// The server's child processes, whose memory is not part of `memory.budget.bytes`.
     pub children: Vec<ChildPlan>,
+    /// The size up to which one connection's receive buffer grows.
+    pub(crate) receive_buffer_bytes: u64,
     pub(crate) thread_plan: ThreadPlan,
     pub(crate) concurrency: Concurrency,
     /// The pool's size before [`Layout::concurrency`] took its memory. The limits on state and on its records follow from it.
@@ -393,6 +398,7 @@ impl Layout {
             thread_plan,
             pool_bytes,
             socket_buffer_bytes: budget,
+            receive_buffer_bytes: SocketBuffers::new(budget, -1, -1).largest_receive_bytes(),
             children: Vec::new(),
             state_bytes,
             uses,
@@ -439,6 +445,19 @@ impl Layout {
     /// 32 MiB/s, or for the read-ahead of a few hundred consumers that read old records.
     pub fn page_cache_bytes(&self) -> u64 {
         1024 * MIB
+    }
+
+    /// The most that one connection queues while the broker is stopped or gets no CPU time.
+    #[doc(hidden)]
+    pub fn pause_connection_bytes(&self) -> u64 {
+        self.receive_buffer_bytes
+    }
+
+    /// The most that such a pause adds to [`Layout::socket_buffer_bytes`], unless more arrives meanwhile than the page cache is
+    /// planned for. The kernel takes that memory from the page cache, so one allowance covers both.
+    #[doc(hidden)]
+    pub fn pause_bytes(&self) -> u64 {
+        self.counts.connections.saturating_mul(self.receive_buffer_bytes).min(self.page_cache_bytes())
     }
 
     /// Creates the memory budgets of this plan. Their reserved amounts sum to less than the total budget, so this fails only

@@ -5,6 +5,7 @@ use std::sync::LazyLock;
 use weir_budget::PlanError;
 use weir_metadata::properties::cluster::controller_listener;
 use weir_metadata::properties::{BrokerConfig, Value, keys};
+use weir_net::SocketBuffers;
 
 use super::config::{written, written_connections};
 use super::descriptors::{Descriptors, hard_descriptor_limit};
@@ -65,6 +66,9 @@ pub(super) fn raised_plan(config: &BrokerConfig, raised_bytes: u64) -> Result<La
     if let Some(bytes) = written(config, keys::SOCKET_BUFFERS_MAX_BYTES) {
         layout.socket_buffer_bytes = bytes;
     }
+    let sockets =
+        SocketBuffers::new(layout.socket_buffer_bytes, config.get(keys::SOCKET_RECEIVE_BUFFER_BYTES), -1);
+    layout.receive_buffer_bytes = sockets.largest_receive_bytes();
     if let Ok(descriptors) = Descriptors::of(config, &layout, descriptor_limit) {
         layout.concurrency.set(Work::OpenFiles, descriptors.cached_files() as usize);
     }

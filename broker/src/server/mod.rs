@@ -31,6 +31,7 @@ mod java_providers;
 mod listeners;
 mod log_maintenance;
 mod membership;
+mod memory_limit;
 mod memory_plan;
 mod moves;
 mod offline;
@@ -72,13 +73,11 @@ use crate::runtime::now_ms;
 use crate::telemetry::progress;
 
 pub use self::budget::startup_plan;
-pub use self::container::{
-    ContainerFit, check_memory_limit, fit_container, fit_default_budget, largest_plan, memory_limit_bytes,
-    stored_children,
-};
+pub use self::container::{BudgetFit, fit_budget, fit_default_budget, largest_plan, stored_children};
 pub use self::descriptors::raise_descriptor_limit;
 pub use self::error::ServerError;
 pub use self::java_providers::{is_provider_misconfigured, query_java_providers};
+pub use self::memory_limit::{check_memory_limit, memory_limit_bytes};
 pub use self::memory_plan::plan_of;
 pub use self::offline::alter_scram_credentials_offline;
 pub use self::ownership::ownership_warnings;

@@ -29,7 +29,7 @@ use super::parts::PartBuilder;
 use super::source::{MetadataSource, PendingSource, Registered};
 use super::takeover::StoredState;
 use super::{
-    Server, background, budget, combined, container, coordinators, cordon, hung_directories, membership,
+    Server, background, budget, combined, coordinators, cordon, hung_directories, membership, memory_limit,
     own_quorum, ownership, recovery, references, release, tiering, tls,
 };
 use crate::api::table;
@@ -208,7 +208,7 @@ impl Planned {
             );
         }
         tracing::debug!("terms of the plan:\n{}", layout.plan);
-        if let Some(warning) = container::check_memory_limit(&layout) {
+        if let Some(warning) = memory_limit::check_memory_limit(&layout) {
             tracing::warn!(property = keys::MEMORY_BUDGET_BYTES.name, "{warning}");
         }
         if !weir_storage::has_cachestat() {
@@ -436,7 +436,7 @@ impl Applied {
         let mut tasks = background::start(&broker);
         tasks.push(failure.watch("the disk monitor", hung_directories::watch(Arc::clone(&broker), probes)));
         sasl.warn_if_scram_is_unusable(self.has_scram_users, broker.role.is_member());
-        tasks.push(failure.watch("the memory limit monitor", container::watch(Arc::clone(&broker))));
+        tasks.push(failure.watch("the memory limit monitor", memory_limit::watch(Arc::clone(&broker))));
         tasks.extend(sasl.refreshers().map(|task| failure.watch("the OAuth key refresh", task)));
         if let Some(tls) = broker.security.tls.clone() {
             tasks.push(failure.watch("TLS reloading", tls::watch_files(Arc::clone(&broker), tls)));

@@ -70,97 +70,116 @@ fn plan_server(arguments: &Arguments) -> Result<ExitCode, String> {
         let _ = writeln!(std::io::stderr(), "weir: {}", crate::harmless(&warning));
     }
     weir_broker::check_remote_store(&loaded.config).map_err(|error| error.to_string())?;
-    let layout = match arguments.container_limit {
-        Some(bytes) => match weir_broker::fit_container(&loaded.config, bytes, 0)? {
-            fit if fit.note.level == NoteLevel::Warning => return Err(fit.note.text),
-            fit => fit.layout,
-        },
-        None => plan_on_this_machine(&loaded.config)?,
-    };
-    if arguments.format == "json" {
-        let terms: Vec<_> = layout
-            .plan
-            .terms
-            .iter()
-            .map(|term| {
-                serde_json::json!({
-                    "name": term.name, "bytes": term.bytes, "reason": term.reason, "property": term.property,
-                })
-            })
-            .collect();
-        let uses = layout.uses().map(|it| serde_json::json!({ "name": it.name, "reserve_bytes": it.reserve_bytes, "limit_bytes": it.limit_bytes }));
-        let children = layout.children.iter().map(|it| {
+    let layout = plan_at_startup(&loaded.config, arguments.container_limit)?;
+    print(&match arguments.format.as_str() {
+        "json" => format!("{:#}\n", json(&layout)),
+        _ => format!(
+            "{}\n{}\n{}",
+            layout.plan,
+            concurrency_table(&layout),
+            container_advice(&layout, arguments.container_limit)
+        ),
+    })?;
+    Ok(ExitCode::SUCCESS)
+}
+
+#[cfg(feature = "broker")]
+fn json(layout: &weir_broker::plan::Layout) -> serde_json::Value {
+    let terms: Vec<_> = layout
+        .plan
+        .terms
+        .iter()
+        .map(|term| {
             serde_json::json!({
-                "name": it.name, "bytes": it.bytes, "heap_bytes": it.heap_bytes, "property": it.property,
+                "name": term.name, "bytes": term.bytes, "reason": term.reason, "property": term.property,
             })
-        });
-        let concurrency = layout.concurrency_limits().map(|it| {
+        })
+        .collect();
+    let uses = layout.uses().map(|it| serde_json::json!({ "name": it.name, "reserve_bytes": it.reserve_bytes, "limit_bytes": it.limit_bytes }));
+    let children = layout.children.iter().map(|it| {
+        serde_json::json!({
+            "name": it.name, "bytes": it.bytes, "heap_bytes": it.heap_bytes, "property": it.property,
+        })
+    });
+    let concurrency = layout.concurrency_limits().map(|it| {
             serde_json::json!({
                 "name": it.name, "value": it.value, "wanted": it.wanted, "description": it.description, "property": it.property,
             })
         });
-        let counts = &layout.counts;
-        let plan = serde_json::json!({
-            "limit_bytes": layout.plan.limit,
-            "sum_bytes": layout.plan.sum(),
-            "pool_bytes": layout.pool_bytes,
-            "socket_buffer_bytes": layout.socket_buffer_bytes,
-            "container_bytes": layout.container_bytes(),
-            "available_bytes": weir_broker::memory_limit_bytes(),
-            "page_cache_bytes": layout.page_cache_bytes(),
-            "terms": terms,
-            "children": children.collect::<Vec<_>>(),
-            "uses": uses.collect::<Vec<_>>(),
-            "concurrency": concurrency.collect::<Vec<_>>(),
-            "concurrency_budget_bytes": layout.budget_for_concurrency(),
-            "counts": {
-                "connections": counts.connections,
-                "partitions": counts.partitions,
-                "segments": counts.segments,
-                "metadata_bytes": counts.metadata_bytes,
-                "producer_ids": counts.producer_ids,
-                "session_partitions": counts.session_partitions,
-                "waiting_requests": counts.waiting_requests,
-                "open_files": counts.open_files,
-            },
-        });
-        print(&format!("{plan:#}\n"))?;
-    } else {
-        let mib = |bytes: u64| bytes.div_ceil(1 << 20);
-        print(&format!(
-            "{}\n{}\nContainer limit: at least {} MiB, including {} MiB of kernel socket buffers [socket.buffers.max.bytes].\n",
-            layout.plan,
-            concurrency_table(&layout),
-            mib(layout.container_bytes()),
-            mib(layout.socket_buffer_bytes)
-        ))?;
-        for child in &layout.children {
-            print(&format!(
-                "It also includes {} MiB for the JVM of {}, whose caches must fit in a heap of {} MiB [{}].\n",
-                mib(child.bytes),
-                child.description,
-                mib(child.heap_bytes),
-                child.property
-            ))?;
-        }
-        print(
-            "Socket buffers are limited once they hold half of their total. The other half is the margin for bursts.\n",
-        )?;
-        print(&format!(
-            "Page cache: add {} MiB to that limit, or 30 s of peak writes if that is more. Without it, consumers and\n\
-             followers read from the disk even when they are caught up, and producers wait for write-back.\n",
-            mib(layout.page_cache_bytes())
-        ))?;
-        if let Some(bytes) = arguments.container_limit {
-            print(&format!(
-                "For a container limit of {} MiB, set memory.budget.bytes={}MiB. That leaves {} MiB for the page cache.\n",
-                bytes >> 20,
-                mib(layout.plan.limit),
-                bytes.saturating_sub(layout.container_bytes()) >> 20
-            ))?;
-        }
+    let counts = &layout.counts;
+    serde_json::json!({
+        "limit_bytes": layout.plan.limit,
+        "sum_bytes": layout.plan.sum(),
+        "pool_bytes": layout.pool_bytes,
+        "socket_buffer_bytes": layout.socket_buffer_bytes,
+        "container_bytes": layout.container_bytes(),
+        "available_bytes": weir_broker::memory_limit_bytes(),
+        "page_cache_bytes": layout.page_cache_bytes(),
+        "pause_bytes": layout.pause_bytes(),
+        "pause_connection_bytes": layout.pause_connection_bytes(),
+        "recommended_container_bytes": recommended_bytes(layout),
+        "terms": terms,
+        "children": children.collect::<Vec<_>>(),
+        "uses": uses.collect::<Vec<_>>(),
+        "concurrency": concurrency.collect::<Vec<_>>(),
+        "concurrency_budget_bytes": layout.budget_for_concurrency(),
+        "counts": {
+            "connections": counts.connections,
+            "partitions": counts.partitions,
+            "segments": counts.segments,
+            "metadata_bytes": counts.metadata_bytes,
+            "producer_ids": counts.producer_ids,
+            "session_partitions": counts.session_partitions,
+            "waiting_requests": counts.waiting_requests,
+            "open_files": counts.open_files,
+        },
+    })
+}
+
+/// The container limit that also covers the page cache, and so what a pause queues.
+#[cfg(feature = "broker")]
+fn recommended_bytes(layout: &weir_broker::plan::Layout) -> u64 {
+    layout.container_bytes().saturating_add(layout.page_cache_bytes())
+}
+
+#[cfg(feature = "broker")]
+fn container_advice(layout: &weir_broker::plan::Layout, container_limit: Option<u64>) -> String {
+    let mib = |bytes: u64| bytes.div_ceil(1 << 20);
+    let mut text = format!(
+        "Container limit: at least {} MiB, including {} MiB of kernel socket buffers [socket.buffers.max.bytes].\n",
+        mib(layout.container_bytes()),
+        mib(layout.socket_buffer_bytes)
+    );
+    for child in &layout.children {
+        text += &format!(
+            "It also includes {} MiB for the JVM of {}, whose caches must fit in a heap of {} MiB [{}].\n",
+            mib(child.bytes),
+            child.description,
+            mib(child.heap_bytes),
+            child.property
+        );
     }
-    Ok(ExitCode::SUCCESS)
+    text += &format!(
+        "Socket buffers are limited once they hold half of their total. The other half is the margin for bursts.\n\
+         Page cache: add {} MiB to that limit, or 30 s of peak writes if that is more. Without it, consumers and\n\
+         followers read from the disk even when they are caught up, and producers wait for write-back.\n\
+         Pauses: while the broker is stopped or gets no CPU time, its sockets queue what clients send, up to {} KiB for\n\
+         each connection [socket.receive.buffer.bytes]. The kernel takes that memory from the page cache.\n\
+         Recommended container limit: {} MiB. It covers the page cache, and a pause that queues {} MiB more.\n",
+        mib(layout.page_cache_bytes()),
+        layout.pause_connection_bytes().div_ceil(1 << 10),
+        mib(recommended_bytes(layout)),
+        mib(layout.pause_bytes())
+    );
+    if let Some(bytes) = container_limit {
+        text += &format!(
+            "For a container limit of {} MiB, set memory.budget.bytes={}MiB. That leaves {} MiB for the page cache and pauses.\n",
+            bytes >> 20,
+            mib(layout.plan.limit),
+            bytes.saturating_sub(layout.container_bytes()) >> 20
+        );
+    }
+    text
 }
 
 #[cfg(feature = "broker")]
@@ -183,17 +202,28 @@ fn concurrency_table(layout: &weir_broker::plan::Layout) -> String {
     text
 }
 
-/// The plan with which a server would start here, given the memory limit and the log directories. Warnings go to standard error.
+/// The plan with which a server would start, given the memory limit and the log directories. Warnings go to standard error.
 #[cfg(feature = "broker")]
-fn plan_on_this_machine(
+fn plan_at_startup(
     config: &weir_metadata::properties::BrokerConfig,
+    container_limit: Option<u64>,
 ) -> Result<weir_broker::plan::Layout, String> {
     use std::io::Write;
 
-    let (config, fitted) = weir_broker::fit_default_budget(config, 0);
-    super::warn_of(&fitted);
-    let mut layout = weir_broker::startup_plan(&config).map_err(|error| error.to_string())?;
-    layout.children = weir_broker::stored_children(&config);
+    use weir_metadata::properties::NoteLevel;
+
+    let weir_broker::BudgetFit { config, note, .. } = weir_broker::fit_budget(config, container_limit, 0)?;
+    let with_children = |plan: Result<weir_broker::plan::Layout, weir_budget::PlanError>| {
+        let mut layout = plan.map_err(|error| error.to_string())?;
+        layout.children = weir_broker::stored_children(&config);
+        Ok(layout)
+    };
+    if container_limit.is_some() {
+        let refusal = note.filter(|it| it.level == NoteLevel::Warning);
+        return refusal.map_or_else(|| with_children(weir_broker::plan_of(&config)), |it| Err(it.text));
+    }
+    super::warn_of(&note);
+    let layout = with_children(weir_broker::startup_plan(&config))?;
     let raised = (layout.plan.limit > config.memory_budget_bytes())
         .then(|| "memory.budget.bytes: a dynamic config has raised this node's budget".to_owned());
     for warning in raised.into_iter().chain(weir_broker::check_memory_limit(&layout)) {

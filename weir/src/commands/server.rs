@@ -11,7 +11,7 @@ use std::time::Duration;
 use clap::Args;
 use tokio::runtime::Runtime;
 use tokio::sync::{Notify, oneshot};
-use weir_broker::{Server, ServerError, SoleVoter};
+use weir_broker::{BudgetFit, Server, ServerError, SoleVoter};
 use weir_metadata::properties::{BrokerConfig, Note, NoteLevel, PropertySet, keys};
 
 use super::server_signals::{HangUp, Request, Signals};
@@ -140,18 +140,9 @@ fn plan(
     container_limit: Option<u64>,
     min_bytes: u64,
 ) -> Result<(BrokerConfig, bool, Runtime), Failure> {
-    let (can_grow, config, fitted) = match container_limit {
-        Some(bytes) => {
-            let fit =
-                weir_broker::fit_container(config, bytes, min_bytes).map_err(Failure::misconfiguration)?;
-            (fit.can_grow, fit.config, Some(fit.note))
-        }
-        None => {
-            let (lowered, note) = weir_broker::fit_default_budget(config, min_bytes);
-            (lowered.memory_budget_bytes() < config.memory_budget_bytes(), lowered, note)
-        }
-    };
-    log_notes(fitted.iter());
+    let BudgetFit { config, can_grow, note, .. } =
+        weir_broker::fit_budget(config, container_limit, min_bytes).map_err(Failure::misconfiguration)?;
+    log_notes(note.iter());
     let layout =
         weir_broker::plan_of(&config).map_err(|error| Failure::misconfiguration(error.to_string()))?;
     let runtime =
