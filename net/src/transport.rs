@@ -152,7 +152,7 @@ impl Transport {
 
     pub(crate) fn try_read(&self, buffer: &mut [u8]) -> io::Result<usize> {
         match self.tls.get() {
-            Some(tls) => tls.try_read(self, &mut [IoSliceMut::new(buffer)]),
+            Some(tls) => tls.try_read(self, &mut [IoSliceMut::new(buffer)], false),
             None => self.read_socket(buffer),
         }
     }
@@ -173,9 +173,10 @@ impl Transport {
         self.read_with(buffer.len(), || Ok(rustix::net::recv(&self.stream, buffer, RecvFlags::empty())?.0))
     }
 
+    /// Reads into `slices`, which the caller will go on to fill.
     pub(crate) fn try_read_vectored(&self, slices: &mut [IoSliceMut<'_>]) -> io::Result<usize> {
         if let Some(tls) = self.tls.get() {
-            return tls.try_read(self, slices);
+            return tls.try_read(self, slices, true);
         }
         let capacity = slices.iter().map(|slice| slice.len()).sum();
         self.read_with(capacity, || Ok(rustix::io::readv(&self.stream, slices)?))

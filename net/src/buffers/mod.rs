@@ -196,7 +196,8 @@ impl Buffers {
     /// that no more peers are closed than necessary.
     pub(crate) fn evicts(&self, socket: &TcpStream, stall: Stall) -> bool {
         let state = &mut *self.lock();
-        let closes = |direction| self.apply_rule(socket, state, direction, Some(stall)) == Some(Verdict::Close);
+        let closes =
+            |direction| self.apply_rule(socket, state, direction, Some(stall)) == Some(Verdict::Close);
         let is_evicted = [Direction::Receive, Direction::Send].into_iter().any(closes);
         if is_evicted {
             self.count(state, [0, 0]);

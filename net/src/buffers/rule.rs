@@ -202,7 +202,8 @@ mod tests {
             let all = Counts { queues: 2, busy: 1 };
             let usage = Usage { limit_bytes: 1600, queued_bytes, unread_bytes, all, ..Usage::default() };
             let closes = [None, Some(Stall::Brief), Some(Stall::TimedOut)].map(|stall| {
-                let queue = Measurement { moved_bytes: 0, is_replication: false, bounds_bytes: (1, 9), stall };
+                let queue =
+                    Measurement { moved_bytes: 0, is_replication: false, bounds_bytes: (1, 9), stall };
                 decide(&usage, &queue) == Verdict::Close
             });
             assert_eq!(closes, expected, "{usage:?}");

@@ -99,6 +99,7 @@ struct State {
     decrypted: Vec<u8>,
     taken: usize,
     incoming: Option<Lease>,
+    keeps_incoming: bool,
     /// The pending request for memory to hold an incoming TLS record, while memory is short.
     starved: Option<LeaseFuture>,
     /// Encrypted TLS records that the socket has not accepted yet.
@@ -160,6 +161,7 @@ impl Session {
             decrypted: Vec::new(),
             taken: 0,
             incoming: None,
+            keeps_incoming: false,
             starved: None,
             unsent: Vec::new(),
             accepted: 0,
@@ -212,7 +214,15 @@ impl Session {
     }
 
     /// Reads plaintext like a non-blocking socket. `WouldBlock` does not imply that the socket is drained.
-    pub(crate) fn try_read(&self, socket: &Transport, slices: &mut [IoSliceMut<'_>]) -> io::Result<usize> {
+    ///
+    /// A caller that `must_fill` its buffers holds memory until it has. The session keeps its lease for that long, because it
+    /// could otherwise lose it to a connection that then waits for the caller's memory.
+    pub(crate) fn try_read(
+        &self,
+        socket: &Transport,
+        slices: &mut [IoSliceMut<'_>],
+        must_fill: bool,
+    ) -> io::Result<usize> {
         let state = &mut *self.state.lock();
         let capacity = slices.iter().map(|slice| slice.len()).sum();
         let mut out = Destination { slices, capacity, filled: 0 };
@@ -221,6 +231,7 @@ impl Session {
             (state.decrypted, state.taken) = (Vec::new(), 0);
         }
         let received = self.receive(state, socket, &mut out);
+        state.keeps_incoming = must_fill && out.capacity > 0;
         if let Err(error) = self.settle(state, out.filled) {
             state.failure = Some(error.to_string());
         }
@@ -280,7 +291,7 @@ impl Session {
     /// Resizes the session's memory leases to match its buffers, and records that `moved` bytes were transferred.
     fn settle(&self, state: &mut State, moved: usize) -> Result<(), TlsError> {
         if state.partial.is_empty() && state.decrypted.is_empty() {
-            state.incoming = None;
+            state.incoming.take_if(|_| !state.keeps_incoming);
         } else if state.incoming.is_none() {
             state.incoming = Some(self.memory.buffers.try_lease(INCOMING_BYTES, self.holder())?);
         }
