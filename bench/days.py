@@ -2,7 +2,7 @@
 """Generates ordinary days from seeds, runs each on weir and on Apache Kafka 4.4.0, and compares what their clients notice.
 
 On a day that uses under half of the budget, no limit of weir may act, and no count may be above Kafka's by more than two runs of Kafka
-differ. Each run's result is stored, so a second call resumes the first, and another WEIR_BIN reuses Kafka's runs.
+differ. No day may lose records. Each run's result is stored, so a second call resumes the first, and another WEIR_BIN reuses Kafka's runs.
 Needs root and tests/setup.sh."""
 
 import argparse
@@ -80,7 +80,7 @@ class Campaign:
             self.runs["Kafka"] += kafka
         if not missed:
             return HOLDS, []
-        return MISSED if ours.budget_share < verdict.MAX_BUDGET_SHARE else NOT_ORDINARY, missed
+        return MISSED if verdict.is_gated(ours) else NOT_ORDINARY, missed
 
     def report(self, day: plan.Day) -> str:
         try:

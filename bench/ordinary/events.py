@@ -1,5 +1,6 @@
 """The routine events of a day."""
 
+import signal
 import time
 from concurrent.futures import ThreadPoolExecutor
 
@@ -30,6 +31,21 @@ class Operator:
             time.sleep(seconds / 2)
         if request:
             request.result()
+
+    def pause(self, node_id: int, frozen_s: int, stopped_s: int) -> None:
+        """The disk is frozen for `frozen_s`, and the process is stopped for the first `stopped_s` of them."""
+        disk, node = self.site.disks[node_id], self.cluster[node_id]
+        disk.sync()
+        with disk.frozen():
+            # `Node.pause` would wait for the threads that are blocked on the disk.
+            node.process.send_signal(signal.SIGSTOP)
+            try:
+                time.sleep(stopped_s)
+                self.site.measure_sockets(node)
+            finally:
+                node.resume()
+            time.sleep(frozen_s - stopped_s)
+            self.site.measure_sockets(node)
 
     def redeployment(self) -> None:
         self.clients.stop()

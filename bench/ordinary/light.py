@@ -77,18 +77,31 @@ def work(leaders: Leaders, fleet: plan.Fleet, batch: bytes, number: int) -> None
         report("failed", topic, call, failure)
         return False
 
+    def produce(client: frames.Client) -> int:
+        if fleet.acks:
+            return int(client.produce({key: batch}, fleet.acks)[key][0])
+        topics = [{"name": topic, "partitions": [{"index": key[1], "records": batch}]}]
+        client.send("Produce", transactional_id=None, acks=0, timeout_ms=1000 * REQUEST_TIMEOUT_S, topics=topics)
+        return 0
+
+    def is_served() -> bool:
+        return succeeds("poll", lambda it: it.call("FindCoordinator", group=topic)["error"])
+
     time.sleep(number / CONNECTS_PER_S)
-    if succeeds("poll", lambda it: it.call("FindCoordinator", group=topic)["error"]):
+    if is_served():
         report("connected", topic, number)
     DEPLOYED.wait()
     phase_s = time.monotonic() + fleet.period_s * fleet.spread * (number + 0.5) / fleet.clients
     while not STOPPING.wait((phase_s - time.monotonic()) % fleet.period_s):
         began = time.monotonic()
         if fleet.role == "produce":
-            if succeeds("produce", lambda it: it.produce({key: batch})[key][0]):
+            if succeeds("produce", produce):
                 report("produced", topic, elapsed_us(began))
         elif succeeds("poll", lambda it: it.fetched(*key, 0, fleet.size_bytes)["error"]):
             report("fetched", topic, elapsed_us(began))
+    if not fleet.acks:
+        # This response follows all batches.
+        is_served()
 
 
 def main() -> None:

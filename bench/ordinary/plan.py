@@ -1,7 +1,7 @@
 """Derives a day from a seed: its brokers, clients and events. bench/README.md lists the ranges."""
 
 import random
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from weirtest.kit import CODECS
 
@@ -56,6 +56,7 @@ class Fleet:
     size_bytes: int
     period_s: int
     spread: float
+    acks: int = -1
 
 
 @dataclass(frozen=True)
@@ -105,9 +106,20 @@ def generate(seed: int) -> Day:
         groups.append(Group(chance.choice(libraries), topic, members=chance.choice((1, 2)), auto_commit=chance.random() < 0.5,
                             bytes_per_s=CATCH_UP_BYTES_PER_S if lags else 0, pause_ms=1000 * chance.randint(3, 15) if habit == "pausing" else 0))
     events = _events(chance, brokers, next(it.topic for it in groups if it.topic.has_backlog))
-    return Day(seed, brokers, budget=chance.choice(list(BUDGETS_MIB)), tls=chance.random() < 0.25, round_trip_ms=chance.choice((0, 0, 2, 10, 50)),
-               age_days=chance.randint(60, 180) if any(it.name == "restart" for it in events) else 0,
-               producers=tuple(producers), groups=tuple(groups), fleets=_fleets(chance, brokers), events=events)
+    day = Day(seed, brokers, budget=chance.choice(list(BUDGETS_MIB)), tls=chance.random() < 0.25, round_trip_ms=chance.choice((0, 0, 2, 10, 50)),
+              age_days=chance.randint(60, 180) if any(it.name == "restart" for it in events) else 0,
+              producers=tuple(producers), groups=tuple(groups), fleets=_fleets(chance, brokers), events=events)
+    return _with_pause(chance, day)
+
+
+def _with_pause(chance: random.Random, day: Day) -> Day:
+    """Half of the days whose leaders stay in place get log shippers with acks=0, and a pause. On other days, Kafka loses their records too."""
+    if any(it.name != "redeployment" and (it.name, len(it.arguments)) != ("snapshot", 2) for it in day.events) or chance.random() >= 0.5:
+        return day
+    shippers = Fleet("produce", Topic("fleet-unacknowledged", 1, 1, False), chance.choice((50, 200)), 100 * KB, period_s=1, spread=1, acks=0)
+    # Broker 1 leads their partition. A longer stop could end its session.
+    pause = Event("pause", (1, chance.randint(10, 12), chance.randint(5, 6)))
+    return replace(day, fleets=(*day.fleets, shippers), events=(*day.events, pause))
 
 
 def _producer(chance: random.Random, library: str, topic: Topic, shape: str) -> Producer:

@@ -40,7 +40,7 @@ def run(day: Day, kind: str, is_timed: bool, classes: Path) -> Result:
         for node in nodes:
             site.limits.collect(node)
         return Result(counts=dict(+counts), errors=dict(history.errors), limits=dict(site.limits.acted), warnings=dict(site.limits.warnings),
-                      records=stored.total(), budget_share=max(it.peak_bytes() for it in nodes) / site.cluster.budget_bytes,
+                      records=stored.total(), budget_share=max(site.socket_bytes, *(it.peak_bytes() for it in nodes)) / site.cluster.budget_bytes,
                       latencies_ms={name: _quantiles(sorted(it)) for name, it in history.latencies_ms.items()})
 
 

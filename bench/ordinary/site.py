@@ -7,7 +7,7 @@ from collections import Counter
 
 from ordinary import plan, tcp
 from ordinary.limits import Limits
-from weirtest import batches, brokers, tiered
+from weirtest import batches, brokers, measure, tiered
 from weirtest.certificates import Authority
 from weirtest.cluster import BROKER_PROPERTIES, CONTROLLER_PROPERTIES, Cluster
 from weirtest.kit import Test, equal, wait_until
@@ -29,7 +29,8 @@ class Site:
         self.day, self.is_timed, self.router, self.limits = day, is_timed, Router(test.scratch), Limits()
         self.authority = Authority(test.scratch) if day.tls else None
         self.disks = {node_id: stack.enter_context(Volume(test.scratch / f"disk-{node_id}", 8192))
-                      for node_id in {it.arguments[0] for it in day.events if it.name == "snapshot"}}
+                      for node_id in {it.arguments[0] for it in day.events if it.name in ("snapshot", "pause")}}
+        self.socket_bytes = 0
         self.hosts = {name: Host(self.router) for name in (plan.JAVA, plan.LIBRDKAFKA, plan.LIGHT)}
         if day.round_trip_ms:
             self.router.delay(self.hosts.values(), day.round_trip_ms)
@@ -92,6 +93,12 @@ class Site:
                 coordinator = wait_until(lambda group=group: next((it for it in clients if not it.commit(group, ARCHIVE, 0, 0)), None), "a commit")
                 for offset in range(1, COMMITS_PER_DAY):
                     equal(coordinator.commit(group, ARCHIVE, 0, offset), 0, "the error of a commit")
+
+    def measure_sockets(self, node: Node) -> None:
+        """Keeps the most that a broker's client connections have queued in the kernel."""
+        host = self.router.nodes[node.id]
+        with host.entered():
+            self.socket_bytes = max(self.socket_bytes, sum(measure.socket_memory(f"{host.address}:{CLIENT_PORT}")))
 
     def losses(self) -> Counter[str]:
         return tcp.losses([*self.hosts.values(), *self.router.nodes.values()])

@@ -24,6 +24,11 @@ class Result:
     budget_share: float = 0
 
 
+def is_gated(ours: Result) -> bool:
+    """Limits may act on a day that needs much memory, but no day may lose records."""
+    return ours.budget_share < MAX_BUDGET_SHARE or ours.counts.get("lost records", 0) > 0
+
+
 def limits(ours: Result) -> list[str]:
     return [f"a limit acted: {name}: {count}" for name, count in ours.limits.items()]
 

@@ -18,10 +18,21 @@ def test_the_default_seeds_cover_the_ranges(ordinary):
     days = [ordinary.plan.generate(seed) for seed in range(1, 61)]
     assert days[0] == ordinary.plan.generate(1)
     assert len({(it.brokers, it.budget, it.tls) for it in days}) == 12
-    assert len({it.name for day in days for it in day.events}) == 6
+    assert len({it.name for day in days for it in day.events}) == 7
     assert len({(it.library, it.codec) for day in days for it in day.producers}) == 10
     assert len({(it.library, it.auto_commit, it.bytes_per_s, bool(it.pause_ms)) for day in days for it in day.groups}) == 12
-    assert {sum(it.clients for it in day.fleets) for day in days} == {500, 1000, 2000}
+    assert {sum(it.clients for it in day.fleets if it.acks) for day in days} == {500, 1000, 2000}
+
+
+def test_a_pause_among_the_first_seeds_queues_more_than_the_socket_buffers_may_hold(ordinary):
+    plan = ordinary.plan
+    assert any(fleet.clients * fleet.size_bytes * event.arguments[2] > plan.BUDGETS_MIB[day.budget] << 20
+               for day in map(plan.generate, range(1, 21)) for fleet in day.fleets if not fleet.acks for event in day.events if event.name == "pause")
+
+
+def test_lost_records_miss_the_gate_however_much_memory_was_used(ordinary):
+    results = [ordinary.verdict.Result({name: 1}, budget_share=2) for name in ("lost records", "dropped packets")]
+    assert [ordinary.verdict.is_gated(it) for it in results] == [True, False]
 
 
 @pytest.mark.parametrize(("ours", "kafka", "holds"), [(5, [5], True), (6, [5], False), (9, [5, 7], True), (10, [7, 5], False), (1, [0, 0], False)])

@@ -77,3 +77,12 @@ def test_no_limit_acts_on_an_ordinary_day(tmp_path, capfd, seed):
         assert "holds: 1 of 1 days" in capfd.readouterr().out
     finally:
         print(*(it.read_text() for it in tmp_path.glob("*/*.log")))
+
+
+@pytest.mark.jvm
+@pytest.mark.root
+@pytest.mark.full
+@pytest.mark.timeout(900)
+@one_at_a_time
+def test_a_day_with_a_pause_loses_no_records(tmp_path):
+    run("days.py", "1", "--only", "weir", "--check", "--out", tmp_path)

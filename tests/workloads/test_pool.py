@@ -77,7 +77,8 @@ def test_socket_buffers(test, properties, total, is_sudden):
             client.send("Fetch", replica=-1, max_wait_ms=120_000, min_bytes=1, max_bytes=50 * MIB, isolation=0, session=0, epoch=-1, rack="",
                         forgotten=[], topics=each_partition([("t", "quiet")[n % 2]], 1, leader_epoch=-1, offset=0, log_start=-1, max_bytes=50 * MIB))
             client.socket.setblocking(False)
-        unsent = dict.fromkeys((client.socket for client in clients), memoryview((produce_prefix("t", 0, len(batch)) + batch) * 40))
+        # Beyond the total, the fetches end early, and the requests behind them are appended.
+        unsent = dict.fromkeys((client.socket for client in clients), memoryview((produce_prefix("t", 0, len(batch)) + batch) * (3 if is_sudden else 40)))
         while writable := select.select([], [s for s, rest in unsent.items() if rest], [], 1)[1]:
             for s in writable:
                 try:
@@ -92,7 +93,7 @@ def test_socket_buffers(test, properties, total, is_sudden):
                 server.health()
         used = socket_memory(server.bootstrap, "established")
         if is_sudden:
-            used = wait_until(lambda: sum(it := socket_memory(server.bootstrap, "established")) <= total and it, "enough stalled connections are closed")
+            used = wait_until(lambda: sum(it := socket_memory(server.bootstrap, "established")) <= total and it, "enough queues are read or closed")
         check(len(used) == 200 or is_sudden, f"{len(used)} connections are open")
         figure = f"{len(used)} blocked connections hold {sum(used) / MIB:.1f} of {total // MIB} MiB in the kernel"
         check(0 < sum(used) <= total, figure)

@@ -602,7 +602,7 @@ fn socket_buffers_max_bytes() {
         || server.metric(r#"weir_memory_use_bytes{use="waiting"}"#) / weir_broker::plan::WAITING_BYTES;
     wait_until_or(|| waiting() == 100, || format!("{} fetches wait", waiting()));
     stalled.iter_mut().for_each(|stream| stream.write_all(&[0; 20_000]).unwrap());
-    wait_until_or(|| waiting() < 100, || "no connection was closed".to_owned());
+    wait_until_or(|| waiting() < 100, || "no fetch has ended early".to_owned());
     assert!(server.limit_reached("socket.buffers.max.bytes") > 0);
     let response = client.call(&large_request(), 9);
     assert_eq!(response.responses[0].partition_responses[0].error_code, ErrorCode::NONE);
