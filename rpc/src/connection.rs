@@ -13,6 +13,7 @@ use weir_protocol::wire::Reader;
 
 use crate::address::host_of;
 use crate::observer::Observed;
+use crate::race::{Progress, race};
 use crate::{Address, Error, Options, Request, RequestWriter, ResponseReader, Result};
 
 /// The longest idle time before a keepalive probe. The kernel's default of two hours exceeds the idle timeouts of cloud load
@@ -32,12 +33,25 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Connects, runs the TLS handshake and negotiates versions.
+    /// Connects, runs the TLS handshake and negotiates versions. If the host has several addresses, the first to get that
+    /// far is used.
     pub async fn open(address: &Address, options: &Options) -> Result<Self> {
+        let failed = |cause| Error::connection(address, cause);
+        let peers = weir_net::host::resolve(&**address).await.map_err(failed)?;
+        let opened = race(peers, |peer, progress| Self::open_at(address, peer, options, progress)).await;
+        opened.unwrap_or_else(|| Err(failed(io::Error::other("the host has no address"))))
+    }
+
+    async fn open_at(
+        address: &Address,
+        peer: SocketAddr,
+        options: &Options,
+        progress: Progress,
+    ) -> Result<Self> {
         let Options { tls, client_id, windows, chunks, responses, observer, .. } = options;
         let observed = observer.clone().map(Observed);
-        let (stream, peer) =
-            connect(address, options).await.map_err(|cause| Error::connection(address, cause))?;
+        let stream = connect(peer, options).await.map_err(|cause| Error::connection(address, cause))?;
+        progress.note_connected();
         let state = Arc::new(ConnectionState::new(0, peer, 0));
         let transport = match &options.sockets {
             Some(total) => Transport::plaintext(stream).with_buffers(total),
@@ -119,8 +133,8 @@ impl Connection {
     }
 }
 
-async fn connect(address: &str, options: &Options) -> io::Result<(TcpStream, SocketAddr)> {
-    let stream = TcpStream::connect(&weir_net::host::resolve(address).await?[..]).await?;
+async fn connect(peer: SocketAddr, options: &Options) -> io::Result<TcpStream> {
+    let stream = TcpStream::connect(peer).await?;
     stream.set_nodelay(true)?;
     let socket = socket2::SockRef::from(&stream);
     if options.keepalive {
@@ -129,8 +143,7 @@ async fn connect(address: &str, options: &Options) -> io::Result<(TcpStream, Soc
     }
     options.receive_buffer_bytes.map(|bytes| socket.set_recv_buffer_size(bytes)).transpose()?;
     options.send_buffer_bytes.map(|bytes| socket.set_send_buffer_size(bytes)).transpose()?;
-    let peer = stream.peer_addr()?;
-    Ok((stream, peer))
+    Ok(stream)
 }
 
 async fn handshake(tls: &ClientTls, address: &Address, receiver: &Receiver) -> Result<()> {

@@ -13,6 +13,7 @@ pub mod fuzz;
 mod login;
 mod observer;
 mod options;
+mod race;
 mod reader;
 mod writer;
 

@@ -9,6 +9,7 @@ use http::{Request, StatusCode, Uri, header};
 use http_body_util::{BodyExt, Limited};
 use hyper_rustls::HttpsConnectorBuilder;
 use hyper_util::client::legacy::Client;
+use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
 
 use crate::file::{FileError, read_file};
@@ -122,7 +123,7 @@ impl Endpoint {
             Place::Http(uri, tls) => (uri, tls.as_ref()),
         };
         let url = || format!("{self:?}");
-        match tokio::time::timeout(self.timeout, exchange(uri, tls, post)).await {
+        match tokio::time::timeout(self.timeout, exchange(uri, tls, post, self.timeout)).await {
             Ok(Ok((status, body))) if status.is_success() => Ok(body),
             Ok(Ok((status, _))) => Err(FetchError::Status { url: url(), status }),
             Ok(Err(error)) => {
@@ -171,6 +172,7 @@ async fn exchange(
     uri: &Uri,
     tls: Option<&Tls>,
     post: Option<(&str, &str)>,
+    timeout: Duration,
 ) -> Result<(StatusCode, Vec<u8>), Box<dyn std::error::Error + Send + Sync>> {
     let tls = match tls {
         Some(Tls::Loaded(config)) => (**config).clone(),
@@ -188,7 +190,12 @@ async fn exchange(
                 .with_no_client_auth()
         }
     };
-    let connector = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1().build();
+    let mut tcp = HttpConnector::new();
+    tcp.enforce_http(false);
+    // The connector divides this time among the host's addresses, so that a dead one does not block the others.
+    tcp.set_connect_timeout(Some(timeout));
+    let connector =
+        HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1().wrap_connector(tcp);
     let client: Client<_, String> = Client::builder(TokioExecutor::new())
         .pool_max_idle_per_host(0)
         .http1_max_buf_size(HTTP_BUFFER_BYTES)
