@@ -4,11 +4,12 @@ import contextlib
 import os
 import re
 import socket
+import time
 
 import pytest
 
 from weirtest import frames
-from weirtest.certificates import Authority
+from weirtest.certificates import DAY, Authority
 from weirtest.cluster import JVM, KAFKA_3, KAFKA_4, WEIR, Cluster, errors_in
 from weirtest.encrypted import SECRET, USER
 from weirtest.kit import check, equal, wait_until
@@ -147,6 +148,21 @@ def test_the_inter_broker_authority_changes_only_in_safe_steps(test):
         other.certificate.write_text(cluster.authority.certificate.read_text())
         broker.said_soon("WARN", "cannot connect to each other")
         test.prove("a store that would separate the brokers is refused as a config, and reported as a file")
+
+
+@pytest.mark.alone
+@pytest.mark.seconds(25)
+def test_outgoing_connections_use_a_renewed_certificate_once_it_is_valid(test):
+    with Cluster(test, [WEIR], security="SSL") as cluster:
+        def states():
+            """Only outgoing connections use the stores of CONTROLLER."""
+            metrics, labels = cluster[1].metrics(), ['{listener="INTERNAL"}', '{listener="CONTROLLER"}']
+            return {(metrics[f"weir_tls_reload_failed{it}"],
+                     round((float(metrics[f"weir_tls_certificate_expiry_timestamp_seconds{it}"]) - time.time()) / DAY)) for it in labels}
+        cluster.authority.issue("renewed", "/CN=node", days=(10 / DAY, 200)).pem.replace(cluster.identity.pem)
+        wait_until(lambda: states() == {("1", 90)}, lambda: f"both directions keep the old certificate: {states()}")
+        wait_until(lambda: states() == {("0", 200)}, lambda: f"both directions use the new certificate: {states()}")
+        test.prove("a certificate from an issuer whose clock is ahead raises one alert, and is loaded later without a further change")
 
 
 @pytest.mark.full

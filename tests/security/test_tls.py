@@ -12,6 +12,7 @@ import urllib.request
 import pytest
 from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 
+from tier.partition import health
 from weirtest import brokers, jvm, wire
 from weirtest.budgeted import create
 from weirtest.certificates import PASSWORD, Authority, run
@@ -236,8 +237,6 @@ def test_unusable_stores_and_settings_refuse_startup(test):
         (mixed, {}, "not that of the first certificate"),
         (identity.key, {}, "no certificate"),
         (identity.certificate, {}, "no private key"),
-        (authority.issue("expired", days=(-9, -2)).pem, {}, "expired on"),
-        (authority.issue("early", days=(2, 9)).pem, {}, "not valid before"),
         (authority.issue("weak", key="rsa1024").pem, {}, "RSA with 2048"),
         (test.scratch / "missing", {}, "No such file"),
         (BINARY, {}, "larger than 1 MiB")]
@@ -256,6 +255,27 @@ def test_unusable_stores_and_settings_refuse_startup(test):
             fails(["listener SSL", *words], verb, *(f"--override={name}={value}" for name, value in properties.items()))
         check(not data.exists(), "a refused startup wrote", properties)
     test.prove(f"{len(cases)} mistakes are named by weir plan and weir server, with their file, before anything is written")
+
+
+@pytest.mark.seconds(5)
+@pytest.mark.parametrize("days, cause", [((-9, -2), "expired on"), ((2, 9), "not valid before")])
+def test_a_certificate_outside_its_dates_stops_only_its_listener(test, days, cause):
+    test.expect_errors(cause)
+    listeners = Listeners(test.scratch, SSL="SSL")
+    store, valid = listeners.identity.pem, listeners.identity.pem.read_text()
+    shutil.copy(listeners.authority.issue("old", days=days).pem, store)
+    server = start(test, listeners)
+    equal(server.wire().produce("t", 0, wire.batch([b"x"])), (0, 0), "Produce on the plaintext listener")
+    server.said_soon("ERROR", "listener SSL", cause)
+    wait_until(lambda: cause in health(server)["problems"].get("tls_certificate", ""), "/health names the certificate")
+    with pytest.raises(ssl.SSLCertVerificationError):
+        listeners.connect("SSL")
+    plan = command("plan", server.dir / "server.properties")
+    check(plan.returncode == 0 and cause in plan.stderr, plan)
+    store.write_text(valid)
+    wait_until(lambda: not health(server)["problems"], "the renewed certificate is in use")
+    equal(listeners.connect("SSL").produce("t", 0, wire.batch([b"x"])), (0, 1), "Produce over TLS")
+    test.prove("the broker starts, reports the certificate, and serves the listener after its renewal")
 
 
 @pytest.mark.seconds(8)

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use weir_metadata::image::MetadataImage;
-use weir_metadata::properties::BrokerConfig;
 use weir_protocol::messages::ErrorCode;
 use weir_protocol::wire::Uuid;
 
@@ -14,6 +13,7 @@ use crate::cluster::member::{Member, Phase};
 use crate::cluster::producer_ids::ProducerIds;
 use crate::cluster::quorum::ControllerHandle;
 use crate::cluster::topic_creation::ControllerRoute;
+use crate::net::peer::Dialer;
 use crate::replica::follower::Followers;
 use crate::replica::leader::fetch::Leaders;
 use crate::replica::memory::ReplicaMemory;
@@ -92,11 +92,9 @@ impl Role {
         }
     }
 
-    /// Reloads the credentials of the connections to other nodes.
-    pub(crate) fn reload_credentials(&self, config: &BrokerConfig) {
-        if let Role::Member(member) = self {
-            member.cluster.reload_credentials(config);
-        }
+    /// The dialers for other nodes. A standalone server has none.
+    pub(crate) fn dialers(&self) -> impl Iterator<Item = &Dialer> {
+        self.member().into_iter().flat_map(|member| member.cluster.dialers())
     }
 
     pub(super) fn controller_route(&self) -> ControllerRoute<'_> {

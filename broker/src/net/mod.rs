@@ -4,6 +4,7 @@ mod holding;
 pub(crate) mod listener;
 pub(crate) mod peer;
 pub(crate) mod registry;
+pub(crate) mod reloading;
 pub(crate) mod software;
 pub(crate) mod tls_source;
 

@@ -1,9 +1,9 @@
-//! What a TLS configuration is loaded from, and the memory for loading it.
+//! What the TLS configurations of listeners and of outgoing connections share: their source, their memory and their status.
 
 use std::os::unix::fs::MetadataExt;
 
 use weir_budget::{Holder, Lease};
-use weir_net::tls::{TlsConfigError, TlsSettings};
+use weir_net::tls::{Certificate, TlsConfigError, TlsSettings};
 
 use crate::plan::TlsBudgets;
 
@@ -11,6 +11,27 @@ use crate::plan::TlsBudgets;
 const LOADING_BYTES_PER_BYTE: u64 = 8;
 /// The memory for a parsed TLS private key and for rustls's own configuration structures.
 const TLS_CONFIG_BYTES: u64 = 16 * 1024;
+
+/// Whether a key store may be used although its certificate has expired or is not valid yet. At startup it may, because only
+/// the peers that check it suffer. Later, such a certificate may stay in use, but it never replaces another.
+pub(crate) type Tolerance<'a> = &'a dyn Fn(&Certificate) -> bool;
+
+/// The state of the stores that a listener uses, or the connections to such a listener.
+#[derive(Default)]
+pub(crate) struct Status {
+    pub(crate) certificate: Option<Certificate>,
+    /// Whether the last reload has failed.
+    pub(crate) is_stale: bool,
+}
+
+impl Status {
+    /// Keeps the worse of both.
+    pub(crate) fn merge(&mut self, other: Self) {
+        self.is_stale |= other.is_stale;
+        let certificates = self.certificate.take().into_iter().chain(other.certificate);
+        self.certificate = certificates.min_by_key(|it| it.not_after);
+    }
+}
 
 /// TLS settings and the versions of the files that they name. A version consists of inode, size and change time, so
 /// replacing a symbolic link counts as a change.

@@ -1,7 +1,5 @@
 //! The TLS listeners: their current certificates, the handshake of a new connection, and rotation.
 //!
-//! Invariant: a listener always has a configuration that loaded. One that fails to load leaves the previous one in use.
-//!
 //! A TLS listener adds four terms to the memory plan:
 //!
 //! - `tls` holds 5 KiB per connection, its client certificates, and the stores. When it is full, a new connection
@@ -13,8 +11,9 @@
 //!   handshakes at a time.
 //! - `tls windows` holds 160 KiB per thread.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
@@ -26,16 +25,15 @@ use weir_net::tls::{
     Acceptor, Certificate, ClientTls, HandshakeLimits, ServerTls, TlsConfigError, TlsError, TlsSettings,
 };
 
+use crate::net::peer::Dialer;
 use crate::net::registry::Registry;
-use crate::net::tls_source::Source;
+use crate::net::reloading::Reloading;
+use crate::net::tls_source::{Source, Status, Tolerance};
 use crate::plan::{Layout, TlsBudgets};
 use crate::runtime::now_ms;
 use crate::telemetry::Telemetry;
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
-/// A failed reload is retried after this time even without a change, because a certificate can become valid and memory can
-/// become free.
-const RETRY_AFTER: Duration = Duration::from_secs(60);
 const EXPIRY_WARNING_SECONDS: i64 = 7 * 24 * 3600;
 const EXPIRY_WARNING_EVERY: Duration = Duration::from_secs(6 * 3600);
 
@@ -47,7 +45,9 @@ pub fn check_tls(config: &BrokerConfig) -> Result<Vec<String>, String> {
     let mut warnings = Vec::new();
     for listener in config.listeners().bind.iter().filter(|it| it.security_protocol.uses_tls()) {
         check_references(config, listener)?;
-        let tls = load_checked(&settings(config, listener)).map_err(|error| about(listener, error))?;
+        let tls =
+            load_checked(&settings(config, listener), &|_| true).map_err(|error| about(listener, error))?;
+        warnings.extend(date_problem(&listener.name, tls.certificate()));
         let peer = serves_brokers(config, listener).then(|| load_peer(&settings(config, listener)).ok());
         warnings.extend(warnings_of(config, listener, &tls, peer.flatten().as_ref()));
     }
@@ -67,8 +67,13 @@ fn check_references(config: &BrokerConfig, listener: &Listener) -> Result<(), St
     Err(about(listener, text))
 }
 
-fn load_checked(settings: &TlsSettings) -> Result<ServerTls, TlsConfigError> {
-    let tls = ServerTls::load(settings)?;
+fn date_problem(listener: &str, certificate: &Certificate) -> Option<String> {
+    let problem = certificate.date_problem(now_ms() / 1000)?;
+    Some(format!("listener {listener}: {problem}, so peers refuse it; replace the key store"))
+}
+
+fn load_checked(settings: &TlsSettings, is_tolerated: Tolerance<'_>) -> Result<ServerTls, TlsConfigError> {
+    let tls = ServerTls::load_tolerating(settings, is_tolerated)?;
     if tls.verifies_clients() {
         settings.check_jvm_revocation()?;
     }
@@ -85,7 +90,7 @@ fn load_peer(settings: &TlsSettings) -> Result<ClientTls, TlsConfigError> {
     const HOST_CHECK: &str = "ssl.endpoint.identification.algorithm";
     let mut settings = settings.clone();
     settings.set(HOST_CHECK, HOST_CHECK, "");
-    ClientTls::load(&settings)
+    ClientTls::load_tolerating(&settings, &|_| true)
 }
 
 fn about(listener: &Listener, what: impl std::fmt::Display) -> String {
@@ -131,16 +136,21 @@ fn source_of(config: &BrokerConfig, listener: &Listener) -> Source {
     Source::of(settings(config, listener))
 }
 
+/// Loads a listener's stores, which replace `old` unless this is the startup.
 fn load(
     config: &BrokerConfig,
     source: &Source,
     listener: &Listener,
     budgets: &TlsBudgets,
+    old: Option<&Loaded>,
 ) -> Result<Loaded, String> {
+    let is_tolerated = |new: &Certificate| old.is_none_or(|old| old.tls.certificate() == new);
     let has_peer = serves_brokers(config, listener);
     let loaded = source.load(
         budgets,
-        |settings| Ok((load_checked(settings)?, has_peer.then(|| load_peer(settings)).transpose()?)),
+        |settings| {
+            Ok((load_checked(settings, &is_tolerated)?, has_peer.then(|| load_peer(settings)).transpose()?))
+        },
         |(tls, _)| tls.heap_bytes() + if has_peer { source.client_bytes() } else { 0 },
     );
     loaded.map(|((tls, peer), _lease)| Loaded { tls, peer, _lease }).map_err(|error| about(listener, error))
@@ -172,20 +182,10 @@ impl Loaded {
     }
 }
 
-/// The last attempt to load a listener's TLS key store and trust store.
-struct Attempt {
-    source: Source,
-    at: Instant,
-    warned_of_expiry: Option<Instant>,
-}
-
 /// A listener that uses TLS.
 pub(crate) struct TlsListener {
     pub(crate) listener: Listener,
-    current: ArcSwap<Loaded>,
-    attempt: Mutex<Attempt>,
-    /// Whether the last reload of the listener's TLS stores failed.
-    pub(crate) is_stale: AtomicBool,
+    stores: Reloading<Source, Loaded>,
     pub(crate) succeeded: AtomicU64,
     pub(crate) failed: AtomicU64,
     /// Handshakes that timed out or were evicted.
@@ -193,12 +193,8 @@ pub(crate) struct TlsListener {
 }
 
 impl TlsListener {
-    pub(crate) fn certificate(&self) -> Certificate {
-        self.current.load().tls.certificate().clone()
-    }
-
     fn announce(&self, config: &BrokerConfig) {
-        let Loaded { tls, peer, .. } = &*self.current.load_full();
+        let Loaded { tls, peer, .. } = &*self.stores.current();
         let (listener, certificate) = (&self.listener.name, tls.certificate());
         tracing::info!(listener, subject = ?certificate.subject, expires = certificate.expiry(), "TLS certificate loaded");
         for warning in warnings_of(config, &self.listener, tls, peer.as_ref()) {
@@ -207,32 +203,14 @@ impl TlsListener {
     }
 
     fn reload(&self, config: &ArcSwap<BrokerConfig>, budgets: &TlsBudgets, is_forced: bool) {
-        let mut attempt = self.attempt.lock();
-        let config = config.load_full();
-        let source = source_of(&config, &self.listener);
-        let is_changed = is_forced || source != attempt.source;
-        if is_changed || self.is_stale.load(Ordering::Relaxed) && attempt.at.elapsed() >= RETRY_AFTER {
-            let loaded = load(&config, &source, &self.listener, budgets);
-            (attempt.source, attempt.at) = (source, Instant::now());
-            self.is_stale.store(loaded.is_err(), Ordering::Relaxed);
-            match loaded {
-                Ok(loaded) => {
-                    self.current.store(Arc::new(loaded));
-                    self.announce(&config);
-                }
-                Err(error) if is_changed => {
-                    tracing::warn!("keeping the previous TLS configuration of {}", config.hide(&error))
-                }
-                Err(_) => {}
-            }
-        }
-        let certificate = self.certificate();
-        if certificate.not_after - now_ms() / 1000 < EXPIRY_WARNING_SECONDS
-            && attempt.warned_of_expiry.is_none_or(|at| at.elapsed() >= EXPIRY_WARNING_EVERY)
-        {
-            attempt.warned_of_expiry = Some(Instant::now());
-            let listener = &self.listener.name;
-            tracing::warn!(listener, "the TLS certificate expires on {}; replace it", certificate.expiry());
+        let is_replaced = self.stores.reload(
+            config,
+            is_forced,
+            |config| source_of(config, &self.listener),
+            |config, source, old| load(config, source, &self.listener, budgets, Some(old)),
+        );
+        if is_replaced {
+            self.announce(&config.load());
         }
     }
 }
@@ -243,6 +221,8 @@ pub(crate) struct Tls {
     listeners: Vec<Option<TlsListener>>,
     pub(crate) acceptor: Acceptor,
     budgets: TlsBudgets,
+    /// By listener name: when the log last warned of the certificate's dates, and whether peers refused it then.
+    warned: Mutex<BTreeMap<String, (Instant, bool)>>,
 }
 
 impl Tls {
@@ -251,11 +231,10 @@ impl Tls {
         let open = |listener: &Listener| {
             check_references(config, listener)?;
             let source = source_of(config, listener);
+            let stores = load(config, &source, listener, budgets, None)?;
             let loaded = TlsListener {
                 listener: listener.clone(),
-                current: ArcSwap::from_pointee(load(config, &source, listener, budgets)?),
-                attempt: Mutex::new(Attempt { source, at: Instant::now(), warned_of_expiry: None }),
-                is_stale: AtomicBool::new(false),
+                stores: Reloading::new("TLS configuration", source, stores),
                 succeeded: AtomicU64::new(0),
                 failed: AtomicU64::new(0),
                 stalled: AtomicU64::new(0),
@@ -274,6 +253,7 @@ impl Tls {
             listeners: listeners.collect::<Result<_, String>>()?,
             acceptor: Acceptor::new(budgets.memory.clone(), budgets.handshakes.clone(), limits),
             budgets: budgets.clone(),
+            warned: Mutex::default(),
         })
     }
 
@@ -286,22 +266,68 @@ impl Tls {
         self.listeners.get(listener)?.as_ref().map(|_| &self.budgets.sessions)
     }
 
-    /// Reloads the TLS configuration of each listener whose properties or files have changed. It blocks.
-    pub(crate) fn reload(&self, config: &ArcSwap<BrokerConfig>) {
-        self.listeners().for_each(|listener| listener.reload(config, &self.budgets, false));
+    /// Reloads the TLS configuration of each listener whose properties or files have changed, or of all if `is_forced`. It
+    /// blocks.
+    pub(crate) fn reload(&self, config: &ArcSwap<BrokerConfig>, is_forced: bool) {
+        self.listeners().for_each(|listener| listener.reload(config, &self.budgets, is_forced));
     }
 
-    /// Reloads the TLS configuration of every listener, even if nothing seems to have changed. It blocks.
-    pub(crate) fn reload_all(&self, config: &ArcSwap<BrokerConfig>) {
-        self.listeners().for_each(|listener| listener.reload(config, &self.budgets, true));
+    /// The state of the stores by listener name. It covers the listener and the connections that `dialers` open to its namesakes.
+    pub(crate) fn statuses<'a>(
+        &'a self,
+        dialers: impl Iterator<Item = &'a Dialer>,
+    ) -> BTreeMap<&'a str, Status> {
+        let incoming = self.listeners().map(|it| {
+            let certificate = Some(it.stores.current().tls.certificate().clone());
+            (it.listener.name.as_str(), Status { certificate, is_stale: it.stores.is_stale() })
+        });
+        let outgoing = dialers.filter_map(|it| Some((it.listener_name(), it.tls_status()?)));
+        let mut statuses = BTreeMap::<_, Status>::new();
+        for (listener, status) in incoming.chain(outgoing) {
+            statuses.entry(listener).or_default().merge(status);
+        }
+        statuses
+    }
+
+    /// Warns of certificates that expire soon, and degrades `/health` while one is outside its validity period.
+    pub(crate) fn report_certificates<'a>(
+        &'a self,
+        dialers: impl Iterator<Item = &'a Dialer>,
+        telemetry: &Telemetry,
+    ) {
+        const KIND: &str = "tls_certificate";
+        let (mut warned, mut problems) = (self.warned.lock(), Vec::new());
+        for (listener, status) in self.statuses(dialers) {
+            let Some(certificate) = status.certificate else { continue };
+            let problem = date_problem(listener, &certificate);
+            let is_recent = |(at, was_refused): &(Instant, bool)| {
+                at.elapsed() < EXPIRY_WARNING_EVERY && *was_refused == problem.is_some()
+            };
+            if problem.is_none() && certificate.not_after - now_ms() / 1000 >= EXPIRY_WARNING_SECONDS {
+                warned.remove(listener);
+            } else if !warned.get(listener).is_some_and(is_recent) {
+                warned.insert(listener.to_owned(), (Instant::now(), problem.is_some()));
+                let expiry = certificate.expiry();
+                match &problem {
+                    Some(problem) => tracing::error!("{problem}"),
+                    None => tracing::warn!(listener, "the TLS certificate expires on {expiry}; replace it"),
+                }
+            }
+            problems.extend(problem);
+        }
+        if problems.is_empty() {
+            telemetry.problems.clear(KIND);
+        } else {
+            telemetry.problems.set(KIND, problems.join("; "));
+        }
     }
 
     /// Degrades `/health` while a listener's revocation lists have expired or cannot be replaced.
     pub(crate) fn report_crls(&self, telemetry: &Telemetry) {
         const KIND: &str = "tls_revocation";
         let problem = self.listeners().find_map(|it| {
-            let tls = &it.current.load().tls;
-            let is_stale = tls.has_crls() && it.is_stale.load(Ordering::Relaxed);
+            let tls = &it.stores.current().tls;
+            let is_stale = tls.has_crls() && it.stores.is_stale();
             let stale =
                 || "its changed stores or CRLs do not load, so new revocations have no effect".to_owned();
             tls.expired_crl().or_else(|| is_stale.then(stale)).map(|what| about(&it.listener, what))
@@ -321,8 +347,8 @@ impl Tls {
         for it in self.listeners() {
             let source = source_of(proposed, &it.listener);
             if source.settings != settings(current, &it.listener) {
-                let new = load(proposed, &source, &it.listener, &self.budgets)?;
-                let old = it.current.load_full();
+                let old = it.stores.current();
+                let new = load(proposed, &source, &it.listener, &self.budgets, Some(&old))?;
                 new.tls
                     .check_replaces(&old.tls, &source.settings)
                     .map_err(|error| about(&it.listener, error))?;
@@ -341,7 +367,7 @@ impl Tls {
     ) -> bool {
         let state = &receiver.state;
         let Some(Some(it)) = self.listeners.get(state.listener) else { return true };
-        let loaded = it.current.load_full();
+        let loaded = it.stores.current();
         let outcome = self.acceptor.accept(&loaded.tls, receiver).await;
         let (listener, peer) = (&it.listener.name, state.peer);
         let out_of_memory = |error: &dyn std::fmt::Display| {
@@ -433,7 +459,7 @@ impl InterBrokerTls {
         let limits = HandshakeLimits { count: usize::MAX, threads: 1, timeout: HANDSHAKE_TIMEOUT };
         Ok(Some(Self {
             listener: listener.name.clone(),
-            initial: Arc::new(load(config, &source_of(config, listener), listener, budgets)?),
+            initial: Arc::new(load(config, &source_of(config, listener), listener, budgets, None)?),
             acceptor: Acceptor::new(budgets.memory.clone(), budgets.handshakes.clone(), limits),
         }))
     }
@@ -446,7 +472,7 @@ impl InterBrokerTls {
         receiver: &Receiver,
     ) -> Result<bool, String> {
         let current = listeners.and_then(|tls| tls.listeners().find(|it| it.listener.name == self.listener));
-        let loaded = current.map_or_else(|| Arc::clone(&self.initial), |it| it.current.load_full());
+        let loaded = current.map_or_else(|| Arc::clone(&self.initial), |it| it.stores.current());
         match self.acceptor.accept(&loaded.tls, receiver).await {
             Ok(_) => Ok(true),
             Err(TlsError::Silent) => Ok(false),

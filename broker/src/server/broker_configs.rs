@@ -90,10 +90,7 @@ impl Broker {
         cordon::apply(&self.replicas.logs, &config, image);
         self.coordinators.groups.configs().follow(&config);
         self.config.store(Arc::new(config));
-        if let Some(tls) = &self.security.tls {
-            tls.reload(&self.config);
-        }
-        self.role.reload_credentials(&self.config.load());
+        super::tls::reload_credentials(self, false);
     }
 
     fn follow_all_topic_configs(&self, image: &MetadataImage, is_provisional: bool) {

@@ -118,9 +118,7 @@ impl Server {
     /// Loads the key stores, trust stores and revocation lists again, without waiting for the periodic check of their files.
     /// Stores that do not load are logged, and the previous ones stay in use.
     pub async fn reload_certificates(&self) {
-        if let Some(tls) = &self.broker.security.tls {
-            tls::reload(&self.broker, tls, true).await;
-        }
+        tls::reload(&self.broker, true).await;
     }
 
     /// Reports the current use of the memory budgets for requests and groups. Each parent budget precedes its children.

@@ -438,8 +438,8 @@ impl Applied {
         sasl.warn_if_scram_is_unusable(self.has_scram_users, broker.role.is_member());
         tasks.push(failure.watch("the memory limit monitor", memory_limit::watch(Arc::clone(&broker))));
         tasks.extend(sasl.refreshers().map(|task| failure.watch("the OAuth key refresh", task)));
-        if let Some(tls) = broker.security.tls.clone() {
-            tasks.push(failure.watch("TLS reloading", tls::watch_files(Arc::clone(&broker), tls)));
+        if broker.security.tls.is_some() {
+            tasks.push(failure.watch("TLS reloading", tls::watch_files(Arc::clone(&broker))));
         }
         tasks.extend(tiering::start(&broker));
         http.attach(&broker);

@@ -40,25 +40,27 @@ pub(super) fn load(
 }
 
 /// Reloads the TLS stores when their files change. Runs until it is aborted.
-pub(super) async fn watch_files(broker: Arc<Broker>, tls: Arc<Tls>) {
+pub(super) async fn watch_files(broker: Arc<Broker>) {
     loop {
-        reload(&broker, &tls, false).await;
+        reload(&broker, false).await;
         tokio::time::sleep(RELOAD_EVERY).await;
     }
 }
 
-/// Reloads the TLS stores whose files have changed. With `is_forced`, the listeners' stores are loaded in any case.
-pub(super) async fn reload(broker: &Arc<Broker>, tls: &Arc<Tls>, is_forced: bool) {
-    let (broker, tls) = (Arc::clone(broker), Arc::clone(tls));
+/// Runs [`reload_credentials`] on a thread that may block.
+pub(super) async fn reload(broker: &Arc<Broker>, is_forced: bool) {
+    let broker = Arc::clone(broker);
     // If reloading panics, the panic is logged and the previous TLS configuration stays in use.
-    let reload = move || {
-        if is_forced {
-            tls.reload_all(&broker.config);
-        } else {
-            tls.reload(&broker.config);
-        }
+    let _ = tokio::task::spawn_blocking(move || reload_credentials(&broker, is_forced)).await;
+}
+
+/// Reloads the credentials of listeners and of outgoing connections whose properties or files have changed, and reports
+/// their problems. With `is_forced`, the TLS stores are loaded in any case. It blocks.
+pub(super) fn reload_credentials(broker: &Broker, is_forced: bool) {
+    broker.role.dialers().for_each(|dialer| dialer.reload(&broker.config, is_forced));
+    if let Some(tls) = &broker.security.tls {
+        tls.reload(&broker.config, is_forced);
+        tls.report_certificates(broker.role.dialers(), &broker.telemetry);
         tls.report_crls(&broker.telemetry);
-        broker.role.reload_credentials(&broker.config.load());
-    };
-    let _ = tokio::task::spawn_blocking(reload).await;
+    }
 }

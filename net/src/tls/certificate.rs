@@ -75,6 +75,12 @@ impl Certificate {
         date(self.not_after)
     }
 
+    /// Says why peers refuse the certificate at `now`, in seconds since 1970, if it has expired or is not valid yet.
+    #[doc(hidden)]
+    pub fn date_problem(&self, now: i64) -> Option<String> {
+        self.check_validity(now).err().map(|error| error.to_string())
+    }
+
     /// Checks that the certificate is valid at `now`, in seconds since 1970.
     pub(super) fn check_validity(&self, now: i64) -> Result<(), CertificateError> {
         match now {

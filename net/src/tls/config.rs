@@ -60,6 +60,15 @@ pub struct ServerTls {
 impl ServerTls {
     /// Builds the configuration. It reads the key store and the trust store, which blocks.
     pub fn load(settings: &TlsSettings) -> Result<Self, TlsConfigError> {
+        Self::load_tolerating(settings, &|_| false)
+    }
+
+    /// Like [`ServerTls::load`], but its own certificate may be outside its validity period if `is_tolerated` says so.
+    #[doc(hidden)]
+    pub fn load_tolerating(
+        settings: &TlsSettings,
+        is_tolerated: &dyn Fn(&Certificate) -> bool,
+    ) -> Result<Self, TlsConfigError> {
         const RULES: &str = "ssl.principal.mapping.rules";
         let mut warnings = Vec::new();
         let (provider, versions) = cryptography(settings, true, &mut warnings)?;
@@ -67,7 +76,7 @@ impl ServerTls {
             settings.error("ssl.keystore.location", "it is not set, and a TLS listener needs a certificate")
         })?;
         let property = identity.property;
-        let (key, certificate) = certified_key(settings, identity, &provider)?;
+        let (key, certificate) = certified_key(settings, identity, &provider, is_tolerated)?;
         if certificate.is_version_1 {
             warnings.push(settings.error(
                 property,
@@ -207,6 +216,7 @@ impl fmt::Debug for ServerTls {
 #[derive(Clone)]
 pub struct ClientTls {
     pub(crate) config: Arc<ClientConfig>,
+    certificate: Option<Arc<Certificate>>,
     memory: TlsMemory,
 }
 
@@ -214,6 +224,15 @@ impl ClientTls {
     /// Builds the configuration. It reads the stores, which blocks. Without a trust store, the system's
     /// authorities are trusted.
     pub fn load(settings: &TlsSettings) -> Result<Self, TlsConfigError> {
+        Self::load_tolerating(settings, &|_| false)
+    }
+
+    /// Like [`ClientTls::load`], but its own certificate may be outside its validity period if `is_tolerated` says so.
+    #[doc(hidden)]
+    pub fn load_tolerating(
+        settings: &TlsSettings,
+        is_tolerated: &dyn Fn(&Certificate) -> bool,
+    ) -> Result<Self, TlsConfigError> {
         const HOST_CHECK: &str = "ssl.endpoint.identification.algorithm";
         let (provider, versions) = cryptography(settings, false, &mut Vec::new())?;
         settings.choice(
@@ -243,18 +262,26 @@ impl ClientTls {
             .map_err(|error| settings.error("ssl.cipher.suites", error))?
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(BrokerVerifier { trust, checks_host }));
-        let mut config = match stores::identity(settings)? {
+        let (mut config, certificate) = match stores::identity(settings)? {
             Some(identity) => {
-                let (key, _) = certified_key(settings, identity, &provider)?;
-                builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key)))
+                let (key, certificate) = certified_key(settings, identity, &provider, is_tolerated)?;
+                let resolver = Arc::new(SingleCertAndKey::from(key));
+                (builder.with_client_cert_resolver(resolver), Some(Arc::new(certificate)))
             }
-            None => builder.with_no_client_auth(),
+            None => (builder.with_no_client_auth(), None),
         };
         config.resumption = Resumption::disabled();
         // A client needs no limit on TLS memory: each session bounds its own memory, and the client bounds the number of its
         // connections.
         let unlimited = Budget::root("tls", u64::MAX / 4);
-        Ok(ClientTls { config: Arc::new(config), memory: TlsMemory::new(unlimited.clone(), unlimited) })
+        let memory = TlsMemory::new(unlimited.clone(), unlimited);
+        Ok(ClientTls { config: Arc::new(config), certificate, memory })
+    }
+
+    /// The client's own certificate, if it has one.
+    #[doc(hidden)]
+    pub fn certificate(&self) -> Option<&Certificate> {
+        self.certificate.as_deref()
     }
 
     /// Makes this client reserve the memory for TLS sessions, handshakes and records in the budgets of `memory`, as a
@@ -356,15 +383,18 @@ fn select<T: Copy>(
     })
 }
 
-/// Checks that the certificate is valid now and belongs to the key.
+/// Checks that the certificate belongs to the key, and that it is valid now or tolerated.
 fn certified_key(
     settings: &TlsSettings,
     Identity { key, chain, property }: Identity,
     provider: &CryptoProvider,
+    is_tolerated: &dyn Fn(&Certificate) -> bool,
 ) -> Result<(CertifiedKey, Certificate), TlsConfigError> {
     let error = |reason: String| settings.error(property, reason);
     let certificate = Certificate::parse(&chain[0]).map_err(|reason| settings.error(property, reason))?;
-    certificate.check_validity(now_seconds()).map_err(|reason| settings.error(property, reason))?;
+    if !is_tolerated(&certificate) {
+        certificate.check_validity(now_seconds()).map_err(|reason| settings.error(property, reason))?;
+    }
     let key = keys::load(&key, provider).ok_or_else(|| {
         error(
             "the key is not supported; use RSA with 2048 to 4096 bits (not RSASSA-PSS), ECDSA with P-256, P-384 or P-521, or \

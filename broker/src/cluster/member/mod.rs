@@ -36,7 +36,7 @@ pub(crate) use self::observer::Observer;
 pub(crate) use self::probe::probe;
 use super::forwarder::Forwarder;
 use super::link::ControllerLink;
-use crate::net::peer::{Endpoint, Peers};
+use crate::net::peer::{Dialer, Endpoint, Peers};
 use crate::plan::Memory;
 use crate::telemetry::quorum::ChannelMetrics;
 use crate::telemetry::rate::Rate;
@@ -263,11 +263,9 @@ impl Member {
         }));
     }
 
-    /// Reloads the TLS stores and SASL credentials of `config`, for new connections to brokers and controllers. This call
-    /// blocks.
-    pub(crate) fn reload_credentials(&self, config: &BrokerConfig) {
-        self.peers.dialer().reload(config);
-        self.link.dialer().reload(config);
+    /// The dialers for other brokers and for the controllers.
+    pub(crate) fn dialers(&self) -> [&Dialer; 2] {
+        [self.peers.dialer(), self.link.dialer()]
     }
 
     /// Moves this broker to the lifecycle phase `phase`, unless it is already in a later phase.

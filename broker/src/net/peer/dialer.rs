@@ -4,6 +4,7 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use weir_budget::{Budget, ChunkPool, Holder};
 use weir_metadata::properties::cluster::controller_listener;
@@ -14,6 +15,7 @@ use weir_rpc::{Connection, Options, address_of};
 use super::connection::CONNECTION_BYTES;
 use super::security::{Security, inter_broker_listener};
 use super::{Endpoint, PeerConnection, PeerError, within};
+use crate::net::tls_source::Status;
 use crate::plan::Memory;
 use crate::runtime::lease_or_retry;
 use crate::telemetry::quorum::ChannelMetrics;
@@ -127,9 +129,15 @@ impl Dialer {
         &self.shared.security.listener
     }
 
-    /// Reloads the TLS stores and SASL credentials for new connections if they have changed. It blocks the thread.
-    pub(crate) fn reload(&self, config: &BrokerConfig) {
-        self.shared.security.reload(config);
+    /// Reloads the TLS stores and SASL credentials for new connections if they have changed. With `is_forced`, the stores are
+    /// loaded in any case. It blocks the thread.
+    pub(crate) fn reload(&self, config: &ArcSwap<BrokerConfig>, is_forced: bool) {
+        self.shared.security.reload(config, is_forced);
+    }
+
+    /// The state of the TLS stores, or `None` without TLS.
+    pub(crate) fn tls_status(&self) -> Option<Status> {
+        self.shared.security.tls_status()
     }
 
     /// Connects, negotiates versions and logs in, within `socket.connection.setup.timeout.ms`.

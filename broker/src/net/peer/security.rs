@@ -6,13 +6,14 @@
 use std::fmt;
 use std::sync::Arc;
 
-use parking_lot::Mutex;
+use arc_swap::ArcSwap;
 use weir_budget::{Budget, Lease};
 use weir_metadata::properties::{BrokerConfig, Key, ListenerSetting, SecurityProtocol, keys};
 use weir_net::sasl::client::{Login, Settings};
 use weir_net::tls::{ClientTls, TlsMemory, TlsSettings};
 
-use crate::net::tls_source::Source;
+use crate::net::reloading::Reloading;
+use crate::net::tls_source::{Source, Status, Tolerance};
 use crate::plan::TlsBudgets;
 
 const JAAS: &str = "sasl.jaas.config";
@@ -48,8 +49,8 @@ pub(super) struct Security {
     mechanism_property: Key<String>,
     /// The memory for outgoing TLS connections, and the budgets for loading their key stores and trust stores.
     tls_memory: Option<(TlsMemory, TlsBudgets)>,
-    tls: Mutex<Option<(Source, ClientTls, Lease)>>,
-    login: Mutex<Option<(LoginSource, Arc<Login>)>>,
+    tls: Option<Reloading<Source, (ClientTls, Lease)>>,
+    login: Option<Reloading<LoginSource, Login>>,
 }
 
 /// The settings that a login to a peer is built from: the SASL mechanism, and the values of [`LOGIN_PROPERTIES`].
@@ -66,48 +67,49 @@ impl Security {
     ) -> Result<Self, String> {
         let tls_memory =
             tls.map(|(all, sessions, records)| (all.memory.with_budgets(sessions, records), all.clone()));
-        let security =
-            Self { listener, mechanism_property, tls_memory, tls: Mutex::default(), login: Mutex::default() };
+        let mut security = Self { listener, mechanism_property, tls_memory, tls: None, login: None };
         if protocol.uses_tls() {
             let source = security.tls_source(config);
-            let (tls, lease) = security.load_tls(&source)?;
-            *security.tls.lock() = Some((source, tls, lease));
+            let tls = security.load_tls(&source, &|_| true)?;
+            security.tls = Some(Reloading::new("TLS configuration", source, tls));
         }
         if protocol.uses_sasl() {
             let source = security.login_source(config);
             let login = security.load_login(&source)?;
-            *security.login.lock() = Some((source, login));
+            security.login = Some(Reloading::new("login", source, login));
         }
         Ok(security)
     }
 
     pub(super) fn tls(&self) -> Option<ClientTls> {
-        self.tls.lock().as_ref().map(|(_, tls, _)| tls.clone())
+        self.tls.as_ref().map(|it| it.current().0.clone())
+    }
+
+    pub(super) fn tls_status(&self) -> Option<Status> {
+        let tls = self.tls.as_ref()?;
+        Some(Status { certificate: tls.current().0.certificate().cloned(), is_stale: tls.is_stale() })
     }
 
     pub(super) fn login(&self) -> Option<Arc<Login>> {
-        self.login.lock().as_ref().map(|(_, login)| Arc::clone(login))
+        self.login.as_ref().map(Reloading::current)
     }
 
-    pub(super) fn reload(&self, config: &BrokerConfig) {
-        let keep =
-            |error: String| tracing::warn!("keeping the previous credentials for {}", config.hide(&error));
-        let source = self.tls_source(config);
-        if self.tls.lock().as_ref().is_some_and(|(current, ..)| *current != source) {
-            let loaded = self.load_tls(&source).map_err(keep);
-            if let Some(current) = &mut *self.tls.lock() {
-                current.0 = source;
-                if let Ok(loaded) = loaded {
-                    (current.1, current.2) = loaded;
-                }
-            }
+    pub(super) fn reload(&self, config: &ArcSwap<BrokerConfig>, is_forced: bool) {
+        if let Some(tls) = &self.tls {
+            tls.reload(
+                config,
+                is_forced,
+                |config| self.tls_source(config),
+                |_, source, (old, _)| self.load_tls(source, &|new| old.certificate() == Some(new)),
+            );
         }
-        let source = self.login_source(config);
-        if let Some(current) = self.login.lock().as_mut().filter(|(current, _)| *current != source) {
-            if let Ok(login) = self.load_login(&source).map_err(keep) {
-                current.1 = login;
-            }
-            current.0 = source;
+        if let Some(login) = &self.login {
+            login.reload(
+                config,
+                false,
+                |config| self.login_source(config),
+                |_, source, _| self.load_login(source),
+            );
         }
     }
 
@@ -128,13 +130,13 @@ impl Security {
         Source::of(settings)
     }
 
-    fn load_tls(&self, source: &Source) -> Result<(ClientTls, Lease), String> {
+    fn load_tls(&self, source: &Source, is_tolerated: Tolerance<'_>) -> Result<(ClientTls, Lease), String> {
         let (memory, stores) =
             self.tls_memory.as_ref().ok_or_else(|| self.about("the memory plan lacks TLS"))?;
         source.settings.check_jvm_revocation().map_err(|error| self.about(error))?;
         let heap_bytes = |_: &ClientTls| source.client_bytes();
-        let (tls, lease) =
-            source.load(stores, ClientTls::load, heap_bytes).map_err(|error| self.about(error))?;
+        let load = |settings: &_| ClientTls::load_tolerating(settings, is_tolerated);
+        let (tls, lease) = source.load(stores, load, heap_bytes).map_err(|error| self.about(error))?;
         Ok((tls.with_memory(memory.clone()), lease))
     }
 
@@ -156,7 +158,7 @@ impl Security {
         format!("listener.name.{}.{mechanism}.{JAAS}", self.listener).to_lowercase()
     }
 
-    fn load_login(&self, (mechanism, values): &LoginSource) -> Result<Arc<Login>, String> {
+    fn load_login(&self, (mechanism, values): &LoginSource) -> Result<Login, String> {
         let mut settings = Settings::default();
         settings.set("sasl.mechanism", mechanism);
         for (property, setting) in values {
@@ -165,7 +167,7 @@ impl Security {
         let own_section = format!("{}.KafkaServer", self.listener.to_lowercase());
         let sections = [own_section.as_str(), "KafkaServer"];
         let error = match Login::with_sections(&settings, &sections) {
-            Ok(login) => return Ok(Arc::new(login)),
+            Ok(login) => return Ok(login),
             Err(error) => error,
         };
         let (property, jaas) = (self.mechanism_property.name, self.jaas_property(mechanism));
@@ -175,7 +177,7 @@ impl Security {
         match Login::without_credentials(&settings, &sections) {
             Some(login) if property == keys::SASL_MECHANISM_INTER_BROKER_PROTOCOL.name => {
                 tracing::warn!("this broker cannot log in to other brokers: {error}");
-                Ok(Arc::new(login))
+                Ok(login)
             }
             _ => Err(error),
         }
