@@ -1,7 +1,7 @@
 //! One partition: the only access to its log. It owns the leadership, the high watermark and the source of records.
 
 use std::io::IoSlice;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -62,6 +62,8 @@ pub(crate) struct Partition {
     copying: AsyncRwLock<()>,
     /// Held during the sync of a produced batch, so that the other producers wait without a thread.
     syncing: AsyncMutex<()>,
+    /// Whether this follower has moved its log start, and must not fetch until that is durable.
+    pub(super) is_log_start_due: AtomicBool,
 }
 
 impl Partition {
@@ -102,6 +104,7 @@ impl Partition {
             disk,
             copying: AsyncRwLock::new(()),
             syncing: AsyncMutex::new(()),
+            is_log_start_due: AtomicBool::new(false),
         }
     }
 

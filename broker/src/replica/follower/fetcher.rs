@@ -10,14 +10,15 @@ use weir_protocol::messages::ErrorCode;
 use weir_replication::fetch_offset::Cause;
 use weir_replication::{EpochEnd, follower};
 use weir_rpc::fetch::{PartitionHeader, ResponseStream, Watchdog};
-use weir_storage::{Log, StorageError};
+use weir_storage::StorageError;
 
 use super::records::{Failure, Intake, RecordReader, StopReason, Target};
 use super::request::{self, Changes, ReplicaFetch};
 use super::reset::{Reset, Resets, truncate};
 use super::session::{Session, State};
-use super::{Assignment, Context, Key, Mailbox};
+use super::{Assignment, Context, Key, Mailbox, log_start};
 use crate::net::peer::{PeerConnection, PeerError};
+use crate::replica::Partition;
 use crate::runtime::now_ms;
 
 /// How often a replica fetcher updates its metrics, which requires a pass over all its partitions.
@@ -340,6 +341,7 @@ pub(super) async fn apply(
     }
     let diverging = stream.end_partition(frame, watchdog).await?.diverging_epoch;
     let RecordReader { mut target, appended_bytes, needs_flush, .. } = reader;
+    let partition = &*target.assignment.partition;
     if needs_flush {
         let _stopped = watchdog.stop();
         read = read.and(target.blocking(|log| log.flush(now_ms())).await.map(drop));
@@ -347,13 +349,13 @@ pub(super) async fn apply(
     let outcome = match (header.error, read, diverging) {
         (ErrorCode::NONE, Err(halt), _) => Err(halt.into()),
         // Moving the follower's log start takes the log's writer lock, and may write a checkpoint.
-        (ErrorCode::NONE, Ok(()), None)
-            if header.log_start_offset > target.assignment.partition.log_start_offset().get() =>
-        {
+        (ErrorCode::NONE, Ok(()), None) if header.log_start_offset > partition.log_start_offset().get() => {
             let _stopped = watchdog.stop();
-            target.blocking(|log| follow(log, header)).await.map_err(Failure::from)
+            target.blocking(|_| follow(partition, header)).await.map_err(Failure::from)
         }
-        (ErrorCode::NONE, Ok(()), None) => target.change(|log| follow(log, header)).map_err(Failure::from),
+        (ErrorCode::NONE, Ok(()), None) => {
+            target.change(|_| follow(partition, header)).map_err(Failure::from)
+        }
         (ErrorCode::NONE, Ok(()), Some((epoch, end_offset))) => {
             let _stopped = watchdog.stop();
             diverge(&mut target, EpochEnd { epoch, end_offset }).await
@@ -366,7 +368,8 @@ pub(super) async fn apply(
 }
 
 /// Advances the follower's high watermark and log start offset to follow those in the leader's Fetch response.
-fn follow(log: &Log, leader: &PartitionHeader) -> Result<Outcome, StorageError> {
+fn follow(partition: &Partition, leader: &PartitionHeader) -> Result<Outcome, StorageError> {
+    let log = partition.log();
     let (log_start, log_end) = (log.log_start_offset().get(), log.log_end_offset().get());
     let must_persist = follower::must_persist_log_start(leader.log_start_offset, log.high_watermark().get());
     let high_watermark = follower::high_watermark(log.high_watermark().get(), leader.high_watermark, log_end);
@@ -374,9 +377,9 @@ fn follow(log: &Log, leader: &PartitionHeader) -> Result<Outcome, StorageError> 
     let new_start = follower::log_start_offset(log_start, leader.log_start_offset, high_watermark);
     if new_start > log_start {
         // As in Kafka, the new log start offset normally becomes durable with the next periodic checkpoint.
-        let moved = log.move_log_start(new_start)?;
+        let _moved = log.move_log_start(new_start)?;
         if must_persist {
-            log.persist_log_start(moved)?;
+            log_start::persist(partition)?;
         }
     }
     Ok(Outcome::Followed(leader.high_watermark.saturating_sub(log_end).max(0) as u64))

@@ -15,7 +15,7 @@ use weir_replication::follower::{self, Reset as Decision};
 use weir_storage::{Log, StorageError};
 
 use super::records::{Failure, Target};
-use super::{Assignment, Context, Key};
+use super::{Assignment, Context, Key, log_start};
 use crate::net::peer::Peers;
 use crate::replica::remote::LeaderStart;
 use crate::runtime::now_ms;
@@ -37,7 +37,7 @@ impl Assignment {
             log_end,
             last_epoch,
             unverified_gap: partition.log().unverified_gap(),
-            awaits_sync: partition.log().is_end_unsettled(),
+            awaits_sync: partition.log().is_end_unsettled() || log_start::is_due(partition),
             is_electable: self.is_electable,
         }
     }
@@ -150,6 +150,9 @@ impl Reset {
     async fn run(&self, context: &Context) -> Result<(), Failure> {
         let Assignment { partition, leader, leader_epoch, .. } = &self.assignment;
         let mut target = Target { assignment: &self.assignment, log_end: self.log_end };
+        if log_start::is_due(partition) {
+            target.blocking(|_| log_start::persist(partition)).await?;
+        }
         let (offset, why) = match self.cause {
             Cause::Unsynced => return Ok(target.blocking(|log| log.settle_end(now_ms())).await?),
             Cause::Empty => (self.log_end, "it is empty"),

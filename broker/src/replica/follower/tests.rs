@@ -177,6 +177,24 @@ async fn a_divergence_truncates_to_the_common_end_and_leaves_the_high_watermark(
     }
 }
 
+#[tokio::test]
+async fn a_follower_does_not_fetch_until_a_failed_write_of_its_log_start_is_repeated() {
+    let follower = Follower::new(MIB);
+    let assignment = follower.follow(0);
+    let checkpoint = assignment.partition.log().dir().with_file_name("log-start-offset-checkpoint");
+    let _ = std::fs::remove_file(&checkpoint);
+    std::fs::create_dir(&checkpoint).unwrap();
+    let batches = [batch(0, EPOCH, 10), batch(1, EPOCH, 10)].concat();
+    let data = FetchResponsePartitionData { log_start_offset: 1, ..records(batches, 2) };
+    assert!(matches!(follower.receive(&assignment, data).await, Outcome::Failed(_)));
+    assert!(log_start::persist(&assignment.partition).is_err());
+    assert!(matches!(assignment.reset_cause(), Some(Cause::Unsynced)));
+    std::fs::remove_dir(&checkpoint).unwrap();
+    log_start::persist(&assignment.partition).unwrap();
+    assert!(assignment.reset_cause().is_none());
+    assert!(std::fs::read_to_string(&checkpoint).unwrap().ends_with("t 0 1\n"));
+}
+
 #[test]
 fn an_empty_log_is_compared_with_the_leaders_start_unless_its_replica_is_electable() {
     let follower = Follower::new(0);
