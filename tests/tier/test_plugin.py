@@ -249,13 +249,12 @@ def test_a_failed_upload_leaves_nothing_if_the_store_recovers_after_its_deletion
         server.store.set_fault("throw until a deletion")
         client = with_history(server, "t", 33)
         check_history(client, "t", 0, 33)
-        equal(server.store.base_offsets("t"), [0], "the stored segments")
-        equal(total(server, "copyrequests_total"), 3, "the uploads")
-        test.prove("the upload that followed the failed deletion is deleted with the partial one, and made again")
+        await_stored(server, "t", [0])
+        test.prove("the failed deletion of a partial upload is repeated")
 
 
-# After four failures, the plug-in has a partial object with that segment id in each of its buckets.
-@pytest.mark.parametrize("failures", [1, 5])
+# After 17 failures, the retries slow down.
+@pytest.mark.parametrize("failures", [1, 20])
 def test_a_failed_upload_is_replaced_while_every_deletion_fails(test, failures):
     with hosting(test) as server:
         server.store.set_fault("throw")
@@ -266,9 +265,29 @@ def test_a_failed_upload_is_replaced_while_every_deletion_fails(test, failures):
         server.store.set_fault("undeletable")
         await_offloaded(server, "t")
         check_history(client, "t", 0, 33)
+        equal(sum(it.stat().st_size > 0 for it in server.store.dir.glob("*/t-0/*")), 1, "the complete copies")
         server.store.set_fault("")
         await_stored(server, "t", [0])
-        test.prove("a partition is tiered although neither the partial upload nor the next one can be deleted")
+        test.prove("the first complete upload counts, although the partial ones cannot be deleted")
+
+
+@pytest.mark.seconds(10)
+def test_a_hung_deletion_restarts_the_plugin_only_after_the_running_copy(test):
+    # A copy of 3 MB gets 11 s more than the deletion.
+    with hosting(test, {"remote.log.storage.plugin.timeout.ms": 2000}) as server:
+        client = with_history(server, "t", 33)
+        tiered_topic(client, "slow", config={"internal.segment.bytes": 3 * MIB})
+        server.store.set_fault("slow copies and hung deletions")
+        for _ in range(4):
+            equal(client.produce("slow", 0, frames.batch([bytes(1_000_000)], TIME))[0], 0, "Produce")
+        wait_until(lambda: server.store.base_offsets("slow"), "the copy has begun")
+        client.delete_records("t", 0, 30)
+        await_offloaded(server, "slow")
+        equal(total(server, "copyrequests_total"), 2, "the uploads of both topics")
+        wait_until(lambda: "hung in a deletion" in health(server)["problems"].get("storage_plugin", ""), "the restart")
+        server.store.set_fault("")
+        await_stored(server, "t", [])
+        test.prove("a copy that outlasts the timeout of a hung deletion finishes, and the restart follows")
 
 
 @pytest.mark.seconds(10)

@@ -144,7 +144,9 @@ public final class FaultyStorage extends OneFileStorage {
         Files.createDirectories(root.resolve(name).getParent());
         Path file = Files.createFile(root.resolve(name));
         String fault = misbehave();
-        if (fault.equals("buffers")) {
+        if (fault.equals("slow copies and hung deletions")) {
+            LockSupport.parkNanos(TimeUnit.SECONDS.toNanos(5));
+        } else if (fault.equals("buffers")) {
             byte[] buffer = new byte[25 << 20];
             LockSupport.parkNanos(TimeUnit.MILLISECONDS.toNanos(500));
             Reference.reachabilityFence(buffer);
@@ -175,6 +177,9 @@ public final class FaultyStorage extends OneFileStorage {
         String fault = Files.readString(faults);
         if (fault.equals("throw until a deletion")) {
             Files.writeString(faults, "");
+        }
+        while (fault.equals("slow copies and hung deletions")) {
+            LockSupport.park();
         }
         long baseOffset = Long.parseLong(Path.of(name).getFileName().toString().split("_")[0]);
         boolean isSpared = fault.equals("undeletable below 1000") && baseOffset >= 1000;

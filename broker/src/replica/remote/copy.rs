@@ -1,4 +1,6 @@
 //! Copies a partition's oldest segment that is not in remote storage yet.
+//!
+//! Invariant: no copy waits for a deletion, or depends on its result.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -8,10 +10,10 @@ use weir_storage::leader_epoch::EpochEntry;
 use weir_storage::{SealedSegment, Tiering};
 use weir_tier::metadata::record::Change;
 use weir_tier::metadata::{Annotation, Described, RemoteSegment, SegmentState};
-use weir_tier::store::{ErrorKind, StoreError, UploadSlot};
+use weir_tier::store::{ErrorKind, UploadSlot};
 
 use super::{LedPartition, RemoteLog, RemoteLogManager, TaskError, blocking};
-use crate::replica::remote_log::UncheckedCopy;
+use crate::replica::remote_log::{FailedUpload, UncheckedCopy};
 use crate::runtime::now_ms;
 
 impl RemoteLogManager {
@@ -49,6 +51,7 @@ impl RemoteLogManager {
         {
             return Err(error.clone().into());
         }
+        check_retry(remote)?;
         let log = Arc::clone(lead.partition.log());
         if self.recheck_last_copy(remote, &lead).await? {
             remote.state.lock().waiting_since = None;
@@ -123,7 +126,7 @@ impl RemoteLogManager {
             _ if lead.is_deposed() => Ok(true),
             Ok(()) => self.finish_copy(remote, &described).await.map(|()| true),
             Err(_) if unchecked.is_given_up(self.plugin_timeout, Instant::now()) => {
-                self.abandon_copy(remote, &described).await;
+                abandon_copy(remote, segment.id);
                 Ok(false)
             }
             Err(error) => Err(error),
@@ -163,92 +166,60 @@ impl RemoteLogManager {
         let segment = {
             let mut state = remote.state.lock();
             // Reuse an unfinished copy only if it is this broker's own. A broker that started another copy may still write
-            // or delete its objects.
-            let owns_all = !remote.is_replicated && !self.has_plugin();
-            let is_own = |it: &RemoteSegment| owns_all || state.copy_ids.may_reuse(it.id);
-            let segment = state.table.unfinished_copy(&new, epochs).filter(is_own).unwrap_or(new);
-            state.uploading = Some(segment.id);
-            state.copy_ids.note_started(segment.id);
+            // or delete its objects. A plug-in may be unable to overwrite objects.
+            let is_own = |it: &RemoteSegment| !remote.is_replicated || state.last_upload == Some(it.id);
+            let unfinished = state.table.unfinished_copy(&new, epochs).filter(|_| !self.has_plugin());
+            let segment = unfinished.filter(is_own).unwrap_or(new);
+            (state.uploading, state.last_upload) = (Some(segment.id), Some(segment.id));
+            state.failed_upload = None;
             segment
         };
-        let discarded = if segment.id == new.id {
+        if segment.id == new.id {
             self.in_turn(self.metadata.write(remote, &[Change::Added(segment, epochs.to_vec())])).await?;
-            Ok(())
-        } else {
-            self.discard_copy(&remote.describe(&segment)).await
-        };
+        }
         let mut described = remote.describe(&segment);
         let uploaded = self.upload(remote, lead, &mut described, sealed, slot).await;
-        if !lead.is_deposed() {
-            match (discarded, uploaded) {
-                (Ok(()), uploaded) => uploaded?,
-                // What a failed upload has left can be deleted only without custom metadata, which would delete this
-                // copy too. The store works again, so start over.
-                (Err(error), Ok(())) => {
-                    remote.state.lock().copy_ids.note_doubled(segment.id);
-                    self.abandon_copy(remote, &described).await;
-                    return Err(error.into());
-                }
-                (Err(_), Err(error)) => {
-                    remote.state.lock().copy_ids.note_stuck();
-                    return Err(error);
-                }
-            }
+        if lead.is_deposed() {
             if self.has_plugin() {
-                let (place, mut state) = ((lead.epoch, segment.start_offset), remote.state.lock());
-                let earlier = state.unchecked_copy.take().map(|it| *it).filter(|it| it.place == place);
-                state.unchecked_copy =
-                    Some(Box::new(UncheckedCopy::new(segment.id, place, earlier, Instant::now())));
+                // The next leader deletes the copy too, but it does not know the custom metadata.
+                self.discard_copy(remote, described);
+                return Ok(());
             }
-            self.verify_copy(remote, &segment).await?;
-            return self.finish_copy(remote, &described).await;
+            self.metadata.refresh(remote).await?;
+            self.conclude_copy(remote, &described);
+            return Ok(());
         }
-        // The next leader deletes the copy too.
-        let _ = self.discard_copy(&described).await;
-        self.metadata.refresh(remote).await?;
-        self.conclude_copy(remote, &described).await
-    }
-
-    /// Deletes a plug-in's complete copy while its custom metadata is known. The replacement takes another segment id, so
-    /// that retention can repeat a deletion that fails.
-    async fn abandon_copy(&self, remote: &RemoteLog, described: &Described) {
-        remote.state.lock().copy_ids.note_abandoned();
-        if let Err(error) = self.delete_objects(remote, described).await {
-            tracing::warn!(
-                partition = %remote.id,
-                base_offset = described.segment.start_offset,
-                "cannot delete an unusable copy, will retry after it is replaced: {error}"
-            );
+        if self.has_plugin() {
+            note_plugin_upload(remote, lead.epoch, &segment, &uploaded);
         }
+        uploaded?;
+        self.verify_copy(remote, &segment).await?;
+        self.finish_copy(remote, &described).await
     }
 
     /// Records that a segment's copy to remote storage is finished, after the copy has passed its check.
     async fn finish_copy(&self, remote: &Arc<RemoteLog>, described: &Described) -> Result<(), TaskError> {
-        if self.has_plugin() {
-            // Stop tracking the plug-in's segment copy as unfinished before writing the metadata record that marks it as
-            // finished. That record may be committed even if its write reports a failure, and a retry would then delete a
-            // finished copy.
-            let mut state = remote.state.lock();
-            state.copy_ids.note_finished();
-            state.unchecked_copy = None;
-        }
+        // Stop tracking a plug-in's copy as unchecked before writing the metadata record that marks it as finished. That
+        // record may be committed even if its write reports a failure, and a retry would then delete a finished copy.
+        remote.state.lock().unchecked_copy = None;
         let finished = [Change::Moved(described.segment.id, SegmentState::CopyFinished)];
         self.in_turn(self.metadata.write(remote, &finished)).await?;
-        self.conclude_copy(remote, described).await
+        self.conclude_copy(remote, described);
+        Ok(())
     }
 
     /// Counts an uploaded segment as copied, or deletes its objects, depending on the segment's state in the remote log
     /// metadata.
-    async fn conclude_copy(&self, remote: &RemoteLog, described: &Described) -> Result<(), TaskError> {
+    fn conclude_copy(&self, remote: &RemoteLog, described: &Described) {
         let segment = described.segment;
         let state = remote.state.lock().table.iter().rfind(|it| it.id == segment.id).map(|it| it.state);
         match state {
             Some(SegmentState::CopyFinished) => {}
             // The partition's next leader deletes the unfinished remote copy.
-            Some(SegmentState::CopyStarted) => return Ok(()),
+            Some(SegmentState::CopyStarted) => return,
             // The partition's next leader has deleted this remote copy, perhaps before its last object was written, so
             // delete the objects again.
-            _ => return self.delete_objects(remote, described).await,
+            _ => return self.discard_copy(remote, described.clone()),
         }
         self.reads.counters.copy_bytes.inc_by(segment.size_bytes.into());
         tracing::info!(
@@ -257,7 +228,6 @@ impl RemoteLogManager {
             size_bytes = segment.size_bytes,
             "copied a segment to remote storage"
         );
-        Ok(())
     }
 
     /// Uploads a segment, and stores the copy's custom metadata in `described` and in the partition's table of remote
@@ -286,14 +256,49 @@ impl RemoteLogManager {
         Ok(remote.state.lock().table.annotate(described.segment.id, described.annotation.clone())?)
     }
 
-    /// Deletes an unfinished remote copy that a storage plug-in made. The plug-in may be unable to overwrite it, and no
-    /// other broker knows its custom metadata.
-    async fn discard_copy(&self, described: &Described) -> Result<(), StoreError> {
-        if !self.has_plugin() {
-            return Ok(());
-        }
-        self.store.delete_segment(described).await.inspect_err(|error| {
-            tracing::debug!(partition = %described.partition, "cannot delete an unfinished copy: {error}");
-        })
+    /// Deletes a copy that a change of the leader has made useless, in the background. The deletion task cannot do that,
+    /// because it runs only on the leader.
+    fn discard_copy(&self, remote: &RemoteLog, described: Described) {
+        self.reads.counters.delete_requests.inc();
+        self.forget_cached(remote, &described.segment);
+        let store = self.store.clone();
+        tokio::spawn(async move {
+            if let Err(error) = store.delete_segment(&described).await {
+                tracing::warn!(partition = %described.partition, "cannot delete an unfinished copy: {error}");
+            }
+        });
     }
+}
+
+/// Fails with the error of a plug-in's last upload while its retry is postponed.
+fn check_retry(remote: &RemoteLog) -> Result<(), TaskError> {
+    let state = &mut *remote.state.lock();
+    let Some(failed) = &mut state.failed_upload else { return Ok(()) };
+    let undeleted = state.table.iter().rev().take_while(|it| it.start_offset >= failed.base_offset).count();
+    Ok(failed.check_retry(undeleted)?)
+}
+
+/// Records that a plug-in's copy awaits its check, or abandons it if its upload has failed.
+fn note_plugin_upload(
+    remote: &RemoteLog,
+    leader_epoch: i32,
+    segment: &RemoteSegment,
+    uploaded: &Result<(), TaskError>,
+) {
+    if let Err(error) = uploaded {
+        abandon_copy(remote, segment.id);
+        if let TaskError::Store(error) = error {
+            remote.state.lock().failed_upload =
+                Some(Box::new(FailedUpload::new(segment.start_offset, error.clone())));
+        }
+        return;
+    }
+    let (place, mut state) = ((leader_epoch, segment.start_offset), remote.state.lock());
+    let earlier = state.unchecked_copy.take().map(|it| *it).filter(|it| it.place == place);
+    state.unchecked_copy = Some(Box::new(UncheckedCopy::new(segment.id, place, earlier, Instant::now())));
+}
+
+/// Leaves a plug-in's unusable copy to the deletion task. The replacement has another segment id.
+fn abandon_copy(remote: &RemoteLog, id: Uuid) {
+    remote.state.lock().table.doom(|it| it.id == id);
 }

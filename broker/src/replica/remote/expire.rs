@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use weir_storage::Tiering;
 use weir_tier::metadata::record::Change;
-use weir_tier::metadata::{Annotation, Described, RemoteSegment, SegmentState};
+use weir_tier::metadata::{Described, RemoteSegment, SegmentState};
 
 use super::{LedPartition, RemoteLog, RemoteLogManager, TaskError, blocking};
 use crate::replica::Partition;
@@ -81,18 +81,9 @@ impl RemoteLogManager {
         }
     }
 
-    pub(super) async fn delete_objects(
-        &self,
-        remote: &RemoteLog,
-        described: &Described,
-    ) -> Result<(), TaskError> {
+    async fn delete_objects(&self, remote: &RemoteLog, described: &Described) -> Result<(), TaskError> {
         self.reads.counters.delete_requests.inc();
         self.store.delete_segment(described).await?;
-        if remote.state.lock().copy_ids.is_doubled(described.segment.id) {
-            let mut partial = described.clone();
-            partial.annotation = Annotation::new(self.node_id, now_ms(), None);
-            self.store.delete_segment(&partial).await?;
-        }
         self.forget_cached(remote, &described.segment);
         Ok(())
     }

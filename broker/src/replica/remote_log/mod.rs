@@ -1,8 +1,8 @@
 //! Tracks the remote segments of one partition's log, and how they connect to its local segments. The partition owns this
 //! state; the `remote` module has the tasks that read and change it.
 
-mod copy_ids;
 mod error;
+mod failed_upload;
 mod replay;
 mod unchecked_copy;
 
@@ -18,9 +18,9 @@ use weir_tier::metadata::record::Record;
 use weir_tier::metadata::{Described, PartitionId, Readable, RemoteSegment, SegmentTable};
 use weir_tier::store::StoreError;
 
-use self::copy_ids::CopyIds;
 pub(super) use self::error::CONFIRMATION_KEY;
 pub(crate) use self::error::TaskError;
+pub(super) use self::failed_upload::FailedUpload;
 use self::replay::Replay;
 pub(super) use self::unchecked_copy::UncheckedCopy;
 use crate::runtime::now_ms;
@@ -59,7 +59,9 @@ pub(super) struct State {
     pub(super) table: SegmentTable,
     /// The id of the segment that is being uploaded to remote storage. Its objects must not be deleted during the upload.
     pub(super) uploading: Option<Uuid>,
-    pub(super) copy_ids: CopyIds,
+    /// The segment id of this process's last upload.
+    pub(super) last_upload: Option<Uuid>,
+    pub(super) failed_upload: Option<Box<FailedUpload>>,
     /// How many segments the next round of deletions skips, because the previous rounds could not delete them.
     pub(super) skipped_deletions: u16,
     pub(super) unchecked_copy: Option<Box<UncheckedCopy>>,
@@ -95,7 +97,8 @@ impl RemoteLog {
             state: Mutex::new(State {
                 table,
                 uploading: None,
-                copy_ids: CopyIds::default(),
+                last_upload: None,
+                failed_upload: None,
                 skipped_deletions: 0,
                 unchecked_copy: None,
                 copy_refusal: None,

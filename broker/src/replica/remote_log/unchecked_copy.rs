@@ -16,7 +16,7 @@ pub(in crate::replica) struct UncheckedCopy {
     pub(in crate::replica) id: Uuid,
     /// The leader epoch in which the segment was copied, and the segment's base offset.
     pub(in crate::replica) place: (i32, i64),
-    /// Whether this segment copy is still in the remote store. It is false once the copy has been deleted in order to be
+    /// Whether this segment copy is still in the remote store. It is false once the copy has been abandoned in order to be
     /// replaced.
     pub(in crate::replica) is_stored: bool,
     copies: u32,

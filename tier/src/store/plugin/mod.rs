@@ -2,6 +2,7 @@
 //!
 //! The child writes what it reads into the cache's files, so no record passes through this process. A call cannot be
 //! cancelled: it keeps its slot until the child responds or is gone, and one that takes too long has the child restarted.
+//! A restart waits until no copy runs within its time, because it could otherwise keep a long copy from ever finishing.
 //! A read may name any byte: the child continues the stream of an earlier read, or begins one at a position from the offset
 //! index, as Kafka does.
 //!
@@ -17,7 +18,6 @@ use std::io::{self, Write};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -41,6 +41,8 @@ const MIN_COPY_BYTES_PER_SECOND: u64 = 256 * 1024;
 /// The least number of consecutive failed calls after which the plug-in's process may be restarted, however long the calls
 /// have been failing.
 const MIN_FAILURES: u32 = 3;
+/// How often a hung call checks whether the copies have ended.
+const RESTART_POLL: Duration = Duration::from_millis(100);
 
 /// The settings of a Java RemoteStorageManager plug-in and of the child process that hosts it.
 #[non_exhaustive]
@@ -89,7 +91,8 @@ pub(super) struct Plugin {
     cache_dir: Option<PathBuf>,
     /// When the current series of consecutive failed plug-in calls began, and how many calls have failed in it.
     failures: Mutex<Option<(Instant, u32)>>,
-    running_copies: AtomicUsize,
+    /// Each copy holds a clone while it runs and has not hung.
+    copies: Arc<()>,
     /// The concurrency limits for copies and for reads.
     turns: [Turns; 2],
     threads: Handle,
@@ -132,7 +135,7 @@ impl Plugin {
             download_prefix,
             cache_dir: config.cache_dir,
             failures: Mutex::default(),
-            running_copies: AtomicUsize::new(0),
+            copies: Arc::default(),
             turns: Turns::of_copies_and_reads(config.downloads),
             threads: Handle::current(),
         }))
@@ -253,10 +256,7 @@ impl Plugin {
                 Call::Delete => None,
             };
             let session = plugin.child.session().await.map_err(Failure::unavailable)?;
-            let copies = usize::from(matches!(call, Call::Copy { .. }));
-            plugin.running_copies.fetch_add(copies, Ordering::Relaxed);
             let outcome = plugin.exchange(&session, &body, &call).await;
-            plugin.running_copies.fetch_sub(copies, Ordering::Relaxed);
             plugin.note(&session, outcome.as_ref().err().filter(|it| it.kind == ErrorKind::Unavailable));
             outcome
         });
@@ -273,14 +273,26 @@ impl Plugin {
         let progress =
             || target.and_then(|file| file.metadata().ok()).map(|it| (it.len(), it.modified().ok()));
         let (mut pending, mut written) = (pin!(session.call(body)), progress());
+        let mut copy = matches!(call, Call::Copy { .. }).then(|| Arc::clone(&self.copies));
+        let mut is_hung = false;
         let response = loop {
-            if let Ok(response) = tokio::time::timeout(timeout, &mut pending).await {
+            let wait = if is_hung { RESTART_POLL } else { timeout };
+            if let Ok(response) = tokio::time::timeout(wait, &mut pending).await {
                 break response.map_err(Failure::unavailable)?;
             }
-            if std::mem::replace(&mut written, progress()) == written {
+            let has_stalled = std::mem::replace(&mut written, progress()) == written;
+            let was_hung = std::mem::replace(&mut is_hung, has_stalled);
+            if is_hung {
+                drop(copy.take());
                 let ms = timeout.as_millis();
-                session
-                    .restart(format!("hung in a {what} for {ms} ms (remote.log.storage.plugin.timeout.ms)"));
+                let reason = format!("hung in a {what} for {ms} ms (remote.log.storage.plugin.timeout.ms)");
+                if !self.is_copying() {
+                    session.restart(reason);
+                } else if !was_hung {
+                    tracing::warn!(
+                        "the storage plug-in {reason}; it will be restarted when no copy is running"
+                    );
+                }
             }
         };
         let kind = match (response.status, call) {
@@ -301,6 +313,10 @@ impl Plugin {
         Err(Failure::new(kind, self.child.launch().redact(&response.payload)))
     }
 
+    fn is_copying(&self) -> bool {
+        Arc::strong_count(&self.copies) > 1
+    }
+
     /// Records a call's result, and restarts the plug-in's process if all of its calls keep failing, as they do once it has
     /// leaked its file descriptors or connections.
     fn note(&self, session: &Session, failure: Option<&Failure>) {
@@ -308,9 +324,7 @@ impl Plugin {
         let Some(Failure { detail, .. }) = failure else { return *run = None };
         let (since, count) = run.get_or_insert((Instant::now(), 0));
         *count = count.saturating_add(1);
-        // Do not restart the plug-in during a copy, or one unreadable segment could keep a long copy from ever finishing.
-        let is_copying = self.running_copies.load(Ordering::Relaxed) > 0;
-        if *count >= MIN_FAILURES && since.elapsed() >= self.timeout && !is_copying {
+        if *count >= MIN_FAILURES && since.elapsed() >= self.timeout && !self.is_copying() {
             session.restart(format!("failed {count} calls in a row, the last because {detail}"));
             *run = None;
         }
