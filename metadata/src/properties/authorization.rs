@@ -53,8 +53,10 @@ pub(super) fn check(config: &BrokerConfig, errors: &mut Vec<MetadataError>, note
         refuse("client.quota.callback.class", remedy.to_owned());
     }
     for name in ["create.topic.policy.class.name", "alter.config.policy.class.name"] {
-        if !config.written_text(name).is_empty() {
-            let text = "the policy is NOT enforced, because Java plugins cannot run here; restrict these requests with ACLs";
+        // In a cluster, Kafka's controllers enforce the policies.
+        if !config.written_text(name).is_empty() && !config.is_cluster_member() {
+            let text = "the policy is NOT enforced, because a standalone server has no Kafka controller to run it; restrict \
+                        these requests with ACLs";
             notes.push(note(NoteLevel::Warning, name, text.to_owned()));
         }
     }
