@@ -341,11 +341,11 @@ impl Effects {
 /// An event in the group coordinator that the broker should log or count in a metric.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Notice {
-    /// A rebalance begins.
+    /// A rebalance begins, or a member leaves during one.
     PreparingRebalance {
         /// The group id.
         group_id: Arc<str>,
-        /// The group generation that this rebalance ends.
+        /// The group generation that this rebalance ends; -1 if a static member was replaced, which needs no rebalance.
         generation_id: i32,
         /// Why the rebalance began, as text for the log. If a member caused it, the text names the member and the client's reason.
         reason: String,
@@ -373,7 +373,7 @@ pub enum Notice {
         /// The generation in which the group became empty.
         generation_id: i32,
     },
-    /// A member was removed without asking to leave: it missed a deadline, or disconnected before it received its member id.
+    /// A member was removed without asking to leave: it missed a deadline.
     MemberExpired {
         /// The group id.
         group_id: Arc<str>,
@@ -404,6 +404,9 @@ pub enum Notice {
         error: AppendError,
     },
 }
+
+/// The generation in a [`Notice::PreparingRebalance`] about a change that needs no rebalance.
+pub(crate) const NO_REBALANCE: i32 = -1;
 
 /// What a removed member failed to do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -447,7 +450,13 @@ impl fmt::Display for Notice {
         match self {
             Notice::PreparingRebalance { group_id, generation_id, reason } => {
                 let (group_id, reason) = (Sanitized(group_id), Sanitized(reason));
-                write!(f, "group {group_id} is rebalancing after generation {generation_id}: {reason}")
+                match *generation_id {
+                    NO_REBALANCE => write!(f, "group {group_id}: {reason}"),
+                    _ => write!(
+                        f,
+                        "group {group_id} is rebalancing after generation {generation_id}: {reason}"
+                    ),
+                }
             }
             Notice::GenerationFormed { group_id, generation_id, members } => {
                 let group_id = Sanitized(group_id);

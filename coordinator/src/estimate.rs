@@ -177,7 +177,7 @@ mod tests {
             };
             let offsets = (0..4).map(|partition| match is_deleted {
                 true => records::offset_tombstone(&group, "t", partition),
-                false => records::offset_commit(&group, "t", partition, &offset),
+                false => records::offset_commit(&group, ("t", Default::default()), partition, &offset),
             });
             for record in offsets.chain(is_deleted.then(|| records::group_tombstone(&group))) {
                 let record = record.unwrap();

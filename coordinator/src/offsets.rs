@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use weir_protocol::wire::Uuid;
+
 use crate::charge;
 
 /// One committed offset.
@@ -21,18 +23,41 @@ pub struct CommittedOffset {
 
 /// One partition's offset as it is stored.
 pub(crate) type Entry = (i32, CommittedOffset);
-/// A topic's name and a group's committed offsets for its partitions, in the form in which they are kept in memory.
-pub(crate) type Topic = (Arc<str>, Vec<Entry>);
+
+/// A group's committed offsets for the partitions of one topic name.
+#[derive(Debug)]
+pub(crate) struct Topic {
+    pub(crate) name: Arc<str>,
+    pub(crate) partitions: Vec<Entry>,
+    /// For each entry of `partitions`, the id of the topic for which it was committed. It is zero if the record has none.
+    ids: Vec<Uuid>,
+}
+
+impl Topic {
+    fn find(&self, partition: i32) -> Result<usize, usize> {
+        self.partitions.binary_search_by_key(&partition, |(index, _)| *index)
+    }
+
+    /// Each partition with its offset and its topic id.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (i32, &CommittedOffset, Uuid)> + Clone {
+        self.partitions.iter().zip(&self.ids).map(|((index, offset), id)| (*index, offset, *id))
+    }
+}
+
+/// Whether an offset with the topic id `stored` belongs to another topic than `current`. As in Kafka, a zero matches any id.
+pub(crate) fn is_of_other_topic(stored: Uuid, current: Uuid) -> bool {
+    stored != Uuid::ZERO && current != Uuid::ZERO && stored != current
+}
 
 impl CommittedOffset {
     pub(crate) fn charge_bytes(&self) -> usize {
         let metadata = if self.metadata.is_empty() { 0 } else { charge::block(self.metadata.len()) };
-        charge::vector_entry(size_of::<Entry>()) + metadata
+        charge::vector_entry(size_of::<Entry>() + size_of::<Uuid>()) + metadata
     }
 }
 
 pub(crate) fn topic_charge_bytes(topic: &str) -> usize {
-    charge::vector_entry(size_of::<Topic>()) + charge::shared(topic.len()) + charge::block(0)
+    charge::vector_entry(size_of::<Topic>()) + charge::shared(topic.len()) + 2 * charge::block(0)
 }
 
 /// Offsets by topic and partition: sorted vectors, because most groups have few topics, and a tree's first node alone
@@ -75,7 +100,7 @@ impl GroupOffsets {
     }
 
     fn find_topic(&self, topic: &str) -> Result<usize, usize> {
-        self.topics.binary_search_by(|(name, _)| (**name).cmp(topic))
+        self.topics.binary_search_by(|it| (*it.name).cmp(topic))
     }
 
     fn topic(&self, topic: &str) -> Option<&Topic> {
@@ -83,14 +108,18 @@ impl GroupOffsets {
     }
 
     pub(crate) fn get(&self, topic: &str, partition: i32) -> Option<&CommittedOffset> {
-        let (_, partitions) = self.topic(topic)?;
-        let at = partitions.binary_search_by_key(&partition, |(index, _)| *index).ok()?;
-        partitions.get(at).map(|(_, offset)| offset)
+        self.get_with_id(topic, partition).map(|(offset, _)| offset)
+    }
+
+    pub(crate) fn get_with_id(&self, topic: &str, partition: i32) -> Option<(&CommittedOffset, Uuid)> {
+        let topic = self.topic(topic)?;
+        let at = topic.find(partition).ok()?;
+        Some((&topic.partitions.get(at)?.1, *topic.ids.get(at)?))
     }
 
     /// Returns the stored copy of a topic's name, so that the caller can share it instead of allocating another.
     pub(crate) fn topic_name(&self, topic: &str) -> Option<Arc<str>> {
-        self.topic(topic).map(|(name, _)| Arc::clone(name))
+        self.topic(topic).map(|it| Arc::clone(&it.name))
     }
 
     pub(crate) fn has_topic(&self, topic: &str) -> bool {
@@ -98,7 +127,7 @@ impl GroupOffsets {
     }
 
     pub(crate) fn topics(&self) -> impl Iterator<Item = &Arc<str>> {
-        self.topics.iter().map(|(topic, _)| topic)
+        self.topics.iter().map(|it| &it.name)
     }
 
     pub(crate) fn by_topic(&self) -> &[Topic] {
@@ -106,36 +135,38 @@ impl GroupOffsets {
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&Arc<str>, i32, &CommittedOffset)> {
-        self.topics.iter().flat_map(|(topic, partitions)| {
-            partitions.iter().map(move |(index, offset)| (topic, *index, offset))
-        })
+        self.topics
+            .iter()
+            .flat_map(|topic| topic.iter().map(|(index, offset, _)| (&topic.name, index, offset)))
     }
 
-    pub(crate) fn partitions(&self, topic: &str) -> impl Iterator<Item = (i32, &CommittedOffset)> {
-        let partitions = self.topic(topic).map_or(&[][..], |(_, partitions)| partitions);
-        partitions.iter().map(|(index, offset)| (*index, offset))
-    }
-
-    pub(crate) fn put(&mut self, topic: &Arc<str>, partition: i32, offset: CommittedOffset) {
-        let at = match self.find_topic(topic) {
+    pub(crate) fn put(&mut self, name: &Arc<str>, id: Uuid, partition: i32, offset: CommittedOffset) {
+        let at = match self.find_topic(name) {
             Ok(at) => at,
             Err(at) => {
-                insert(&mut self.topics, at, (Arc::clone(topic), Vec::new()));
-                self.bytes += topic_charge_bytes(topic);
+                insert(
+                    &mut self.topics,
+                    at,
+                    Topic { name: Arc::clone(name), partitions: Vec::new(), ids: Vec::new() },
+                );
+                self.bytes += topic_charge_bytes(name);
                 at
             }
         };
-        let Some((_, partitions)) = self.topics.get_mut(at) else { return };
+        let Some(topic) = self.topics.get_mut(at) else { return };
         self.bytes += offset.charge_bytes();
-        match partitions.binary_search_by_key(&partition, |(index, _)| *index) {
+        match topic.find(partition) {
             Ok(at) => {
-                if let Some((_, previous)) = partitions.get_mut(at) {
+                if let Some(((_, previous), previous_id)) =
+                    topic.partitions.get_mut(at).zip(topic.ids.get_mut(at))
+                {
                     self.bytes -= previous.charge_bytes();
-                    *previous = offset;
+                    (*previous, *previous_id) = (offset, id);
                 }
             }
             Err(at) => {
-                insert(partitions, at, (partition, offset));
+                insert(&mut topic.partitions, at, (partition, offset));
+                insert(&mut topic.ids, at, id);
                 self.count += 1;
             }
         }
@@ -143,12 +174,13 @@ impl GroupOffsets {
 
     pub(crate) fn remove(&mut self, topic: &str, partition: i32) -> bool {
         let Ok(topic_at) = self.find_topic(topic) else { return false };
-        let Some((_, partitions)) = self.topics.get_mut(topic_at) else { return false };
-        let Ok(at) = partitions.binary_search_by_key(&partition, |(index, _)| *index) else { return false };
-        let (_, previous) = remove(partitions, at);
+        let Some(found) = self.topics.get_mut(topic_at) else { return false };
+        let Ok(at) = found.find(partition) else { return false };
+        let (_, previous) = remove(&mut found.partitions, at);
+        remove(&mut found.ids, at);
         self.bytes -= previous.charge_bytes();
         self.count -= 1;
-        if partitions.is_empty() {
+        if found.partitions.is_empty() {
             remove(&mut self.topics, topic_at);
             self.bytes -= topic_charge_bytes(topic);
         }
@@ -180,9 +212,9 @@ mod tests {
     fn count_and_bytes_follow_every_change() {
         let mut offsets = GroupOffsets::default();
         let orders: Arc<str> = Arc::from("orders");
-        offsets.put(&orders, 0, offset(5, "note"));
-        offsets.put(&orders, 1, offset(6, ""));
-        offsets.put(&orders, 0, offset(7, "a longer note"));
+        offsets.put(&orders, Uuid::ZERO, 0, offset(5, "note"));
+        offsets.put(&orders, Uuid::ZERO, 1, offset(6, ""));
+        offsets.put(&orders, Uuid::ZERO, 0, offset(7, "a longer note"));
         assert_eq!(offsets.count(), 2);
         assert_eq!(offsets.bytes(), offsets.recount_bytes());
         assert_eq!(offsets.get("orders", 0).map(|found| found.offset), Some(7));

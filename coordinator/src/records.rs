@@ -1,7 +1,8 @@
 //! The records of `__consumer_offsets`: bytes to changes and back.
 //!
-//! A key begins with its type, a value with its version. Offsets are written as version 3 (1 if they carry a retention of
-//! their own), groups as version 3: what every Kafka from 2.3 to 4.x reads. Versions 0 to 4 are read.
+//! A key begins with its type, a value with its version. An offset is written as version 4, whose tagged topic id Kafka 3.9
+//! skips. Without a topic id it is version 3, and with a retention of its own version 1, as in Kafka. Groups are written as
+//! version 3. Versions 0 to 4 are read.
 
 use std::sync::Arc;
 
@@ -9,8 +10,8 @@ use weir_protocol::messages::group_records::{
     GroupMetadataKey, GroupMetadataValue, OffsetCommitKey, OffsetCommitValue,
 };
 use weir_protocol::wire::{
-    DecodeError, EncodeError, Reader, put_array_len, put_bytes, put_i16, put_i32, put_i64,
-    put_nullable_string, put_string,
+    DecodeError, EncodeError, Reader, Uuid, put_array_len, put_bytes, put_i16, put_i32, put_i64,
+    put_nullable_string, put_string, put_uuid, put_uvarint,
 };
 
 use crate::command::CoordinatorRecord;
@@ -27,6 +28,9 @@ const GROUP_METADATA: i16 = 2;
 const VALUE_VERSION: i16 = 3;
 /// The schema version of the record value for a committed offset that has its own expiry time.
 const EXPIRING_OFFSET_VERSION: i16 = 1;
+/// The schema version of the record value for a committed offset that has a topic id. It is flexible.
+const TOPIC_ID_VERSION: i16 = 4;
+const TOPIC_ID_TAG: u32 = 0;
 
 /// Longest string that a record can hold, in bytes.
 pub(crate) const MAX_STRING_BYTES: usize = i16::MAX as usize;
@@ -68,20 +72,28 @@ pub(crate) fn malformed(what: &'static str) -> impl Fn(DecodeError) -> ReplayErr
 
 /// Reads a record. Input is untrusted: what is allocated is bounded by the length of the bytes.
 pub fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Decoded, ReplayError> {
+    decode_with_topic_id(key, value).map(|(decoded, _)| decoded)
+}
+
+/// Like [`decode`], and also returns the topic id of a committed offset, or zero.
+pub(crate) fn decode_with_topic_id(key: &[u8], value: Option<&[u8]>) -> Result<(Decoded, Uuid), ReplayError> {
     let mut reader = Reader::new(key, decode_budget(key.len()));
     match reader.i16().map_err(malformed("record key"))? {
         LEGACY_OFFSET_COMMIT | OFFSET_COMMIT => {
             let key = OffsetCommitKey::decode(&mut reader, 0).map_err(malformed(OffsetCommitKey::NAME))?;
-            let value = value.map(decode_offset).transpose()?;
+            let (value, topic_id) = value.map(decode_offset).transpose()?.unzip();
             let (group, topic) = (Arc::from(key.group), Arc::from(key.topic));
-            Ok(Decoded::Offset { group, topic, partition: key.partition, value })
+            Ok((
+                Decoded::Offset { group, topic, partition: key.partition, value },
+                topic_id.unwrap_or(Uuid::ZERO),
+            ))
         }
         GROUP_METADATA => {
             let key = GroupMetadataKey::decode(&mut reader, 0).map_err(malformed(GroupMetadataKey::NAME))?;
             let value = value.map(decode_group).transpose()?;
-            Ok(Decoded::Group { group: Arc::from(key.group), value })
+            Ok((Decoded::Group { group: Arc::from(key.group), value }, Uuid::ZERO))
         }
-        other => Ok(Decoded::Other(other)),
+        other => Ok((Decoded::Other(other), Uuid::ZERO)),
     }
 }
 
@@ -97,18 +109,19 @@ pub(crate) fn value_version(
     Ok(version)
 }
 
-fn decode_offset(value: &[u8]) -> Result<CommittedOffset, ReplayError> {
+fn decode_offset(value: &[u8]) -> Result<(CommittedOffset, Uuid), ReplayError> {
     let what = OffsetCommitValue::NAME;
     let mut reader = Reader::new(value, decode_budget(value.len()));
     let version = value_version(&mut reader, what, OffsetCommitValue::MAX_VERSION)?;
     let value = OffsetCommitValue::decode(&mut reader, version).map_err(malformed(what))?;
-    Ok(CommittedOffset {
+    let offset = CommittedOffset {
         offset: value.offset,
         leader_epoch: value.leader_epoch,
         commit_timestamp_ms: value.commit_timestamp,
         expire_timestamp_ms: value.expire_timestamp,
         metadata: value.metadata.into(),
-    })
+    };
+    Ok((offset, value.topic_id))
 }
 
 fn decode_group(value: &[u8]) -> Result<GroupMetadataValue, ReplayError> {
@@ -128,7 +141,7 @@ fn encode(write: impl FnOnce(&mut Vec<u8>) -> Result<(), EncodeError>) -> Result
 
 /// The most bytes of an offset's key and value, excluding the text of their strings.
 const OFFSET_KEY_BYTES: usize = 10;
-const OFFSET_VALUE_BYTES: usize = 28;
+const OFFSET_VALUE_BYTES: usize = 44;
 
 fn offset_key(group: &str, topic: &str, partition: i32) -> Result<Vec<u8>, GroupError> {
     encode(|key| {
@@ -150,12 +163,16 @@ fn group_key(group: &str) -> Result<Vec<u8>, GroupError> {
 
 pub(crate) fn offset_commit(
     group: &str,
-    topic: &str,
+    (topic, topic_id): (&str, Uuid),
     partition: i32,
     offset: &CommittedOffset,
 ) -> Result<CoordinatorRecord, GroupError> {
     let expires = offset.expire_timestamp_ms >= 0;
-    let version = if expires { EXPIRING_OFFSET_VERSION } else { VALUE_VERSION };
+    let version = match topic_id {
+        _ if expires => EXPIRING_OFFSET_VERSION,
+        Uuid::ZERO => VALUE_VERSION,
+        _ => TOPIC_ID_VERSION,
+    };
     let value = encode(|value| {
         value.reserve_exact(OFFSET_VALUE_BYTES + offset.metadata.len());
         put_i16(value, version);
@@ -163,10 +180,15 @@ pub(crate) fn offset_commit(
         if !expires {
             put_i32(value, offset.leader_epoch);
         }
-        put_string(value, false, &offset.metadata)?;
+        put_string(value, version == TOPIC_ID_VERSION, &offset.metadata)?;
         put_i64(value, offset.commit_timestamp_ms);
         if expires {
             put_i64(value, offset.expire_timestamp_ms);
+        }
+        if version == TOPIC_ID_VERSION {
+            // The number of tagged fields, and the only one's tag and size.
+            [1, TOPIC_ID_TAG, size_of::<Uuid>() as u32].into_iter().for_each(|it| put_uvarint(value, it));
+            put_uuid(value, topic_id);
         }
         Ok(())
     })?;
@@ -249,9 +271,11 @@ mod tests {
     }
 
     #[test]
-    fn an_offset_is_written_as_version_3_and_one_with_its_own_retention_as_version_1() {
-        for (expires, version) in [(-1, 3), (1_700_000_100_000, 1)] {
-            let record = offset_commit("g", "orders", 3, &offset(expires)).unwrap();
+    fn an_offsets_version_depends_on_its_topic_id_and_its_own_retention() {
+        for (expires, topic_id, version) in
+            [(-1, Uuid([7; 16]), 4), (-1, Uuid::ZERO, 3), (1_700_000_100_000, Uuid::ZERO, 1)]
+        {
+            let record = offset_commit("g", ("orders", topic_id), 3, &offset(expires)).unwrap();
             let value = record.value.unwrap();
             assert_eq!(value[..2], [0, version]);
             // Check that the encoder generated from Kafka's schema writes the same bytes as the specialized one in this
@@ -263,12 +287,14 @@ mod tests {
                 metadata: "nöte".to_owned(),
                 commit_timestamp: 1_700_000_000_000,
                 expire_timestamp: expires,
+                topic_id,
                 ..OffsetCommitValue::default()
             }
             .encode(&mut generated, i16::from(version))
             .unwrap();
             assert_eq!(value, generated);
-            let decoded = decode(&record.key, Some(&value)).unwrap();
+            let (decoded, read_id) = decode_with_topic_id(&record.key, Some(&value)).unwrap();
+            assert_eq!(read_id, topic_id);
             let Decoded::Offset { group, topic, partition, value } = decoded else { panic!("{decoded:?}") };
             assert_eq!((&*group, &*topic, partition, value), ("g", "orders", 3, Some(offset(expires))));
         }

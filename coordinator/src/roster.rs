@@ -94,6 +94,9 @@ pub(crate) struct Roster<P: GroupProtocol> {
     pub(crate) id: Arc<str>,
     pub(crate) epoch: i32,
     pub(crate) assignment_epoch: i32,
+    /// The wall clock time of the target assignment, or 0. A group that loses its last member gets an empty assignment at
+    /// once, so this also stores when it became empty.
+    pub(crate) assigned_at_ms: i64,
     /// The version of the cluster's topic metadata against which the group's subscriptions were last checked.
     pub(crate) topics_version: Option<i64>,
     pub(crate) next_assignment_ms: i64,
@@ -110,6 +113,7 @@ impl<P: GroupProtocol> Roster<P> {
             id,
             epoch: FIRST_EPOCH,
             assignment_epoch: FIRST_EPOCH,
+            assigned_at_ms: 0,
             topics_version: None,
             next_assignment_ms: i64::MIN,
             wake_ms: i64::MAX,
@@ -141,6 +145,10 @@ impl<P: GroupProtocol> Roster<P> {
 
     pub(crate) fn is_empty(&self) -> bool {
         self.members.is_empty()
+    }
+
+    pub(crate) fn empty_since_ms(&self) -> Option<i64> {
+        self.is_empty().then_some(self.assigned_at_ms)
     }
 
     pub(crate) fn members(&self) -> impl ExactSizeIterator<Item = (&Arc<str>, &Member<P>)> {
@@ -238,7 +246,7 @@ impl<P: GroupProtocol> Roster<P> {
                 self.member_bytes += member.assignments_charge_bytes();
             }
         }
-        self.assignment_epoch = self.epoch;
+        (self.assignment_epoch, self.assigned_at_ms) = (self.epoch, wall_ms);
         let value = TargetEpochValue {
             assignment_epoch: self.epoch,
             assignment_timestamp: wall_ms,

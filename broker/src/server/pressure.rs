@@ -59,6 +59,7 @@ pub(super) async fn reclaim_coordinator_state(broker: Arc<Broker>) {
             let (least, factor) = RECLAIM_GROUPS_EVERY;
             due = began + least.max(factor * began.elapsed());
         }
+        broker.coordinators.groups.report_suppressed();
         if began >= report_due && broker.coordinators.groups.take_refusal() {
             block_in_place(|| broker.coordinators.groups.report_abandoned());
             report_due = began + REPORT_GROUPS_EVERY;

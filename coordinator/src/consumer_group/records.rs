@@ -38,7 +38,8 @@ const CHECKED: &str = "strings are checked before they become state";
 pub(crate) enum Change {
     /// The group's epoch and the hash of its topics.
     Epoch(Option<(i32, i64)>),
-    TargetEpoch(Option<i32>),
+    /// The epoch and the time of the target assignment.
+    TargetEpoch(Option<(i32, i64)>),
     Metadata(Arc<str>, Option<Metadata>),
     Target(Arc<str>, Option<Assignment>),
     Current(Arc<str>, Option<Current>),
@@ -75,7 +76,8 @@ pub(crate) fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Option<(Arc<str
             read(value, EpochValue::NAME, EpochValue::decode)?.map(|it| (it.epoch, it.metadata_hash)),
         ),
         TARGET_EPOCH => Change::TargetEpoch(
-            read(value, TargetEpochValue::NAME, TargetEpochValue::decode)?.map(|it| it.assignment_epoch),
+            read(value, TargetEpochValue::NAME, TargetEpochValue::decode)?
+                .map(|it| (it.assignment_epoch, it.assignment_timestamp)),
         ),
         METADATA => Change::Metadata(name()?, read(value, MetadataValue::NAME, decode_metadata)?),
         TARGET => Change::Target(name()?, read(value, TargetValue::NAME, Assignment::decode)?),

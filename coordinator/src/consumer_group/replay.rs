@@ -15,7 +15,9 @@ impl ConsumerGroup {
     pub(crate) fn replay(&mut self, change: Change) {
         match change {
             Change::Epoch(Some((epoch, hash))) => (self.roster.epoch, self.metadata_hash) = (epoch, hash),
-            Change::TargetEpoch(Some(epoch)) => self.roster.assignment_epoch = epoch,
+            Change::TargetEpoch(Some(target)) => {
+                (self.roster.assignment_epoch, self.roster.assigned_at_ms) = target
+            }
             Change::Metadata(id, Some(metadata)) => {
                 self.roster.edit(&id, |member| member.metadata = metadata)
             }

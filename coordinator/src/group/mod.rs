@@ -211,6 +211,15 @@ impl Group {
         self.state
     }
 
+    /// When a consumer or streams group lost its last member, or an earlier time if its records do not say. `None` while it
+    /// has members, and for other groups.
+    pub(crate) fn empty_since_ms(&self) -> Option<i64> {
+        match &self.consumer {
+            Some(consumer) => consumer.roster.empty_since_ms(),
+            None => self.typed.as_ref()?.as_streams()?.roster.empty_since_ms(),
+        }
+    }
+
     pub(crate) fn is_share_group(&self) -> bool {
         self.typed.as_ref().is_some_and(|typed| typed.as_share().is_some())
     }

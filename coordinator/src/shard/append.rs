@@ -7,6 +7,8 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use weir_protocol::wire::Uuid;
+
 use crate::command::{Append, AppendId, CoordinatorRecord, Effects, Reply, Token};
 use crate::error::{AppendError, GroupError};
 use crate::member::Member;
@@ -15,13 +17,24 @@ use crate::offsets::{CommittedOffset, topic_charge_bytes};
 /// The change that one record of `__consumer_offsets` makes to the coordinator's state.
 #[derive(Debug)]
 pub(crate) enum Op {
-    /// Sets or removes a group's committed offset for one partition.
-    Offset { group: Arc<str>, topic: Arc<str>, partition: i32, value: Option<CommittedOffset> },
+    /// Sets or removes a group's committed offset for one partition. `topic_id` is zero if the record has none.
+    Offset {
+        group: Arc<str>,
+        topic: Arc<str>,
+        topic_id: Uuid,
+        partition: i32,
+        value: Option<CommittedOffset>,
+    },
     /// Deletes a group from the coordinator's state.
     DeleteGroup { group: Arc<str> },
 }
 
 impl Op {
+    pub(crate) fn remove_offset(group: &Arc<str>, topic: &Arc<str>, partition: i32) -> Op {
+        let (group, topic) = (Arc::clone(group), Arc::clone(topic));
+        Op::Offset { group, topic, topic_id: Uuid::ZERO, partition, value: None }
+    }
+
     pub(crate) fn group(&self) -> &Arc<str> {
         match self {
             Op::Offset { group, .. } | Op::DeleteGroup { group } => group,

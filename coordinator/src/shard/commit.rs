@@ -3,6 +3,8 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
+use weir_protocol::wire::Uuid;
+
 use crate::command::{Effects, OffsetCommit, OffsetDelete, OffsetTopicReply, Reply, Token};
 use crate::config::{Growth, Usage};
 use crate::error::{GroupError, Unavailable};
@@ -150,7 +152,11 @@ impl Turn<'_> {
         let mut responses = Vec::with_capacity(request.topics.len());
         let mut size_bytes = 0;
         let mut allowance = self.allowance(group);
+        // The record of an offset with its own retention has no field for the topic id.
+        let catalog = self.consumers.filter(|_| expire_timestamp_ms < 0).map(|it| it.topics());
         for topic in request.topics {
+            let found = catalog.as_ref().and_then(|it| it.by_name(&topic.topic));
+            let topic_id = found.map_or(Uuid::ZERO, |(id, _)| id);
             let name =
                 group.offsets.topic_name(&topic.topic).unwrap_or_else(|| Arc::from(topic.topic.as_str()));
             let mut results = Vec::with_capacity(topic.partitions.len());
@@ -166,7 +172,7 @@ impl Turn<'_> {
                 let record = self
                     .check_metadata(&value)
                     .and_then(|()| allowance.take(self.usage, group, &name, index, &value))
-                    .and_then(|()| records::offset_commit(&group.id, &name, index, &value));
+                    .and_then(|()| records::offset_commit(&group.id, (&name, topic_id), index, &value));
                 let record = match record {
                     Ok(record) => record,
                     Err(error) => {
@@ -188,6 +194,7 @@ impl Turn<'_> {
                 ops.push(Op::Offset {
                     group,
                     topic: Arc::clone(&name),
+                    topic_id,
                     partition: index,
                     value: Some(value),
                 });
@@ -283,8 +290,7 @@ impl Turn<'_> {
                         return (partition, None);
                     }
                     records.push(record);
-                    let group = Arc::clone(&group.id);
-                    ops.push(Op::Offset { group, topic: Arc::clone(&name), partition, value: None });
+                    ops.push(Op::remove_offset(&group.id, &name, partition));
                 }
                 (partition, None)
             });

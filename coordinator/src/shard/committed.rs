@@ -42,7 +42,7 @@ impl Shard {
         // consumers of a new topic of the same name.
         if self.tail.is_some()
             && let Some(group) = self.groups.get(group_id)
-            && self.deleted_topics.iter().any(|topic| group.offsets.has_topic(&topic.name))
+            && self.deleted_topics.keys().any(|topic| group.offsets.has_topic(topic))
         {
             return Err(GroupError::CoordinatorLoadInProgress);
         }
@@ -80,7 +80,7 @@ mod tests {
             expire_timestamp_ms,
             metadata: "".into(),
         };
-        let record = records::offset_commit(group, "t", 0, &value).unwrap();
+        let record = records::offset_commit(group, ("t", Default::default()), 0, &value).unwrap();
         shard.replay(&record.key, record.value.as_deref()).unwrap();
     }
 

@@ -3,14 +3,17 @@
 //! Tombstones are written in bounded batches, so that a group with very many offsets needs no buffer of that
 //! size. The next batch is built once the previous one is in the log.
 
-use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
+use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::sync::Arc;
 
+use weir_protocol::wire::Uuid;
+
 use crate::command::{CoordinatorRecord, DeleteGroups, Effects, Notice, Reply, Token};
+use crate::consumer_group::TopicCatalog;
 use crate::consumer_group::records::group_tombstones;
 use crate::error::{AppendError, GroupError, Unavailable};
 use crate::group::{Group, GroupState};
-use crate::offsets::CommittedOffset;
+use crate::offsets::{CommittedOffset, is_of_other_topic};
 use crate::records;
 use crate::shard::Shard;
 use crate::shard::append::{DeleteJob, FollowUp, Op};
@@ -58,10 +61,7 @@ impl Tombstones {
     fn push_offset(&mut self, group: &Arc<str>, topic: &Arc<str>, partition: i32) -> bool {
         // Encoding the tombstone cannot fail, because the same group and topic names were already stored in a record.
         let Ok(record) = records::offset_tombstone(group, topic, partition) else { return true };
-        self.push(
-            record,
-            Op::Offset { group: Arc::clone(group), topic: Arc::clone(topic), partition, value: None },
-        )
+        self.push(record, Op::remove_offset(group, topic, partition))
     }
 
     fn push_group(&mut self, group: &Group) -> bool {
@@ -81,15 +81,27 @@ impl Tombstones {
     }
 }
 
-/// A deleted topic and the time of its deletion.
-#[derive(Debug)]
-pub(crate) struct DeletedTopic {
-    pub(crate) name: String,
-    pub(crate) deleted_at_ms: i64,
+/// The cluster's current topics, if the shard knows them.
+struct CurrentTopics(Option<Box<dyn TopicCatalog>>);
+
+impl CurrentTopics {
+    /// Zero if there is no such topic.
+    fn id_of(&self, name: &str) -> Uuid {
+        self.0.as_ref().and_then(|it| it.by_name(name)).map_or(Uuid::ZERO, |(id, _)| id)
+    }
+
+    /// Whether an offset belongs to a deleted topic. Its topic id decides. An offset without one does if it `precedes` the
+    /// deletion of a topic with this name.
+    fn is_deleted(&self, name: &str, id: Uuid, precedes: bool) -> bool {
+        if id == Uuid::ZERO || self.0.is_none() { precedes } else { id != self.id_of(name) }
+    }
 }
 
 /// When the retention of an offset starts, or `None` if offsets of the group do not expire now.
 fn retention_starts(group: &Group, offset: &CommittedOffset) -> Option<i64> {
+    if let Some(empty_since_ms) = group.empty_since_ms() {
+        return Some(empty_since_ms.max(offset.commit_timestamp_ms));
+    }
     if group.protocol_type().is_none() {
         return Some(offset.commit_timestamp_ms);
     }
@@ -280,32 +292,52 @@ impl Shard {
     /// Deletes the offsets committed so far for topics that have been deleted. A shard that is still loading does not delete
     /// them. If its replay is paused at the high watermark, [`Shard::retain_topics`] does so later. Earlier in the replay,
     /// the shard cannot tell whether the log has offsets of a newer topic of the same name.
+    ///
+    /// The topics of the [`ConsumerEnvironment`](crate::ConsumerEnvironment) must already reflect the deletion.
     pub fn topics_deleted(&mut self, now_ms: i64, topics: impl IntoIterator<Item = String>) -> Effects {
-        let mut effects = Effects::default();
-        let deleted_at_ms = self.usage.wall_ms(now_ms);
-        if self.is_active() {
-            self.deleted_topics.extend(topics.into_iter().map(|name| DeletedTopic { name, deleted_at_ms }));
-            let deleted: HashSet<&str> = self.deleted_topics.iter().map(|topic| &*topic.name).collect();
-            self.pending_offsets.supersede_topics(|topic| deleted.contains(topic));
-            self.sweep(&mut effects);
-        } else if self.tail.is_some() {
-            let names: BTreeSet<String> = topics.into_iter().collect();
-            self.deleted_topics.retain(|topic| !names.contains(&topic.name));
-            self.deleted_topics.extend(names.into_iter().map(|name| DeletedTopic { name, deleted_at_ms }));
-        }
-        effects
+        let deleted_at_ms = Some(self.usage.wall_ms(now_ms));
+        self.delete_offsets_of(topics.into_iter().map(|name| (name, deleted_at_ms)).collect())
     }
 
-    /// Deletes the offsets of topics that do not exist. Call it once after loading, because a shutdown may
-    /// have come between the deletion of a topic and the tombstones of its offsets.
+    /// Deletes the offsets of topics that do not exist, or that have another id now. Call it once after loading, because
+    /// topics may have been deleted and created again while no coordinator was running.
     pub fn retain_topics(&mut self, now_ms: i64, exists: impl Fn(&str) -> bool) -> Effects {
-        let mut gone: BTreeSet<String> = BTreeSet::new();
-        for topic in self.groups.values().flat_map(|group| group.offsets.topics()) {
-            if !gone.contains(&**topic) && !exists(topic) {
-                gone.insert(topic.to_string());
+        let (current, mut deleted) = (self.current_topics(), BTreeMap::new());
+        let committed = self.groups.values().flat_map(|group| group.offsets.by_topic());
+        let committed = committed.flat_map(|topic| topic.iter().map(|(.., id)| (&topic.name, id)));
+        let mut previous = None;
+        for (name, id) in committed.chain(self.pending_offsets.topics()) {
+            if previous.replace((name, id)) == Some((name, id)) || deleted.contains_key(&**name) {
+                continue;
+            }
+            if !exists(name) {
+                deleted.insert(name.to_string(), Some(self.usage.wall_ms(now_ms)));
+            } else if is_of_other_topic(id, current.id_of(name)) {
+                deleted.insert(name.to_string(), None);
             }
         }
-        self.topics_deleted(now_ms, gone)
+        self.delete_offsets_of(deleted)
+    }
+
+    fn current_topics(&self) -> CurrentTopics {
+        CurrentTopics(self.consumers.as_ref().map(|it| it.topics()))
+    }
+
+    fn delete_offsets_of(&mut self, topics: BTreeMap<String, Option<i64>>) -> Effects {
+        let mut effects = Effects::default();
+        if !self.is_active() && self.tail.is_none() {
+            return effects;
+        }
+        let current = self.current_topics();
+        for (name, deleted_at_ms) in topics {
+            let latest = self.deleted_topics.entry(name).or_default();
+            *latest = deleted_at_ms.max(*latest);
+        }
+        self.pending_offsets.supersede_topics(|name, id| {
+            self.deleted_topics.get(name).is_some_and(|at_ms| current.is_deleted(name, id, at_ms.is_some()))
+        });
+        self.sweep(&mut effects);
+        effects
     }
 
     /// Writes tombstones for the offsets of deleted topics, as many as fit in one append.
@@ -316,18 +348,18 @@ impl Shard {
         if self.deleted_topics.is_empty() || self.is_sweeping || is_resting || !self.is_active() {
             return;
         }
-        let deleted: HashMap<&str, i64> =
-            self.deleted_topics.iter().map(|topic| (&*topic.name, topic.deleted_at_ms)).collect();
+        let current = self.current_topics();
         let mut tombstones = Tombstones::new(self.config.max_append_bytes);
         // Skip groups with appends in flight until the next pass, because a tombstone must not follow a newer commit in the
         // log.
         let settled = self.groups.values().filter(|group| group.appends_in_flight == 0);
         'groups: for group in settled {
-            for topic in group.offsets.topics() {
-                let Some(deleted_at_ms) = deleted.get(&**topic) else { continue };
-                for (partition, offset) in group.offsets.partitions(topic) {
-                    if offset.commit_timestamp_ms <= *deleted_at_ms
-                        && !tombstones.push_offset(&group.id, topic, partition)
+            for topic in group.offsets.by_topic() {
+                let Some(deleted_at_ms) = self.deleted_topics.get(&*topic.name) else { continue };
+                for (partition, offset, id) in topic.iter() {
+                    let precedes = deleted_at_ms.is_some_and(|at_ms| offset.commit_timestamp_ms <= at_ms);
+                    if current.is_deleted(&topic.name, id, precedes)
+                        && !tombstones.push_offset(&group.id, &topic.name, partition)
                     {
                         break 'groups;
                     }

@@ -3,11 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use weir_protocol::wire::Uuid;
+
 use crate::command::JoinedMember;
 use crate::consumer_group::ConsumerGroupState;
 use crate::error::GroupError;
 use crate::group::{Group, GroupState};
-use crate::offsets::CommittedOffset;
+use crate::offsets::{CommittedOffset, is_of_other_topic};
 use crate::shard::Shard;
 use crate::typed_group::TypedGroupView;
 
@@ -160,7 +162,14 @@ impl<'a> OffsetsView<'a> {
         self.group
             .map_or(&[][..], |group| group.offsets.by_topic())
             .iter()
-            .map(|(topic, all)| (topic, &all[..]))
+            .map(|topic| (&topic.name, &topic.partitions[..]))
+    }
+
+    /// Like [`OffsetsView::get`], without an offset that was committed for another topic of that name than `id`.
+    #[doc(hidden)]
+    pub fn get_current(&self, topic: &str, id: Uuid, partition: i32) -> Option<&'a CommittedOffset> {
+        let (offset, stored) = self.group?.offsets.get_with_id(topic, partition)?;
+        (!is_of_other_topic(stored, id)).then_some(offset)
     }
 
     /// The number of committed offsets.

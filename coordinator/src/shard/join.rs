@@ -179,6 +179,9 @@ impl Turn<'_> {
             if group.remove_member(&joining.member_id).is_some()
                 || group.remove_pending_member(&joining.member_id)
             {
+                let reason =
+                    format!("member {member_id} was removed, because the group has reached group.max.size");
+                self.note_rebalance(&group.id, group.generation, reason);
                 self.maybe_complete_join(group);
             }
             let limit = self.config.group_max_size;
@@ -406,6 +409,7 @@ impl Turn<'_> {
             ..old
         });
         let Some(old) = old else { return };
+        self.note_replacement(&group.id, old_id, &new_id);
         self.park_join(group, &new_id, joining.token);
         let reason = format!("static member {new_id} replaced {old_id}; client reason: {}", joining.reason);
         match group.state() {

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use crate::command::{
-    Effects, Heartbeat, LeaveGroup, LeaveGroupMemberReply, LeavingMember, Missed, Reply, SyncGroup, Token,
+    Effects, Heartbeat, LeaveGroup, LeaveGroupMemberReply, LeavingMember, Reply, SyncGroup, Token,
 };
 use crate::error::{GroupError, Unavailable};
 use crate::group::{Group, GroupState};
@@ -90,7 +90,6 @@ impl Shard {
                 turn.touch(group, &id);
             } else if member.is_anonymous && !member.is_static() {
                 group.take_join(&id);
-                turn.expired(group, &id, Missed::Rejoin);
                 turn.remove_member(
                     group,
                     &id,
@@ -104,6 +103,12 @@ impl Shard {
         self.settle(&group_id);
         effects
     }
+}
+
+/// Describes for the log why the member `id` is removed by this entry of a LeaveGroup request.
+pub(super) fn leave_reason(id: &str, leaving: &LeavingMember) -> String {
+    let what = if leaving.member_id.is_empty() { "was removed by its instance id" } else { "left" };
+    format!("member {id} {what}; client reason: {}", reason_text(leaving.reason.as_deref()))
 }
 
 fn member_response(member: LeavingMember, error: Option<GroupError>) -> LeaveGroupMemberReply {
@@ -199,14 +204,10 @@ impl Turn<'_> {
         let mut why = None;
         for member in members {
             let error = match self.leave_one(group, &member) {
-                Ok(()) => {
-                    why.get_or_insert_with(|| {
-                        format!(
-                            "{} left; client reason: {}",
-                            member.member_id,
-                            reason_text(member.reason.as_deref())
-                        )
-                    });
+                Ok(id) => {
+                    if let Some(earlier) = why.replace(leave_reason(&id, &member)) {
+                        self.note_rebalance(&group.id, group.generation, earlier);
+                    }
                     None
                 }
                 Err(error) => Some(error),
@@ -224,20 +225,20 @@ impl Turn<'_> {
         }
     }
 
-    fn leave_one(&mut self, group: &mut Group, member: &LeavingMember) -> Result<(), GroupError> {
+    /// Removes a member, and returns its id.
+    fn leave_one(&mut self, group: &mut Group, member: &LeavingMember) -> Result<Arc<str>, GroupError> {
         if member.member_id.is_empty() {
             // An administrator names a static member by its instance id alone.
             let instance = member.group_instance_id.as_deref().ok_or(GroupError::UnknownMemberId)?;
             let id = group.static_member_id(instance).cloned().ok_or(GroupError::UnknownMemberId)?;
             self.drop_member(group, &id);
-            return Ok(());
+            return Ok(id);
         }
-        if group.remove_pending_member(&member.member_id) {
-            return Ok(());
+        if !group.remove_pending_member(&member.member_id) {
+            group.validate_member(&member.member_id, member.group_instance_id.as_deref())?;
+            self.drop_member(group, &member.member_id);
         }
-        group.validate_member(&member.member_id, member.group_instance_id.as_deref())?;
-        self.drop_member(group, &member.member_id);
-        Ok(())
+        Ok(member.member_id.as_str().into())
     }
 }
 

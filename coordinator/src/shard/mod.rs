@@ -32,7 +32,7 @@ mod transactional;
 mod turn;
 mod typed;
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::Hash;
 use std::sync::Arc;
 
@@ -45,7 +45,6 @@ pub use self::inspect::{
 use self::absence::{Absences, UNKNOWN_MEMBERS_BYTES};
 use self::append::{AppendQueue, FollowUp, Op, PendingAppend, with_error};
 use self::committed::UncommittedTail;
-use self::delete::DeletedTopic;
 use self::transactional::PendingOffsets;
 use self::turn::Turn;
 use crate::command::{
@@ -112,7 +111,9 @@ pub struct Shard {
     /// When [`Shard::reclaim`] was last called.
     reclaimed_ms: i64,
     next_expiry_check_ms: i64,
-    deleted_topics: Vec<DeletedTopic>,
+    /// The names of deleted topics whose offsets may remain, with the times of their deletions. The time is `None` if only the
+    /// offsets' topic ids reveal the deletion.
+    deleted_topics: BTreeMap<String, Option<i64>>,
     is_sweeping: bool,
     resume_sweep_ms: i64,
     counters: Counters,
@@ -143,7 +144,7 @@ impl Shard {
             now_ms: 0,
             reclaimed_ms: i64::MIN,
             next_expiry_check_ms: i64::MAX,
-            deleted_topics: Vec::new(),
+            deleted_topics: BTreeMap::new(),
             is_sweeping: false,
             resume_sweep_ms: i64::MAX,
             counters: Counters::default(),
@@ -163,14 +164,15 @@ impl Shard {
         if self.phase != Phase::Loading {
             return Err(ReplayError::NotLoading);
         }
-        match records::decode(key, value)? {
+        let (decoded, topic_id) = records::decode_with_topic_id(key, value)?;
+        match decoded {
             Decoded::Other(key_type) => {
                 if !self.replay_consumer_record(key, value)? && !self.replay_typed_record(key, value)? {
                     return Ok(Replayed::Ignored { key_type });
                 }
             }
             Decoded::Offset { group, topic, partition, value } => {
-                self.apply(Op::Offset { group, topic, partition, value }, 0);
+                self.apply(Op::Offset { group, topic, topic_id, partition, value }, 0);
             }
             Decoded::Group { group, value: None } => self.apply(Op::DeleteGroup { group }, 0),
             Decoded::Group { group, value: Some(value) } => self.restore_group(group, value),
@@ -490,15 +492,15 @@ impl Shard {
     fn apply_unsettled(&mut self, op: Op, wall_ms: i64) {
         self.pending_offsets.supersede(&op);
         match op {
-            Op::Offset { group, topic, partition, value: Some(value) } => {
+            Op::Offset { group, topic, topic_id, partition, value: Some(value) } => {
                 let group = self
                     .groups
                     .entry(Arc::clone(&group))
                     .or_insert_with(|| Box::new(Group::new(group, wall_ms)));
                 group.has_records = true;
-                group.offsets.put(&topic, partition, value);
+                group.offsets.put(&topic, topic_id, partition, value);
             }
-            Op::Offset { group, topic, partition, value: None } => {
+            Op::Offset { group, topic, partition, value: None, .. } => {
                 if let Some(group) = self.groups.get_mut(&group) {
                     group.offsets.remove(&topic, partition);
                 }

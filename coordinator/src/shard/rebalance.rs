@@ -41,11 +41,7 @@ impl Turn<'_> {
             });
         }
         group.transition_to(GroupState::PreparingRebalance, self.wall_ms());
-        self.effects.notices.push(Notice::PreparingRebalance {
-            group_id: Arc::clone(&group.id),
-            generation_id: group.generation,
-            reason: reason.to_owned(),
-        });
+        self.note_rebalance(&group.id, group.generation, reason.to_owned());
         if is_initial {
             return None;
         }
@@ -203,7 +199,10 @@ impl Turn<'_> {
             GroupState::Stable | GroupState::CompletingRebalance => {
                 self.rebalance_or_complete_join(group, reason)
             }
-            GroupState::PreparingRebalance => self.maybe_complete_join_or_empty(group),
+            GroupState::PreparingRebalance => {
+                self.note_rebalance(&group.id, group.generation, reason.to_owned());
+                self.maybe_complete_join_or_empty(group)
+            }
             GroupState::Empty | GroupState::Dead => None,
         }
     }

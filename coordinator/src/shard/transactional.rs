@@ -7,6 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
+use weir_protocol::wire::Uuid;
+
 use crate::charge;
 use crate::command::{Effects, Notice, OffsetCommit, Reply, Token};
 use crate::config::Growth;
@@ -24,6 +26,7 @@ struct Pending {
     producer_id: i64,
     /// The pending offset; `None` once a later record has superseded it.
     value: Option<CommittedOffset>,
+    topic_id: Uuid,
     /// The log offset of the batch from which this pending transactional offset was replayed; -1 if it was not replayed.
     log_offset: i64,
     bytes: usize,
@@ -68,13 +71,20 @@ impl PendingOffsets {
         }
     }
 
-    pub(crate) fn supersede_topics(&mut self, is_deleted: impl Fn(&str) -> bool) {
-        let deleted = self.by_key.iter_mut().filter(|(key, _)| is_deleted(&key.1));
-        deleted.flat_map(|(_, all)| all).for_each(|pending| pending.value = None);
+    /// Supersedes the offsets for whose topic name and topic id `is_deleted` holds.
+    pub(crate) fn supersede_topics(&mut self, is_deleted: impl Fn(&str, Uuid) -> bool) {
+        for ((_, topic, _), all) in &mut self.by_key {
+            all.iter_mut().filter(|it| is_deleted(topic, it.topic_id)).for_each(|it| it.value = None);
+        }
+    }
+
+    /// The topic name and topic id of each pending offset.
+    pub(crate) fn topics(&self) -> impl Iterator<Item = (&Arc<str>, Uuid)> {
+        self.by_key.iter().flat_map(|((_, topic, _), all)| all.iter().map(move |it| (topic, it.topic_id)))
     }
 
     fn put(&mut self, producer_id: i64, log_offset: i64, op: Op) {
-        let Op::Offset { group, topic, partition, value: Some(value) } = op else { return };
+        let Op::Offset { group, topic, topic_id, partition, value: Some(value) } = op else { return };
         let bytes = pending_bytes(&group, &topic, value.metadata.len());
         let key = (group, topic, partition);
         self.by_producer.insert((producer_id, key.clone()));
@@ -83,7 +93,7 @@ impl PendingOffsets {
             self.bytes -= all.remove(at).bytes;
         }
         all.reserve_exact(1);
-        all.push(Pending { producer_id, value: Some(value), log_offset, bytes });
+        all.push(Pending { producer_id, value: Some(value), topic_id, log_offset, bytes });
         self.bytes += bytes;
     }
 
@@ -154,12 +164,18 @@ impl Shard {
         if self.phase != Phase::Loading {
             return Err(ReplayError::NotLoading);
         }
-        let Decoded::Offset { group, topic, partition, value } = records::decode(key, value)? else {
+        let (Decoded::Offset { group, topic, partition, value }, topic_id) =
+            records::decode_with_topic_id(key, value)?
+        else {
             return Ok(Replayed::Ignored {
                 key_type: key.first_chunk().map_or(-1, |it| i16::from_be_bytes(*it)),
             });
         };
-        self.pending_offsets.put(producer_id, log_offset, Op::Offset { group, topic, partition, value });
+        self.pending_offsets.put(
+            producer_id,
+            log_offset,
+            Op::Offset { group, topic, topic_id, partition, value },
+        );
         self.account_queue();
         let admitted = self.usage.admit(0, self.limits.state_bytes, Growth::Replay);
         admitted.map_err(|limit| ReplayError::StateFull { used: self.usage.bytes(), limit })?;
@@ -234,7 +250,8 @@ impl Shard {
                     if changed_groups.last() != Some(&group) {
                         changed_groups.push(Arc::clone(&group));
                     }
-                    self.apply_unsettled(Op::Offset { group, topic, partition, value: own.value }, wall_ms);
+                    let Pending { value, topic_id, .. } = own;
+                    self.apply_unsettled(Op::Offset { group, topic, topic_id, partition, value }, wall_ms);
                     applied += 1;
                 }
             }

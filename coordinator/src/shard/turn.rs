@@ -5,7 +5,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use crate::command::{
-    AppendId, CoordinatorRecord, Effects, JoinGroupReply, Missed, Notice, Reply, SyncGroupReply, Token,
+    AppendId, CoordinatorRecord, Effects, JoinGroupReply, Missed, NO_REBALANCE, Notice, Reply,
+    SyncGroupReply, Token,
 };
 use crate::config::{GroupConfig, Growth, Limits, Usage};
 use crate::consumer_group::ConsumerEnvironment;
@@ -103,6 +104,17 @@ impl Turn<'_> {
             let deadline = self.after(timeout);
             group.set_session_deadline(member_id, Some(deadline));
         }
+    }
+
+    /// Logs a reason for the rebalance that ends the generation or epoch `generation_id`.
+    pub(crate) fn note_rebalance(&mut self, group_id: &Arc<str>, generation_id: i32, reason: String) {
+        let group_id = Arc::clone(group_id);
+        self.effects.notices.push(Notice::PreparingRebalance { group_id, generation_id, reason });
+    }
+
+    /// Logs that a static member has taken the place of the member `old_id`.
+    pub(crate) fn note_replacement(&mut self, group_id: &Arc<str>, old_id: &str, new_id: &str) {
+        self.note_rebalance(group_id, NO_REBALANCE, format!("static member {new_id} replaced {old_id}"));
     }
 
     pub(crate) fn expired(&mut self, group: &Group, member_id: &Arc<str>, missed: Missed) {

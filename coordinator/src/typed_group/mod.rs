@@ -111,11 +111,11 @@ impl TypedGroup {
     }
 
     /// Removes the members that have missed a deadline, and returns them.
-    pub(crate) fn expire_members(&mut self, now_ms: i64) -> Vec<(Arc<str>, Missed)> {
+    pub(crate) fn expire_members(&mut self, now_ms: i64, wall_ms: i64) -> Vec<(Arc<str>, Missed)> {
         either!(self, |group| {
             let expired = group.roster.take_expired(now_ms);
             if !expired.is_empty() {
-                group.remove_members(expired.iter().map(|(id, _)| &**id));
+                group.remove_members(expired.iter().map(|(id, _)| &**id), wall_ms);
             }
             expired
         })
@@ -177,8 +177,10 @@ impl<'a> TypedRecord<'a> {
     /// Replays a record of a share or streams group that holds a member's state or the epoch of the target assignment.
     fn replay_into<P: GroupProtocol>(&self, roster: &mut Roster<P>) -> Result<(), ReplayError> {
         if self.key_type == P::TARGET_EPOCH {
-            let value = read(self.value, TargetEpochValue::NAME, TargetEpochValue::decode)?;
-            roster.assignment_epoch = value.map_or(roster.assignment_epoch, |it| it.assignment_epoch);
+            if let Some(value) = read(self.value, TargetEpochValue::NAME, TargetEpochValue::decode)? {
+                (roster.assignment_epoch, roster.assigned_at_ms) =
+                    (value.assignment_epoch, value.assignment_timestamp);
+            }
         } else if self.key_type == P::TARGET {
             roster.replay_part(&self.member_id, self.part()?, |member| &mut member.target);
         } else if self.key_type == P::CURRENT {

@@ -542,3 +542,21 @@ fn members_of_all_kinds_of_protocols_coordinate() {
     let token = broker.send(Command::SyncGroup(request));
     assert_eq!(&*broker.synced(token).assignment, b"task");
 }
+
+#[test]
+fn each_removal_is_logged_with_its_reason_also_during_a_rebalance() {
+    let mut broker = Broker::default();
+    let ids = broker.stable_group("g", 4);
+    broker.leave("g", &[(&ids[0], None), (&ids[1], None)]);
+    broker.leave("g", &[(&ids[2], None)]);
+    broker.join_static("g", "", "shelf");
+    broker.join_static("g", "", "shelf");
+    broker.leave("g", &[("", Some("shelf"))]);
+    let left = ids[..3].iter().map(|id| format!("member {id} left"));
+    for reason in
+        left.chain(["group g: static member shelf", "was removed by its instance id"].map(str::to_owned))
+    {
+        let lines = broker.notices.iter().filter(|it| it.to_string().contains(&reason));
+        assert_eq!(lines.count(), 1, "{reason}: {:#?}", broker.notices);
+    }
+}

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use weir_coordinator::share::{Acquisition, DeliverySettings, SharePartition, ShareState};
 use weir_coordinator::{
-    Assignment, ConsumerEnvironment, ConsumerSettings, CoordinatorRecord, Effects, Shard, StreamsSettings,
-    Token, TopicCatalog,
+    Assignment, Command, ConsumerEnvironment, ConsumerSettings, CoordinatorRecord, Effects,
+    OffsetCommitPartition, OffsetCommitTopic, Shard, StreamsSettings, Token, TopicCatalog,
 };
 use weir_protocol::messages::*;
 use weir_protocol::wire::Uuid;
@@ -291,5 +291,44 @@ fn a_streams_member_gets_its_tasks_again_after_a_lost_response() {
             assert_eq!(members[index], informed);
         }
         assert_eq!(world.shard.streams_group("g").unwrap().state(), "Stable");
+    }
+}
+
+#[test]
+fn a_leaving_streams_member_is_logged_and_starts_the_retention_of_offsets() {
+    const DAY_MS: i64 = 24 * 3_600_000;
+    let mut world = World::load(Vec::new(), 0);
+    let partitions =
+        vec![OffsetCommitPartition { partition: 0, offset: 7, leader_epoch: -1, metadata: None }];
+    let commit = weir_coordinator::OffsetCommit {
+        api_version: 9,
+        group_id: "g".into(),
+        generation_id: -1,
+        member_id: String::new(),
+        group_instance_id: None,
+        retention_time_ms: -1,
+        topics: vec![OffsetCommitTopic { topic: "t".into(), partitions }],
+    };
+    world.run(|shard, now_ms| ((), shard.handle(now_ms, Token(0), Command::OffsetCommit(commit))));
+    world.now_ms += 8 * DAY_MS;
+    let leave = StreamsGroupHeartbeatRequest {
+        group_id: "g".into(),
+        member_id: "1".into(),
+        member_epoch: -1,
+        ..Default::default()
+    };
+    let [_, notices] = [streams_join(1), leave].map(|request| {
+        world.run(|shard, now_ms| {
+            let (result, effects) = shard.streams_heartbeat(now_ms, Token(0), (&request, 1), ("c", "h"));
+            result.unwrap();
+            (effects.notices.clone(), effects)
+        })
+    });
+    assert!(notices.iter().any(|it| it.to_string().ends_with("member 1 left")), "{notices:?}");
+    world.restart();
+    for (days, expected) in [(6, 1), (2, 0)] {
+        world.now_ms += days * DAY_MS;
+        world.run(|shard, now_ms| ((), shard.tick(now_ms)));
+        assert_eq!(world.shard.offsets("g").unwrap().len(), expected);
     }
 }

@@ -194,6 +194,10 @@ impl Body<'_> {
         })
     }
 
+    fn id_of(&self, name: &str) -> Option<Uuid> {
+        self.image.topics().by_name(name).map(|topic| topic.id())
+    }
+
     fn topic_key(&self, w: &mut dyn Sink, name: &str, id: Uuid) -> Result<(), EncodeError> {
         if self.version >= FIRST_BY_ID {
             put_uuid(w, id);
@@ -274,8 +278,9 @@ impl Body<'_> {
             let Some(name) = topic.name.filter(|name| self.may_describe(name)) else { continue };
             self.topic_key(w, name, topic.id)?;
             put_array_len(w, self.is_flexible(), Some(topic.partitions.len()))?;
+            let id = self.id_of(name).unwrap_or_default();
             for index in topic.partitions {
-                self.offset(w, *index, offsets.get(name, *index), is_unstable(name, *index))?;
+                self.offset(w, *index, offsets.get_current(name, id, *index), is_unstable(name, *index))?;
             }
             self.end_of_topic(w);
         }
@@ -293,15 +298,21 @@ impl Body<'_> {
         offsets: OffsetsView<'_>,
         is_unstable: impl Fn(&str, i32) -> bool,
     ) -> Result<(), EncodeError> {
-        let id_of = |name: &str| self.image.topics().by_name(name).map(|topic| topic.id());
-        // If topics are identified by id, a topic that no longer has an id is omitted.
-        let is_included =
-            |name: &str| (self.version < FIRST_BY_ID || id_of(name).is_some()) && self.may_describe(name);
-        let count = offsets.by_topic().filter(|(name, _)| is_included(name)).count();
-        put_array_len(w, self.is_flexible(), Some(count))?;
-        for (name, partitions) in offsets.by_topic().filter(|(name, _)| is_included(name)) {
-            self.topic_key(w, name, id_of(name).unwrap_or_default())?;
-            put_array_len(w, self.is_flexible(), Some(partitions.len()))?;
+        let included = || {
+            offsets.by_topic().filter_map(|(name, partitions)| {
+                // If topics are identified by id, a topic that no longer has an id is omitted.
+                let id = self.id_of(name).or((self.version < FIRST_BY_ID).then_some(Uuid::ZERO))?;
+                // The offsets of an earlier topic with this name remain until their tombstones are written.
+                let current = partitions
+                    .iter()
+                    .filter(move |(index, _)| offsets.get_current(name, id, *index).is_some());
+                (self.may_describe(name) && current.clone().next().is_some()).then_some((name, id, current))
+            })
+        };
+        put_array_len(w, self.is_flexible(), Some(included().count()))?;
+        for (name, id, partitions) in included() {
+            self.topic_key(w, name, id)?;
+            put_array_len(w, self.is_flexible(), Some(partitions.clone().count()))?;
             for (index, offset) in partitions {
                 self.offset(w, *index, Some(offset), is_unstable(name, *index))?;
             }

@@ -47,6 +47,7 @@ pub(crate) struct GroupCoordinator {
     telemetry: Arc<Telemetry>,
     /// Whether a limit has refused a group request since the empty groups were last logged.
     has_refused: AtomicBool,
+    log: log::GroupLog,
 }
 
 impl GroupCoordinator {
@@ -68,6 +69,7 @@ impl GroupCoordinator {
             topics,
             telemetry,
             has_refused: AtomicBool::new(false),
+            log: log::GroupLog::new(),
         }
     }
 
@@ -136,8 +138,7 @@ impl Coordinator for GroupCoordinator {
         shard.retain_open_transactions(|id| {
             partition.active_producer(id).is_some_and(|it| it.current_txn_start_offset >= 0)
         });
-        // After loading, delete the offsets of topics that no longer exist: a shutdown may have come between a topic's
-        // deletion and the tombstones of its offsets.
+        // After loading, delete the offsets of topics that were deleted while this partition had no coordinator.
         vec![shard.loaded(now_ms), shard.retain_topics(now_ms, |topic| self.topics.by_name(topic).is_some())]
     }
 
@@ -171,7 +172,7 @@ impl Coordinator for GroupCoordinator {
     }
 
     fn step(&self, effects: Effects, partition: i32) -> Step<Reply> {
-        effects.notices.iter().for_each(|notice| log::note(&self.telemetry, notice, partition));
+        effects.notices.iter().for_each(|notice| self.log.note(&self.telemetry, notice, partition));
         if effects.notices.iter().any(|notice| matches!(notice, Notice::LimitReached { .. })) {
             self.has_refused.store(true, Ordering::Relaxed);
         }

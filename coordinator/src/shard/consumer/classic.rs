@@ -21,6 +21,7 @@ use crate::error::{GroupError, Unavailable};
 use crate::group::Group;
 use crate::member::Protocol;
 use crate::shard::join::KNOWN_MEMBER_ID_VERSION;
+use crate::shard::membership::leave_reason;
 use crate::shard::turn::Turn;
 use crate::shard::{Shard, refusal};
 
@@ -98,8 +99,8 @@ impl Turn<'_> {
                 Reply::Heartbeat(self.classic_heartbeat(consumer, &request, &context))
             }
             Command::LeaveGroup(request) => {
-                let (ids, results) = resolve_leaving_members(consumer, request);
-                self.remove_consumers(group, &ids, &context, "left");
+                let (ids, results) = resolve_leaving_members(self, consumer, request);
+                self.remove_consumers(group, &ids, &context);
                 Reply::LeaveGroup(Ok(results))
             }
             other => return Some(other),
@@ -266,8 +267,9 @@ fn in_generation<'a>(
     Ok((member, protocol))
 }
 
-/// The members that a LeaveGroup removes, of either protocol, and its result for each entry.
+/// The members that a LeaveGroup removes, of either protocol, and its result for each entry. It logs their reasons.
 fn resolve_leaving_members(
+    turn: &mut Turn<'_>,
     consumer: &ConsumerGroup,
     request: LeaveGroup,
 ) -> (Vec<Arc<str>>, Vec<LeaveGroupMemberReply>) {
@@ -280,7 +282,16 @@ fn resolve_leaving_members(
             }
             instance_id => identify(consumer, &leaving.member_id, instance_id),
         };
-        let error = member.map(|member| ids.insert(Arc::clone(&member.id))).err();
+        if let Ok(member) = &member
+            && ids.insert(Arc::clone(&member.id))
+        {
+            turn.note_rebalance(
+                &consumer.roster.id,
+                consumer.roster.epoch,
+                leave_reason(&member.id, &leaving),
+            );
+        }
+        let error = member.err();
         LeaveGroupMemberReply {
             member_id: leaving.member_id,
             group_instance_id: leaving.group_instance_id,

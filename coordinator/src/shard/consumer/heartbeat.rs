@@ -132,7 +132,8 @@ impl<'a> Turn<'a> {
             consumer.set_current(&id, member.current.inherited(STATIC_LEAVE_EPOCH));
             consumer.expect(&id, self.now_ms, None);
         } else {
-            self.remove_consumers(group, &[id], &context, "left");
+            self.note_rebalance(&consumer.roster.id, consumer.roster.epoch, format!("member {id} left"));
+            self.remove_consumers(group, &[id], &context);
         }
         let Request { member_id, member_epoch, .. } = heartbeat.request;
         Ok(ConsumerHeartbeatReply { member_id, member_epoch, heartbeat_interval_ms: 0, assignment: None })

@@ -87,6 +87,9 @@ impl<'a> Turn<'a> {
             let what = if is_new { "joined" } else { "changed its subscription" };
             self.bump_epoch(consumer, format!("member {id} {what}"));
         }
+        if let Some(old_id) = replaces.as_ref().filter(|old_id| **old_id != id) {
+            self.note_replacement(&consumer.roster.id, old_id, &id);
+        }
         let old = replaces.and_then(|old_id| consumer.remove_member(&old_id));
         if old.is_some() || is_new {
             consumer.remove_member(&id);
@@ -109,30 +112,20 @@ impl<'a> Turn<'a> {
         is_resubscribed
     }
 
-    /// Removes the members `ids`, which must be distinct, from a consumer group. If only classic members remain, the group
-    /// may become a classic group.
-    pub(super) fn remove_consumers(
-        &mut self,
-        group: &mut Group,
-        ids: &[Arc<str>],
-        context: &Context<'_>,
-        why: &str,
-    ) {
-        let (Some(consumer), Some(first)) = (&mut group.consumer, ids.first()) else { return };
-        let reason = match ids.len() {
-            1 => format!("member {first} {why}"),
-            count => format!("{count} members {why}"),
-        };
+    /// Removes members from a consumer group; the caller logs why. If only classic members remain, the group may become a
+    /// classic group.
+    pub(super) fn remove_consumers(&mut self, group: &mut Group, ids: &[Arc<str>], context: &Context<'_>) {
+        let Some(consumer) = group.consumer.as_mut().filter(|_| !ids.is_empty()) else { return };
         // For members of the classic protocol, the group's assignment epoch is their generation id.
         let generation = consumer.roster.assignment_epoch;
-        self.bump_epoch(consumer, reason);
+        consumer.bump_epoch();
         for id in ids {
             consumer.remove_member(id);
         }
         consumer.drop_unused_regexes();
         // Install an empty group's target assignment now, because no heartbeat will come to trigger it.
         if consumer.member_count() == 0 {
-            consumer.set_targets(Vec::new(), consumer.metadata_hash(), 0);
+            consumer.set_targets(Vec::new(), consumer.metadata_hash(), self.wall_ms());
         }
         self.maybe_downgrade(group, generation, context);
     }

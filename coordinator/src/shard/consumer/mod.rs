@@ -220,7 +220,7 @@ impl<'a> Turn<'a> {
         {
             expired.iter().for_each(|(id, missed)| self.expired(group, id, *missed));
             let ids: Vec<Arc<str>> = expired.into_iter().map(|(id, _)| id).collect();
-            self.remove_consumers(group, &ids, &context, "timed out");
+            self.remove_consumers(group, &ids, &context);
         }
         self.publish(group);
         true

@@ -44,8 +44,7 @@ impl<'a> Turn<'a> {
     }
 
     pub(super) fn bump_epoch(&mut self, consumer: &mut ConsumerGroup, reason: String) {
-        let (group_id, generation_id) = (Arc::clone(&consumer.roster.id), consumer.roster.epoch);
-        self.effects.notices.push(Notice::PreparingRebalance { group_id, generation_id, reason });
+        self.note_rebalance(&consumer.roster.id, consumer.roster.epoch, reason);
         consumer.bump_epoch();
     }
 

@@ -221,7 +221,11 @@ impl Turn<'_> {
     }
 
     pub(super) fn fire_typed_group(&mut self, group: &mut Group) {
-        let expired = group.typed.as_mut().map(|typed| typed.expire_members(self.now_ms)).unwrap_or_default();
+        let expired = group
+            .typed
+            .as_mut()
+            .map(|typed| typed.expire_members(self.now_ms, self.wall_ms()))
+            .unwrap_or_default();
         expired.iter().for_each(|(id, missed)| self.expired(group, id, *missed));
     }
 

@@ -184,7 +184,8 @@ impl ShareTurn<'_, '_> {
         };
         let before = if epoch == JOIN_EPOCH { roster.get(id) } else { Some(roster.member(id)?) };
         if epoch == LEAVE_EPOCH {
-            self.group.remove_members([id]);
+            self.turn.note_rebalance(&group_id, roster.epoch, format!("member {id} left"));
+            self.group.remove_members([id], self.turn.wall_ms());
             return Ok((reply, None));
         } else if let Some(current) = before.map(|it| &it.current)
             && ![JOIN_EPOCH, current.epoch, current.previous_epoch].contains(&epoch)

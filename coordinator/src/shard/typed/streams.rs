@@ -161,7 +161,12 @@ impl Heartbeat<'_, '_> {
             self.group.roster.set_current(&id, current);
             self.group.reset_revocation_timer(&id, self.turn.now_ms);
         } else {
-            self.group.remove_members([&*id]);
+            self.turn.note_rebalance(
+                &self.group.roster.id,
+                self.group.roster.epoch,
+                format!("member {id} left"),
+            );
+            self.group.remove_members([&*id], self.turn.wall_ms());
         }
         let response = Response { member_id: id.to_string(), member_epoch, ..Default::default() };
         Ok(StreamsHeartbeatReply { response, ..Default::default() })
@@ -291,6 +296,7 @@ impl Heartbeat<'_, '_> {
         let predecessor = if known_id == id { None } else { roster.remove(known_id) };
         needs_assignment |= predecessor.is_some() && roster.remove(id).is_some();
         if predecessor.is_some() {
+            self.turn.note_replacement(&roster.id, known_id, id);
             roster.topics_version = None;
         }
         let Metadata { stored, offsets } = metadata;

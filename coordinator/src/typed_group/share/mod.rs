@@ -222,14 +222,14 @@ impl ShareGroup {
         self.roster.journal.push(record(EPOCH, &[&self.roster.id], |sink| value.encode(sink, 0)));
     }
 
-    pub(crate) fn remove_members<'a>(&mut self, ids: impl IntoIterator<Item = &'a str>) {
+    pub(crate) fn remove_members<'a>(&mut self, ids: impl IntoIterator<Item = &'a str>, wall_ms: i64) {
         self.bump_epoch();
         for id in ids {
             self.roster.remove(id);
         }
         self.roster.topics_version = None;
         if self.roster.is_empty() {
-            self.roster.set_targets(Vec::new(), 0);
+            self.roster.set_targets(Vec::new(), wall_ms);
             self.roster.next_assignment_ms = i64::MIN;
         }
     }

@@ -130,7 +130,7 @@ impl StreamsGroup {
         self.endpoint_epoch = self.endpoint_epoch.checked_add(1).unwrap_or(1);
     }
 
-    pub(crate) fn remove_members<'a>(&mut self, ids: impl IntoIterator<Item = &'a str>) {
+    pub(crate) fn remove_members<'a>(&mut self, ids: impl IntoIterator<Item = &'a str>, wall_ms: i64) {
         self.bump_epoch();
         for id in ids {
             self.roster.topics_version = None;
@@ -140,7 +140,7 @@ impl StreamsGroup {
         }
         if self.roster.is_empty() {
             self.shutdown_by = None;
-            self.roster.set_targets(Vec::new(), 0);
+            self.roster.set_targets(Vec::new(), wall_ms);
         }
     }
 

@@ -272,3 +272,21 @@ fn an_expression_keeps_its_topics_while_more_do_not_fit_in_memory() {
     world.advance(1_000);
     assert_eq!(step(&mut world, of(before.0)), before);
 }
+
+#[test]
+fn each_member_that_leaves_is_logged_with_its_reason() {
+    let (mut world, _) = with_a(settings());
+    let leaving = ["b", "c"].map(|id| {
+        world.heartbeat(beat(id, 0, &[])).unwrap();
+        LeavingMember {
+            member_id: id.to_owned(),
+            group_instance_id: None,
+            reason: Some(format!("retire {id}")),
+        }
+    });
+    world.call(Command::LeaveGroup(LeaveGroup { group_id: GROUP.to_owned(), members: leaving.into() }));
+    world.heartbeat(beat("a", -1, &[])).unwrap();
+    for reason in ["member a left", "b left; client reason: retire b", "c left; client reason: retire c"] {
+        assert!(world.notices.iter().any(|it| it.to_string().ends_with(reason)), "{reason}");
+    }
+}

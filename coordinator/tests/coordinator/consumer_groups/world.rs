@@ -57,6 +57,7 @@ pub(crate) struct World {
     pub(crate) log: Vec<CoordinatorRecord>,
     pub(crate) appends: VecDeque<Append>,
     pub(crate) replies: HashMap<Token, Reply>,
+    pub(crate) notices: Vec<Notice>,
     config: Arc<GroupConfig>,
     limits: Arc<Limits>,
     environment: Arc<Environment>,
@@ -88,6 +89,7 @@ impl World {
             log: Vec::new(),
             appends: VecDeque::new(),
             replies: HashMap::new(),
+            notices: Vec::new(),
             config: Arc::new(config),
             limits: Arc::new(limits),
             environment: Arc::new(Environment(settings, Mutex::default())),
@@ -142,7 +144,8 @@ impl World {
         last.into_iter().rev().chain(tail).cloned().collect()
     }
 
-    fn absorb(&mut self, effects: Effects) {
+    pub(crate) fn absorb(&mut self, effects: Effects) {
+        self.notices.extend(effects.notices);
         assert!(self.shard.is_consistent());
         for append in &effects.appends {
             assert!(

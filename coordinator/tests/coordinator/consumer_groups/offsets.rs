@@ -1,0 +1,105 @@
+//! Offsets in a shard that knows the cluster's topics: their topic ids, and their retention in consumer groups.
+
+use weir_coordinator::*;
+use weir_protocol::wire::Uuid;
+
+use super::world::*;
+
+const DAY_MS: i32 = 24 * 3_600_000;
+
+fn request(partition: i32) -> OffsetCommit {
+    let partitions = vec![OffsetCommitPartition { partition, offset: 7, leader_epoch: -1, metadata: None }];
+    OffsetCommit {
+        api_version: 9,
+        group_id: GROUP.to_owned(),
+        generation_id: -1,
+        member_id: String::new(),
+        group_instance_id: None,
+        retention_time_ms: -1,
+        topics: vec![OffsetCommitTopic { topic: "t".to_owned(), partitions }],
+    }
+}
+
+fn commit(world: &mut World, partition: i32) {
+    world.call(Command::OffsetCommit(request(partition)));
+}
+
+fn recreate(world: &World) -> Uuid {
+    world.set_topic("t", 0);
+    world.set_topic("t", 4)
+}
+
+fn stored(world: &World) -> Vec<i32> {
+    world.shard.offsets(GROUP).unwrap().iter().map(|(_, partition, _)| partition).collect()
+}
+
+fn run(world: &mut World, call: impl FnOnce(&mut Shard, i64) -> Effects) {
+    let effects = call(&mut world.shard, world.now_ms);
+    world.absorb(effects);
+    world.write_all();
+    assert!(world.shard.is_consistent());
+}
+
+#[test]
+fn a_loaded_shard_hides_and_then_deletes_only_the_offsets_of_an_earlier_topic() {
+    let mut world = World::new(settings());
+    // Without a known topic, the record is that of earlier releases.
+    commit(&mut world, 0);
+    world.set_topic("t", 4);
+    commit(&mut world, 1);
+    let id = recreate(&world);
+    commit(&mut world, 2);
+    assert_eq!(Vec::from_iter(world.log.iter().map(|it| it.value.as_ref().unwrap()[1])), [3, 4, 4]);
+    world.restart();
+    let offsets = world.shard.offsets(GROUP).unwrap();
+    assert_eq!([0, 1, 2].map(|it| offsets.get_current("t", id, it).is_some()), [true, false, true]);
+    run(&mut world, |shard, now_ms| shard.retain_topics(now_ms, |_| true));
+    assert_eq!(stored(&world), [0, 2]);
+    world.restart();
+    assert_eq!(stored(&world), [0, 2]);
+}
+
+#[test]
+fn a_late_report_of_a_deletion_spares_the_offsets_of_the_new_topic() {
+    let mut world = World::new(settings());
+    world.set_topic("t", 4);
+    commit(&mut world, 0);
+    recreate(&world);
+    commit(&mut world, 1);
+    run(&mut world, |shard, now_ms| shard.topics_deleted(now_ms, ["t".to_owned()]));
+    assert_eq!(stored(&world), [1]);
+}
+
+#[test]
+fn an_open_transaction_commits_no_offset_of_an_earlier_topic() {
+    let mut world = World::new(settings());
+    world.set_topic("t", 4);
+    run(&mut world, |shard, now_ms| shard.commit_in_transaction(now_ms, Token(100), 7, request(0)));
+    recreate(&world);
+    run(&mut world, |shard, now_ms| shard.commit_in_transaction(now_ms, Token(101), 7, request(1)));
+    run(&mut world, |shard, now_ms| shard.retain_topics(now_ms, |_| true));
+    run(&mut world, |shard, _| shard.end_transaction(Token(102), 7, true));
+    assert_eq!(stored(&world), [1]);
+}
+
+#[test]
+fn retention_counts_from_when_the_group_became_empty_also_after_a_restart() {
+    for (leaves, restarts) in [(true, false), (true, true), (false, false), (false, true)] {
+        let mut world = World::new(settings());
+        world.set_topic("t", 4);
+        commit(&mut world, 0);
+        world.now_ms += i64::from(8 * DAY_MS);
+        world.heartbeat(beat("a", 0, &[])).unwrap();
+        if leaves {
+            world.heartbeat(beat("a", -1, &[])).unwrap();
+        }
+        for day in 0..=8 {
+            world.advance(if day == 0 { SESSION_MS } else { DAY_MS - 60_000 });
+            world.write_all();
+            assert_eq!(stored(&world).len(), usize::from(day < 8), "day {day}, {leaves}, {restarts}");
+            if restarts {
+                world.restart();
+            }
+        }
+    }
+}
