@@ -22,7 +22,7 @@ fetch 4.4.0 "$conflicts" org.apache.kafka:{kafka_2.13,kafka-{tools,streams,test-
 if [ "${1-}" = --full ]; then
   fetch 4.0.2 "$conflicts" org.apache.kafka:{kafka_2.13,kafka-{tools,test-common-runtime,test-common-internal-api}}:4.0.2 \
     org.apache.kafka:{kafka_2.13,kafka-{clients,server,storage,server-common,metadata}}:4.0.2:test "${libraries[@]}"
-  fetch 3.9.2 "$conflicts" org.apache.kafka:{kafka_2.13,kafka-{clients,server-common,streams}}:3.9.2{,:test} \
+  fetch 3.9.2 "$conflicts" org.apache.kafka:{kafka_2.13,kafka-{clients,server,server-common,storage,storage-api,metadata,raft,streams}}:3.9.2{,:test} \
     org.apache.kafka:kafka-streams-test-utils:3.9.2 org.junit.platform:junit-platform-launcher:1.10.2 org.junit.jupiter:junit-jupiter:5.10.2 \
     org.javassist:javassist:3.30.2-GA "${libraries[@]}"
 fi

@@ -44,6 +44,7 @@ public final class Main implements TestExecutionListener {
         PostDiscoveryFilter selected = test ->
             FilterResult.includedIf(!(test.getSource().orElse(null) instanceof MethodSource method) || method.getMethodName().matches(methods));
         try {
+            if (Boolean.getBoolean("suite.agent")) startAgentsChecks();
             Class<?> type = Class.forName(className, false, Main.class.getClassLoader());
             TestPlan plan = launcher.discover(LauncherDiscoveryRequestBuilder.request()
                 .selectors(DiscoverySelectors.selectClass(type)).filters(selected)
@@ -58,6 +59,13 @@ public final class Main implements TestExecutionListener {
         WeirProcess.killAll();
         CLEANUPS.forEach(Runnable::run);
         if (wholeClass.skipped || !wholeClass.failures.isEmpty()) report(wholeClass);
+    }
+
+    /** weir-agent.jar waits for the class of a broker's network threads, which the tests of the cleaner do not load. */
+    private static void startAgentsChecks() throws ReflectiveOperationException {
+        Class.forName("kafka.network.Processor", false, Main.class.getClassLoader());
+        Class<?> probe = Class.forName("weir.agent.SizeProbe");
+        if (probe.getField("active").get(null).getClass() == probe) throw new IllegalStateException("the agent does not check sizes");
     }
 
     private Outcome outcomeOf(TestIdentifier test) {
