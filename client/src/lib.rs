@@ -26,6 +26,7 @@ pub use admin::{
     NewTopic, PartitionDescription, Quorum, ScramCredentials, ScramMechanism, ScramPassword,
     TopicDescription, Voter,
 };
+pub use admin::{OpenTransaction, Reassignment, TransactionDescription};
 pub use config::{ClientConfig, OAuthToken, SecurityProtocol};
 #[doc(hidden)]
 pub use consumer::embed;

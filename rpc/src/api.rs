@@ -129,12 +129,18 @@ apis! {
     DeleteGroupsRequest DeleteGroupsResponse client(0..=2);
     OffsetDeleteRequest OffsetDeleteResponse client(0..=0);
     DescribeLogDirsRequest DescribeLogDirsResponse client(1..=4);
+    ElectLeadersRequest ElectLeadersResponse client(0..=2);
+    AlterPartitionReassignmentsRequest AlterPartitionReassignmentsResponse client(0..=0);
+    ListPartitionReassignmentsRequest ListPartitionReassignmentsResponse client(0..=0);
+    ListTransactionsRequest ListTransactionsResponse client(0..=0);
+    DescribeTransactionsRequest DescribeTransactionsResponse client(0..=0);
+    DescribeProducersRequest DescribeProducersResponse client(0..=0);
 
     // APIs that brokers send to controllers and to other brokers.
     FetchSnapshotRequest FetchSnapshotResponse broker(0..=1);
     DescribeClusterRequest DescribeClusterResponse broker(1..=2);
     DescribeQuorumRequest DescribeQuorumResponse client(1..=1) broker(0..=0);
-    WriteTxnMarkersRequest WriteTxnMarkersResponse broker(1..=2);
+    WriteTxnMarkersRequest WriteTxnMarkersResponse client(1..=1) broker(1..=2);
     InitializeShareGroupStateRequest InitializeShareGroupStateResponse broker(0..=0);
     ReadShareGroupStateRequest ReadShareGroupStateResponse broker(0..=0);
     WriteShareGroupStateRequest WriteShareGroupStateResponse broker(0..=1);

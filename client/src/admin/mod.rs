@@ -8,7 +8,9 @@ mod groups;
 mod offsets;
 mod quorum;
 mod quotas;
+mod replicas;
 mod topics;
+mod transactions;
 mod typed_groups;
 mod users;
 
@@ -21,12 +23,16 @@ pub use self::features::Feature;
 pub use self::groups::{GroupDescription, GroupListing, MemberDescription};
 pub use self::quorum::{Quorum, Voter};
 pub use self::quotas::QuotaEntity;
+pub use self::replicas::Reassignment;
 pub use self::topics::{NewPartitions, NewTopic, PartitionDescription, TopicDescription};
+pub use self::transactions::{OpenTransaction, TransactionDescription};
 pub use self::users::{ScramCredentials, ScramMechanism, ScramPassword};
 use crate::cluster::{Cluster, address_of, retry};
-use crate::{ClientConfig, Error, Result};
+use crate::partition::by_topic;
+use crate::{ClientConfig, Error, Result, TopicPartition};
 
-/// Manages topics, configs, groups, offsets, ACLs and quotas. Clones share their connections, and calls may run concurrently.
+/// Manages topics, replicas, configs, groups, offsets, transactions, ACLs and quotas. Clones share their connections, and
+/// calls may run concurrently.
 ///
 /// Each step of a call is retried for up to `default.api.timeout.ms` while brokers are unreachable or the controller, a
 /// leader or a coordinator moves. A topic or group that does not exist is an error at once; [`Error::code`] identifies it.
@@ -114,6 +120,11 @@ fn metadata_request(topics: Option<&[&str]>) -> MetadataRequest {
     let topic = |name: &&str| MetadataRequestTopic { name: Some((*name).to_owned()), ..Default::default() };
     let topics = topics.map(|names| names.iter().map(topic).collect());
     MetadataRequest { topics, allow_auto_topic_creation: false, ..Default::default() }
+}
+
+/// The name of each topic with the indexes of its partitions, as requests list them.
+fn indexes_by_topic(partitions: &[TopicPartition]) -> impl Iterator<Item = (String, Vec<i32>)> {
+    by_topic(partitions.iter().map(|it| (it.topic.clone(), it.partition))).into_iter()
 }
 
 /// Turns an error code and the broker's explanation into a result.

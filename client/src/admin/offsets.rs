@@ -43,19 +43,33 @@ impl Admin {
             return Err(Error::Usage(format!("the offset {offset} for {partition} is negative")));
         }
         let before = &distinct(before)?;
-        self.require_partitions(before.keys().copied().collect()).await?;
+        let partitions: Vec<_> = before.keys().copied().cloned().collect();
+        let at_leader = |leader, partitions: Vec<TopicPartition>| {
+            self.delete_records_at(
+                leader,
+                partitions.into_iter().map(|it| (it.clone(), before[&it])).collect(),
+            )
+        };
+        Ok(self.at_leaders("deleting records", &partitions, at_leader).await?.into_iter().flatten().collect())
+    }
+
+    /// Runs `attempt` for each leader of `partitions` with the partitions that it leads. A retry repeats all attempts.
+    pub(super) async fn at_leaders<T, F: Future<Output = Result<T>>>(
+        &self,
+        operation: &str,
+        partitions: &[TopicPartition],
+        attempt: impl Fn(Address, Vec<TopicPartition>) -> F,
+    ) -> Result<Vec<T>> {
+        self.require_partitions(partitions.iter().collect()).await?;
         self.forget_topics();
-        let topics: BTreeSet<_> = before.keys().map(|partition| partition.topic.clone()).collect();
-        retry(self.cluster.config(), "deleting records", || async {
+        let topics: BTreeSet<_> = partitions.iter().map(|partition| partition.topic.clone()).collect();
+        retry(self.cluster.config(), operation, || async {
             let metadata = self.cluster.refresh(&topics, false).await?;
             let mut by_leader: BTreeMap<Address, Vec<_>> = BTreeMap::new();
-            for (partition, offset) in before {
-                let address = metadata.leader(partition)?.1.clone();
-                by_leader.entry(address).or_default().push(((*partition).clone(), *offset));
+            for partition in partitions {
+                by_leader.entry(metadata.leader(partition)?.1.clone()).or_default().push(partition.clone());
             }
-            let calls =
-                by_leader.into_iter().map(|(address, before)| self.delete_records_at(address, before));
-            Ok(try_join_all(calls).await?.into_iter().flatten().collect())
+            try_join_all(by_leader.into_iter().map(|(leader, led)| attempt(leader, led))).await
         })
         .await
     }
