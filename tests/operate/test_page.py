@@ -21,7 +21,7 @@ from weirtest.weir import Weir
 KIB, MIB = 1 << 10, 1 << 20
 CLIENT_ID = '<img src=x onerror="window.injected=1">\u202e'
 GROUP_ID = "</bdi><script>window.injected=1</script>"
-LISTS = ("/status/requests", "/status/topics", "/status/lag")
+LISTS = ("/status/requests", "/status/topics", "/status/lag", "/status/listeners")
 ROWS = """
 const titles = [...document.querySelectorAll("#%s th")].map(cell => cell.textContent);
 return [...document.querySelectorAll("#%s tbody tr")].map(row =>
@@ -191,6 +191,31 @@ def test_an_incident_in_chromium_with_markup_in_names_and_with_names_hidden(test
 
         server.stop()
         wait_until(lambda: "The figures below are from" in text(page, "#offline"), "the page says that it is stale")
+
+
+@pytest.mark.seconds(8)
+@pytest.mark.external
+def test_long_names_hide_no_main_figure_on_a_phone_and_no_column_on_a_desktop(test):
+    server, topic, name = Weir(test), "com.example.payments.authorisations.v2", "payments-authorisation-service-7d9f8b6c5-x2x4q-producer-1"
+    client = server.wire()
+    budgeted.create(client, topic)
+    equal([send(client, name.encode(), topic, wire.batch([bytes(size)]))[0] for size in (500 * KIB, 2 * MIB)], [0, 10], "Produce")
+    budgeted.await_coordinator(client)
+    budgeted.commit(client, name, [topic], 1, 0)
+    beyond = """return [...document.querySelectorAll("%s")].filter(cell =>
+      cell.getBoundingClientRect().right > cell.closest(".scroll").getBoundingClientRect().right + 1).map(cell => cell.textContent)"""
+    with browser() as page:
+        visit(page, server)
+        screenshot(page, "long")
+        equal(page.value(beyond % "section th"), [], "the columns that need scrolling at 1,280 pixels")
+        equal(text(page, "#listeners"), f"Clients connect to {server.bootstrap} (PLAINTEXT).", "the address")
+        visit(page, server, width=390)
+        page.value("document.querySelectorAll('details').forEach(it => it.open = true)")
+        screenshot(page, "long-narrow")
+        equal([text(page, f"#{table} th:nth-child(2)") for table in ("received", "failed", "lag", "topics", "disks")],
+              ["Largest request", "Largest request", "Lag", "Size on disk", "Free"], "the second columns")
+        equal(page.value(beyond % "th:nth-child(2)"), [], "the main figures that need scrolling at 390 pixels")
+    test.prove("with long names, a phone shows each table's main figure, and a desktop shows every column and the address for clients")
 
 
 def test_names_depend_on_the_listener_the_host_header_and_http_show_names(test):

@@ -56,7 +56,12 @@ pub(super) fn render(broker: &Broker, document: &mut Document) -> std::fmt::Resu
         broker.limits_reached().map(|(name, count)| (name.to_string(), count.into())).collect();
     let (container_limit, limit_of) = machine::memory_limit().map(|limit| (limit.bytes, limit.of)).unzip();
     let memory = json!({
-        "container": { "planned": broker.layout().container_bytes(), "limit": container_limit, "limit_of": limit_of },
+        "container": {
+            "planned": broker.layout().container_bytes(),
+            "page_cache": broker.layout().page_cache_bytes(),
+            "limit": container_limit,
+            "limit_of": limit_of,
+        },
         "limit": broker.layout().plan.limit,
         "uptime": broker.node.started.elapsed().as_secs_f64(),
         "process": {

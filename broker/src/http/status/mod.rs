@@ -9,6 +9,7 @@ mod disks;
 mod history;
 mod lag;
 mod list;
+mod listeners;
 mod names;
 mod requests;
 mod topics;
@@ -50,6 +51,7 @@ pub(super) async fn respond<B>(
         ("/", _) => page(broker).await,
         ("/status/topics", _) => json(broker, |document| topics::render(broker, names, document)).await,
         ("/status/disks", _) => json(broker, |document| disks::render(broker, document)).await,
+        ("/status/listeners", _) => json(broker, |document| listeners::render(broker, names, document)).await,
         ("/status/waits", _) => json(broker, |document| waits::render(broker, document)).await,
         ("/status/lag", _) => json(broker, |document| lag::render(broker, names, document)).await,
         ("/status/history", Some(range)) => {
@@ -64,7 +66,8 @@ pub(super) async fn respond<B>(
         _ => plain(
             StatusCode::NOT_FOUND,
             TEXT,
-            "not found; use /status/history, /status/requests, /status/waits, /status/topics, /status/disks or /status/lag\n",
+            "not found; use /status/history, /status/requests, /status/waits, /status/topics, /status/disks, /status/listeners \
+             or /status/lag\n",
         ),
     };
     response.headers_mut().insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));

@@ -37,7 +37,9 @@ const span = (className, ...children) => element("span", className, ...children)
 function name(text, whenEmpty = "–") {
   if (!text) return span("soft", text === null ? "hidden" : whenEmpty);
   const spelled = char => `⟨U+${char.codePointAt(0).toString(16).toUpperCase().padStart(4, "0")}⟩`;
-  return element("bdi", "", text.replace(/[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu, spelled));
+  const shown = text.replace(/[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu, spelled);
+  // Only a long name wraps when its table lacks room.
+  return element("bdi", shown.length > 18 ? "long" : "", shown);
 }
 
 function withBar(text, value, whole) {
@@ -48,7 +50,9 @@ function withBar(text, value, whole) {
 
 const textColumn = (title, cell) => ({ title, cell, className: "" });
 const numberColumn = (title, cell) => ({ title, cell, className: "number" });
+const proseColumn = (title, cell) => ({ title, cell, className: "prose" });
 
+// The first column names the row and the second has its main figure, because a phone shows no more without scrolling.
 function drawTable(id, rows, columns, whenEmpty = "None.") {
   const selection = getSelection();
   // Replacing the rows would drop a selection that the operator is about to copy.
@@ -144,12 +148,17 @@ function drawHealth(health) {
   document.title = `weir broker ${health.node_id}`;
 }
 
+function drawListeners({ listeners }) {
+  const shown = listeners.rows.filter(row => row.address).map(row => `${row.address} (${row.name})`);
+  drawNote("listeners", shown.length && `Clients connect to ${shown.join(", ")}.`);
+}
+
 function drawMemory(memory) {
   $("now").textContent = size(memory.process.anonymous);
   $("limit").textContent = `${size(memory.limit)} (${Math.round(100 * memory.process.anonymous / memory.limit)}%)`;
-  const { planned, limit, limit_of } = memory.container;
+  const { planned, page_cache, limit, limit_of } = memory.container;
   Object.assign($("container"), {
-    textContent: limit === null ? "" : `Limit of ${limit_of}: ${size(limit)}; the plan needs ${size(planned)}`,
+    textContent: limit === null ? "" : `Limit of ${limit_of}: ${size(limit)}; the plan needs ${size(planned)}, plus ${size(page_cache)} of page cache`,
     className: limit !== null && planned > limit ? "bad" : "soft",
   });
   $("peak").textContent = size(memory.process.anonymous_peak);
@@ -174,9 +183,8 @@ function drawMemory(memory) {
     numberColumn("Waits", row => count(row.waited)), numberColumn("Time with waiters", row => duration(row.dry)),
   ]);
   drawTable("leases", budgets.flatMap(budget => budget.oldest.map(lease => ({ ...lease, budget: budget.name }))), [
-    textColumn("Budget", row => row.budget), textColumn("Holder", row => row.what),
-    textColumn("Address", row => name(namesShown ? row.peer ?? "" : null)),
-    ...sizes("Bytes"), numberColumn("Age", row => duration(row.age)),
+    textColumn("Budget", row => row.budget), ...sizes("Bytes"), textColumn("Holder", row => row.what),
+    textColumn("Address", row => name(namesShown ? row.peer ?? "" : null)), numberColumn("Age", row => duration(row.age)),
   ]);
   drawTable("plan", [...memory.plan.terms, { name: "total", bytes: memory.plan.sum, reason: "", property: "" }], [
     textColumn("Term", row => row.name), ...sizes("Bytes"), textColumn("Reason", row => row.reason), textColumn("Property", row => row.property),
@@ -191,23 +199,24 @@ function drawRequests(requests) {
   $("hidden-names").hidden = namesShown;
   const isSampled = row => row.count_min_bytes < requests.sampled_below_bytes;
   const columns = rows => [
-    textColumn("Client id", row => name(row.client_id)), textColumn("Topic", row => name(row.topic)), textColumn("API", row => row.api ?? "unknown"),
+    textColumn("Client id", row => name(row.client_id)),
     numberColumn("Largest request", row => withBar(size(row.request_bytes), row.request_bytes, rows[0].request_bytes)),
-    numberColumn("Largest batch", row => row.batch_bytes === null ? "–" : size(row.batch_bytes)),
-    textColumn("Largest at", row => moment(row.largest_at_ms)),
+    textColumn("Topic", row => name(row.topic)),
+    textColumn("Source", row => span("", name(row.address), ...(row.principal && row.principal !== "User:ANONYMOUS" ? [name(row.principal)] : []))),
+    textColumn("API", row => row.api ?? "unknown"), numberColumn("Largest batch", row => row.batch_bytes === null ? "–" : size(row.batch_bytes)),
+    proseColumn("Largest at", row => moment(row.largest_at_ms)),
     textColumn("Count", row => span("", count(row.count) + (isSampled(row) ? "+" : ""), span("soft", ` of ≥ ${size(row.count_min_bytes)}`))),
     textColumn("Last", row => ago(row.last_at_ms, requests.now_ms)),
-    textColumn("Source", row => span("", name(row.address), ...(row.principal && row.principal !== "User:ANONYMOUS" ? [name(row.principal)] : []))),
   ];
   const reasons = { oversized: "Above socket.request.max.bytes", no_memory: "No memory", interrupted: "Connection closed" };
-  const reason = textColumn("Reason", row => span("bad", reasons[row.outcome] ?? row.error ?? row.outcome));
+  const reason = proseColumn("Reason", row => span("bad", reasons[row.outcome] ?? row.error ?? row.outcome));
   const { received, failed } = requests, since = moment(requests.since_ms);
   const cut = list => list.truncated && "Truncated: senders of smaller requests are not shown.";
   drawTable("received", received.rows, columns(received.rows), `No request of ${size(requests.min_bytes)} or more.`);
   drawNote("received-note", `Since ${since}. A request is listed under the topic of its largest batch.`,
     received.rows.some(isSampled) && `Requests below ${size(requests.sampled_below_bytes)} are sampled, so a count with + is a lower bound.`,
     cut(received));
-  drawTable("failed", failed.rows, columns(failed.rows).toSpliced(3, 0, reason), `None since ${since}.`);
+  drawTable("failed", failed.rows, columns(failed.rows).toSpliced(2, 0, reason), `None since ${since}.`);
   drawNote("failed-note", cut(failed));
 }
 
@@ -215,18 +224,18 @@ function drawLag(lag) {
   const { rows, truncated } = lag.lag;
   const total = row => row.lag === null ? span("soft", "unknown") : withBar((row.unknown_partitions ? "≥ " : "") + count(row.lag), row.lag, rows[0].lag);
   drawTable("lag", rows, [
-    textColumn("Group", row => name(row.group, "(empty)")), textColumn("Topic", row => name(row.topic)),
+    textColumn("Group", row => name(row.group, "(empty)")), numberColumn("Lag", total), textColumn("Topic", row => name(row.topic)),
     textColumn("State", row => span(row.state === "Stable" ? "good" : row.state === "Empty" ? "soft" : "warn", row.state)),
     numberColumn("Members", row => count(row.members)),
     numberColumn("Partitions", row => count(row.partitions) + (row.unknown_partitions ? ` (${count(row.unknown_partitions)} unknown)` : "")),
-    numberColumn("Lag", total), numberColumn("Largest partition lag", row => row.max_partition_lag === null ? "–" : count(row.max_partition_lag)),
+    numberColumn("Largest partition lag", row => row.max_partition_lag === null ? "–" : count(row.max_partition_lag)),
     numberColumn("Last commit", row => ago(row.last_commit_ms, lag.now_ms)),
   ], "No group has committed offsets on this broker.");
   drawNote("lag-note", "Lag is the high watermark minus the committed offset.",
     truncated && `Truncated: showing the ${count(rows.length)} largest of ${plural(lag.total, "row")}.`,
     lag.cluster_member && "Only groups that this broker coordinates are listed.",
     lag.unknown_partitions && `Lag is unknown for ${plural(lag.unknown_partitions, "committed offset")} in partitions that this broker ` +
-      "does not lead; kafka-consumer-groups.sh --describe asks every leader.",
+      "does not lead; weir group describe asks every leader.",
     lag.unloaded_coordinator_partitions &&
       `Groups are missing: ${plural(lag.unloaded_coordinator_partitions, "partition")} of __consumer_offsets not loaded.`);
 }
@@ -234,12 +243,13 @@ function drawLag(lag) {
 function drawTopics(topics) {
   const { rows, truncated } = topics.topics;
   drawTable("topics", rows, [
-    textColumn("Topic", row => span(row.internal ? "soft" : "", name(row.topic))), numberColumn("Partitions", row => count(row.partitions)),
+    textColumn("Topic", row => span(row.internal ? "soft" : "", name(row.topic))),
+    numberColumn("Size on disk", row => withBar(size(row.size_bytes), row.size_bytes, rows[0].size_bytes)),
+    numberColumn("Partitions", row => count(row.partitions)),
     ...(topics.cluster_member ? [
       numberColumn("Led here", row => count(row.led_partitions)),
       numberColumn("Under-replicated", row => span(row.under_replicated_partitions ? "bad" : "", count(row.under_replicated_partitions))),
     ] : []),
-    numberColumn("Size on disk", row => withBar(size(row.size_bytes), row.size_bytes, rows[0].size_bytes)),
     numberColumn("Records in", row => count(row.messages_in)), numberColumn("Bytes in", row => size(row.bytes_in)),
     numberColumn("Bytes out", row => size(row.bytes_out)),
     numberColumn("Bytes rejected", row => span(row.bytes_rejected ? "bad" : "", size(row.bytes_rejected))),
@@ -253,8 +263,8 @@ function drawDisks(disks) {
   const known = cell => row => row.capacity_bytes ? cell(row, row.capacity_bytes - row.free_bytes) : span("soft", "unknown");
   drawTable("disks", rows, [
     textColumn("Log directory", row => name(row.path)),
-    textColumn("State", row => row.online ? span("good", "Online") : span("bad", "Offline")),
     numberColumn("Free", known(row => span(row.free_bytes < row.capacity_bytes / 10 ? "bad" : "", size(row.free_bytes)))),
+    textColumn("State", row => row.online ? span("good", "Online") : span("bad", "Offline")),
     numberColumn("Used", known((row, used) => withBar(`${Math.round(100 * used / row.capacity_bytes)}%`, used, row.capacity_bytes))),
     numberColumn("Capacity", known(row => size(row.capacity_bytes))),
   ]);
@@ -263,9 +273,10 @@ function drawDisks(disks) {
 
 function drawWaits({ waits }) {
   drawTable("waits", waits.rows, [
-    textColumn("Queue or budget", row => row.name), textColumn("Meaning", row => row.description),
+    textColumn("Queue or budget", row => row.name),
     numberColumn("Waiting now", row => span(row.waiters ? "bad" : "", count(row.waiters))),
     numberColumn("Waits since startup", row => count(row.waits)), numberColumn("Total time", row => duration(row.seconds)),
+    textColumn("Meaning", row => row.description),
   ], "Nothing has waited since startup.");
 }
 
@@ -301,6 +312,7 @@ async function refresh(scans) {
     drawLag(await load("status/lag"));
     drawTopics(await load("status/topics"));
     drawDisks(await load("status/disks"));
+    drawListeners(await load("status/listeners"));
   }
   drawHealth(health);
   updatedMs = Date.now();
