@@ -84,8 +84,10 @@ def test_lines_codecs_and_offsets(t):
     equal(finish(start(t, "consume", "--topic", topic, "--from-beginning", "--max-messages", 20, "--buffer-memory", "16MiB")), data * 5, "all")
     equal(consume(t, topic, "-c", 1), b"plain\n", "-c 1")
     equal(consume(t, topic, "-c", 0), b"", "-c 0")
-    for offset, expected in (("16", data), ("-8", data * 2), ("-999", data * 5), ("end", b""), ("s@1", data * 5), ("s@9999999999999", b"")):
+    for offset, expected in (("16", data), ("-8", data * 2), ("-999", data * 5), ("s@1", data * 5)):
         equal(finish(start(t, "consume", "-t", topic, "-p", 0, "-o", offset, "-e")), expected, f"-o {offset}")
+    for offset in ("end", "s@9999999999999"):
+        equal(fails(start(t, "consume", "-t", topic, "-p", 0, "-o", offset, "-e"), "no record was printed", code=0), b"", f"-o {offset}")
     equal(finish(start(t, "consume", "-t", topic, "--timeout-ms", 300)), b"", "the default is the end")
     t.prove("bytes are unchanged in every codec, from each kind of offset")
 
@@ -120,7 +122,6 @@ def test_arguments_of_other_tools_work_or_name_their_replacement(t):
     for given, tip in (
         ("consume -f %s", "--format json"),
         ("consume -Z", "null.literal=NULL"),
-        ("consume -G group topic", "name each topic with -t"),
         ("consume -o e@1", "an end time"),
         ("consume --formatter a.B", "Java formatters"),
         ("consume --value-deserializer a.B", "base64"),

@@ -1,5 +1,6 @@
 //! Lets each administrative command take its action as a word (`weir topic create orders`) or, like Kafka's tools, as a flag
-//! (`weir user --list`). A command declares one of these forms, and this module translates the other.
+//! (`weir user --list`). A command declares one of these forms, and this module translates the other. Further words name
+//! topics or groups.
 
 use std::ffi::OsString;
 
@@ -19,25 +20,41 @@ pub(crate) fn translate(mut program: Command, mut arguments: Vec<OsString>) -> O
     Some(arguments)
 }
 
-fn flag_from_word(command: &Command, arguments: &mut [OsString]) -> Option<()> {
-    let actions = command.get_groups().find(|group| group.get_id() == ACTION)?;
-    let flag = |name: &str| command.get_arguments().find(|flag| flag.get_long() == Some(name));
+/// The positions of the arguments that are neither an option nor its value. `commands` declare the options.
+fn words(commands: &[&Command], arguments: &[OsString]) -> Vec<usize> {
     let is_word = |&index: &usize| {
-        let is_value = index > 0 && takes_value(command, &arguments[index - 1]);
+        let is_value =
+            index > 0 && commands.iter().any(|command| takes_value(command, &arguments[index - 1]));
         !is_value && !arguments[index].as_encoded_bytes().starts_with(b"-")
     };
-    let words: Vec<usize> = (0..arguments.len()).filter(is_word).collect();
-    let (&first, names) = words.split_first()?;
-    let action =
-        flag(arguments[first].to_str()?).filter(|it| actions.get_args().any(|id| id == it.get_id()))?;
-    arguments[first] = format!("--{}", action.get_long()?).into();
-    // The other words name topics for `weir topic`, and groups for `weir group`.
-    if flag(command.get_name()).is_some() {
-        for &index in names {
-            let mut option = OsString::from(format!("--{}=", command.get_name()));
-            option.push(&arguments[index]);
-            arguments[index] = option;
-        }
+    (0..arguments.len()).filter(is_word).collect()
+}
+
+fn flag_from_word(command: &Command, arguments: &mut [OsString]) -> Option<()> {
+    let actions = command.get_groups().find(|group| group.get_id() == ACTION)?;
+    let is_action = |name: &str| {
+        let flag = command.get_arguments().find(|flag| flag.get_long() == Some(name));
+        flag.is_some_and(|it| actions.get_args().any(|id| id == it.get_id()))
+    };
+    let words = words(&[command], arguments);
+    let (&first, mut names) = words.split_first()?;
+    // The first word is an action if it can be one, because `weir topic list --delete` must not delete the topic "list".
+    if let Some(action) = arguments[first].to_str().filter(|word| is_action(word)) {
+        arguments[first] = format!("--{action}").into();
+    } else if arguments[..first].iter().filter_map(|it| it.to_str()?.strip_prefix("--")).any(is_action) {
+        names = &words;
+    } else {
+        return None;
+    }
+    // `weir acl` takes no names: a second principal or operation without its flag would grant access to a topic.
+    let option = match command.get_name() {
+        "topic" | "config" => "--topic=",
+        "group" => "--group=",
+        _ => return Some(()),
+    };
+    for &index in names {
+        let name = std::mem::replace(&mut arguments[index], option.into());
+        arguments[index].push(name);
     }
     Some(())
 }
@@ -49,15 +66,23 @@ fn word_from_flag(command: &Command, arguments: &mut [OsString]) -> Option<()> {
         let is_subcommand = command.is_subcommand_required_set() && command.find_subcommand(word).is_some();
         word != "help" && (is_subcommand || values.iter().any(|it| it.get_name() == word))
     };
-    // `weir user list --delete` must not delete the user "list".
-    if arguments.iter().filter_map(|it| it.to_str()).any(is_action) {
-        return None;
-    }
-    let (index, word) = arguments.iter().enumerate().find_map(|(index, argument)| {
-        let word = argument.to_str()?.strip_prefix("--")?;
-        is_action(word).then(|| (index, word.into()))
-    })?;
-    arguments[index] = word;
+    // An action that is a word comes first, because `weir user list --delete` must not delete the user "list".
+    let commands: Vec<_> = command.get_subcommands().chain([command]).collect();
+    let as_word = words(&commands, arguments)
+        .into_iter()
+        .find(|index| arguments[*index].to_str().is_some_and(is_action));
+    let index = match as_word {
+        Some(0) => return None,
+        Some(index) => index,
+        None => {
+            let (index, word) = arguments.iter().enumerate().find_map(|(index, argument)| {
+                let word = argument.to_str()?.strip_prefix("--")?;
+                is_action(word).then(|| (index, word.into()))
+            })?;
+            arguments[index] = word;
+            index
+        }
+    };
     arguments[..=index].rotate_right(1);
     Some(())
 }
@@ -78,7 +103,7 @@ mod tests {
     use super::*;
     use crate::Arguments;
 
-    fn words(line: &str) -> Vec<OsString> {
+    fn split(line: &str) -> Vec<OsString> {
         format!("weir {line}").split(' ').map(OsString::from).collect()
     }
 
@@ -91,15 +116,25 @@ mod tests {
             ("group delete a b -b a:1", "group --delete --group=a --group=b -b a:1"),
             ("group delete-offsets g -t t -b a:1", "group --delete-offsets --group=g -t t -b a:1"),
             ("config describe -t t -b a:1", "config --describe -t t -b a:1"),
+            ("topic delete a b", "topic --delete --topic=a --topic=b"),
+            ("topic --describe a b", "topic --describe --topic=a --topic=b"),
+            ("config describe a", "config --describe --topic=a"),
+            ("reassign -b list cancel --all", "reassign cancel -b list --all"),
+            ("reassign -b a:1 --generate --broker-list 1,2", "reassign generate -b a:1 --broker-list 1,2"),
             ("acl list -b a:1", "acl --list -b a:1"),
             ("quota describe -b a:1", "quota --describe -b a:1"),
             ("features describe -b a:1", "features --describe -b a:1"),
             ("user -b a:1 --create alice", "user create -b a:1 alice"),
             ("cluster -b a:1 --wait-healthy", "cluster wait-healthy -b a:1"),
         ] {
-            assert_eq!(translate(Arguments::command(), words(typed)), Some(words(declared)));
-            Arguments::try_parse_from(words(declared)).unwrap();
+            assert_eq!(translate(Arguments::command(), split(typed)), Some(split(declared)));
+            Arguments::try_parse_from(split(declared)).unwrap();
         }
+    }
+
+    #[test]
+    fn the_commands_are_declared_consistently() {
+        Arguments::command().debug_assert();
     }
 
     #[test]
@@ -108,12 +143,13 @@ mod tests {
             "topic",
             "topic orders delete",
             "topic if-exists",
+            "topic lst --delete",
             "topic -t delete",
             "user --help",
             "user list --delete",
             "x list",
         ] {
-            assert_eq!(translate(Arguments::command(), words(typed)), None, "{typed}");
+            assert_eq!(translate(Arguments::command(), split(typed)), None, "{typed}");
         }
     }
 }

@@ -51,11 +51,12 @@ Examples:
   weir plan --jvm server.properties --heap 16g   compute a JVM broker's worst-case direct memory
   weir plan --takeover server.properties         check whether weir can replace this Kafka node
   weir demo                                      demonstrate the memory limit under overload
-  weir cluster wait-healthy -b localhost:9092    wait between the steps of a rolling swap
-  weir topic -b localhost:9092 --create --topic orders --partitions 3
-  weir group -b localhost:9092 --describe --group billing
-  seq 3 | weir produce -b localhost:9092 -t orders
-  weir consume -b localhost:9092 -t orders --from-beginning
+  weir cluster wait-healthy -b broker-1:9092     wait between the steps of a rolling swap
+  weir topic create orders --partitions 3
+  seq 3 | weir produce orders
+  weir consume orders -e                         print all records, and exit
+  weir group describe billing                    show a group's lag
+  weir records delete orders --older-than 7d
   weir user create admin --offline server.properties
   weir bench produce --producers 4 --throughput 50000
   weir doctor heap.hprof                         show what holds a JVM broker's direct memory
@@ -65,6 +66,7 @@ Examples:
   weir log dump weir-data/t-0 --deep
 
 An action is a word or a flag: `weir topic create orders` is `weir topic --create --topic orders`.
+Without -b, commands connect to $WEIR_BOOTSTRAP_SERVER, or else to 127.0.0.1:9092.
 Exit codes: 0 success, 1 failure (the reason is on standard error), 2 invalid arguments.";
 
 #[derive(Debug, Subcommand)]
@@ -85,6 +87,14 @@ enum Command {
     Topic(commands::topic::Arguments),
     /// List and delete consumer groups, show their lag and members, and reset their offsets
     Group(commands::group::Arguments),
+    /// Delete a topic's records up to an offset or a time
+    Records(commands::records::Arguments),
+    /// Elect the preferred leaders of partitions
+    Leaders(commands::leaders::Arguments),
+    /// Move replicas between brokers: plan, start, watch and cancel a reassignment
+    Reassign(commands::reassign::Arguments),
+    /// List transactions, and find and abort hanging ones
+    Transaction(commands::transaction::Arguments),
     /// List, add and remove ACLs
     Acl(Box<commands::acl::Arguments>),
     /// Describe and change client quotas
@@ -145,6 +155,10 @@ fn main() -> ExitCode {
         Command::Cluster(arguments) => commands::cluster::run(&arguments),
         Command::Topic(arguments) => commands::topic::run(&arguments).map(|()| ExitCode::SUCCESS),
         Command::Group(arguments) => commands::group::run(&arguments).map(|()| ExitCode::SUCCESS),
+        Command::Records(arguments) => commands::records::run(&arguments).map(|()| ExitCode::SUCCESS),
+        Command::Leaders(arguments) => commands::leaders::run(&arguments).map(|()| ExitCode::SUCCESS),
+        Command::Reassign(arguments) => commands::reassign::run(&arguments),
+        Command::Transaction(arguments) => commands::transaction::run(&arguments).map(|()| ExitCode::SUCCESS),
         Command::Acl(arguments) => commands::acl::run(&arguments).map(|()| ExitCode::SUCCESS),
         Command::Quota(arguments) => commands::quota::run(&arguments).map(|()| ExitCode::SUCCESS),
         Command::Config(arguments) => commands::config::run(&arguments).map(|()| ExitCode::SUCCESS),
@@ -160,6 +174,7 @@ fn main() -> ExitCode {
     match outcome {
         Ok(code) => code,
         Err(message) => {
+            let message = commands::connection::with_address_advice(message);
             // If the error message cannot be written to standard error, only the exit code reports the failure.
             let _ = writeln!(std::io::stderr(), "weir: {}", harmless(&message));
             ExitCode::FAILURE

@@ -46,7 +46,7 @@ pub(crate) fn with_tips(mut error: Error, command: &str) -> Error {
     error
 }
 
-/// What replaces an argument of kcat or of Kafka's tools.
+/// What replaces an argument of kcat, of rpk or of Kafka's tools.
 fn other_tools_tip(command: &str, argument: &str) -> Option<&'static str> {
     Some(match (command, argument) {
         ("consume" | "produce", "-F") => "name a file of client properties with --command-config",
@@ -63,13 +63,40 @@ fn other_tools_tip(command: &str, argument: &str) -> Option<&'static str> {
         ("consume", "-s" | "--key-deserializer" | "--value-deserializer") => {
             "keys and values are printed as they are; --format json prints binary data as base64"
         }
-        ("consume", _) if !argument.starts_with('-') => "name each topic with -t",
+        ("consume" | "group", "-g") => "name the group with -G",
+        ("consume", "-n" | "--num") => "limit the number of records with --max-messages",
+        ("consume", "--read-committed") => "write --isolation-level read_committed",
+        ("consume", "-r" | "--regex") => "give the pattern with --include",
         ("produce", "--line-reader" | "--reader-config") => {
             "Java readers cannot run here; the input is that of Kafka's default one, which --property configures"
         }
         ("produce", _) if argument == "-l" || !argument.starts_with('-') => {
-            "name the topic with -t, and redirect a file to standard input: weir produce -t TOPIC < FILE"
+            crate::commands::produce::ONE_TOPIC
         }
+        ("topic", "consume") => "to consume, run `weir consume TOPIC`",
+        ("topic", "produce") => "to produce, run `weir produce TOPIC`",
+        ("topic", "-p") => "give the number of partitions with --partitions",
+        ("topic", "-r" | "--replicas") => "give the number of replicas with --replication-factor",
+        ("topic", "-c" | "--topic-config") => "set a config with --config NAME=VALUE",
+        ("topic", "add-partitions") => "run `weir topic alter TOPIC --partitions TOTAL`",
+        ("topic", "alter-config") => "run `weir config alter TOPIC --add-config NAME=VALUE`",
+        ("topic", "trim" | "trim-prefix" | "delete-records" | "--delete-records") => {
+            "to delete old records, run `weir records delete TOPIC`"
+        }
+        ("group", "seek" | "--to") => {
+            "run `weir group reset-offsets GROUP --all-topics` with --to-earliest, --to-latest or --to-datetime"
+        }
+        ("group", "offset-delete") => "run `weir group delete-offsets GROUP --topic TOPIC`",
+        ("acl", _) if !argument.starts_with('-') => {
+            "give each resource, principal and operation its own flag, as in: weir acl list --topic orders"
+        }
+        ("records", "--offset-json-file" | "--offset" | "-o") => {
+            "name the topic, and give the offset with --before-offset"
+        }
+        ("reassign", "--topics-to-move-json-file") => "name the topics as words, or none to move all",
+        ("reassign", "--brokers") => "list the brokers' ids with --broker-list",
+        ("transaction", "--broker-id") => "omit it, because the leaders of all partitions are asked",
+        (_, "--brokers") => "name the bootstrap servers with -b",
         ("config", "users" | "user" | "--user" | "--user-defaults") => {
             "use `weir user` for SCRAM credentials, and `weir quota` for quotas"
         }

@@ -1,7 +1,6 @@
 //! `weir acl`: lists, adds and removes ACLs, with the flags of `kafka-acls.sh`.
 
 use std::collections::BTreeSet;
-use std::io::{IsTerminal, Write};
 use std::net::IpAddr;
 
 use clap::{ArgGroup, Args};
@@ -9,7 +8,7 @@ use serde_json::json;
 use weir_client::{Acl, AclFilter, AclOperation, AclPatternType, AclPermission, AclResourceType, Admin};
 use weir_metadata::acl::{CLUSTER_NAME, host_address};
 
-use super::admin::{AdminArgs, Outcome, Report, commas, wrong_arguments};
+use super::admin::{AdminArgs, Outcome, Report, commas, confirm, wrong_arguments};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -256,7 +255,7 @@ impl Arguments {
             if found.is_empty() {
                 return Ok(found);
             }
-            confirm(&found)?;
+            ask(&found)?;
             // Delete only the ACLs whose removal the user has confirmed.
             filters = found.into_iter().map(AclFilter::from).collect();
         }
@@ -272,20 +271,18 @@ async fn matching(admin: &Admin, filters: &[AclFilter]) -> Outcome<Vec<Acl>> {
     Ok(acls.into_iter().collect())
 }
 
-fn confirm(acls: &[Acl]) -> Outcome {
-    if !std::io::stdin().is_terminal() {
-        return Err(format!("this would remove {}; check with --list, and add --force", counted(acls)).into());
+fn ask(acls: &[Acl]) -> Outcome {
+    let (lines, what) = (Vec::from_iter(acls.iter().map(|acl| row(acl).join(" "))), counted(acls));
+    let refusal = format!("this would remove {what}; check with --list, and add --force");
+    if confirm(&lines, &format!("Remove {what}?"), &refusal)? {
+        Ok(())
+    } else {
+        Err("nothing was removed".into())
     }
-    let lines: String =
-        acls.iter().map(|acl| weir_doctor::report::plain(&row(acl).join(" ")) + "\n").collect();
-    write!(std::io::stderr(), "{lines}Remove {}? (y/n) ", counted(acls))?;
-    let mut answer = String::new();
-    std::io::stdin().read_line(&mut answer)?;
-    if answer.trim().eq_ignore_ascii_case("y") { Ok(()) } else { Err("nothing was removed".into()) }
 }
 
 fn counted(acls: &[Acl]) -> String {
-    format!("{} ACL{}", acls.len(), if acls.len() == 1 { "" } else { "s" })
+    super::admin::counted(acls.len() as u64, "ACL")
 }
 
 fn row(acl: &Acl) -> Vec<String> {

@@ -1,6 +1,7 @@
 //! What the administrative commands share: the connection, and output that is safe for a terminal.
 
 use std::fmt::{Display, Write};
+use std::io::{self, IsTerminal, Write as _};
 use std::pin::Pin;
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use super::print;
 /// The arguments of every administrative command.
 #[derive(Debug, Args)]
 pub(super) struct AdminArgs {
-    /// Print text, or a JSON array with one object per topic, group or entity
+    /// Print text, or a JSON array with one object per topic, partition, group or entity
     #[arg(long, default_value = "text", value_parser = ["text", "json"])]
     format: String,
     /// How long to retry a request; short for -X default.api.timeout.ms [default: 60000]
@@ -114,6 +115,12 @@ impl Report {
         }
     }
 
+    /// Prints a JSON document that is the command's whole output, in either format.
+    pub(super) fn document(&mut self, json: &str) {
+        self.is_json = false;
+        json.lines().for_each(|line| self.line(line));
+    }
+
     /// Adds a line of text.
     pub(super) fn line(&mut self, line: &str) {
         self.fields(&[line]);
@@ -179,6 +186,23 @@ pub(super) fn commas(items: impl IntoIterator<Item = impl Display>) -> String {
 /// The text of a table cell whose value may be unknown.
 pub(super) fn optional(value: Option<impl Display>) -> String {
     value.map(|value| value.to_string()).unwrap_or_default()
+}
+
+/// A number with its noun, such as `1 partition` or `2 partitions`.
+pub(super) fn counted(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+/// Shows `lines` and returns whether the user agrees to `question`. Without a terminal, it fails with `refusal`.
+pub(super) fn confirm(lines: &[String], question: &str, refusal: &str) -> Outcome<bool> {
+    if !io::stdin().is_terminal() {
+        return Err(refusal.into());
+    }
+    let lines: String = lines.iter().map(|line| plain(line) + "\n").collect();
+    write!(io::stderr(), "{lines}{question} (y/n) ")?;
+    let mut response = String::new();
+    io::stdin().read_line(&mut response)?;
+    Ok(["y", "yes"].iter().any(|word| response.trim().eq_ignore_ascii_case(word)))
 }
 
 /// Exits with code 2, for a combination of arguments that clap's rules cannot express or explain.

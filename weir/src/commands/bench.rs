@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::{ArgGroup, Args, Subcommand, ValueEnum};
 use weir_client::{Acks, ClientConfig, Codec};
 
-use super::connection::ClientProperties;
+use super::connection::ConnectionArgs;
 use super::print;
 use crate::bench::{self, FetchOptions, ProduceOptions};
 
@@ -27,25 +27,28 @@ enum Command {
 /// The cluster and topic to benchmark, and the output format.
 #[derive(Debug, Args)]
 struct Target {
-    /// Bootstrap servers (weir or Kafka) [default: 127.0.0.1:9092]
-    #[arg(long, short = 'b', visible_alias = "bootstrap", value_name = "HOST:PORT,…")]
-    bootstrap_server: Option<String>,
-    #[command(flatten)]
-    properties: ClientProperties,
-    /// The topic
-    #[arg(long, short = 't', default_value = "weir-bench")]
-    topic: String,
+    /// The topic [default: weir-bench]
+    #[arg(value_name = "TOPIC", conflicts_with = "topic")]
+    name: Option<String>,
+    /// The same as a topic without a flag
+    #[arg(long, short = 't')]
+    topic: Option<String>,
     /// Output format; progress goes to standard error
     #[arg(long, default_value = "text", value_parser = ["text", "json"])]
     format: String,
+    #[command(flatten)]
+    connection: ConnectionArgs,
 }
 
 impl Target {
     fn client(&self) -> Result<ClientConfig, String> {
-        let mut config = ClientConfig::new("127.0.0.1:9092").client_id("weir-bench");
-        self.properties
-            .apply(self.bootstrap_server.as_deref(), |name, value| config.set(name, value).map(drop))?;
+        let mut config = ClientConfig::default().client_id("weir-bench");
+        self.connection.apply(|name, value| config.set(name, value).map(drop))?;
         Ok(config)
+    }
+
+    fn topic(&self) -> String {
+        self.name.as_deref().or(self.topic.as_deref()).unwrap_or("weir-bench").to_owned()
     }
 }
 
@@ -167,7 +170,7 @@ fn produce_options(arguments: &ProduceArguments, client: ClientConfig) -> Produc
     let seconds = arguments.seconds.or(if arguments.num_records.is_none() { Some(10) } else { None });
     ProduceOptions {
         client,
-        topic: arguments.target.topic.clone(),
+        topic: arguments.target.topic(),
         partitions: arguments.partitions,
         producers: arguments.producers as usize,
         record_size_bytes: arguments.record_size as usize,
@@ -189,7 +192,7 @@ fn produce_options(arguments: &ProduceArguments, client: ClientConfig) -> Produc
 fn fetch_options(arguments: &FetchArguments, client: ClientConfig) -> FetchOptions {
     FetchOptions {
         client,
-        topic: arguments.target.topic.clone(),
+        topic: arguments.target.topic(),
         consumers: arguments.consumers as usize,
         fetch_size_bytes: arguments.fetch_size,
         records: arguments.num_records,

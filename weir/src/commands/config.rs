@@ -13,8 +13,8 @@ use super::connection::{name_value, read_properties, warn};
 
 const EXAMPLES: &str = "\
 Examples:
-  weir config -b localhost:9092 --describe --topic orders --all
-  weir config -b localhost:9092 --alter --topic orders --add-config 'retention.ms=3600000,cleanup.policy=[compact,delete]'
+  weir config describe orders --all
+  weir config alter orders --add-config 'retention.ms=3600000,cleanup.policy=[compact,delete]'
   weir config -b localhost:9092 --alter --entity-type brokers --entity-default --delete-config log.retention.ms";
 
 /// Arguments of `weir config`.
@@ -43,7 +43,7 @@ pub(crate) struct Arguments {
     #[arg(long)]
     entity_default: bool,
     /// Short for --entity-type topics --entity-name TOPIC
-    #[arg(long, short = 't')]
+    #[arg(long, short = 't', value_parser = super::partitions::one_topic)]
     topic: Option<String>,
     /// Short for --entity-type brokers --entity-name ID
     #[arg(long, value_name = "ID", value_parser = value_parser!(i32).range(0..))]

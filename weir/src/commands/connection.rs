@@ -1,8 +1,10 @@
 //! The arguments that tell a client command how to reach a cluster, and the runtime it runs on.
 
+use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 
 use clap::Args;
 use weir_client::{ClientConfig, Error};
@@ -12,27 +14,23 @@ use weir_metadata::properties::{Origin, PropertySet};
 /// log segment.
 const MAX_PROPERTIES_BYTES: u64 = 1 << 20;
 
+/// The address of a `weir server` without properties.
+const DEFAULT_ADDRESS: &str = "127.0.0.1:9092";
+const ADDRESS_VARIABLE: &str = "WEIR_BOOTSTRAP_SERVER";
+const FILE_VARIABLE: &str = "WEIR_COMMAND_CONFIG";
+const BOOTSTRAP_SERVERS: &str = "bootstrap.servers";
+
+/// The bootstrap servers if the command line has not named them, and what to tell the user if they fail.
+static IMPLICIT_ADDRESS: OnceLock<(String, String)> = OnceLock::new();
+
 /// How to reach a cluster.
 #[derive(Debug, Args)]
 pub(crate) struct ConnectionArgs {
-    /// Bootstrap servers (weir or Kafka)
-    #[arg(
-        long,
-        short = 'b',
-        aliases = ["bootstrap", "broker-list"],
-        value_name = "HOST:PORT,…",
-        required_unless_present_any = ["command_config", "command_property"],
-        help_heading = "Connection"
-    )]
+    /// Bootstrap servers (weir or Kafka) [default: $WEIR_BOOTSTRAP_SERVER, or 127.0.0.1:9092]
+    #[arg(long, short = 'b', visible_alias = "bootstrap", alias = "broker-list")]
+    #[arg(value_name = "HOST:PORT,…", help_heading = "Connection")]
     bootstrap_server: Option<String>,
-    #[command(flatten)]
-    properties: ClientProperties,
-}
-
-/// Client properties from a file and from the command line.
-#[derive(Debug, Args)]
-pub(crate) struct ClientProperties {
-    /// A Java properties file with client properties
+    /// A Java properties file with client properties [default: $WEIR_COMMAND_CONFIG]
     #[arg(long, aliases = ["consumer.config", "producer.config"], value_name = "FILE", help_heading = "Connection")]
     command_config: Option<PathBuf>,
     /// A client property, such as request.timeout.ms=5000; repeatable, and overrides the file
@@ -47,33 +45,88 @@ pub(crate) struct ClientProperties {
     command_property: Vec<(String, String)>,
 }
 
-impl ConnectionArgs {
-    /// Passes each client property to a setter; see [`ClientProperties::apply`].
-    pub(crate) fn apply(&self, set: impl FnMut(&str, &str) -> weir_client::Result<()>) -> Result<(), String> {
-        self.properties.apply(self.bootstrap_server.as_deref(), set)
+/// The value of an environment variable. An empty one counts as unset.
+fn variable(name: &str) -> Option<OsString> {
+    std::env::var_os(name).filter(|value| !value.is_empty())
+}
+
+/// Adds the origin of the bootstrap servers to an error about them, if the user has not typed them.
+pub(crate) fn with_address_advice(message: String) -> String {
+    let is_unreachable = |server: &str| message.contains(&format!("connection to {} failed", server.trim()));
+    let is_about =
+        |servers: &str| message.contains(BOOTSTRAP_SERVERS) || servers.split(',').any(is_unreachable);
+    match IMPLICIT_ADDRESS.get().filter(|(servers, _)| is_about(servers)) {
+        Some((_, advice)) => format!("{message}; {advice}"),
+        None => message,
     }
 }
 
-impl ClientProperties {
-    /// Passes each property to `set`, as in `apply(|name, value| config.set(name, value).map(drop))`. `--bootstrap-server`
-    /// overrides `-X`, which overrides the file.
+impl ConnectionArgs {
+    /// The client properties. From the highest precedence, they come from `--bootstrap-server`, `-X`, `--command-config`,
+    /// the variable for the address, the variable for the file, and the default address.
+    fn properties(&self) -> Result<Vec<(String, String)>, String> {
+        let address = |servers: &str| (BOOTSTRAP_SERVERS.to_owned(), servers.to_owned());
+        let (inherited, mut typed) = match (&self.command_config, variable(FILE_VARIABLE)) {
+            (Some(path), _) => (Vec::new(), read_properties(path)?),
+            (None, Some(path)) => (
+                read_properties(path.as_ref()).map_err(|error| format!("{FILE_VARIABLE}: {error}"))?,
+                Vec::new(),
+            ),
+            (None, None) => Default::default(),
+        };
+        typed.extend(
+            self.command_property.iter().cloned().chain(self.bootstrap_server.as_deref().map(address)),
+        );
+        let servers_in = |properties: &[(String, String)]| {
+            properties.iter().find(|(name, _)| name == BOOTSTRAP_SERVERS).map(|(_, servers)| servers.clone())
+        };
+        if servers_in(&typed).is_none() {
+            // A misspelled property must not send a command, which may delete something, to another cluster.
+            let means_address = |name: &str| {
+                name.contains("bootstrap") && name.contains("server") || name.ends_with("broker.list")
+            };
+            if let Some((name, _)) = inherited
+                .iter()
+                .chain(&typed)
+                .find(|(name, _)| means_address(name) && name != BOOTSTRAP_SERVERS)
+            {
+                return Err(format!(
+                    "unknown property {name:?}; name the cluster with -b or {BOOTSTRAP_SERVERS}"
+                ));
+            }
+            let (servers, advice) = match (variable(ADDRESS_VARIABLE), servers_in(&inherited)) {
+                (Some(servers), _) => (
+                    servers.to_string_lossy().into_owned(),
+                    format!("the address is from {ADDRESS_VARIABLE}"),
+                ),
+                (None, Some(servers)) => {
+                    (servers, format!("the address is from the file in {FILE_VARIABLE}"))
+                }
+                (None, None) => (
+                    DEFAULT_ADDRESS.to_owned(),
+                    format!("start `weir server`, or name a cluster with -b or {ADDRESS_VARIABLE}"),
+                ),
+            };
+            typed.push(address(&servers));
+            IMPLICIT_ADDRESS.get_or_init(|| (servers, advice));
+        }
+        let mut properties: Vec<(String, String)> = Vec::new();
+        for (name, value) in inherited.into_iter().chain(typed) {
+            properties.retain(|(earlier, _)| *earlier != name);
+            properties.push((name, value));
+        }
+        Ok(properties)
+    }
+
+    /// Passes each property to `set`, as in `apply(|name, value| config.set(name, value).map(drop))`.
     ///
     /// An unknown property is a warning, because one file often serves several clients. It is an error if it concerns
     /// security.
     pub(crate) fn apply(
         &self,
-        bootstrap_server: Option<&str>,
         mut set: impl FnMut(&str, &str) -> weir_client::Result<()>,
     ) -> Result<(), String> {
-        let mut properties = match &self.command_config {
-            Some(path) => read_properties(path)?,
-            None => Vec::new(),
-        };
-        let bootstrap = bootstrap_server.map(|servers| ("bootstrap.servers".to_owned(), servers.to_owned()));
-        for (name, value) in self.command_property.iter().cloned().chain(bootstrap) {
-            properties.retain(|(earlier, _)| *earlier != name);
-            properties.push((name, value));
-        }
+        let properties = self.properties()?;
         let mut resolved = PropertySet::new();
         properties.iter().for_each(|(name, value)| resolved.insert(name, value, Origin::Override));
         crate::providers::FileResolver::default().resolve(&mut resolved).map_err(|failure| failure.reason)?;

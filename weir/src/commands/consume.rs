@@ -1,5 +1,6 @@
 //! The arguments of `weir consume`: those of kafka-console-consumer.sh, with kcat's short forms.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::Args;
@@ -11,9 +12,10 @@ use crate::console::{self, Delimiter, Format, GroupOptions, Start, Topics, flag}
 
 const EXAMPLES: &str = "\
 Examples:
-  weir consume -b localhost:9092 -t orders --from-beginning --max-messages 10 --buffer-memory 16MiB
-  weir consume -b localhost:9092 -t orders -o -5 -e -K:       the last five of each partition, with keys
-  weir consume -b localhost:9092 -t orders -G billing --format json
+  weir consume orders -e                    all records, then exit
+  weir consume orders -o -5 -e -K:          the last five of each partition, with keys
+  weir consume orders payments -G billing --format json
+  weir consume -b broker-1:9092 -t orders --from-beginning --max-messages 10 --buffer-memory 16MiB
 
 Formatter properties: print.timestamp, print.topic, print.partition, print.offset, print.epoch, print.headers, print.key,
 print.value, key.separator, line.separator, headers.separator, null.literal.";
@@ -22,11 +24,14 @@ print.value, key.separator, line.separator, headers.separator, null.literal.";
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Arguments {
-    /// The topic; repeatable
-    #[arg(long, short, required_unless_present = "include")]
+    /// The topics
+    #[arg(value_name = "TOPIC", value_delimiter = ',', required_unless_present_any = ["topic", "include"])]
+    topics: Vec<String>,
+    /// The same as a topic without a flag; repeatable
+    #[arg(long, short, value_delimiter = ',')]
     topic: Vec<String>,
     /// Read all topics whose whole name matches, including those created later
-    #[arg(long, alias = "whitelist", value_name = "REGEX", conflicts_with_all = ["topic", "partition"], value_parser = pattern)]
+    #[arg(long, alias = "whitelist", value_name = "REGEX", conflicts_with_all = ["topics", "topic", "partition"], value_parser = pattern)]
     include: Option<String>,
     /// Join this consumer group, and commit what has been printed [default: no group]
     #[arg(long, short = 'G', conflicts_with = "partition")]
@@ -34,7 +39,8 @@ pub(crate) struct Arguments {
     /// Read only this partition
     #[arg(long, short, value_parser = clap::value_parser!(i32).range(0..))]
     partition: Option<i32>,
-    /// Start at: beginning, end, stored, an offset, -COUNT from the end, or s@MILLISECONDS [default: stored, or end]
+    /// Start at: beginning, end, stored, an offset, -COUNT from the end, or s@MILLISECONDS [default: stored in a group, else
+    /// end, or beginning with --exit]
     #[arg(long, short, allow_negative_numbers = true)]
     offset: Option<Start>,
     /// Start at the first record, unless the group has a committed offset
@@ -130,6 +136,8 @@ impl Arguments {
             Some(Start::Stored) if group.is_none() => return Err("--offset stored needs --group".to_owned()),
             Some(start) => start,
             None if group.is_some() || has_reset => Start::Stored,
+            // From the end, there would be nothing to print before the exit.
+            None if self.exit => Start::Beginning,
             None => Start::End,
         };
         config = match (group, start) {
@@ -149,6 +157,7 @@ impl Arguments {
             // Partitions that are created after the command starts are read from their beginning.
             (None, _) => config.auto_offset_reset(OffsetReset::Earliest),
         };
+        let names = BTreeSet::from_iter(self.topics.iter().chain(&self.topic).cloned()).into_iter().collect();
         Ok(Options {
             // The consumer must not commit automatically, because its commits would include records that have not been
             // printed yet.
@@ -157,7 +166,7 @@ impl Arguments {
             topics: self
                 .include
                 .clone()
-                .map_or_else(|| Topics::Named(self.topic.clone(), self.partition), Topics::Matching),
+                .map_or_else(|| Topics::Named(names, self.partition), Topics::Matching),
             start,
             group,
             discovery_interval: interval("metadata.max.age.ms"),
@@ -165,6 +174,9 @@ impl Arguments {
             max_records: self.max_messages.and_then(|count| count.try_into().ok()).unwrap_or(u64::MAX),
             idle_timeout: self.timeout_ms.map(Duration::from_millis),
             exit_at_end: self.exit,
+            reads_committed: given
+                .get("isolation.level")
+                .is_some_and(|it| it.eq_ignore_ascii_case("read_committed")),
             skip_errors: self.skip_message_on_error,
         })
     }

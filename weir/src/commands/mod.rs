@@ -13,12 +13,16 @@ pub(crate) mod consume;
 pub(crate) mod demo;
 pub(crate) mod doctor;
 pub(crate) mod features;
+mod figures;
 pub(crate) mod generate;
 pub(crate) mod group;
 #[cfg(feature = "broker")]
 pub(crate) mod image;
+pub(crate) mod leaders;
 #[cfg(feature = "broker")]
 pub(crate) mod log;
+mod offsets;
+mod partitions;
 pub(crate) mod plan;
 mod plan_jvm;
 #[cfg(feature = "broker")]
@@ -29,11 +33,14 @@ mod plan_ports;
 mod plan_takeover;
 pub(crate) mod produce;
 pub(crate) mod quota;
+pub(crate) mod reassign;
+pub(crate) mod records;
 #[cfg(feature = "broker")]
 pub(crate) mod server;
 #[cfg(feature = "broker")]
 mod server_signals;
 pub(crate) mod topic;
+pub(crate) mod transaction;
 pub(crate) mod user;
 mod user_offline;
 

@@ -5,18 +5,24 @@ use std::time::Duration;
 use clap::Args;
 use weir_client::ProducerConfig;
 
+use super::admin::wrong_arguments;
 use super::connection::{ConnectionArgs, block_on, name_value};
+use super::partitions::one_topic;
 use crate::console::produce::Options;
 use crate::console::{self, Delimiter, Parser};
 
 const EXAMPLES: &str = "\
 Examples:
-  seq 100 | weir produce -b localhost:9092 -t orders
-  echo 17:paid | weir produce -b localhost:9092 -t orders -K: -H source=shell -z zstd
-  echo 17: | weir produce -b localhost:9092 -t orders -K: -Z       a tombstone
+  seq 100 | weir produce orders
+  echo 17:paid | weir produce orders -K: -H source=shell -z zstd
+  echo 17: | weir produce orders -K: -Z       a tombstone
 
 Reader properties: parse.key, key.separator, parse.headers, headers.delimiter, headers.separator, headers.key.separator,
 null.marker, ignore.error.";
+
+/// The tip for a second word, which is a file in kcat.
+pub(crate) const ONE_TOPIC: &str =
+    "name one topic, and redirect a file to standard input: weir produce TOPIC < FILE";
 
 /// How long to wait for the topic to exist. The client library's default of a minute would report a missing topic too late.
 const TOPIC_TIMEOUT: Duration = Duration::from_secs(10);
@@ -26,8 +32,11 @@ const TOPIC_TIMEOUT: Duration = Duration::from_secs(10);
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Arguments {
     /// The topic
-    #[arg(long, short)]
-    topic: String,
+    #[arg(value_name = "TOPIC", value_parser = one_topic, required_unless_present = "topic")]
+    name: Option<String>,
+    /// The same as a topic without a flag
+    #[arg(long, short, value_parser = one_topic)]
+    topic: Option<String>,
     /// The partition [default: by the key, as in Java]
     #[arg(long, short, value_parser = clap::value_parser!(i32).range(0..))]
     partition: Option<i32>,
@@ -142,6 +151,9 @@ fn property(text: &str) -> Result<(String, String), String> {
 
 /// Sends the lines of standard input.
 pub(crate) fn run(arguments: &Arguments) -> Result<(), String> {
+    let ((Some(topic), None) | (None, Some(topic))) = (&arguments.name, &arguments.topic) else {
+        wrong_arguments(ONE_TOPIC)
+    };
     let (mut config, mut topic_timeout) = (ProducerConfig::default(), TOPIC_TIMEOUT);
     let mut is_transactional = false;
     let mut set = |name: &str, value: &str| {
@@ -167,7 +179,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), String> {
         None => (text.clone(), None),
     };
     let options = Options {
-        topic: arguments.topic.clone(),
+        topic: topic.clone(),
         topic_timeout,
         partition: arguments.partition,
         parser: arguments.parser()?,

@@ -6,18 +6,22 @@ use clap::{ArgGroup, Args, value_parser};
 use regex::Regex;
 use serde_json::json;
 use weir_client::{
-    Admin, ConfigResource, ConfigSource, Configs, ErrorCode, NewPartitions, NewTopic, PartitionDescription,
-    TopicDescription,
+    Admin, ConfigResource, ConfigSource, Configs, ErrorCode, NewPartitions, NewTopic, OffsetSpec,
+    PartitionDescription, TopicDescription, TopicPartition,
 };
 
 use super::admin::{AdminArgs, Outcome, Report, commas, wrong_arguments};
 use super::connection::name_value;
+use super::figures::Figures;
 
 const EXAMPLES: &str = "\
 Examples:
-  weir topic -b localhost:9092 --create --topic orders --partitions 3 --config retention.ms=86400000
-  weir topic -b localhost:9092 --describe --topic 'orders.*'
-  weir topic -b localhost:9092 --alter --topic orders --partitions 6";
+  weir topic create orders --partitions 3 --config retention.ms=86400000
+  weir topic describe 'orders.*'
+  weir topic delete orders payments
+  weir topic -b broker-1:9092 --alter --topic orders --partitions 6
+
+To delete only a topic's old records, use `weir records delete`.";
 
 /// Arguments of `weir topic`.
 #[derive(Debug, Args)]
@@ -30,10 +34,10 @@ pub(crate) struct Arguments {
     /// List the topics' names
     #[arg(long, short = 'L')]
     list: bool,
-    /// Show the topics' configs, leaders and replicas
+    /// Show the topics' configs, and their partitions' leaders, replicas, offsets and sizes
     #[arg(long)]
     describe: bool,
-    /// Create a topic
+    /// Create topics
     #[arg(long, requires = "topic")]
     create: bool,
     /// Increase the number of partitions
@@ -42,9 +46,9 @@ pub(crate) struct Arguments {
     /// Delete topics and their records
     #[arg(long, requires = "topic")]
     delete: bool,
-    /// A topic's name; except with --create, also a comma-separated list or a regular expression
+    /// A name or a comma-separated list; except with --create, also a regular expression; repeatable
     #[arg(long, short = 't', value_parser = clap::builder::NonEmptyStringValueParser::new())]
-    topic: Option<String>,
+    topic: Vec<String>,
     /// The number of partitions [default: the broker's num.partitions]
     #[arg(long, value_name = "COUNT", value_parser = value_parser!(i32).range(1..), allow_negative_numbers = true)]
     #[arg(conflicts_with_all = ["list", "describe", "delete"])]
@@ -105,23 +109,18 @@ fn replicas(text: &str) -> Result<Replicas, String> {
         .ok_or_else(|| "expected broker ids, such as 1:2".to_owned())
 }
 
-/// The topics that `--topic` selects.
+/// The topics that one value of `--topic` selects.
 enum Selection<'a> {
     /// A valid name is never a pattern: in Kafka's tool, deleting `a.b` also deletes `a-b`.
-    Name(&'a str),
     Names(Vec<&'a str>),
     Pattern(Regex),
-    All,
 }
 
 impl<'a> Selection<'a> {
-    fn new(topic: Option<&'a str>) -> Self {
+    fn new(text: &'a str) -> Self {
         let is_name = |name: &str| name.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c));
-        let Some(text) = topic else { return Self::All };
         let names: Vec<_> = text.split([',', '|']).map(str::trim).filter(|name| !name.is_empty()).collect();
-        if is_name(text) {
-            Self::Name(text)
-        } else if !names.is_empty() && names.iter().all(|name| is_name(name)) {
+        if !names.is_empty() && names.iter().all(|name| is_name(name)) {
             Self::Names(names)
         } else {
             // Commas separate patterns too, except in a repetition such as `{1,3}`.
@@ -143,10 +142,8 @@ impl<'a> Selection<'a> {
 
     fn contains(&self, name: &str) -> bool {
         match self {
-            Self::Name(wanted) => *wanted == name,
             Self::Names(wanted) => wanted.contains(&name),
             Self::Pattern(pattern) => pattern.is_match(name),
-            Self::All => true,
         }
     }
 }
@@ -166,12 +163,18 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), String> {
     if let Some(count) = partitions.filter(|count| assigned > 0 && usize::try_from(*count) != Ok(assigned)) {
         wrong_arguments(&format!("--partitions is {count}, but --replica-assignment lists {assigned}"));
     }
-    if let Some(name) = topic.as_deref().filter(|_| arguments.create) {
-        return arguments.admin.run(async |admin, report| arguments.create(admin, name, report).await);
+    if arguments.create {
+        return arguments.admin.run(async |admin, report| {
+            for name in topic.iter().flat_map(|list| list.split(',')) {
+                let outcome = arguments.create(admin, name, report).await;
+                report.note(outcome);
+            }
+            Ok(())
+        });
     }
-    let selection = Selection::new(topic.as_deref());
+    let selections: Vec<_> = topic.iter().map(|text| Selection::new(text)).collect();
     arguments.admin.run(async |admin, report| {
-        let topics = arguments.select(admin, &selection, report).await?;
+        let topics = arguments.select(admin, &selections, report).await?;
         if arguments.describe {
             return arguments.describe(admin, &topics, report).await;
         }
@@ -216,36 +219,40 @@ impl Arguments {
     async fn select(
         &self,
         admin: &Admin,
-        selection: &Selection<'_>,
+        selections: &[Selection<'_>],
         report: &mut Report,
     ) -> Outcome<Vec<TopicDescription>> {
-        let mut topics = match selection {
-            Selection::Name(name) => match admin.describe_topic(name).await {
+        let mut topics = match selections {
+            [Selection::Names(names)] if names.len() == 1 => match admin.describe_topic(names[0]).await {
                 Err(error) if error.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => Vec::new(),
                 outcome => vec![outcome?],
             },
             _ => admin.list_topics().await?,
         };
-        // A pattern such as `.*` must not delete the groups' offsets or move them to other partitions.
-        let skips_internal = self.exclude_internal
-            || ((self.alter || self.delete) && matches!(selection, Selection::Pattern(_)));
-        let mut named = match selection {
-            Selection::Name(name) => vec![*name],
-            Selection::Names(names) => names.clone(),
-            Selection::Pattern(_) | Selection::All => Vec::new(),
+        let selects = |selection: &Selection<'_>, topic: &TopicDescription| {
+            // A pattern such as `.*` must not delete the groups' offsets or move them to other partitions.
+            let skips_internal = self.exclude_internal
+                || ((self.alter || self.delete) && matches!(selection, Selection::Pattern(_)));
+            selection.contains(&topic.name) && !(topic.is_internal && skips_internal)
         };
-        named.retain(|name| topics.iter().all(|topic| topic.name != *name));
-        topics.retain(|topic| selection.contains(&topic.name) && !(topic.is_internal && skips_internal));
-        if !self.list && !self.if_exists {
-            for name in named {
-                report.note::<()>(Err(format!("topic {name:?} does not exist").into()));
-            }
-            if topics.is_empty() && matches!(selection, Selection::Pattern(_)) {
-                return Err(
-                    format!("no topic matches {:?}", self.topic.as_deref().unwrap_or_default()).into()
-                );
+        for (selection, text) in selections.iter().zip(&self.topic).filter(|_| !self.list && !self.if_exists)
+        {
+            match selection {
+                Selection::Names(names) => {
+                    for name in names.iter().filter(|name| topics.iter().all(|topic| topic.name != **name)) {
+                        report.note::<()>(Err(format!("topic {name:?} does not exist").into()));
+                    }
+                }
+                Selection::Pattern(_) if topics.iter().any(|topic| selects(selection, topic)) => {}
+                Selection::Pattern(_) => {
+                    _ = report.note::<()>(Err(format!("no topic matches {text:?}").into()))
+                }
             }
         }
+        topics.retain(|topic| match selections {
+            [] => !(topic.is_internal && self.exclude_internal),
+            _ => selections.iter().any(|selection| selects(selection, topic)),
+        });
         Ok(topics)
     }
 
@@ -274,16 +281,19 @@ impl Arguments {
     }
 
     async fn describe(&self, admin: &Admin, topics: &[TopicDescription], report: &mut Report) -> Outcome {
+        let mut figures = Figures::new(admin, self.admin.timeout());
         // Describe in chunks, because all configs of a topic take far more memory than the few that are
         // printed.
         for topics in topics.chunks(100) {
             let resources: Vec<_> = topics.iter().map(|topic| ConfigResource::topic(&topic.name)).collect();
             let mut configs = admin.describe_configs(&resources).await?;
+            let mut shown = Vec::new();
             for (topic, resource) in topics.iter().zip(&resources) {
                 let configs = configs.remove(resource).transpose().map_err(Into::into);
-                let configs = report.note(configs).flatten().unwrap_or_default();
-                self.describe_topic(topic, &configs, report);
+                shown.extend(self.filter(topic, report.note(configs).flatten().unwrap_or_default()));
             }
+            let logs = Logs::of(&shown, &mut figures).await;
+            shown.iter().for_each(|it| it.print(&logs, report));
         }
         Ok(())
     }
@@ -300,7 +310,7 @@ impl Arguments {
         filters.iter().filter(|(is_set, _)| *is_set).map(|(_, passes)| *passes).reduce(|a, b| a || b)
     }
 
-    fn describe_topic(&self, topic: &TopicDescription, configs: &Configs, report: &mut Report) {
+    fn filter<'a>(&self, topic: &'a TopicDescription, configs: Configs) -> Option<Shown<'a>> {
         let min_isr = configs.get("min.insync.replicas").and_then(|entry| entry.value.as_ref()?.parse().ok());
         let is_filtered =
             topic.partitions.iter().any(|partition| self.passes_filters(partition, min_isr).is_some());
@@ -309,9 +319,49 @@ impl Arguments {
             !self.topics_with_overrides && self.passes_filters(partition, min_isr) != Some(false)
         });
         let has_overrides = configs.values().any(|entry| entry.source == ConfigSource::DynamicTopic);
-        if (is_filtered && partitions.is_empty()) || (self.topics_with_overrides && !has_overrides) {
-            return;
+        let is_hidden =
+            (is_filtered && partitions.is_empty()) || (self.topics_with_overrides && !has_overrides);
+        (!is_hidden).then_some(Shown { topic, configs, partitions, is_filtered })
+    }
+}
+
+/// A topic with those of its partitions that pass the filters.
+struct Shown<'a> {
+    topic: &'a TopicDescription,
+    configs: Configs,
+    partitions: Vec<&'a PartitionDescription>,
+    is_filtered: bool,
+}
+
+/// The figures that the partitions' leaders have reported.
+#[derive(Default)]
+struct Logs {
+    starts: BTreeMap<TopicPartition, i64>,
+    ends: BTreeMap<TopicPartition, i64>,
+    sizes: BTreeMap<TopicPartition, u64>,
+}
+
+impl Logs {
+    async fn of(topics: &[Shown<'_>], figures: &mut Figures<'_>) -> Self {
+        let mut by_leader: BTreeMap<i32, Vec<_>> = BTreeMap::new();
+        for shown in topics {
+            for (index, leader) in shown.partitions.iter().filter_map(|it| Some((it.partition, it.leader?))) {
+                by_leader.entry(leader).or_default().push(TopicPartition::new(&*shown.topic.name, index));
+            }
         }
+        let mut logs = Self::default();
+        for (leader, partitions) in by_leader {
+            logs.starts.extend(figures.offsets(leader, &partitions, OffsetSpec::Earliest).await);
+            logs.ends.extend(figures.offsets(leader, &partitions, OffsetSpec::Latest).await);
+            logs.sizes.extend(figures.sizes(leader, &partitions).await);
+        }
+        logs
+    }
+}
+
+impl Shown<'_> {
+    fn print(&self, logs: &Logs, report: &mut Report) {
+        let Self { topic, configs, partitions, is_filtered } = self;
         let configs: BTreeMap<_, _> = (configs.iter())
             .filter(|(_, entry)| entry.source != ConfigSource::Default)
             .map(|(name, entry)| (name, entry.value.as_deref()))
@@ -327,7 +377,11 @@ impl Arguments {
             fields.push(format!("Configs: {}", commas(configs)));
             report.fields(&fields);
         }
-        for partition in &partitions {
+        let mut items = Vec::new();
+        for partition in partitions {
+            let key = TopicPartition::new(&*topic.name, partition.partition);
+            let (start, end, size) = (logs.starts.get(&key), logs.ends.get(&key), logs.sizes.get(&key));
+            let figure = |value: Option<String>| value.unwrap_or_else(|| "-".to_owned());
             report.fields(&[
                 String::new(),
                 name.clone(),
@@ -335,17 +389,21 @@ impl Arguments {
                 format!("Leader: {}", partition.leader.map_or("none".to_owned(), |id| id.to_string())),
                 format!("Replicas: {}", commas(&partition.replicas)),
                 format!("Isr: {}", commas(&partition.isr)),
+                format!("LogStartOffset: {}", figure(start.map(i64::to_string))),
+                format!("LogEndOffset: {}", figure(end.map(i64::to_string))),
+                format!("SizeBytes: {}", figure(size.map(u64::to_string))),
             ]);
-        }
-        let partitions = partitions.iter().map(|partition| {
-            json!({
+            items.push(json!({
                 "partition": partition.partition,
                 "leader": partition.leader,
                 "replicas": partition.replicas,
                 "isr": partition.isr,
                 "offline_replicas": partition.offline_replicas,
-            })
-        });
+                "log_start_offset": start,
+                "log_end_offset": end,
+                "size_bytes": size,
+            }));
+        }
         report.item(json!({
             "topic": topic.name,
             "topic_id": topic.id,
@@ -353,7 +411,7 @@ impl Arguments {
             "partition_count": topic.partitions.len(),
             "replication_factor": replication_factor,
             "configs": configs,
-            "partitions": partitions.collect::<Vec<_>>(),
+            "partitions": items,
         }));
     }
 }

@@ -54,7 +54,6 @@ enum Action {
 }
 
 #[derive(Debug, Args)]
-#[command(mut_arg("bootstrap_server", |arg| arg.required_unless_present("offline")))]
 struct Create {
     /// The user
     name: String,

@@ -44,6 +44,8 @@ pub(crate) struct Options {
     pub(crate) max_records: u64,
     pub(crate) idle_timeout: Option<Duration>,
     pub(crate) exit_at_end: bool,
+    /// Whether `isolation.level` is `read_committed`.
+    pub(crate) reads_committed: bool,
     pub(crate) skip_errors: bool,
 }
 
@@ -98,7 +100,7 @@ async fn begin(
         ),
     };
     let partitions = source.partitions(consumer).await?;
-    if partitions.is_empty() {
+    if partitions.is_empty() && !options.exit_at_end {
         warn("no topic matches yet");
     }
     let (sender, receiver) = mpsc::channel(1);
@@ -134,7 +136,7 @@ async fn print(
 ) -> Result<(), String> {
     let (mut ends, mut next_end_check) = (Ends::default(), Instant::now());
     let mut active_at = Instant::now();
-    let (mut is_paused, mut failure) = (false, None);
+    let (mut is_paused, mut has_records, mut failure) = (false, false, None);
     loop {
         let is_idle = printer.wait_idle(TICK).await;
         if printer.is_finished() {
@@ -150,6 +152,10 @@ async fn print(
             }
             if options.exit_at_end && next_end_check <= Instant::now() {
                 if ends.are_reached(consumer).await? && member.is_none_or(Member::is_assigned) {
+                    if !has_records {
+                        let reason = why_no_record(consumer, &ends, options).await?;
+                        warn(&format!("no record was printed: {reason}"));
+                    }
                     return Ok(());
                 }
                 next_end_check = Instant::now() + TICK / 2;
@@ -165,12 +171,17 @@ async fn print(
         match consumer.poll(if is_idle { TICK } else { Duration::from_millis(1) }).await {
             Ok(records) if is_idle && records.is_empty() => {
                 if options.idle_timeout.is_some_and(|timeout| active_at.elapsed() >= timeout) {
-                    return confirm_idle(consumer)
+                    confirm_idle(consumer)
                         .await
-                        .map_err(|reason| format!("no record within --timeout-ms: {reason}"));
+                        .map_err(|reason| format!("no record within --timeout-ms: {reason}"))?;
+                    if options.exit_at_end && !has_records {
+                        warn("no record was printed: none has arrived within --timeout-ms");
+                    }
+                    return Ok(());
                 }
             }
             Ok(records) => {
+                has_records |= !records.is_empty();
                 printer.push(records);
                 active_at = Instant::now();
             }
@@ -180,6 +191,28 @@ async fn print(
             warn(&failure);
         }
     }
+}
+
+/// Explains why the consumer has reached `ends` without a record.
+async fn why_no_record(consumer: &Consumer, ends: &Ends, options: &Options) -> Result<String, String> {
+    let (is_member, has_partitions) = (options.group.is_some(), !consumer.assignment().is_empty());
+    let reason = match options.start {
+        _ if !has_partitions && is_member => {
+            return Ok("the group has assigned no partition to this member".to_owned());
+        }
+        _ if !has_partitions => return Ok("no topic matches".to_owned()),
+        _ if ends.are_empty(consumer).await? => "the partitions are empty",
+        _ if is_member => {
+            "the group is at the end of each partition; a new group starts there without --from-beginning, and `weir group \
+             reset-offsets` moves an existing one"
+        }
+        Start::Beginning => {
+            "the partitions have only transaction markers, and records that are compacted or skipped"
+        }
+        _ => "none follows the start position; --from-beginning reads the whole topic",
+    };
+    let hidden = "; read_committed hides aborted records, and all records from the first open transaction on";
+    Ok([reason, if options.reads_committed { hidden } else { "" }].concat())
 }
 
 /// Fails if no records arrive because a broker is unreachable, and not because the topics are idle.

@@ -135,6 +135,14 @@ impl Start {
 pub(crate) struct Ends(BTreeMap<TopicPartition, ListedOffset>);
 
 impl Ends {
+    /// Whether the log of each assigned partition starts at its end.
+    pub(super) async fn are_empty(&self, consumer: &ConsumerHandle) -> Result<bool, String> {
+        let starts = list(consumer, &consumer.assignment(), OffsetSpec::Earliest).await?;
+        Ok(starts
+            .iter()
+            .all(|(partition, start)| self.0.get(partition).is_none_or(|end| start.offset >= end.offset)))
+    }
+
     pub(crate) async fn are_reached(&mut self, consumer: &ConsumerHandle) -> Result<bool, String> {
         let mut unknown = consumer.assignment();
         unknown.retain(|partition| !self.0.contains_key(partition));

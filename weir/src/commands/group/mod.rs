@@ -11,16 +11,18 @@ use std::time::Duration;
 use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser};
 use clap::{ArgGroup, Args};
 use serde_json::json;
-use weir_client::{Admin, ErrorCode, GroupDescription, GroupListing, TopicPartition};
+use weir_client::{Admin, ErrorCode, GroupDescription, GroupListing};
 
 use super::admin::{AdminArgs, Outcome, Report, commas, optional, wrong_arguments};
+use super::offsets::ago_ms;
+use super::partitions::{TopicScope, TopicScopes};
 
 const EXAMPLES: &str = "\
 Examples:
-  weir group -b localhost:9092 --list --state
-  weir group -b localhost:9092 --describe --group billing
-  weir group -b localhost:9092 --reset-offsets --group billing --topic orders --by-duration PT1H --execute
-  weir group -b localhost:9092 --delete --all-groups --prefix console-consumer- --idle-for P1D";
+  weir group list --state
+  weir group describe billing
+  weir group reset-offsets billing --topic orders --by-duration PT1H --execute
+  weir group -b broker-1:9092 --delete --all-groups --prefix console-consumer- --idle-for P1D";
 
 /// The default of `--timeout`.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -73,12 +75,12 @@ pub(crate) struct Arguments {
     prefix: Option<String>,
     /// With --list or --all-groups: only groups that have had no member and no commit for this long, such as PT12H or P2D.
     /// It reads __consumer_offsets
-    #[arg(long, value_name = "DURATION", value_parser = reset::ago_ms, conflicts_with_all = ["group", "reset_offsets"])]
+    #[arg(long, value_name = "DURATION", value_parser = ago_ms, conflicts_with_all = ["group", "reset_offsets"])]
     idle_for: Option<i64>,
     /// A topic or some of its partitions, such as orders:0,1; repeatable
     #[arg(long, short = 't', value_name = "TOPIC[:N,…]", value_parser = TopicScope::parse)]
     #[arg(conflicts_with_all = ["list", "describe", "delete", "all_topics", "from_file"])]
-    topic: Vec<TopicScope>,
+    topic: Vec<TopicScopes>,
     /// Describe offsets and lag, which is the default
     #[arg(long)]
     offsets: bool,
@@ -100,57 +102,6 @@ pub(crate) struct Arguments {
     admin: AdminArgs,
     #[command(flatten)]
     reset: reset::ResetArgs,
-}
-
-/// The value of `--topic`.
-#[derive(Debug, Clone)]
-struct TopicScope {
-    name: String,
-    /// The selected partitions, or `None` for all.
-    partitions: Option<Vec<i32>>,
-}
-
-impl TopicScope {
-    fn parse(text: &str) -> Result<Self, String> {
-        let index = |index: &str| index.trim().parse().ok().filter(|index| *index >= 0);
-        let scope = match text.split_once(':') {
-            Some((name, list)) => {
-                list.split(',').map(index).collect::<Option<_>>().map(|list| (name, Some(list)))
-            }
-            None => Some((text, None)),
-        };
-        match scope {
-            Some((name, partitions)) if !name.is_empty() => Ok(Self { name: name.to_owned(), partitions }),
-            _ => Err("expected a topic, or a topic and partitions, such as orders:0,1".to_owned()),
-        }
-    }
-
-    /// The partitions that this `--topic` argument selects, all of which exist.
-    async fn resolve(&self, admin: &Admin) -> Outcome<BTreeSet<TopicPartition>> {
-        let name = self.name.as_str();
-        let topic = match admin.describe_topic(name).await {
-            Err(error) if error.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => {
-                return Err(format!("topic {name:?} does not exist").into());
-            }
-            outcome => outcome?,
-        };
-        let existing: Vec<_> = topic.partitions.iter().map(|partition| partition.partition).collect();
-        if let Some(index) =
-            self.partitions.iter().flatten().find(|index| existing.binary_search(index).is_err())
-        {
-            let count = existing.len();
-            return Err(
-                format!("topic {name:?} has no partition {index}; its partition count is {count}").into()
-            );
-        }
-        Ok(self
-            .partitions
-            .as_ref()
-            .unwrap_or(&existing)
-            .iter()
-            .map(|index| TopicPartition::new(name, *index))
-            .collect())
-    }
 }
 
 /// Runs the command.
@@ -175,7 +126,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), String> {
                 let outcome = delete(admin, group, report).await;
                 report.note(outcome);
             }
-            for topic in &arguments.topic {
+            for topic in arguments.topic.iter().flatten() {
                 let outcome = delete_offsets(admin, group, topic, report).await;
                 report.note(outcome);
             }
@@ -282,7 +233,7 @@ async fn delete(admin: &Admin, group: &str, report: &mut Report) -> Outcome {
 }
 
 async fn delete_offsets(admin: &Admin, group: &str, topic: &TopicScope, report: &mut Report) -> Outcome {
-    let partitions = Vec::from_iter(topic.resolve(admin).await?);
+    let partitions = Vec::from_iter(topic.resolve(admin).await?.into_keys());
     admin.delete_group_offsets(group, &partitions).await.map_err(|error| explained(group, error))?;
     let indexes: Vec<_> = partitions.iter().map(|partition| partition.partition).collect();
     report.line(&format!("Deleted the offsets of group {group} in {}:{}.", topic.name, commas(&indexes)));

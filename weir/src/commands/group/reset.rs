@@ -4,14 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use clap::{ArgGroup, Args, value_parser};
-use jiff::tz::Offset;
-use jiff::{Span, Timestamp, civil};
 use serde_json::json;
-use weir_client::{Admin, IsolationLevel, OffsetAndMetadata, OffsetSpec, Offsets, TopicPartition};
+use weir_client::{Admin, OffsetAndMetadata, OffsetSpec, Offsets, TopicPartition};
 
 use super::{Arguments, csv, find, not_found};
 use crate::commands::admin::{Outcome, Report, optional, wrong_arguments};
 use crate::commands::connection::{read_text, warn};
+use crate::commands::offsets::{ago_ms, datetime_ms, lookup};
 
 /// The size limit of a CSV file, which is enough for about a million partitions.
 const MAX_CSV_BYTES: u64 = 64 << 20;
@@ -61,26 +60,6 @@ pub(super) struct ResetArgs {
     export: bool,
 }
 
-fn datetime_ms(text: &str) -> Result<i64, String> {
-    // A timestamp with a time zone name in brackets needs a UTC offset too, because the name would be parsed and then
-    // ignored.
-    let in_utc = || text.parse::<civil::DateTime>().ok().filter(|_| !text.contains('['));
-    let time = text.parse().ok().or_else(|| Offset::UTC.to_timestamp(in_utc()?).ok());
-    (time.map(Timestamp::as_millisecond).filter(|ms| *ms >= 0)).ok_or_else(|| {
-        "expected a time from 1970 on, such as 2025-01-31T08:00:00.000 or 2025-01-31T08:00+01:00".to_owned()
-    })
-}
-
-/// Parses a duration, and returns the time that long ago, in milliseconds since the epoch.
-pub(super) fn ago_ms(text: &str) -> Result<i64, String> {
-    // Months are refused: `P1M` is usually a misspelling of `PT1M`.
-    let span = text.parse::<Span>().ok().filter(|span| !span.is_negative());
-    let duration = span.and_then(|span| span.to_duration(jiff::SpanRelativeTo::days_are_24_hours()).ok());
-    let ms = duration.and_then(|duration| i64::try_from(duration.as_millis()).ok());
-    (ms.map(|ms| Timestamp::now().as_millisecond().saturating_sub(ms).max(0)))
-        .ok_or_else(|| "expected days, hours, minutes and seconds, such as PT1H30M, P2D or 90m".to_owned())
-}
-
 pub(super) fn run(arguments: &Arguments) -> Result<(), String> {
     let reset = &arguments.reset;
     if arguments.topic.is_empty() && !reset.all_topics && reset.from_file.is_none() {
@@ -93,8 +72,8 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), String> {
     let file = reset.from_file.as_deref().map(|path| read_plans(path, is_single)).transpose()?;
     arguments.admin.run(async |admin, report| {
         let mut scope = BTreeSet::new();
-        for topic in &arguments.topic {
-            scope.extend(topic.resolve(admin).await?);
+        for topic in arguments.topic.iter().flatten() {
+            scope.extend(topic.resolve(admin).await?.into_keys());
         }
         let mut groups = arguments.group_ids(admin).await?;
         if let Some(file) = file.as_ref().filter(|_| arguments.all_groups) {
@@ -128,12 +107,6 @@ fn read_plans(path: &Path, is_single: bool) -> Result<csv::Plans, String> {
         return Err(failed("with several groups, every line must be GROUP,TOPIC,PARTITION,OFFSET"));
     }
     Ok(plans)
-}
-
-async fn lookup(admin: &Admin, partitions: &BTreeSet<TopicPartition>, spec: OffsetSpec) -> Outcome<Plan> {
-    let wanted: Vec<_> = partitions.iter().map(|partition| (partition.clone(), spec)).collect();
-    let found = admin.list_offsets(&wanted, IsolationLevel::ReadUncommitted).await?;
-    Ok(found.into_iter().map(|(partition, listed)| (partition, listed.offset)).collect())
 }
 
 impl ResetArgs {

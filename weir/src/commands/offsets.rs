@@ -1,0 +1,39 @@
+//! Times as arguments, and the offsets of partitions at such a time or at either end of their logs.
+
+use std::collections::BTreeMap;
+
+use jiff::tz::Offset;
+use jiff::{Span, Timestamp, civil};
+use weir_client::{Admin, IsolationLevel, OffsetSpec, TopicPartition};
+
+/// Parses a date and time, and returns it in milliseconds since the epoch.
+pub(super) fn datetime_ms(text: &str) -> Result<i64, String> {
+    // A timestamp with a time zone name in brackets needs a UTC offset too, because the name would be parsed and then
+    // ignored.
+    let in_utc = || text.parse::<civil::DateTime>().ok().filter(|_| !text.contains('['));
+    let time = text.parse().ok().or_else(|| Offset::UTC.to_timestamp(in_utc()?).ok());
+    (time.map(Timestamp::as_millisecond).filter(|ms| *ms >= 0)).ok_or_else(|| {
+        "expected a time from 1970 on, such as 2025-01-31T08:00:00.000 or 2025-01-31T08:00+01:00".to_owned()
+    })
+}
+
+/// Parses a duration, and returns the time that long ago, in milliseconds since the epoch.
+pub(super) fn ago_ms(text: &str) -> Result<i64, String> {
+    // Months are refused: `P1M` is usually a misspelling of `PT1M`.
+    let span = text.parse::<Span>().ok().filter(|span| !span.is_negative());
+    let duration = span.and_then(|span| span.to_duration(jiff::SpanRelativeTo::days_are_24_hours()).ok());
+    let ms = duration.and_then(|duration| i64::try_from(duration.as_millis()).ok());
+    (ms.map(|ms| Timestamp::now().as_millisecond().saturating_sub(ms).max(0)))
+        .ok_or_else(|| "expected days, hours, minutes and seconds, such as PT1H30M, P2D or 90m".to_owned())
+}
+
+/// The offset of each partition. A partition with no record at or after a timestamp is left out.
+pub(super) async fn lookup(
+    admin: &Admin,
+    partitions: impl IntoIterator<Item = &TopicPartition>,
+    spec: OffsetSpec,
+) -> weir_client::Result<BTreeMap<TopicPartition, i64>> {
+    let wanted: Vec<_> = partitions.into_iter().map(|partition| (partition.clone(), spec)).collect();
+    let found = admin.list_offsets(&wanted, IsolationLevel::ReadUncommitted).await?;
+    Ok(found.into_iter().map(|(partition, listed)| (partition, listed.offset)).collect())
+}

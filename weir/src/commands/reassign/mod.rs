@@ -1,0 +1,349 @@
+//! `weir reassign`: plans, starts, watches and cancels moves of replicas, like `kafka-reassign-partitions.sh`.
+
+mod placement;
+mod plan;
+mod progress;
+mod throttle;
+
+use std::collections::BTreeMap;
+use std::io::Write;
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use clap::{Args, Subcommand, value_parser};
+use serde_json::json;
+use weir_client::{Admin, ErrorCode, Reassignment, TopicPartition};
+
+use self::placement::Racks;
+use self::plan::Plan;
+use self::progress::{Progress, State};
+use super::admin::{AdminArgs, Outcome, Report, commas, counted, wrong_arguments};
+use super::connection::warn;
+use super::figures::Figures;
+use super::partitions::{self, PartitionArgs, TopicScope};
+
+const EXAMPLES: &str = "\
+Examples:
+  weir reassign generate --broker-list 1,2,3,4 > plan.json
+  weir reassign generate orders --replication-factor 3 > plan.json
+  weir reassign execute plan.json --throttle 50MiB
+  weir reassign watch plan.json
+  weir reassign cancel plan.json
+
+verify exits with 3 while a partition of the plan is being reassigned.";
+
+const IN_PROGRESS: u8 = 3;
+
+/// Arguments of `weir reassign`.
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct Arguments {
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(Debug, Subcommand)]
+enum Action {
+    /// Print a plan that spreads the topics' replicas over brokers; without a topic, those of all topics
+    Generate(Generate),
+    /// Start the reassignment of a plan
+    Execute(Execute),
+    /// Show the reassignments that are in progress
+    List(AdminArgs),
+    /// Compare a plan with the cluster, and remove the throttles if no reassignment is in progress
+    Verify(Finish),
+    /// Wait until a plan is completed, and remove the throttles; without a plan, wait for all reassignments
+    Watch(Finish),
+    /// Cancel the reassignments of a plan, and remove the throttles
+    Cancel {
+        #[command(flatten)]
+        finish: Finish,
+        /// Cancel all reassignments of the cluster, instead of those of a plan
+        #[arg(long, conflicts_with = "PlanFile")]
+        all: bool,
+    },
+}
+
+#[derive(Debug, Args)]
+// Other commands take --broker-list for the bootstrap servers.
+#[command(mut_arg("bootstrap_server", |arg| arg.alias(None).visible_alias("bootstrap")))]
+struct Generate {
+    #[command(flatten)]
+    partitions: PartitionArgs,
+    /// The brokers that will have the replicas [default: all active brokers]
+    #[arg(long, value_name = "ID,…", value_delimiter = ',')]
+    broker_list: Vec<i32>,
+    /// The number of replicas of each partition [default: as many as it has]
+    #[arg(long, value_name = "COUNT", value_parser = value_parser!(u16).range(1..))]
+    replication_factor: Option<u16>,
+    /// Ignore the brokers' racks
+    #[arg(long)]
+    disable_rack_aware: bool,
+    #[command(flatten)]
+    admin: AdminArgs,
+}
+
+#[derive(Debug, Args)]
+#[group(multiple = false)]
+struct PlanFile {
+    /// A plan of `weir reassign generate` or of Kafka's tool
+    plan: Option<PathBuf>,
+    /// The same as a plan without a flag
+    #[arg(long, value_name = "FILE")]
+    reassignment_json_file: Option<PathBuf>,
+}
+
+#[derive(Debug, Args)]
+struct Execute {
+    #[command(flatten)]
+    file: PlanFile,
+    /// Limit each broker's traffic for the moves to this many bytes per second, such as 50MiB
+    #[arg(long, value_name = "SIZE", value_parser = rate)]
+    throttle: Option<u64>,
+    /// Start although a reassignment is in progress; with the same plan, this changes the throttle
+    #[arg(long)]
+    additional: bool,
+    #[command(flatten)]
+    admin: AdminArgs,
+}
+
+#[derive(Debug, Args)]
+struct Finish {
+    #[command(flatten)]
+    file: PlanFile,
+    /// Keep the throttles
+    #[arg(long)]
+    preserve_throttles: bool,
+    #[command(flatten)]
+    admin: AdminArgs,
+}
+
+fn rate(text: &str) -> Result<u64, &'static str> {
+    weir_budget::parse_size(text)
+        .filter(|bytes| *bytes > 0)
+        .ok_or("expected bytes per second above 0, such as 50MiB")
+}
+
+impl PlanFile {
+    fn read(&self) -> Result<Option<Plan>, String> {
+        self.plan.as_deref().or(self.reassignment_json_file.as_deref()).map(plan::read).transpose()
+    }
+
+    fn require(&self) -> Result<Plan, String> {
+        Ok(self.read()?.unwrap_or_else(|| {
+            wrong_arguments("name the file of a plan, as `weir reassign generate` prints it")
+        }))
+    }
+}
+
+/// Runs the command.
+pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, String> {
+    match &arguments.action {
+        Action::Generate(generate) => generate.run()?,
+        Action::Execute(execute) => {
+            let plan = execute.file.require()?;
+            execute.admin.run(async |admin, report| execute.start(admin, &plan, report).await)?;
+        }
+        Action::List(args) => args.run(async |admin, report| {
+            Progress::take(admin, &mut Figures::new(admin, args.timeout()), None).await?.show(report);
+            Ok(())
+        })?,
+        Action::Verify(finish) => return finish.verify(Some(finish.file.require()?), false),
+        Action::Watch(finish) => return finish.verify(finish.file.read()?, true),
+        Action::Cancel { finish, all } => {
+            let plan = finish.file.read()?;
+            if plan.is_none() && !all {
+                wrong_arguments("name the file of a plan, or cancel all reassignments with --all");
+            }
+            finish.admin.run(async |admin, report| finish.cancel(admin, plan, report).await)?;
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn active_brokers(admin: &Admin) -> Outcome<Racks> {
+    Ok(admin.describe_cluster().await?.brokers.into_iter().map(|broker| (broker.id, broker.rack)).collect())
+}
+
+/// The active brokers. It fails unless `ids` are among them.
+async fn require_active(admin: &Admin, ids: impl IntoIterator<Item = &i32>) -> Outcome<Racks> {
+    let active = active_brokers(admin).await?;
+    match ids.into_iter().find(|id| !active.contains_key(id)) {
+        Some(id) => {
+            Err(format!("broker {id} is not active; the active brokers are {}", commas(active.keys())).into())
+        }
+        None => Ok(active),
+    }
+}
+
+/// The plan that the reassignments follow.
+fn targets(ongoing: &BTreeMap<TopicPartition, Reassignment>) -> Plan {
+    ongoing.iter().map(|(partition, it)| (partition.clone(), it.target())).collect()
+}
+
+impl Generate {
+    /// Prints the plan, which is JSON in either format.
+    fn run(&self) -> Result<(), String> {
+        let scopes = self.partitions.scopes();
+        self.admin.run(async |admin, report| {
+            let plan = self.plan(admin, &scopes).await?;
+            report.document(&plan::to_json(&plan, "\n"));
+            Ok(())
+        })
+    }
+
+    async fn plan(&self, admin: &Admin, scopes: &[TopicScope]) -> Outcome<Plan> {
+        let mut racks = require_active(admin, &self.broker_list).await?;
+        racks.retain(|id, _| self.broker_list.is_empty() || self.broker_list.contains(id));
+        if self.disable_rack_aware {
+            racks.values_mut().for_each(|rack| *rack = None);
+        } else if let Some((id, _)) = racks.iter().find(|(_, rack)| rack.is_none())
+            && racks.values().any(Option::is_some)
+        {
+            return Err(
+                format!("broker {id} has no rack, but others have one; add --disable-rack-aware").into()
+            );
+        }
+        let mut moving = targets(&admin.list_reassignments().await?);
+        let current: Plan = (partitions::resolve(admin, scopes).await?.into_iter())
+            .map(|(partition, it)| (partition.clone(), moving.remove(&partition).unwrap_or(it.replicas)))
+            .collect();
+        let factor = self.replication_factor.map(usize::from);
+        for (partition, replicas) in &current {
+            let (count, brokers) = (factor.unwrap_or(replicas.len()), racks.len());
+            if !(1..=brokers).contains(&count) {
+                return Err(format!(
+                    "{partition} cannot have {count} replicas on {}; change --broker-list or --replication-factor",
+                    counted(brokers as u64, "broker")
+                )
+                .into());
+            }
+        }
+        let plan = placement::spread(current.clone(), &racks, factor);
+        let copied =
+            plan.iter().flat_map(|(it, ids)| ids.iter().filter(|id| !current[it].contains(id))).count();
+        let changed = plan.iter().filter(|(it, ids)| current[*it] != **ids).count();
+        let (partitions, copied) =
+            (counted(plan.len() as u64, "partition"), counted(copied as u64, "replica"));
+        let _ = writeln!(
+            std::io::stderr(),
+            "weir: the plan changes {changed} of {partitions}, and copies {copied}"
+        );
+        Ok(plan)
+    }
+}
+
+impl Execute {
+    async fn start(&self, admin: &Admin, plan: &Plan, report: &mut Report) -> Outcome {
+        let ongoing = admin.list_reassignments().await?;
+        if !ongoing.is_empty() && !self.additional {
+            return Err(
+                "a reassignment is in progress; see `weir reassign list`, and wait or add --additional"
+                    .into(),
+            );
+        }
+        require_active(admin, plan.values().flatten()).await?;
+        let (mut existing, mut current) = (partitions::resolve(admin, &[]).await?, Plan::new());
+        for partition in plan.keys() {
+            let found = existing
+                .remove(partition)
+                .ok_or_else(|| format!("{partition} of the plan does not exist"))?;
+            // A partition that is being reassigned already lists the replicas that are being added.
+            let is_old = |id: &i32| ongoing.get(partition).is_none_or(|it| !it.adding.contains(id));
+            current.insert(partition.clone(), found.replicas.into_iter().filter(is_old).collect());
+        }
+        report.line("To roll back, execute this plan:");
+        report.line(&plan::to_json(&current, ""));
+        if let Some(rate) = self.throttle {
+            throttle::set(admin, plan, &current, &ongoing, rate).await?;
+            report.line(&format!(
+                "The throttle is {rate} bytes per second, until `weir reassign watch` or `verify` removes it."
+            ));
+        }
+        let targets: Vec<_> =
+            plan.iter().map(|(partition, ids)| (partition.clone(), Some(ids.clone()))).collect();
+        let mut started = 0;
+        for (partition, outcome) in admin.alter_reassignments(&targets).await? {
+            report.item(json!({
+                "topic": &*partition.topic,
+                "partition": partition.partition,
+                "previous_replicas": current[&partition],
+                "target_replicas": plan[&partition],
+                "started": outcome.is_ok(),
+            }));
+            started += u64::from(report.note(outcome.map_err(Into::into)).is_some());
+        }
+        report.line(&format!("Started the reassignment of {}.", counted(started, "partition")));
+        Ok(())
+    }
+}
+
+impl Finish {
+    fn verify(&self, plan: Option<Plan>, waits: bool) -> Result<ExitCode, String> {
+        let mut code = ExitCode::SUCCESS;
+        self.admin.run(async |admin, report| {
+            let mut figures = Figures::new(admin, self.admin.timeout());
+            let mut progress = Progress::take(admin, &mut figures, plan).await?;
+            if waits {
+                progress = progress.wait(admin, &mut figures).await?;
+            }
+            progress.show(report);
+            if progress.count(State::Moving) > 0 {
+                code = IN_PROGRESS.into();
+                return Ok(());
+            }
+            self.clear_throttles(admin, &progress.plan, progress.ongoing.len(), report).await?;
+            match progress.count(State::Differs) as u64 {
+                0 => Ok(()),
+                count => {
+                    Err(format!("the cluster differs from the plan in {}", counted(count, "partition"))
+                        .into())
+                }
+            }
+        })?;
+        Ok(code)
+    }
+
+    async fn cancel(&self, admin: &Admin, plan: Option<Plan>, report: &mut Report) -> Outcome {
+        let ongoing = admin.list_reassignments().await?;
+        let plan = plan.unwrap_or_else(|| targets(&ongoing));
+        let wanted: Vec<_> =
+            ongoing.keys().filter(|it| plan.contains_key(it)).map(|it| (it.clone(), None)).collect();
+        let (mut cancelled, mut remaining) = (0, ongoing.len() - wanted.len());
+        for (partition, outcome) in admin.alter_reassignments(&wanted).await? {
+            report.item(json!({ "topic": &*partition.topic, "partition": partition.partition, "cancelled": outcome.is_ok() }));
+            match outcome {
+                Ok(()) => cancelled += 1,
+                Err(error) if error.code() == Some(ErrorCode::NO_REASSIGNMENT_IN_PROGRESS) => {}
+                Err(error) => {
+                    remaining += 1;
+                    report.note::<()>(Err(error.into()));
+                }
+            }
+        }
+        report.line(&format!("Cancelled the reassignment of {}.", counted(cancelled, "partition")));
+        self.clear_throttles(admin, &plan, remaining, report).await
+    }
+
+    /// A broker has one rate for all reassignments, so it stays while any of them `remain`.
+    async fn clear_throttles(
+        &self,
+        admin: &Admin,
+        plan: &Plan,
+        remain: usize,
+        report: &mut Report,
+    ) -> Outcome {
+        if self.preserve_throttles {
+            return Ok(());
+        }
+        if remain > 0 {
+            warn(
+                "the throttles stay, because other reassignments are in progress; run `weir reassign verify` after them",
+            );
+        } else {
+            throttle::clear(admin, plan).await?;
+            report.line("Removed the throttles.");
+        }
+        Ok(())
+    }
+}

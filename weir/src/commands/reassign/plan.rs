@@ -1,0 +1,106 @@
+//! A reassignment plan, in the JSON format of `kafka-reassign-partitions.sh`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use serde_json::{Value, json};
+use weir_client::TopicPartition;
+
+use crate::commands::connection::read_text;
+
+/// The size limit of a plan, which is enough for about 200,000 partitions.
+const MAX_PLAN_BYTES: u64 = 16 << 20;
+
+/// The broker ids of each partition's replicas, preferred leader first.
+pub(super) type Plan = BTreeMap<TopicPartition, Vec<i32>>;
+
+pub(super) fn read(path: &Path) -> Result<Plan, String> {
+    parse(&read_text(path, MAX_PLAN_BYTES)?).map_err(|reason| format!("cannot use {path:?}: {reason}"))
+}
+
+/// The plan as JSON, with a line for each partition if `separator` is a line break.
+pub(super) fn to_json(plan: &Plan, separator: &str) -> String {
+    let entries = plan.iter().map(|(it, replicas)| {
+        let (topic, replicas) = (json!(&*it.topic), json!(replicas));
+        format!(r#"{separator}{{"topic":{topic},"partition":{},"replicas":{replicas}}}"#, it.partition)
+    });
+    format!(r#"{{"version":1,"partitions":[{}{separator}]}}"#, entries.collect::<Vec<_>>().join(","))
+}
+
+/// Parses a plan. Input is untrusted.
+fn parse(bytes: &[u8]) -> Result<Plan, String> {
+    let document: Value =
+        serde_json::from_slice(bytes).map_err(|error| format!("it is not JSON: {error}"))?;
+    if document.get("version").is_some_and(|version| *version != 1) {
+        return Err("its version is not 1".to_owned());
+    }
+    let entries = document["partitions"].as_array().filter(|entries| !entries.is_empty());
+    let entries = entries.ok_or("it lists no \"partitions\"; `weir reassign generate` writes a plan")?;
+    let mut plan = Plan::new();
+    for (position, entry) in (1..).zip(entries) {
+        let (partition, replicas) = parse_entry(entry).ok_or_else(|| {
+            format!(
+                r#"entry {position} is not of the form {{"topic":"orders","partition":0,"replicas":[1,2]}}"#
+            )
+        })?;
+        if BTreeSet::from_iter(&replicas).len() < replicas.len() {
+            return Err(format!("{partition} has a broker twice"));
+        }
+        let is_anywhere = |dirs: &Vec<Value>| dirs.iter().all(|dir| dir == "any");
+        if entry.get("log_dirs").is_some_and(|dirs| !dirs.as_array().is_some_and(is_anywhere)) {
+            return Err(format!(
+                "{partition} names log directories; remove \"log_dirs\", or move replicas between directories with \
+                 kafka-reassign-partitions.sh"
+            ));
+        }
+        if plan.insert(partition.clone(), replicas).is_some() {
+            return Err(format!("{partition} is listed twice"));
+        }
+    }
+    Ok(plan)
+}
+
+fn parse_entry(entry: &Value) -> Option<(TopicPartition, Vec<i32>)> {
+    let number = |value: &Value| i32::try_from(value.as_u64()?).ok();
+    let replicas: Vec<_> = entry["replicas"].as_array()?.iter().map(number).collect::<Option<_>>()?;
+    let partition = TopicPartition::new(entry["topic"].as_str()?, number(&entry["partition"])?);
+    (!replicas.is_empty()).then_some((partition, replicas))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const OF_KAFKA: &str = r#"{"version":1,"partitions":[{"topic":"a","partition":1,"replicas":[2,1],"log_dirs":["any","any"]}]}"#;
+
+    /// The fuzz entry: a plan that parses is written in a form that parses to the same plan.
+    fn fuzz_plan(data: &[u8]) {
+        if let Ok(plan) = parse(data) {
+            assert_eq!(parse(to_json(&plan, "\n").as_bytes()), Ok(plan));
+        }
+    }
+
+    #[test]
+    fn a_plan_of_kafkas_tool_and_its_mutations_are_read() {
+        assert_eq!(parse(OF_KAFKA.as_bytes()), Ok([(TopicPartition::new("a", 1), vec![2, 1])].into()));
+        weir_testkit::fuzz(&[OF_KAFKA.into()], 3000, fuzz_plan);
+    }
+
+    #[test]
+    fn each_mistake_is_named() {
+        for (right, wrong, reason) in [
+            ("}]}", "}]", "not JSON"),
+            (":1,\"partitions", ":2,\"partitions", "version"),
+            ("partitions", "topics", "no \"partitions\""),
+            ("[2,1]", "[]", "entry 1"),
+            ("[2,1]", "[-1]", "entry 1"),
+            ("[2,1]", "[4294967297]", "entry 1"),
+            ("[2,1]", "[2,2]", "a broker twice"),
+            ("\"any\"]", "\"/data\"]", "log directories"),
+            ("}]}", r#"},{"topic":"a","partition":1,"replicas":[3]}]}"#, "listed twice"),
+        ] {
+            let error = parse(OF_KAFKA.replace(right, wrong).as_bytes()).unwrap_err();
+            assert!(error.contains(reason), "{wrong}: {error}");
+        }
+    }
+}
