@@ -101,7 +101,7 @@ class BrokerHost(Terminal):
         other = next(it for it in cluster.brokers.values() if it is not node)
         super().__init__(test, node.dir, {"broker-1:9092": node.bootstrap, "broker-2:9092": other.bootstrap,
                                           "localhost:9404": node.http, "127.0.0.1:9404": node.http})
-        self.test, self.cluster, self.node = test, cluster, node
+        self.node = node
 
     def configure(self, block):
         self.node.properties |= dict(line.split("=") for line in block.splitlines())
@@ -109,7 +109,6 @@ class BrokerHost(Terminal):
 
     def run(self, command):
         starts = {"weir server server.properties": WEIR, "kafka-server-start.sh -daemon server.properties": JVM}
-        program, *arguments = command.split()
         if command in ("kafka-server-stop.sh", "kill $WEIR_PID"):
             self.node.stop()
             return ""
@@ -118,8 +117,6 @@ class BrokerHost(Terminal):
             if self.node.kind == WEIR:
                 self.node.said_soon(": started ")
             return self.node.log.read_text()
-        if program == "kafka-leader-election.sh":
-            return self.test.tool(self.cluster.version, "LeaderElectionCommand", *arguments)
         return super().run(command)
 
 
@@ -131,7 +128,7 @@ def sections(page):
 def test_first_steps(test, page):
     address = f"127.0.0.1:{brokers.free_port()}"
     terminal = Terminal(test, test.scratch, {"127.0.0.1:9092": address, "localhost:9092": address}, {
-        "KAFKA_LISTENERS": f"PLAINTEXT://{address}", "KAFKA_HTTP_LISTENER": "", "KAFKA_GROUP_INITIAL_REBALANCE_DELAY_MS": "0"})
+        "WEIR_BOOTSTRAP_SERVER": address, "KAFKA_LISTENERS": f"PLAINTEXT://{address}", "KAFKA_HTTP_LISTENER": "", "KAFKA_GROUP_INITIAL_REBALANCE_DELAY_MS": "0"})
     terminal.follow(page.read_text("utf-8"))
     check(terminal.server and terminal.count >= 3, "the page starts no server, or has too few commands")
     terminal.stop()

@@ -161,7 +161,7 @@ check_removal() {
     || die "cannot ask the cluster whether the removed brokers have replicas: try again when it is ready"
   [[ $state == *"BROKER "*" REPLICAS "* && $state != *"cannot be checked"* ]] || die "cannot count the replicas: $state"
   found=$(awk -v kept="$1" '/^BROKER /, /^$/ { if ($1 ~ /^[0-9]+$/ && $1 >= kept && $(NF - 3) > 0) printf "broker %s has %s replicas; ", $1, $(NF - 3) }' <<<"$state")
-  [ -z "$found" ] || die "${found}move them with kafka-reassign-partitions.sh before you lower the value brokers"
+  [ -z "$found" ] || die "${found}move them with weir reassign before you lower the value brokers"
 }
 
 # Escapes the characters outside ASCII, because a properties file is not UTF-8.
