@@ -44,7 +44,7 @@ pub(super) struct Assignment {
     pub(super) skipped: BTreeSet<TopicPartition>,
     /// The errors that the next polls return.
     pub(super) errors: VecDeque<Error>,
-    /// Whether any paused partition may still have prefetched data.
+    /// Whether a partition has ever been paused, and so may have kept prefetched data.
     pub(super) has_paused_data: bool,
     /// The longest pause of a partition, or time without a poll, from which the application has returned.
     pub(super) longest_break: Duration,

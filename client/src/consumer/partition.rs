@@ -1,20 +1,15 @@
 //! The state of one assigned partition: its position, its source and its prefetched data.
 
 use std::collections::VecDeque;
-use std::time::Duration;
 
 use tokio::time::Instant;
 use weir_protocol::messages::ErrorCode;
 use weir_protocol::wire::Uuid;
 
 use super::decode::{Chunk, Position};
-use super::memory::History;
+use super::memory::{History, SHORT_PAUSE};
 use crate::cluster::{Backoff, Leadership};
 use crate::{Error, OffsetAndMetadata, OffsetSpec};
-
-/// A partition that has been paused for at most this long is expected to resume soon, so other partitions wait for its
-/// share of the memory instead of evicting its data.
-pub(super) const SHORT_PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Phase {
@@ -259,6 +254,8 @@ impl Partition {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     #[test]

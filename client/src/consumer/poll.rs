@@ -8,6 +8,7 @@ use super::Record;
 use super::changes::MAX_INTERRUPTION;
 use super::config::HeldPolicy;
 use super::decode::Sink;
+use super::memory::Need;
 use super::quota::FetchQuota;
 use super::shared::{Shared, State};
 use crate::cluster::deadline;
@@ -225,7 +226,7 @@ impl Poller {
                 match attempt {
                     Attempt::Busy => tokio::task::yield_now().await,
                     Attempt::Starved => {
-                        shared.account.relieve(starved_for, memory).await;
+                        shared.account.relieve(shared.account.starvation(starved_for), memory).await;
                     }
                     _ => deliverable.await,
                 }
@@ -269,7 +270,7 @@ impl Poller {
     ) -> Attempt {
         loop {
             match self.deliver(polling, records, limits, now) {
-                Attempt::Starved if polling.shared.account.make_room() => {}
+                Attempt::Starved if polling.shared.account.make_room(Need::default()) => {}
                 attempt => return attempt,
             }
         }

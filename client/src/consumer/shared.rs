@@ -11,8 +11,8 @@ use super::ConsumerConfig;
 use super::assignment::Assignment;
 use super::changes::Slot;
 use super::decode::Position;
-use super::memory::{Account, Holding, Load, MemoryPool, Paused, Reclaim, Release, Urgency};
-use super::partition::{Partition, SHORT_PAUSE};
+use super::memory::{Account, MemoryPool};
+use super::partition::Partition;
 use super::turns::Caller;
 use crate::cluster::{Backoff, Cluster};
 use crate::{OffsetAndMetadata, Offsets};
@@ -44,7 +44,7 @@ pub(super) struct State {
     /// Whether the application has stopped polling for a while. This consumer then takes no memory from other consumers that
     /// share its memory pool.
     pub(super) is_dormant: bool,
-    /// Whether a poll has returned something since another consumer last evicted this one's data.
+    /// Whether a poll has returned something since this consumer last lost all its batches to another.
     pub(super) has_progressed: bool,
     /// Whether delivery of records is suspended for a rebalance.
     pub(super) is_suspended: bool,
@@ -216,59 +216,4 @@ fn offsets<'a>(positions: impl Iterator<Item = (&'a crate::TopicPartition, Optio
         ..OffsetAndMetadata::new(offset)
     };
     positions.filter_map(|(id, position)| Some((id.clone(), offset(position?)))).collect()
-}
-
-impl Reclaim for Shared {
-    fn needs_batch(&self) -> bool {
-        self.state.lock().needs_batch()
-    }
-
-    fn paused(&self) -> Paused {
-        self.state.lock().assignment.paused()
-    }
-
-    fn halve_paused(&self, waited: Duration) {
-        let mut state = self.state.lock();
-        let shares = self.shares(&state.assignment);
-        let select = |it: &Partition, load: &Load| {
-            shares.is_exceeded(load) || waited >= SHORT_PAUSE && it.is_paused_for_long()
-        };
-        if state.assignment.halve_largest(&self.account, select) {
-            let backlogs = state.assignment.loads().filter(|load| load.has_backlog);
-            let bytes = backlogs.map(|load| load.history.min_fetch_bytes()).sum();
-            drop(state);
-            self.account.report_crowding(bytes);
-            self.update(|_| ());
-        }
-    }
-
-    fn holding(&self) -> Holding {
-        self.describe_holding()
-    }
-
-    fn release(&self, release: Release) {
-        self.end_turn(release);
-    }
-
-    fn reclaim(&self, urgency: Urgency) {
-        let mut state = self.state.lock();
-        // Evict all of this consumer's prefetched data only if it has delivered records since its last eviction, or cannot
-        // deliver any now. Otherwise consumers that each need a long time to read one batch would evict each other's data
-        // forever.
-        let is_all = urgency == Urgency::Prefetched
-            && (std::mem::take(&mut state.has_progressed)
-                || state.is_dormant
-                || state.is_suspended
-                || self.account.is_decoder_waiting());
-        let assignment = &mut state.assignment;
-        let has_evicted = is_all && assignment.evict_all()
-            || assignment.has_paused_data
-                && assignment.halve_largest(&self.account, |_, load| load.is_paused);
-        assignment.has_paused_data &= has_evicted;
-        assignment.decoder.release_unused();
-        drop(state);
-        if has_evicted {
-            self.update(|_| ());
-        }
-    }
 }

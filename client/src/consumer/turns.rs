@@ -1,12 +1,11 @@
-//! Tells a shared [`MemoryLimit`](super::MemoryLimit) what a consumer holds and how it is polled, and frees what the limit's
-//! policy takes back.
+//! Tells the memory's policy what a consumer holds and how it is polled, and frees what the policy takes back.
 
 use std::cell::Cell;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::memory::{Holding, Release};
+use super::memory::{Holding, Paused, Reclaim, Release};
 use super::partition::Partition;
 use super::shared::{Shared, State};
 
@@ -49,40 +48,43 @@ impl State {
         self.assignment.longest_break =
             self.assignment.longest_break.max(pause).max(absence.unwrap_or_default());
     }
+}
 
-    /// Whether the next poll would have to wait for a fetch.
-    pub(super) fn needs_batch(&self) -> bool {
-        let assignment = &self.assignment;
+impl Reclaim for Shared {
+    fn needs_batch(&self) -> bool {
+        let State { assignment, is_suspended, .. } = &*self.state.lock();
         let mut ready = assignment.ready.iter().filter_map(|id| assignment.partitions.get(id));
-        !self.is_suspended
+        !is_suspended
             && !assignment.is_decoding_unpaused()
             && !ready.any(Partition::has_deliverable)
             && assignment.has_active_partition()
     }
-}
 
-impl Shared {
-    pub(super) fn describe_holding(&self) -> Holding {
-        // A consumer whose state is locked is at work, and the thread that asks may have many connections to serve.
-        let Some(state) = self.state.try_lock() else { return Holding::default() };
+    fn paused(&self) -> Paused {
+        self.state.lock().assignment.paused()
+    }
+
+    fn holding(&self, may_block: bool) -> Holding {
+        let state = if may_block { Some(self.state.lock()) } else { self.state.try_lock() };
+        let Some(state) = state else { return Holding::default() };
         let (State { assignment, caller, .. }, now) = (&*state, Instant::now());
         let age = |since: Option<Instant>| since.map_or(Duration::ZERO, |since| now - since);
-        let with_data =
-            assignment.partitions.iter().filter(|(id, partition)| assignment.has_data(id, partition));
-        let paused_for = with_data.map(|(_, partition)| age(partition.paused_since)).max();
+        let with_data = || assignment.partitions.iter().filter(|(id, it)| assignment.has_data(id, it));
+        let paused_since = with_data().filter_map(|(_, partition)| partition.paused_since).min();
+        let shares = paused_since.map(|_| self.shares(assignment));
         let current_wait = age(caller.waiting_since.filter(|_| state.idle_since.is_none()));
         Holding {
-            has_batches: paused_for.is_some(),
-            has_surplus: assignment.has_paused_data && {
-                let shares = self.shares(assignment);
-                assignment.loads().any(|load| shares.has_surplus(&load))
-            },
+            has_batches: with_data().next().is_some(),
+            excess: shares
+                .and_then(|shares| assignment.loads().filter_map(|load| shares.excess(&load)).max()),
+            round_bytes: shares.map_or(0, |shares| shares.round_bytes),
+            has_had_turn: state.has_progressed || state.is_dormant,
             has_unused_state: assignment.decoder.has_unused_state(),
             restart_bytes: assignment.decoder.restart_bytes(),
             is_blocked: self.account.is_decoder_waiting(),
             is_suspended: state.is_suspended || state.polls == 0,
             idle_for: age(state.idle_since),
-            paused_for: paused_for.unwrap_or_default(),
+            paused_for: paused_since.map(|since| now - since),
             longest_break: assignment.longest_break,
             thread: caller.thread.filter(|_| !caller.has_changed_threads),
             blocks_thread_for: if caller.polls_others {
@@ -95,7 +97,7 @@ impl Shared {
         }
     }
 
-    pub(super) fn end_turn(&self, release: Release) {
+    fn release(&self, release: Release) {
         let mut state = self.state.lock();
         let assignment = &mut state.assignment;
         let has_changed = match release {
@@ -108,16 +110,16 @@ impl Shared {
                 }
                 None => false,
             },
-            Release::Surplus => {
+            Release::Excess(excess) => {
                 let shares = self.shares(assignment);
-                assignment.halve_largest(&self.account, |_, load| shares.has_surplus(load))
+                assignment.halve_largest(&self.account, |_, load| shares.excess(load) >= Some(excess))
             }
-            Release::Paused(time) => assignment.halve_largest(&self.account, |partition, _| {
-                partition.paused_since.is_some_and(|since| since.elapsed() >= time)
+            Release::Half { paused_for } => assignment.halve_largest(&self.account, |partition, _| {
+                partition.paused_since.map(|since| since.elapsed()) >= paused_for
             }),
-            Release::Half => assignment.halve_largest(&self.account, |_, _| true),
             Release::Batches => assignment.evict_all(),
         };
+        state.has_progressed &= release != Release::Batches;
         state.assignment.decoder.release_unused();
         drop(state);
         if has_changed {

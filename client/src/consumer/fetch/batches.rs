@@ -13,8 +13,10 @@ use weir_rpc::fetch::Watchdog;
 use super::aborted::Aborted;
 use super::session::Wanted;
 use crate::consumer::decode::{Chunk, Position};
-use crate::consumer::memory::{Block, CHUNK_BYTES, Charge, Grant, Link, MemoryPool, Receipt, Transfer};
-use crate::consumer::partition::{SHORT_PAUSE, Stop};
+use crate::consumer::memory::{
+    Block, CHUNK_BYTES, Charge, Grant, Link, MemoryPool, Receipt, SHORT_PAUSE, Transfer,
+};
+use crate::consumer::partition::Stop;
 use crate::consumer::record::Span;
 use crate::consumer::shared::Shared;
 use crate::{Error, TopicPartition};

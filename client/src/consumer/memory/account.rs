@@ -1,51 +1,31 @@
 //! One consumer's access to its memory pool (`buffer.memory`): which fetches and decompressions get memory, and which wait.
 
-use std::sync::{Arc, Weak};
+use std::sync::Weak;
 use std::time::{Duration, Instant};
 
 use parking_lot::MutexGuard;
 use tokio::sync::Semaphore;
 
 use super::ledger::{Balance, Ledger, Use};
-use super::limit::FAR_RETRY;
-use super::policy::{Allowance, Holding, Paused, Purpose, Release};
+use super::limit::{FAR_RETRY, Loan};
+use super::policy::{Allowance, Holding, MIN_THREAD_WAIT, Need, Paused, Purpose, Release};
 use super::{Block, Charge, MemoryPool};
 use crate::Error;
-
-/// How long a batch waits for paused partitions to be resumed and read, before it takes what they hold beyond their shares.
-const CROWDING_DELAY: Duration = Duration::from_millis(50);
-/// How long a consumer that lacks the memory to progress waits before it evicts what other consumers of the same memory pool
-/// have prefetched.
-const EVICTION_DELAY: Duration = Duration::from_millis(500);
 
 /// The record decoder needs this many bytes of the memory pool, and they are not free.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::consumer) struct Shortage(pub(in crate::consumer) usize);
 
-/// How much memory a consumer is asked to free for others. Each level includes those before it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::consumer) enum Urgency {
-    /// Free half of one paused partition's data, however short the pause, and decompression state that is not in use.
-    Unused,
-    /// Give back all prefetched data, which can be fetched again.
-    Prefetched,
-}
-
 /// The interface through which a memory pool asks a consumer to free memory. It is called without any lock held.
 pub(in crate::consumer) trait Reclaim: Send + Sync {
-    fn reclaim(&self, urgency: Urgency);
-
     /// Whether the consumer's next poll would have to wait for a fetch.
     fn needs_batch(&self) -> bool;
 
     fn paused(&self) -> Paused;
 
-    /// Frees half of one paused partition's data for a batch of the same consumer, which has `waited` for memory.
-    fn halve_paused(&self, waited: Duration);
+    /// A consumer whose state is locked is at work. It then reports nothing, unless the caller `may_block`.
+    fn holding(&self, may_block: bool) -> Holding;
 
-    fn holding(&self) -> Holding;
-
-    /// Frees memory for another pool under the same shared limit.
     fn release(&self, release: Release);
 }
 
@@ -133,28 +113,30 @@ impl Account {
     /// The size for a buffer that several small batches share. It is `bytes`, or less under a shared memory limit, so that
     /// it fits in the part of that limit that is reserved for this consumer.
     pub(in crate::consumer) fn buffer_bytes(&self, bytes: usize) -> usize {
-        self.pool.0.loan.as_ref().map_or(bytes, |loan| bytes.min(loan.reserve() / 2))
+        bytes.min(self.loan().reserve() / 2)
     }
 
     /// Notes that a poll has returned records.
     pub(in crate::consumer) fn progressed(&self) {
-        self.pool.0.loan.iter().for_each(|loan| loan.progressed());
+        self.loan().progressed();
     }
 
-    /// Reclaims the memory that this consumer waits for from the other memory pools under the same shared limit, and returns
-    /// whether that was enough.
-    pub(in crate::consumer) fn make_room(&self) -> bool {
-        let blocked_thread = || self.consumer.upgrade()?.holding().blocked_thread();
-        self.pool.0.loan.as_ref().is_some_and(|loan| loan.make_room(blocked_thread()))
+    /// Takes back what the policy allows for `need`, and returns whether the other pools have now left enough.
+    pub(in crate::consumer) fn make_room(&self, need: Need) -> bool {
+        self.consumer.upgrade().is_some_and(|consumer| self.loan().make_room(&self.pool, consumer, need))
     }
 
     pub(in crate::consumer) fn shares_limit(&self) -> bool {
-        self.pool.0.loan.is_some()
+        self.pool.0.is_shared
+    }
+
+    pub(super) fn loan(&self) -> &Loan {
+        &self.pool.0.loan
     }
 
     /// Whether the shared limit has refused memory since the last poll with records.
     pub(in crate::consumer) fn waits_for_others(&self) -> bool {
-        self.pool.0.loan.as_ref().is_some_and(|loan| loan.was_refused())
+        self.loan().was_refused()
     }
 
     fn needs_batch(&self) -> bool {
@@ -168,14 +150,8 @@ impl Account {
     /// Withdraws a refused request for memory to decode, unless a poll made it.
     pub(in crate::consumer) fn withdraw_decoding(&self) {
         if !self.is_decoder_waiting() {
-            self.pool.0.loan.iter().for_each(|loan| loan.withdraw_decoding());
+            self.loan().withdraw_decoding();
         }
-    }
-
-    /// Notes that the consumer has evicted a paused partition's batches for those of another. `bytes` would hold one
-    /// batch of each partition with a backlog.
-    pub(in crate::consumer) fn report_crowding(&self, bytes: usize) {
-        self.pool.0.loan.iter().for_each(|loan| loan.report_crowding(bytes));
     }
 
     pub(super) fn count_slow(&self, change: impl FnOnce(&mut usize)) {
@@ -199,8 +175,7 @@ impl Account {
         loop {
             let changed = self.pool.changed();
             let paused = self.paused();
-            let is_delayed =
-                self.pool.0.loan.as_ref().is_some_and(|loan| loan.delays_fetch()) && !self.needs_batch();
+            let is_delayed = self.loan().delays_fetch() && !self.needs_batch();
             {
                 let mut ledger = self.ledger();
                 let (balance, allowance) = (self.balance(&ledger), ledger.allowance());
@@ -265,8 +240,7 @@ impl Account {
                 let (waiter, since) =
                     waiter.get_or_insert_with(|| (self.begin_wait(&mut ledger), Instant::now()));
                 // If other pools have the memory, nothing that this one holds or has asked for is discarded.
-                let is_refused =
-                    fits_pool && !self.pool.0.loan.as_ref().is_some_and(|loan| loan.is_hoarding());
+                let is_refused = fits_pool && !self.loan().is_hoarding();
                 let has_demand = balance.prefetched == 0 && !balance.is_decoder_waiting && !is_refused;
                 if has_demand || waiter.has_demand && !balance.is_decoder_waiting {
                     self.set_demand(&mut ledger, has_demand.then_some(bytes));
@@ -278,58 +252,34 @@ impl Account {
             if !is_wanted(is_starved) {
                 return None;
             }
-            if is_starved {
-                self.relieve(waited, changed).await;
-                continue;
-            }
             let is_crowded = paused.is_blocking && (is_needed || !is_refused);
-            if is_crowded && waited >= CROWDING_DELAY {
-                self.consumer.upgrade()?.halve_paused(waited);
+            if is_starved {
+                self.relieve(self.starvation(waited), changed).await;
+            } else if is_crowded || is_refused && is_needed {
+                self.relieve(Need { waited, is_crowded, ..Need::default() }, changed).await;
+            } else if is_refused {
+                let _ = tokio::time::timeout(FAR_RETRY, changed).await;
+            } else {
+                changed.await;
             }
-            match is_refused {
-                true if is_needed => self.wait_for_others(changed).await,
-                true => drop(tokio::time::timeout(FAR_RETRY, changed).await),
-                false if is_crowded => drop(tokio::time::timeout(CROWDING_DELAY, changed).await),
-                false => changed.await,
-            }
         }
     }
 
-    /// Reclaims memory for a consumer that has been unable to progress for `starved_for`. Then waits until the future
-    /// `changed` completes or more memory may be reclaimed.
-    pub(in crate::consumer) async fn relieve(
-        &self,
-        starved_for: Duration,
-        changed: impl Future<Output = ()>,
-    ) {
-        let others = if starved_for >= EVICTION_DELAY && self.may_evict() {
-            Urgency::Prefetched
-        } else {
-            Urgency::Unused
-        };
-        if !self.shares_limit() || starved_for >= EVICTION_DELAY || self.lacks_own_memory() {
-            self.reclaim(others);
-        }
-        self.wait_for_others(changed).await;
-    }
-
-    fn lacks_own_memory(&self) -> bool {
+    /// The need of a consumer that has `waited` without progress. Only one that is polled can be the first in its pool.
+    pub(in crate::consumer) fn starvation(&self, waited: Duration) -> Need {
         let ledger = self.ledger();
-        ledger.demands.iter().map(|(_, bytes)| bytes).sum::<usize>() > ledger.free()
+        let is_pool_full = ledger.demands.iter().map(|(_, bytes)| bytes).sum::<usize>() > ledger.free();
+        let is_first =
+            self.balance(&ledger).is_active && self.demand(&ledger).is_some() && self.promised(&ledger) == 0;
+        Need { waited, is_crowded: false, is_starved: true, is_pool_full, is_first }
     }
 
-    async fn wait_for_others(&self, changed: impl Future<Output = ()>) {
-        if !self.make_room() {
-            let delay = self.pool.0.loan.as_ref().map_or(EVICTION_DELAY, |loan| loan.retry_after());
-            let _ = tokio::time::timeout(delay, changed).await;
+    /// Takes memory back for `need`. Unless that is enough, it waits until `changed` completes or more may be taken.
+    pub(in crate::consumer) async fn relieve(&self, need: Need, changed: impl Future<Output = ()>) {
+        if !self.make_room(need) {
+            let max_delay = if need.is_crowded { MIN_THREAD_WAIT } else { Duration::MAX };
+            let _ = tokio::time::timeout(self.loan().retry_after().min(max_delay), changed).await;
         }
-    }
-
-    /// Whether this consumer may evict other consumers' data. Only the polled consumer that has waited longest for memory
-    /// may.
-    fn may_evict(&self) -> bool {
-        let ledger = self.ledger();
-        self.balance(&ledger).is_active && self.demand(&ledger).is_some() && self.promised(&ledger) == 0
     }
 
     /// The bytes of memory that other consumers wait for, counting only those that are being polled and began to wait before
@@ -361,20 +311,6 @@ impl Account {
         self.balance(&self.ledger()).is_decoder_waiting
     }
 
-    fn reclaim(&self, others: Urgency) {
-        let consumers: Vec<(u64, Arc<dyn Reclaim>)> = self
-            .pool
-            .0
-            .consumers
-            .lock()
-            .iter()
-            .filter_map(|(id, consumer)| Some((*id, consumer.upgrade()?)))
-            .collect();
-        for (id, consumer) in consumers {
-            consumer.reclaim(if id == self.id { Urgency::Unused } else { others });
-        }
-    }
-
     /// Charges the memory of a codec's decompression state to the consumer's memory pool.
     pub(in crate::consumer) fn charge_decoding(&self, bytes: usize) -> Result<Charge, Shortage> {
         self.charge(Purpose::State, bytes)
@@ -400,7 +336,7 @@ impl Account {
         let ledger = self.ledger();
         // If the limit that several memory pools share refused the memory, it has to come from other pools, so evicting this
         // consumer's data would not help.
-        let is_own = self.pool.0.loan.is_none() || bytes > ledger.free();
+        let is_own = !self.shares_limit() || bytes > ledger.free();
         is_own && bytes <= ledger.free() + self.balance(&ledger).prefetched
     }
 
@@ -428,8 +364,7 @@ impl Account {
         let needed_bytes = self.promised(&ledger) + ledger.demands[self.demand(&ledger)?].1;
         let evictable = ledger.prefetched - self.balance(&ledger).prefetched;
         let metrics = ledger.metrics();
-        let is_hoarding = self.pool.0.loan.as_ref().is_some_and(|loan| loan.is_hoarding());
-        (needed_bytes > ledger.free() + evictable || is_hoarding).then_some(Error::BudgetHeld {
+        (needed_bytes > ledger.free() + evictable || self.loan().is_hoarding()).then_some(Error::BudgetHeld {
             held_bytes: metrics.held_bytes,
             leases: metrics.held_buffers,
             oldest_age: ledger.oldest_hold()?,

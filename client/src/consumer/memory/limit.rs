@@ -10,7 +10,8 @@ use std::time::{Duration, Instant};
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use tokio::sync::Notify;
 
-use super::policy::{Allowance, Policy, Purpose, SlowTransfers, Usage};
+use super::ledger::Ledger;
+use super::policy::{Allowance, Need, Policy, Purpose, SlowTransfers, Usage};
 use super::{Inner, MIN_LIMIT_BYTES, MemoryPool, Reclaim};
 use crate::Result;
 use crate::config::at_least;
@@ -87,12 +88,17 @@ impl MemoryLimit {
     /// [`Error::Config`](crate::Error::Config) for less than 1 MiB.
     pub fn pool(&self, limit_bytes: usize) -> Result<MemoryPool> {
         at_least("buffer.memory", limit_bytes, MIN_LIMIT_BYTES)?;
-        let limit_bytes = limit_bytes.min(self.0.lock().policy.limit);
-        Ok(MemoryPool::build(limit_bytes, |pool, changed| {
-            let mut book = self.0.lock();
-            let id = book.policy.join(Instant::now());
-            book.pools.insert(id, (pool, changed));
-            Some(Arc::new(Loan { limit: self.clone(), id, has_ticket: AtomicBool::new(false) }))
+        Ok(self.join(limit_bytes, true))
+    }
+
+    pub(super) fn join(&self, own_bytes: usize, is_shared: bool) -> MemoryPool {
+        MemoryPool(Arc::new_cyclic(|this| {
+            let (mut book, changed) = (self.0.lock(), Arc::<Notify>::default());
+            let (id, limit) = (book.policy.join(Instant::now()), own_bytes.min(book.policy.limit));
+            book.pools.insert(id, (this.clone(), changed.clone()));
+            let loan = Arc::new(Loan { limit: self.clone(), id, has_ticket: AtomicBool::new(false) });
+            let ledger = Mutex::new(Ledger::new(limit, is_shared.then(|| loan.clone())));
+            Inner { limit, ledger, changed, loan, is_shared, consumers: Mutex::default() }
         }))
     }
 
@@ -198,11 +204,6 @@ impl Loan {
         self.policy().withdraw_decoding(self.id);
     }
 
-    pub(super) fn report_crowding(&self, bytes: usize) {
-        self.policy().report_crowding(self.id, bytes);
-        self.warn_if_too_low();
-    }
-
     /// How long to wait before asking for memory again without a wakeup. Other pools' memory becomes reclaimable as time
     /// passes.
     pub(super) fn retry_after(&self) -> Duration {
@@ -222,24 +223,34 @@ impl Loan {
         );
     }
 
-    /// Reclaims the memory that this pool waits for from other pools, as far as the policy allows. Returns whether that was
-    /// enough. The caller must hold no lock.
-    pub(super) fn make_room(&self, blocked_thread: Option<usize>) -> bool {
+    /// Frees what the policy chooses for a `waiter` of this `pool`, and returns whether the other pools have now left enough.
+    /// The caller must hold no lock.
+    pub(super) fn make_room(&self, pool: &MemoryPool, waiter: Arc<dyn Reclaim>, need: Need) -> bool {
         self.warn_if_too_low();
-        if blocked_thread.is_none() && !self.policy().is_near_head(self.id, Instant::now()) {
-            return false;
+        let mut holdings = vec![(self.id, waiter.holding(true))];
+        let reaches_others =
+            holdings[0].1.blocked_thread().is_some() || self.policy().is_near_head(self.id, Instant::now());
+        let mut holders = vec![(pool.clone(), waiter.clone())];
+        for (id, pool) in self.pools(reaches_others) {
+            let consumers = Vec::from_iter(pool.0.consumers.lock().iter().filter_map(|(_, it)| it.upgrade()));
+            for consumer in consumers.into_iter().filter(|it| !Arc::ptr_eq(it, &waiter)) {
+                // This thread may have many connections to serve, so it does not wait for other pools.
+                holdings.push((id, consumer.holding(id == self.id)));
+                holders.push((pool.clone(), consumer));
+            }
         }
-        let holders = self.holders();
-        let mut holdings: Vec<_> =
-            holders.iter().map(|(id, _, consumer)| (*id, consumer.holding())).collect();
         // The loop is bounded, because the others keep running and may take memory again.
         for _ in 0..2 * holders.len() {
-            let next = self.policy().next_release(self.id, blocked_thread, &holdings, Instant::now());
+            let next = self.policy().next_release(need, &holdings, Instant::now());
             let Some((index, release)) = next else { break };
-            let (_, pool, consumer) = &holders[index];
+            let (pool, consumer) = &holders[index];
             consumer.release(release);
             pool.trim(Duration::ZERO);
-            holdings[index].1 = consumer.holding();
+            if holdings[index].0 == self.id {
+                // That has woken the waiter, whose need may have changed.
+                break;
+            }
+            holdings[index].1 = consumer.holding(false);
             if self.policy().is_satisfiable(self.id, Instant::now()) {
                 return true;
             }
@@ -247,19 +258,12 @@ impl Loan {
         false
     }
 
-    /// The consumers of the other pools that have memory.
-    fn holders(&self) -> Vec<(u64, MemoryPool, Arc<dyn Reclaim>)> {
+    /// This pool, and if `with_others` those that have memory.
+    fn pools(&self, with_others: bool) -> Vec<(u64, MemoryPool)> {
         let book = self.limit.0.lock();
-        let others = book.policy.holders().filter(|id| *id != self.id);
-        let pools: Vec<_> = others.map(|id| (id, book.pools[&id].0.clone())).collect();
-        drop(book);
-        let mut holders = Vec::new();
-        for (id, pool) in pools {
-            let Some(pool) = pool.upgrade().map(MemoryPool) else { continue };
-            let consumers = pool.0.consumers.lock();
-            holders.extend(consumers.iter().filter_map(|(_, it)| Some((id, pool.clone(), it.upgrade()?))));
-        }
-        holders
+        let others = book.policy.holders().filter(|id| with_others && *id != self.id);
+        let pool = |id| Some((id, MemoryPool(book.pools[&id].0.upgrade()?)));
+        others.chain([self.id]).filter_map(pool).collect()
     }
 }
 

@@ -10,7 +10,8 @@
 //!
 //! Lock order: a consumer's state, then the ledger.
 //!
-//! If consumers share a pool, one that lacks memory for half a second evicts what the others have prefetched.
+//! Every pool is a member of a limit, whose `Policy::next_release` decides what is taken back. A lone pool is the only member of
+//! its limit, and so has no need to borrow from it.
 //!
 //! Buffers above 4 KiB are anonymous mappings, so the bound does not depend on the application's allocator. Freed buffers
 //! are reused for one to two seconds, within the limit, and then returned to the system.
@@ -28,14 +29,14 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-pub(super) use self::account::{Account, Grant, Reclaim, Shortage, Urgency};
+pub(super) use self::account::{Account, Grant, Reclaim, Shortage};
 pub(super) use self::block::{Block, Charge};
 use self::ledger::Ledger;
 use self::limit::Loan;
 pub use self::limit::{LimitMetrics, MemoryLimit};
 pub(super) use self::policy::{
-    CHUNK_BYTES, History, Holding, Link, Load, Paused, QUANTUM_BYTES, Receipt, Release, SMALL_FETCH_BYTES,
-    Shares,
+    CHUNK_BYTES, History, Holding, Link, Load, Need, Paused, QUANTUM_BYTES, Receipt, Release, SHORT_PAUSE,
+    SMALL_FETCH_BYTES, Shares,
 };
 pub(super) use self::transfer::Transfer;
 use crate::Result;
@@ -55,8 +56,9 @@ struct Inner {
     ledger: Mutex<Ledger>,
     /// Wakes the tasks that wait for memory whenever they may be able to proceed.
     changed: Arc<Notify>,
-    /// This memory pool's registration with the [`MemoryLimit`] that it shares with other pools, if any.
-    loan: Option<Arc<Loan>>,
+    /// This memory pool's registration with its [`MemoryLimit`], and whether other pools may join that.
+    loan: Arc<Loan>,
+    is_shared: bool,
     consumers: Mutex<Vec<(u64, Weak<dyn Reclaim>)>>,
 }
 
@@ -97,16 +99,7 @@ impl MemoryPool {
     /// [`Error::Config`](crate::Error::Config) for less than 1 MiB.
     pub fn new(limit_bytes: usize) -> Result<Self> {
         at_least("buffer.memory", limit_bytes, MIN_LIMIT_BYTES)?;
-        Ok(Self::build(limit_bytes, |_, _| None))
-    }
-
-    fn build(limit: usize, join: impl FnOnce(Weak<Inner>, Arc<Notify>) -> Option<Arc<Loan>>) -> Self {
-        Self(Arc::new_cyclic(|this| {
-            let changed = Arc::<Notify>::default();
-            let loan = join(this.clone(), changed.clone());
-            let ledger = Mutex::new(Ledger::new(limit, loan.clone()));
-            Inner { limit, ledger, changed, loan, consumers: Mutex::default() }
-        }))
+        Ok(MemoryLimit::new(limit_bytes)?.join(limit_bytes, false))
     }
 
     /// The current metrics of this memory pool.

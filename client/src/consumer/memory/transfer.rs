@@ -22,8 +22,8 @@ pub(in crate::consumer) struct Transfer<'a> {
 impl<'a> Transfer<'a> {
     /// Returns `None` unless the consumer shares a limit.
     pub(in crate::consumer) fn new(account: &'a Account, bytes: usize) -> Option<Self> {
-        let (loan, progress) = (account.pool.0.loan.as_deref()?, Progress::new(bytes));
-        Some(Self {
+        let (loan, progress) = (account.loan(), Progress::new(bytes));
+        account.shares_limit().then(|| Self {
             account,
             loan,
             bytes,

@@ -24,9 +24,10 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 pub(in crate::consumer) use self::partitions::{
-    Allowance, CHUNK_BYTES, History, Load, Paused, QUANTUM_BYTES, Receipt, SMALL_FETCH_BYTES, Shares,
+    Allowance, CHUNK_BYTES, Excess, History, Load, Paused, QUANTUM_BYTES, Receipt, SMALL_FETCH_BYTES, Shares,
 };
-pub(in crate::consumer) use self::reclaim::{Holding, Release};
+pub(super) use self::reclaim::MIN_THREAD_WAIT;
+pub(in crate::consumer) use self::reclaim::{Holding, Need, Release, SHORT_PAUSE};
 pub(in crate::consumer) use self::transfers::Link;
 pub(super) use self::transfers::{CHECK_INTERVAL, Progress, SlowTransfers};
 
@@ -338,7 +339,8 @@ impl Policy {
 
     /// Records that a pool has evicted a paused partition's batches for those of another. About ten such evictions
     /// in quick succession cause a warning. `bytes` would hold one batch of each of its partitions.
-    pub(super) fn report_crowding(&mut self, id: u64, bytes: usize) {
+    fn report_crowding(&mut self, id: u64, bytes: usize, now: Instant) {
+        self.advance(now);
         self.members.entry(id).and_modify(|it| it.crowded_bytes = bytes);
         self.contended_for += WARN_AFTER / 10;
     }

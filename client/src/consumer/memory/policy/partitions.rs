@@ -102,7 +102,7 @@ impl History {
     }
 
     /// The smallest fetch that is expected to return a batch.
-    pub(in crate::consumer) fn min_fetch_bytes(&self) -> usize {
+    fn min_fetch_bytes(&self) -> usize {
         self.next_batch_bytes.unwrap_or(with_tolerance(self.batch_bytes)) + PEEK_BYTES
     }
 
@@ -143,6 +143,16 @@ pub(in crate::consumer) struct Load {
     pub(in crate::consumer) is_paused: bool,
 }
 
+/// By how much a paused partition exceeds its share.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::consumer) enum Excess {
+    /// It owes these to the consumer's other partitions.
+    Bytes,
+    /// It owes whole batches also to the consumers that have begun to read since its fetch. A consumer of one partition frees
+    /// its memory by finishing its turn instead.
+    Batches,
+}
+
 /// The shares of one consumer's partitions at one instant.
 #[derive(Debug, Clone, Copy)]
 pub(in crate::consumer) struct Shares {
@@ -155,6 +165,8 @@ pub(in crate::consumer) struct Shares {
     idle_bytes: usize,
     /// `max.partition.fetch.bytes`.
     max_fetch_bytes: usize,
+    /// One batch of each partition with a backlog.
+    pub(in crate::consumer) round_bytes: usize,
 }
 
 impl Shares {
@@ -166,15 +178,17 @@ impl Shares {
         let divided = |count: usize| (allowance.equal_bytes / count.max(1)).max(MIN_SHARE_BYTES);
         let backlogs = loads.clone().filter(|load| load.has_backlog).count();
         let (equal_bytes, idle_bytes) = (divided(backlogs), divided(loads.len()));
-        let (mut spare_bytes, mut wishes) = (allowance.bytes / 2, 0);
+        let (mut spare_bytes, mut wishes, mut round_bytes) = (allowance.bytes / 2, 0, 0);
         for load in loads.filter(|load| load.has_backlog) {
+            round_bytes += load.history.min_fetch_bytes();
             if !load.is_paused && load.history.wished_bytes > equal_bytes {
                 wishes += 1;
             } else {
                 spare_bytes = spare_bytes.saturating_sub(load.held_bytes.saturating_sub(equal_bytes));
             }
         }
-        Self { backlogs, equal_bytes, extra_bytes: spare_bytes / wishes.max(1), idle_bytes, max_fetch_bytes }
+        let extra_bytes = spare_bytes / wishes.max(1);
+        Self { backlogs, equal_bytes, extra_bytes, idle_bytes, max_fetch_bytes, round_bytes }
     }
 
     fn raised(&self, share_bytes: usize, load: &Load) -> usize {
@@ -204,17 +218,10 @@ impl Shares {
         session_bytes.filter(|old| (min_bytes..=bytes.saturating_mul(2)).contains(old)).unwrap_or(bytes)
     }
 
-    /// Whether a paused partition holds more than its share, which it owes to the consumer's other partitions.
-    pub(in crate::consumer) fn is_exceeded(&self, load: &Load) -> bool {
-        load.is_paused && load.held_bytes > with_rounding(self.equal_bytes)
-    }
-
-    /// Whether a partition exceeds its share by whole batches, as it does when more consumers have begun to read since its
-    /// fetch. It owes those batches to them. A consumer of one partition frees its memory by finishing its turn instead.
-    pub(in crate::consumer) fn has_surplus(&self, load: &Load) -> bool {
-        self.backlogs > 1
-            && self.is_exceeded(load)
-            && load.held_bytes > with_rounding(load.history.batch_bytes)
+    pub(in crate::consumer) fn excess(&self, load: &Load) -> Option<Excess> {
+        let has_batches = self.backlogs > 1 && load.held_bytes > with_rounding(load.history.batch_bytes);
+        let is_exceeded = load.is_paused && load.held_bytes > with_rounding(self.equal_bytes);
+        is_exceeded.then_some(if has_batches { Excess::Batches } else { Excess::Bytes })
     }
 }
 

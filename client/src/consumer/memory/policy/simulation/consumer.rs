@@ -387,20 +387,17 @@ impl Consumer {
         let holders = || self.partitions.iter().filter(|it| it.held_bytes > 0);
         let paused_since = holders().filter_map(|it| it.paused_since).min();
         let unread_records: usize = holders().map(|it| it.buffers.back().unwrap().0 - it.position).sum();
-        let has_surplus = self.kind == Kind::Divided && paused_since.is_some() && {
-            let shares = self.shares(policy, now);
-            holders().any(|it| shares.has_surplus(&self.load(it)))
-        };
+        let shares = paused_since.filter(|_| self.kind == Kind::Divided).map(|_| self.shares(policy, now));
         let has_batches = unread_records > 0;
         Holding {
             has_batches,
             unread_bytes: unread_records * batch_bytes / batch_records,
-            has_surplus,
+            excess: shares.and_then(|shares| holders().filter_map(|it| shares.excess(&self.load(it))).max()),
             has_unused_state: self.has_state && !has_batches,
             restart_bytes: (self.has_state && has_batches).then_some(batch_bytes),
             is_blocked: self.is_blocked,
             idle_for: now - self.polled_at,
-            paused_for: paused_since.map_or(Duration::ZERO, |since| now - since),
+            paused_for: paused_since.map(|since| now - since),
             longest_break: self.longest_break,
             thread: Some(self.thread),
             ..Holding::default()
@@ -417,9 +414,8 @@ impl Consumer {
         };
         match release {
             Release::Unused | Release::State => {}
-            Release::Surplus => self.discard(largest(Some(Duration::ZERO)), policy),
-            Release::Paused(pause) => self.halve(largest(Some(pause)), policy),
-            Release::Half => self.halve(largest(None), policy),
+            Release::Excess(_) => self.discard(largest(Some(Duration::ZERO)), policy),
+            Release::Half { paused_for } => self.halve(largest(paused_for), policy),
             Release::Batches => (0..self.partitions.len()).for_each(|number| self.discard(number, policy)),
         }
         self.report(policy, now);

@@ -234,8 +234,7 @@ fn only_frequent_evictions_add_up_to_a_warning() {
         let mut policy = Policy::new(LIMIT_BYTES, start);
         let id = policy.join(start);
         for count in 0..20 {
-            policy.advance(start + count * interval);
-            policy.report_crowding(id, LIMIT_BYTES);
+            policy.report_crowding(id, LIMIT_BYTES, start + count * interval);
         }
         assert_eq!(policy.take_advice().is_some(), warns);
     }

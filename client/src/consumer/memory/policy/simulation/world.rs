@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use fastrand::Rng;
 
-use super::super::{Holding, Policy, Purpose};
+use super::super::{Holding, Need, Policy, Purpose};
 use super::consumer::{Consumer, Kind};
 use super::spec::Spec;
 
@@ -132,12 +132,12 @@ impl World {
                 return false;
             }
             let others = self.consumers.iter().filter(|other| other.id != id);
-            let holdings = Vec::from_iter(others.map(|other| (other.id, other.holding(&self.policy, now))));
-            let Some((at, release)) = self.policy.next_release(id, own.blocked_thread(), &holdings, now)
-            else {
+            let others = others.map(|other| (other.id, other.holding(&self.policy, now)));
+            let holdings = Vec::from_iter([(id, own)].into_iter().chain(others));
+            let Some((at, release)) = self.policy.next_release(Need::default(), &holdings, now) else {
                 return false;
             };
-            self.consumers[at + usize::from(at >= index)].release(release, &mut self.policy, now);
+            self.consumers[at - usize::from(at <= index)].release(release, &mut self.policy, now);
         }
         true
     }
