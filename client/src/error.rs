@@ -120,7 +120,7 @@ pub enum Error {
 
     /// `poll` has nothing to return because the application still holds the memory. Drop or detach records and poll again.
     #[error(
-        "no memory for more records: the application holds {held_bytes} of {limit_bytes} bytes of buffer.memory in {leases} \
+        "no memory for more records: the application holds {held_bytes} of {limit_bytes} bytes of {setting} in {leases} \
          buffers, the oldest for {} ms, and {needed_bytes} more are needed; drop or detach records",
         oldest_age.as_millis()
     )]
@@ -134,13 +134,14 @@ pub enum Error {
         oldest_age: Duration,
         /// The bytes that the consumer needs to make progress.
         needed_bytes: usize,
-        /// The configured `buffer.memory`.
+        /// The configured `buffer.memory`, or the shared limit if that is lower.
         limit_bytes: usize,
+        #[doc(hidden)]
+        setting: &'static str,
     },
-    /// A batch or record can never fit in `buffer.memory`. The partition stops until a seek; the others continue.
+    /// A batch or record can never fit in the consumer's memory. The partition stops until a seek; the others continue.
     #[error(
-        "{partition}: offsets {base_offset} to {last_offset} need {needed_bytes} bytes, but buffer.memory is {limit_bytes}; \
-         raise it or seek past them"
+        "{partition}: offsets {base_offset} to {last_offset} need {needed_bytes} bytes, but {advice} or seek past them"
     )]
     #[non_exhaustive]
     RecordTooLarge {
@@ -152,8 +153,10 @@ pub enum Error {
         last_offset: i64,
         /// The `buffer.memory` that would be enough for the oversized batch or record.
         needed_bytes: usize,
-        /// The configured `buffer.memory`.
+        /// The configured `buffer.memory`, or the shared limit if that is lower.
         limit_bytes: usize,
+        #[doc(hidden)]
+        advice: String,
     },
     /// A batch is corrupt, or in a message format before v2. The partition stops until a seek; the others continue.
     #[error("{partition}: cannot read offsets {base_offset} to {last_offset}: {reason}")]

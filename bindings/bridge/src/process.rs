@@ -8,11 +8,11 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
-use weir_client::embed::{partial_limit, with_limit};
+use weir_client::embed::{partial_limit, with_named_limit};
 use weir_client::{ConsumerConfig, MemoryLimit};
 
 use crate::runtime::Threads;
-use crate::{Error, Kind, Options, Result};
+use crate::{Dialect, Error, Kind, Options, Result};
 
 const MIN_LIMIT_BYTES: usize = 2 << 20;
 /// How long a poll waits for other polls to finish copying records into the language's heap. After that, a deserializer is
@@ -134,8 +134,14 @@ impl Process {
     /// whole limit.
     pub(crate) fn admit(self: &Arc<Self>, options: &Options) -> Result<(ConsumerConfig, Seat)> {
         let defaults = ConsumerConfig::default();
+        let name = match options.dialect {
+            Dialect::Java => "weir.memory",
+            Dialect::Librdkafka => "the process's limit (--memory)",
+        };
         let config = match &self.limit {
-            Some(limit) => with_limit(options.config(defaults.buffer_memory(limit.bytes))?, &limit.pools)?,
+            Some(limit) => {
+                with_named_limit(options.config(defaults.buffer_memory(usize::MAX))?, &limit.pools, name)?
+            }
             None => options.config(defaults)?,
         };
         self.consumers.fetch_add(1, Ordering::Relaxed);

@@ -165,6 +165,17 @@ pub fn with_limit(config: ConsumerConfig, limit: &MemoryLimit) -> Result<Consume
     Ok(config.memory_pool(pool))
 }
 
+/// Like [`with_limit`], and the consumer's errors call the limit by the `name` of the user's setting.
+#[doc(hidden)]
+pub fn with_named_limit(
+    config: ConsumerConfig,
+    limit: &MemoryLimit,
+    name: &'static str,
+) -> Result<ConsumerConfig> {
+    let pool = limit.named_pool(config.buffer_memory, name)?;
+    Ok(config.memory_pool(pool))
+}
+
 /// A limit of `pool_bytes` that is part of the `configured_bytes` which the user has set. Its warning refers to the latter.
 pub fn partial_limit(configured_bytes: usize, pool_bytes: usize) -> Result<MemoryLimit> {
     MemoryLimit::part_of(configured_bytes, pool_bytes)

@@ -233,13 +233,10 @@ impl Decoder {
             Failure::Corrupt(reason) => {
                 Error::UnreadableBatch { partition, base_offset, last_offset, reason }
             }
-            Failure::TooLarge { offset, needed_bytes } => Error::RecordTooLarge {
-                partition,
-                base_offset: offset.unwrap_or(base_offset),
-                last_offset: offset.unwrap_or(last_offset),
-                needed_bytes: needed_bytes.max(limit_bytes + 1),
-                limit_bytes,
-            },
+            Failure::TooLarge { offset, needed_bytes } => {
+                let offsets = offset.map_or((base_offset, last_offset), |offset| (offset, offset));
+                account.too_large_error(partition, offsets, needed_bytes)
+            }
         })
     }
 }

@@ -108,13 +108,14 @@ impl<'a, 'g> BatchReader<'a, 'g> {
         match result {
             Err(Halt::Frame(error)) => return Err(error),
             Err(Halt::Unreadable { last_offset, reason }) => self.fail(last_offset, reason),
-            Err(Halt::TooLarge { header }) => self.stop(Error::RecordTooLarge {
-                partition: self.id.clone(),
-                base_offset: header.base_offset.max(self.end.offset),
-                last_offset: header.last_offset(),
-                needed_bytes: self.needed_bytes(&header),
-                limit_bytes: self.shared.account.pool.limit(),
-            }),
+            Err(Halt::TooLarge { header }) => {
+                let offsets = (header.base_offset.max(self.end.offset), header.last_offset());
+                self.stop(self.shared.account.too_large_error(
+                    self.id.clone(),
+                    offsets,
+                    self.needed_bytes(&header),
+                ));
+            }
             Ok(()) if is_first && frame.remaining() == remaining => {
                 self.fail(
                     start,

@@ -10,7 +10,7 @@ use super::ledger::{Balance, Ledger, Use};
 use super::limit::{FAR_RETRY, Loan};
 use super::policy::{Allowance, Holding, MIN_THREAD_WAIT, Need, Paused, Purpose, Release};
 use super::{Block, Charge, MemoryPool};
-use crate::Error;
+use crate::{Error, TopicPartition};
 
 /// The record decoder needs this many bytes of the memory pool, and they are not free.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -127,7 +127,7 @@ impl Account {
     }
 
     pub(in crate::consumer) fn shares_limit(&self) -> bool {
-        self.pool.0.is_shared
+        self.loan().is_shared()
     }
 
     pub(super) fn loan(&self) -> &Loan {
@@ -358,6 +358,19 @@ impl Account {
         }
     }
 
+    /// The error for the offsets of a batch or record that needs more than the whole pool.
+    pub(in crate::consumer) fn too_large_error(
+        &self,
+        partition: TopicPartition,
+        (base_offset, last_offset): (i64, i64),
+        needed_bytes: usize,
+    ) -> Error {
+        let limit_bytes = self.pool.limit();
+        let needed_bytes = needed_bytes.max(limit_bytes + 1);
+        let advice = self.loan().advice(needed_bytes);
+        Error::RecordTooLarge { partition, base_offset, last_offset, needed_bytes, limit_bytes, advice }
+    }
+
     /// The error that says why this consumer cannot progress, if records that the application holds are the reason.
     pub(in crate::consumer) fn held_error(&self) -> Option<Error> {
         let ledger = self.ledger();
@@ -370,6 +383,7 @@ impl Account {
             oldest_age: ledger.oldest_hold()?,
             needed_bytes,
             limit_bytes: metrics.limit_bytes,
+            setting: self.loan().setting(),
         })
     }
 

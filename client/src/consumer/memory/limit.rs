@@ -16,6 +16,7 @@ use super::{Inner, MIN_LIMIT_BYTES, MemoryPool, Reclaim};
 use crate::Result;
 use crate::config::at_least;
 
+const MIB: f64 = (1 << 20) as f64;
 /// How often a memory pool that waits for memory from the shared limit asks again: one interval for pools near the head of
 /// the wait queue, and one for those further back.
 const NEAR_RETRY: Duration = Duration::from_millis(10);
@@ -87,18 +88,25 @@ impl MemoryLimit {
     /// # Errors
     /// [`Error::Config`](crate::Error::Config) for less than 1 MiB.
     pub fn pool(&self, limit_bytes: usize) -> Result<MemoryPool> {
-        at_least("buffer.memory", limit_bytes, MIN_LIMIT_BYTES)?;
-        Ok(self.join(limit_bytes, true))
+        self.named_pool(limit_bytes, "the memory limit")
     }
 
-    pub(super) fn join(&self, own_bytes: usize, is_shared: bool) -> MemoryPool {
+    /// The pool's errors call this limit by the `name` of the user's setting.
+    pub(in crate::consumer) fn named_pool(&self, own_bytes: usize, name: &'static str) -> Result<MemoryPool> {
+        at_least("buffer.memory", own_bytes, MIN_LIMIT_BYTES)?;
+        Ok(self.join(own_bytes, Some(name)))
+    }
+
+    /// The limit of a lone pool has no `name`.
+    pub(super) fn join(&self, own_bytes: usize, name: Option<&'static str>) -> MemoryPool {
         MemoryPool(Arc::new_cyclic(|this| {
             let (mut book, changed) = (self.0.lock(), Arc::<Notify>::default());
             let (id, limit) = (book.policy.join(Instant::now()), own_bytes.min(book.policy.limit));
             book.pools.insert(id, (this.clone(), changed.clone()));
-            let loan = Arc::new(Loan { limit: self.clone(), id, has_ticket: AtomicBool::new(false) });
-            let ledger = Mutex::new(Ledger::new(limit, is_shared.then(|| loan.clone())));
-            Inner { limit, ledger, changed, loan, is_shared, consumers: Mutex::default() }
+            let has_ticket = AtomicBool::new(false);
+            let loan = Arc::new(Loan { limit: self.clone(), id, name, own_bytes, has_ticket });
+            let ledger = Mutex::new(Ledger::new(limit, loan.is_shared().then(|| loan.clone())));
+            Inner { limit, ledger, changed, loan, consumers: Mutex::default() }
         }))
     }
 
@@ -119,6 +127,11 @@ impl MemoryLimit {
 }
 
 impl Book {
+    /// The setting that leaves `bytes` to the pools.
+    fn sufficient_mib(&self, bytes: usize) -> f64 {
+        (self.configured_bytes as f64 / MIB * bytes as f64 / self.policy.limit as f64).ceil()
+    }
+
     fn wake(&mut self, now: Instant) {
         self.policy.advance(now);
         self.policy.due(now).for_each(|id| self.pools[&id].1.notify_waiters());
@@ -130,6 +143,9 @@ impl Book {
 pub(super) struct Loan {
     limit: MemoryLimit,
     id: u64,
+    /// What the user calls the limit, unless the pool is alone, and the pool's own `buffer.memory`.
+    name: Option<&'static str>,
+    own_bytes: usize,
     /// Whether this memory pool may have a ticket for the wait queue. When it has none, a poll need not take the shared limit's
     /// lock.
     has_ticket: AtomicBool,
@@ -159,6 +175,10 @@ impl Loan {
 
     fn policy(&self) -> MappedMutexGuard<'_, Policy> {
         MutexGuard::map(self.limit.0.lock(), |book| &mut book.policy)
+    }
+
+    pub(super) fn is_shared(&self) -> bool {
+        self.name.is_some()
     }
 
     pub(super) fn reserve(&self) -> usize {
@@ -210,11 +230,34 @@ impl Loan {
         if self.policy().is_near_head(self.id, Instant::now()) { NEAR_RETRY } else { FAR_RETRY }
     }
 
+    /// The name of the setting that limits the pool.
+    pub(super) fn setting(&self) -> &'static str {
+        self.name.filter(|_| self.policy().limit <= self.own_bytes).unwrap_or("buffer.memory")
+    }
+
+    /// Names each setting that keeps the pool below `needed_bytes`.
+    pub(super) fn advice(&self, needed_bytes: usize) -> String {
+        let (book, own_bytes) = (self.limit.0.lock(), self.own_bytes);
+        let Book { policy: Policy { limit, .. }, configured_bytes, .. } = &*book;
+        let Some(name) = self.name.filter(|_| *limit < needed_bytes) else {
+            return format!("buffer.memory is {own_bytes}; raise it");
+        };
+        let mut advice = format!("{name} is {configured_bytes}");
+        if limit < configured_bytes {
+            advice += &format!(", of which batches get {limit}");
+        }
+        advice += &format!("; raise it to {}MiB", book.sufficient_mib(needed_bytes));
+        if own_bytes < needed_bytes {
+            advice += &format!(" and buffer.memory to {}MiB,", needed_bytes.div_ceil(1 << 20));
+        }
+        advice
+    }
+
     pub(super) fn warn_if_too_low(&self) {
         let mut book = self.limit.0.lock();
         let Some(bytes) = book.policy.take_advice() else { return };
-        let (readers, limit_mib) = (book.policy.reading, book.configured_bytes as f64 / f64::from(1 << 20));
-        let sufficient_mib = (limit_mib * bytes as f64 / book.policy.limit as f64).ceil();
+        let (readers, limit_mib) = (book.policy.reading, book.configured_bytes as f64 / MIB);
+        let sufficient_mib = book.sufficient_mib(bytes);
         drop(book);
         let who = if readers > 1 { format!("{readers} consumers") } else { "a consumer's partitions".into() };
         tracing::warn!(

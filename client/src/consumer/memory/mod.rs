@@ -56,9 +56,8 @@ struct Inner {
     ledger: Mutex<Ledger>,
     /// Wakes the tasks that wait for memory whenever they may be able to proceed.
     changed: Arc<Notify>,
-    /// This memory pool's registration with its [`MemoryLimit`], and whether other pools may join that.
+    /// This memory pool's registration with its [`MemoryLimit`].
     loan: Arc<Loan>,
-    is_shared: bool,
     consumers: Mutex<Vec<(u64, Weak<dyn Reclaim>)>>,
 }
 
@@ -99,7 +98,7 @@ impl MemoryPool {
     /// [`Error::Config`](crate::Error::Config) for less than 1 MiB.
     pub fn new(limit_bytes: usize) -> Result<Self> {
         at_least("buffer.memory", limit_bytes, MIN_LIMIT_BYTES)?;
-        Ok(MemoryLimit::new(limit_bytes)?.join(limit_bytes, false))
+        Ok(MemoryLimit::new(limit_bytes)?.join(limit_bytes, None))
     }
 
     /// The current metrics of this memory pool.

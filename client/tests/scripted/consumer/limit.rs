@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use weir_client::MemoryLimit;
+use weir_client::embed::{partial_limit, with_named_limit};
 
 use super::support::*;
 
@@ -158,6 +159,33 @@ async fn the_lower_of_the_two_limits_applies() {
         assert!(limit.metrics().peak_bytes <= 2 * MIB);
     }
     assert!(MemoryLimit::new(MIB - 1).is_err());
+}
+
+#[tokio::test]
+async fn a_record_above_a_shared_limit_names_that_setting_and_a_size_that_delivers_it() {
+    for data in [
+        Data::new(1, 5 * MIB),
+        Data::new(1, 5 * MIB).codec(Codec::Gzip),
+        Data::new(1, 5 * MIB).codec(Codec::Lz4).random(),
+    ] {
+        let cluster = cluster(1, 1);
+        data.fill(&cluster, 1);
+        let limited = |mib: usize, own_bytes| {
+            let limit = partial_limit(mib * MIB, mib * MIB / 4 * 3).unwrap();
+            assigned(&cluster, with_named_limit(config(&cluster, own_bytes), &limit, "weir.memory").unwrap())
+        };
+        let error = async |mib, own_bytes| {
+            Progress::default().read_to_error(&mut limited(mib, own_bytes).await).await.to_string()
+        };
+        assert!(error(64, 2 * MIB).await.contains("but buffer.memory is 2097152; raise it or seek"));
+        assert!(error(4, 2 * MIB).await.contains("MiB and buffer.memory to "));
+        let text = error(4, usize::MAX).await;
+        let (_, rest) = text
+            .split_once("weir.memory is 4194304, of which batches get 3145728; raise it to ")
+            .expect(&text);
+        let mib = rest.strip_suffix("MiB or seek past them").expect(&text).parse().unwrap();
+        Progress::default().read_to_end(&mut limited(mib, usize::MAX).await, &cluster).await;
+    }
 }
 
 fn discarded_bytes(consumer: &Consumer) -> u64 {
