@@ -74,7 +74,7 @@ RULES = {
     r"tests/compat/api/": {QUICK},
     r"tests/compat/": tests("compat", "deploy", "install"),
     r"tests/kafka_suite/": tests("kafka_suite"),
-    r"tests/agent/java/": tests("agent", "java/soft_limit"),
+    r"tests/agent/java/": tests("agent", "java/soft_limit", "java/memory_option"),
 }
 
 

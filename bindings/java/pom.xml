@@ -4,7 +4,7 @@
   <groupId>weir</groupId>
   <artifactId>weir-consumer</artifactId>
   <version>0.5.0</version>
-  <description>Makes every KafkaConsumer obey buffer.memory.</description>
+  <description>weir's agent with a native consumer, which makes every KafkaConsumer obey buffer.memory.</description>
   <licenses>
     <license><name>Apache-2.0</name></license>
   </licenses>
@@ -78,7 +78,7 @@
               </excludes>
             </configuration>
           </execution>
-          <!-- All that runs before weir's consumer is chosen, and the agent's soft limit for the fallback. -->
+          <!-- All that runs before weir's consumer is chosen, and the whole agent. -->
           <execution>
             <id>java-8</id>
             <phase>compile</phase>
@@ -93,15 +93,7 @@
                 <include>weir/consumer/UnsupportedException.java</include>
                 <include>weir/hook/**</include>
                 <include>org/**</include>
-                <include>weir/agent/FetchProbe.java</include>
-                <include>weir/agent/clients/**</include>
-                <include>weir/agent/consumers/**</include>
-                <include>weir/agent/core/Internals.java</include>
-                <include>weir/agent/core/Members.java</include>
-                <include>weir/agent/core/Options.java</include>
-                <include>weir/agent/core/Part.java</include>
-                <include>weir/agent/core/Patcher.java</include>
-                <include>weir/agent/core/Text.java</include>
+                <include>weir/agent/**</include>
               </includes>
             </configuration>
           </execution>
@@ -146,7 +138,10 @@
           <forceCreation>true</forceCreation>
           <archive>
             <manifestEntries>
+              <Main-Class>weir.agent.cli.Main</Main-Class>
               <Premain-Class>weir.hook.Agent</Premain-Class>
+              <!-- A class that is loaded cannot get the native consumer's members. -->
+              <Agent-Class>weir.agent.Agent</Agent-Class>
               <Can-Retransform-Classes>true</Can-Retransform-Classes>
               <Implementation-Version>${project.version}</Implementation-Version>
             </manifestEntries>
@@ -165,8 +160,6 @@
               <minimizeJar>true</minimizeJar>
               <relocations>
                 <relocation><pattern>org.objectweb.asm</pattern><shadedPattern>weir.hook.asm</shadedPattern></relocation>
-                <!-- weir-agent.jar may be in the same JVM. -->
-                <relocation><pattern>weir.agent</pattern><shadedPattern>weir.hook.agent</shadedPattern></relocation>
               </relocations>
               <filters>
                 <filter><artifact>org.ow2.asm:*</artifact><excludes><exclude>module-info.class</exclude><exclude>META-INF/**</exclude></excludes></filter>

@@ -38,17 +38,23 @@ def full(*values):
     return pytest.param(*values, marks=pytest.mark.full)
 
 
-@pytest.fixture(scope="session")
-def classes(weir_jar):
-    """The directories of SoftChecks, for Java 8 and release 2.8, and of InChildLoader."""
-    home = JARS.with_name("soft-" + hashlib.sha256(b"".join(it.read_bytes() for it in SOURCES)).hexdigest()[:12])
+def compiled(name, parts):
+    """A directory with one of classes for each part, which is a Java release and sources for kafka-clients 2.8."""
+    digest = hashlib.sha256(b"".join(it.read_bytes() for _, sources in parts.values() for it in sources)).hexdigest()[:12]
+    home = JARS.with_name(f"{name}-{digest}")
     with open(home.with_suffix(".lock"), "w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        for source, release, name in zip(SOURCES, ("8", "11"), ("checks", "launcher")):
-            if not (home / name / f"{source.stem}.class").exists():
-                subprocess.run(["javac", *(f"-J{it}" for it in agent.QUICK), "--release", release, "-Xlint:-options", "-d", home / name,
-                                "-cp", JARS / "kafka-clients-2.8.2.jar", source], check=True)
+        for part, (release, sources) in parts.items():
+            if not (home / part / f"{sources[-1].stem}.class").exists():
+                subprocess.run(["javac", *(f"-J{it}" for it in agent.QUICK), "--release", str(release), "-Xlint:-options", "-d", home / part,
+                                "-cp", JARS / "kafka-clients-2.8.2.jar", *sources], check=True)
     return home
+
+
+@pytest.fixture(scope="session")
+def classes(weir_jar):
+    """The directories of SoftChecks, for Java 8, and of InChildLoader."""
+    return compiled("soft", {"checks": (8, SOURCES[:1]), "launcher": (11, SOURCES[1:])})
 
 
 class Application:
@@ -243,6 +249,7 @@ def test_attach_limits_a_running_consumer_and_detach_ends_that(test, classes):
 def test_the_consumers_jar_falls_back_to_the_soft_limit(test, weir_jar, classes, release, version, options, reason):
     app = Application(test, classes)
     log, lines = app.run(release, [f"-javaagent:{weir_jar}", LIMIT, *options], app.jars(version), "limited,refused")
+    lines = [it for it in lines if not it.startswith("weir-agent: window: failed, and changes nothing: unrecognized Java 17 on FreeBSD")]
     check(LOG_LINE in log and lines and all(line.startswith(SOFT) and reason in line for line in lines), lines)
 
 

@@ -15,7 +15,11 @@ import java.util.function.Consumer;
 import java.util.jar.JarEntry;
 import java.util.jar.JarFile;
 
-/** The JVM's entry points, which load the rest of the agent in a class loader of its own. */
+/**
+ * The JVM's entry points, which load the rest of the agent in a class loader of its own.
+ *
+ * <p>weir-consumer.jar has the same classes under the same names. So a JVM with both jars runs one agent, that of the first.
+ */
 public final class Agent {
     private static Consumer<String> controller;
 
@@ -57,7 +61,8 @@ public final class Agent {
             // Unlike a channel, a JarFile needs no direct memory, which may be exhausted.
             try (JarFile jar = new JarFile(new File(domain.getCodeSource().getLocation().toURI()))) {
                 for (JarEntry entry : Collections.list(jar.entries())) {
-                    if (entry.getName().startsWith(ROOT) && entry.getName().endsWith(SUFFIX)) {
+                    // Each jar has its own package for ASM.
+                    if ((entry.getName().startsWith(ROOT) || entry.getName().contains("/asm/")) && entry.getName().endsWith(SUFFIX)) {
                         add(jar, entry);
                     }
                 }
@@ -67,7 +72,7 @@ public final class Agent {
 
         private void add(JarFile jar, JarEntry entry) throws IOException, ClassNotFoundException {
             String path = entry.getName();
-            if (path.indexOf('/', ROOT.length()) < 0) {
+            if (path.startsWith(ROOT) && path.indexOf('/', ROOT.length()) < 0) {
                 String name = path.substring(0, path.length() - SUFFIX.length()).replace('/', '.');
                 sharedByName.put(name, Class.forName(name));
             }

@@ -6,7 +6,7 @@ import weir.agent.core.Options;
 import weir.agent.core.Part;
 import weir.agent.core.Patcher;
 
-/** Turns the {@link WrongPortPatch} on and off. weir-consumer.jar has a relocated copy of this part, and both copies may run. */
+/** Turns the {@link WrongPortPatch} on and off. */
 public final class WrongPortPart extends Part {
     private final Patcher patcher;
 

@@ -11,10 +11,14 @@ enum Event {
     /** The value maps each partition of a response to its data, and the argument is the ClientResponse. */
     RESPONSE,
     CLOSE,
+    /** The value is max.poll.records. With 0 in its place, the poll leaves the fetched records where they are. */
+    POLL_START,
     /** A poll starts to read a CompletedFetch. The value is the decompressed bytes after which it stops. */
     READ,
     READ_END,
     /** The value is the number of records that the poll may still add. */
     REMAINING,
-    POLL_END
+    POLL_END,
+    /** A poll looks for records once more. The argument is its Timer. */
+    ROUND
 }

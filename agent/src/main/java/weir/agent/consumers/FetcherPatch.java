@@ -12,13 +12,15 @@ import weir.agent.core.Patcher;
 
 /**
  * Makes Kafka's consumer call the probe at each {@link Event}. The code is in Fetcher and its inner classes before release 3.5, and has
- * since moved to AbstractFetch, FetchCollector and CompletedFetch. A broker's replica fetchers use none of these. No member is added.
+ * since moved to AbstractFetch, FetchCollector and CompletedFetch. The loop of a poll is in KafkaConsumer or, since 3.7, in its delegates.
+ * A broker's replica fetchers use none of these. No member is added.
  */
 final class FetcherPatch extends ClassVisitor implements Opcodes {
     /** A shaded jar has another prefix. */
-    private static final String PACKAGE = "/clients/consumer/internals/";
+    private static final String PACKAGE = "/clients/consumer/";
     private static final Pattern CLASSES =
-        Pattern.compile(".*" + PACKAGE + "(AbstractFetch|FetchCollector|Fetcher(\\$[0-9]+)?|(Fetcher\\$)?CompletedFetch)");
+        Pattern.compile(".*" + PACKAGE + "(internals/(AbstractFetch|FetchCollector|Fetcher(\\$[0-9]+)?|(Fetcher\\$)?CompletedFetch"
+            + "|(Legacy|Classic|Async)KafkaConsumer)|(Stock)?KafkaConsumer)");
     private static final String NODE = "/common/Node";
 
     private final boolean seesProbe;
@@ -41,11 +43,11 @@ final class FetcherPatch extends ClassVisitor implements Opcodes {
         if (name.endsWith("CompletedFetch")) {
             required.add(Event.READ);
         } else if (name.endsWith("/FetchCollector")) {
-            required.add(Event.POLL_END);
+            required.addAll(EnumSet.of(Event.POLL_START, Event.POLL_END));
         } else if (name.endsWith("/AbstractFetch")) {
             required.addAll(EnumSet.range(Event.REQUESTS, Event.CLOSE));
         } else if (name.endsWith("/Fetcher") && !parent.endsWith("/AbstractFetch")) {
-            required.addAll(EnumSet.complementOf(EnumSet.of(Event.RESPONSE, Event.READ, Event.READ_END)));
+            required.addAll(EnumSet.complementOf(EnumSet.of(Event.RESPONSE, Event.READ, Event.READ_END, Event.ROUND)));
         }
         super.visit(version, access, name, signature, parent, interfaces);
     }
@@ -91,11 +93,19 @@ final class FetcherPatch extends ClassVisitor implements Opcodes {
         @Override
         public void visitInsn(int opcode) {
             if (opcode == ARETURN && written.contains(Event.REMAINING)) {
-                announce(Event.POLL_END);
+                announce(Event.POLL_END, 0);
             }
             super.visitInsn(opcode);
             if (opcode == ISUB) {
                 replaceInt(Event.REMAINING, 0);
+            }
+        }
+
+        @Override
+        public void visitFieldInsn(int opcode, String owner, String name, String descriptor) {
+            super.visitFieldInsn(opcode, owner, name, descriptor);
+            if (opcode == GETFIELD && name.equals("maxPollRecords") && descriptor.equals("I")) {
+                replaceInt(Event.POLL_START, 0);
             }
         }
     }
@@ -103,6 +113,7 @@ final class FetcherPatch extends ClassVisitor implements Opcodes {
     private final class FetchCalls extends ProbeCalls {
         private final String method;
         private final int responseSlot;
+        private final int timerSlot;
         private int nodeSlot;
         private boolean hasCastNode;
 
@@ -110,6 +121,7 @@ final class FetcherPatch extends ClassVisitor implements Opcodes {
             super(next, seesProbe, written);
             this.method = method;
             responseSlot = parameter(descriptor, "/clients/ClientResponse");
+            timerSlot = parameter(descriptor, "/Timer");
             nodeSlot = parameter(descriptor, NODE);
         }
 
@@ -117,7 +129,9 @@ final class FetcherPatch extends ClassVisitor implements Opcodes {
         public void visitCode() {
             super.visitCode();
             if (required.contains(Event.CLOSE) && method.equals("close")) {
-                announce(Event.CLOSE);
+                announce(Event.CLOSE, 0);
+            } else if (method.equals("pollForFetches") && timerSlot > 0) {
+                announce(Event.ROUND, timerSlot);
             }
         }
 

@@ -8,6 +8,10 @@ import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.ThreadLocalRandom;
+import java.util.concurrent.locks.LockSupport;
+import java.util.function.Supplier;
+import weir.agent.MemoryProbe;
+import weir.agent.core.Clock;
 import weir.agent.core.Members;
 
 /**
@@ -17,12 +21,13 @@ import weir.agent.core.Members;
 final class LimitedConsumer {
     /** Other threads count for a consumer that has not done so for this long. */
     static final long ABSENT_MS = 1000;
-    /** A ConsumerRecord, its headers and the headers of its arrays. */
-    private static final int RECORD_OVERHEAD_BYTES = 160;
     /** A poll that neither starts nor finishes a fetch frees nothing, except after a seek. Such polls count only this often. */
     private static final long COUNT_MS = 100;
+    /** Kafka does not wait while it has fetched records, so a poll that the guard holds would spin until its timeout. */
+    private static final long HELD_ROUND_MS = 20;
 
     private final Shares shares;
+    private final Supplier<String> setting;
     private final Account account;
     private final WeakReference<Object> owner;
     private final Request.Settings settings;
@@ -36,6 +41,8 @@ final class LimitedConsumer {
 
     private long pollBytes;
     private long grantedBytes;
+    /** What the guard allows the current or the last poll. */
+    private long guardedBytes = Long.MAX_VALUE;
     private int pollRecords;
     private int bytesReadBefore;
     /** The most that were open at once, because Kafka caches their buffers. */
@@ -43,12 +50,13 @@ final class LimitedConsumer {
     private volatile long queuedRecords;
     private boolean mustCount;
     private volatile long counts;
-    private volatile long countedMs = nowMs();
+    private volatile long countedMs = Clock.nowMs();
     /** It tells whether the application still has the last poll. */
     private volatile WeakReference<Object> lastRecord = new WeakReference<>(null);
 
-    LimitedConsumer(Shares shares, Object fetcher) throws ReflectiveOperationException {
+    LimitedConsumer(Shares shares, Supplier<String> setting, Object fetcher) throws ReflectiveOperationException {
         this.shares = shares;
+        this.setting = setting;
         owner = new WeakReference<>(fetcher);
         settings = Fetchers.settings(fetcher);
         endOffsetName = Fetchers.endOffsetName(fetcher);
@@ -71,6 +79,15 @@ final class LimitedConsumer {
             case RESPONSE:
                 receive(fetcher, Integer.parseInt((String) Members.get(argument, "destination")), (Map<?, ?>) value);
                 return value;
+            case ROUND:
+                if (guardedBytes == 0) {
+                    LockSupport.parkNanos(Math.min(HELD_ROUND_MS, (Long) Members.get(argument, "remainingMs")) * 1_000_000);
+                    Members.get(argument, "update");
+                }
+                return value;
+            case POLL_START:
+                guardedBytes = MemoryProbe.active.grantBytes(this);
+                return guardedBytes == 0 ? 0 : value;
             case READ:
                 bytesReadBefore = (Integer) Members.get(caller, "bytesRead");
                 return (int) Math.max(1, Math.min((Integer) value, remainingPollBytes()));
@@ -100,7 +117,7 @@ final class LimitedConsumer {
     /** A consumer also frees memory without a poll, when it unsubscribes or the application drops its records. */
     void countIfAbsent() throws ReflectiveOperationException {
         Object fetcher = owner.get();
-        if (fetcher != null && nowMs() - countedMs > ABSENT_MS) {
+        if (fetcher != null && Clock.nowMs() - countedMs > ABSENT_MS) {
             count(Fetchers.buffered(fetcher));
             boolean isUnassigned = Fetchers.isUnassigned(fetcher);
             synchronized (shares) {
@@ -159,7 +176,7 @@ final class LimitedConsumer {
         Set<?> pending = (Set<?>) Members.get(fetcher, "nodesWithPendingFetchRequests");
         synchronized (shares) {
             account.retainPending(pending);
-            shares.plan(account, requests, readable, nowMs()).forEach(request -> planned.put(request.broker, request));
+            shares.plan(account, requests, readable, Clock.nowMs()).forEach(request -> planned.put(request.broker, request));
         }
         deferredCounts = planned.isEmpty() && !readable.isEmpty() ? seenCounts : -1;
         for (Object node : new ArrayList<>(builders.keySet())) {
@@ -210,24 +227,25 @@ final class LimitedConsumer {
             }
         }
         synchronized (shares) {
-            account.receive(broker, results, nowMs());
+            account.receive(broker, results, Clock.nowMs());
         }
     }
 
     private long remainingPollBytes() {
         if (pollBytes >= grantedBytes) {
             synchronized (shares) {
-                grantedBytes = shares.extendPoll(account, pollBytes, nowMs());
+                grantedBytes = shares.extendPoll(account, pollBytes, Clock.nowMs());
             }
         }
-        return grantedBytes - pollBytes;
+        return Math.max(0, Math.min(grantedBytes, guardedBytes) - pollBytes);
     }
 
     private void endRead(Object fetch, List<?> records) throws ReflectiveOperationException {
         mustCount |= bytesReadBefore == 0 || (Boolean) Members.get(fetch, "isConsumed");
         if (!records.isEmpty()) {
             pollRecords += records.size();
-            pollBytes += (Integer) Members.get(fetch, "bytesRead") - bytesReadBefore + (long) records.size() * RECORD_OVERHEAD_BYTES;
+            pollBytes += (Integer) Members.get(fetch, "bytesRead") - bytesReadBefore;
+            pollBytes += (long) records.size() * MemoryProbe.RECORD_OVERHEAD_BYTES;
             lastRecord = new WeakReference<>(records.get(records.size() - 1));
             Fetchers.dropLastRecord(fetch);
         }
@@ -236,30 +254,29 @@ final class LimitedConsumer {
     /** The buffer has all fetches again here. A poll takes out the paused ones while it runs. */
     private void endPoll(Object fetcher) throws ReflectiveOperationException {
         Fetchers.dropConsumed(fetcher);
-        if (mustCount || pollRecords == 0 || nowMs() - countedMs > COUNT_MS) {
+        if (mustCount || pollRecords == 0 || Clock.nowMs() - countedMs > COUNT_MS) {
             List<Object> fetches = Fetchers.buffered(fetcher);
             decompressorBytes = Math.max(decompressorBytes, Fetchers.decompressorBytes(fetches));
             count(fetches);
             queuedRecords = StreamsQueues.records(fetcher);
-            countedMs = nowMs();
+            countedMs = Clock.nowMs();
             counts++;
             mustCount = false;
         }
         long adviceMib;
         synchronized (shares) {
-            account.endPoll(pollBytes, pollRecords, nowMs());
+            account.endPoll(pollBytes, pollRecords, Clock.nowMs());
             adviceMib = pollRecords > 0 ? shares.takeAdviceMib() : 0;
+        }
+        if (pollBytes > 0) {
+            MemoryProbe.active.delivered(this, pollBytes);
         }
         pollBytes = 0;
         grantedBytes = 0;
         pollRecords = 0;
         if (adviceMib > 0) {
-            Fetchers.log(fetcher, "warn", "The consumers exceed the soft limit weir.memory, because each consumer and each paused "
-                + "partition needs whole batches; set -Dweir.memory=" + adviceMib + "MiB, or produce smaller batches");
+            Fetchers.log(fetcher, "warn", "The consumers exceed the soft limit of weir's agent, because each consumer and each paused "
+                + "partition needs whole batches; set " + setting.get() + "=" + adviceMib + "MiB, or produce smaller batches");
         }
-    }
-
-    static long nowMs() {
-        return System.nanoTime() / 1_000_000;
     }
 }

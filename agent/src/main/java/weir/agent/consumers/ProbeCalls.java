@@ -3,14 +3,13 @@ package weir.agent.consumers;
 import java.util.Set;
 import org.objectweb.asm.MethodVisitor;
 import org.objectweb.asm.Opcodes;
-import org.objectweb.asm.Type;
 import weir.agent.FetchProbe;
+import weir.agent.core.Patcher;
 
 /** Writes calls of the probe into a method. They have no branch. */
 abstract class ProbeCalls extends MethodVisitor implements Opcodes {
     private static final String OBJECT = "java/lang/Object";
     private static final String BOX = "java/lang/Integer";
-    private static final String PROBE = Type.getInternalName(FetchProbe.class);
 
     private final boolean seesProbe;
     private final Set<Event> written;
@@ -36,15 +35,15 @@ abstract class ProbeCalls extends MethodVisitor implements Opcodes {
         mv.visitMethodInsn(INVOKEVIRTUAL, BOX, "intValue", "()I", false);
     }
 
-    final void announce(Event event) {
+    final void announce(Event event, int argumentSlot) {
         mv.visitInsn(ACONST_NULL);
-        call(event, 0);
+        call(event, argumentSlot);
         mv.visitInsn(POP);
     }
 
     private void call(Event event, int argumentSlot) {
         written.add(event);
-        pushProbe();
+        Patcher.pushNew(mv, FetchProbe.class, seesProbe);
         mv.visitInsn(SWAP);
         mv.visitInsn(ICONST_3);
         mv.visitTypeInsn(ANEWARRAY, OBJECT);
@@ -60,18 +59,5 @@ abstract class ProbeCalls extends MethodVisitor implements Opcodes {
         }
         String descriptor = "(L" + OBJECT + ";L" + OBJECT + ";)L" + OBJECT + ";";
         mv.visitMethodInsn(INVOKEINTERFACE, "java/util/function/BiFunction", "apply", descriptor, true);
-    }
-
-    private void pushProbe() {
-        if (seesProbe) {
-            mv.visitTypeInsn(NEW, PROBE);
-            mv.visitInsn(DUP);
-            mv.visitMethodInsn(INVOKESPECIAL, PROBE, "<init>", "()V", false);
-        } else {
-            mv.visitMethodInsn(INVOKESTATIC, "java/lang/ClassLoader", "getSystemClassLoader", "()Ljava/lang/ClassLoader;", false);
-            mv.visitLdcInsn(FetchProbe.class.getName());
-            mv.visitMethodInsn(INVOKEVIRTUAL, "java/lang/ClassLoader", "loadClass", "(Ljava/lang/String;)Ljava/lang/Class;", false);
-            mv.visitMethodInsn(INVOKEVIRTUAL, "java/lang/Class", "newInstance", "()L" + OBJECT + ";", false);
-        }
     }
 }

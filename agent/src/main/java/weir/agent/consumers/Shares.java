@@ -16,13 +16,29 @@ import java.util.WeakHashMap;
 final class Shares {
     private static final int MIB = 1 << 20;
 
-    private final long limitBytes;
+    /** The setting, and the part of it that the producers and the heap leave. */
+    private long limitBytes;
+    private long availableBytes;
     /** A consumer that is collected without a close disappears. */
     private final Map<Object, Account> accounts = new WeakHashMap<>();
     private long advisedBytes;
 
     Shares(long limitBytes) {
-        this.limitBytes = limitBytes;
+        resize(limitBytes, limitBytes);
+    }
+
+    void resize(long newLimitBytes, long newAvailableBytes) {
+        advisedBytes = newLimitBytes == limitBytes ? advisedBytes : 0;
+        limitBytes = newLimitBytes;
+        availableBytes = newAvailableBytes;
+    }
+
+    long usedBytes() {
+        return accounts.values().stream().mapToLong(Account::usedBytes).sum();
+    }
+
+    long demandBytes(long nowMs) {
+        return accounts.values().stream().mapToLong(account -> account.demandBytes(nowMs)).sum();
     }
 
     Account open(Object consumer, Request.Settings settings) {
@@ -66,9 +82,9 @@ final class Shares {
         long[] demands = new long[accounts.size()];
         int others = 0;
         int streams = 0;
-        long freeBytes = limitBytes;
+        long freeBytes = availableBytes;
         Share share = new Share();
-        share.probeBytes = limitBytes / 4;
+        share.probeBytes = availableBytes / 4;
         for (Account each : accounts.values()) {
             streams += each.brokers().size();
             share.probeBytes -= each.probeBytes;
@@ -78,11 +94,11 @@ final class Shares {
             }
         }
         Arrays.sort(demands, 0, others);
-        share.guaranteedBytes = rest(demands, others, limitBytes / 8);
-        share.bytes = Math.max(share.guaranteedBytes, Math.min(freeBytes, rest(demands, others, limitBytes)));
+        share.guaranteedBytes = rest(demands, others, availableBytes / 8);
+        share.bytes = Math.max(share.guaranteedBytes, Math.min(freeBytes, rest(demands, others, availableBytes)));
         share.probeBytes = Math.min(share.probeBytes, share.bytes - account.usedBytes() - account.probeBytes);
-        share.idleBytes = limitBytes / 8 / Math.max(1, streams);
-        share.responseBytes = limitBytes / 2;
+        share.idleBytes = availableBytes / 8 / Math.max(1, streams);
+        share.responseBytes = availableBytes / 2;
         return share;
     }
 

@@ -10,25 +10,63 @@ import java.util.WeakHashMap;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.Consumer;
 import javax.management.ObjectName;
+import weir.agent.core.Clock;
+import weir.agent.core.Part;
 import weir.agent.core.Text;
+import weir.agent.memory.Limit;
 
 /** Passes the probe's events to each {@link LimitedConsumer}, and is the MBean. It runs on Kafka's threads, so it never throws. */
 final class SoftLimit implements SoftLimitMXBean {
     private static final String BEAN = "weir:type=SoftLimit";
 
-    private final long limitBytes;
+    private final Limit shared;
+    /** It applies while the option memory is off. */
+    private volatile long propertyBytes;
     private final Consumer<String> onFailure;
-    private final Shares shares;
+    private final Shares shares = new Shares(0);
     /** By SubscriptionState. A closed consumer maps to null. */
     private final Map<Object, LimitedConsumer> consumers = Collections.synchronizedMap(new WeakHashMap<>());
     private final AtomicBoolean isBeanPending = new AtomicBoolean(true);
     private volatile boolean hasBean;
-    private volatile long sweptMs = LimitedConsumer.nowMs();
+    private volatile long sweptMs = Clock.nowMs();
 
-    SoftLimit(long limitBytes, Consumer<String> onFailure) {
-        this.limitBytes = limitBytes;
+    SoftLimit(Limit shared, Consumer<String> onFailure) {
+        this.shared = shared;
         this.onFailure = onFailure;
-        shares = new Shares(limitBytes);
+    }
+
+    void setPropertyBytes(long bytes) {
+        propertyBytes = bytes;
+        rebalance();
+    }
+
+    /** Tells the producers also of the consumers that have stopped fetching. */
+    void tick() throws ReflectiveOperationException {
+        if (shared.bytes() > 0) {
+            sweep();
+            rebalance();
+        }
+    }
+
+    private void rebalance() {
+        synchronized (shares) {
+            long bytes = shared.bytes();
+            if (bytes > 0) {
+                shared.claimForFetches(shares.usedBytes(), shares.demandBytes(Clock.nowMs()));
+                shares.resize(bytes, shared.forFetches());
+            } else if (propertyBytes > 0) {
+                shares.resize(propertyBytes, propertyBytes);
+            }
+        }
+    }
+
+    private void sweep() throws ReflectiveOperationException {
+        if (Clock.nowMs() - sweptMs > LimitedConsumer.ABSENT_MS) {
+            sweptMs = Clock.nowMs();
+            for (LimitedConsumer consumer : openConsumers()) {
+                consumer.countIfAbsent();
+            }
+        }
     }
 
     /** The probe's listener. */
@@ -36,8 +74,7 @@ final class SoftLimit implements SoftLimitMXBean {
         try {
             return handle(Event.valueOf((String) context[0]), context[1], value, context[2]);
         } catch (Throwable e) {
-            // A full heap or stack says nothing about the release.
-            if (!(e instanceof VirtualMachineError || e.getCause() instanceof VirtualMachineError)) {
+            if (!Part.isExhaustion(e)) {
                 onFailure.accept("unrecognized Kafka release: " + Text.reason(e));
             }
             return value;
@@ -52,16 +89,15 @@ final class SoftLimit implements SoftLimitMXBean {
                 shares.close(key);
             }
         } else if (event == Event.REQUESTS && !((Map<?, ?>) value).isEmpty() && !consumers.containsKey(key)) {
-            consumers.put(key, new LimitedConsumer(shares, caller));
+            consumers.put(key, new LimitedConsumer(shares, () -> shared.bytes() > 0 ? "memory" : "-Dweir.memory", caller));
             registerBean();
-            Fetchers.log(caller, "info",
-                "Lowering fetch sizes to a share of weir.memory=" + limitBytes + ", a soft limit for all consumers");
+            Fetchers.log(caller, "info", "Lowering fetch sizes to a share of " + (shared.bytes() > 0 ? "memory=" : "weir.memory=")
+                + getLimitBytes() + ", a soft limit for all consumers");
         }
-        if (event == Event.REQUESTS && LimitedConsumer.nowMs() - sweptMs > LimitedConsumer.ABSENT_MS) {
-            sweptMs = LimitedConsumer.nowMs();
-            for (LimitedConsumer other : openConsumers()) {
-                other.countIfAbsent();
-            }
+        if (event == Event.REQUESTS) {
+            sweep();
+        } else if (event == Event.RESPONSE) {
+            rebalance();
         }
         LimitedConsumer consumer = consumers.get(key);
         return consumer == null ? value : consumer.handle(event, caller, value, argument);
@@ -97,7 +133,7 @@ final class SoftLimit implements SoftLimitMXBean {
 
     @Override
     public long getLimitBytes() {
-        return limitBytes;
+        return shared.bytes() > 0 ? shared.bytes() : propertyBytes;
     }
 
     @Override

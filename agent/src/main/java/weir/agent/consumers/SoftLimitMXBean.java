@@ -1,6 +1,6 @@
 package weir.agent.consumers;
 
-/** The MBean {@code weir:type=SoftLimit}: the limit that {@code -Dweir.memory} sets for Kafka's own consumers. */
+/** The MBean {@code weir:type=SoftLimit}: the limit that the option memory or {@code -Dweir.memory} sets for Kafka's own consumers. */
 public interface SoftLimitMXBean {
     /** Always "soft": the consumers can exceed the limit. */
     String getKind();

@@ -8,47 +8,56 @@ import weir.agent.core.Options;
 import weir.agent.core.Part;
 import weir.agent.core.Patcher;
 import weir.agent.core.Text;
+import weir.agent.memory.Limit;
 
-/** Turns the soft limit of Kafka's own consumers on and off. weir-consumer.jar has a relocated copy of this part. */
+/** Sets, changes and removes the soft limit of Kafka's own consumers. The option memory takes precedence over -Dweir.memory. */
 public final class SoftLimitPart extends Part {
     private static final String LIMIT = "weir.memory";
-    /** It is set while the part of either jar applies the limit, so that the other does not. */
-    private static final String APPLIED = "weir.memory.soft.bytes";
-    private static final long MIN_LIMIT_BYTES = 2 << 20;
+    /** It is set while the limit applies. The doctor reads it, and so does the own copy of this part in an older weir-consumer.jar. */
+    public static final String APPLIED = "weir.memory.soft.bytes";
 
+    private final Limit shared;
     private final Patcher patcher;
     private final AtomicReference<SoftLimit> limit = new AtomicReference<>();
 
-    public SoftLimitPart(Instrumentation jvm) {
+    public SoftLimitPart(Instrumentation jvm, Limit shared) {
         super("consumers");
+        this.shared = shared;
         patcher = new Patcher(jvm, FetcherPatch::appliesTo, FetcherPatch::new, this::giveUp);
     }
 
-    /** Whether either jar applies the soft limit. */
-    public static boolean isApplied() {
-        return System.getProperty(APPLIED) != null;
+    /** As {@link SoftLimitMXBean#getUsedBytes}. */
+    public long usedBytes() {
+        SoftLimit active = limit.get();
+        return active == null ? 0 : active.getUsedBytes();
     }
 
     @Override
     protected String start(Options options) throws Exception {
-        // An earlier failure may have left idle patches.
-        stop();
-        String size = System.getProperty(LIMIT);
-        if (size == null) {
-            return "off";
-        }
-        long bytes = Options.parseSize(size);
-        if (bytes < MIN_LIMIT_BYTES) {
+        String size = shared.bytes() > 0 ? null : System.getProperty(LIMIT);
+        long propertyBytes = size == null ? 0 : Options.parseSize(size);
+        if (size != null && propertyBytes < Options.MIN_MEMORY_BYTES) {
             throw new UnsupportedOperationException("invalid -D" + LIMIT + "=" + Text.escape(size) + ": use at least 2MiB, such as 32MiB");
         }
-        if (isApplied()) {
-            return "soft limit of " + System.getProperty(APPLIED) + " bytes, applied by weir-consumer.jar";
+        long bytes = Math.max(shared.bytes(), propertyBytes);
+        SoftLimit running = limit.get();
+        if (running == null || bytes == 0) {
+            // An earlier failure may have left idle patches.
+            stop();
+            if (bytes == 0) {
+                return "off";
+            } else if (System.getProperty(APPLIED) != null) {
+                return "soft limit of " + System.getProperty(APPLIED) + " bytes, applied by weir-consumer.jar";
+            }
         }
-        SoftLimit started = new SoftLimit(bytes, this::giveUp);
-        limit.set(started);
+        SoftLimit started = running == null ? new SoftLimit(shared, this::giveUp) : running;
+        started.setPropertyBytes(propertyBytes);
         System.setProperty(APPLIED, Long.toString(bytes));
-        FetchProbe.listener = started::handle;
-        patcher.install();
+        if (running == null) {
+            limit.set(started);
+            FetchProbe.listener = started::handle;
+            patcher.install();
+        }
         return "soft limit of " + bytes + " bytes";
     }
 
@@ -71,14 +80,18 @@ public final class SoftLimitPart extends Part {
         if (ended != null) {
             FetchProbe.listener = null;
             System.clearProperty(APPLIED);
+            shared.claimForFetches(0, 0);
             ended.unregisterBean();
         }
         return ended != null;
     }
 
     @Override
-    protected void tick() {
-        // Failures are reported where they happen, because weir-consumer.jar has no thread for this part.
+    protected void tick() throws ReflectiveOperationException {
+        SoftLimit active = limit.get();
+        if (active != null) {
+            active.tick();
+        }
     }
 
     @Override

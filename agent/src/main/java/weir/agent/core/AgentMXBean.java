@@ -28,5 +28,27 @@ public interface AgentMXBean {
     /** The rows of the status: each pool, who holds its bytes, and who waits. */
     List<String> getHeapRows();
 
+    /** The limit that an application's consumers and producers share, or 0 if the option memory is off. */
+    long getMemoryLimitBytes();
+
+    /** What Kafka's own consumers hold in the heap. */
+    long getFetchedBytes();
+
+    /** What the native consumers of weir-consumer.jar hold. */
+    long getNativeBytes();
+
+    /** The buffers that the producers use or cache. */
+    long getProducerBytes();
+
+    /** The number of times that a producer has had to wait for the limit. */
+    long getProducerWaits();
+
+    /** Whether the consumers deliver less because the heap is full. */
+    boolean isGuardHolding();
+
+    long getGuardHeldMs();
+
+    long getForcedCollectionMs();
+
     String getStatus();
 }

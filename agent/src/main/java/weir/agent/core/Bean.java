@@ -6,8 +6,13 @@ import java.util.Map;
 import java.util.function.Supplier;
 import javax.management.JMException;
 import javax.management.ObjectName;
+import weir.agent.MemoryProbe;
 import weir.agent.broker.HeapPart;
 import weir.agent.broker.RequestsPart;
+import weir.agent.consumers.SoftLimitPart;
+import weir.agent.memory.GuardPart;
+import weir.agent.memory.MemoryPart;
+import weir.agent.producers.ProducersPart;
 import weir.agent.window.WindowPart;
 
 /** Shows the parts' figures through JMX. */
@@ -16,12 +21,19 @@ final class Bean implements AgentMXBean {
     private final WindowPart window;
     private final RequestsPart requests;
     private final HeapPart heap;
+    private final SoftLimitPart consumers;
+    private final ProducersPart producers;
+    private final GuardPart guard;
     private final Supplier<String> status;
 
-    Bean(WindowPart window, RequestsPart requests, HeapPart heap, Supplier<String> status) {
+    Bean(WindowPart window, RequestsPart requests, HeapPart heap, SoftLimitPart consumers, ProducersPart producers, GuardPart guard,
+            Supplier<String> status) {
         this.window = window;
         this.requests = requests;
         this.heap = heap;
+        this.consumers = consumers;
+        this.producers = producers;
+        this.guard = guard;
         this.status = status;
     }
 
@@ -76,6 +88,46 @@ final class Bean implements AgentMXBean {
     @Override
     public List<String> getHeapRows() {
         return heap.budget().rows();
+    }
+
+    @Override
+    public long getMemoryLimitBytes() {
+        return MemoryProbe.limitBytes;
+    }
+
+    @Override
+    public long getFetchedBytes() {
+        return consumers.usedBytes();
+    }
+
+    @Override
+    public long getNativeBytes() {
+        return MemoryPart.nativeBytes();
+    }
+
+    @Override
+    public long getProducerBytes() {
+        return producers.heldBytes();
+    }
+
+    @Override
+    public long getProducerWaits() {
+        return producers.waits();
+    }
+
+    @Override
+    public boolean isGuardHolding() {
+        return guard.isHolding();
+    }
+
+    @Override
+    public long getGuardHeldMs() {
+        return guard.heldMs();
+    }
+
+    @Override
+    public long getForcedCollectionMs() {
+        return guard.collectionMs();
     }
 
     @Override

@@ -12,6 +12,10 @@ import weir.agent.broker.Hooks;
 import weir.agent.broker.RequestsPart;
 import weir.agent.clients.WrongPortPart;
 import weir.agent.consumers.SoftLimitPart;
+import weir.agent.memory.GuardPart;
+import weir.agent.memory.Limit;
+import weir.agent.memory.MemoryPart;
+import weir.agent.producers.ProducersPart;
 import weir.agent.sizes.SizesPart;
 import weir.agent.window.WindowPart;
 
@@ -21,6 +25,11 @@ public final class Controller implements Consumer<String> {
     private final RequestsPart requests;
     private final HeapPart heap;
     private final SizesPart sizes;
+    private final Limit limit = new Limit();
+    private final SoftLimitPart consumers;
+    private final ProducersPart producers;
+    private final GuardPart guard;
+    private final WrongPortPart wrongPort;
     private final List<Part> parts;
     private Options options;
     private volatile String optionsFailure;
@@ -35,7 +44,11 @@ public final class Controller implements Consumer<String> {
         requests = new RequestsPart(broker);
         heap = new HeapPart(broker);
         sizes = new SizesPart(jvm, broker::warn);
-        parts = Arrays.asList(window, requests, heap, sizes, new SoftLimitPart(jvm), new WrongPortPart(jvm));
+        consumers = new SoftLimitPart(jvm, limit);
+        producers = new ProducersPart(jvm, limit);
+        guard = new GuardPart(limit);
+        wrongPort = new WrongPortPart(jvm);
+        parts = Arrays.asList(window, requests, heap, sizes, new MemoryPart(limit), consumers, producers, guard, wrongPort);
         try {
             StatusProperty.publish(jvm, this::status);
         } catch (Exception | LinkageError e) {
@@ -62,9 +75,9 @@ public final class Controller implements Consumer<String> {
         }
         List<Part> starting = new ArrayList<>();
         for (Part part : parts) {
-            // These take new options while they run. Even a moment without the window would let the threads allocate large buffers.
-            if (ticker == null || part.hasFailed() || part == window || part == sizes
-                    || hasNewOptions && (part == requests || part == heap)) {
+            // Parts take new options while they run. Every attach also frees cached buffers, and reads -Dweir.memory again.
+            if (ticker == null || part.hasFailed() || part == window || part == sizes || part == consumers
+                    || hasNewOptions && part != wrongPort) {
                 starting.add(part);
             }
         }
@@ -105,7 +118,7 @@ public final class Controller implements Consumer<String> {
         try {
             // Creating the MBean server would fix its builder and the log manager before the application has chosen them.
             if (beanPending && !MBeanServerFactory.findMBeanServer(null).isEmpty()) {
-                bean = new Bean(window, requests, heap, this::status).register();
+                bean = new Bean(window, requests, heap, consumers, producers, guard, this::status).register();
                 beanPending = false;
             }
         } catch (Exception | LinkageError e) {

@@ -26,11 +26,9 @@ public abstract class Part {
     /** Adds the lines that follow the part's state in the status. */
     protected abstract void describe(List<String> lines) throws Exception;
 
-    /** Never throws. It is public for weir-consumer.jar, which runs one part without a Controller. */
-    public final void turnOn(Options options) {
-        if (!tryStart(options)) {
-            print(name, state);
-        }
+    /** A full heap or stack says nothing about Kafka's release, so it is no reason to stop a part. */
+    public static boolean isExhaustion(Throwable error) {
+        return error instanceof VirtualMachineError || error.getCause() instanceof VirtualMachineError;
     }
 
     /** The step returns false if the part has failed. Parts that fail for the same reason share one line. */
@@ -70,11 +68,11 @@ public abstract class Part {
     final boolean tryTick() {
         try {
             tick();
-        } catch (OutOfMemoryError e) {
-            // A full heap is no reason to stop. The next tick tries again.
         } catch (Throwable e) {
-            fail(e);
-            return false;
+            if (!isExhaustion(e)) {
+                fail(e);
+                return false;
+            }
         }
         return true;
     }

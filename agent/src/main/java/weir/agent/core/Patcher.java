@@ -14,6 +14,9 @@ import java.util.function.Predicate;
 import org.objectweb.asm.ClassReader;
 import org.objectweb.asm.ClassVisitor;
 import org.objectweb.asm.ClassWriter;
+import org.objectweb.asm.MethodVisitor;
+import org.objectweb.asm.Opcodes;
+import org.objectweb.asm.Type;
 
 /** Patches classes by name, whether they are loaded now or later, and restores them. */
 public final class Patcher implements ClassFileTransformer {
@@ -44,6 +47,21 @@ public final class Patcher implements ClassFileTransformer {
             return Class.forName(type.getName(), false, loader) == type;
         } catch (ClassNotFoundException e) {
             return false;
+        }
+    }
+
+    /** Pushes a new instance of a probe. Code that does not {@link #sees see} its class gets it from the system class loader. */
+    public static void pushNew(MethodVisitor code, Class<?> probe, boolean seesProbe) {
+        if (seesProbe) {
+            code.visitTypeInsn(Opcodes.NEW, Type.getInternalName(probe));
+            code.visitInsn(Opcodes.DUP);
+            code.visitMethodInsn(Opcodes.INVOKESPECIAL, Type.getInternalName(probe), "<init>", "()V", false);
+        } else {
+            String loader = "java/lang/ClassLoader";
+            code.visitMethodInsn(Opcodes.INVOKESTATIC, loader, "getSystemClassLoader", "()Ljava/lang/ClassLoader;", false);
+            code.visitLdcInsn(probe.getName());
+            code.visitMethodInsn(Opcodes.INVOKEVIRTUAL, loader, "loadClass", "(Ljava/lang/String;)Ljava/lang/Class;", false);
+            code.visitMethodInsn(Opcodes.INVOKEVIRTUAL, "java/lang/Class", "newInstance", "()Ljava/lang/Object;", false);
         }
     }
 

@@ -68,13 +68,14 @@ public final class Consumers {
         // The application may have set the property after the JVM's startup.
         SoftFallback.start();
         boolean isSoft = SoftFallback.isOn();
-        if (System.getProperty("weir.memory") != null) {
+        String setting = SoftFallback.setting();
+        if (setting != null) {
             // The application's logging may hide a warning.
             String consumer = "the consumer " + config.getString("client.id");
-            System.err.println("weir: -Dweir.memory " + (isSoft ? "is a soft limit for " + consumer + ": "
-                : "does not apply to " + consumer + ", so its memory is not bounded: ") + reason);
+            System.err.println("weir: " + setting + (isSoft ? " is a soft limit for " + consumer + ": "
+                : " does not apply to " + consumer + ", so its memory is not bounded: ") + reason);
         }
-        String limit = isSoft ? "for which weir.memory is a soft limit" : "whose memory is not bounded";
+        String limit = isSoft ? "for which " + setting + " is a soft limit" : "whose memory is not bounded";
         new Log(config).warn("Using Kafka's own consumer, " + limit + ": " + reason, null);
     }
 

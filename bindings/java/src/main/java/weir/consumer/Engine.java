@@ -9,6 +9,7 @@ import java.util.Deque;
 import java.util.List;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicReference;
+import java.util.concurrent.locks.LockSupport;
 import org.apache.kafka.clients.CommonClientConfigs;
 import org.apache.kafka.clients.consumer.ConsumerConfig;
 import org.apache.kafka.clients.consumer.ConsumerInterceptor;
@@ -25,12 +26,15 @@ import org.apache.kafka.common.metrics.Metrics;
 import org.apache.kafka.common.metrics.MetricsReporter;
 import org.apache.kafka.common.serialization.Deserializer;
 import org.apache.kafka.common.utils.Utils;
+import weir.agent.MemoryProbe;
 import weir.jni.Memory;
 
 /** Owns the native consumer and the application's plug-ins, and runs the loops in which the calling thread waits and handles events. */
 final class Engine<K, V> {
     /** How long an interrupted thread goes on closing. As in Kafka, the listener still runs and the member leaves. */
     private static final Duration INTERRUPTED_CLOSE = Duration.ofSeconds(2);
+    /** How often a poll that the guard holds asks again. */
+    private static final long HELD_ROUND_NS = 20_000_000;
 
     final Settings settings;
     final Log log;
@@ -148,9 +152,15 @@ final class Engine<K, V> {
             long waitNs = isJoining ? Long.MAX_VALUE : Math.max(deadline.remainingNs(), membership.assigningNs());
             hadEvent = false;
             if (clusterListeners.isEmpty()) {
-                Input records = session.poll(settings.maxPollRecords, settings.maxPollBytes, waitNs, this::handle);
+                // Only a poll keeps the consumer in its group. So one that the guard holds takes a record, and gives it back.
+                int maxBytes = (int) Math.min(settings.maxPollBytes, MemoryProbe.active.grantBytes(reader));
+                Input records = session.poll(maxBytes == 0 ? 1 : settings.maxPollRecords, Math.max(1, maxBytes), waitNs, this::handle);
                 if (records != null) {
-                    return interceptors.onConsume(reader.read(records));
+                    ConsumerRecords<K, V> read = reader.read(records, maxBytes == 0);
+                    if (read != null) {
+                        return interceptors.onConsume(read);
+                    }
+                    LockSupport.parkNanos(Math.min(HELD_ROUND_NS, deadline.remainingNs()));
                 }
             } else {
                 awaitClusterId(waitNs);

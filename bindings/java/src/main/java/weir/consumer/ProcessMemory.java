@@ -6,6 +6,7 @@ import org.apache.kafka.clients.consumer.ConsumerConfig;
 import org.apache.kafka.common.config.ConfigException;
 import org.apache.kafka.common.metrics.Measurable;
 import org.apache.kafka.common.metrics.Metrics;
+import weir.agent.MemoryProbe;
 import weir.jni.Memory;
 
 /** Decides which memory limits apply to a consumer, and shows that of the process in its metrics and its log. */
@@ -13,9 +14,10 @@ final class ProcessMemory {
     private ProcessMemory() {
     }
 
-    /** Applies -Dweir.memory, and sets how much the consumer may buffer and prefetch. */
+    /** Applies the agent's option memory or else -Dweir.memory, and sets how much the consumer may buffer and prefetch. */
     static void configure(ConsumerConfig config, Settings settings, Log log) {
-        String size = System.getProperty(Memory.PROPERTY);
+        long optionBytes = MemoryProbe.limitBytes;
+        String size = optionBytes > 0 ? Long.toString(optionBytes) : System.getProperty(Memory.PROPERTY);
         if (!Memory.PROCESS.apply(size)) {
             throw new ConfigException(Memory.PROPERTY, size, "it must be a size of at least 2 MiB, such as 32MiB");
         }
@@ -39,14 +41,14 @@ final class ProcessMemory {
     }
 
     static void addMetrics(Metrics registry) {
-        gauge(registry, "process-memory-limit", "The value of -Dweir.memory in bytes, or 0.", Memory.PROCESS::getLimitBytes);
-        gauge(registry, "process-memory-used", "The bytes of -Dweir.memory that all consumers use.", Memory.PROCESS::getUsedBytes);
+        gauge(registry, "process-memory-limit", "The limit of all consumers in bytes, or 0.", Memory.PROCESS::getLimitBytes);
+        gauge(registry, "process-memory-used", "The bytes of that limit that all consumers use.", Memory.PROCESS::getUsedBytes);
     }
 
     /** The end of the consumer's first log line. */
     static String describe() {
         long bytes = Memory.PROCESS.getLimitBytes();
-        return bytes == 0 ? "" : ", within weir.memory=" + bytes + " for all consumers";
+        return bytes == 0 ? "" : ", within " + (MemoryProbe.limitBytes > 0 ? "memory=" : "weir.memory=") + bytes + " for all consumers";
     }
 
     private static void gauge(Metrics registry, String name, String description, LongSupplier read) {

@@ -19,6 +19,7 @@ import org.apache.kafka.common.header.internals.RecordHeaders;
 import org.apache.kafka.common.record.TimestampType;
 import org.apache.kafka.common.serialization.ByteBufferDeserializer;
 import org.apache.kafka.common.serialization.Deserializer;
+import weir.agent.MemoryProbe;
 
 /** Deserializes the records of a poll. A partition's position never stays past a record that the application did not get. */
 final class RecordReader<K, V> {
@@ -79,22 +80,34 @@ final class RecordReader<K, V> {
         }
     }
 
-    /** As in Kafka, a deserializer's failure ends the poll, is thrown if no position has advanced, and the next poll tries again. */
+    /**
+     * As in Kafka, a deserializer's failure ends the poll, is thrown if no position has advanced, and the next poll tries again.
+     * With {@code isHeld}, the records are given back, and the result is null unless another partition's position has advanced.
+     */
     @SuppressWarnings("removal")
-    ConsumerRecords<K, V> read(Input in) {
+    ConsumerRecords<K, V> read(Input in, boolean isHeld) {
         int delivered = 0;
         try {
             Map<TopicPartition, List<ConsumerRecord<K, V>>> records = new HashMap<>();
             Map<TopicPartition, OffsetAndMetadata> nextOffsets = new HashMap<>();
             Map<TopicPartition, OffsetAndMetadata> skipped = readSkipped(in);
             List<Run> runs = in.list(() -> new Run(in));
+            if (isHeld) {
+                runs.forEach(run -> skipped.remove(run.state.partition));
+                if (skipped.isEmpty()) {
+                    return null;
+                }
+                runs = List.of();
+            }
             int finished = 0;
+            long bytes = 0;
             try {
                 for (Run run : runs) {
                     List<ConsumerRecord<K, V>> list = records.computeIfAbsent(run.state.partition, unused -> new ArrayList<>(run.count));
                     readRun(in, run, list);
                     metrics.recordRecords(run.state, run.count, run.sizeBytes);
                     nextOffsets.put(run.state.partition, after(list, run.state.position));
+                    bytes += run.sizeBytes + (long) run.count * MemoryProbe.RECORD_OVERHEAD_BYTES;
                     finished++;
                 }
             } catch (RecordDeserializationException e) {
@@ -109,6 +122,7 @@ final class RecordReader<K, V> {
             ConsumerRecords<K, V> result =
                 Releases.isAtLeast(4, 0) ? new ConsumerRecords<>(records, nextOffsets) : new ConsumerRecords<>(records);
             delivered = result.count();
+            MemoryProbe.active.delivered(this, bytes);
             return result;
         } finally {
             session.settle(delivered);

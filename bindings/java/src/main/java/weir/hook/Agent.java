@@ -6,7 +6,7 @@ import java.lang.instrument.Instrumentation;
 import java.security.ProtectionDomain;
 import java.util.Set;
 
-/** The entry point of {@code -javaagent}: makes the KafkaConsumer of every class loader and package call the {@link Hook}. */
+/** The entry point of {@code -javaagent}: starts weir's agent, and makes every copy of KafkaConsumer call the {@link Hook}. */
 public final class Agent implements ClassFileTransformer {
     private static final String HOOK = "weir/hook/Hook";
     private static final String UTILS = "/clients/consumer/internals/ConsumerUtils";
@@ -18,7 +18,7 @@ public final class Agent implements ClassFileTransformer {
     public static void premain(String arguments, Instrumentation instrumentation) {
         try {
             instrumentation.addTransformer(new Agent());
-            SoftFallback.install(instrumentation);
+            SoftFallback.install(arguments, instrumentation);
         } catch (Throwable e) {
             // An exception from premain would abort the JVM.
             System.err.println("weir: the agent has not started: " + e);

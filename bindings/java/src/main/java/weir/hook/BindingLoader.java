@@ -17,7 +17,7 @@ final class BindingLoader extends ClassLoader {
 
     @Override
     protected Class<?> loadClass(String name, boolean resolve) throws ClassNotFoundException {
-        if (name.startsWith("weir.jni.") || name.startsWith("weir.hook.")) {
+        if (name.startsWith("weir.jni.") || name.startsWith("weir.hook.") || name.startsWith("weir.agent.")) {
             return Class.forName(name);
         }
         if (!name.startsWith(PACKAGE)) {

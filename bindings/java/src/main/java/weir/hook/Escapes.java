@@ -14,10 +14,10 @@ final class Escapes {
         if (name == null || !name.endsWith(COLLECTOR) && !name.endsWith(SHARE_COLLECTOR)) {
             return;
         }
-        String limit = System.getProperty("weir.memory") == null ? "weir.buffer.memory" : "weir.memory";
-        if (System.getProperty(limit) == null) {
+        if (SoftFallback.setting() == null && System.getProperty("weir.buffer.memory") == null) {
             return;
         }
+        String limit = SoftFallback.setting() == null ? "-Dweir.buffer.memory" : SoftFallback.setting();
         String consumers = name.substring(0, name.lastIndexOf("internals/")).replace('/', '.');
         StackTraceElement[] stack = new Throwable().getStackTrace();
         int outermost = -1;
@@ -33,7 +33,7 @@ final class Escapes {
         if (outermost >= 0) {
             String caller = outermost + 1 < stack.length ? ", created by " + stack[outermost + 1].getClassName() : "";
             boolean isSoft = name.endsWith(COLLECTOR) && SoftFallback.isOn();
-            System.err.println("weir: -D" + limit + (isSoft ? " is a soft limit for " : " does not apply to ")
+            System.err.println("weir: " + limit + (isSoft ? " is a soft limit for " : " does not apply to ")
                 + stack[outermost].getClassName() + caller + ": weir cannot replace this consumer"
                 + (isSoft ? "" : ", so its memory is not bounded"));
         }

@@ -5,6 +5,8 @@ import java.lang.ref.Cleaner;
 import java.nio.charset.StandardCharsets;
 import javax.management.JMException;
 import javax.management.ObjectName;
+import weir.agent.MemoryProbe;
+import weir.agent.core.Options;
 
 /** What the consumers of all class loaders share: the memory limit of the process, and the thread that frees unreachable ones. */
 public final class Memory implements MemoryMXBean {
@@ -27,12 +29,14 @@ public final class Memory implements MemoryMXBean {
     public synchronized boolean apply(String size) {
         if (size != null && !size.equals(applied)) {
             long earlier = getConsumers();
-            if (!Native.limitMemory(size.getBytes(StandardCharsets.UTF_8))) {
+            if (!Native.limitMemory(Long.toString(Options.parseSize(size.trim())).getBytes(StandardCharsets.UTF_8))) {
                 return false;
             }
             applied = size;
+            MemoryProbe.nativeBytes = this::getUsedBytes;
             if (earlier > 0) {
-                System.err.println("weir: -Dweir.memory=" + size + " does not apply to the consumers that exist already (" + earlier + ")");
+                String setting = MemoryProbe.limitBytes > 0 ? "memory=" : "-Dweir.memory=";
+                System.err.println("weir: " + setting + size + " does not apply to the consumers that exist already (" + earlier + ")");
             }
         }
         return true;

@@ -1,0 +1,258 @@
+package weir.agent.memory;
+
+import java.util.function.LongSupplier;
+
+/**
+ * Decides how many bytes of records the consumers may deliver, and when to force a collection. It is pure, and not thread-safe.
+ *
+ * <p>The <i>floor</i> is the part of the heap that deliveries do not explain, such as a cache. The <i>ceiling</i> lies in the headroom
+ * above it. Two estimates of the live heap grow with each delivered byte:
+ *
+ * <ul>
+ *   <li>The <i>suspected</i> size follows every collection, so it includes old garbage. At the ceiling, it only forces a collection.
+ *   <li>The <i>likely</i> size follows full collections. At the ceiling, it starts a <i>hold</i>, in which deliveries replace only what
+ *       the application frees.
+ * </ul>
+ *
+ * <p>A stalled application looks like one that needs more records before it frees any. So the ceiling rises while nothing is freed, and
+ * stays there for the next time. It depends on the longest such wait and not on their sum, so repeated stalls do not exhaust the heap.
+ */
+final class GuardPolicy {
+    /** The ceiling's share of the headroom after a wait of so many seconds. */
+    private static final int[] WAIT_SECONDS = {0, 10, 30, 90, 600};
+    private static final double[] CEILINGS = {0.70, 0.82, 0.88, 0.92, 0.95};
+    /** Records explain a growth of the heap between these multiples of their size. */
+    private static final double MIN_GROWTH = 1 / 16.0;
+    private static final double MAX_GROWTH = 32;
+    /** A higher multiple must repeat itself, because the application may have loaded a cache between two polls. */
+    private static final double USUAL_GROWTH = 4;
+    /** An application that does not poll for longer is not waiting for records. */
+    private static final long MAX_POLL_GAP_MS = 1000;
+    private static final long FORGET_MS = 600_000;
+    private static final long MIN_POLL_BYTES = 1 << 20;
+
+    /** How a size of the heap was measured. */
+    enum Collection { PARTIAL, FULL, FORCED }
+
+    private final CollectionBudget budget;
+    private long capacityBytes;
+    private long floorBytes;
+    /** What was delivered before the first collection. It is part of the floor if the application keeps records. */
+    private long earlyBytes = -1;
+    /** After the last collection, and after the last full one. */
+    private final Estimate suspected = new Estimate();
+    private final Estimate likely = new Estimate();
+    /** The heap's growth for each delivered byte, between the last two collections. */
+    private double lastGrowth;
+    private boolean wasConfirmed;
+    private boolean isCollecting;
+    private boolean isCollectionDue;
+    private boolean isHolding;
+    private boolean isHoldMeasured;
+    /** The largest size after a full collection since the application last freed memory. */
+    private long peakBytes;
+    private long waitMs;
+    private long longestWaitMs;
+    private long heldMs;
+    private long lastHeldMs;
+    private long grantedMs;
+
+    GuardPolicy(CollectionBudget budget, long capacityBytes, long usedBytes) {
+        this.budget = budget;
+        this.capacityBytes = capacityBytes;
+        floorBytes = usedBytes;
+        suspected.restart(usedBytes);
+        likely.restart(usedBytes);
+    }
+
+    /** The bytes that one poll may deliver, or 0. After it, the caller asks {@link #takeCollection}. */
+    long grantBytes(LongSupplier usedBytes, long nowMs) {
+        countWait(nowMs);
+        long ceilingBytes = ceilingBytes();
+        long releaseBytes = ceilingBytes - marginBytes();
+        double growth = Math.max(suspected.growth, likely.growth);
+        long suspectedBytes = suspected.bytes(growth);
+        if (suspectedBytes >= releaseBytes) {
+            suspectedBytes = Math.min(suspectedBytes, usedBytes.getAsLong());
+        }
+        long likelyBytes = Math.min(likely.bytes(likely.growth), suspectedBytes);
+        if (!isCollecting) {
+            isHolding &= likelyBytes >= releaseBytes;
+            isHoldMeasured &= isHolding;
+            // Only a collection at the very moment of a suspicion can refute it. So a hold that began without one saves up for the next.
+            int collections = isHolding && !isHoldMeasured ? 2 : 1;
+            isCollectionDue = (isHolding || suspectedBytes >= suspicionBytes()) && budget.affords(collections, nowMs);
+            isCollecting = isCollectionDue;
+        }
+        if (isCollecting) {
+            return 0;
+        }
+        isHolding |= likelyBytes >= ceilingBytes;
+        long bytes = untilReached(ceilingBytes - likelyBytes, likely.growth);
+        if (!isHolding && budget.affords(1, nowMs)) {
+            bytes = Math.min(bytes, untilReached(suspicionBytes() - suspectedBytes, growth));
+        }
+        return Math.min(bytes, Math.max(MIN_POLL_BYTES, headroomBytes() / 6));
+    }
+
+    /** True once for each collection to force. Nothing is granted until {@link #endCollection}. */
+    boolean takeCollection() {
+        boolean isDue = isCollectionDue;
+        isCollectionDue = false;
+        return isDue;
+    }
+
+    void endCollection(long durationMs, long nowMs) {
+        budget.spend(durationMs, nowMs);
+        isCollecting = false;
+    }
+
+    void delivered(long bytes) {
+        suspected.deliveredBytes += bytes;
+        likely.deliveredBytes += bytes;
+    }
+
+    void collected(Collection kind, long liveBytes, long newCapacityBytes, long nowMs) {
+        capacityBytes = newCapacityBytes;
+        if (!isHolding) {
+            explain(liveBytes);
+        }
+        earlyBytes = earlyBytes < 0 ? suspected.deliveredBytes : liveBytes < floorBytes ? 0 : earlyBytes;
+        floorBytes = Math.min(floorBytes, liveBytes);
+        suspected.restart(liveBytes);
+        if (kind == Collection.FORCED && !isHolding) {
+            checkSuspicion(liveBytes);
+        }
+        if (kind != Collection.PARTIAL) {
+            likely.restart(liveBytes);
+            if (!isHolding && liveBytes >= ceilingBytes() - marginBytes()) {
+                isHolding = true;
+                isHoldMeasured = true;
+                confirm();
+            }
+            boolean hasFreed = liveBytes < peakBytes - marginBytes() / 2;
+            waitMs = hasFreed ? 0 : waitMs;
+            peakBytes = hasFreed ? liveBytes : Math.max(peakBytes, liveBytes);
+        }
+        if (nowMs - lastHeldMs > FORGET_MS && isExplainedByFetches(liveBytes)) {
+            waitMs = 0;
+            longestWaitMs = 0;
+        }
+    }
+
+    boolean isHolding() {
+        return isHolding;
+    }
+
+    boolean isCollecting() {
+        return isCollecting;
+    }
+
+    long heldMs() {
+        return heldMs;
+    }
+
+    long liveBytes() {
+        return suspected.measuredBytes;
+    }
+
+    long capacityBytes() {
+        return capacityBytes;
+    }
+
+    long headroomBytes() {
+        return Math.max(0, capacityBytes - floorBytes);
+    }
+
+    /** It is at least a sixteenth of the heap above the floor, because collectors do not measure more exactly. */
+    long ceilingBytes() {
+        int next = 1;
+        while (next < WAIT_SECONDS.length - 1 && WAIT_SECONDS[next] * 1000L < longestWaitMs) {
+            next++;
+        }
+        double progress = Math.min(1, (longestWaitMs / 1000.0 - WAIT_SECONDS[next - 1]) / (WAIT_SECONDS[next] - WAIT_SECONDS[next - 1]));
+        double share = CEILINGS[next - 1] + progress * (CEILINGS[next] - CEILINGS[next - 1]);
+        return floorBytes + Math.max(capacityBytes / 16, (long) (share * headroomBytes()));
+    }
+
+    /** After a false suspicion, the next comes later, so that the collector can usually remove the garbage by itself. */
+    private long suspicionBytes() {
+        long ceilingBytes = ceilingBytes();
+        return budget.count() > 0 && likely.growth == 0 ? ceilingBytes + Math.max(0, capacityBytes - ceilingBytes) * 2 / 3 : ceilingBytes;
+    }
+
+    private long marginBytes() {
+        return headroomBytes() / 24;
+    }
+
+    /** {@link Limit#forFetches} has the same bound. */
+    private boolean isExplainedByFetches(long liveBytes) {
+        return liveBytes - floorBytes < headroomBytes() / 3;
+    }
+
+    private void countWait(long nowMs) {
+        if (isHolding) {
+            long elapsedMs = Math.min(nowMs - grantedMs, MAX_POLL_GAP_MS);
+            heldMs += elapsedMs;
+            waitMs += elapsedMs;
+            longestWaitMs = Math.max(longestWaitMs, waitMs);
+            lastHeldMs = nowMs;
+        }
+        grantedMs = nowMs;
+    }
+
+    /** Attributes the growth since the last collection to the delivered records, or else to the floor. */
+    private void explain(long liveBytes) {
+        long grownBytes = Math.max(0, liveBytes - suspected.measuredBytes);
+        double growth = (double) grownBytes / Math.max(1, suspected.deliveredBytes);
+        if (growth < MIN_GROWTH || growth > Math.min(MAX_GROWTH, Math.max(USUAL_GROWTH, 2 * lastGrowth))) {
+            floorBytes += grownBytes;
+        }
+        if (suspected.deliveredBytes > 0) {
+            // Few records say little, and a collection that has removed old garbage hides the growth.
+            lastGrowth = Math.min(MAX_GROWTH, (double) grownBytes / Math.max(capacityBytes / 128, suspected.deliveredBytes));
+            suspected.growth = Math.max(lastGrowth, suspected.growth * Math.pow(0.5, 2.0 * suspected.deliveredBytes / capacityBytes));
+        }
+    }
+
+    /** One false suspicion does not end an earlier true one, because the application may have flushed just before the collection. */
+    private void checkSuspicion(long liveBytes) {
+        long baseBytes = Math.max(floorBytes, likely.measuredBytes);
+        if (liveBytes - baseBytes > Math.max(0, suspicionBytes() - baseBytes) / 8 && !isExplainedByFetches(liveBytes)) {
+            confirm();
+        } else {
+            likely.growth = wasConfirmed ? likely.growth : 0;
+            wasConfirmed = false;
+        }
+    }
+
+    /** The application keeps records. It assumes the highest growth so far, because a worker that hides some of it may stop. */
+    private void confirm() {
+        likely.growth = Math.max(likely.growth, Math.max(1, suspected.growth));
+        wasConfirmed = true;
+        floorBytes = Math.max(0, floorBytes - Math.min(earlyBytes, headroomBytes() / 2));
+        earlyBytes = 0;
+    }
+
+    /** The bytes of records with which the heap grows by {@code freeBytes}. */
+    private static long untilReached(long freeBytes, double growth) {
+        return freeBytes <= 0 ? 0 : (long) Math.ceil(freeBytes / growth);
+    }
+
+    /** A measured size of the heap, and what has been delivered since. */
+    private static final class Estimate {
+        long measuredBytes;
+        long deliveredBytes;
+        /** The bytes by which the heap grows for each delivered byte. */
+        double growth;
+
+        void restart(long liveBytes) {
+            measuredBytes = liveBytes;
+            deliveredBytes = 0;
+        }
+
+        long bytes(double assumedGrowth) {
+            return measuredBytes + (long) (assumedGrowth * deliveredBytes);
+        }
+    }
+}

@@ -1,0 +1,101 @@
+package weir.agent.memory;
+
+import com.sun.management.GcInfo;
+import java.lang.management.GarbageCollectorMXBean;
+import java.lang.management.ManagementFactory;
+import java.lang.management.MemoryPoolMXBean;
+import java.lang.management.MemoryType;
+import java.lang.management.MemoryUsage;
+import java.util.ArrayList;
+import java.util.Arrays;
+import java.util.List;
+import java.util.Map;
+import javax.management.JMException;
+import javax.management.ObjectName;
+import weir.agent.core.Internals;
+
+/** Measures the heap after each collection, and forces one. Only {@link #collect} is thread-safe. */
+final class Heap {
+    /** These stop the application and leave no garbage. */
+    private static final List<String> FULL_COLLECTORS = Arrays.asList("MarkSweepCompact", "PS MarkSweep", "G1 Old Generation");
+
+    private final List<GarbageCollectorMXBean> collectors = new ArrayList<>(ManagementFactory.getGarbageCollectorMXBeans());
+    private final List<MemoryPoolMXBean> pools = new ArrayList<>(ManagementFactory.getMemoryPoolMXBeans());
+    private final long[] counts;
+
+    Heap() {
+        // These count pauses within a concurrent cycle, which leave the young garbage in place.
+        collectors.removeIf(collector -> collector.getName().endsWith(" Pauses") || collector.getName().equals("G1 Concurrent GC"));
+        pools.removeIf(pool -> pool.getType() != MemoryType.HEAP);
+        counts = collectors.stream().mapToLong(GarbageCollectorMXBean::getCollectionCount).toArray();
+    }
+
+    /** It includes garbage. */
+    static long usedBytes() {
+        return Runtime.getRuntime().totalMemory() - Runtime.getRuntime().freeMemory();
+    }
+
+    /** What can stay live. A full collection leaves nothing in a survivor space, and the parallel collector resizes those. */
+    long capacityBytes() {
+        long bytes = 0;
+        for (MemoryPoolMXBean pool : pools) {
+            bytes += pool.getName().contains("Survivor") ? 0 : Math.max(0, pool.getUsage().getMax());
+        }
+        return bytes == 0 ? Runtime.getRuntime().maxMemory() : Math.min(bytes, Runtime.getRuntime().maxMemory());
+    }
+
+    /** The latest collection since the last call, or null. */
+    Sample takeSample() {
+        Sample latest = null;
+        for (int index = 0; index < counts.length; index++) {
+            long count = collectors.get(index).getCollectionCount();
+            if (count != counts[index]) {
+                Sample sample = new Sample(collectors.get(index));
+                latest = latest == null || sample.endMs > latest.endMs || sample.endMs == latest.endMs && sample.isFull ? sample : latest;
+                counts[index] = count;
+            }
+        }
+        return latest;
+    }
+
+    /** Returns whether a collection has run. The JVM may skip one while native code holds an array. */
+    boolean collect() throws JMException {
+        long before = totalCount();
+        System.gc();
+        if (totalCount() == before) {
+            // -XX:+DisableExplicitGC does not apply to jcmd's GC.run, except on Java 8, where a histogram begins with a collection.
+            ObjectName commands = new ObjectName("com.sun.management:type=DiagnosticCommand");
+            if (Internals.release() > 8) {
+                ManagementFactory.getPlatformMBeanServer().invoke(commands, "gcRun", null, null);
+            } else {
+                ManagementFactory.getPlatformMBeanServer()
+                    .invoke(commands, "gcClassHistogram", new Object[] {new String[0]}, new String[] {String[].class.getName()});
+            }
+        }
+        return totalCount() != before;
+    }
+
+    private long totalCount() {
+        return collectors.stream().mapToLong(GarbageCollectorMXBean::getCollectionCount).sum();
+    }
+
+    /** The heap at the end of a collector's last collection. */
+    final class Sample {
+        final long liveBytes;
+        final boolean isFull;
+        private final long endMs;
+
+        Sample(GarbageCollectorMXBean collector) {
+            GcInfo info = ((com.sun.management.GarbageCollectorMXBean) collector).getLastGcInfo();
+            long bytes = Long.MAX_VALUE;
+            if (info != null) {
+                Map<String, MemoryUsage> usage = info.getMemoryUsageAfterGc();
+                bytes = pools.stream().map(pool -> usage.get(pool.getName())).mapToLong(it -> it == null ? 0 : it.getUsed()).sum();
+            }
+            // A concurrent cycle may have freed more since.
+            liveBytes = Math.min(bytes, usedBytes());
+            isFull = info != null && FULL_COLLECTORS.contains(collector.getName());
+            endMs = info == null ? 0 : info.getEndTime();
+        }
+    }
+}

@@ -1,0 +1,56 @@
+package weir.agent.memory;
+
+import java.util.List;
+import java.util.function.LongSupplier;
+import weir.agent.MemoryProbe;
+import weir.agent.core.Options;
+import weir.agent.core.Part;
+
+/** Sets the {@link Limit} of an application. It starts before the parts that apply the limit. */
+public final class MemoryPart extends Part {
+    private final Limit limit;
+
+    public MemoryPart(Limit limit) {
+        super("memory");
+        this.limit = limit;
+    }
+
+    /** What the native consumers of weir-consumer.jar use, outside the heap. */
+    public static long nativeBytes() {
+        LongSupplier usedBytes = MemoryProbe.nativeBytes;
+        return usedBytes == null ? 0 : usedBytes.getAsLong();
+    }
+
+    @Override
+    protected String start(Options options) {
+        // A broker's own clients, such as those for the metadata of remote segments, must not wait because requests fill its heap.
+        boolean isBroker = System.getProperty("sun.java.command", "").split(" ", 2)[0].equals("kafka.Kafka");
+        resize(isBroker ? 0 : options.memoryBytes());
+        return options.memoryBytes() == 0 ? "off" : options.memoryBytes() + " bytes" + (isBroker ? ", which on a broker sets heap" : "");
+    }
+
+    @Override
+    protected void stop() {
+        resize(0);
+    }
+
+    private void resize(long bytes) {
+        limit.resize(bytes);
+        MemoryProbe.limitBytes = bytes;
+    }
+
+    @Override
+    protected void tick() {
+        limit.setNativeBytes(nativeBytes());
+    }
+
+    @Override
+    protected void describe(List<String> lines) {
+        long maxHeapBytes = Runtime.getRuntime().maxMemory();
+        if (MemoryProbe.nativeBytes != null) {
+            lines.add("  native bytes=" + nativeBytes());
+        } else if (limit.bytes() > maxHeapBytes / 2) {
+            lines.add("  the limit exceeds half of this JVM's heap of " + maxHeapBytes + " bytes: use memory=auto");
+        }
+    }
+}

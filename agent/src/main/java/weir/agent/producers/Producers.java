@@ -1,0 +1,129 @@
+package weir.agent.producers;
+
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Map;
+import java.util.WeakHashMap;
+import java.util.stream.Collectors;
+import weir.agent.core.Clock;
+import weir.agent.core.Members;
+import weir.agent.memory.Limit;
+
+/** Applies the {@link Quotas} to the BufferPool of each producer. No thread that holds this object's lock waits for a pool's. */
+final class Producers {
+    private final Limit limit;
+    private final Quotas quotas = new Quotas();
+    private final Map<Object, LimitedPool> pools = new WeakHashMap<>();
+    private long waits;
+    private boolean isStopped;
+
+    Producers(Limit limit) {
+        this.limit = limit;
+    }
+
+    /** The caller holds the pool's lock. */
+    synchronized void adjust(Object pool, int wantedBytes) throws ReflectiveOperationException {
+        if (isStopped) {
+            return;
+        }
+        LimitedPool limited = pools.get(pool);
+        if (limited == null) {
+            limited = new LimitedPool(pool, quotas.open());
+            pools.put(pool, limited);
+        }
+        long nowMs = Clock.nowMs();
+        long limitBytes = limit.forProducers();
+        long usedBytes = limited.usedBytes(pool);
+        quotas.count(limited.quota, usedBytes, limited.cachedBytes(pool));
+        long bytes = quotas.capacityBytes(limited.quota, limited.inWholeBatches(wantedBytes), limited.hasWaiters(pool), limitBytes, nowMs);
+        if (limited.resize(pool, bytes)) {
+            quotas.markShort(limited.quota, nowMs);
+            waits += wantedBytes > 0 && usedBytes + wantedBytes > bytes ? 1 : 0;
+        }
+        if (quotas.cachedBytes() > 0 && quotas.usedBytes() + quotas.cachedBytes() > limitBytes) {
+            dropCaches(limitBytes);
+        }
+        limit.claimForProducers(quotas.usedBytes(), quotas.demandBytes(nowMs));
+    }
+
+    /** Passes on what others have freed, and a new size of the limit, to the producers that are waiting or idle. */
+    void tick() throws ReflectiveOperationException {
+        for (LimitedPool limited : openPools()) {
+            Object pool = limited.pool();
+            limited.lock.lock();
+            try {
+                if (pool != null) {
+                    adjust(pool, 0);
+                    forgetIfEnded(pool, limited);
+                }
+            } finally {
+                limited.lock.unlock();
+            }
+        }
+        synchronized (this) {
+            if (!isStopped) {
+                quotas.retain(pools.values().stream().map(limited -> limited.quota).collect(Collectors.toList()));
+                limit.claimForProducers(quotas.usedBytes(), quotas.demandBytes(Clock.nowMs()));
+            }
+        }
+    }
+
+    /** Gives each pool its own size again. */
+    void stop() throws ReflectiveOperationException {
+        synchronized (this) {
+            isStopped = true;
+            limit.claimForProducers(0, 0);
+        }
+        for (LimitedPool limited : openPools()) {
+            Object pool = limited.pool();
+            limited.lock.lock();
+            try {
+                if (pool != null) {
+                    limited.resize(pool, Quotas.UNLIMITED);
+                }
+            } finally {
+                limited.lock.unlock();
+            }
+        }
+    }
+
+    synchronized long heldBytes() {
+        return quotas.usedBytes() + quotas.cachedBytes();
+    }
+
+    synchronized long waits() {
+        return waits;
+    }
+
+    synchronized int count() {
+        return pools.size();
+    }
+
+    private synchronized List<LimitedPool> openPools() {
+        return new ArrayList<>(pools.values());
+    }
+
+    private synchronized void forgetIfEnded(Object pool, LimitedPool limited) throws ReflectiveOperationException {
+        if ((Boolean) Members.get(pool, "closed") && limited.usedBytes(pool) == 0) {
+            limited.resize(pool, Quotas.UNLIMITED);
+            limited.uncache(pool, Long.MAX_VALUE);
+            pools.remove(pool);
+        }
+    }
+
+    /** A producer keeps the buffers of its last burst for ever. A pool that is busy is skipped, because it is about to come here itself. */
+    private void dropCaches(long limitBytes) throws ReflectiveOperationException {
+        for (LimitedPool limited : pools.values()) {
+            Object pool = limited.pool();
+            long excessBytes = heldBytes() - limitBytes;
+            if (excessBytes > 0 && pool != null && limited.lock.tryLock()) {
+                try {
+                    limited.uncache(pool, excessBytes);
+                    quotas.count(limited.quota, limited.usedBytes(pool), limited.cachedBytes(pool));
+                } finally {
+                    limited.lock.unlock();
+                }
+            }
+        }
+    }
+}

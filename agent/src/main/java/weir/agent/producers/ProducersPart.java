@@ -1,0 +1,97 @@
+package weir.agent.producers;
+
+import java.lang.instrument.Instrumentation;
+import java.util.List;
+import weir.agent.ProducerProbe;
+import weir.agent.core.Options;
+import weir.agent.core.Part;
+import weir.agent.core.Patcher;
+import weir.agent.core.Text;
+import weir.agent.memory.Limit;
+
+/** Turns the limit on the producers' buffers on and off. */
+public final class ProducersPart extends Part {
+    private final Limit limit;
+    private final Patcher patcher;
+    /** Null while the part is off. */
+    private volatile Producers producers;
+    /** A producer's thread sets it, and the next tick stops the part, because that needs the lock of every pool. */
+    private volatile Throwable failure;
+
+    public ProducersPart(Instrumentation jvm, Limit limit) {
+        super("producers");
+        this.limit = limit;
+        patcher = new Patcher(jvm, BufferPoolPatch::appliesTo, BufferPoolPatch::new, null);
+    }
+
+    /** The buffers that the producers use or cache. */
+    public long heldBytes() {
+        Producers active = producers;
+        return active == null ? 0 : active.heldBytes();
+    }
+
+    /** The allocations that have had to wait for the limit. */
+    public long waits() {
+        Producers active = producers;
+        return active == null ? 0 : active.waits();
+    }
+
+    @Override
+    protected String start(Options options) throws Exception {
+        if (limit.bytes() == 0) {
+            stop();
+            return "off";
+        }
+        if (producers == null) {
+            Producers started = new Producers(limit);
+            producers = started;
+            failure = null;
+            ProducerProbe.listener = (pool, wantedBytes) -> adjust(started, pool, wantedBytes);
+            patcher.install();
+        }
+        return "sharing the limit of " + limit.bytes() + " bytes";
+    }
+
+    private void adjust(Producers active, Object pool, int wantedBytes) {
+        try {
+            active.adjust(pool, wantedBytes);
+        } catch (Throwable e) {
+            if (!Part.isExhaustion(e)) {
+                failure = e;
+            }
+        }
+    }
+
+    @Override
+    protected void stop() throws Exception {
+        Producers ended = producers;
+        ProducerProbe.listener = null;
+        producers = null;
+        try {
+            if (ended != null) {
+                ended.stop();
+            }
+        } finally {
+            patcher.remove();
+        }
+    }
+
+    @Override
+    protected void tick() throws ReflectiveOperationException {
+        if (producers != null) {
+            patcher.check();
+            if (failure != null) {
+                throw new UnsupportedOperationException("unrecognized Kafka release: " + Text.reason(failure));
+            }
+            producers.tick();
+        }
+    }
+
+    @Override
+    protected void describe(List<String> lines) {
+        Producers active = producers;
+        if (active != null) {
+            lines.add("  buffered bytes=" + active.heldBytes() + " producers=" + active.count() + " waits=" + active.waits());
+        }
+    }
+}

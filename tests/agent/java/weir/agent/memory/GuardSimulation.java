@@ -1,0 +1,129 @@
+package weir.agent.memory;
+
+import java.util.Random;
+import weir.agent.memory.GuardPolicy.Collection;
+
+/** Runs the guard's policy against models of applications and of a generational heap, in simulated time. The argument is a seed. */
+public final class GuardSimulation {
+    private static final long MIB = 1 << 20;
+    private static final long STEP_MS = 10;
+
+    /** What an application does with its kept bytes in each step. */
+    private interface Application {
+        long remainingBytes(long keptBytes, long nowMs);
+    }
+
+    private final Random random;
+    private final long capacityBytes;
+    private final long collectionMs;
+    private final CollectionBudget budget = new CollectionBudget(0);
+    private final GuardPolicy policy;
+    private final long cacheBytes;
+    private long keptBytes;
+    private long youngBytes;
+    private long oldBytes;
+    private long deliveredBytes;
+    private long nowMs;
+
+    private GuardSimulation(Random random, int cachePercent) {
+        this.random = random;
+        capacityBytes = 128 * MIB << random.nextInt(4);
+        collectionMs = 10 + random.nextInt(60);
+        cacheBytes = capacityBytes * cachePercent / 100;
+        oldBytes = cacheBytes;
+        policy = new GuardPolicy(budget, capacityBytes, cacheBytes);
+    }
+
+    public static void main(String[] arguments) {
+        for (int round = 0; round < 40; round++) {
+            long seed = Long.parseLong(arguments[0]) + round;
+            try {
+                Random random = new Random(seed);
+                new GuardSimulation(random, 5 + random.nextInt(85)).cache();
+                new GuardSimulation(random, 5 + random.nextInt(40)).stalls();
+                new GuardSimulation(random, 5 + random.nextInt(40)).flushes();
+                new GuardSimulation(random, 5).batches();
+                new GuardSimulation(random, 5).window();
+                new GuardSimulation(random, 5).leak();
+            } catch (AssertionError e) {
+                throw new AssertionError("seed " + seed, e);
+            }
+        }
+        System.out.println("proved: the guard survives stalls, holds nothing for a cache, and forces collections for under 2 % of the time");
+    }
+
+    private void cache() {
+        run(60_000, 1, (kept, now) -> 0);
+        assert policy.heldMs() == 0 && budget.count() == 0;
+    }
+
+    /** The target is slow, and stops for a minute in every three. Records may grow when they are deserialized. */
+    private void stalls() {
+        long stepBytes = capacityBytes / (500 + random.nextInt(5000));
+        int growth = 1 + random.nextInt(3);
+        run(900_000, growth, (kept, now) -> now % 180_000 < 60_000 ? kept : Math.max(0, kept - stepBytes));
+        assert deliveredBytes * growth > 0.9 * stepBytes * 600_000 / STEP_MS : "the worker lacks records";
+    }
+
+    private void flushes() {
+        long intervalMs = 1000 * (10 + random.nextInt(20));
+        long[] flushMs = {intervalMs};
+        run(600_000, 1, (kept, now) -> {
+            boolean isDue = now >= flushMs[0];
+            flushMs[0] += isDue ? intervalMs : 0;
+            return isDue ? 0 : kept;
+        });
+        assert deliveredBytes > 600_000 / intervalMs * (capacityBytes - cacheBytes) / 3 : "the flushes are small";
+    }
+
+    private void batches() {
+        long batchBytes = capacityBytes * (60 + random.nextInt(20)) / 100;
+        run(120_000, 1, (kept, now) -> kept >= batchBytes ? 0 : kept);
+        assert deliveredBytes > 10 * batchBytes : "only " + deliveredBytes / batchBytes + " batches";
+    }
+
+    /** Each record evicts an old one, so the heap is full of garbage that looks like kept records. */
+    private void window() {
+        long windowBytes = capacityBytes * (30 + random.nextInt(48)) / 100;
+        run(90_000, 1, (kept, now) -> Math.min(kept, windowBytes));
+        long learnedMs = policy.heldMs();
+        run(900_000, 1, (kept, now) -> Math.min(kept, windowBytes));
+        assert policy.heldMs() == learnedMs : "held for " + learnedMs + " ms, and then until " + policy.heldMs();
+    }
+
+    private void leak() {
+        for (int minute = 0; minute < 9; minute++) {
+            long earlierBytes = deliveredBytes;
+            run(60_000, 1, (kept, now) -> kept);
+            assert deliveredBytes > earlierBytes : "nothing is delivered in minute " + minute;
+        }
+    }
+
+    private void run(long durationMs, int growth, Application application) {
+        for (long endMs = nowMs + durationMs; nowMs < endMs; nowMs += STEP_MS) {
+            long bytes = Math.min(policy.grantBytes(() -> oldBytes + youngBytes, nowMs), MIB + random.nextInt((int) MIB));
+            if (policy.takeCollection()) {
+                nowMs += collectionMs;
+                collect(Collection.FORCED);
+                policy.endCollection(collectionMs, nowMs);
+                assert budget.count() == 1 || budget.totalMs() <= nowMs / 50 : "collections take " + budget.totalMs() + " of " + nowMs;
+            }
+            if (youngBytes + bytes * growth > Math.min(capacityBytes / 4, capacityBytes - oldBytes)) {
+                collect(oldBytes + youngBytes > capacityBytes * 0.85 ? Collection.FULL : Collection.PARTIAL);
+            }
+            youngBytes += bytes * growth;
+            keptBytes += bytes * growth;
+            deliveredBytes += bytes;
+            policy.delivered(bytes);
+            assert cacheBytes + keptBytes < capacityBytes * 0.97 : "out of memory after " + nowMs + " ms";
+            keptBytes = application.remainingBytes(keptBytes, nowMs);
+        }
+    }
+
+    /** The kept records are the newest. A partial collection leaves the old garbage. */
+    private void collect(Collection kind) {
+        oldBytes = kind == Collection.PARTIAL ? oldBytes + Math.min(youngBytes, keptBytes) : cacheBytes + keptBytes;
+        youngBytes = 0;
+        policy.collected(kind, oldBytes, capacityBytes, nowMs);
+    }
+}

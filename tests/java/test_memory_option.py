@@ -1,0 +1,153 @@
+"""The agent's option memory in applications: the producers' part of the limit, the guard, and both jars."""
+
+import json
+import re
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from java.test_consumer import JARS
+from java.test_frameworks import relocated_jar
+from java.test_soft_limit import compiled, full
+from weirtest import agent, batches, brokers
+from weirtest.kit import WAIT, check, equal
+from weirtest.weir import Weir
+
+pytestmark = pytest.mark.jvm
+
+MIB = 1 << 20
+# The backlog is 2.7 times the heap.
+HEAP, RECORDS, RECORD_BYTES, BATCH_RECORDS = "-Xmx96m", 27_000, 10_000, 90
+WARNING = "weir-agent: the heap is nearly full of something other than fetches"
+SERIAL, PARALLEL, G1, Z = (f"-XX:+Use{name}GC" for name in ("Serial", "Parallel", "G1", "Z"))
+NO_EXPLICIT, CONCURRENT = "-XX:+DisableExplicitGC", "-XX:+ExplicitGCInvokesConcurrent"
+
+
+@pytest.fixture(scope="session")
+def classes(weir_jar):
+    return compiled("memory", {"checks": (8, sorted(Path(__file__).with_name("memory").glob("*.java")))}) / "checks"
+
+
+class Application:
+    """A broker with the topics of Keeping and Producing."""
+
+    def __init__(self, test, classes, records=0):
+        self.test, self.classes = test, classes
+        self.server = Weir(test, overrides={"group.initial.rebalance.delay.ms": 0})
+        client, batch = self.server.wire(), batches.build([bytes(RECORD_BYTES)] * BATCH_RECORDS, codec="lz4")
+        equal([client.create_topic("kept", 2), client.create_topic("out", 2)], [0, 0], "the errors of CreateTopics")
+        equal({client.produce("kept", partition, batch)[0] for partition in [1] + [0] * (records // BATCH_RECORDS)}, {0}, "the errors of Produce")
+
+    def jars(self, version):
+        lz4 = brokers.INTEROP.glob("kafka-4.4.0/libs/lz4-java-*.jar")
+        return [self.classes, JARS / f"kafka-clients-{version}.jar", *JARS.glob("slf4j-*.jar"), *lz4]
+
+    def command(self, options, jars, *arguments, release=17):
+        return [*brokers.DIE_WITH_PARENT, agent.java(release), "-XX:TieredStopAtLevel=1", "-XX:+ExitOnOutOfMemoryError",
+                "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", *options, "-cp", ":".join(map(str, jars)), *map(str, arguments),
+                f"bootstrap.servers={self.server.bootstrap}"]
+
+    def run(self, *arguments, code=0, **options):
+        """Takes the arguments of `command`. Returns the output, and the lines that weir prints itself."""
+        done = subprocess.run(self.command(*arguments, **options), stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=4 * WAIT,
+                              check=False)
+        check(done.returncode == code, done.stdout, done.stderr[-3000:])
+        return done.stdout, [line for line in done.stderr.splitlines() if line.startswith("weir")]
+
+    def keep(self, kind, options, *properties, jar=None, version="3.9.2", release=17):
+        """The figures of Keeping, and the number of the guard's warnings."""
+        out, lines = self.run([HEAP, f"-javaagent:{jar or agent.jar()}=memory=auto", *options], self.jars(version), "Keeping", kind, RECORDS,
+                              *properties, release=release)
+        figures = json.loads(out)
+        check(all(it.startswith(WARNING) and re.search(r"weir doctor capture --pid \d+", it) for it in lines), lines)
+        check(sum(figures["forced_ms"][1:]) <= 0.02 * figures["uptime_ms"], f"the forced collections exceed 2 %: {figures}")
+        self.test.prove(f"{kind} with {' '.join(options)}: {figures}")
+        return figures, len(lines)
+
+
+@pytest.mark.parametrize("name", ["memory.GuardSimulation", "producers.QuotaSimulation"])
+def test_the_policies_on_fixed_seeds(test, name):
+    test.driver("java", *agent.QUICK, "-ea", "-cp", f"{agent.jar().parent}/tests:{agent.jar()}", f"weir.agent.{name}", 0)
+
+
+@pytest.mark.seconds(10)
+@pytest.mark.parametrize(("release", "version"), [
+    (8, "2.8.2"), (17, "4.4.0"), *(full(17, it) for it in ("3.1.2", "3.3.2", "3.5.2", "3.7.0", "3.9.2", "4.0.0", "4.2.0", "4.3.1"))])
+def test_producers_share_the_limit(test, classes, release, version):
+    app = Application(test, classes)
+    out, lines = app.run([SERIAL, agent.flag("memory=4m")], app.jars(version), "Producing", "stalled,idle,pipeline", release=release)
+    equal(lines, [], "the agent's lines")
+    test.prove(out.replace("proved: ", "").strip())
+
+
+def test_a_relocated_producer_under_the_consumers_jar(test, weir_jar, classes):
+    app = Application(test, classes)
+    checks, kafka, *others = app.jars("3.9.2")
+    app.run([SERIAL, f"-javaagent:{weir_jar}=memory=4MB"], [relocated_jar(test, [checks, kafka], "app/"), *others], "Producing", "stalled,pipeline")
+    test.prove("weir-consumer.jar limits the producers of a shaded kafka-clients")
+
+
+@pytest.mark.seconds(10)
+@pytest.mark.parametrize("jar", ["agent", full("consumer")])
+def test_attach_sets_changes_and_removes_the_limit_of_a_running_producer(test, weir_jar, classes, jar):
+    app, copy = Application(test, classes), weir_jar if jar == "consumer" else None
+    command = app.command([SERIAL], app.jars("3.9.2"), "Producing", "onDemand", f"buffer.memory={12 * MIB}")
+    with subprocess.Popen(command, text=True, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
+        def held_mib(line=""):
+            print(line, file=process.stdin, flush=True)
+            return round(int(process.stdout.readline()) / MIB)
+        equal(round(int(process.stdout.readline()) / MIB), 12, "the MiB without the agent")
+        status = agent.run("attach", process.pid, "memory=4MiB", copy=copy)
+        check(all(it in status for it in ("memory: 4194304 bytes", "consumers: soft limit of 4194304", "producers: sharing", "guard: cons")), status)
+        equal(held_mib("r"), 4, "the MiB after the attach")
+        equal(agent.rows(agent.run("attach", process.pid, "requests=off", copy=copy), "buffered")[0]["producers"], "1", "the producers")
+        agent.run("attach", process.pid, "memory=8m", copy=copy)
+        equal(held_mib(), 8, "the MiB after the change")
+        status = agent.run("attach", process.pid, "memory=off", copy=copy)
+        check(all(f"{part}: off" in status for part in ("memory", "heap", "consumers", "producers", "guard")), status)
+        equal(held_mib(), 12, "the MiB without the limit")
+        process.communicate()
+    equal(process.returncode, 0, "the exit code")
+    test.prove("a producer that existed before the attach shrinks to the limit, grows with it, and regains its buffer.memory")
+
+
+def test_the_kept_records_need_the_guard(test, classes):
+    app = Application(test, classes, RECORDS)
+    out, _ = app.run([HEAP, SERIAL, agent.flag(), "-Dweir.memory=24MiB", "-Dstall.ms=1"], app.jars("3.9.2"), "Keeping", "worker", RECORDS, code=3)
+    check("OutOfMemoryError" in out, out)
+    test.prove("with a limit on fetches alone, the application runs out of memory")
+
+
+@pytest.mark.seconds(20)
+@pytest.mark.parametrize(("release", "version", "protocol", "options"), [
+    (8, "2.8.2", None, [PARALLEL, NO_EXPLICIT]), (17, "3.9.2", None, [G1, NO_EXPLICIT]), (17, "4.4.0", "consumer", [Z]),
+    full(17, "3.5.2", None, [SERIAL]), full(17, "4.4.0", "classic", [G1, CONCURRENT]), full(17, "3.7.0", None, [PARALLEL]),
+    full(17, "3.9.2", "consumer", [Z, NO_EXPLICIT]), full(25, "4.4.0", "classic", [G1]), full(25, "4.4.0", "classic", [Z])], ids=str)
+def test_an_application_that_keeps_records_catches_up(test, classes, release, version, protocol, options):
+    figures, warnings = Application(test, classes, RECORDS).keep(
+        "worker", [*options, "-Dstall.ms=2000"], *[f"group.protocol={protocol}"] * bool(protocol), version=version, release=release)
+    check(figures["held_ms"] >= 2000 and warnings == 1, figures, warnings)
+
+
+@pytest.mark.seconds(20)
+@pytest.mark.alone
+@pytest.mark.parametrize("jar", ["agent", "consumer"])
+def test_a_held_consumer_stays_in_its_group(test, weir_jar, classes, jar):
+    _, warnings = Application(test, classes, RECORDS).keep("worker", [SERIAL, "-Dstall.ms=9000"], "max.poll.interval.ms=6000",
+                                                           jar=weir_jar if jar == "consumer" else None)
+    equal(warnings, 1, "the warnings")
+
+
+@pytest.mark.parametrize(("kind", "collector", "jar"), [
+    ("cache", SERIAL, "agent"), ("cache", G1, "consumer"), ("lateCache", G1, "agent"), full("cache", Z, "agent"), full("cache", PARALLEL, "agent"),
+    full("lateCache", SERIAL, "consumer")])
+def test_a_heap_that_is_full_of_a_cache_holds_nothing(test, weir_jar, classes, kind, collector, jar):
+    figures, warnings = Application(test, classes, RECORDS).keep(kind, [collector], jar=weir_jar if jar == "consumer" else None)
+    check(figures["held_ms"] == warnings == 0, figures, warnings)
+
+
+@pytest.mark.seconds(30)
+@pytest.mark.parametrize(("kind", "collector"), [("batch", SERIAL), ("window", G1), full("batch", G1), full("window", SERIAL)])
+def test_an_application_that_needs_more_records_to_free_any_gets_them(test, classes, kind, collector):
+    Application(test, classes, RECORDS).keep(kind, [collector])
