@@ -22,9 +22,10 @@ def test_both_limits_keep_the_invariants(test, weir_jar, number):
 
 
 @pytest.mark.seconds(60)
+@pytest.mark.parametrize("setting", ["property", "option"])
 @pytest.mark.parametrize("seed", FIXED_SEEDS)
-def test_both_limits_serve_as_the_stock_consumer(test, weir_jar, seed):
-    compare(test, weir_jar, applications.generate(seed), application_runs.faults, EXPECTED_FAILURES.get(seed, ()))
+def test_both_limits_serve_as_the_stock_consumer(test, weir_jar, seed, setting):
+    compare(test, weir_jar, applications.generate(seed), application_runs.faults, EXPECTED_FAILURES.get(seed, ()), setting == "option")
 
 
 @pytest.mark.seconds(60)
@@ -34,11 +35,11 @@ def test_consumers_that_restart_within_their_first_fetch_read_from_every_broker(
     compare(test, weir_jar, application, application_runs.faults)
 
 
-def compare(test, weir_jar, application, find_faults, expected=()):
+def compare(test, weir_jar, application, find_faults, expected=(), as_option=False):
     client = CLIENTS[application.seed // len(applications.PATTERNS) % len(CLIENTS)]
     print(application, *client)
     with application_runs.deployed(test, application) as bootstrap:
-        runs = {kind: application_runs.run(test, application, bootstrap, jar, *client)
+        runs = {kind: application_runs.run(test, application, bootstrap, jar, *client, as_option)
                 for kind, jar in {"stock": None, "soft": agent.jar(), "hard": weir_jar}.items()}
     figures = "; ".join(f"{kind}: {run}" for kind, run in runs.items())
     faults = [f"{kind}: {fault}" for kind in ("soft", "hard") for fault in find_faults(application, kind, runs[kind], runs["stock"])]

@@ -1,4 +1,4 @@
-"""Kafka 3.9.2's own PlaintextConsumer*Test classes, with weir's consumer and against weir.
+"""Kafka 3.9.2's own PlaintextConsumer*Test classes, against weir: with weir's consumer, and with Kafka's under the agent's option memory.
 
 WEIR_KAFKA_TESTS, a regular expression, selects cases by name.
 One test is left out because it needs ZooKeeper: testAssignAndConsumeWithLeaderChangeValidatingPositions."""
@@ -10,7 +10,7 @@ import subprocess
 import pytest
 
 from java.launcher import Launcher
-from weirtest import brokers
+from weirtest import agent, brokers
 from weirtest.kit import check
 from weirtest.weir import Weir
 
@@ -32,11 +32,12 @@ BROKER = {"num.partitions": 1, "offsets.topic.num.partitions": 1, "group.min.ses
 class Runner:
     """One JVM for many cases; acceptance/KafkaTests.java describes its commands."""
 
-    def __init__(self, test, jar):
+    def __init__(self, test, jar, options=()):
         self.test, self.launcher = test, Launcher(test, jar)
+        java = self.launcher.command("3.9.2", options=options, jars="kafka-tests")
         self.closed_address = f"127.0.0.1:{brokers.free_port()}"
         with open(test.scratch / "jvm.log", "wb") as log:
-            self.process = subprocess.Popen([*brokers.DIE_WITH_PARENT, *self.launcher.command("3.9.2", jars="kafka-tests"), "KafkaTests"],
+            self.process = subprocess.Popen([*brokers.DIE_WITH_PARENT, *java, "KafkaTests"],
                                             stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, text=True)
 
     def ask(self, command):
@@ -69,13 +70,19 @@ def test_some_cases(test, weir_jar):
     Runner(test, weir_jar).run(PATIENT)
 
 
+@pytest.mark.seconds(15)
+def test_some_cases_on_kafkas_consumer_under_the_option_memory(test):
+    Runner(test, None, [agent.flag("memory=auto")]).run(PATIENT)
+
+
 @pytest.mark.full
 @pytest.mark.alone
 @pytest.mark.seconds(120)
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("name", CLASSES)
-def test_class(test, weir_jar, name):
-    runner = Runner(test, weir_jar)
+@pytest.mark.parametrize("consumer", ["weir", "stock-under-memory"])
+def test_class(test, weir_jar, name, consumer):
+    runner = Runner(test, weir_jar) if consumer == "weir" else Runner(test, None, [agent.flag("memory=auto")])
     cases = [case for case in runner.ask(f"list {name}").split() if re.search(os.environ.get("WEIR_KAFKA_TESTS", ""), case)]
     if not cases:
         pytest.skip(f"WEIR_KAFKA_TESTS matches no case of {name}")

@@ -99,14 +99,16 @@ def deployed(test, application: Application) -> Iterator[str]:
         yield nodes[0].bootstrap
 
 
-def run(test, application: Application, bootstrap: str, jar: Path | None, version: str, protocol: str = "classic") -> Run:
-    """`jar` is the agent, or None for the stock consumer."""
+def run(test, application: Application, bootstrap: str, jar: Path | None, version: str, protocol: str = "classic",
+        as_option: bool = False) -> Run:
+    """`jar` is the agent, or None for the stock consumer. Its limit is -Dweir.memory or, with `as_option`, its option memory."""
     libraries = brokers.INTEROP / f"kafka-{version}/libs"
     names = ("kafka-clients", "slf4j-api", "zstd-jni", "lz4-java", "snappy-java")
     path = ":".join(str(it) for name in names for it in libraries.glob(f"{name}-*.jar"))
     if not (test.scratch / "Generated.class").exists():
         test.run("javac", *(f"-J{it}" for it in agent.QUICK), "-proc:none", "-cp", path, "-d", ".", SOURCE)
-    limit = [f"-javaagent:{jar}", f"-Dweir.memory={LIMIT_BYTES}"] if jar else []
+    flags = [f"-javaagent:{jar}=memory={LIMIT_BYTES}"] if as_option else [f"-javaagent:{jar}", f"-Dweir.memory={LIMIT_BYTES}"]
+    limit = flags if jar else []
     out = test.run("java", *agent.QUICK, "-XX:MarkSweepDeadRatio=0", "-Xmx3g", *limit, "-cp", f".:{path}", "Generated", *str(application).split(),
                    f"bootstrap={bootstrap}", f"topic={TOPIC}", f"protocol={protocol}", f"goal={goal_records(application)}", timeout=4 * WAIT)
     return Run(**json.loads(out))

@@ -1,0 +1,110 @@
+"""With memory=auto, unchanged software finishes a backlog of ten times its heap behind a slow or stopped target. Without the agent, it fails."""
+
+import contextlib
+import os
+import signal
+import time
+from pathlib import Path
+
+import pytest
+
+from interop.test_pipelines import libs
+from weirtest import agent, batches, brokers, logins
+from weirtest.kit import WAIT, check, equal, lines_of, wait_until
+from weirtest.weir import Weir, read_all
+
+pytestmark = [pytest.mark.jvm, pytest.mark.full, pytest.mark.seconds(200), pytest.mark.timeout(1800),
+              pytest.mark.parametrize("has_agent", [True, False], ids=["agent", "control"])]
+
+HEAP_MB, PARTITIONS, BATCH_BYTES = 128, 8, 900_000
+BYTES = "org.apache.kafka.connect.converters.ByteArrayConverter"
+STANDALONE = "org.apache.kafka.connect.cli.ConnectStandalone"
+
+
+class Backlog:
+    """A broker with the topic "backlog", whose values begin with their number, and the JVM that reads it."""
+
+    def __init__(self, test, record_bytes):
+        self.test, self.record_bytes, self.count, self.process, self.lines = test, record_bytes, 0, None, []
+        self.server = Weir(test, overrides={"group.initial.rebalance.delay.ms": 0})
+        equal(self.server.wire().create_topic("backlog", PARTITIONS), 0, "the error of CreateTopics")
+
+    def fill(self, total_bytes=10 * HEAP_MB << 20):
+        client, size = self.server.wire(), BATCH_BYTES // self.record_bytes
+        for number in range(-(-total_bytes // BATCH_BYTES)):
+            values = [(b"%08d" % it).ljust(self.record_bytes) for it in range(self.count, self.count + size)]
+            equal(client.produce("backlog", number % PARTITIONS, batches.build(values, codec="lz4"))[0], 0, "the error of Produce")
+            self.count += size
+
+    def start(self, has_agent, *arguments, source=None, jars="."):
+        *java, path = brokers.java_command("3.9.2", f"{HEAP_MB}m", ["-XX:+ExitOnOutOfMemoryError", *[agent.flag("memory=auto")] * has_agent])
+        if source:
+            self.test.run("javac", "-J-XX:TieredStopAtLevel=1", "-proc:none", "-nowarn", "-d", ".", "-cp", path, Path(__file__).parent / source)
+        self.process = self.test.spawn(*java, f"{path}:{jars}", *arguments)
+        self.lines = lines_of(self.process)
+
+    def connect_files(self, bootstrap, connector):
+        worker = {"bootstrap.servers": bootstrap, "key.converter": BYTES, "value.converter": BYTES, "offset.storage.file.filename": "offsets",
+                  "listeners": f"http://127.0.0.1:{brokers.free_port()}", "plugin.discovery": "service_load", "offset.flush.interval.ms": 3000}
+        return [logins.write_properties(self.test.scratch / f"{name}.properties", properties)
+                for name, properties in {"worker": worker, "connector": {"name": "it", "topics": "backlog", **connector}}.items()]
+
+    def await_alive(self, condition, what):
+        def holds():
+            check(self.process.poll() is None, f"the JVM exited with {self.process.returncode}: {self.lines[-3:]}")
+            return condition()
+        wait_until(holds, what, 1500, pause=0.5)
+
+    def printed(self):
+        return {int(line.split()[1]) for line in list(self.lines) if line.startswith("written ")}
+
+    def finish(self, has_agent, name, is_complete=None, numbers=None):
+        if has_agent:
+            self.await_alive(is_complete or (lambda: len(self.printed()) >= self.count), "all records at the target")
+            check((numbers or self.printed)() == set(range(self.count)), "the target lacks records")
+            self.test.prove(f"{name} moves {self.count * self.record_bytes >> 20} MiB through a heap of {HEAP_MB} MiB, and loses no record")
+        else:
+            wait_until(lambda: any("OutOfMemoryError" in it for it in self.lines), "an OutOfMemoryError", 3 * WAIT)
+            self.test.prove(f"without the agent, {name} runs out of memory")
+        self.process.kill()
+
+
+@contextlib.contextmanager
+def stopped(server):
+    os.kill(server.pid, signal.SIGSTOP)
+    try:
+        yield
+    finally:
+        os.kill(server.pid, signal.SIGCONT)
+
+
+def test_mirror_maker_after_an_attach(test, has_agent):
+    backlog, target = Backlog(test, 10_000), Weir(test, "target")
+    connector = {"connector.class": "org.apache.kafka.connect.mirror.MirrorSourceConnector", "tasks.max": PARTITIONS, "replication.factor": 1,
+                 "source.cluster.alias": "a", "source.cluster.bootstrap.servers": backlog.server.bootstrap, "target.cluster.alias": "b",
+                 "target.cluster.bootstrap.servers": target.bootstrap, "offset-syncs.topic.replication.factor": 1, "sync.topic.acls.enabled": "false"}
+
+    def is_mirrored():
+        with contextlib.closing(target.wire()) as client:
+            return sum(max(0, client.offset_for("a.backlog", it, -1)[-1]) for it in range(PARTITIONS)) >= backlog.count
+    backlog.fill(PARTITIONS * BATCH_BYTES)
+    backlog.start(False, STANDALONE, *backlog.connect_files(target.bootstrap, connector), jars=libs("mirror-maker"))
+    backlog.await_alive(is_mirrored, "the first records at the target")
+    if has_agent:
+        agent.run("attach", backlog.process.pid, "memory=auto")
+    with stopped(target):
+        backlog.fill()
+        # The outage is part of the load.
+        time.sleep(15)
+    backlog.finish(has_agent, "MirrorMaker 2", is_mirrored,
+                   lambda: {int(value[:8]) for it in range(PARTITIONS) for _, value in read_all(target, "a.backlog", it)})
+
+
+def test_a_connect_sink_that_buffers(test, has_agent):
+    backlog, services = Backlog(test, 10_000), test.scratch / "META-INF/services"
+    services.mkdir(parents=True)
+    (services / "org.apache.kafka.connect.sink.SinkConnector").write_text("BufferingSink\n")
+    backlog.fill()
+    files = backlog.connect_files(backlog.server.bootstrap, {"connector.class": "BufferingSink", "tasks.max": 2})
+    backlog.start(has_agent, STANDALONE, *files, source="backlogs/BufferingSink.java")
+    backlog.finish(has_agent, "a Connect sink")
