@@ -61,7 +61,7 @@ class Application:
                               *properties, release=release)
         figures = json.loads(out)
         check(all(it.startswith(WARNING) and re.search(r"weir doctor capture --pid \d+", it) for it in lines), lines)
-        check(sum(figures["forced_ms"][1:]) <= 0.02 * figures["uptime_ms"], f"the forced collections exceed 2 %: {figures}")
+        check(sum(figures["forced_ms"][1 + (Z in options):]) <= 0.02 * figures["uptime_ms"], f"the forced collections exceed 2 %: {figures}")
         self.test.prove(f"{kind} with {' '.join(options)}: {figures}")
         return figures, len(lines)
 

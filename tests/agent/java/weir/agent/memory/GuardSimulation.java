@@ -31,7 +31,7 @@ public final class GuardSimulation {
         collectionMs = 10 + random.nextInt(60);
         cacheBytes = capacityBytes * cachePercent / 100;
         oldBytes = cacheBytes;
-        policy = new GuardPolicy(budget, capacityBytes, cacheBytes);
+        policy = new GuardPolicy(budget, capacityBytes, cacheBytes, false);
     }
 
     public static void main(String[] arguments) {

@@ -40,7 +40,7 @@ final class Guard extends MemoryProbe {
             if (policy == null) {
                 heap = new Heap();
                 budget = new CollectionBudget(nowMs - ManagementFactory.getRuntimeMXBean().getUptime());
-                policy = new GuardPolicy(budget, heap.capacityBytes(), Heap.usedBytes());
+                policy = new GuardPolicy(budget, heap.capacityBytes(), Heap.usedBytes(), heap.isConcurrent());
                 limit.setHeadroomBytes(policy.headroomBytes());
             } else if (!policy.isCollecting()) {
                 measure(false, nowMs);

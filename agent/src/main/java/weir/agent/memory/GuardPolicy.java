@@ -35,6 +35,7 @@ final class GuardPolicy {
     enum Collection { PARTIAL, FULL, FORCED }
 
     private final CollectionBudget budget;
+    private final double leastGrowth;
     private long capacityBytes;
     private long floorBytes;
     /** What was delivered before the first collection. It is part of the floor if the application keeps records. */
@@ -45,6 +46,7 @@ final class GuardPolicy {
     /** The heap's growth for each delivered byte, between the last two collections. */
     private double lastGrowth;
     private boolean wasConfirmed;
+    private boolean isMeasuringFloor;
     private boolean isCollecting;
     private boolean isCollectionDue;
     private boolean isHolding;
@@ -57,8 +59,16 @@ final class GuardPolicy {
     private long lastHeldMs;
     private long grantedMs;
 
-    GuardPolicy(CollectionBudget budget, long capacityBytes, long usedBytes) {
+    /**
+     * A concurrent collector reports a growth too late, so its suspected size always includes the records since its last cycle. Its sizes
+     * also include what was allocated during the cycle, so a cycle before the first record measures the floor. That one pauses nothing.
+     */
+    GuardPolicy(CollectionBudget budget, long capacityBytes, long usedBytes, boolean isConcurrent) {
         this.budget = budget;
+        leastGrowth = isConcurrent ? 1 : 0;
+        isMeasuringFloor = isConcurrent && usedBytes > capacityBytes / 4;
+        isCollectionDue = isMeasuringFloor;
+        isCollecting = isMeasuringFloor;
         this.capacityBytes = capacityBytes;
         floorBytes = usedBytes;
         suspected.restart(usedBytes);
@@ -70,7 +80,7 @@ final class GuardPolicy {
         countWait(nowMs);
         long ceilingBytes = ceilingBytes();
         long releaseBytes = ceilingBytes - marginBytes();
-        double growth = Math.max(suspected.growth, likely.growth);
+        double growth = Math.max(leastGrowth, Math.max(suspected.growth, likely.growth));
         long suspectedBytes = suspected.bytes(growth);
         if (suspectedBytes >= releaseBytes) {
             suspectedBytes = Math.min(suspectedBytes, usedBytes.getAsLong());
@@ -103,7 +113,10 @@ final class GuardPolicy {
     }
 
     void endCollection(long durationMs, long nowMs) {
-        budget.spend(durationMs, nowMs);
+        if (!isMeasuringFloor) {
+            budget.spend(durationMs, nowMs);
+        }
+        isMeasuringFloor = false;
         isCollecting = false;
     }
 

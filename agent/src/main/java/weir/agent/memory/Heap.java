@@ -35,13 +35,20 @@ final class Heap {
         return Runtime.getRuntime().totalMemory() - Runtime.getRuntime().freeMemory();
     }
 
+    /** Whether the application allocates during every collection, as with ZGC. The heap can then fill up before a cycle ends. */
+    boolean isConcurrent() {
+        return collectors.stream().anyMatch(collector -> collector.getName().endsWith(" Cycles"));
+    }
+
     /** What can stay live. A full collection leaves nothing in a survivor space, and the parallel collector resizes those. */
     long capacityBytes() {
         long bytes = 0;
         for (MemoryPoolMXBean pool : pools) {
             bytes += pool.getName().contains("Survivor") ? 0 : Math.max(0, pool.getUsage().getMax());
         }
-        return bytes == 0 ? Runtime.getRuntime().maxMemory() : Math.min(bytes, Runtime.getRuntime().maxMemory());
+        bytes = bytes == 0 ? Runtime.getRuntime().maxMemory() : Math.min(bytes, Runtime.getRuntime().maxMemory());
+        // A concurrent collector frees nothing without free pages to copy to.
+        return isConcurrent() ? bytes - Math.min(bytes / 8, (16 << 20) + bytes / 32) : bytes;
     }
 
     /** The latest collection since the last call, or null. */
