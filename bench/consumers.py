@@ -9,6 +9,7 @@
     mirror        MirrorMaker's rate under that limit
     frameworks    Kafka Streams, Flink and Spring Kafka under the soft and the hard limit
     generated     generated applications under both limits
+    option        the CPU time of Kafka's consumer and producer under the agent's memory=auto
 
 Needs `tests/setup.sh && tests/java/setup.sh && cargo build --release --workspace`. WEIR_BIN names another `weir`."""
 
@@ -24,12 +25,12 @@ from weirtest import measure
 measure.in_venv()
 
 import paired
-from consuming import costs, frameworks, generated, many, single
+from consuming import costs, frameworks, generated, many, option, single
 from consuming.site import Site
 from weirtest import brokers
 
 CASES = {"speed": single.speed, "memory": single.memory, "many": many.memory, "traffic": costs.traffic, "neighbours": costs.neighbours,
-         "mirror": costs.mirror, "frameworks": frameworks.compare, "generated": generated.compare}
+         "mirror": costs.mirror, "frameworks": frameworks.compare, "generated": generated.compare, "option": option.compare}
 
 
 def main() -> int:
