@@ -286,7 +286,7 @@ class Replay:
     def diagnose(self, cluster: Cluster, requested_bytes: int) -> None:
         evidence = cluster.directory / "evidence"
         weir("doctor", "capture", "--pid", cluster[1].pid, "-o", evidence, "--timeout", TIMEOUT_S)
-        text = weir("doctor", evidence, cluster[1].log)
+        text = weir("doctor", "--verbose", evidence, cluster[1].log)
         (self.scratch / "doctor.txt").write_text(text)
         report = json.loads(weir("doctor", evidence, cluster[1].log, "--format", "json"))
         (self.scratch / "doctor.json").write_text(json.dumps(report))

@@ -6,22 +6,27 @@
 pub mod account;
 pub mod agent;
 pub mod alerts;
+mod catalog;
 mod causes;
 pub mod compare;
 pub mod diagnosis;
 mod error;
 pub mod evidence;
 pub mod findings;
+mod fixes;
+mod format;
 pub mod fuzz;
 pub mod graph;
 pub mod heap;
 pub mod hprof;
 pub mod jvm_plan;
 pub mod language;
+mod model;
 mod pattern;
 pub mod report;
 pub mod secrets;
 mod temporary;
+mod terminal;
 pub mod verify;
 
 pub use error::DoctorError;

@@ -84,7 +84,7 @@ def check_doctor(test, broker):
     checks = json.loads(test.run(brokers.BINARY, "doctor", "--verify", evidence, "--format", "json", ok=False))["checks"]
     held = {it["id"] for it in checks if it["outcome"] == "passes"}
     check(held >= {"cached-buffer-setting", "kept-fits-limit", *["thread-buffer-size"] * test.full}, checks)
-    report = test.run(brokers.BINARY, "doctor", evidence)
+    report = test.run(brokers.BINARY, "doctor", "--verbose", evidence)
     check(not any(it in report for it in ("plan-over-limit", "not recognized", "attach PID")), report)
     test.prove("the capture has the agent's status, and the plan, the checks and the report account for the window")
 

@@ -9,6 +9,7 @@ import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Properties;
+import java.util.Random;
 import java.util.concurrent.ArrayBlockingQueue;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.ExecutorService;
@@ -20,6 +21,7 @@ import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.locks.LockSupport;
 import java.util.stream.IntStream;
+import org.apache.kafka.clients.admin.Admin;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.consumer.OffsetAndMetadata;
@@ -237,6 +239,25 @@ public class HeapLoads {
                 try (var producer = producer()) {
                     while (PROGRESS.incrementAndGet() < 5 * RECORDS) {
                         producer.send(new ProducerRecord<>("output", new byte[4]), (metadata, error) -> stall());
+                    }
+                }
+            }
+            case "split_batches" -> {
+                var random = new Random(1);
+                try (var producer = producer()) {
+                    while (PROGRESS.incrementAndGet() < RECORDS) {
+                        var value = new byte[100];
+                        random.nextBytes(value);
+                        producer.send(new ProducerRecord<>("output", value), (metadata, error) -> { });
+                    }
+                }
+            }
+            case "unclosed_admins" -> {
+                for (int number = 0; number < 300; number++) {
+                    var admin = Admin.create(SETTINGS);
+                    admin.listTopics().names().get();
+                    if (CHANGED) {
+                        admin.close();
                     }
                 }
             }

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Installs what the doctor's tests need and the machine lacks: JDK 8, 17 and 25, and shark.
+# Installs what the doctor's tests need and the machine lacks: JDK 8, 17 and 25, shark and Debezium.
 set -euo pipefail
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 dir=${WEIR_INTEROP_DIR:-$root/target/interop}
@@ -27,3 +27,7 @@ if ! done_with shark "$root/tests/doctor/shark/pom.xml"; then
   again mvn -q -B -f "$dir/shark/pom.xml" dependency:copy-dependencies -DoutputDirectory=libs || die "mvn failed for shark"
   mark_done shark "$root/tests/doctor/shark/pom.xml"
 fi
+
+home=$dir/doctor
+source "$root/tests/maven.sh"
+fetch connectors -DexcludeTransitive=true io.debezium:debezium-{core,api}:2.7.4.Final

@@ -40,7 +40,7 @@ def dump_of(module_scratch: Path):
 
 
 def doctor(dump: Path, form: str) -> str:
-    return subprocess.run([brokers.BINARY, "doctor", dump, "--format", form], capture_output=True, text=True, check=True,
+    return subprocess.run([brokers.BINARY, "doctor", dump, "--format", form, "--verbose"], capture_output=True, text=True, check=True,
                           timeout=TIMEOUT_S).stdout
 
 
@@ -50,7 +50,7 @@ def test_the_headline_and_its_fix_name_the_field(dump_of, check, failure, field)
     report = json.loads(doctor(dump_of(failure), "json"))
     headline, heap = report["headline"], report["heaps"][0]
     check("the heap is exhausted", report["findings"][0]["id"] == "heap-exhausted", headline)
-    check("the cause and the fix name the field", field in headline["why"] and field in headline["cure"]["action"], headline)
+    check("the headline and the fix name the field", field in headline["what"] and field in headline["cure"]["action"], headline)
     check("the heap's size is read from the dump", heap["max_heap_bytes"] == HEAP_BYTES, heap)
     check("the holder retains most of it", HEAP_BYTES / 2 < heap["holders"][0]["retained_bytes"] < heap["live_bytes"] <= HEAP_BYTES, heap)
 
@@ -59,7 +59,7 @@ def test_one_huge_allocation_blames_no_holder(dump_of, check):
     report = doctor(dump_of("huge", "-XX:MaxDirectMemorySize=8m"), "json")
     check("the thread's name is redacted", "jdbc:db" in report and "canary" not in report)
     headline = json.loads(report)["headline"]
-    check("the addresses show the free heap", re.search(r"suggest that 2[23]\.\d+ MiB", headline["why"]), headline)
+    check("the addresses show the free heap", re.search(r"suggest that 2[23]\.\d+ MiB", report), headline)
     check("the allocation is the cause", "one allocation was too large" in headline["why"], headline)
     check("the fix names its method", "FullHeap.main" in headline["cure"]["action"], headline)
 

@@ -21,8 +21,11 @@ AMPLE_BYTES = 2048 * MIB
 TIMEOUT_S = 600
 # The Kafka release and the collector for each JDK.
 PLATFORMS = {17: ("3.9.2", "Serial"), 25: ("4.4.0", "G1")}
-# Kafka 4.4 refuses this request with POLICY_VIOLATION, so its heap does not fill.
-FIXED_IN_KAFKA = {("mistyped_partitions", 25)}
+# The heap of Kafka 4.4 does not fill: it refuses that request with POLICY_VIOLATION, and its producer halves a rejected batch.
+FIXED_IN_KAFKA = {("mistyped_partitions", 25), ("split_batches", 25)}
+CONNECTORS = brokers.INTEROP / "doctor/connectors/libs"
+# The loads that run in a Connect worker, with their connector's settings.
+IN_WORKER = {"sink_buffer": {"connector.class": "HeapLoads$Archive", "topics": "events"}, "change_queue": {"connector.class": "Changes"}}
 IN_CI = {("session_map", 25), ("executor_queue", 17), ("consumer_fetches", 25)}
 
 
@@ -55,6 +58,10 @@ KINDS = [
     Kind("consumer_fetches", 64, "consumer buffers a whole fetch", settings={"max.partition.fetch.bytes": 4 * MIB}),
     Kind("producer_buffer", 48, "producer's accumulator", "output", settings={"buffer.memory": 256 * MIB}),
     Kind("small_records", 48, r"count toward buffer\.memory", "output"),
+    Kind("split_batches", 64, "splits a batch", "output",
+         settings={"batch.size": 2 * MIB, "max.request.size": 4 * MIB, "linger.ms": 1000, "compression.type": "gzip"}),
+    Kind("change_queue", 128, "Debezium limits its queue"),
+    Kind("unclosed_admins", 20, "clients leak", change="close every consumer, producer and admin client"),
     Kind("large_poll", 48, "all records of a poll", "events"),
     Kind("unclosed_consumers", 48, "clients leak", change="close every consumer"),
     Kind("unclosed_producers", 40, "clients leak", change="close every consumer, producer", settings={"batch.size": MIB // 4}),
@@ -129,6 +136,7 @@ class Attempt:
     directory: Path
     settings: dict[str, object] = field(default_factory=dict)
     change: str | None = None
+    of_connector: dict[str, object] = field(default_factory=dict)
     # The container of the JVM. If the load gets through, the JVM is captured with that container 80 % full.
     group: cgroups.Group | None = None
 
@@ -165,17 +173,17 @@ class Attempt:
         settings = {"bootstrap.servers": bootstrap, "application.id": name, "auto.offset.reset": "earliest", "state.dir": self.directory,
                     **self.kind.settings, **self.settings}
         arguments = ["HeapLoads", self.kind.name, self.directory / "client.properties"]
-        if self.kind.name == "sink_buffer":
+        if self.kind.name in IN_WORKER:
             converter = "org.apache.kafka.connect.storage.StringConverter"
             settings |= {"listeners": f"http://127.0.0.1:{brokers.free_port()}", "key.converter": converter, "value.converter": converter,
                          "offset.storage.file.filename": self.directory / "offsets", "plugin.discovery": "service_load"}
-            sink = write_properties(self.directory / "sink.properties", {"name": name, "connector.class": "HeapLoads$Archive", "topics": "events"})
-            arguments = ["org.apache.kafka.connect.cli.ConnectStandalone", arguments[-1], sink]
+            connector = write_properties(self.directory / "connector.properties", {"name": name, **IN_WORKER[self.kind.name], **self.of_connector})
+            arguments = ["org.apache.kafka.connect.cli.ConnectStandalone", arguments[-1], connector]
         write_properties(self.directory / "client.properties", settings)
         options += [f"-Djava.io.tmpdir={self.directory}", *([] if self.change is None else [f"-Dchanged={self.change}"])]
         options += ["-Dpause"] if self.group else []
         _, *command, path = jvm.command(version, f"{self.kind.heap_mib}m", options)
-        command = [*(self.group.prefix if self.group else []), java_home(self.jdk) / "bin/java", *command, f"{classes}:{path}", *arguments]
+        command = [*(self.group.prefix if self.group else []), java_home(self.jdk) / "bin/java", *command, f"{classes}:{path}:{CONNECTORS}/*", *arguments]
         log = self.directory / "client.log"
         with open(log, "w") as out, subprocess.Popen(command, stdin=subprocess.PIPE, stdout=out, stderr=out) as process:
             try:
@@ -226,10 +234,11 @@ class Attempt:
 def classes(module_scratch: Path) -> Path:
     """They are compiled against the older release, and run on both."""
     directory = module_scratch / "classes"
-    subprocess.run(["javac", "-J-XX:TieredStopAtLevel=1", "--release", "17", "-proc:none", "-cp", f"{jvm.libs('3.9.2')}/*", "-d", directory,
-                    Path(__file__).with_name("HeapLoads.java")], check=True, timeout=TIMEOUT_S)
+    subprocess.run(["javac", "-J-XX:TieredStopAtLevel=1", "--release", "17", "-proc:none", "-cp", f"{jvm.libs('3.9.2')}/*:{CONNECTORS}/*", "-d", directory,
+                    *(Path(__file__).with_name(name) for name in ("HeapLoads.java", "Changes.java"))], check=True, timeout=TIMEOUT_S)
     (directory / "META-INF/services").mkdir(parents=True)
     (directory / "META-INF/services/org.apache.kafka.connect.sink.SinkConnector").write_text("HeapLoads$Archive\n")
+    (directory / "META-INF/services/org.apache.kafka.connect.source.SourceConnector").write_text("Changes\n")
     return directory
 
 
@@ -264,20 +273,23 @@ def test_the_dump_names_the_holder_and_fix_1_ends_the_failure(classes, bootstrap
     check("the load exhausts the heap", dump)
     output = doctor(dump)
     headline = json.loads(output)["headline"]
-    why, fix = headline["why"], headline["cure"]["action"]
-    check(f"the headline names the holder and the source ({why})", re.search(kind.holder, why) and re.search(kind.source, why), headline)
+    why, fix = f"{headline['what']}. {headline['why']}", headline["cure"]["action"]
+    evidence = " ".join(proof["says"] for proof in json.loads(output)["findings"][0]["evidence"])
+    check(f"the headline names the holder ({why})", re.search(kind.holder, why), headline)
+    check("the report names the source", re.search(kind.source, f"{why} {evidence}"), evidence)
     check("the report has no record contents", "secret-payload" not in output)
     if pytestconfig.getoption("full"):
         check_more_evidence(check, dump, json.loads(output))
 
     after = Attempt(kind, jdk, scratch / "after")
+    for part in fix.split(", and set "):
+        (after.of_connector if "in the connector" in part else after.settings).update(re.findall(r"(?<![\w.])([a-z]+(?:\.[a-z]+)+)=(\d+)", part))
     if kind.change:
         words = re.search(kind.change, fix)
         check("fix 1 names the change to the application", words, fix)
         after.change = "".join(words.groups())
     else:
-        after.settings = dict(re.findall(r"(?<= )([a-z]+(?:\.[a-z]+)+)=(\d+)", fix))
-        check("fix 1 gives a setting with its value", after.settings, fix)
+        check("fix 1 gives a setting with its value", after.settings or after.of_connector, fix)
     check(f"fix 1 ends the failure ({fix})", not after.run(classes, bootstrap))
 
 

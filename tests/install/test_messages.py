@@ -53,5 +53,5 @@ def test_values_and_units(test):
     ]:
         contains(run(test, "plan", "--override", setting, code=code).stderr, advice)
     (test.scratch / "server.properties").write_text("num.io.threads=8\nnum.partitions=1\nlog.retention.days=30\n")
-    contains(" ".join(run(test, "doctor", "server.properties").stdout.split()), "log.retention.hours=720")
+    contains(" ".join(run(test, "doctor", "--verbose", "server.properties").stdout.split()), "log.retention.hours=720")
     test.prove("advice keeps the meaning of the value")

@@ -18,8 +18,9 @@ mod settings;
 
 pub use growth::Growth;
 pub use json::json as comparison_json;
+#[doc(hidden)]
+pub use sections::comparison_html;
 pub use sections::text as comparison_text;
-pub(crate) use sections::{headline, sections};
 
 use crate::account::Class;
 use crate::evidence::{Evidence, FileKind};

@@ -2,10 +2,14 @@
 //! signed difference.
 
 use super::{Comparison, Fate, Group, Holder, Pair};
+use crate::evidence::Evidence;
 use crate::findings::{Layout, exact, human};
+use crate::format::signed;
+use crate::language::Language;
 use crate::language::{Text, text};
 use crate::report::model::{Block, Cell, Chart, Judged, Kind, Note, Section, Table, Tone, label};
-use crate::report::{section, signed, title};
+use crate::report::{section, sections_html};
+use crate::terminal::title;
 
 /// The maximum number of rows that terminal output shows of a list that can have any length.
 pub(super) const ROWS: usize = 12;
@@ -230,4 +234,14 @@ fn gaps(comparison: &Comparison) -> Option<Section> {
     let blocks: Vec<_> = gaps.collect();
     let title = text!("Not compared", "无法比较");
     (!blocks.is_empty()).then_some(Section { id: "gaps", title, blocks })
+}
+
+/// What changed between two captures, as a page of HTML.
+pub fn comparison_html(
+    comparison: &Comparison,
+    before: &Evidence,
+    after: &Evidence,
+    language: Language,
+) -> String {
+    sections_html(|rows| (headline(comparison), sections(comparison, rows)), before, after, language)
 }

@@ -7,7 +7,7 @@ use crate::account::Account;
 use crate::findings::tests::{buffer, thread};
 use crate::findings::{Language, Layout};
 use crate::heap::{Heap, Held, Holder as Holding, Pool};
-use crate::report::text_columns;
+use crate::terminal::text_columns;
 
 fn evidence(texts: &[&str]) -> Evidence {
     let mut evidence = Evidence::default();

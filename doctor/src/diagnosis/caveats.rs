@@ -1,9 +1,9 @@
 //! What limits a verdict: assumed defaults, conflicting values, ignored proposals, unread files and missing evidence.
 
 use crate::evidence::{Bundle, FileKind, jvm_size};
-use crate::findings::fix::{CACHE_CAP, HEAP};
 use crate::findings::{Facts, Finding, Fixes, LimitReason, Model, Severity, human};
-use crate::jvm_plan::{assumptions, invalid_settings};
+use crate::fixes::{CACHE_CAP, HEAP};
+use crate::jvm_plan::{assumptions, invalid_settings, main_settings};
 use crate::language::{Text, text};
 
 #[derive(Debug)]
@@ -11,6 +11,8 @@ pub(super) struct Caveats {
     assumed: Vec<Text>,
     conflicts: Vec<Text>,
     proposed: Vec<Text>,
+    /// Where the settings that decide a broker's direct memory are set.
+    origins: Vec<Text>,
     pub(super) unread: Vec<Text>,
     /// Commands that collect the missing evidence.
     pub(super) collect: Vec<Text>,
@@ -48,14 +50,16 @@ impl Caveats {
                 })
                 .collect(),
             unread: unread.map(|(_, file)| file.path.display().to_string().into()).collect(),
+            origins: origins(model),
             collect: collect(facts, findings),
         }
     }
 
-    /// Returns the five lists of caveats about a diagnosis, each with its JSON key and its label in the report.
-    pub(super) fn lists(&self) -> [(&'static str, Text, &[Text]); 5] {
+    /// Returns the lists of caveats about a diagnosis, each with its JSON key and its label in the report.
+    pub(super) fn lists(&self) -> [(&'static str, Text, &[Text]); 6] {
         [
             ("assumed", text!("assumed", "假定"), &self.assumed),
+            ("origins", text!("set in", "设置于"), &self.origins),
             ("conflicts", text!("conflict", "冲突"), &self.conflicts),
             ("proposed", text!("proposed", "仅为建议"), &self.proposed),
             ("unread", text!("unread", "未读全"), &self.unread),
@@ -107,6 +111,13 @@ fn assumed(model: &Model<'_>, findings: &[Finding], fixes: &Fixes) -> Vec<Text> 
     if recommends(CACHE_CAP) && !knows_cap && !details.describes_change {
         assumed.push(text!("jdk.nio.maxCachedBufferSize is not set", "未设置 jdk.nio.maxCachedBufferSize"));
     }
+    assumed.extend(facts.unexplained_request().map(|bytes| {
+        text!(
+            "a topic's max.message.bytes admits batches of {size}",
+            "某个主题的 max.message.bytes 允许 {size} 的批次",
+            size = human(bytes)
+        )
+    }));
     match facts.settings() {
         _ if !facts.has_broker() => {}
         Some(settings) => assumed.extend(assumptions(&settings.value)),
@@ -115,6 +126,33 @@ fn assumed(model: &Model<'_>, findings: &[Finding], fixes: &Fixes) -> Vec<Text> 
         None => {}
     }
     assumed
+}
+
+/// Says where the running broker has each of its main settings from, if the evidence has its live configuration. A change of
+/// the file has no effect on a dynamic config.
+fn origins(model: &Model<'_>) -> Vec<Text> {
+    let Some(settings) = model.facts.settings() else { return Vec::new() };
+    let of_broker = main_settings(&settings.value).into_iter().filter_map(|name| {
+        let (value, origin) = model.details.origins.get(name)?;
+        let place = match origin.as_str() {
+            "DYNAMIC_BROKER_CONFIG" => text!("a dynamic config of this broker", "该 Broker 的动态配置"),
+            "DYNAMIC_DEFAULT_BROKER_CONFIG" => {
+                text!("a dynamic config of all brokers", "所有 Broker 的动态配置")
+            }
+            "STATIC_BROKER_CONFIG" => text!("the properties file", "配置文件"),
+            _ => text!("Kafka's default", "Kafka 的默认值"),
+        };
+        Some(text!("{name}={value}: {place}", "{name}={value}：{place}"; place))
+    });
+    let topic =
+        settings.value.largest_topic().filter(|(bytes, _)| *bytes > model.facts.setting("message.max.bytes"));
+    let topic = topic.map(|(bytes, topic)| {
+        text!(
+            "max.message.bytes={bytes}: the topic \"{topic}\"",
+            "max.message.bytes={bytes}：主题 \"{topic}\""
+        )
+    });
+    of_broker.chain(topic).collect()
 }
 
 /// Describes the sizes in the JVM's options that conflict with the values that the diagnosis used.
@@ -179,6 +217,10 @@ fn collect(facts: &Facts<'_>, findings: &[Finding]) -> Vec<Text> {
             evidence.thread_prints.is_empty().then(|| "jcmd PID Thread.print; cat /proc/PID/limits".into())
         }
         Some("cleaner-map" | "foreign-protocol" | "heap-not-reserved" | "metaspace-exhausted") => None,
+        Some(_) if facts.unexplained_request().is_some() => Some(text!(
+            "weir doctor capture --pid PID -o evidence --bootstrap-server HOST:PORT (also the topics' max.message.bytes)",
+            "weir doctor capture --pid PID -o evidence --bootstrap-server HOST:PORT（包括各主题的 max.message.bytes）"
+        )),
         Some(_) => facts.dumps.is_empty().then_some(capture),
         None if facts.pool_used.is_none() => Some(capture),
         None => facts.limit.is_none().then(|| {

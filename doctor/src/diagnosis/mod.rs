@@ -7,8 +7,8 @@ mod render;
 use std::cmp::Reverse;
 
 use crate::evidence::{Bundle, Sign};
-use crate::findings::fix::CAPTURE;
 use crate::findings::{Dump, Facts, Finding, Fixes, Headline, Model, Remedy, Severity, apply_rules};
+use crate::fixes::CAPTURE;
 use crate::graph::HeapUse;
 use crate::language::{Text, text};
 use crate::verify::{Check, Options, Outcome, verify_findings};
@@ -46,7 +46,7 @@ impl Diagnosis {
         let mut headline = Headline::of(&findings);
         let caveats = Caveats::of(bundle, &model, &findings, &data);
         let is_quiet = headline.why.is_none();
-        let failed = verify_findings(&facts, &findings, &Options::default())
+        let failed = verify_findings(&facts, bundle, &findings, &Options::default())
             .checks
             .into_iter()
             .find(|check| check.outcome == Outcome::Fails);

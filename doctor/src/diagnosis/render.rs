@@ -4,21 +4,59 @@ use serde_json::{Map, Value, json};
 
 use super::Diagnosis;
 use crate::evidence::Evidence;
-use crate::findings::fix::CAPTURE;
 use crate::findings::{
-    Dump, Finding, Fixes, Headline, Remedy, Severity, findings_after_summary, headline_text, human, labelled,
+    Dump, Finding, Fixes, Headline, Remedy, Severity, findings_after_summary, headline_text, human,
     proof_json,
 };
+use crate::fixes::CAPTURE;
+use crate::fixes::explanation::is_unconfirmed;
 use crate::graph::{HeapUse, most_telling};
 use crate::language::{Language, Text, text};
+use crate::pattern::pattern;
 use crate::report::model::{Block, Cell, Kind, Section, Table};
 use crate::report::{self, Layout, holders};
+use crate::terminal::{LABEL, labelled, wrap};
 
 /// The most items that one caveat lists in the report's summary.
 const MAX_ITEMS: usize = 8;
+/// The most lines of the cause in the short report, on a terminal of the default width.
+const CAUSE_LINES: usize = 3;
 
 impl Diagnosis {
-    /// Renders the summary that begins a terminal report: what failed, why, the fixes, the caveats and the memory table.
+    /// Renders the short report: what failed, the cause, fix 1 with its cost, and what limits the verdict.
+    #[doc(hidden)]
+    pub fn brief_text(&self, layout: Layout) -> String {
+        let severity = self.headline.severity.filter(|_| !self.is_inconclusive);
+        let why = self.headline.why.as_ref().map(|why| shortened(&layout.say(why)).into());
+        let mut out = headline_text(&Headline { severity, why, cure: None, ..self.headline.clone() }, layout);
+        let first = self.fixes.first();
+        // A capture ends no failure, so the fix for the best candidate follows it.
+        let shown = 1 + usize::from(first.is_some_and(|fix| self.data.subject(fix) == CAPTURE));
+        let cost = first.filter(|fix| !self.data.rejects_traffic(fix)).and_then(|fix| fix.caution.clone());
+        // Missing evidence matters first while the cause is open, and not at all once it is known.
+        let is_open = self.headline.why.as_ref().is_none_or(is_unconfirmed);
+        let more = match self.fixes.len() {
+            0 | 1 => text!("--verbose shows the evidence and all findings", "--verbose 显示证据和全部结论"),
+            _ => text!(
+                "--verbose shows the other fixes, the evidence and all findings",
+                "--verbose 显示其他措施、证据和全部结论"
+            ),
+        };
+        let rows =
+            (self.caveat_rows(|key| key == "collect" && is_open))
+                .chain(self.fix_rows().take(shown))
+                .chain(cost.map(|cost| (text!("on fix 1", "措施 1"), cost)))
+                .chain(self.caveat_rows(|key| {
+                    key == "unread" || (key == "conflicts" && self.failed_heap().is_none())
+                }))
+                .chain([(text!("more", "更多"), more)]);
+        for (label, text) in rows {
+            labelled(&mut out, layout, &layout.say(&label), &layout.say(&text));
+        }
+        out
+    }
+
+    /// Renders the summary that begins a whole terminal report: what failed, why, the fixes, the caveats and the memory table.
     pub fn summary_text(&self, layout: Layout) -> String {
         let severity = self.headline.severity.filter(|_| !self.is_inconclusive);
         let mut out = headline_text(&Headline { severity, cure: None, ..self.headline.clone() }, layout);
@@ -109,32 +147,37 @@ impl Diagnosis {
     }
 
     fn rows(&self) -> Vec<(Text, Text)> {
-        let fixes = self
-            .fixes
+        let source = self.fixes.first().and_then(|fix| self.data.of(fix)).map(|fix| fix.source);
+        let source =
+            source.filter(|source| !source.is_empty()).map(|source| (text!("source", "来源"), source.into()));
+        self.fix_rows().chain(source).chain(self.caveat_rows(|_| true)).collect()
+    }
+
+    fn fix_rows(&self) -> impl Iterator<Item = (Text, Text)> {
+        self.fixes
             .iter()
             .zip(1..)
-            .map(|(fix, number)| (text!("fix {number}", "措施 {number}"), brief(fix, &self.data)));
-        let has_capture = |text: &Text| text.en.contains("weir doctor capture");
-        let is_fix = |items: &[Text]| {
-            items.iter().all(has_capture) && self.fixes.iter().any(|fix| self.data.subject(fix) == CAPTURE)
-        };
-        let caveats =
-            self.caveats.lists().into_iter().filter(|(.., items)| !items.is_empty() && !is_fix(items)).map(
-                |(key, label, items)| {
-                    let more = (items.len() > MAX_ITEMS)
-                        .then(|| report::model::more((items.len() - MAX_ITEMS) as u64));
-                    let items = Text::join(items.iter().take(MAX_ITEMS).chain(&more), "; ", "；");
-                    (
-                        label,
-                        if key == "proposed" {
-                            text!("not counted as in effect: {items}", "未视为已生效：{items}"; items)
-                        } else {
-                            items
-                        },
-                    )
-                },
-            );
-        fixes.chain(caveats).collect()
+            .map(|(fix, number)| (text!("fix {number}", "措施 {number}"), brief(fix, &self.data)))
+    }
+
+    /// The caveats whose JSON keys are wanted.
+    fn caveat_rows(&self, is_wanted: impl Fn(&str) -> bool) -> impl Iterator<Item = (Text, Text)> {
+        let is_fix = self.fixes.iter().any(|fix| self.data.subject(fix) == CAPTURE);
+        let is_new = move |item: &Text| !(is_fix && item.en.contains("weir doctor capture"));
+        let lists = self.caveats.lists().into_iter();
+        lists.filter(move |(key, _, items)| is_wanted(key) && items.iter().any(is_new)).map(
+            |(key, label, items)| {
+                let more =
+                    (items.len() > MAX_ITEMS).then(|| report::model::more((items.len() - MAX_ITEMS) as u64));
+                let items = Text::join(items.iter().take(MAX_ITEMS).chain(&more), "; ", "；");
+                match key {
+                    "proposed" => {
+                        (label, text!("not counted as in effect: {items}", "未视为已生效：{items}"; items))
+                    }
+                    _ => (label, items),
+                }
+            },
+        )
     }
 
     fn memory_section(&self) -> Option<Section> {
@@ -179,4 +222,21 @@ fn brief(fix: &Remedy, data: &Fixes) -> Text {
         "; ",
         "；",
     )
+}
+
+/// As many sentences or list items of a cause as fit in [`CAUSE_LINES`]. A doubt about the cause comes first.
+fn shortened(cause: &str) -> String {
+    let cause =
+        &cause[pattern!("Unconfirmed|未经(?:数据)?证实").find(cause).map_or(0, |doubt| doubt.start())..];
+    let ends = pattern!(r"\. |。|; \(|；（").find_iter(cause).map(|end| (end.start(), end.as_str()));
+    let texts = ends.map(|(end, mark)| match mark {
+        ". " | "。" => cause[..end].to_owned() + mark.trim_end(),
+        _ => format!("{} …", &cause[..end]),
+    });
+    let mut texts = texts.chain([cause.to_owned()]);
+    let first = texts.next().unwrap_or_default();
+    texts
+        .take_while(|text| wrap(text, Layout::default().width - LABEL).len() <= CAUSE_LINES)
+        .last()
+        .unwrap_or(first)
 }

@@ -270,7 +270,7 @@ impl Bundle {
 
     fn record(&mut self, path: &Path, read: io::Result<()>) {
         if let Err(error) = read {
-            let error = crate::report::plain(&excerpt(&error.to_string()));
+            let error = crate::terminal::plain(&excerpt(&error.to_string()));
             self.errors.push(format!("cannot read {}: {error}", path.display()));
             self.unread(path, Vec::new(), vec![text!("cannot read: {error}", "无法读取：{error}")]);
         }

@@ -128,7 +128,7 @@ fn is_of_interest(class: &str) -> bool {
     .any(|start| class.starts_with(start))
         || class.contains("io.netty.buffer.Pool")
         || class.contains("AdaptivePoolingAllocator$Chunk")
-        || crate::causes::counted_as(class).is_some()
+        || crate::catalog::counted_as(class).is_some()
 }
 
 #[cfg(test)]

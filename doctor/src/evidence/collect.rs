@@ -28,6 +28,8 @@ use crate::pattern::pattern;
 /// The prefix of a placeholder file for output that `weir doctor capture` could not collect. The output's name and the
 /// reason follow.
 pub const CAPTURE_FAILED: &str = "weir doctor capture: failed: ";
+/// The first line of a captured status. The rest has clients' strings, so the doctor does not take it as evidence.
+pub const STATUS_HEADER: &str = "weir doctor capture: status of weir-agent.jar\n";
 /// Most lines that are searched for the reason of a capture failure.
 const MAX_REASON_LINES: usize = 200;
 
@@ -122,7 +124,7 @@ impl Bundle {
                 let head = lines.peek();
                 if is_heap_dump(head) {
                     note.kinds.push(FileKind::HeapDump);
-                } else if head.starts_with(crate::agent::STATUS_HEADER.as_bytes()) {
+                } else if head.starts_with(STATUS_HEADER.as_bytes()) {
                     note.kinds.push(FileKind::SystemProperties);
                 } else if head.starts_with(CAPTURE_FAILED.as_bytes()) {
                     let mut texts = Vec::new();

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+pub(super) use crate::catalog::Gauge;
 use crate::language::Text;
 
 /// The maximum number of entries in each list of details that is collected from the evidence files.
@@ -15,18 +16,6 @@ pub(crate) struct Located<T> {
     pub(crate) value: T,
 }
 
-/// Metrics that are kept only as their highest value.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Gauge {
-    NonHeapUsed,
-    PurgatorySize,
-    AssignedPartitions,
-    Brokers,
-    ProducerIds,
-    /// The highest number in a generated client id, which shows how many clients were created.
-    Clients,
-}
-
 /// A fact that the evidence reveals about the process. In the variants, `of_task` means that the client belongs to a Connect
 /// task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -37,6 +26,8 @@ pub(crate) enum Sign {
     Plaintext,
     /// The evidence contains a line that a Kafka broker logged.
     BrokerLog,
+    /// The class histogram comes from the leak suspects of Eclipse MAT, so its bytes are retained ones.
+    LeakSuspect,
     /// A sentence in the evidence says that memory ran out.
     Complaint,
     /// A sentence in the evidence describes the process's memory use.
@@ -69,6 +60,12 @@ pub(crate) struct Details {
     pub(crate) clients: BTreeSet<(bool, String)>,
     /// The first broker to which a client could not connect, and the number of failed connections.
     pub(crate) unreachable: Option<Located<(String, u64)>>,
+    /// The warnings that were logged before a failure, by their words, each with a quotation and a count.
+    pub(crate) warnings: BTreeMap<String, Located<(String, u64)>>,
+    /// The sizes of the large objects for which the collector needed space, each with a count.
+    pub(crate) large_objects: BTreeMap<u64, Located<u64>>,
+    /// For each memory setting of a running broker, its value and Kafka's name for the source of that value.
+    pub(crate) origins: BTreeMap<String, (String, String)>,
     pub(crate) signs: BTreeSet<Sign>,
     /// For each word that reveals a known owner of memory, where it first appears in the evidence.
     pub(crate) traces: BTreeMap<String, Located<()>>,

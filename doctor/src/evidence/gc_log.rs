@@ -6,6 +6,7 @@ use super::clock::{Repeats, date_ms, uptime_ms};
 use super::lines::{Line, Problems, excerpt};
 use super::{jvm_size, nmt_size};
 use crate::language::text;
+use crate::pattern::{groups, pattern};
 
 /// The facts parsed from a GC log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -37,7 +38,14 @@ impl GcLog {
 pub(crate) fn is_gc_line(text: &str) -> bool {
     is_unified(text)
         || text.starts_with("CommandLine flags: ")
-        || (uptime_or_date(text) && (text.contains(": [GC (") || text.contains(": [Full GC (")))
+        || (uptime_or_date(text)
+            && [": [GC (", ": [Full GC (", ": [G1Ergonomics ("].iter().any(|mark| text.contains(mark)))
+}
+
+/// The size of the object for which the collector needed space, if the line gives one of 100 MB or more.
+pub(super) fn large_object(text: &str) -> Option<u64> {
+    let [size] = groups(pattern!(r"[Aa]llocation request: (\d{9,})"), text)?;
+    size.parse().ok()
 }
 
 /// Whether a line is in the unified GC log format, such as `[0.886s][info][gc,start ] ...`: adjacent decorations, one of

@@ -13,6 +13,7 @@ mod clock;
 mod collect;
 mod container;
 mod details;
+pub(crate) mod dump;
 mod failure;
 mod gc_log;
 mod heap_info;
@@ -43,10 +44,14 @@ mod vm_command_line;
 mod vm_flags;
 mod vm_version;
 
+#[doc(hidden)]
+pub use crate::catalog::names::affects_memory;
 pub use broker_log::{BrokerLog, MemoryKind, OutOfMemory, RefusedReceive};
 pub use bundle::Bundle;
 pub use class_histogram::{ClassHistogram, ClassRow};
 pub use clock::Repeats;
+#[doc(hidden)]
+pub use collect::STATUS_HEADER;
 pub use collect::{CAPTURE_FAILED, Evidence, FileNote, Found, collect};
 pub use gc_log::GcLog;
 pub use heap_info::HeapInfo;
@@ -63,10 +68,10 @@ pub use vm_command_line::VmCommandLine;
 pub use vm_flags::{Flag, VmFlags};
 pub use vm_version::VmVersion;
 
+pub(crate) use crate::catalog::Gauge;
 pub(crate) use clock::date_ms;
-pub(crate) use details::{Details, Gauge, Sign};
+pub(crate) use details::{Details, Sign};
 pub(crate) use lines::excerpt;
-pub(crate) use settings::affects_memory;
 
 /// The evidence parsers, exported for the fuzz targets.
 pub(crate) mod parsers {

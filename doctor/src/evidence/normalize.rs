@@ -118,6 +118,19 @@ pub(super) fn quantity(text: &str) -> Option<(u64, &str)> {
     Some((whole.checked_mul(unit)?.checked_add(fraction)?, rest)).filter(|_| is_whole)
 }
 
+/// Converts a sentence of Eclipse MAT's leak suspects to a row of a class histogram, and that histogram's total.
+pub(super) fn leak_suspect(text: &str) -> Option<[String; 2]> {
+    let sentence = pattern!(
+        r#"(One|\d[\d,.' ]*) instances? of ["“]?([\w.$]+(?:\[\])*).* occup(?:y|ies) (\d[\d,.' ]*) \((\d+)[.,](\d\d) ?%\) bytes"#
+    );
+    let [count, class, bytes, whole, hundredths] =
+        groups(sentence, Some(text).filter(|text| text.contains(" occup"))?)?;
+    let number = |digits: &str| digits.replace([',', '.', '\'', ' '], "").parse::<u64>().ok();
+    let (count, bytes) = (number(count).unwrap_or(1), number(bytes)?);
+    let total = bytes.checked_mul(10_000)?.checked_div(number(&format!("{whole}{hundredths}"))?)?;
+    Some([format!("1: {count} {bytes} {class}"), format!("Total {count} {total}")])
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -31,13 +31,14 @@ pub(super) fn as_sample(text: &str, pool: Option<&str>) -> Option<String> {
 /// A line of Prometheus or JMX text that gives one of the [`Gauge`]s.
 pub(super) fn gauge(text: &str) -> Option<(Gauge, u64)> {
     let names = pattern!(
-        r#"(?i)(purgatory_?size|NumDelayedOperations)|(assigned.partitions)|(ActiveBrokerCount)|(Producer_?Id_?Count)|NonHeapMemoryUsage.?used|^jvm_memory_(?:bytes_used|used_bytes)\{[^}]*"nonheap""#
+        r#"(?i)(purgatory_?size|NumDelayedOperations)|(assigned.partitions)|(ActiveBrokerCount)|(Producer_?Id_?Count)|(UnderReplicatedPartitions)|NonHeapMemoryUsage.?used|^jvm_memory_(?:bytes_used|used_bytes)\{[^}]*"nonheap""#
     );
     let gauge = match groups(names, text)? {
         // A sample with an `id` label is one memory pool, not the non-heap total.
-        ["", "", "", ""] if text.contains("id=\"") => return None,
-        ["", "", "", ""] => Gauge::NonHeapUsed,
-        ["", "", "", _] => Gauge::ProducerIds,
+        ["", "", "", "", ""] if text.contains("id=\"") => return None,
+        ["", "", "", "", ""] => Gauge::NonHeapUsed,
+        ["", "", "", "", _] => Gauge::UnderReplicated,
+        ["", "", "", ..] => Gauge::ProducerIds,
         ["", "", ..] => Gauge::Brokers,
         ["", ..] => Gauge::AssignedPartitions,
         _ => Gauge::PurgatorySize,

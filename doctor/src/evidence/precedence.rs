@@ -24,9 +24,10 @@ use super::collect::Found;
 use super::details::{Details, push_bounded};
 use super::lines::excerpt;
 use super::server_properties::ServerProperties;
-use super::settings::{Source, affects_memory};
+use super::settings::Source;
 use super::signs::OPTIONS;
 use super::vm_command_line::VmCommandLine;
+use crate::catalog::affects_memory;
 use crate::language::text;
 
 /// Puts the command line and the broker settings in force first in their lists.

@@ -13,6 +13,10 @@ use super::properties_text::{Capacity, Entry, PropertiesText};
 use crate::language::text;
 use crate::secrets::{REDACTED, is_harmless};
 
+/// The key under which a broker's settings keep the highest `max.message.bytes` of any topic, as `BYTES TOPIC`. No properties
+/// file has it, because it contains spaces.
+const LARGEST_TOPIC: &str = "max.message.bytes of a topic";
+
 /// A numeric setting and its source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Number {
@@ -97,6 +101,18 @@ impl ServerProperties {
         const SWITCH: &str = "remote.log.storage.system.enable";
         self.is_on(SWITCH)
             || (self.text(SWITCH).is_none() && self.text("remote.log.reader.threads").is_some())
+    }
+
+    /// The highest `max.message.bytes` of any topic, and that topic, if the evidence has the topics' configs.
+    pub(crate) fn largest_topic(&self) -> Option<(u64, &str)> {
+        let (bytes, topic) = self.text(LARGEST_TOPIC)?.split_once(' ')?;
+        Some((bytes.parse().ok()?, topic))
+    }
+
+    pub(super) fn note_topic(&mut self, topic: &str, max_message_bytes: u64) {
+        if self.largest_topic().is_none_or(|(largest, _)| largest < max_message_bytes) {
+            self.settings.insert(LARGEST_TOPIC, &format!("{max_message_bytes} {topic}"), Origin::Override);
+        }
     }
 
     /// Whether the file describes a KRaft node.

@@ -12,6 +12,7 @@ use super::normalize::quantity;
 use super::properties_text::{Capacity, Entry};
 use super::server_properties::{ServerProperties, is_broker_setting};
 use super::system_properties::SystemProperties;
+use crate::catalog::affects_memory;
 use crate::language::text;
 use crate::pattern::{groups, pattern};
 
@@ -30,16 +31,6 @@ pub(super) enum Source {
     Logged,
     /// The broker settings were read from prose that the user wrote.
     Prose,
-}
-
-/// Whether a broker property is an input of the memory estimates.
-pub(crate) fn affects_memory(name: &str) -> bool {
-    pattern!(
-        r"^(?:listener\.name\.[^.]+\.)?(?:listeners|num\.(?:network\.threads|io\.threads|replica\.fetchers)",
-        r"|(?:socket\.request|message|fetch|replica\.fetch(?:\.response)?)\.max\.bytes|queued\.max\.request(?:s|\.bytes)",
-        r"|remote\.log\.(?:reader\.threads|storage\.system\.enable)|log\.cleaner\.(?:enable|threads|(?:io|dedupe)\.buffer\.size))$",
-    )
-    .is_match(name)
 }
 
 /// The name under which a memory setting of a client or a tiered-storage plugin is kept.

@@ -1,10 +1,10 @@
 //! Reports a `jdk.nio.maxCachedBufferSize` setting that has no effect, because its value is not a plain number or its name
 //! is misspelt.
 
-use super::fix::CACHE_CAP as NAME;
-use super::fixes::cost_of_capping;
 use super::{Draft, Facts, Fix, Proof, Severity, text};
 use crate::evidence::excerpt;
+use crate::fixes::CACHE_CAP as NAME;
+use crate::fixes::cost_of_capping;
 
 pub(super) fn find(facts: &Facts<'_>) -> Vec<Draft> {
     traps(facts).into_iter().map(|(name, value, proof)| finding(&name, &value, proof)).collect()

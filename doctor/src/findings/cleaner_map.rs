@@ -1,10 +1,10 @@
 //! The broker fails at its start because the log cleaner's map does not fit into a small heap.
 
-use super::fix::{HEAP, To};
-use super::sizing::text_of;
 use super::{Draft, Facts, Fix, Model, Proof, Severity, exact, text};
-use crate::causes::CLEANER;
+use crate::catalog::CLEANER;
 use crate::evidence::{MemoryKind, OutOfMemory};
+use crate::fixes::sizing::text_of;
+use crate::fixes::{HEAP, To};
 
 const SIZE: &str = "log.cleaner.dedupe.buffer.size";
 

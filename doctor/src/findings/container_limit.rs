@@ -1,16 +1,16 @@
 //! Reports that the process needs more memory than the machine or container has, either because the JVM's limits are too
 //! high or because it uses memory beyond them.
 
-use super::explanation::Explanation;
-use super::fix::{CONTAINER, DIRECT, HEAP, To};
 use super::known_cause::has_native_room;
-use super::model::{Model, Sizes, option_size, usable};
 use super::resident_gap::{counted_owner, native_owner, unknown_owner};
 use super::{
-    Draft, Fix, LimitReason, Severity, Text, exact, fixes, garbage, held_buffers, human, text,
-    thread_buffers, uncounted_buffers,
+    Draft, Fix, Severity, Text, exact, fixes, garbage, held_buffers, human, text, thread_buffers,
+    uncounted_buffers,
 };
 use crate::evidence::MemoryKind;
+use crate::fixes::explanation::Explanation;
+use crate::fixes::{CONTAINER, DIRECT, HEAP, To};
+use crate::model::{Model, Sizes, option_size, usable};
 
 pub(super) fn find(model: &Model<'_>) -> Option<Draft> {
     let Model { facts, sizes, kills: killed, container: memory, resident, .. } = model;
@@ -27,7 +27,7 @@ pub(super) fn find(model: &Model<'_>) -> Option<Draft> {
         .map(|(heap, direct)| heap.saturating_add(direct).saturating_add(sizes.tracked.unwrap_or(0)));
     // The default direct memory limit is seldom used up, so it is left out when checking whether the container has a safety
     // margin.
-    let chosen = Sizes { direct: sizes.direct.filter(|_| !has_default_limit(model)), ..*sizes };
+    let chosen = Sizes { direct: sizes.direct.filter(|_| !model.has_default_limit()), ..*sizes };
     let too_much = exceeds(stated).or_else(|| exceeds(chosen.claimed()));
     let failed = !refused.is_empty() || killed.is_some();
     let is_full = model.is_nearly_full();
@@ -102,10 +102,6 @@ pub(super) fn find(model: &Model<'_>) -> Option<Draft> {
         evidence,
         remedies: found.remedies,
     })
-}
-
-fn has_default_limit(model: &Model<'_>) -> bool {
-    model.facts.limit.as_ref().is_none_or(|limit| limit.value.1 == LimitReason::Heap)
 }
 
 /// Whether the heap is so large that too little of the container's memory is left for the rest of the JVM.
@@ -194,7 +190,9 @@ fn explain_use(model: &Model<'_>) -> Explanation {
         // Name the known owner of native memory as the first cause, because it certainly uses some memory. A default direct
         // memory limit is no evidence that direct memory was used.
         Some(owner)
-            if !heap_is_too_large(model) && has_native_room(model.expected()) && has_default_limit(model) =>
+            if !heap_is_too_large(model)
+                && has_native_room(model.expected())
+                && model.has_default_limit() =>
         {
             owner.and(Some(within_limits(model)))
         }
@@ -320,9 +318,7 @@ fn smaller_limits(model: &Model<'_>, by_percentage: bool) -> Option<Fix> {
             "把 -Xmx（及 -Xms）降到 {new_heap}，并设置 -XX:MaxDirectMemorySize={direct}"
         ),
     };
-    let mut fix = Fix::new(action, true)
-        .frees(sizes.claimed()?.min(memory).checked_sub(smaller.claimed()?))
-        .caution(caution);
+    let mut fix = Fix::new(action, true).caution(caution);
     if smaller.heap != sizes.heap {
         fix = fix.sets(HEAP, smaller.heap?);
     }

@@ -2,24 +2,24 @@
 
 use std::cmp::Reverse;
 
-use super::client_response::{Response, check_protocol, has_small_responses, response, wrong_protocol};
-use super::consumer_fetch::{Fetches, is_consumer};
-use super::explanation::{Explanation, Share};
-use super::fix::{CACHE_CAP, DIRECT, To};
-use super::fixes::Reduction;
+use super::client_response::{check_protocol, wrong_protocol};
 use super::known_cause;
-use super::model::{MANY_CLIENT_THREADS, Model, Shortage};
-use super::owner::{self, Owner};
 use super::thread_buffers::{above, kept_or_used, outlook};
 use super::{CAP_BYTES, Draft, Dump, Facts, Fix, Severity, Text, decode_size, exact, fixes, human, text};
-use crate::agent;
-use crate::causes::Area;
+use crate::catalog::Area;
+use crate::causes::fetches::Fetches;
+use crate::causes::response::{Response, has_small_responses, response};
 use crate::evidence::{MemoryKind, Metric, OutOfMemory, ThreadRole, as_bytes};
+use crate::fixes::Reduction;
+use crate::fixes::explanation::{Explanation, Share, weigh};
+use crate::fixes::{CACHE_CAP, DIRECT, To};
+use crate::format::percent;
 use crate::jvm_plan::{JvmPlan, JvmTerm, main_settings};
-use crate::report::holders::percent;
+use crate::model::agent;
+use crate::model::owner::{Owner, is_consumer};
+use crate::model::threads::POOLS;
+use crate::model::{MANY_CLIENT_THREADS, Model, Shortage};
 
-/// Network threads per listener that suffice for most brokers; this is Kafka's default.
-const FEW_THREADS: u64 = 3;
 /// The assumed number of threads that do large reads or writes in a large broker.
 const MANY_BROKER_THREADS: u64 = 256;
 
@@ -54,7 +54,7 @@ pub(super) fn find(model: &Model<'_>) -> Option<Draft> {
         found = found.and(Some(framework));
         found.remedies.rotate_right(first);
     }
-    let (why, failed) = (found.cause, owner::failed_in(model, &failures));
+    let (why, failed) = (found.cause, super::failures::failed_in(model, &failures));
     let proofs = facts.cite(&failures).into_iter();
     Some(Draft {
         id: "direct-memory-exhausted",
@@ -98,7 +98,7 @@ fn explain(
     let share = shortage
         .filter(|it| it.requested >= it.limit / 2)
         .map_or(Share::Unknown, |it| Share::About(it.requested));
-    let asked = |cause, fix| model.weigh(MemoryKind::Direct, Explanation::new(cause, vec![fix]), share);
+    let asked = |cause, fix| weigh(model, MemoryKind::Direct, Explanation::new(cause, vec![fix]), share);
     let mut found = match Owner::of(failure) {
         _ if by_threads == Some(false) => Explanation::new(
             text!(
@@ -135,7 +135,7 @@ fn explain(
         Owner::Unknown if !facts.has_broker() || facts.java_that_counts_no_temporary().is_some() => {
             Explanation::new(
                 text!("No stack trace shows what requested the memory.", "没有堆栈能说明是谁申请的。"),
-                vec![fixes::take_dump()],
+                vec![fixes::take_dump(model.facts)],
             )
         }
         Owner::ThreadCache | Owner::Unknown => {
@@ -143,9 +143,23 @@ fn explain(
             if !has_figure(model, failure) {
                 found.remedies.clear();
             }
-            model.weigh(MemoryKind::Direct, found, cached(model, failure))
+            weigh(model, MemoryKind::Direct, found, cached(model, failure))
         }
     };
+    add_higher_limit(&mut found, model, failure, shortage, by_threads);
+    found
+}
+
+/// Adds a higher limit to the fixes, where that can help. `by_threads` says whether the threads' caches fill the pool, if a dump
+/// shows that.
+fn add_higher_limit(
+    found: &mut Explanation,
+    model: &Model<'_>,
+    failure: &OutOfMemory,
+    shortage: Option<Shortage>,
+    by_threads: Option<bool>,
+) {
+    let facts = model.facts;
     // The limit is too low if one allocation takes half of it, or if the clients' transfers exceed it.
     let is_crowded = |it: &Shortage| {
         model.transfers().is_some_and(|all| all.threads.saturating_mul(all.each_bytes) > it.limit)
@@ -155,9 +169,9 @@ fn explain(
             && decode_size(it.requested).is_none()
     });
     if let Some(shortage) = tight.filter(|_| found.remedies.iter().all(|fix| fix.change(DIRECT).is_none())) {
-        let place = found.remedies.iter().take_while(|fix| **fix != fixes::take_dump()).count();
+        let place = found.remedies.iter().take_while(|fix| **fix != fixes::take_dump(model.facts)).count();
         found.remedies.insert(place, raise_limit(model, failure, shortage));
-    } else if (facts.max_cached_buffer().is_some() && found.remedies.len() <= 1 && full.is_none())
+    } else if (facts.max_cached_buffer().is_some() && found.remedies.len() <= 1 && by_threads.is_none())
         || matches!(Owner::of(failure), Owner::Netty | Owner::Code(_))
     {
         let action = text!(
@@ -169,7 +183,6 @@ fn explain(
             "若用量无界，只会推迟故障；堆与直接内存之和必须小于容器限额"
         )));
     }
-    found
 }
 
 /// Recommends the direct memory limit needed if all threads that can make an allocation like the failed one do so at once,
@@ -218,7 +231,7 @@ fn too_large(model: &Model<'_>, failure: &OutOfMemory, shortage: Shortage) -> Ex
         return Explanation::new(cause, remedies);
     }
     if is_consumer(failure) {
-        remedies.extend(Fetches::of(model).lower(model, Some(shortage.requested)));
+        remedies.extend(fixes::smaller_fetches(model, Some(shortage.requested)));
     }
     remedies.extend(window_for(model, failure));
     remedies.push(raise_limit(model, failure, shortage));
@@ -266,13 +279,13 @@ fn below_one_fetch(model: &Model<'_>, failure: &OutOfMemory) -> Option<Explanati
         "单个响应最大可达{size}，对 {limit} 的上限而言过大。",
         limit = human(limit); size
     );
-    let remedies = fetches.lower(model, None).into_iter().chain([raise]);
+    let remedies = fixes::smaller_fetches(model, None).into_iter().chain([raise]);
     Some(Explanation::new(cause, remedies.map(|remedy| remedy.frees(None)).collect()))
 }
 
 /// The agent, if the allocation that failed was the temporary buffer of a large transfer.
 fn window_for(model: &Model<'_>, failure: &OutOfMemory) -> Option<Fix> {
-    agent::fix(model)
+    fixes::attach_agent(model)
         .filter(|_| Owner::of(failure) == Owner::ThreadCache && failure.requested > Some(CAP_BYTES))
 }
 
@@ -379,6 +392,7 @@ fn thread_cache(
 ) -> Explanation {
     let facts = model.facts;
     let plan = facts.plan(Some(CAP_BYTES));
+    // Without a limit the cause is unconfirmed, so the worst case only orders the fixes.
     let used = usage.map(|(used, _)| used).or(model.sizes.direct).or(plan.as_ref().map(JvmPlan::peak_bytes));
     let mut remedies = Vec::new();
     if facts.max_cached_buffer().is_none_or(|cap| cap > CAP_BYTES) {
@@ -390,17 +404,20 @@ fn thread_cache(
             .extend(fixes::empty_caches(model, dump.map(|dump| above(dump.heap, CAP_BYTES)).or(estimate)));
     }
     if is_consumer(failure) {
-        remedies.extend(Fetches::of(model).lower(model, failure.requested));
+        remedies.extend(fixes::smaller_fetches(model, failure.requested));
     }
     if response(model, failure) == Some(Response::Either) {
-        remedies.push(check_protocol(failure));
+        remedies.push(check_protocol(Some(failure)));
     }
     // Cap each fix's saving at what emptying the threads' buffer caches frees or, if that is unknown, at the direct memory
     // in use.
     let most = remedies.first().and_then(|cap| cap.frees_bytes).or(used).unwrap_or(u64::MAX);
     if let Some(plan) = &plan {
         let others = fixes::shrink_plan(model, plan).into_iter().chain(
-            fewer_network_threads(plan, failure).map(|remedy| Reduction { remedy, transfer_bytes: None }),
+            POOLS[..2]
+                .iter()
+                .filter_map(|pool| fewer_threads(model, plan, failure, pool))
+                .map(|remedy| Reduction { remedy, transfer_bytes: None }),
         );
         remedies.extend(others.map(|Reduction { remedy, transfer_bytes }| {
             // A limit on transfers frees only the buffers that exceed it.
@@ -409,7 +426,7 @@ fn thread_cache(
             remedy.frees(frees)
         }));
         remedies.sort_by_key(|remedy| Reverse(remedy.frees_bytes));
-        if facts.assumes_plan() {
+        if dump.is_none() || facts.assumes_plan() {
             // The estimates still order the fixes. Only the cap's saving is stated, if a dump or the thread counts give it.
             let has_counts = facts.settings().is_some_and(|found| {
                 let mut counts =
@@ -429,6 +446,17 @@ fn thread_cache(
     }
     let allowed = fixes::allow_transfers(model).map(|(_, fix)| fix);
     remedies.splice(..0, allowed);
+    Explanation::new(cache_cause(model, plan, dump, usage), remedies)
+}
+
+/// Words the cause for [`thread_cache`].
+fn cache_cause(
+    model: &Model<'_>,
+    plan: Option<JvmPlan>,
+    dump: Option<&Dump<'_>>,
+    usage: Option<(u64, u64)>,
+) -> Text {
+    let facts = model.facts;
     let cache = match facts.max_cached_buffer().map(human) {
         None => text!(
             "the uncapped JDK cache, in which every thread retains its largest temporary I/O buffer",
@@ -465,7 +493,7 @@ fn thread_cache(
         text!("These threads can hold {share} % of the pool.", "这些线程最多可占内存池的 {share} %。")
     });
     let sentences: Vec<_> = [why].into_iter().chain(share).chain([outlook(model)]).collect();
-    Explanation::new(Text::join(&sentences, " ", ""), remedies)
+    Text::join(&sentences, " ", "")
 }
 
 /// Describes up to three thread pools that can each hold at least 1 % of the direct memory limit, largest first and one per
@@ -505,30 +533,30 @@ pub(super) fn describe_term(facts: &Facts<'_>, term: &JvmTerm) -> Text {
     }
 }
 
-fn fewer_network_threads(plan: &JvmPlan, failure: &OutOfMemory) -> Option<Fix> {
-    let requested = failure.requested.filter(|_| failure.role == ThreadRole::Network)?;
-    // Find the thread counts of the listeners that can receive a request as large as the failed allocation.
-    let pools = plan
-        .terms
-        .iter()
-        .filter(|term| term.role == ThreadRole::Network && term.each_bytes >= requested)
-        .map(|term| term.threads);
-    let threads = pools.clone().max().filter(|threads| *threads > FEW_THREADS)?;
-    let spare = pools.map(|threads| threads.saturating_sub(FEW_THREADS)).fold(0, u64::saturating_add);
-    let action = text!(
-        "lower num.network.threads from {threads} towards {FEW_THREADS}",
-        "把 num.network.threads 从 {threads} 逐步降到 {FEW_THREADS}"
-    );
-    Some(
-        Fix::new(action, false)
-            .moves("num.network.threads", To::Lower)
-            .frees(Some(spare.saturating_mul(requested)))
-            .caution(text!(
-                "each thread removed frees up to {each}; one dynamic update can at most halve the count",
-                "每减少一个线程最多释放 {each}；动态修改每次最多减半",
-                each = human(requested)
-            )),
-    )
+/// Fewer threads in a pool that handles requests as large as the failed one.
+fn fewer_threads(
+    model: &Model<'_>,
+    plan: &JvmPlan,
+    failure: &OutOfMemory,
+    pool: &(&'static str, u64, Metric),
+) -> Option<Fix> {
+    let (name, few, idle) = *pool;
+    let role =
+        if idle == Metric::RequestHandlerIdle { ThreadRole::RequestHandler } else { ThreadRole::Network };
+    let requested =
+        failure.requested.filter(|_| failure.role == ThreadRole::Network && !model.facts.assumes(name))?;
+    let terms = plan.terms.iter().filter(|term| term.role == role && term.each_bytes >= requested);
+    let pools = terms.map(|term| term.threads);
+    let threads = pools.clone().max().filter(|threads| *threads > few)?;
+    let spare = pools.map(|threads| threads.saturating_sub(few)).fold(0, u64::saturating_add);
+    let action = text!("lower {name} from {threads} towards {few}", "把 {name} 从 {threads} 逐步降到 {few}");
+    Some(Fix::new(action, false).moves(name, To::Lower).frees(Some(spare.saturating_mul(requested))).caution(
+        text!(
+            "each thread removed frees up to {each}; one dynamic update can at most halve the count",
+            "每减少一个线程最多释放 {each}；动态修改每次最多减半",
+            each = human(requested)
+        ),
+    ))
 }
 
 #[cfg(test)]
@@ -554,17 +582,15 @@ mod tests {
         assert_eq!(found.evidence[0].line, 2);
         // The fix frees all but 1 MiB for each of 80 network threads, 8 handlers and a log cleaner.
         assert_eq!(found.remedies[0].frees_bytes, Some(2_146_611_245 - 89 * 1_048_576));
-        let smaller =
-            "find the client that sends requests of 78.70 MiB, then set socket.request.max.bytes=18672515";
+        let smaller = "78.70 MiB, which the agent's status lists, then set socket.request.max.bytes=17070340";
         assert!(found.remedies.iter().any(|remedy| remedy.action.en.contains(smaller)), "{found:?}");
-        // The saving from lowering `num.network.threads` must not be estimated as 77 threads times the request size, because
-        // that is more memory than was ever in use.
+        // Without a dump, nothing shows what the threads of one pool hold.
         let fewer = found
             .remedies
             .iter()
             .find(|remedy| remedy.action.en.contains("lower num.network.threads"))
             .unwrap();
-        assert_eq!(fewer.frees_bytes, found.remedies[0].frees_bytes);
+        assert_eq!(fewer.frees_bytes, None);
         assert!(found.cause.en.contains("most likely"), "{found:?}");
     }
 
@@ -573,16 +599,19 @@ mod tests {
         let threads = |texts: &[&str]| {
             let found = one("direct-memory-exhausted", texts).unwrap();
             let fewer = |remedy: &&Remedy| remedy.action.en.contains("lower num.network.threads");
-            found.remedies.iter().find(fewer).map(|remedy| remedy.frees_bytes)
+            found.remedies.iter().find(fewer).map(|remedy| remedy.action.en.clone())
         };
         let three = "log.dirs=/data\nnum.network.threads=3\nlisteners=A://:1,B://:2,C://:3\n\
                      listener.security.protocol.map=A:PLAINTEXT,B:PLAINTEXT,C:PLAINTEXT\n";
         assert_eq!(threads(&[FAILURE, three]), None, "the default has none to spare");
         let more = three.replace("=3\n", "=5\n");
-        assert_eq!(threads(&[FAILURE, &more]), Some(Some(6 * 82_520_280)));
+        assert_eq!(threads(&[FAILURE, &more]).unwrap(), "lower num.network.threads from 5 towards 3");
         let tls = more.replace("B:PLAINTEXT,C:PLAINTEXT", "B:SSL,C:SSL");
         assert_eq!(threads(&[FAILURE, &tls]), None, "five threads cannot hold 2 GiB");
-        assert_eq!(threads(&[FAILURE, &tls.replace("=5\n", "=9\n")]), Some(Some(6 * 82_520_280)));
+        assert_eq!(
+            threads(&[FAILURE, &tls.replace("=5\n", "=9\n")]).unwrap(),
+            "lower num.network.threads from 9 towards 3"
+        );
     }
 
     #[test]

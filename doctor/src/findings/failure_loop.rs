@@ -1,9 +1,9 @@
 //! Detects a Kafka network thread that fails on the same request again and again, because the exception does not close the
 //! connection. Each attempt costs half a second and a `System.gc()`.
 
-use super::fix::DUMP;
 use super::{Draft, Facts, Fix, Severity, Text, text};
 use crate::evidence::{MemoryKind, OutOfMemory, Repeats, ThreadRole};
+use crate::fixes::DUMP;
 
 /// Number of consecutive failures that count as a loop.
 const LOOP: u64 = 5;

@@ -3,34 +3,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Draft, Facts, Fix, Proof, Severity, Text, exact, text};
+use super::client_response::check_protocol;
+use super::{Draft, Facts, Fix, Model, Proof, Severity, Text, decode_size, exact, text};
 use crate::evidence::MemoryKind;
+use crate::model::owner::is_client;
 
 /// The most peer addresses that the finding lists.
 const PEERS: usize = 8;
-
-/// Names the other protocol, such as TLS or HTTP, whose first four bytes give `size` when they are read as a Kafka frame
-/// size.
-pub fn decode_size(size: u64) -> Option<Text> {
-    let bytes = u32::try_from(size).ok()?.to_be_bytes();
-    Some(match &bytes {
-        // A TLS record starts with its type, major version 3, a minor version, and the high byte of its length.
-        [0x16, 0x03, 0..=4, _] => text!("a TLS ClientHello", "TLS ClientHello"),
-        [0x15, 0x03, 0..=4, 0] => text!("a TLS alert", "TLS 告警"),
-        b"GET " => text!("an HTTP GET", "HTTP GET 请求"),
-        b"POST" => text!("an HTTP POST", "HTTP POST 请求"),
-        b"HEAD" => text!("an HTTP HEAD", "HTTP HEAD 请求"),
-        b"PUT " => text!("an HTTP PUT", "HTTP PUT 请求"),
-        b"OPTI" => text!("an HTTP OPTIONS", "HTTP OPTIONS 请求"),
-        b"DELE" => text!("an HTTP DELETE", "HTTP DELETE 请求"),
-        b"CONN" => text!("an HTTP CONNECT", "HTTP CONNECT 请求"),
-        b"PATC" => text!("an HTTP PATCH", "HTTP PATCH 请求"),
-        b"PRI " => text!("an HTTP/2 preface", "HTTP/2 连接前言"),
-        b"HTTP" => text!("an HTTP response", "HTTP 响应"),
-        b"SSH-" => text!("an SSH banner", "SSH 版本标识"),
-        _ => return None,
-    })
-}
+/// The bytes that the header and the padding add to an array, in the size that a collector logs.
+const ARRAY_OVERHEAD_BYTES: std::ops::Range<u64> = 16..32;
 
 /// The evidence that peers sent one particular non-Kafka protocol to a Kafka listener.
 #[derive(Default)]
@@ -42,7 +23,8 @@ struct Seen {
     proofs: Vec<Proof>,
 }
 
-pub(super) fn find(facts: &Facts<'_>) -> Vec<Draft> {
+pub(super) fn find(model: &Model<'_>) -> Vec<Draft> {
+    let facts = model.facts;
     // Bogus sizes are grouped by protocol, because TLS hellos of different lengths read as different sizes. Sizes that the
     // broker tried to allocate come first.
     let mut seen: BTreeMap<(bool, Text), Seen> = BTreeMap::new();
@@ -57,6 +39,18 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Draft> {
             seen.count += failure.repeats.count;
             seen.proofs.push(facts.failure_proof(file, failure));
         }
+    }
+    for (bytes, found) in &model.details.large_objects {
+        let mut sizes = ARRAY_OVERHEAD_BYTES.filter_map(|overhead| bytes.checked_sub(overhead));
+        let Some((size, what)) = sizes.find_map(|size| Some((size, decode_size(size)?))) else { continue };
+        let seen = seen.entry((false, what)).or_default();
+        seen.sizes.insert(size);
+        seen.count = seen.count.max(found.value);
+        seen.proofs.push(facts.proof(
+            found.file,
+            found.line,
+            format!("allocation request: {bytes} bytes ×{}", found.value),
+        ));
     }
     for log in &facts.evidence.broker_logs {
         for (size, refused) in &log.value.refused {
@@ -102,11 +96,14 @@ fn finding(facts: &Facts<'_>, what: Text, refused: bool, seen: Seen) -> Option<D
         ),
         false,
     ).about("security.protocol")];
-    let mut failures = facts.failures(MemoryKind::Direct).map(|(_, failure)| failure);
-    let client = failures.find(|failure| super::owner::is_client(failure) && !facts.has_broker());
-    let in_client = client.is_some();
-    if let Some(failure) = client {
-        remedies = vec![super::client_response::check_protocol(failure)];
+    let mut failures =
+        [MemoryKind::Direct, MemoryKind::Heap].into_iter().flat_map(|kind| facts.failures(kind));
+    let client = failures.find(|(_, failure)| is_client(failure)).map(|(_, failure)| failure);
+    // Only a client receives a TLS alert or a response.
+    let is_response = what.en.ends_with("alert") || what.en.ends_with("response");
+    let in_client = !facts.has_broker() && (client.is_some() || (reserved && is_response));
+    if in_client {
+        remedies = vec![check_protocol(client)];
     } else if reserved {
         let settings = facts.settings();
         let cap = settings.map(|settings| settings.value.number("socket.request.max.bytes").value);

@@ -5,8 +5,8 @@
 
 use serde_json::{Value, json};
 
-use super::explanation::is_unconfirmed;
 use super::{Finding, Language, Remedy, Severity, Text, text};
+use crate::fixes::explanation::is_unconfirmed;
 
 /// Failure rules, ordered so that a cause precedes its consequences.
 const FAILURES: [&str; 12] = [
@@ -30,6 +30,7 @@ fn causes(failure: &str) -> &'static [&'static str] {
         "direct-memory-exhausted" | "failure-loop" | "waiting-for-direct-memory" => {
             &["foreign-protocol", "thread-buffers", "direct-garbage", "held-buffers", "explicit-gc-disabled"]
         }
+        "heap-exhausted" => &["foreign-protocol"],
         "direct-pool-level" => &["thread-buffers", "direct-garbage", "held-buffers"],
         _ => &[],
     }

@@ -1,45 +1,23 @@
 //! Explains a heap failure by the allocation that failed, from the thread that a dump shows.
 
-use super::client_response::{Response, check_protocol, has_small_responses, response, wrong_protocol};
-use super::explanation::Explanation;
-use super::fix::{HEAP, To};
-use super::heap_holders::Measured;
-use super::owner::involves;
-use super::{Fix, Text, decode_size, exact, fixes, human, known_cause, sizing, text};
-use crate::causes::{Area, Cause, Process, is_kafka};
-use crate::evidence::{MemoryKind, OutOfMemory, Repeats, ThreadRole};
+use super::client_response::{check_protocol, wrong_protocol};
+use super::{Fix, Text, decode_size, exact, fixes, human, known_cause, text};
+use crate::catalog::{Area, Process, is_kafka};
+use crate::causes::describe::named;
+use crate::causes::heap::{Measured, as_logged};
+use crate::causes::response::{Response, response};
+use crate::fixes::explanation::Explanation;
+use crate::fixes::{HEAP, To, sizing};
 use crate::graph::{FailedThread, Holder, short_step};
-
+use crate::model::owner::involves;
 use crate::pattern::pattern;
-use crate::report::holders::named;
 
 /// Any text, read as a size, gives at least this much.
 const LEAST_TEXT_BYTES: u64 = u32::from_be_bytes([b' ', 0, 0, 0]) as u64;
 
-/// The failure as a log would report it, so that the rules for logs apply to a dump too.
-fn as_logged(thread: &FailedThread) -> OutOfMemory {
-    OutOfMemory {
-        kind: MemoryKind::Heap,
-        requested: thread.requested_bytes,
-        allocated: None,
-        limit: None,
-        role: thread.stack.iter().find_map(|frame| ThreadRole::of_frame(frame)).unwrap_or(ThreadRole::Other),
-        threads: thread.name.iter().cloned().collect(),
-        repeats: Repeats::at(0),
-        message: String::new(),
-        stack: thread.stack.clone(),
-    }
-}
-
 fn subject(thread: &FailedThread) -> Option<Explanation> {
     let name = named(thread.subject.as_ref()?);
     Some(Explanation::says(text!("The thread was working for the {name}.", "该线程当时在处理{name}。"; name)))
-}
-
-/// The known holder for which the thread was allocating.
-pub(super) fn row(found: &Measured<'_>, thread: &FailedThread) -> Option<&'static Cause> {
-    Cause::allocated_by(found.holders.configuration.process, &thread.callers().collect::<Vec<_>>())
-        .filter(|_| !has_small_responses(&as_logged(thread)))
 }
 
 /// Explains a requested size that is really the start of another protocol. That is the cause however full the heap was.
@@ -53,10 +31,10 @@ pub(super) fn foreign(found: &Measured<'_>, thread: &FailedThread) -> Option<Exp
     );
     let fix = match found.holders.configuration.process {
         Process::Broker if involves(&failure, pattern!(r"NetworkClient\.poll")) => {
-            Fix::new(super::heap_owner::agree_on_protocols(), true)
+            Fix::new(fixes::agree_on_protocols(), true)
         }
-        Process::Broker => super::heap_exhausted::refuse_handshakes(),
-        _ if what.en.contains("TLS") => check_protocol(&failure),
+        Process::Broker => fixes::refuse_handshakes(),
+        _ if what.en.contains("TLS") => check_protocol(Some(&failure)),
         _ => correct_port(),
     };
     Some(Explanation::new(cause, vec![fix]).and(subject(thread)))
@@ -109,7 +87,8 @@ pub(super) fn too_large(found: &Measured<'_>, thread: &FailedThread) -> Explanat
     if response(model, &failure) == Some(Response::WrongProtocol) {
         return wrong_protocol(model, &failure);
     }
-    if let Some(row) = row(found, thread) {
+    let of_broker = || known_cause::of_stack(Area::Heap, &failure).filter(|row| row.is_of_broker());
+    if let Some(row) = found.allocated_for(thread).or_else(of_broker) {
         let holder = found.holders.largest.iter().find(|holder| holder.key() == row.id);
         return sizing::of(found, row, holder).and(subject(thread));
     }

@@ -1,10 +1,11 @@
 //! The heap ran out. [`super::heap_holders`] says why if there is a dump, and otherwise [`super::heap_owner`].
 
-use super::explanation::{Explanation, Share};
 use super::heap_owner::{self, Blame};
-use super::model::Model;
-use super::{Draft, Fix, Severity, cleaner_map, fixes, heap_holders, human, owner, text};
+use super::{Draft, Proof, Severity, cleaner_map, fixes, heap_holders, human, text};
 use crate::evidence::{MemoryKind, OutOfMemory, ThreadRole};
+use crate::fixes::explanation::{Explanation, Share, weigh};
+use crate::model::Model;
+use crate::model::owner;
 
 /// The first four bytes of a TLS ClientHello, read as a request size.
 const TLS_HELLO_BYTES: u64 = 0x1603_0100;
@@ -44,28 +45,37 @@ pub(super) fn find(model: &Model<'_>) -> Option<(Draft, Blame)> {
     if logged.is_none() && dumped.is_none() {
         return None;
     }
-    let (found, blame) =
-        match (heap_holders::explain(model, logged), heap_holders::without_holder(model), logged) {
-            (Some(found), ..) => (found, Blame::Measured),
-            (None, Some(of_dump), Some(failure)) => {
-                let (found, blame) = by_text(model, &failures, failure, is_named);
-                (Explanation::says(of_dump.cause).and(Some(found)), blame)
-            }
-            (None, None, Some(failure)) => by_text(model, &failures, failure, is_named),
-            (None, of_dump, None) => (of_dump?, Blame::Other),
-        };
+    let (measured, holder) = heap_holders::explain(model, logged).unzip();
+    let (found, blame) = match (measured, heap_holders::without_holder(model), logged) {
+        (Some(found), ..) => (found, Blame::Measured),
+        (None, Some(of_dump), Some(failure)) => {
+            let (found, blame) = by_text(model, &failures, failure, is_named);
+            (Explanation::says(of_dump.cause).and(Some(found)), blame)
+        }
+        (None, None, Some(failure)) => by_text(model, &failures, failure, is_named),
+        (None, of_dump, None) => (of_dump?, Blame::Other),
+    };
     let found = found.and(outage(model));
     let mut evidence = facts.cite(&failures);
-    evidence.extend(dumped);
+    evidence.extend(dumped.into_iter().chain(model.repeated("")));
     let max_heap = model.max_heap();
     evidence.extend(max_heap.iter().flat_map(|heap| heap.proofs.clone()).chain(found.evidence));
     let size = max_heap.map_or(String::new(), |heap| format!(" ({})", human(heap.value)));
     let failed = match heap_holders::failed_in(model) {
         Some(failed) if failures.iter().all(|(_, failure)| failure.role == ThreadRole::Other) => failed,
-        _ if logged.is_some() => owner::failed_in(model, &failures),
+        _ if logged.is_some() => super::failures::failed_in(model, &failures),
         _ => text!("an allocation failed", "分配失败"),
     };
-    let title = text!("The heap{size} is exhausted: {failed}", "堆{size}耗尽：{failed}"; failed);
+    evidence.dedup();
+    // The thread that failed is only a bystander if a holder is the cause.
+    let subject = match holder.flatten().zip(model.heap) {
+        Some((holder, heap)) => {
+            evidence.push(Proof { file: heap.path.clone(), line: 0, says: failed });
+            holder
+        }
+        None => failed,
+    };
+    let title = text!("The heap{size} is exhausted: {subject}", "堆{size}耗尽：{subject}"; subject);
     let Explanation { cause, remedies, .. } = found;
     Some((
         Draft { id: "heap-exhausted", severity: Severity::Critical, title, cause, evidence, remedies },
@@ -122,16 +132,8 @@ fn requests(model: &Model<'_>, receives: bool) -> (Explanation, Blame) {
         "socket.request.max.bytes={request} is so high that a TLS handshake on a plaintext port allocates 352 MiB.",
         "socket.request.max.bytes={request} 过大：明文端口上的一次 TLS 握手就会分配 352 MiB。"
     );
-    let found = Explanation::new(cause, vec![refuse_handshakes()]);
-    (model.weigh(MemoryKind::Heap, found, Share::Unknown), Blame::Other)
-}
-
-pub(super) fn refuse_handshakes() -> Fix {
-    let action = text!(
-        "set socket.request.max.bytes=104857600, and check the clients' security.protocol",
-        "设置 socket.request.max.bytes=104857600，并检查客户端的 security.protocol"
-    );
-    Fix::new(action, true).sets("socket.request.max.bytes", 100 << 20)
+    let found = Explanation::new(cause, vec![fixes::refuse_handshakes()]);
+    (weigh(model, MemoryKind::Heap, found, Share::Unknown), Blame::Other)
 }
 
 #[cfg(test)]

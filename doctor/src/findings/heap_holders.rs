@@ -1,40 +1,15 @@
-//! Decides what explains a heap failure in a dump: a holder, or the allocation that failed.
-//!
-//! | the dump shows | the cause |
-//! |---|---|
-//! | a requested size that is another protocol's first bytes | that protocol |
-//! | a request for a quarter of the heap, and for more than the suspect holds | the allocation |
-//! | a quarter of the heap free, unless the allocation was for the suspect | the allocation; the suspect is a candidate |
-//! | anything else | the suspect |
-//!
-//! The suspect is the largest holder that can grow. What has its size from startup on, such as the cleaner's buffer, is the
-//! suspect only if nothing else stands out.
+//! Words the cause of a heap failure that a dump shows, and attaches its fixes. [`crate::causes::heap`] decides that cause.
 
-use super::client_response::{Response, response};
-use super::explanation::Explanation;
-use super::fix::{HEAP, To};
-use super::model::Model;
-use super::{Draft, Fix, Proof, Severity, Text, exact, fixes, heap_allocation, human, sizing, text};
-use crate::causes::{Cause, is_kafka};
+use super::{Draft, Fix, Model, Proof, Severity, Text, exact, fixes, heap_allocation, human, text};
+use crate::catalog::is_kafka;
+use crate::causes::describe::{describe, main_source, named, path, sources, waiting};
+use crate::causes::heap::{LEAST_SHARE, Measured, RESERVE_BYTES, is_fixed, may_be_constant};
+use crate::causes::response::{Response, response};
 use crate::evidence::OutOfMemory;
-use crate::graph::{FailedThread, HeapUse, Holder, Holders, short_step};
-use crate::report::holders::{describe, named, path, percent, sources, waiting};
-
-/// A holder is not reported as the cause of a full heap if it has less than a tenth of the live bytes.
-const LEAST_SHARE: u64 = 10;
-/// A collector can fail with this much free, because it needs a few regions and a dump omits the classes' own objects.
-const RESERVE_BYTES: u64 = 6 << 20;
-/// Apart from the cleaner's buffer, a holder of more than this has grown since startup.
-const MAX_FIXED_BYTES: u64 = 32 << 20;
-
-fn is_fixed(holder: &Holder) -> bool {
-    Cause::of(holder).is_fixed && (holder.key() == "cleaner" || holder.bytes <= MAX_FIXED_BYTES)
-}
-
-/// Whether a holder may be an application's fixed data, such as a catalog. One dump cannot tell that from a leak.
-fn may_be_constant(holder: &Holder) -> bool {
-    !holder.was_growing && Cause::of(holder).id == "unknown" && !is_kafka(&holder.field)
-}
+use crate::fixes::explanation::Explanation;
+use crate::fixes::{HEAP, To, sizing};
+use crate::format::percent;
+use crate::graph::{FailedThread, Holder, Holders, short_step};
 
 /// Extends fix 1, which is for `holder`, with the fix that applies if that holder is innocent.
 fn add_alternative(found: &mut Explanation, holder: &Holder, other: &Fix) {
@@ -44,65 +19,33 @@ fn add_alternative(found: &mut Explanation, holder: &Holder, other: &Fix) {
     fix.action = text!("{action}; if {field} does not grow, {other}", "{action}；若 {field} 并未增长，则{other}"; action, other);
 }
 
-/// The heap dump that is most relevant to the failure, with what holds its heap and the maximum heap size.
-pub(super) struct Measured<'a> {
-    pub(super) model: &'a Model<'a>,
-    heap: &'a HeapUse,
-    pub(super) holders: &'a Holders,
-    pub(super) max_bytes: Option<u64>,
-    /// Whether `max_bytes` is only a low estimate.
-    is_least: bool,
-}
-
-impl<'a> Measured<'a> {
-    fn of(model: &'a Model<'a>) -> Option<Self> {
-        let heap = model.heap?;
-        let holders = heap.holders.as_ref().ok()?;
-        let known = model.max_heap().map(|max| max.value);
-        let least = holders.least_heap_bytes.filter(|_| heap.is_of_failure);
-        Some(Self { model, heap, holders, max_bytes: known.or(least), is_least: known.is_none() })
-    }
-
-    fn fixed_bytes(&self) -> u64 {
-        self.holders.largest.iter().filter(|holder| is_fixed(holder)).map(|holder| holder.bytes).sum()
-    }
-
-    /// Whether objects that the collector cannot free take `percent` percent of the heap that the cleaner leaves; `None` if
-    /// the heap's size is unknown.
-    fn fills(&self, percent: u64) -> Option<bool> {
-        let fixed = self.holders.sizes.get("cleaner").copied().unwrap_or(0);
-        let held = self.holders.live_bytes.saturating_sub(self.holders.soft_bytes).saturating_sub(fixed);
-        self.max_bytes.map(|max| held >= max.saturating_sub(fixed) / 100 * percent)
-    }
-
-    fn free_bytes(&self) -> Option<u64> {
-        Some(self.holders.free_bytes(self.max_bytes?))
-    }
-
-    /// States the free heap, or why it is unknown.
+impl Measured<'_> {
+    /// Cites the free heap, and says what limits the dump's proof.
     fn space(&self) -> Explanation {
-        let sentence = match self.free_bytes().map(human).zip(self.max_bytes.map(human)) {
-            _ if self.holders.has_orphans => text!(
+        let free = self.free_bytes().map(human).zip(self.max_bytes.map(human));
+        let doubt = match &free {
+            _ if self.holders.has_orphans => Some(text!(
                 "Part of the dump is missing, so objects without a referrer count as roots, and a larger holder may be absent.",
                 "转储不完整，因此把没有引用者的对象当作根，且可能缺少更大的持有者。"
-            ),
-            _ if !self.heap.is_complete => text!(
+            )),
+            _ if !self.heap.is_complete => Some(text!(
                 "Part of the dump is missing, so a larger holder may be absent.",
                 "转储不完整，可能缺少更大的持有者。"
-            ),
-            Some((free, _)) if self.is_least => {
-                text!(
-                    "The objects' addresses suggest that {free} or more were free.",
-                    "从对象的地址推断，至少有 {free} 空闲。"
-                )
-            }
-            Some((free, max)) => text!("{free} of {max} were free.", "{max} 中有 {free} 空闲。"),
-            None => text!(
+            )),
+            Some(_) => None,
+            None => Some(text!(
                 "The evidence lacks the heap's size: if -Xmx is far above {live}, the failed allocation is the cause.",
                 "证据中没有堆的大小：若 -Xmx 远大于 {live}，则原因是那次失败的分配。",
                 live = human(self.holders.live_bytes)
-            ),
+            )),
         };
+        let free = free.filter(|_| doubt.is_none()).map(|(free, max)| match self.is_least {
+            true => text!(
+                "the objects' addresses suggest that {free} or more were free",
+                "从对象的地址推断，至少有 {free} 空闲"
+            ),
+            false => text!("{free} of {max} were free", "{max} 中有 {free} 空闲"),
+        });
         let waste = (self.holders.wasted_bytes > self.holders.live_bytes / LEAST_SHARE).then(|| {
             text!(
                 "Another {size} were unusable, because large arrays leave the rest of their regions empty (as with G1's humongous objects).",
@@ -110,7 +53,11 @@ impl<'a> Measured<'a> {
                 size = human(self.holders.wasted_bytes)
             )
         });
-        Explanation::says(sentence).and(waste.map(Explanation::says))
+        let sentences = Text::join(doubt.iter().chain(&waste), " ", "");
+        Explanation {
+            evidence: Vec::from_iter(free.map(|free| self.proof(free))),
+            ..Explanation::says(sentences)
+        }
     }
 
     fn proof(&self, says: Text) -> Proof {
@@ -138,64 +85,6 @@ impl<'a> Measured<'a> {
         Some(Explanation::new(cause, vec![Fix::new(action, false)]))
     }
 
-    fn suspect(&self) -> Option<&'a Holder> {
-        let Holders { largest, live_bytes, .. } = self.holders;
-        // A buffer for which threads wait has reached its bound, so what grows is the queue in front of it.
-        let unbounded = largest.iter().find(|holder| !is_fixed(holder) && holder.key() != "producer-buffer");
-        if let Some(queue) = unbounded.filter(|holder| holder.waits_for_producer()) {
-            return Some(queue);
-        }
-        let allocated =
-            self.holders.failed_thread.as_ref().and_then(|thread| heap_allocation::row(self, thread));
-        if let Some(first) =
-            largest.first().filter(|first| allocated.is_some_and(|row| row.id == first.key()))
-        {
-            return Some(first);
-        }
-        let fixed = self.fixed_bytes();
-        let rest = live_bytes.saturating_sub(fixed);
-        let mut growing = largest.iter().filter(|holder| !is_fixed(holder));
-        let first = growing.clone().next().filter(|first| first.bytes >= (rest / 4).max(fixed / 24));
-        // Among holders of similar size, the one that the failed thread was enlarging comes first.
-        let first = first.map(|first| {
-            growing.find(|other| other.was_growing && other.bytes >= first.bytes / 2).unwrap_or(first)
-        });
-        // The missing part of a dump may contain larger holders.
-        let all = if self.heap.is_complete { *live_bytes } else { self.heap.size_bytes };
-        first.or(largest.first().filter(|first| first.bytes >= all / LEAST_SHARE))
-    }
-
-    /// Whether the failed allocation explains the failure better than any holder does.
-    fn blames_allocation(&self, thread: &FailedThread) -> bool {
-        let suspect = self.suspect();
-        let Some((free, max)) = self.free_bytes().zip(self.max_bytes) else {
-            return suspect.is_none_or(|holder| Cause::of(holder).id == "jvm-table") && self.heap.is_complete;
-        };
-        let suspect = suspect.filter(|holder| !is_fixed(holder));
-        let held = suspect.map_or(0, |holder| holder.bytes);
-        let much = (max.saturating_sub(self.fixed_bytes()) / 4).max(max / 8).max(RESERVE_BYTES);
-        let row = heap_allocation::row(self, thread);
-        let is_for_suspect = suspect.is_some_and(|holder| {
-            // An array that doubles needs three times its size within one generation.
-            let was_doubling = holder.was_growing && held >= free / 6;
-            // The free heap may have had no place for another of the holder's arrays.
-            let largest = holder.largest_object_bytes;
-            let has_large_entries = largest >= free / 4
-                && held / 2 >= largest
-                && held >= free
-                && thread.requested_bytes.is_none();
-            was_doubling
-                || has_large_entries
-                || (row.is_some_and(|row| row.id == holder.key()) && held >= free / 2)
-        });
-        match thread.requested_bytes {
-            Some(requested) if requested >= much.max(held) => true,
-            // A small request fails only in a full heap. Another thread may have freed memory before the dump.
-            Some(requested) if requested < free / 8 => false,
-            _ => self.heap.is_complete && free >= much && !is_for_suspect,
-        }
-    }
-
     /// Adds the failed allocation as a candidate if its size is unknown, and an eighth of the heap was or may have been free.
     fn doubt(&self, found: Explanation, thread: &FailedThread) -> Explanation {
         let share = if self.is_least { 16 } else { 8 };
@@ -213,6 +102,7 @@ impl<'a> Measured<'a> {
             "另一个候选原因是 {method} 中的某一次大分配，转储中没有它的大小。"
         );
         let mut found = found.and(Some(Explanation::says(cause)));
+        found.remedies.iter_mut().for_each(|fix| fix.prediction = None);
         if may_be_constant(suspect) {
             add_alternative(&mut found, suspect, &heap_allocation::check_size(&method));
         }
@@ -225,7 +115,7 @@ impl<'a> Measured<'a> {
             "故障时只用了 {live}，说明是某一次分配过大。",
             live = human(self.holders.live_bytes)
         );
-        let row = heap_allocation::row(self, thread);
+        let row = self.allocated_for(thread);
         let candidate = self.suspect().filter(|holder| {
             !is_fixed(holder)
                 && row.is_none_or(|row| row.id != holder.key())
@@ -233,73 +123,78 @@ impl<'a> Measured<'a> {
         });
         let candidate = candidate.map(|holder| {
             let holds = describe(holder, self.holders.live_bytes);
-            let mut fixes = sizing::of(self, Cause::of(holder), Some(holder)).remedies;
+            let mut fixes = sizing::of(self, holder.row(), Some(holder)).remedies;
             fixes.truncate(1);
             let condition = text!("only if the candidate keeps growing:", "仅当候选持有者持续增长时：");
             fixes.iter_mut().for_each(|fix| fix.action = Text::join([&condition, &fix.action], " ", ""));
             let caveat = text!("The largest holder is only a candidate:", "最大的持有者只是候选原因：");
-            Explanation::new(Text::join([&caveat, &holds], " ", ""), fixes)
+            Explanation::new(text!("{caveat} {holds}.", "{caveat}{holds}。"; caveat, holds), fixes)
         });
         Explanation::says(cause).and(Some(heap_allocation::too_large(self, thread))).and(candidate)
     }
 
-    fn by_holder(&self) -> Explanation {
-        let Holders { largest, live_bytes, configuration, .. } = self.holders;
-        let Some(first) = self.suspect() else {
-            if !self.heap.is_complete {
-                return Explanation::new(
-                    text!("The dump shows no holder.", "转储中看不出持有者。"),
-                    vec![fixes::inspect_heap()],
-                );
-            }
-            let cause = text!(
-                "No holder has a tenth of the {live} of live objects, so the heap is too small for the whole.",
-                "存活对象共 {live}，没有哪个持有者占到十分之一，说明堆整体偏小。",
-                live = human(*live_bytes)
-            );
-            return Explanation::new(
-                cause,
-                vec![Fix::new(text!("raise -Xmx", "提高 -Xmx"), true).moves(HEAP, To::Higher)],
-            );
-        };
-        if first.is_lost() {
+    /// Explains a heap in which no field stands out, or whose holder is in the missing part of the dump.
+    fn without_suspect(&self) -> Explanation {
+        if let Some(lost) = self.suspect() {
             let cause = text!(
                 "The dump does not show what holds {size} of its objects.",
                 "转储看不出是谁持有其中 {size} 的对象。",
-                size = human(first.bytes)
+                size = human(lost.bytes)
             );
             let fix = text!(
                 "get a complete heap dump: give -XX:HeapDumpPath enough space, and the JVM enough time before it is killed",
                 "获取完整的堆转储：为 -XX:HeapDumpPath 留足空间，并在终止 JVM 之前留足时间"
             );
             return Explanation::new(cause, vec![Fix::new(fix, false)])
-                .and(first.sources.as_ref().map(sources).map(Explanation::says));
+                .and(lost.sources.as_ref().map(sources).map(Explanation::says));
         }
+        if !self.heap.is_complete {
+            return Explanation::new(
+                text!("The dump shows no holder.", "转储中看不出持有者。"),
+                vec![fixes::inspect_heap()],
+            );
+        }
+        let cause = text!(
+            "No holder has a tenth of the {live} of live objects, so the heap is too small for the whole.",
+            "存活对象共 {live}，没有哪个持有者占到十分之一，说明堆整体偏小。",
+            live = human(self.holders.live_bytes)
+        );
+        Explanation::new(
+            cause,
+            vec![Fix::new(text!("raise -Xmx", "提高 -Xmx"), true).moves(HEAP, To::Higher)],
+        )
+    }
+
+    /// The suspect and its share, for a headline.
+    fn holder(&self) -> Option<Text> {
+        self.suspect()
+            .filter(|holder| !holder.is_lost())
+            .map(|holder| describe(holder, self.holders.live_bytes))
+    }
+
+    fn by_holder(&self) -> Explanation {
+        let Holders { largest, live_bytes, configuration, .. } = self.holders;
+        let Some(first) = self.suspect().filter(|first| !first.is_lost()) else {
+            return self.without_suspect();
+        };
         let owner = first
             .owner
             .as_ref()
             .map(named)
             .map(|name| text!("It belongs to the {name}.", "它属于{name}。"; name));
+        let sample = first.sources.as_ref().filter(|all| all.examined > 1 || first.owner.is_none());
+        let mut found = [owner, sample.and_then(main_source), waiting(first)]
+            .into_iter()
+            .fold(sizing::of(self, first.row(), Some(first)), |all, sentence| {
+                all.and(sentence.map(Explanation::says))
+            })
+            .and(heap_allocation::filler(self, first));
         let release = configuration
             .release
             .as_ref()
             .filter(|_| first.path.iter().flat_map(|step| step.split(' ')).any(is_kafka));
-        let release =
-            release.map(|release| text!("Kafka's release is {release}.", "Kafka 版本为 {release}。"));
-        let mut found = Explanation::says(describe(first, *live_bytes))
-            .and(owner.map(Explanation::says))
-            .and(waiting(first).map(Explanation::says))
-            .and(Some(sizing::of(self, Cause::of(first), Some(first))))
-            .and(heap_allocation::filler(self, first))
-            .and(
-                first
-                    .sources
-                    .as_ref()
-                    .filter(|all| all.examined > 1 || first.owner.is_none())
-                    .map(sources)
-                    .map(Explanation::says),
-            )
-            .and(release.map(Explanation::says));
+        let release = release.map(|release| text!("Kafka's release is {release}", "Kafka 版本为 {release}"));
+        found.evidence.extend(sample.map(sources).into_iter().chain(release).map(|says| self.proof(says)));
         let others = largest
             .iter()
             .take(3)
@@ -307,8 +202,9 @@ impl<'a> Measured<'a> {
         for other in others.clone() {
             let (field, share) = (short_step(&other.field), percent(other.bytes, *live_bytes));
             // A further holder contributes only its best fix, and only if it is in the table of known holders.
-            let mut fixes = sizing::of(self, Cause::of(other), Some(other)).remedies;
-            fixes.truncate(usize::from(other.known.is_some() && !first.waits_for_producer()));
+            let mut fixes = sizing::of(self, other.row(), Some(other)).remedies;
+            let is_in_first = other.row().passes_records && first.row().passes_records;
+            fixes.truncate(usize::from(other.known.is_some() && !first.waits_for_producer() && !is_in_first));
             found = found.and(Some(Explanation::new(
                 text!("{field} holds another {share} %.", "{field} 另占 {share} %。"),
                 fixes,
@@ -316,7 +212,7 @@ impl<'a> Measured<'a> {
         }
         if let Some(rival) =
             others.clone().find(|other| may_be_constant(first) && !is_fixed(other) && !other.is_lost())
-            && let Some(fix) = sizing::of(self, Cause::of(rival), Some(rival)).remedies.first()
+            && let Some(fix) = sizing::of(self, rival.row(), Some(rival)).remedies.first()
         {
             add_alternative(&mut found, first, fix);
             found = found.and(Some(Explanation::says(text!(
@@ -325,7 +221,7 @@ impl<'a> Measured<'a> {
             ))));
         }
         for holder in [first].into_iter().chain(others) {
-            let (path, bytes) = (path(holder), exact(holder.bytes));
+            let (path, bytes) = (path(holder).join(" → "), exact(holder.bytes));
             found.evidence.push(self.proof(text!("{path}: {bytes} bytes", "{path}：{bytes} 字节")));
         }
         let fixed = if is_fixed(first) { 0 } else { self.fixed_bytes() };
@@ -373,22 +269,26 @@ pub(super) fn failed_in(model: &Model<'_>) -> Option<Text> {
     })
 }
 
-/// Explains a heap failure by a dump. A dump from another time explains the `logged` failure only if its heap is filling up.
-pub(super) fn explain(model: &Model<'_>, logged: Option<&OutOfMemory>) -> Option<Explanation> {
+/// Explains a heap failure by a dump, and describes the holder if one is the cause. A dump from another time explains the
+/// `logged` failure only if its heap is filling up.
+pub(super) fn explain(
+    model: &Model<'_>,
+    logged: Option<&OutOfMemory>,
+) -> Option<(Explanation, Option<Text>)> {
     let found = Measured::of(model)?;
     let Some(thread) = &found.holders.failed_thread else {
         let is_explained =
             logged.is_some_and(|failure| response(model, failure) == Some(Response::WrongProtocol));
         let caveat = text!("The dump was not written at the failure.", "该转储不是在故障时写出的。");
-        return found
-            .fills(if is_explained { 90 } else { 50 })?
-            .then(|| found.by_holder().and(Some(Explanation::says(caveat))).and(Some(found.space())));
+        return found.fills(if is_explained { 90 } else { 50 })?.then(|| {
+            (found.by_holder().and(Some(Explanation::says(caveat))).and(Some(found.space())), found.holder())
+        });
     };
-    let explanation = match (heap_allocation::foreign(&found, thread), found.unreached()) {
-        (Some(foreign), _) => foreign,
-        (None, unreached @ Some(_)) if found.fills(25) == Some(false) => return unreached,
-        (None, unreached @ Some(_)) => return Some(found.by_holder().and(unreached)),
-        (None, None) if found.blames_allocation(thread) => found.by_allocation(thread),
+    let (explanation, holder) = match (heap_allocation::foreign(&found, thread), found.unreached()) {
+        (Some(foreign), _) => (foreign, None),
+        (None, Some(unreached)) if found.fills(25) == Some(false) => return Some((unreached, None)),
+        (None, unreached @ Some(_)) => return Some((found.by_holder().and(unreached), found.holder())),
+        (None, None) if found.blames_allocation(thread) => (found.by_allocation(thread), None),
         // A dump that has lost the holder says no more than a stack trace, so the rules for logs decide.
         (None, None)
             if logged.is_some_and(|failure| !failure.stack.is_empty())
@@ -396,9 +296,9 @@ pub(super) fn explain(model: &Model<'_>, logged: Option<&OutOfMemory>) -> Option
         {
             return None;
         }
-        (None, None) => found.doubt(found.by_holder(), thread),
+        (None, None) => (found.doubt(found.by_holder(), thread), found.holder()),
     };
-    Some(explanation.and(Some(found.space())))
+    Some((explanation.and(Some(found.space())), holder))
 }
 
 /// Says why the graph of the heap dump could not be built.
@@ -416,6 +316,9 @@ pub(super) fn nearly_full(model: &Model<'_>) -> Option<Draft> {
         "The heap is nearly full: {live} of {max} are live",
         "堆已接近占满：存活对象 {live}，上限 {max}"
     );
+    let title = found
+        .holder()
+        .map_or(title.clone(), |holder| text!("{title}, and {holder}", "{title}；{holder}"; title, holder));
     let evidence = [found.proof(text!("live objects: {live}", "存活对象：{live}"))]
         .into_iter()
         .chain(evidence)

@@ -1,8 +1,8 @@
 //! The JVM did not start because it could not reserve address space for its heap.
 
-use super::fix::{HEAP, To};
 use super::{Draft, Facts, Fix, Severity, human, text};
 use crate::evidence::{MemoryKind, OutOfMemory};
+use crate::fixes::{HEAP, To};
 
 /// Whether a native memory failure is the JVM's failure to reserve its heap, rather than a lack of physical memory.
 pub(super) fn explains(failure: &OutOfMemory) -> bool {

@@ -1,17 +1,18 @@
 //! Explains an exhausted heap by who holds the memory: a known owner, a client's responses, a plugin, fetches, or other
 //! code.
 
-use super::client_response::{Response, has_small_responses, protocol_fix, response, wrong_protocol};
-use super::consumer_fetch::{Fetches, is_consumer};
-use super::explanation::{Explanation, Share};
-use super::fix::To;
-use super::fixes::inspect_heap;
+use super::client_response::{protocol_fix, wrong_protocol};
 use super::known_cause;
-use super::model::Model;
-use super::owner::{Owner, involves, is_broker, is_client};
 use super::{Facts, Fix, TRANSFER_BYTES, Text, fixes, human, text};
-use crate::causes::Area;
-use crate::evidence::{MemoryKind, OutOfMemory, ThreadRole};
+use crate::catalog::Area;
+use crate::causes::fetches::Fetches;
+use crate::causes::response::{Response, has_small_responses, response};
+use crate::evidence::{MemoryKind, OutOfMemory, Sign, ThreadRole};
+use crate::fixes::To;
+use crate::fixes::explanation::{Explanation, Share, weigh};
+use crate::fixes::inspect_heap;
+use crate::model::Model;
+use crate::model::owner::{Owner, involves, is_broker, is_client, is_consumer};
 use crate::pattern::pattern;
 
 /// The cause to which a heap failure is attributed. Other findings check it so that they do not contradict it.
@@ -28,7 +29,9 @@ pub(super) enum Blame {
 pub(super) fn explain(model: &Model<'_>, failure: &OutOfMemory) -> Option<(Explanation, Blame)> {
     // Prefer evidence of what fills the heap to the stack trace, which shows only the thread that happened to allocate last.
     let measured = known_cause::by_count(model, Area::Heap, model.full_heap())
-        .or_else(|| known_cause::by_histogram(model, failure));
+        .filter(|_| !model.details.signs.contains(&Sign::LeakSuspect))
+        .or_else(|| known_cause::by_histogram(model, Some(failure)))
+        .or_else(|| known_cause::by_warning(model));
     let known =
         || known_cause::by_stack(model, Area::Heap, failure).map(|found| found.and(chunk_cache(model)));
     let (mut found, blame) = match (measured, response(model, failure)) {
@@ -72,12 +75,12 @@ fn with_fetches(model: &Model<'_>, cause: Text) -> Explanation {
     if !fetches.are_candidate(model) {
         return Explanation::says(cause);
     }
-    let lower = fetches.lower(model, None).map(|remedy| remedy.frees(None));
-    let found = Explanation::new(cause, lower.into_iter().chain(fetches.bound(None)).collect());
+    let lower = fixes::smaller_fetches(model, None);
+    let found = Explanation::new(cause, lower.into_iter().chain(fixes::limit_clients(model)).collect());
     let share = arrays
         .filter(|bytes| *bytes < fetches.worst)
         .map_or(Share::worst_case(fetches.worst, fetches.is_assumed), Share::Possible);
-    model.weigh(MemoryKind::Heap, found, share)
+    weigh(model, MemoryKind::Heap, found, share)
 }
 
 fn either(model: &Model<'_>, failure: &OutOfMemory) -> Explanation {
@@ -122,30 +125,23 @@ fn connector(failure: &OutOfMemory) -> Option<Text> {
 fn chunk_cache(model: &Model<'_>) -> Option<Explanation> {
     let Model { facts, details, .. } = *model;
     let cache = details.foreign_settings.get("chunk.cache.size").filter(|_| !details.caches_on_disk)?;
-    let heap = model.sizes.heap.filter(|heap| cache.value >= heap / 4)?;
+    model.sizes.heap.filter(|heap| cache.value >= heap / 4)?;
     let found = Explanation {
         cause: text!(
             "The tiered-storage plugin's chunk cache may take {size} of the heap.",
             "分层存储插件的块缓存最多可占用 {size} 的堆。",
             size = human(cache.value)
         ),
-        remedies: vec![fixes::shrink_plugin().frees(Some(cache.value - heap / 8))],
+        remedies: vec![fixes::shrink_plugin()],
         evidence: vec![facts.proof(cache.file, cache.line, format!("chunk.cache.size={}", cache.value))],
     };
-    Some(model.weigh(MemoryKind::Heap, found, Share::Possible(cache.value)))
+    Some(weigh(model, MemoryKind::Heap, found, Share::Possible(cache.value)))
 }
 
 /// Whether the allocation was for a request or response. A network thread also runs other code.
 fn allocates_transfer(failure: &OutOfMemory) -> bool {
     involves(failure, pattern!(r"Receive\.|MemoryPool|\.parseRequest"))
         || matches!(Owner::of(failure), Owner::Code(frame) if pattern!(r"kafka\.(?:common\.)?network\.").is_match(frame))
-}
-
-pub(super) fn agree_on_protocols() -> Text {
-    text!(
-        "make listener.security.protocol.map and advertised.listeners agree on all nodes",
-        "使所有节点的 listener.security.protocol.map 与 advertised.listeners 保持一致"
-    )
 }
 
 /// What `pools` thread pools can hold, by the settings for their threads and for the size of a transfer, and the product for
@@ -233,7 +229,7 @@ fn by_stack(model: &Model<'_>, failure: &OutOfMemory) -> Option<Explanation> {
                 "The broker failed while allocating another node's response; usually it sent plaintext to a TLS listener.",
                 "Broker 在为另一节点的响应分配内存时失败；通常是用明文连接了 TLS 监听器。"
             ),
-            Fix::new(agree_on_protocols(), true),
+            Fix::new(fixes::agree_on_protocols(), true),
         )
     } else {
         return None;
@@ -244,5 +240,5 @@ fn by_stack(model: &Model<'_>, failure: &OutOfMemory) -> Option<Explanation> {
         && !matches!(owner, Owner::TieredPlugin(_))
         && (failure.role == ThreadRole::ReplicaFetcher || is_remote_read);
     let remedies = if is_guess { Vec::new() } else { vec![fix] };
-    Some(model.weigh(MemoryKind::Heap, Explanation::new(cause, remedies), share))
+    Some(weigh(model, MemoryKind::Heap, Explanation::new(cause, remedies), share))
 }

@@ -23,12 +23,12 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Draft> {
             }
             let (cause, fix) = if name.contains("SslTransportLayer.") {
                 super::tls_connections::explain()
-            } else if super::owner::is_tiered_plugin(name) {
+            } else if crate::model::owner::is_tiered_plugin(name) {
                 let cause = text!(
                     "A tiered-storage plugin holds them; no Kafka setting limits its caches.",
                     "由分层存储插件持有；Kafka 的配置限制不了它的缓存。"
                 );
-                (cause, super::fixes::shrink_plugin())
+                (cause, crate::fixes::shrink_plugin())
             } else if name.contains("netty.") {
                 super::netty_limit::explain()
             } else {

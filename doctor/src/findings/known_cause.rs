@@ -1,12 +1,13 @@
 //! Finds a row of the table of causes without a holder: by the number of its objects, by a stack, or by its words.
 
-use super::explanation::{Explanation, Share};
-use super::fix::{DUMP, HEAP, To};
-use super::model::{Model, Sizes, usable};
-use super::sizing::{self, Budget, text_of};
 use super::{Draft, Fix, Proof, Severity, exact, human, text};
-use crate::causes::{Area, CAUSES, Cause, Population, RECORD_BYTES};
-use crate::evidence::{ClassRow, Gauge, MemoryKind, OutOfMemory};
+use crate::catalog::{Area, CAUSES, Cause, Population, RECORD_BYTES, counted_as};
+use crate::evidence::{ClassRow, Gauge, MemoryKind, OutOfMemory, Sign};
+use crate::fixes::explanation::{Explanation, Share, weigh};
+use crate::fixes::sizing::{self, Budget, text_of};
+use crate::fixes::{DUMP, HEAP, To};
+use crate::model::owner::is_broker;
+use crate::model::{Model, Sizes, usable};
 use crate::pattern::pattern;
 
 /// Before anything has failed, a known owner's objects get a warning only if they retain at least this much.
@@ -36,11 +37,12 @@ pub(super) fn by_count(model: &Model<'_>, area: Area, size: Option<u64>) -> Opti
         return all.reduce(|first, next| first.and(Some(next))).map(Explanation::unconfirmed);
     }
     let (bytes, .., found) = largest(all)?;
-    Some(weigh(model, area, found, Share::AtMost(bytes)))
+    Some(weigh_in(model, area, found, Share::AtMost(bytes)))
 }
 
-fn of_stack(area: Area, failure: &OutOfMemory) -> Option<&'static Cause> {
+pub(super) fn of_stack(area: Area, failure: &OutOfMemory) -> Option<&'static Cause> {
     Cause::of_code(area, failure.stack.iter().chain(&failure.threads).map(String::as_str))
+        .filter(|row| !row.is_of_broker() || is_broker(failure))
 }
 
 /// Attributes a failure to the known owner of memory whose code was allocating when it occurred. Other code may still have
@@ -49,13 +51,13 @@ pub(super) fn by_stack(model: &Model<'_>, area: Area, failure: &OutOfMemory) -> 
     let owner = of_stack(area, failure)?;
     let found = explain(model, owner, area, None);
     let share = buffers(model, owner, area);
-    Some(if area == Area::Threads { found.unconfirmed() } else { weigh(model, area, found, share) })
+    Some(if area == Area::Threads { found.unconfirmed() } else { weigh_in(model, area, found, share) })
 }
 
-fn weigh(model: &Model<'_>, area: Area, found: Explanation, share: Share) -> Explanation {
+fn weigh_in(model: &Model<'_>, area: Area, found: Explanation, share: Share) -> Explanation {
     match area {
-        Area::Heap => model.weigh(MemoryKind::Heap, found, share),
-        Area::Direct => model.weigh(MemoryKind::Direct, found, share),
+        Area::Heap => weigh(model, MemoryKind::Heap, found, share),
+        Area::Direct => weigh(model, MemoryKind::Direct, found, share),
         Area::Native | Area::Metaspace | Area::Threads => found,
     }
 }
@@ -83,31 +85,54 @@ fn buffers(model: &Model<'_>, owner: &Cause, area: Area) -> Share {
     }
 }
 
-/// Explains a heap failure by a non-JDK class whose instances alone take a fifth of the heap. Returns `None` if the
-/// failure's stack matches a known owner and one of its top four frames shares the first two parts of the class's name.
-pub(super) fn by_histogram(model: &Model<'_>, failure: &OutOfMemory) -> Option<Explanation> {
+/// Explains a heap by a class whose instances alone take a fifth of it. Returns `None` if the failure's stack matches a known
+/// owner and one of its top four frames shares the first two parts of the class's name.
+pub(super) fn by_histogram(model: &Model<'_>, failure: Option<&OutOfMemory>) -> Option<Explanation> {
     let found = model.facts.evidence.class_histograms.last()?;
-    let own = found
-        .value
-        .classes
-        .iter()
-        .filter(|(name, _)| !pattern!(r"^(?:\[|javax?\.|jdk\.|sun\.|scala\.)").is_match(name));
+    let is_retained = model.details.signs.contains(&Sign::LeakSuspect);
+    // The shallow bytes of the JDK's classes say nothing about their owner.
+    let is_jdk = |name: &str| pattern!(r"^(?:\[|javax?\.|jdk\.|sun\.|scala\.)").is_match(name);
+    let own = found.value.classes.iter().filter(|(name, _)| is_retained || !is_jdk(name));
     let (name, row) = own.max_by_key(|(_, row)| row.bytes)?;
     let heap = model.full_heap().filter(|heap| row.bytes >= heap / 5)?;
     let package: String = name.split_inclusive('.').take(2).collect();
-    if of_stack(Area::Heap, failure).is_some()
-        && failure.stack.iter().take(4).any(|frame| frame.starts_with(&package))
-    {
+    if failure.is_some_and(|failure| {
+        of_stack(Area::Heap, failure).is_some()
+            && failure.stack.iter().take(4).any(|frame| frame.starts_with(&package))
+    }) {
         return None;
     }
     let (count, size, heap) = (exact(row.instances), human(row.bytes), human(heap));
-    let cause = text!(
-        "The histogram shows {count} instances of {name}: {size} of {heap}, without what they refer to.",
-        "直方图中有 {count} 个 {name} 实例：占 {heap} 中的 {size}，还不含它们引用的对象。"
-    );
+    let cause = match is_retained {
+        true => {
+            text!("{count} × {name} retain {size} of {heap}.", "{count} 个 {name} 持有 {heap} 中的 {size}。")
+        }
+        false => text!(
+            "The histogram shows {count} instances of {name}: {size} of {heap}, without what they refer to.",
+            "直方图中有 {count} 个 {name} 实例：占 {heap} 中的 {size}，还不含它们引用的对象。"
+        ),
+    };
+    let counts = |owner: &&Cause| {
+        owner.populations.iter().any(|many| counted_as(name).is_some_and(|it| many.names.contains(&it)))
+    };
+    let owner = CAUSES
+        .iter()
+        .filter(|owner| applies(model, owner, Area::Heap))
+        .find(counts)
+        .or_else(|| Cause::of_class(name));
     let action = text!("find what retains {name} in a heap dump", "在堆转储中查找是谁持有 {name}");
     let evidence = vec![model.facts.proof(found.file, row.line, format!("{count} × {name}"))];
-    Some(Explanation { cause, remedies: vec![Fix::new(action, false).about(DUMP)], evidence })
+    let known = owner.filter(|_| is_retained).map(|owner| explain(model, owner, Area::Heap, None));
+    let mut found = Explanation { evidence, ..Explanation::says(cause) }.and(known);
+    found.remedies.push(Fix::new(action, false).about(DUMP));
+    Some(found)
+}
+
+/// Attributes a heap failure to the known cause whose warning the log repeats before it.
+pub(super) fn by_warning(model: &Model<'_>) -> Option<Explanation> {
+    let mut rows = CAUSES.iter().filter(|row| !row.warning.is_empty() && applies(model, row, Area::Heap));
+    let (row, proof) = rows.find_map(|row| Some((row, model.repeated(row.warning)?)))?;
+    Some(explain(model, row, Area::Heap, Some(proof)).unconfirmed())
 }
 
 /// Explains an out-of-memory failure by a component that is known to use much memory, when the evidence only mentions that
@@ -124,13 +149,21 @@ pub(super) fn by_trace(model: &Model<'_>, area: Area) -> Option<Explanation> {
         // reason to change its settings.
         let share = buffers(model, owner, area);
         found.remedies.retain(|_| !matches!(share, Share::Unknown));
-        Some(weigh(model, area, found, share))
+        Some(weigh_in(model, area, found, share))
     })
 }
 
 /// Reports objects that take much of the heap although nothing has failed yet.
 pub(super) fn find(model: &Model<'_>) -> Option<Draft> {
-    known_population(model).or_else(|| full_heap(model))
+    leak_suspect(model).or_else(|| known_population(model)).or_else(|| full_heap(model))
+}
+
+fn leak_suspect(model: &Model<'_>) -> Option<Draft> {
+    model.details.signs.get(&Sign::LeakSuspect)?;
+    let Explanation { cause, remedies, evidence } = by_histogram(model, None)?;
+    let suspect = &evidence.first()?.says;
+    let title = text!("The heap's leak suspect is {suspect}", "堆的泄漏嫌疑对象是 {suspect}"; suspect);
+    Some(Draft { id: "heap-retained", severity: Severity::Warning, title, cause, evidence, remedies })
 }
 
 /// Reports a class histogram whose total nearly fills the heap, whoever owns the objects.

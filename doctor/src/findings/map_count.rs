@@ -1,6 +1,6 @@
 //! Files cannot be mapped any more: the system's limit on maps per process, which index files use up.
 
-use super::{Draft, Facts, Fix, Severity, text};
+use super::{Draft, Facts, Fix, Severity, Text, text};
 use crate::evidence::{MemoryKind, Metric, OutOfMemory};
 
 /// The kernel's default of `vm.max_map_count`.
@@ -107,25 +107,7 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Draft> {
         id: "map-count",
         severity,
         title,
-        cause: if elsewhere {
-            text!(
-                "Either the mappings were counted after a restart, or another limit was reached: the address space (ulimit -v) \
-                 or memory for page tables.",
-                "要么映射数是重启之后统计的，要么达到的是另一个限制：进程的地址空间（ulimit -v），或页表所需的内存。"
-            )
-        } else if near.is_none() {
-            text!(
-                "Unconfirmed, because the mappings were not counted. A broker maps two index files for each log segment, and more \
-                 heap does not raise the limit. A 32-bit JVM, ulimit -v or a machine without free memory fails in the same way.",
-                "未经证实：证据中没有映射数。Broker 为每个日志段映射两个索引文件，加大堆不能提高该上限。32 位 JVM、ulimit -v 或整机内存耗尽也会这样失败。"
-            )
-        } else {
-            text!(
-                "The broker maps two index files for each log segment. The limit counts mappings, not bytes, so more heap or \
-                 direct memory does not help.",
-                "每个日志段有两个索引文件会被映射。该上限按映射个数计，与字节无关：加大堆或直接内存都没有用。"
-            )
-        },
+        cause: cause(elsewhere, near.is_some()),
         evidence,
         remedies: vec![
             Fix::new(raise, false),
@@ -138,6 +120,29 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Draft> {
             ),
         ],
     }]
+}
+
+/// `elsewhere` says that mapping failed far below the limit, and `is_near` that the counted mappings are close to it.
+fn cause(elsewhere: bool, is_near: bool) -> Text {
+    if elsewhere {
+        text!(
+            "Either the mappings were counted after a restart, or another limit was reached: the address space (ulimit -v) \
+                 or memory for page tables.",
+            "要么映射数是重启之后统计的，要么达到的是另一个限制：进程的地址空间（ulimit -v），或页表所需的内存。"
+        )
+    } else if !is_near {
+        text!(
+            "Unconfirmed, because the mappings were not counted. A broker maps two index files for each log segment, and more \
+                 heap does not raise the limit. A 32-bit JVM, ulimit -v or a machine without free memory fails in the same way.",
+            "未经证实：证据中没有映射数。Broker 为每个日志段映射两个索引文件，加大堆不能提高该上限。32 位 JVM、ulimit -v 或整机内存耗尽也会这样失败。"
+        )
+    } else {
+        text!(
+            "The broker maps two index files for each log segment. The limit counts mappings, not bytes, so more heap or \
+                 direct memory does not help.",
+            "每个日志段有两个索引文件会被映射。该上限按映射个数计，与字节无关：加大堆或直接内存都没有用。"
+        )
+    }
 }
 
 #[cfg(test)]

@@ -1,11 +1,11 @@
 //! Metaspace is full. It has its own limit, independent of the heap and of direct memory.
 
-use super::explanation::Explanation;
 use super::known_cause;
-use super::model::Model;
 use super::{Draft, Fix, Proof, Severity, heap_holders, text};
-use crate::causes::Area;
+use crate::catalog::Area;
 use crate::evidence::MemoryKind;
+use crate::fixes::explanation::Explanation;
+use crate::model::Model;
 
 pub(super) fn find(model: &Model<'_>) -> Option<Draft> {
     let facts = model.facts;

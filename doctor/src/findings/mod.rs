@@ -9,13 +9,9 @@ mod client_response;
 mod consumer_fetch;
 mod container_limit;
 mod direct_exhausted;
-mod explanation;
 mod explicit_gc_disabled;
-mod facts;
 mod failure_loop;
-pub(crate) mod fix;
-mod fixes;
-mod footprint;
+mod failures;
 mod foreign_protocol;
 mod garbage;
 mod headline;
@@ -30,11 +26,9 @@ mod known_cause;
 mod limit_in_force;
 mod map_count;
 mod metaspace_exhausted;
-mod model;
 mod netty_limit;
 mod no_more_threads;
 mod oom_flags;
-mod owner;
 mod plan_over_limit;
 mod pool_depleted;
 mod pool_level;
@@ -42,35 +36,34 @@ mod remote_fetches;
 mod render;
 mod resident_gap;
 mod several_processes;
-mod sizing;
 mod thread_buffers;
 mod tls_connections;
-mod trial;
 mod uncounted_buffers;
 mod unknown_error;
 mod waiting_threads;
 
-use std::path::PathBuf;
-
 use serde_json::{Value, json};
 
-pub use crate::report::Layout;
-pub use crate::report::{bytes as exact, size as human};
-pub use facts::{Cited, Dump, Facts, LimitReason};
-pub use foreign_protocol::decode_size;
+pub use crate::fixes::fix::Remedy;
+pub use crate::format::{bytes as exact, size as human};
+pub use crate::language::{Language, Text};
+pub use crate::model::facts::{Cited, Dump, Facts, LimitReason, Proof};
+pub use crate::model::protocol::decode_size;
+pub use crate::terminal::Layout;
 pub use headline::Headline;
 pub use render::{evidence_text, findings_text, headline_text};
 
+pub(crate) use crate::fixes::Fixes;
+pub(crate) use crate::language::text;
+pub(crate) use crate::model::Model;
+pub(crate) use crate::model::facts::proof_json;
 pub(crate) use cached_buffer_setting::traps as cached_buffer_traps;
-pub(crate) use fix::{Fix, Fixes};
-pub(crate) use model::Model;
-pub(crate) use render::{findings_after_summary, labelled, labelled_in, no_finding, proofs, rows};
-
-use heap_owner::Blame;
+pub(crate) use render::{findings_after_summary, no_finding, proofs};
 
 use crate::evidence::{Details, Evidence};
-pub(crate) use crate::language::text;
-pub use crate::language::{Language, Text};
+use crate::fixes::explanation::is_unconfirmed;
+use crate::fixes::{self, CAP_BYTES, Fix, TRANSFER_BYTES, trial};
+use heap_owner::Blame;
 
 /// How much a finding matters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -109,47 +102,6 @@ impl Severity {
             Self::Warning => text!("warning", "警告"),
             Self::Note => text!("note", "提示"),
         }
-    }
-}
-
-/// A citation of an evidence file: the file, the line, and what it says there.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Proof {
-    /// The path of the evidence file, as the user gave it.
-    pub file: PathBuf,
-    /// The line number in the evidence file, counted from 1, or 0 for the file as a whole.
-    pub line: u64,
-    /// A quotation or summary of what the cited file or line says.
-    pub says: Text,
-}
-
-/// Converts a citation of the evidence to JSON.
-pub(crate) fn proof_json(proof: &Proof, language: Language) -> Value {
-    json!({ "file": proof.file.to_string_lossy(), "line": proof.line, "says": proof.says.get(language) })
-}
-
-/// A recommended fix.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Remedy {
-    /// The action that the fix asks the operator to take.
-    pub action: Text,
-    /// The most bytes that the fix frees, if that can be computed.
-    pub frees_bytes: Option<u64>,
-    /// Whether the fix needs a restart of the broker.
-    pub needs_restart: bool,
-    /// The fix's limitations or risks.
-    pub caution: Option<Text>,
-}
-
-impl Remedy {
-    /// Returns this recommended fix as JSON, with its texts in `language`.
-    pub(crate) fn to_json(&self, language: Language) -> Value {
-        json!({
-            "action": self.action.get(language),
-            "frees_bytes": self.frees_bytes,
-            "needs_restart": self.needs_restart,
-            "caution": self.caution.as_ref().map(|caution| caution.get(language)),
-        })
     }
 }
 
@@ -201,25 +153,21 @@ impl Finding {
     }
 }
 
-/// The recommended value of `jdk.nio.maxCachedBufferSize`. It is small enough to free nearly all cached memory, and large
-/// enough to keep the buffers of ordinary requests.
-const CAP_BYTES: u64 = 1 << 20;
-/// The recommended size limit for requests and fetches, which is still generous.
-const TRANSFER_BYTES: u64 = 16 << 20;
-
 /// The ids of the findings that give a worst case for the heap, not its measured use.
 const HEAP_WORST_CASES: [&str; 2] = ["consumer-fetch-memory", "remote-fetch-results"];
+
+/// The ids of the failures whose evidence is in the running process, so that an attach or a restart destroys it.
+const CAPTURED: [&str; 2] = ["direct-memory-exhausted", "container-limit"];
 
 /// A rule derives findings from the facts.
 type Rule = fn(&Facts<'_>) -> Vec<Draft>;
 
-const RULES: [Rule; 16] = [
+const RULES: [Rule; 15] = [
     waiting_threads::find,
     remote_fetches::find,
     garbage::find,
     held_buffers::find,
     failure_loop::find,
-    foreign_protocol::find,
     explicit_gc_disabled::find,
     cached_buffer_setting::find,
     pool_level::find,
@@ -242,7 +190,11 @@ pub fn diagnose(evidence: &Evidence, dumps: &[Dump<'_>]) -> Vec<Finding> {
 pub(crate) fn apply_rules(model: &Model<'_>) -> (Vec<Finding>, Fixes) {
     let Model { facts, details, .. } = *model;
     let mut findings: Vec<_> = direct_exhausted::find(model).into_iter().collect();
-    findings.extend([thread_buffers::find, uncounted_buffers::find].iter().flat_map(|rule| rule(model)));
+    findings.extend(
+        [thread_buffers::find, uncounted_buffers::find, foreign_protocol::find]
+            .iter()
+            .flat_map(|rule| rule(model)),
+    );
     findings.extend(RULES.iter().flat_map(|rule| rule(facts)));
     findings.extend(plan_over_limit::find(model));
     let sized = [no_more_threads::find, metaspace_exhausted::find, container_limit::find, resident_gap::find];
@@ -256,7 +208,12 @@ pub(crate) fn apply_rules(model: &Model<'_>) -> (Vec<Finding>, Fixes) {
     findings.extend(consumer_fetch::find(model, blame));
     findings.extend(unknown_error::find(facts, details));
     findings.extend(several_processes::find(facts));
-    findings.iter_mut().for_each(|finding| trial::test_fixes(model, finding));
+    for Draft { id, cause, remedies, .. } in &mut findings {
+        *remedies = trial::passed(model, std::mem::take(remedies));
+        if is_unconfirmed(cause) {
+            trial::without_proof(model, remedies, CAPTURED.contains(id));
+        }
+    }
     // A finding with measured memory use outranks findings that only give a worst case.
     let is_measured = blame == Some(Blame::Measured)
         || (blame.is_none() && model.heap_committed.is_some())

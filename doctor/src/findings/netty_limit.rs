@@ -1,8 +1,8 @@
 //! Reports that the direct memory which Netty counts reached Netty's own limit, which is separate from the JVM's.
 
-use super::fix::CACHE_CAP;
 use super::{Draft, Facts, Fix, Proof, Severity, Text, exact, text};
 use crate::evidence::MemoryKind;
+use crate::fixes::CACHE_CAP;
 
 pub(super) fn find(facts: &Facts<'_>) -> Vec<Draft> {
     let failures: Vec<_> = facts.failures(MemoryKind::NettyDirect).collect();

@@ -1,12 +1,13 @@
 //! The system starts no more threads for the JVM: a limit on processes or threads, not on memory that a heap could give.
 
-use super::explanation::Explanation;
+use super::failures::tally;
 use super::known_cause;
-use super::model::Model;
-use super::owner::{involves, tally};
 use super::{Draft, Fix, Severity, exact, text};
-use crate::causes::Area;
+use crate::catalog::Area;
 use crate::evidence::MemoryKind;
+use crate::fixes::explanation::Explanation;
+use crate::model::Model;
+use crate::model::owner::involves;
 use crate::pattern::pattern;
 
 pub(super) fn find(model: &Model<'_>) -> Option<Draft> {

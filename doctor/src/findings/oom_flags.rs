@@ -1,8 +1,8 @@
 //! Flags that should dump the heap or exit the JVM when memory runs out, but do not fire for direct memory.
 
-use super::fix::DUMP;
 use super::{Draft, Facts, Fix, Severity, text};
 use crate::evidence::MemoryKind;
+use crate::fixes::DUMP;
 
 const SWITCHES: [&str; 3] =
     ["HeapDumpOnOutOfMemoryError", "ExitOnOutOfMemoryError", "CrashOnOutOfMemoryError"];

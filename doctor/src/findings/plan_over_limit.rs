@@ -3,17 +3,17 @@
 
 use super::direct_exhausted::describe_term;
 use super::fixes;
-use super::owner::Owner;
-use super::{Draft, Model, Severity, Text, exact, human, text};
-use crate::agent;
+use super::{Draft, Facts, Model, Severity, Text, exact, human, text};
 use crate::evidence::MemoryKind;
+use crate::jvm_plan::{JvmPlan, JvmTerm};
+use crate::model::agent;
+use crate::model::owner::Owner;
 
 pub(super) fn find(model: &Model<'_>) -> Vec<Draft> {
     let facts = model.facts;
     let (Some(settings), Some(limit)) = (facts.settings(), &facts.limit) else { return Vec::new() };
     let Some(plan) = facts.plan(facts.max_cached_buffer()) else { return Vec::new() };
     let plan = agent::windowed(plan, agent::window(facts).map(|window| window.value));
-    let is_over = plan.excess_bytes() > 0;
     if plan.has_margin() {
         return Vec::new();
     }
@@ -27,89 +27,27 @@ pub(super) fn find(model: &Model<'_>) -> Vec<Draft> {
         }
     }
     evidence.extend(names.iter().map(|name| facts.setting_proof(settings, name)));
-    let terms: Vec<_> = breaking
-        .iter()
-        .map(|term| {
-            let listener = term.listener.as_ref().map_or(String::new(), |name| format!(" ({name})"));
-            let role = term.role.label();
-            text!(
-                "{role}{listener}: {threads} × {each} = {peak}",
-                "{role}{listener}：{threads} × {each} = {peak}",
-                threads = term.threads,
-                each = exact(term.each_bytes),
-                peak = exact(term.peak_bytes());
-                role
-            )
-        })
-        .collect();
-    let terms = Text::join(&terms, "; ", "；");
-    let (sum, total, excess) =
-        (human(plan.peak_bytes()), human(plan.limit_bytes), exact(plan.excess_bytes()));
     let failed = facts
         .failures(MemoryKind::Direct)
         .any(|(_, failure)| matches!(Owner::of(failure), Owner::ThreadCache | Owner::Unknown));
     let near = facts.pool_used.as_ref().is_some_and(|pool| pool.value >= limit.value.0 / 10 * 7);
     let mut remedies: Vec<_> = fixes::shrink_plan(model, &plan).into_iter().map(|it| it.remedy).collect();
-    for remedy in &mut remedies {
-        remedy.frees_bytes = remedy.frees_bytes.min(Some(plan.limit_bytes)).filter(|_| !facts.assumes_plan());
-    }
-    let over = human(plan.excess_bytes());
-    let cause = text!(
-        "This is the worst case, with every thread at its largest transfer. Replica fetchers are excluded, \
-         because the settings do not give the number of brokers. Largest terms: {terms}.",
-        "这是所有线程各自最大传输量之和，只有客户端真的发送这么大的请求才会达到；未计入副本拉取线程，因为设置里没有 Broker 数量。超限的项：{terms}。"; terms
-    );
+    // A worst case shows no use, so nothing is known to be freed.
+    remedies.iter_mut().for_each(|remedy| remedy.frees_bytes = None);
     // A failure under another limit is from an earlier run, and its figures do not apply.
     let current =
         facts.failures(MemoryKind::Direct).filter(|(_, failure)| failure.limit == Some(limit.value.0));
     let allocated = current.filter_map(|(_, failure)| failure.allocated).max();
     let used = allocated.max(facts.pool_used.as_ref().map(|pool| pool.value));
     let used = used.filter(|bytes| *bytes > plan.peak_bytes());
-    let cause = used.map_or(cause, |used| {
-        text!(
-            "{used} are in use, which is more than these settings explain. The assumed settings cannot be right, or something \
-             that they do not cover holds the rest, such as replica fetchers or a plugin. Largest terms: {terms}.",
-            "已占用 {used}，超过了这些设置所能解释的量。要么假定的设置有误，要么其余部分由设置之外的东西持有，例如副本拉取线程或插件。最大的项：{terms}。",
-            used = human(used);
-            terms
-        )
-    });
-    let cause = match facts.java_that_counts_no_temporary() {
-        Some(java) => {
-            let (jdk, en, zh) = (java.value, cause.en, cause.zh);
-            text!(
-                "{en} On JDK {jdk} these bytes do not count against the limit and are used in addition to it.",
-                "{zh}在 JDK {jdk} 上，这些字节不受上限约束，而是额外占用。"
-            )
-        }
-        None => cause,
-    };
+    let cause = cause(facts, &breaking, used);
     let largest = Text::join(
         &breaking.iter().take(1).map(|term| describe_term(facts, term)).collect::<Vec<_>>(),
         "",
         "",
     );
-    let (id, mut title) = if let Some(used) = used {
-        let title = text!(
-            "The settings explain only {sum} of the {used} of direct memory in use; the limit is {total}",
-            "设置只能解释已占用的 {used} 直接内存中的 {sum}；上限为 {total}",
-            used = human(used)
-        );
-        (if is_over { "plan-over-limit" } else { "plan-near-limit" }, title)
-    } else if is_over {
-        let title = text!(
-            "The settings allow {sum} of direct memory: {over} ({excess} bytes) over the limit of {total}",
-            "按设置直接内存可达 {sum}，上限为 {total}：超出 {over}（{excess} 字节）"
-        );
-        ("plan-over-limit", title)
-    } else {
-        let percent = u128::from(plan.peak_bytes()) * 100 / u128::from(plan.limit_bytes.max(1));
-        let title = text!(
-            "The settings allow {sum} of direct memory, {percent} % of the limit of {total}; the largest term is {largest}",
-            "按设置直接内存可达 {sum}，为上限 {total} 的 {percent} %；最大的项是 {largest}"; largest
-        );
-        ("plan-near-limit", title)
-    };
+    let id = if plan.excess_bytes() > 0 { "plan-over-limit" } else { "plan-near-limit" };
+    let (mut title, total) = (title(&plan, used, &largest), human(plan.limit_bytes));
     if facts.assumes_plan() {
         let says = text!("{title} (with the assumed settings)", "{title}（按假定的设置）"; title);
         evidence.push(facts.proof(settings.file, 0, says));
@@ -126,6 +64,74 @@ pub(super) fn find(model: &Model<'_>) -> Vec<Draft> {
         evidence,
         remedies,
     }]
+}
+
+/// `used` is the direct memory in use, if that is more than the settings explain.
+fn cause(facts: &Facts<'_>, breaking: &[&JvmTerm], used: Option<u64>) -> Text {
+    let terms: Vec<_> = breaking
+        .iter()
+        .map(|term| {
+            let listener = term.listener.as_ref().map_or(String::new(), |name| format!(" ({name})"));
+            let role = term.role.label();
+            text!(
+                "{role}{listener}: {threads} × {each} = {peak}",
+                "{role}{listener}：{threads} × {each} = {peak}",
+                threads = term.threads,
+                each = exact(term.each_bytes),
+                peak = exact(term.peak_bytes());
+                role
+            )
+        })
+        .collect();
+    let terms = Text::join(&terms, "; ", "；");
+    let cause = text!(
+        "This is the worst case, with every thread at its largest transfer. Replica fetchers are excluded, \
+         because the settings do not give the number of brokers. Largest terms: {terms}.",
+        "这是所有线程各自最大传输量之和，只有客户端真的发送这么大的请求才会达到；未计入副本拉取线程，因为设置里没有 Broker 数量。超限的项：{terms}。"; terms
+    );
+    let cause = used.map_or(cause, |used| {
+        text!(
+            "{used} are in use, which is more than these settings explain. The assumed settings cannot be right, or something \
+             that they do not cover holds the rest, such as replica fetchers or a plugin. Largest terms: {terms}.",
+            "已占用 {used}，超过了这些设置所能解释的量。要么假定的设置有误，要么其余部分由设置之外的东西持有，例如副本拉取线程或插件。最大的项：{terms}。",
+            used = human(used);
+            terms
+        )
+    });
+    match facts.java_that_counts_no_temporary() {
+        Some(java) => {
+            let (jdk, en, zh) = (java.value, cause.en, cause.zh);
+            text!(
+                "{en} On JDK {jdk} these bytes do not count against the limit and are used in addition to it.",
+                "{zh}在 JDK {jdk} 上，这些字节不受上限约束，而是额外占用。"
+            )
+        }
+        None => cause,
+    }
+}
+
+fn title(plan: &JvmPlan, used: Option<u64>, largest: &Text) -> Text {
+    let (sum, total, excess) =
+        (human(plan.peak_bytes()), human(plan.limit_bytes), exact(plan.excess_bytes()));
+    let over = human(plan.excess_bytes());
+    if let Some(used) = used {
+        text!(
+            "The settings explain only {sum} of the {used} of direct memory in use; the limit is {total}",
+            "设置只能解释已占用的 {used} 直接内存中的 {sum}；上限为 {total}",
+            used = human(used)
+        )
+    } else if plan.excess_bytes() > 0 {
+        text!(
+            "The settings allow {sum} of direct memory: {over} ({excess} bytes) over the limit of {total}",
+            "按设置直接内存可达 {sum}，上限为 {total}：超出 {over}（{excess} 字节）"
+        )
+    } else {
+        let percent = u128::from(plan.peak_bytes()) * 100 / u128::from(plan.limit_bytes.max(1));
+        text!(
+            "The settings allow {sum} of direct memory, {percent} % of the limit of {total}; the largest term is {largest}",
+            "按设置直接内存可达 {sum}，为上限 {total} 的 {percent} %；最大的项是 {largest}"; largest
+        )
+    }
 }
 
 #[cfg(test)]

@@ -43,7 +43,7 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Draft> {
         ),
         cause,
         evidence: pool.proofs.iter().chain(&limit.proofs).cloned().collect(),
-        remedies: facts.dumps.is_empty().then(fixes::take_dump).into_iter().collect(),
+        remedies: facts.dumps.is_empty().then(|| fixes::take_dump(facts)).into_iter().collect(),
     }]
 }
 

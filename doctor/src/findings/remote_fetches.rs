@@ -44,7 +44,6 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Draft> {
                 true,
             )
             .sets("fetch.max.bytes", TRANSFER_BYTES)
-            .frees((!is_assumed).then_some(row.instances.saturating_mul(each.saturating_sub(TRANSFER_BYTES))))
             .caution(text!(
                 "releases affected by KAFKA-19763 retain results too long: upgrade as well",
                 "受 KAFKA-19763 影响的版本会过久保留结果：请同时升级"
@@ -71,7 +70,7 @@ mod tests {
         let found =
             one("remote-fetch-results", &[&histogram(40), heap, "fetch.max.bytes=57671680\n"]).unwrap();
         assert_eq!(found.severity, Severity::Warning);
-        assert_eq!(found.remedies[0].frees_bytes, Some(40 * (57_671_680 - (16 << 20))));
+        assert_eq!(found.remedies[0].frees_bytes, None, "the results were counted, but not measured");
         // Kafka 4 has the class for delayed remote fetches in another package.
         let newer = in_package("org.apache.kafka.server.purgatory", 40);
         assert!(one("remote-fetch-results", &[&newer, heap]).unwrap().title.en.contains("40 tiered reads"));

@@ -1,14 +1,10 @@
 //! Renders evidence and findings for a terminal. Text from the evidence cannot inject control sequences.
 
-use std::fmt::Write as _;
-
 use super::{Finding, Fixes, Headline, Language, Proof, Remedy, Severity, exact, human};
 use crate::evidence::{Evidence, FileKind, FileNote};
 use crate::language::{Text, text};
-use crate::report::{Layout, plain, text_columns, wrap};
+use crate::terminal::{Layout, labelled, labelled_in, plain, rows};
 
-/// Width of the column with labels.
-const LABEL: usize = 12;
 /// Most evidence lines that are listed; the rest are counted.
 const PROOFS: usize = 8;
 
@@ -165,37 +161,11 @@ fn path(file: &FileNote) -> String {
     plain(&file.path.display().to_string())
 }
 
-/// Writes `text` wrapped into rows, each indented by `indent` columns.
-pub(crate) fn rows(out: &mut String, layout: Layout, indent: usize, text: &str) {
-    for row in wrap(text, layout.width.saturating_sub(indent).max(20)) {
-        let _ = writeln!(out, "{:indent$}{row}", "");
-    }
-}
-
-pub(crate) fn labelled(out: &mut String, layout: Layout, label: &str, text: &str) {
-    labelled_in(out, layout, label, text, None);
-}
-
-/// Writes `label`, and `text` wrapped in a column beside it.
-pub(crate) fn labelled_in(out: &mut String, layout: Layout, label: &str, text: &str, colour: Option<&str>) {
-    let indent = if colour.is_some() { 0 } else { 2 };
-    let room = layout.width.saturating_sub(LABEL).max(20);
-    for (index, row) in wrap(text, room).iter().enumerate() {
-        let label = if index == 0 { label } else { "" };
-        let gap = LABEL.saturating_sub(indent + text_columns(label));
-        let (start, end) = match colour {
-            Some(code) if layout.colour => (format!("\x1b[{code}m"), "\x1b[0m"),
-            _ => (String::new(), ""),
-        };
-        let line = format!("{:indent$}{start}{label}{end}{:gap$}{start}{row}{end}", "", "");
-        let _ = writeln!(out, "{}", line.trim_end());
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::findings::tests::findings;
+    use crate::terminal::text_columns;
 
     fn layout(width: usize, language: Language) -> Layout {
         Layout { width, colour: false, language }

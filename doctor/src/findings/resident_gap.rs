@@ -1,12 +1,12 @@
 //! The process holds much more memory than the JVM knows of: the C allocator's arenas, or native libraries.
 
-use super::explanation::Explanation;
-use super::fix::{CAPTURE, NATIVE};
 use super::known_cause;
-use super::model::Model;
 use super::{Draft, Fix, Severity, exact, human, text};
+use crate::fixes::explanation::Explanation;
+use crate::fixes::{CAPTURE, NATIVE};
+use crate::model::Model;
 
-use crate::causes::Area;
+use crate::catalog::Area;
 
 /// The smallest reported gap between resident memory and what the JVM accounts for. A smaller one can result from measuring
 /// at different moments.

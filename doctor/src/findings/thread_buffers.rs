@@ -1,13 +1,13 @@
 //! The threads' temporary buffers fill direct memory: which threads hold how much, what determines the sizes, and what each
 //! fix frees.
 
-use super::fix::To;
 use super::{
     CAP_BYTES, Draft, Dump, Facts, Fix, Model, Proof, Severity, TRANSFER_BYTES, Text, decode_size, exact,
     human, text,
 };
-use crate::account::{Account, Class};
+use crate::account::{Account, Class, Group};
 use crate::evidence::ThreadRole;
+use crate::fixes::To;
 use crate::heap::{Books, Heap, Held};
 
 /// Most thread groups that are listed.
@@ -28,8 +28,8 @@ pub(super) fn kept_or_used(account: &Account) -> u64 {
 /// Says what becomes of the cached buffers, and whether a higher limit helps.
 pub(super) fn outlook(model: &Model<'_>) -> Text {
     match (
-        super::fixes::allow_transfers(model),
-        crate::agent::window(model.facts).map(|window| human(window.value)),
+        crate::fixes::allow_transfers(model),
+        crate::model::agent::window(model.facts).map(|window| human(window.value)),
     ) {
         (Some((sentence, _)), _) => sentence,
         (None, Some(size)) => text!(
@@ -216,10 +216,10 @@ fn explain(facts: &Facts<'_>, dump: &Dump<'_>, evidence: &mut Vec<Proof>) -> Vec
 
 fn remedies(model: &Model<'_>, heap: &Heap, account: &Account) -> Vec<Fix> {
     let facts = model.facts;
-    let mut remedies = Vec::from_iter(super::fixes::allow_transfers(model).map(|(_, fix)| fix));
+    let mut remedies = Vec::from_iter(crate::fixes::allow_transfers(model).map(|(_, fix)| fix));
     let above = above(heap, CAP_BYTES);
     if above > 0 {
-        remedies.extend(super::fixes::empty_caches(model, Some(above)));
+        remedies.extend(crate::fixes::empty_caches(model, Some(above)));
     }
     // Computes the bytes that a smaller transfer size would save in the cached buffers of the threads with the given roles.
     let beyond = |roles: &[ThreadRole]| -> u64 {
@@ -258,65 +258,66 @@ fn remedies(model: &Model<'_>, heap: &Heap, account: &Account) -> Vec<Fix> {
         // With tiered storage, a network thread's cached buffer may have been sized by a response, so it does not reveal the
         // largest request.
         let cached = network.map(|group| group.spread.max).max().filter(|_| reads == 0);
-        let largest =
-            super::fixes::largest_request(facts).or(cached.filter(|size| decode_size(*size).is_none()));
-        remedies.push(super::fixes::limit_requests(model, size, largest).frees(Some(requests)));
+        let largest = facts.largest_request().or(cached.filter(|size| decode_size(*size).is_none()));
+        remedies.push(crate::fixes::limit_requests(model, size, largest).frees(Some(requests)));
     }
-    for group in
-        account.groups.iter().filter(|group| group.spread.count > 1 && group.spread.sum >= CAP_BYTES).take(3)
-    {
-        let property = match group.role {
-            ThreadRole::Network => "num.network.threads",
-            ThreadRole::RequestHandler => "num.io.threads",
-            ThreadRole::ReplicaFetcher => "num.replica.fetchers",
-            ThreadRole::RemoteLogReader => "remote.log.reader.threads",
-            ThreadRole::LogCleaner => "log.cleaner.threads",
-            ThreadRole::Raft | ThreadRole::Other => continue,
-        };
-        let (name, threads) = (group.label(), group.threads);
-        // The operator cannot choose which threads end when a thread pool is halved, so estimate the saving as half of the
-        // pool's buffer memory.
-        let half = group.spread.sum / 2;
-        // The remote log reader pool can be resized without a restart only in later Kafka releases. The other thread pools
-        // always can.
-        let is_fixed = group.role == ThreadRole::RemoteLogReader;
-        // The remote log reader pool starts its threads on demand, so half of the configured number can be more than the
-        // threads that exist.
-        let (configured, fewer) = (if is_fixed { facts.setting(property) } else { 0 }, threads / 2);
-        // A node that is broker and controller has two pools of request handlers, each numbered from 0.
-        let names = heap.threads.iter().filter_map(|thread| thread.name.as_deref());
-        let pools = names.filter(|name| name.ends_with("kafka-request-handler-0")).count() as u64;
-        let action = if group.role == ThreadRole::RequestHandler && pools > 1 {
-            text!(
-                "halve {property} (now {each}; the broker and the controller each have a pool of that size)",
-                "把 {property} 减半（现为 {each}；Broker 与控制器各有一个这么大的线程池）",
-                each = threads / pools
-            )
-        } else if configured > threads && !facts.assumes(property) {
-            text!(
-                "set {property}={fewer} (now {configured}, of which {threads} have started)",
-                "设置 {property}={fewer}（现为 {configured}，其中 {threads} 个已启动）"
-            )
-        } else {
-            text!(
-                "halve {property} ({name}: {threads} threads now)",
-                "把 {property} 减半（{name}：现有 {threads} 个线程）：结束的线程会归还其保留的内存"; name
-            )
-        };
-        let remedy = Fix::new(action, is_fixed).moves(property, To::Lower).frees(Some(half));
-        remedies.push(match is_fixed {
-            true => remedy.caution(text!(
-                "dynamic in later Kafka 4 releases; fewer remote reads run concurrently",
-                "Kafka 4 的较新版本可在运行中修改；同时进行的远程读取会变少"
-            )),
-            false => remedy.caution(text!(
-                "the remaining threads retain their buffers, which can still grow",
-                "留下的线程仍保留各自的缓冲区，并会再次涨到最大传输量"
-            )),
-        });
-    }
+    let pools = account.groups.iter().filter(|group| group.spread.count > 1 && group.spread.sum >= CAP_BYTES);
+    remedies.extend(pools.take(3).filter_map(|group| fewer_threads(facts, heap, group)));
     remedies.extend(fewer_listeners(facts, account));
     remedies
+}
+
+/// Recommends halving a pool of threads.
+fn fewer_threads(facts: &Facts<'_>, heap: &Heap, group: &Group) -> Option<Fix> {
+    let property = match group.role {
+        ThreadRole::Network => "num.network.threads",
+        ThreadRole::RequestHandler => "num.io.threads",
+        ThreadRole::ReplicaFetcher => "num.replica.fetchers",
+        ThreadRole::RemoteLogReader => "remote.log.reader.threads",
+        ThreadRole::LogCleaner => "log.cleaner.threads",
+        ThreadRole::Raft | ThreadRole::Other => return None,
+    };
+    let (name, threads) = (group.label(), group.threads);
+    // The operator cannot choose which threads end when a thread pool is halved, so estimate the saving as half of the
+    // pool's buffer memory.
+    let half = group.spread.sum / 2;
+    // The remote log reader pool can be resized without a restart only in later Kafka releases. The other thread pools
+    // always can.
+    let is_fixed = group.role == ThreadRole::RemoteLogReader;
+    // The remote log reader pool starts its threads on demand, so half of the configured number can be more than the
+    // threads that exist.
+    let (configured, fewer) = (if is_fixed { facts.setting(property) } else { 0 }, threads / 2);
+    // A node that is broker and controller has two pools of request handlers, each numbered from 0.
+    let names = heap.threads.iter().filter_map(|thread| thread.name.as_deref());
+    let pools = names.filter(|name| name.ends_with("kafka-request-handler-0")).count() as u64;
+    let action = if group.role == ThreadRole::RequestHandler && pools > 1 {
+        text!(
+            "halve {property} (now {each}; the broker and the controller each have a pool of that size)",
+            "把 {property} 减半（现为 {each}；Broker 与控制器各有一个这么大的线程池）",
+            each = threads / pools
+        )
+    } else if configured > threads && !facts.assumes(property) {
+        text!(
+            "set {property}={fewer} (now {configured}, of which {threads} have started)",
+            "设置 {property}={fewer}（现为 {configured}，其中 {threads} 个已启动）"
+        )
+    } else {
+        text!(
+            "halve {property} ({name}: {threads} threads now)",
+            "把 {property} 减半（{name}：现有 {threads} 个线程）：结束的线程会归还其保留的内存"; name
+        )
+    };
+    let remedy = Fix::new(action, is_fixed).moves(property, To::Lower).frees(Some(half));
+    Some(match is_fixed {
+        true => remedy.caution(text!(
+            "dynamic in later Kafka 4 releases; fewer remote reads run concurrently",
+            "Kafka 4 的较新版本可在运行中修改；同时进行的远程读取会变少"
+        )),
+        false => remedy.caution(text!(
+            "the remaining threads retain their buffers, which can still grow",
+            "留下的线程仍保留各自的缓冲区，并会再次涨到最大传输量"
+        )),
+    })
 }
 
 /// Recommends removing the listener whose network threads cache the least, because each listener has its own network

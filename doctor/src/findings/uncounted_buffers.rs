@@ -36,7 +36,7 @@ pub(super) fn find(model: &Model<'_>) -> Vec<Draft> {
     )];
     evidence.extend(pool.proofs.iter().chain(&java.proofs).cloned());
     let (hidden_text, exact_hidden, jdk) = (human(hidden), exact(hidden), java.value);
-    let cap = if capped { Vec::new() } else { super::fixes::empty_caches(model, Some(hidden)) };
+    let cap = if capped { Vec::new() } else { crate::fixes::empty_caches(model, Some(hidden)) };
     vec![Draft {
         id: "uncounted-buffers",
         severity: if much { Severity::Warning } else { Severity::Note },

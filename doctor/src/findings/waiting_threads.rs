@@ -33,7 +33,7 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Draft> {
             "它们正处于 java.nio.Bits.reserveMemory 中：上限已到，JDK 已触发回收，在放弃之前最多休眠半秒。"
         ),
         evidence,
-        remedies: facts.dumps.is_empty().then(fixes::take_dump).into_iter().collect(),
+        remedies: facts.dumps.is_empty().then(|| fixes::take_dump(facts)).into_iter().collect(),
     }]
 }
 

@@ -1,4 +1,4 @@
-//! Chooses the few fields that explain a heap's memory use: first those in [`crate::causes`], then the fields in
+//! Chooses the few fields that explain a heap's memory use: first those in [`crate::catalog`], then the fields in
 //! which the remaining memory accumulates.
 
 use std::cmp::Reverse;
@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, HashMap};
 use super::census::{SMALL_STATICS, THREADS};
 use super::classes::Classes;
 use super::groups::Groups;
-use crate::causes::{CAUSES, Process, is_kafka};
+use crate::catalog::{CAUSES, Process, is_kafka};
 use crate::pattern::pattern;
 
 pub(super) const MAX_HOLDERS: usize = 12;

@@ -5,13 +5,13 @@ use std::ops::Range;
 
 use super::census::{BUILT_IN_CLASSES, BUILT_IN_LABELS, Census, LabelKind};
 use super::short;
-use crate::causes::{Cause, is_kafka};
+use crate::catalog::{Cause, is_kafka};
 use crate::heap::Progress;
 use crate::heap::naming::{is_jdk, java_name};
 use crate::heap::pass::walk_whole;
 use crate::hprof::{FieldType, Header, Origin, Place, Visitor};
 use crate::pattern::pattern;
-use crate::report::plain;
+use crate::terminal::plain;
 
 const MAX_NAME_BYTES: usize = 256;
 const MAX_ALL_NAMES_BYTES: usize = 12 << 20;
@@ -67,7 +67,12 @@ fn has_numbers(name: &str) -> bool {
         || (is_kafka(name)
             && matches!(
                 short(name),
-                "NetworkReceive" | "FetchConfig" | "ShareFetchConfig" | "Fetcher" | "BufferPool"
+                "NetworkReceive"
+                    | "FetchConfig"
+                    | "ShareFetchConfig"
+                    | "Fetcher"
+                    | "BufferPool"
+                    | "ProducerBatch"
             ))
 }
 

@@ -7,15 +7,14 @@ use std::io;
 
 use super::objects::{Graph, MAX_NAME_BYTES};
 use super::tree::Tree;
-use crate::causes::{Process, is_named_in_fix};
-use crate::evidence::affects_memory;
+use crate::catalog::{Process, affects_memory, is_named_in_fix};
 use crate::hprof::Origin;
 use crate::pattern::pattern;
 
 /// The most objects of one class that are read.
 const MAX_CONFIGS: usize = 64;
 /// The most nodes, keys and values that are searched in one map.
-const MAX_MAP_OBJECTS: usize = 2_000;
+pub(super) const MAX_MAP_OBJECTS: usize = 2_000;
 const MAX_SETTINGS: usize = 256;
 const MAX_LIST_OBJECTS: usize = 32;
 const MAX_VALUE_CHARS: usize = 1_024;
@@ -34,6 +33,8 @@ pub(crate) struct Configuration {
     pub(crate) brokers: u64,
     /// The part of `buffer.memory` that a producer has allocated, on average.
     pub(crate) pooled_bytes: Option<u64>,
+    /// Whether a producer has a batch that it made by splitting a rejected one.
+    pub(crate) has_split_batch: bool,
 }
 
 impl Configuration {
@@ -47,17 +48,28 @@ impl Configuration {
             "SocketServer",
             "Cluster",
             "BufferPool",
+            "ProducerBatch",
             "FetchConfig",
             "ShareFetchConfig",
             "Fetcher",
             "ProducerConfig",
             "WorkerConfig",
             "StreamsConfig",
+            "WorkerConnector",
         ];
-        let [servers, clusters, pools, fetches, share_fetches, fetchers, frameworks @ ..] =
-            instances(graph, tree, names);
+        let [servers, clusters, pools, batches, fetches, share_fetches, fetchers, frameworks @ ..] =
+            instances(graph, tree, names, MAX_CONFIGS);
         let pooled_bytes = pooled_bytes(origin, graph, &pools)?;
-        let mut found = Self { process, release: None, settings: BTreeMap::new(), brokers: 1, pooled_bytes };
+        let flags: Vec<_> = batches.iter().map(|batch| (*batch, "isSplitBatch")).collect();
+        let has_split_batch = graph.numbers(origin, &flags)?.into_iter().flatten().any(|flag| flag != 0);
+        let mut found = Self {
+            process,
+            release: None,
+            settings: BTreeMap::new(),
+            brokers: 1,
+            pooled_bytes,
+            has_split_batch,
+        };
         if process == Process::Broker {
             // A dynamic update replaces `currentConfig`.
             let config = servers.iter().find_map(|server| graph.field(*server, "config"));
@@ -119,10 +131,10 @@ impl Configuration {
     }
 
     /// Reads instances of `AbstractConfig`. Their `values` are parsed and include the defaults, but only their `originals`
-    /// have the settings of a single listener.
+    /// have the settings of a single listener. A connector has its settings in `config`.
     fn read_configs(&mut self, origin: &Origin, graph: &Graph<'_>, configs: &[u32]) -> io::Result<()> {
         let mut used = Vec::new();
-        for (field, prefix) in [("values", ""), ("originals", "listener.name.")] {
+        for (field, prefix) in [("values", ""), ("originals", "listener.name."), ("config", "")] {
             let maps = configs.iter().filter_map(|config| graph.field(*config, field));
             let mut entries: Vec<_> = maps.flat_map(|map| graph.map_entries(map, MAX_MAP_OBJECTS)).collect();
             entries.sort_unstable();
@@ -177,15 +189,20 @@ fn elements(graph: &Graph<'_>, object: u32, limit: usize) -> Vec<u32> {
     all
 }
 
-/// The first live instances of each of these classes of Kafka, including those of subclasses.
-fn instances<const N: usize>(graph: &Graph<'_>, tree: &Tree<'_>, names: [&str; N]) -> [Vec<u32>; N] {
+/// The first `limit` live instances of each of these classes of Kafka, including those of subclasses.
+pub(super) fn instances<const N: usize>(
+    graph: &Graph<'_>,
+    tree: &Tree<'_>,
+    names: [&str; N],
+    limit: usize,
+) -> [Vec<u32>; N] {
     let places = graph
         .classes
         .by_kafka_class(|_, class| names.iter().position(|name| *name == class).map(|place| place as u8));
     let mut found = [const { Vec::new() }; N];
     for object in tree.objects() {
         if let Some(place) = places[graph.class(object) as usize].map(usize::from)
-            && found[place].len() < MAX_CONFIGS
+            && found[place].len() < limit
         {
             found[place].push(object);
         }

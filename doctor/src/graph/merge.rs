@@ -4,7 +4,7 @@
 use super::choice::{Choice, Key, MAX_HOLDERS};
 use super::objects::Graph;
 use super::tree::Tree;
-use crate::causes::is_kafka;
+use crate::catalog::is_kafka;
 
 /// Group indexes leave the bits of `Tree::mark` from this one on free. Each says that one holder refers to the object.
 const FIRST_FLAG: usize = 32 - MAX_HOLDERS;

@@ -3,19 +3,17 @@
 //! `census` counts, `objects` stores the graph in a mapped temporary file, `tree` gives each live object one parent, `groups`
 //! merges objects by their path of fields, and `choice` picks the holders. The file takes about 45 bytes per object; anonymous
 //! memory follows the classes, not the objects. Input is untrusted.
-//!
-//! The graph is not built for a direct memory failure: when the log has only that error, or the dump's
-//! direct pool is more than half full. `--holders` builds it for such a failure too, and so does a broker's dump whose
-//! settings no other evidence gives.
 
 mod addresses;
 mod census;
 mod choice;
 mod classes;
+mod clients;
 mod configuration;
 mod failure;
 mod groups;
 mod icicle;
+mod kind;
 mod measure;
 mod merge;
 mod objects;
@@ -29,18 +27,21 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 
-use crate::causes::{Cause, Process};
-use crate::evidence::{Bundle, MemoryKind};
+use crate::catalog::{Cause, Process};
+pub(crate) use crate::catalog::{short, short_step};
+pub use crate::evidence::dump::{Scope, read_dump};
+use crate::format::{bytes, size};
 use crate::heap::pass::walk_whole;
-use crate::heap::{Heap, Options, Progress};
+use crate::heap::{Heap, Progress};
 use crate::hprof::{Header, Origin};
 use crate::language::{Text, text};
 use crate::pattern::pattern;
-use crate::report::{bytes, plain, size};
 use crate::temporary;
+use crate::terminal::plain;
 
 use census::Census;
 use classes::Classes;
+pub(crate) use clients::{Client, Creator};
 pub(crate) use configuration::Configuration;
 pub(crate) use failure::FailedThread;
 pub(crate) use icicle::Icicle;
@@ -49,19 +50,6 @@ use scratch::Scratch;
 pub(crate) use sources::SourceKind;
 use tree::Tree;
 pub(crate) use workers::Workers;
-
-/// Selects the heap dumps for which an object graph is built.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Scope {
-    /// Build the object graph for every heap dump except those of a direct memory failure, which the graph cannot explain.
-    Relevant,
-    /// Selects every heap dump, whichever kind of memory ran out.
-    All,
-    /// Selects only the dumps that were written on an OutOfMemoryError.
-    #[doc(hidden)]
-    Failures,
-}
 
 /// The result of analyzing what fills the Java heap in one heap dump.
 #[derive(Debug, Clone)]
@@ -79,7 +67,7 @@ pub(crate) struct HeapUse {
 }
 
 impl HeapUse {
-    fn rank(&self) -> (bool, bool, u64) {
+    pub(crate) fn rank(&self) -> (bool, bool, u64) {
         (self.is_of_failure, self.holders.is_ok(), self.time_ms)
     }
 }
@@ -102,6 +90,8 @@ pub(crate) struct Holders {
     pub(crate) least_heap_bytes: Option<u64>,
     pub(crate) failed_thread: Option<FailedThread>,
     pub(crate) configuration: Configuration,
+    /// The first consumers and producers of a process that is not a broker.
+    pub(crate) clients: Vec<Client>,
     /// The live instances of Kafka's classes and of those that the table of causes counts, by the table's names.
     pub(crate) instances: BTreeMap<String, u64>,
     /// The holders of heap memory, largest first. No byte is attributed to more than one holder.
@@ -155,6 +145,11 @@ pub(crate) struct Holder {
     pub(crate) stack: Vec<String>,
     /// The threads that drain the holder, if it is a queue.
     pub(crate) workers: Option<Workers>,
+    pub(crate) process: Process,
+    /// The instances of the field's class, plus the partitions and connections of the process.
+    pub(crate) owners: u64,
+    /// If the field is one of Connect's own: the class of the connector's task, then the classes of that task's fields.
+    pub(crate) fillers: Vec<String>,
 }
 
 #[derive(Debug, Clone)]
@@ -205,65 +200,9 @@ pub(crate) struct Source {
     pub(crate) bytes: u64,
 }
 
-/// A class's name without its package.
-pub(crate) fn short(class: &str) -> &str {
-    class.rsplit('.').next().unwrap_or(class)
-}
-
-/// Removes the Java package name from one step of a reference path.
-pub(crate) fn short_step(step: &str) -> String {
-    let (words, name) = step.split_at(step.rfind(' ').map_or(0, |blank| blank + 1));
-    let start = name.rmatch_indices('.').nth(1).map_or(0, |(dot, _)| dot + 1);
-    format!("{words}{}", &name[start..])
-}
-
 /// The dump that says most about a failure: the last one that was written on an error, or else the last one.
 pub(crate) fn most_telling(heaps: &[HeapUse]) -> Option<&HeapUse> {
     heaps.iter().max_by_key(|heap| heap.rank())
-}
-
-/// As [`Bundle::read_dump`], and also finds what holds the heap, for [`crate::diagnosis::Diagnosis`] and
-/// [`crate::compare::Growth`].
-///
-/// The graph is kept in an unnamed file in [`std::env::temp_dir`], or in `/var/tmp` if `TMPDIR` is unset and `/tmp` is in
-/// memory. `tell` gets its size before it is created, and the reason if that fails; the dump is then analyzed without
-/// holders.
-pub fn read_dump(
-    bundle: &mut Bundle,
-    file: usize,
-    options: &Options,
-    scope: Scope,
-    progress: &Progress,
-    tell: &dyn Fn(&Text),
-) -> Option<Heap> {
-    let (heap, origin) = bundle.open_dump(file, options, progress)?;
-    let is_wanted = scope == Scope::All || (scope == Scope::Relevant && !is_direct_failure(bundle, &heap));
-    let lacks_settings = scope != Scope::Failures
-        && !bundle.evidence.server_properties.iter().any(|found| found.value.has_all_listeners());
-    if let Some(found) =
-        analyze(&origin, &heap, |is_broker| is_wanted || (is_broker && lacks_settings), progress, tell)
-    {
-        if let Ok(Holders { configuration, .. }) = &found.holders
-            && configuration.process == Process::Broker
-            && most_telling(&bundle.heaps).is_none_or(|other| other.rank() <= found.rank())
-        {
-            bundle.adopt_settings(file, &configuration.settings);
-        }
-        if is_wanted || found.is_of_failure {
-            bundle.heaps.push(found);
-        }
-    }
-    Some(heap)
-}
-
-/// Whether the problem is direct memory and not the heap: no heap failure was logged, and direct memory either ran out or is
-/// over half full in the dump.
-fn is_direct_failure(bundle: &Bundle, heap: &Heap) -> bool {
-    let failures = || bundle.evidence.broker_logs.iter().flat_map(|log| &log.value.out_of_memory);
-    let pool = heap.statics.direct.zip(heap.statics.max_direct_bytes);
-    failures().all(|failure| failure.kind != MemoryKind::Heap)
-        && (failures().any(|failure| matches!(failure.kind, MemoryKind::Direct | MemoryKind::NettyDirect))
-            || pool.is_some_and(|(pool, limit)| pool.used_bytes > limit / 2))
 }
 
 /// Finds the holders of a dump's heap. A dump that was written on an OutOfMemoryError is analyzed even if the caller did not

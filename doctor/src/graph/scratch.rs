@@ -12,7 +12,7 @@ use rustix::fs::{FallocateFlags, fallocate, fstatvfs};
 use rustix::io::Errno;
 use rustix::process::{Resource, getrlimit};
 
-use crate::report::size;
+use crate::format::size;
 
 /// Disk space that is left to others: the doctor may run beside a broker.
 const SPARE_BYTES: u64 = 16 << 20;

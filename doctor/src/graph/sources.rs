@@ -126,7 +126,7 @@ impl Named {
     }
 }
 
-fn follow(graph: &Graph<'_>, object: u32, fields: &[&str]) -> u32 {
+pub(super) fn follow(graph: &Graph<'_>, object: u32, fields: &[&str]) -> u32 {
     fields.iter().try_fold(object, |object, field| graph.field(object, field)).unwrap_or(0)
 }
 

@@ -9,15 +9,17 @@ use super::choice::{Choice, Key};
 use super::configuration::{Configuration, has_default_direct_limit};
 use super::failure::{self, FailedThread};
 use super::groups::Groups;
+use super::measure::Contents;
 use super::objects::Graph;
 use super::sources::{Named, SourceKind};
 use super::tree::Tree;
-use super::{Holder, Holders, icicle, measure, merge, short, sources, workers};
-use crate::causes::{CAUSES, Process, counted_as, is_jvm_table, is_kafka};
+use super::{Holder, Holders, Sources, clients, icicle, measure, merge, short, sources, workers};
+use crate::catalog::{CAUSES, Cause, Process, counted_as, is_jvm_table, is_kafka};
 use crate::hprof::Origin;
 
 /// How many of the largest fields have their sizes kept, for a comparison with another dump.
 const MAX_SIZES: usize = 2_000;
+const MAX_FILLERS: usize = 64;
 
 /// `least_heap_bytes` and `wasted_bytes` come from the addresses, whose space the tree has taken.
 pub(super) fn of(
@@ -31,81 +33,28 @@ pub(super) fn of(
     let instances = counted_instances(graph, &tree);
     let count = |class: &str| instances.get(class).map_or(0, |(_, count)| *count);
     let groups = Groups::of(graph, &mut tree);
-    let is_fetching = || {
-        matches!(Choice::of(classes, &groups, Process::Client).holders[..],
-            [(Key::Known(row), _), ..] if CAUSES[usize::from(row)].id == "consumer-fetches")
+    let largest = |process| match Choice::of(classes, &groups, process).holders[..] {
+        [(key, bytes), ..] if bytes >= tree.live_bytes / 3 => known(key).map(|row| row.id),
+        _ => None,
     };
-    let configuration = Configuration::read(origin, graph, &tree, Process::of(count, is_fetching))?;
-    let mut choice = Choice::of(classes, &groups, configuration.process);
+    let process = Process::of(count, largest);
+    let configuration = Configuration::read(origin, graph, &tree, process)?;
+    let clients = if process == Process::Broker { Vec::new() } else { clients::read(origin, graph, &tree)? };
+    let mut choice = Choice::of(classes, &groups, process);
     merge::shared(graph, &mut tree, &mut choice);
-    let known = |key: Key| if let Key::Known(row) = key { Some(&CAUSES[usize::from(row)]) } else { None };
-    let has_groups: Vec<_> =
-        choice.holders.iter().map(|(key, _)| known(*key).is_some_and(|row| row.id == "groups")).collect();
     let named = Named::of(classes);
     let failed_thread = FailedThread::read(origin, graph, &tree, &named)?;
-    let sources = sources::of(origin, graph, &tree, &choice, &named, &has_groups)?;
-    let contents = measure::contents(graph, &tree, &groups, &choice);
-    let (mut holders, enlarged) = (Vec::new(), failure::enlarged(graph));
-    for (((index, &(key, bytes)), sources), contents) in (0..).zip(&choice.holders).zip(sources).zip(contents)
-    {
-        let tops =
-            (1..groups.0.len() as u32).filter(|group| choice.begins_at(&groups, *group) == Some(index));
-        let Some(top) = tops.max_by_key(|group| groups.0[*group as usize].bytes) else { continue };
-        let mut path: Vec<_> = groups.labels_up(top).map(|label| classes.step(label)).collect();
-        path.reverse();
-        let group = &groups.0[top as usize];
-        let (field, value) = (classes.step(group.label), group.largest.1);
-        let is_large = index == 0 || bytes >= tree.live_bytes / 10;
-        let is_jdk_field = is_large && !classes.is_outside_jdk(group.label) && !is_jvm_table(&field);
-        let is_of_thread = classes.declaring(group.label).starts_with("java.lang.Thread");
-        let application_field = is_jdk_field.then(|| {
-            measure::application_field(graph, &tree, value, is_of_thread)
-                .or_else(|| groups.labels_up(top).find(|label| classes.is_outside_jdk(*label)))
-        });
-        let thread = tree.ancestors(value).last().filter(|_| groups.labels_up(top).last() == Some(THREADS));
-        let parts = choice.merged.iter().filter_map(|pair| match *pair {
-            (owner, Key::Label(label)) if owner == key => Some(classes.step(label)),
-            _ => None,
-        });
-        let is_inside = |object: u32| choice.holder_of[tree.mark[object as usize] as usize] == Some(index);
-        let root = groups.labels_up(top).last().unwrap_or(THREADS);
-        let stacks = || {
-            graph
-                .failed
-                .serial
-                .iter()
-                .chain(graph.threads.keys())
-                .filter_map(|serial| classes.census.stacks.get(serial))
-        };
-        let stack = stacks().find(|stack| stack.contains(&root)).or(graph.failed.serial.and(stacks().next()));
-        let queue = group.queue().filter(|_| is_large && known(key).is_none());
-        holders.push(Holder {
-            stack: stack.map_or(Vec::new(), |stack| failure::methods(classes, stack)),
-            workers: queue.map_or(Ok(None), |queue| workers::of(origin, graph, &tree, queue))?,
-            known: known(key),
-            field,
-            merged_fields: parts.collect(),
-            application_field: application_field.flatten().map(|label| classes.step(label)),
-            path,
-            thread: sources::thread_names(origin, graph, thread.as_slice())?.pop().flatten(),
-            owner: named.first(origin, graph, tree.ancestors(value), |kind| {
-                matches!(kind, SourceKind::Connector | SourceKind::Store)
-            })?,
-            bytes,
-            retained_bytes: 0,
-            entries: known(key).and_then(|row| instances.get(row.counts).cloned()).or(contents.entries),
-            classes: contents.classes,
-            largest_object_bytes: contents.largest_object_bytes,
-            bulk_class: classes.name(graph.class(groups.bulk(top).largest.1)),
-            per_thread_bytes: thread
-                .filter(|_| bytes >= tree.live_bytes / 20 && measure::is_one_per_root(&tree, &groups, top))
-                .map(|_| group.largest.0),
-            was_growing: enlarged
-                .iter()
-                .any(|object| is_inside(*object) && tree.below[*object as usize] >= bytes / 16),
-            sources,
-        });
-    }
+    let scene = Scene {
+        origin,
+        graph,
+        tree: &tree,
+        groups: &groups,
+        choice: &choice,
+        named: &named,
+        instances: &instances,
+        process,
+    };
+    let mut holders = scene.holders()?;
     for (holder, retained) in holders.iter_mut().zip(measure::retained(graph, &mut tree, &groups, &choice)) {
         holder.retained_bytes = retained;
     }
@@ -124,11 +73,134 @@ pub(super) fn of(
         least_heap_bytes: least_heap_bytes.filter(|bytes| *bytes >= tree.live_bytes),
         failed_thread,
         configuration,
+        clients,
         instances: instances.into_iter().map(|(name, (_, count))| (name, count)).collect(),
         icicles: icicle::of(classes, &groups, &choice),
         largest: holders,
         sizes,
     })
+}
+
+fn known(key: Key) -> Option<&'static Cause> {
+    if let Key::Known(row) = key { Some(&CAUSES[usize::from(row)]) } else { None }
+}
+
+/// Everything that is known of a heap once its holders are chosen.
+struct Scene<'a> {
+    origin: &'a Origin,
+    graph: &'a Graph<'a>,
+    tree: &'a Tree<'a>,
+    groups: &'a Groups,
+    choice: &'a Choice,
+    named: &'a Named,
+    instances: &'a HashMap<String, (String, u64)>,
+    process: Process,
+}
+
+impl Scene<'_> {
+    /// Describes the holders, apart from their retained bytes.
+    fn holders(&self) -> io::Result<Vec<Holder>> {
+        let Self { origin, graph, tree, groups, choice, named, .. } = *self;
+        let has_groups: Vec<_> =
+            choice.holders.iter().map(|(key, _)| known(*key).is_some_and(|row| row.id == "groups")).collect();
+        let sources = sources::of(origin, graph, tree, choice, named, &has_groups)?;
+        let mut holders = Vec::new();
+        for ((index, sources), contents) in
+            (0..).zip(sources).zip(measure::contents(graph, tree, groups, choice))
+        {
+            let tops =
+                (1..groups.0.len() as u32).filter(|group| choice.begins_at(groups, *group) == Some(index));
+            if let Some(top) = tops.max_by_key(|group| groups.0[*group as usize].bytes) {
+                holders.push(self.holder(index, top, sources, contents)?);
+            }
+        }
+        Ok(holders)
+    }
+
+    /// Describes the holder with this `index`, whose largest group is `top`.
+    fn holder(
+        &self,
+        index: u8,
+        top: u32,
+        sources: Option<Sources>,
+        contents: Contents,
+    ) -> io::Result<Holder> {
+        let Self { origin, graph, tree, groups, choice, named, instances, process } = *self;
+        let (classes, group, (key, bytes)) =
+            (graph.classes, &groups.0[top as usize], choice.holders[usize::from(index)]);
+        let mut path: Vec<_> = groups.labels_up(top).map(|label| classes.step(label)).collect();
+        path.reverse();
+        let (field, value, class) =
+            (classes.step(group.label), group.largest.1, classes.declaring(group.label));
+        let is_large = index == 0 || bytes >= tree.live_bytes / 10;
+        let is_jdk_field = is_large && !classes.is_outside_jdk(group.label) && !is_jvm_table(&field);
+        let application_field = is_jdk_field.then(|| {
+            measure::application_field(graph, tree, value, class.starts_with("java.lang.Thread"))
+                .or_else(|| groups.labels_up(top).find(|label| classes.is_outside_jdk(*label)))
+        });
+        let root = groups.labels_up(top).last().unwrap_or(THREADS);
+        let thread = tree.ancestors(value).last().filter(|_| root == THREADS);
+        let parts = choice.merged.iter().filter_map(|pair| match *pair {
+            (owner, Key::Label(label)) if owner == key => Some(classes.step(label)),
+            _ => None,
+        });
+        let is_inside = |object: u32| choice.holder_of[tree.mark[object as usize] as usize] == Some(index);
+        let queue = group.queue().filter(|_| is_large && known(key).is_none());
+        let owners = [short(&class), "TopicPartition", "PartitionRegistration", "KafkaChannel"];
+        Ok(Holder {
+            stack: self.stack(root),
+            workers: queue.map_or(Ok(None), |queue| workers::of(origin, graph, tree, queue))?,
+            known: known(key),
+            field,
+            merged_fields: parts.collect(),
+            application_field: application_field.flatten().map(|label| classes.step(label)),
+            path,
+            thread: sources::thread_names(origin, graph, thread.as_slice())?.pop().flatten(),
+            owner: named.first(origin, graph, tree.ancestors(value), |kind| {
+                matches!(kind, SourceKind::Connector | SourceKind::Store)
+            })?,
+            bytes,
+            retained_bytes: 0,
+            entries: known(key).and_then(|row| instances.get(row.counts).cloned()).or(contents.entries),
+            classes: contents.classes,
+            largest_object_bytes: contents.largest_object_bytes,
+            bulk_class: classes.name(graph.class(groups.bulk(top).largest.1)),
+            per_thread_bytes: thread
+                .filter(|_| bytes >= tree.live_bytes / 20 && measure::is_one_per_root(tree, groups, top))
+                .map(|_| group.largest.0),
+            was_growing: failure::enlarged(graph)
+                .iter()
+                .any(|object| is_inside(*object) && tree.below[*object as usize] >= bytes / 16),
+            sources,
+            process,
+            owners: owners.iter().filter_map(|class| instances.get(*class)).map(|(_, count)| count).sum(),
+            fillers: if is_kafka(&class) { self.fillers(value) } else { Vec::new() },
+        })
+    }
+
+    /// The stack that has the GC root `root`, or else that of the failed thread.
+    fn stack(&self, root: u32) -> Vec<String> {
+        let (graph, classes) = (self.graph, self.graph.classes);
+        let serials = graph.failed.serial.iter().chain(graph.threads.keys());
+        let mut stacks = serials.filter_map(|serial| classes.census.stacks.get(serial));
+        let stack =
+            stacks.clone().find(|stack| stack.contains(&root)).or(graph.failed.serial.and(stacks.next()));
+        stack.map_or(Vec::new(), |stack| failure::methods(classes, stack))
+    }
+
+    /// See [`Holder::fillers`]. `value` is the value of the holder's field.
+    fn fillers(&self, value: u32) -> Vec<String> {
+        let graph = self.graph;
+        let task = self.tree.ancestors(value).nth(1).and_then(|owner| graph.field(owner, "task"));
+        let objects = task
+            .into_iter()
+            .flat_map(|task| [task].into_iter().chain(graph.references(task).iter().copied()));
+        objects
+            .filter(|object| *object != 0)
+            .take(MAX_FILLERS)
+            .map(|object| graph.classes.name(graph.class(object)))
+            .collect()
+    }
 }
 
 /// The whole name and the live instances of each class of Kafka, by its name without the package, and of the other

@@ -247,27 +247,7 @@ impl<'a> Walk<'a> {
             let bytes = self.window.bytes();
             let most = usize::try_from(record_end.min(end).saturating_sub(base)).unwrap_or(usize::MAX);
             let bytes = bytes.get(..bytes.len().min(most)).unwrap_or_default();
-            let mut used = 0;
-            let step = loop {
-                let rest = bytes.get(used..).unwrap_or_default();
-                match sub_record::<V, W>(rest, base + used as u64, visitor) {
-                    Step::Done(size) => used += size,
-                    Step::Array { head, count, element_bytes, objects, reading } => {
-                        let whole = count * element_bytes as u64;
-                        let body = rest.get(head..).unwrap_or_default();
-                        if whole > body.len() as u64 {
-                            break Step::Array { head, count, element_bytes, objects, reading };
-                        }
-                        let whole = whole as usize;
-                        if reading == Reading::Show {
-                            let body = body.get(..whole).unwrap_or_default();
-                            if objects { visitor.elements(0, body) } else { visitor.primitives(body) }
-                        }
-                        used += head + whole;
-                    }
-                    other => break other,
-                }
-            };
+            let (used, step) = buffered::<V, W>(bytes, base, visitor);
             self.window.consume(used);
             let at = self.window.at();
             self.ended_at = at;
@@ -299,14 +279,12 @@ impl<'a> Walk<'a> {
                             record_end = self.stretch(begun, record_end);
                             continue;
                         }
-                        self.problem(
+                        return self.overruns(
+                            text!("a sub-record", "子记录需要"),
+                            need as u64,
                             at,
-                            text!(
-                                "a sub-record needs {need} bytes, but its record has only {left} left",
-                                "子记录需要 {need} 字节，而记录只剩 {left} 字节"
-                            ),
+                            record_end,
                         );
-                        return self.resume_behind(record_end);
                     }
                     if need as u64 > end - at {
                         return Ok(false);
@@ -318,14 +296,7 @@ impl<'a> Walk<'a> {
                 Step::Array { head, count, element_bytes, objects, reading } => {
                     let body = count * element_bytes as u64;
                     if body + head as u64 > left && !may_overflow {
-                        self.problem(
-                            at,
-                            text!(
-                                "an array needs {body} bytes, but its record has only {left} left",
-                                "数组为 {body} 字节，而记录只剩 {left} 字节"
-                            ),
-                        );
-                        return self.resume_behind(record_end);
+                        return self.overruns(text!("an array", "数组为"), body, at, record_end);
                     }
                     while body + head as u64 > record_end - at {
                         record_end = self.stretch(begun, record_end);
@@ -337,14 +308,7 @@ impl<'a> Walk<'a> {
                 }
                 Step::Oversized(size) => {
                     if size > left {
-                        self.problem(
-                            at,
-                            text!(
-                                "an object needs {size} bytes, but its record has only {left} left",
-                                "对象为 {size} 字节，而记录只剩 {left} 字节"
-                            ),
-                        );
-                        return self.resume_behind(record_end);
+                        return self.overruns(text!("an object", "对象为"), size, at, record_end);
                     }
                     self.problem(
                         at,
@@ -360,6 +324,17 @@ impl<'a> Walk<'a> {
                 }
             }
         }
+    }
+
+    /// Reports that `what`, which begins at the offset `at`, is larger than the rest of its record, and skips that record.
+    fn overruns(&mut self, what: Text, bytes: u64, at: u64, record_end: u64) -> io::Result<bool> {
+        let left = record_end - at;
+        let problem = text!(
+            "{what} needs {bytes} bytes, but its record has only {left} left",
+            "{what} {bytes} 字节，而记录只剩 {left} 字节"; what
+        );
+        self.problem(at, problem);
+        self.resume_behind(record_end)
     }
 
     fn ends_inside(&mut self, at: u64, record_end: u64) -> io::Result<bool> {
@@ -444,6 +419,33 @@ fn record<V: Visitor, const W: usize>(tag: u8, body: &[u8], visitor: &mut V) -> 
         _ => {}
     }
     Some(())
+}
+
+/// Parses the whole sub-records in `bytes`, which begin at the offset `base`. Returns their size, and what follows them.
+#[inline]
+fn buffered<V: Visitor, const W: usize>(bytes: &[u8], base: u64, visitor: &mut V) -> (usize, Step) {
+    let mut used = 0;
+    let step = loop {
+        let rest = bytes.get(used..).unwrap_or_default();
+        match sub_record::<V, W>(rest, base + used as u64, visitor) {
+            Step::Done(size) => used += size,
+            Step::Array { head, count, element_bytes, objects, reading } => {
+                let whole = count * element_bytes as u64;
+                let body = rest.get(head..).unwrap_or_default();
+                if whole > body.len() as u64 {
+                    break Step::Array { head, count, element_bytes, objects, reading };
+                }
+                let whole = whole as usize;
+                if reading == Reading::Show {
+                    let body = body.get(..whole).unwrap_or_default();
+                    if objects { visitor.elements(0, body) } else { visitor.primitives(body) }
+                }
+                used += head + whole;
+            }
+            other => break other,
+        }
+    };
+    (used, step)
 }
 
 /// Parses the heap dump sub-record at the start of `bytes`.

@@ -12,7 +12,8 @@
 
 use weir_metadata::properties::{Scope, lookup};
 
-use crate::evidence::{ServerProperties, affects_memory, excerpt};
+use crate::catalog::affects_memory;
+use crate::evidence::{ServerProperties, excerpt};
 use crate::language::{Text, text};
 
 /// The thread counts and sizes that make up most of a plan.

@@ -153,6 +153,13 @@ impl JvmPlan {
     }
 }
 
+/// The largest batch that a topic admits, if that is above the broker's `message.max.bytes`.
+fn topic_batch(properties: &ServerProperties) -> Option<(u64, Text)> {
+    let (bytes, topic) = properties.largest_topic()?;
+    let source = text!("max.message.bytes of the topic {topic}", "主题 {topic} 的 max.message.bytes");
+    (i128::from(bytes) > properties.number("message.max.bytes").value.into()).then_some((bytes, source))
+}
+
 /// Estimates a JVM broker's worst-case direct memory by adding up its thread pools.
 pub fn jvm_plan(inputs: &JvmInputs<'_>) -> JvmPlan {
     let properties = inputs.properties;
@@ -207,7 +214,7 @@ pub fn jvm_plan(inputs: &JvmInputs<'_>) -> JvmPlan {
         add(ThreadRole::Network, Some(listener.name), threads, threads_from, size, least);
     }
     let threads = bytes("num.io.threads");
-    let batch = largest(&["message.max.bytes"]);
+    let batch = topic_batch(properties).unwrap_or_else(|| largest(&["message.max.bytes"]));
     add(ThreadRole::RequestHandler, None, threads, said("num.io.threads", threads), batch, None);
     let fetchers = bytes("num.replica.fetchers");
     add(

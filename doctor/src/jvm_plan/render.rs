@@ -4,9 +4,9 @@ use serde_json::{Value, json as value};
 
 use super::{JvmPlan, JvmTerm, KEPT_PERCENT, TLS_CONNECTION_BYTES};
 use crate::evidence::Problem;
-use crate::findings::{exact, human, rows};
+use crate::format::{exact, human};
 use crate::language::{Language, Text, text as say};
-use crate::report::{Layout, text_columns};
+use crate::terminal::{Layout, rows, text_columns};
 
 /// A direct memory estimate to render, with the indexes of the thread pools that push it over the limit.
 #[derive(Debug, Clone, Copy)]

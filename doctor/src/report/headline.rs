@@ -5,7 +5,7 @@ use crate::account::{Account, Class};
 use crate::findings::{Finding, Severity};
 use crate::language::{Text, text};
 
-use super::format::{bytes, size};
+use crate::format::{bytes, size};
 
 /// The number of findings of each severity that occurs, the most severe first.
 pub(super) fn counts(findings: &[Finding]) -> Vec<(Severity, usize)> {

@@ -175,26 +175,7 @@ fn sums(heap: &Heap, account: &Account, language: Language) -> Value {
     let statics = &heap.statics;
     json!({
         "file": condition.path.display().to_string(),
-        "dump": {
-            "stored_bytes": condition.stored_bytes,
-            "size_bytes": condition.size_bytes,
-            "gzip_members": condition.gzip_members,
-            "format": format!("1.0.{}", condition.version),
-            "id_bytes": condition.id_bytes,
-            "time_ms": condition.time_ms,
-            "complete": condition.is_complete(),
-            "truncated_bytes": condition.truncated,
-            "end_missing": condition.end_missing,
-            "problems": condition.problems.iter().map(|problem| json!({"at": problem.at, "what": problem.what.get(language)})).collect::<Vec<_>>(),
-            "more_problems": condition.more_problems,
-            "gzip_problem": condition.gzip_problem.as_ref().map(|problem| problem.get(language)),
-            "stacks_missing": condition.stacks_missing,
-            "overflow": condition.overflow,
-            "names_redacted": condition.names_redacted,
-            "numbers_redacted": condition.numbers_redacted,
-            "passes": condition.passes,
-            "bytes_read": condition.bytes_read,
-        },
+        "dump": dump(heap, language),
         "objects": heap.objects,
         "classes": heap.classes,
         "threads": {
@@ -222,6 +203,31 @@ fn sums(heap: &Heap, account: &Account, language: Language) -> Value {
         "owners": owners.collect::<Vec<_>>(),
         "conclusions": conclusions.collect::<Vec<_>>(),
         "conclusive": account.conclusions.iter().all(|conclusion| conclusion.holds == Holds::Yes),
+    })
+}
+
+/// The size, the format and the defects of the file.
+fn dump(heap: &Heap, language: Language) -> Value {
+    let condition = &heap.condition;
+    json!({
+        "stored_bytes": condition.stored_bytes,
+        "size_bytes": condition.size_bytes,
+        "gzip_members": condition.gzip_members,
+        "format": format!("1.0.{}", condition.version),
+        "id_bytes": condition.id_bytes,
+        "time_ms": condition.time_ms,
+        "complete": condition.is_complete(),
+        "truncated_bytes": condition.truncated,
+        "end_missing": condition.end_missing,
+        "problems": condition.problems.iter().map(|problem| json!({"at": problem.at, "what": problem.what.get(language)})).collect::<Vec<_>>(),
+        "more_problems": condition.more_problems,
+        "gzip_problem": condition.gzip_problem.as_ref().map(|problem| problem.get(language)),
+        "stacks_missing": condition.stacks_missing,
+        "overflow": condition.overflow,
+        "names_redacted": condition.names_redacted,
+        "numbers_redacted": condition.numbers_redacted,
+        "passes": condition.passes,
+        "bytes_read": condition.bytes_read,
     })
 }
 

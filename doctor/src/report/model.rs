@@ -6,7 +6,7 @@ use crate::graph::Icicle;
 use crate::heap::{Allocation, Books, Heap, Held};
 use crate::language::{Text, text};
 
-use super::format::{bytes, moment, signed, size};
+use crate::format::{bytes, moment, signed, size};
 
 /// A report's list of thread groups may be this many times as long as its other lists. A broker has dozens of thread groups,
 /// but a limit is needed because arbitrary thread names can form any number of groups.
@@ -397,9 +397,15 @@ fn memory(heap: &Heap, account: &Account) -> Option<Section> {
             ))));
         }
     }
-    let mut note = |note: Note| blocks.push(Block::Note(note));
+    blocks.extend(remarks(heap, account).into_iter().map(Block::Note));
+    Some(Section { id: "memory", title: text!("Native memory", "堆外内存"), blocks })
+}
+
+/// What the pools do not count, and the limits of the JDK and of Netty.
+fn remarks(heap: &Heap, account: &Account) -> Vec<Note> {
+    let mut notes = Vec::new();
     if account.uncounted_temporary.bytes > 0 {
-        note(warning(text!(
+        notes.push(warning(text!(
             "{bytes} bytes ({size}) of temporary buffers are outside the pool: neither its metrics nor its limit cover them",
             "{bytes} 字节（{size}）的临时缓冲区不在任何池中：指标和上限都看不到它们",
             bytes = bytes(account.uncounted_temporary.bytes),
@@ -409,20 +415,20 @@ fn memory(heap: &Heap, account: &Account) -> Option<Section> {
     let unheld = heap.unheld;
     if unheld.count > 0 {
         let (buffers, size) = (buffers(unheld.count), sized(unheld.bytes));
-        note(plain(text!(
+        notes.push(plain(text!(
             "not counted: {buffers} of {size}, unreferenced and without a cleaner (already freed or leaked)",
             "未计入：{buffers}共 {size}，既无 Cleaner 也无引用（已释放或已泄漏）";
             buffers, size
         )));
     }
     match heap.statics.max_cached_buffer_bytes {
-        Some(limit) if limit == i64::MAX as u64 => note(plain(text!(
+        Some(limit) if limit == i64::MAX as u64 => notes.push(plain(text!(
             "jdk.nio.maxCachedBufferSize: not set, so threads cache buffers of any size",
             "jdk.nio.maxCachedBufferSize：未设置，线程会保留任意大小的缓冲区"
         ))),
         Some(limit) => {
             let limit = sized(limit);
-            note(plain(text!(
+            notes.push(plain(text!(
                 "jdk.nio.maxCachedBufferSize: {limit}",
                 "jdk.nio.maxCachedBufferSize：上限 {limit}";
                 limit
@@ -433,13 +439,13 @@ fn memory(heap: &Heap, account: &Account) -> Option<Section> {
     for (used, limit) in &heap.statics.netty {
         let show = |value: &Option<u64>| value.map_or_else(|| text!("unknown", "未知"), sized);
         let (used, limit) = (show(used), show(limit));
-        note(plain(text!(
+        notes.push(plain(text!(
             "Netty's own counter: {used}, limit {limit}",
             "Netty 自己的计数：{used}，其上限 {limit}";
             used, limit
         )));
     }
-    Some(Section { id: "memory", title: text!("Native memory", "堆外内存"), blocks })
+    notes
 }
 
 /// A table row that compares a pool's sum in the dump with the JVM's own counter.

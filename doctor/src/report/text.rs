@@ -3,13 +3,12 @@
 use std::fmt::Write;
 
 use crate::account::Account;
-use crate::graph::Icicle;
 use crate::heap::Heap;
 use crate::language::{Text, text};
 
-use super::format::{bytes, signed, size, unit};
-use super::model::{Block, Cell, Chart, Judged, Kind, Note, Section, Sections, Table, Tone, Way, more};
-use super::terminal::{Layout, fit, plain, table, text_columns, title, wrap};
+use super::model::{Block, Cell, Judged, Kind, Note, Section, Sections, Table, Tone, Way, more};
+use crate::format::{bytes, signed, size, unit};
+use crate::terminal::{Layout, fit, plain, table, text_columns, title, wrap};
 
 /// The maximum number of rows that are shown of a list that can have any length.
 const ROWS: usize = 10;
@@ -62,9 +61,6 @@ pub(crate) fn section(out: &mut String, section: &Section, layout: Layout) {
             }
             Block::Judged(_, all) => judged(out, all, layout),
             Block::Differ(_, all) => all.iter().for_each(|each| differ(out, each, layout)),
-            Block::Chart(Chart::Icicle { icicles, live_bytes, free_bytes }) => {
-                icicle(out, icicles, *live_bytes, *free_bytes, layout)
-            }
             Block::Details(_) | Block::Chart(_) => {}
         }
     }
@@ -78,47 +74,6 @@ fn note(out: &mut String, note: &Note, layout: Layout) {
             Tone::Warning => layout.warning(&row),
         };
         let _ = writeln!(out, "  {row}");
-    }
-}
-
-/// Draws the heap's icicle chart as text. Each box is in brackets and as wide as its share, and a holder's boxes are filled
-/// with `=`.
-fn icicle(out: &mut String, icicles: &[Icicle], live_bytes: u64, free_bytes: u64, layout: Layout) {
-    let width = layout.width.saturating_sub(2).max(20);
-    let column = |bytes: u64| {
-        (u128::from(bytes.min(live_bytes)) * width as u128 / u128::from(live_bytes.max(1))) as usize
-    };
-    let boxed = |label: &str, columns: usize, fill: &str| {
-        let label = if columns >= 12 { fit(&plain(label), columns - 2) } else { String::new() };
-        format!("[{label}{}]", fill.repeat(columns - 2 - text_columns(&label).min(columns - 2)))
-    };
-    if free_bytes > 0 {
-        // This row has its own scale, so that the paths stay readable in a nearly empty heap.
-        let used = (u128::from(live_bytes) * width as u128
-            / (u128::from(live_bytes) + u128::from(free_bytes))) as usize;
-        let (used, free) =
-            (used.clamp(2, width - 2), text!("free, {size}", "空闲，{size}", size = size(free_bytes)));
-        let heap = boxed(&layout.say(&text!("heap in use ", "已用的堆 ")), used, "#");
-        let _ = writeln!(out, "  {heap}{}", boxed(&layout.say(&free), width - used, " "));
-    }
-    let whole = text!("live objects, {size} ", "存活对象，{size} ", size = size(live_bytes));
-    let _ = writeln!(out, "  {}", boxed(&layout.say(&whole), width, "-"));
-    for row in icicles.chunk_by(|one, other| one.row == other.row) {
-        let (mut line, mut used) = (String::new(), 0);
-        for icicle in row {
-            let (from, to) = (
-                column(icicle.offset_bytes).max(used),
-                column(icicle.offset_bytes.saturating_add(icicle.bytes)),
-            );
-            if to >= from + 2 {
-                let fill = if icicle.holder.is_some() { "=" } else { "-" };
-                line += &(" ".repeat(from - used) + &boxed(&icicle.label(), to - from, fill));
-                used = to;
-            }
-        }
-        if used > 0 {
-            let _ = writeln!(out, "  {line}");
-        }
     }
 }
 
@@ -184,18 +139,9 @@ fn way(out: &mut String, way: &Way, layout: Layout) {
         "{name}：{count} 个缓冲区，{exact} 字节（{readable}）"
     );
     note(out, &Note { tone: Tone::Plain, text: says }, layout);
-    let mut line = String::from("     ");
     for (place, step) in way.path.iter().enumerate() {
         let step = fit(&plain(step), layout.width.saturating_sub(10).max(20));
-        let arrow = if place == 0 && way.complete { "" } else { "→ " };
-        if text_columns(&line) + text_columns(&step) + 3 > layout.width && line.trim() != "" {
-            let _ = writeln!(out, "{line}");
-            line = String::from("     ");
-        }
-        let _ = write!(line, " {arrow}{step}");
-    }
-    if line.trim() != "" {
-        let _ = writeln!(out, "{line}");
+        let _ = writeln!(out, "      {}{step}", if place == 0 && way.complete { "" } else { "→ " });
     }
 }
 

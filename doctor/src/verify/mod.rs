@@ -3,6 +3,7 @@
 //! A check passes or fails only on evidence; without any it is not judged and says what it lacks. So that partial evidence
 //! never looks like a pass, some checks are required: see [`Verification::verdict`].
 
+mod health;
 mod logs;
 mod pool;
 mod render;
@@ -15,7 +16,7 @@ use serde_json::{Value, json};
 pub use render::text as verification_text;
 pub use series::Order;
 
-use crate::evidence::date_ms;
+use crate::evidence::{Bundle, date_ms};
 use crate::findings::{Facts, Finding, Language, Proof, Text, diagnose, text};
 use series::Scrapes;
 
@@ -167,6 +168,10 @@ pub const CHECKS: [&str; 11] = [
     "explicit-gc-allowed",
 ];
 
+/// The checks of whether a change has harmed the broker. A verification lists one only if it has evidence or is required.
+#[doc(hidden)]
+pub const HEALTH_CHECKS: [&str; 3] = ["threads-idle", "remote-reads", "replication"];
+
 /// The check that fails on a critical finding. A verification lists it only if there is one.
 #[doc(hidden)]
 pub const NO_CRITICAL_FINDING: &str = "no-critical-finding";
@@ -237,12 +242,17 @@ pub fn moment_ms(text: &str) -> Option<i64> {
 
 /// Checks the evidence against every acceptance criterion of a direct memory fix, and fails on any critical finding.
 pub fn verify(facts: &Facts<'_>, options: &Options) -> Verification {
-    verify_findings(facts, &diagnose(facts.evidence, &facts.dumps), options)
+    verify_findings(facts, &Bundle::default(), &diagnose(facts.evidence, &facts.dumps), options)
 }
 
-/// As [`verify`], with the findings of a [`crate::diagnosis::Diagnosis`].
+/// As [`verify`], with the details of a bundle and the findings of its [`crate::diagnosis::Diagnosis`].
 #[doc(hidden)]
-pub fn verify_findings(facts: &Facts<'_>, findings: &[Finding], options: &Options) -> Verification {
+pub fn verify_findings(
+    facts: &Facts<'_>,
+    bundle: &Bundle,
+    findings: &[Finding],
+    options: &Options,
+) -> Verification {
     let scrapes = Scrapes::of(facts, &options.file_times);
     let limit = facts.limit.as_ref().map(|limit| (limit.value.0, limit.proofs.clone()));
     let limit = limit.or(options.limit_bytes.map(|bytes| (bytes, Vec::new())));
@@ -255,6 +265,10 @@ pub fn verify_findings(facts: &Facts<'_>, findings: &[Finding], options: &Option
     checks.push(threads::largest(facts));
     checks.push(settings::kept(facts, limit.as_ref()));
     checks.push(settings::explicit_gc(facts));
+    let is_listed = |check: &Check| {
+        check.outcome != Outcome::NotJudged || options.required.iter().any(|id| id == check.id)
+    };
+    checks.extend(health::checks(facts, &bundle.details).into_iter().filter(is_listed));
     checks.extend(logs::critical(facts, findings, options.since_ms));
     let outside_the_pool = facts.java.as_ref().is_some_and(|java| java.value >= threads::UNCOUNTED_FROM_JDK);
     for check in &mut checks {

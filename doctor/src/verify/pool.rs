@@ -180,7 +180,7 @@ impl Figure<'_> {
         let Some(worst) = worst(courses, allowed) else {
             return Check::new(id, criterion, Outcome::NotJudged, self::remarks(scrapes));
         };
-        let (growth, allowed) = (crate::report::signed(worst.growth()), exact(worst.allowed));
+        let (growth, allowed) = (crate::format::signed(worst.growth()), exact(worst.allowed));
         let (earlier, later) = (exact(worst.earlier.value), exact(worst.later.value));
         let (count, whose) = (worst.course.values.len(), whose(worst.course));
         let judgement = text!(

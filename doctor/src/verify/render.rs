@@ -1,8 +1,9 @@
 //! The checks as text that fits a terminal.
 
 use super::{Outcome, Verdict, Verification};
-use crate::findings::{Layout, labelled, labelled_in, proofs, rows};
+use crate::findings::proofs;
 use crate::language::{Text, text};
+use crate::terminal::{Layout, labelled, labelled_in, rows};
 
 /// The maximum number of evidence lines that are listed for one check.
 const PLACES: usize = 4;

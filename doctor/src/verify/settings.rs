@@ -3,10 +3,10 @@
 
 use super::Check;
 use super::pool::Limit;
-use crate::agent;
 use crate::evidence::excerpt;
 use crate::findings::{Facts, cached_buffer_traps, exact, text};
 use crate::jvm_plan::{JvmInputs, KEPT_PERCENT, invalid_settings, jvm_plan};
+use crate::model::agent;
 
 const NAME: &str = "jdk.nio.maxCachedBufferSize";
 

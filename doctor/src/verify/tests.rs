@@ -9,7 +9,7 @@ use crate::evidence::Evidence;
 use crate::findings::tests::{buffer, thread};
 use crate::findings::{Dump, Layout};
 use crate::heap::{Books, Heap, Held, Pool};
-use crate::report::text_columns;
+use crate::terminal::text_columns;
 
 /// Runs the verification on `texts`, each read as a separate evidence file, and on an optional heap dump.
 fn judged(texts: &[&str], heap: Option<&Heap>, options: &Options) -> Verification {

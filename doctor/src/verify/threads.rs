@@ -4,9 +4,9 @@
 use super::Check;
 use super::pool::Limit;
 use crate::account::{Class, Holds};
-use crate::agent;
 use crate::findings::{Dump, Facts, exact, text};
 use crate::heap::Held;
+use crate::model::agent;
 
 /// The first JDK version whose temporary direct buffers are not counted in any buffer pool.
 pub(super) const UNCOUNTED_FROM_JDK: u32 = 24;

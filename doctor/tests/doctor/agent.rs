@@ -43,7 +43,10 @@ fn the_agent_precedes_the_flag_unless_its_window_is_on() {
 #[test]
 fn the_agent_also_bounds_the_transfers_that_the_flag_does_not() {
     let text = with_property("jdk.nio.maxCachedBufferSize=1048576");
-    assert!(text.contains(FIX_1), "{text}");
+    assert!(
+        text.contains(&FIX_1.replace("fix 1", "fix 2")) && text.contains("fix 1 take a heap dump"),
+        "{text}"
+    );
 }
 
 #[test]

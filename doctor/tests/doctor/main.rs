@@ -6,9 +6,12 @@ mod archives;
 mod assumptions;
 mod corrupt_files;
 mod dumps;
+mod incident;
 mod invariance;
 mod jvm;
 mod known_causes;
+mod layers;
+mod short_report;
 mod trials;
 mod variants;
 mod victims;
@@ -40,7 +43,9 @@ fn report(input: &str) -> String {
             "rsm.",
             "s3.",
             "buffer.memory",
-            "weir.memory",
+            "batch.size",
+            "-javaagent",
+            "memory=auto",
             "max.queue.",
             "useCursor",
             "selectMethod",
@@ -152,7 +157,7 @@ fn the_java_agent_is_a_fix_only_if_it_saves_memory() {
              \tat org.apache.kafka.clients.consumer.KafkaConsumer.poll(KafkaConsumer.java:1)\n\n\
              group.id=a\nfetch.max.bytes={fetch_bytes}\n"
         ));
-        text.contains("-javaagent:weir-consumer.jar -Dweir.memory=33554432") && text.contains("soft limit")
+        text.contains("fix 2 start the JVM with -javaagent:weir-agent.jar=memory=auto")
     };
     assert!(offers_agent(200 << 20));
     assert!(!offers_agent(8 << 20));

@@ -78,7 +78,10 @@ fn a_proposed_heap_holds_the_live_objects() {
             Some(bytes) => assert!(bytes >= (used << 20) / 2 * 3, "{used}: {fix}"),
             None => assert!(value(&fix, "container") > Some(heap << 20), "{heap}: {fix}"),
         }
-        assert!(fix["predicted"]["used_bytes"].as_u64() < fix["predicted"]["limit_bytes"].as_u64(), "{fix}");
+        assert!(
+            fix["predicted"].is_null() && fix["frees_bytes"].is_null(),
+            "limits are no measured use: {fix}"
+        );
     }
 }
 

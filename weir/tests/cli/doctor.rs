@@ -156,7 +156,11 @@ fn a_plan_is_made_of_settings_and_of_nothing_else() {
 fn report_plan_and_verification_agree_on_a_missing_margin() {
     let folder = folder(&[("notes", "KAFKA_HEAP_OPTS=-Xmx4g\nnum.network.threads=38\n")]);
     let file = path(&folder, "notes");
-    let report = stdout(&weir(&["doctor", &file]));
+    let (short, report) = (stdout(&weir(&["doctor", &file])), stdout(&weir(&["doctor", "--verbose", &file])));
+    assert!(
+        short.contains("The settings") && short.contains("--verbose") && short.lines().count() < 8,
+        "{short}"
+    );
     assert!(report.contains("plan-near-limit") && !report.contains("No problem found"), "{report}");
     assert!(report.find("plan-near-limit") < report.rfind("2 lines"), "findings come first: {report}");
     let plan = stdout(&weir(&["plan", "--jvm", &file]));
@@ -169,7 +173,7 @@ fn a_dash_reads_standard_input() {
     let folder = folder(&[("flags", FLAGS)]);
     let input = fs::File::open(path(&folder, "flags")).unwrap();
     let output = std::process::Command::new(env!("CARGO_BIN_EXE_weir"))
-        .args(["doctor", "-"])
+        .args(["doctor", "-", "--verbose"])
         .stdin(input)
         .output()
         .unwrap();

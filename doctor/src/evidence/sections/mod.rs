@@ -9,7 +9,7 @@ use super::broker_log::{BrokerLogParser, is_entry};
 use super::bundle::Bundle;
 use super::collect::Found;
 use super::container::ContainerParser;
-use super::details::{Located, push_bounded};
+use super::details::{Located, MAX_DETAILS, Sign, push_bounded};
 use super::json::{Document, MAX_DOCUMENT_BYTES};
 use super::lines::{Line, Problems, clean};
 use super::properties_text::PropertiesText;
@@ -19,7 +19,7 @@ use super::recognise::{FileKind, continues, process_id, recognise, restarts};
 use super::settings::{Settings, Source};
 use super::signs::Signs;
 use super::thread_print::NativeUse;
-use super::{failure, jvm_options, normalize, pasted_metrics};
+use super::{failure, gc_log, jvm_options, normalize, pasted_metrics};
 use crate::language::text;
 use crate::pattern::{groups, pattern};
 
@@ -52,6 +52,8 @@ pub(super) struct Sections<'b> {
     properties: PropertiesText,
     /// The variable name from a manifest's `name: KAFKA_…` line, whose `value:` line is expected next.
     variable: Option<String>,
+    /// The topic whose configs `kafka-configs.sh` is listing.
+    topic: Option<String>,
     outline: Outline,
     signs: Signs,
     /// The numbers of the lines that have JVM options outside command output and configuration. These options count as prose
@@ -82,6 +84,7 @@ impl<'b> Sections<'b> {
             settings,
             properties: PropertiesText::default(),
             variable: None,
+            topic: None,
             outline: Outline::default(),
             signs: Signs::default(),
             loose_options: Vec::new(),
@@ -146,6 +149,10 @@ impl<'b> Sections<'b> {
             return self.enter(None);
         }
         let text = normalize::without_markup(line.text);
+        if let Some(rows) = normalize::leak_suspect(&text) {
+            self.bundle.details.signs.insert(Sign::LeakSuspect);
+            return rows.iter().for_each(|text| self.feed(FileKind::ClassHistogram, Line { text, ..line }));
+        }
         let row = self.outline.table_row(&text).filter(|_| failure::start(&text).is_none());
         let row = normalize::histogram_row(&text).or(row);
         let line = Line { text: row.as_deref().unwrap_or(text.trim()), ..line };
@@ -274,6 +281,14 @@ impl<'b> Sections<'b> {
             }
             FileKind::VmCommandLine => self.overrides(line),
             FileKind::GcLog if jvm_options::is_command_line(line.text) => _ = self.options(line, false),
+            FileKind::GcLog => {
+                let (first, all) = (self.locate(line.number, 0), &mut self.bundle.details.large_objects);
+                if let Some(size) = gc_log::large_object(line.text)
+                    .filter(|size| all.len() < MAX_DETAILS || all.contains_key(size))
+                {
+                    all.entry(size).or_insert(first).value += 1;
+                }
+            }
             FileKind::ThreadPrint if line.text.starts_with("JNI global") => self.enter(None),
             _ => {}
         }

@@ -1,7 +1,8 @@
 //! Finds settings and JVM options in what people write: properties, variables, commands, tables and sentences.
 
 use super::Sections;
-use crate::evidence::details::{Gauge, push_bounded};
+use crate::catalog::affects_memory;
+use crate::evidence::details::{Gauge, MAX_DETAILS, push_bounded};
 use crate::evidence::lines::{Line, excerpt};
 use crate::evidence::properties_text::Entry;
 use crate::evidence::proposals::{intent, is_negated, sentences};
@@ -30,7 +31,11 @@ impl Sections<'_> {
         } else if let Some([name, value]) =
             groups(pattern!(r"^([\w.-]+)=(.*?) sensitive=(?:true|false)\b"), text)
         {
-            self.setting(Source::Described, entry(name, value, line), false);
+            self.described(entry(name, value, line), text);
+        } else if let Some([kind, name]) =
+            groups(pattern!(r"^(?:All|Dynamic) configs for (\S+) (\S+) are:$"), text)
+        {
+            self.topic = (kind == "topic").then(|| name.to_owned());
         } else if self.is_property(text) {
             self.property(line);
         } else if jvm_options::is_command_line(text) {
@@ -93,6 +98,23 @@ impl Sections<'_> {
             _ => {}
         }
         true
+    }
+
+    /// Takes a config as `kafka-configs.sh` prints it in the line `text`. Its first synonym says where it is set.
+    fn described(&mut self, entry: Entry, text: &str) {
+        let origin =
+            groups(pattern!(r"synonyms=\{([A-Z_]{1,40}):"), text).map_or("DEFAULT_CONFIG", |[origin]| origin);
+        if let Some(topic) = &self.topic {
+            if let (Ok(bytes), "max.message.bytes") = (entry.value.parse(), entry.name.as_str()) {
+                self.settings.broker.entry(Source::Described).or_default().note_topic(&excerpt(topic), bytes);
+            }
+            return;
+        }
+        let origins = &mut self.bundle.details.origins;
+        if affects_memory(&entry.name) && origins.len() < MAX_DETAILS {
+            origins.insert(excerpt(&entry.name), (excerpt(&entry.value), origin.to_owned()));
+        }
+        self.setting(Source::Described, entry, false);
     }
 
     fn is_property(&self, text: &str) -> bool {

@@ -2,11 +2,11 @@
 //! text size at any page width. Every element of a chart has a title, and a table beside the chart lists its figures.
 
 use crate::account::Spread;
+use crate::format::{bytes, size};
 use crate::graph::{Icicle, short_step};
 use crate::language::{Text, text};
-use crate::report::format::{bytes, size};
 use crate::report::model::{Bar, Chart};
-use crate::report::terminal::fit;
+use crate::terminal::{fit, text_columns};
 
 use super::escape::Page;
 
@@ -187,6 +187,9 @@ fn free_chart(page: &mut Page, live_bytes: u64, free_bytes: u64, id: &str) {
     page.raw("</svg></figure>");
 }
 
+/// The characters of a label that fit across a chart on a desktop's screen.
+const CHART_COLUMNS: u128 = 100;
+
 /// Draws the heap's icicle chart: all live objects on top, and below each box the fields that hold its bytes.
 fn icicle_chart(page: &mut Page, icicles: &[Icicle], live_bytes: u64, id: &str) {
     let (row, language) = (26, page.language);
@@ -198,7 +201,11 @@ fn icicle_chart(page: &mut Page, icicles: &[Icicle], live_bytes: u64, id: &str) 
     let mut draw = |class: &str, y: usize, (offset, value): (u64, u64), name: &str, says: &Text| {
         let (x, width) = (percent(offset, live_bytes), percent(value, live_bytes));
         part(page, class, (&x, &width), (y, row), &sized(says, value), value);
-        if value >= live_bytes / 16 {
+        // The label loses its size and then its class until it fits. The tooltip has all of it.
+        let forms =
+            [format!("{} · {name}", size(value)), name.to_owned(), crate::catalog::short(name).to_owned()];
+        let columns = u128::from(value) * CHART_COLUMNS / u128::from(live_bytes.max(1));
+        if let Some(form) = forms.iter().find(|form| text_columns(form) as u128 <= columns) {
             // A nested `svg` element clips the label to its box at any page width.
             page.raw("<svg class=\"name\"");
             page.attribute("x", &x);
@@ -206,8 +213,7 @@ fn icicle_chart(page: &mut Page, icicles: &[Icicle], live_bytes: u64, id: &str) 
             page.attribute("width", &width);
             page.attribute("height", &row.to_string());
             page.raw(">");
-            // The label ends at the right edge, so a narrow box hides its size and its class before its field.
-            label(page, "98%", 17, "end", &format!("{} · {name}", size(value)));
+            label(page, "98%", 17, "end", form);
             page.raw("</svg>");
         }
     };

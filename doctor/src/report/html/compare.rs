@@ -1,6 +1,5 @@
 //! Renders the comparison of two captures as an HTML page.
 
-use crate::compare::{Comparison, headline, sections};
 use crate::evidence::Evidence;
 use crate::language::{Language, Text, text};
 use crate::report::model::Section;
@@ -8,16 +7,6 @@ use crate::report::model::Section;
 use super::ROWS;
 use super::escape::Page;
 use super::parts::{begin, blocks, end, files, main, open_section};
-
-/// What changed between two captures, as a page of HTML.
-pub fn comparison_html(
-    comparison: &Comparison,
-    before: &Evidence,
-    after: &Evidence,
-    language: Language,
-) -> String {
-    sections_html(|rows| (headline(comparison), sections(comparison, rows)), before, after, language)
-}
 
 /// Renders an HTML page from the headline and the sections that `report` builds for a given row limit.
 pub(crate) fn sections_html(

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 
 use crate::language::{Language, Text};
 use crate::pattern::pattern;
-use crate::report::terminal::is_hidden;
+use crate::terminal::is_hidden;
 
 /// Escapes text for an HTML element or a quoted attribute. Invisible characters are shown as their code points.
 pub fn escape_html(text: &str) -> String {

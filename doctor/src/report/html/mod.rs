@@ -18,14 +18,13 @@ use crate::evidence::{Evidence, MemoryKind};
 use crate::findings::{Dump, Facts, Finding, Headline, Remedy, Severity, no_finding};
 use crate::language::{Language, Text, text};
 
-use super::format::{bytes, size};
 use super::headline::{counts, standing};
 use super::model::{Bar, Block, Chart, Section, Sections, Segment};
+use crate::format::{bytes, size};
 use charts::{Asked, chart};
 use escape::Page;
 use parts::{badges, begin, blocks, end, files, main, notes, open_section, places, term};
 
-pub use compare::comparison_html;
 pub(crate) use compare::sections_html;
 pub use escape::escape_html;
 pub use verify::verification_html;

@@ -2,8 +2,8 @@
 
 use crate::evidence::{Evidence, FileKind, FileNote};
 use crate::findings::Proof;
+use crate::format::{bytes, signed, size};
 use crate::language::{Language, Text, text};
-use crate::report::format::{bytes, signed, size};
 use crate::report::model::{Block, Cell, Chart, Judged, Kind, Note, Section, Table, Tone, Way, more};
 
 use super::charts::chart;

@@ -11,6 +11,7 @@ use crate::findings::diagnose;
 use crate::findings::tests::{buffer, thread};
 use crate::heap::{Books, Heap, Held, Holder, Pool};
 use crate::hprof::Problem;
+use crate::report::comparison_html;
 use crate::report::{Layout, text as account_text};
 use crate::verify::{Options, verify};
 
@@ -381,7 +382,7 @@ fn the_accounts_text_fits_every_terminal_and_commands_none() {
         for width in (40..=140).step_by(5) {
             let text = account_text(&heap, &account, Layout { width, colour: false, language });
             for row in text.lines() {
-                assert!(crate::report::text_columns(row) <= width, "{width}: {row}");
+                assert!(crate::terminal::text_columns(row) <= width, "{width}: {row}");
             }
             assert!(!text.chars().any(|c| c != '\n' && c.is_control()) && !text.contains('\u{202e}'));
         }
@@ -404,7 +405,7 @@ fn a_thousand_groups_are_listed_up_to_a_limit_that_is_said() {
     assert_eq!(account.groups.len(), 1_000);
     let text = account_text(&heap, &account, Layout::default());
     assert!(text.lines().count() < 100 && text.contains("and 960 more"), "{text}");
-    assert!(text.lines().all(|row| crate::report::text_columns(row) <= 100) && !text.contains('\u{1b}'));
+    assert!(text.lines().all(|row| crate::terminal::text_columns(row) <= 100) && !text.contains('\u{1b}'));
     let page = page_of(&Evidence::default(), &[heap], Language::English);
     parse(&page);
     assert!(page.contains("and 800 more") && page.matches("k-cached sum").count() == 40);

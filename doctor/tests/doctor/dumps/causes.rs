@@ -8,15 +8,15 @@ use weir_doctor::graph::Scope;
 use super::graph::{Jvm, OBJECT, VICTIM, diagnose, read, why_and_fix};
 use super::writer::{Value, gzip};
 
-const MIB: usize = 1 << 20;
+pub(super) const MIB: usize = 1 << 20;
 const TLS_ALERT: u32 = 0x1503_0300;
 const RECEIVE: (&str, &str) = ("org/apache/kafka/NetworkReceive", "readFrom");
 const POLL: (&str, &str) = ("org/apache/kafka/clients/NetworkClient", "poll");
-const MAIN: (&str, &str) = ("app/Main", "main");
+pub(super) const MAIN: (&str, &str) = ("app/Main", "main");
 
 impl Jvm {
     /// A JVM whose dump shows the size of its heap.
-    fn with_heap(bytes: usize) -> Self {
+    pub(super) fn with_heap(bytes: usize) -> Self {
         let mut jvm = Self::new(8);
         jvm.writer.class("java/lang/Integer", OBJECT, &[("value", 10)], &[]);
         let saved = jvm.map(&[("java.home", "/jdk")]);
@@ -25,22 +25,22 @@ impl Jvm {
         jvm
     }
 
-    fn kafka(&mut self, class: &str, fields: &[(&str, u64)]) -> u64 {
+    pub(super) fn kafka(&mut self, class: &str, fields: &[(&str, u64)]) -> u64 {
         self.object(&format!("org/apache/kafka/{class}"), fields)
     }
 
-    fn keep(&mut self, class: &str, fields: &[(&str, u64)]) {
+    pub(super) fn keep(&mut self, class: &str, fields: &[(&str, u64)]) {
         let object = self.kafka(class, fields);
         self.root(&format!("app/Root{object}"), "KEPT", object);
     }
 
-    fn with_number(&mut self, class: &str, field: &str, number: u32) -> u64 {
+    pub(super) fn with_number(&mut self, class: &str, field: &str, number: u32) -> u64 {
         self.writer.class(class, OBJECT, &[("other", 2), (field, 10)], &[]);
         let id = self.writer.new_id();
         self.writer.instance(id, class, &[Value::Ref(0), Value::Int(number)])
     }
 
-    fn map(&mut self, entries: &[(&str, &str)]) -> u64 {
+    pub(super) fn map(&mut self, entries: &[(&str, &str)]) -> u64 {
         let mut nodes = Vec::new();
         for (key, value) in entries {
             let (key, id) = (self.writer.text(key), self.writer.new_id());
@@ -54,7 +54,7 @@ impl Jvm {
     }
 
     /// Makes this a broker whose `settings` were updated dynamically.
-    fn broker(&mut self, settings: &[(&str, &str)]) {
+    pub(super) fn broker(&mut self, settings: &[(&str, &str)]) {
         let maps = [self.map(settings), self.map(&[("num.network.threads", "1")])];
         let config = maps.into_iter().fold(0, |current, values| {
             self.object("kafka/server/KafkaConfig", &[("values", values), ("currentConfig", current)])
@@ -62,13 +62,13 @@ impl Jvm {
         self.keep("SocketServer", &[("config", config)]);
     }
 
-    fn release(&mut self, version: &str) {
+    pub(super) fn release(&mut self, version: &str) {
         let version = self.writer.text(version);
         self.root("org/apache/kafka/AppInfoParser", "VERSION", version);
     }
 
     /// An array of zeros at the address `id`.
-    fn large_at(&mut self, id: u64, bytes: usize) -> u64 {
+    pub(super) fn large_at(&mut self, id: u64, bytes: usize) -> u64 {
         let count = (bytes as u32).to_be_bytes().to_vec();
         self.writer
             .objects
@@ -77,7 +77,7 @@ impl Jvm {
     }
 
     /// A list of 100 arrays with `bytes` in all.
-    fn filled(&mut self, bytes: usize) -> u64 {
+    pub(super) fn filled(&mut self, bytes: usize) -> u64 {
         let arrays = [(); 100].map(|()| {
             let id = self.writer.new_id();
             self.large_at(id, bytes / 100)
@@ -86,7 +86,7 @@ impl Jvm {
     }
 
     /// The dump of a failure in `frames`, of which the first has the variable `local`.
-    fn failed(&mut self, frames: &[(&str, &str)], local: u64) -> Vec<u8> {
+    pub(super) fn failed(&mut self, frames: &[(&str, &str)], local: u64) -> Vec<u8> {
         let name = self.writer.text("jdbc:db?password=canary");
         let thread = self.object("java/lang/Thread", &[("name", name)]);
         self.writer.stack(thread, 1, &[&[("java/lang/OutOfMemoryError", "<init>")], frames].concat());
@@ -95,19 +95,20 @@ impl Jvm {
     }
 }
 
-/// Checks phrases of the cause and of fix 1, with and without a misleading log. A phrase after `!` must be absent.
+/// Checks phrases of the headline, of fix 1 and of the evidence, with and without a misleading log. A phrase after `!` must be
+/// absent from the first two.
 #[track_caller]
-fn expect(dump: &[u8], phrases: &[&str]) {
+pub(super) fn expect(dump: &[u8], phrases: &[&str]) {
     for log in ["", VICTIM] {
         let (diagnosis, heap) = diagnose(dump, log);
         let (why, fix) = why_and_fix(&diagnosis);
         let text = format!("{} why {why} fix {fix}", diagnosis.headline.what);
+        let evidence = diagnosis.findings[0].evidence.iter().map(|proof| proof.says.en.as_str());
+        let all = format!("{text} evidence {}", evidence.collect::<Vec<_>>().join("; "));
         for phrase in phrases {
-            assert_ne!(
-                text.contains(phrase.trim_start_matches('!')),
-                phrase.starts_with('!'),
-                "{phrase}: {text}"
-            );
+            let is_right =
+                phrase.strip_prefix('!').map_or(all.contains(phrase), |absent| !text.contains(absent));
+            assert!(is_right, "{phrase}: {all}");
         }
         assert!(!format!("{diagnosis:?}{heap}").contains("canary"), "{diagnosis:?}");
     }
@@ -325,16 +326,6 @@ fn names_of_removed_metrics_belong_to_the_collection_that_keeps_them() {
     );
 }
 
-#[test]
-fn the_data_of_a_fix_has_the_prefix_that_a_connect_worker_needs() {
-    let (mut jvm, _) = shop(4);
-    jvm.keep("WorkerSinkTask", &[("task", 0)]);
-    let receive = jvm.with_number(RECEIVE.0, "requestedBufferSize", 50 << 20);
-    let (diagnosis, _) = diagnose(&jvm.failed(&[RECEIVE, POLL], receive), "");
-    let fix = diagnosis.summary_json(Language::English)["fixes"][0].take();
-    assert_eq!(fix["changes"][0]["setting"], "consumer.fetch.max.bytes", "{fix}");
-}
-
 fn sink(entry: &str, interval: &str) -> Vec<u8> {
     let mut jvm = Jvm::with_heap(MIB / 8);
     let entries = jvm.many(20, |jvm, _, payload| jvm.object(entry, &[("payload", payload)]));
@@ -432,7 +423,15 @@ fn metrics(count: usize, varied: &str, constant: &str) -> Vec<u8> {
 #[test]
 fn metrics_are_one_holder_with_the_tag_that_has_the_most_values() {
     let many = metrics(600, "client-id", "topic");
-    expect(&many, &["(98 % of", "A sample of 1,000 entries by client id: \"tenant-*\"", "stable client.id"]);
+    expect(
+        &many,
+        &[
+            "(98 % of",
+            "A sample of 1,000 entries by client id: \"tenant-*\"",
+            "fix reuse one client",
+            "!quotas",
+        ],
+    );
     expect(&metrics(50, "topic", "client-id"), &["by topic: \"tenant-*\"", "fix use fewer topics"]);
     let [before, after] = [metrics(1, "client-id", "topic"), many].map(|dump| read(&dump, "", Scope::All).0);
     let growth = Growth::of(&before, &after).unwrap().to_json();
@@ -503,14 +502,14 @@ fn a_direct_memory_failure_gets_the_settings_from_the_dump_within_their_limits()
 }
 
 #[test]
-fn the_report_shows_the_failed_thread_the_classes_and_the_free_heap() {
+fn the_report_shows_the_failed_thread_and_the_classes() {
     let (bundle, _) =
         read(&shop(4).0.failed(&[MAIN; 100], 0), "java.lang.OutOfMemoryError: Java heap space\n", Scope::All);
     let diagnosis = Diagnosis::of(&bundle, &[]);
     for report in
         [diagnosis.summary_text(Layout::default()), diagnosis.html(bundle.evidence(), &[], Language::English)]
     {
-        for part in ["jdbc:db?password=", "Main.main ← Main.main", "100 × byte[]", "heap in use"] {
+        for part in ["jdbc:db?password=", "Main.main", "48 more", "100 × byte[]"] {
             assert!(
                 report.contains(part) && !report.contains("thread unknown") && !report.contains("canary"),
                 "{part}: {report}"
@@ -595,5 +594,24 @@ fn a_queue_is_the_holder_and_its_thread_tells_why_it_is_full() {
             [state, fix, "10.0.0.1:9092 was unreachable"].iter().all(|part| headline.contains(part)),
             "{headline}"
         );
+    }
+}
+
+#[test]
+fn a_declared_size_is_the_cause_only_in_a_broker_with_free_heap() {
+    let handler = ("org/apache/kafka/storage/LogValidator", "validate");
+    let record = ("org/apache/kafka/common/record/DefaultRecord", "readFrom");
+    let request = ("org/apache/kafka/common/message/MetadataRequestData", "read");
+    for (is_broker, catalog_mib, frame, phrases) in [
+        (true, 1, record, ["CVE-2026-114349", "fix upgrade to Kafka 4.2.2"]),
+        (true, 1, request, ["CVE-2026-111108", "!-Xmx"]),
+        (true, 11, request, ["!CVE", "fix bound Shop.catalog"]),
+        (false, 1, record, ["!CVE", "fix make the producer send smaller records"]),
+    ] {
+        let (mut jvm, _) = shop(catalog_mib);
+        if is_broker {
+            jvm.broker(&[]);
+        }
+        expect(&jvm.failed(&[frame, handler], 0), &phrases);
     }
 }

@@ -217,11 +217,8 @@ fn the_holder_of_a_generated_heap_is_found_with_its_exact_sizes() {
         alone.roots = jvm.roots;
         assert_eq!(holder["retained_bytes"], alone.reached(0) - alone.reached(collection), "{heap:#}");
         let (why, fix) = why_and_fix(&diagnosis);
-        assert!(
-            diagnosis.headline.what.en.contains("exhausted: an allocation failed in Main.add"),
-            "{diagnosis:?}"
-        );
-        assert!(why.starts_with("Cache.entries holds") && fix.contains("Cache.entries"), "{why} {fix}");
+        assert!(diagnosis.headline.what.en.contains("exhausted: Cache.entries holds"), "{diagnosis:?}");
+        assert!(why.starts_with("The holder is not part") && fix.contains("Cache.entries"), "{why} {fix}");
     }
 }
 
@@ -278,7 +275,7 @@ fn each_known_holder_gets_its_fix_whatever_the_log_suggests() {
             let (diagnosis, heap) = diagnose(&dump, log);
             let (why, first) = why_and_fix(&diagnosis);
             assert!(
-                first.contains(fix) && why.contains(" of the live heap"),
+                first.contains(fix) && diagnosis.headline.what.en.contains(" of the live heap"),
                 "{holder}: {why} {first} {heap:#}"
             );
             assert!(
@@ -309,7 +306,7 @@ fn an_executors_queue_is_named_by_the_applications_field() {
     let (diagnosis, _) = diagnose(&jvm.dump(), "");
     let (why, fix) = why_and_fix(&diagnosis);
     assert!(
-        why.starts_with("ThreadPoolExecutor.workQueue of Indexer.workers")
+        diagnosis.headline.what.en.contains(": ThreadPoolExecutor.workQueue of Indexer.workers")
             && fix.starts_with("bound the queue of Indexer.workers"),
         "{why} {fix}"
     );
@@ -327,7 +324,8 @@ fn a_queue_that_a_worker_thread_shares_is_named_by_the_applications_field() {
     let (diagnosis, _) = diagnose(&jvm.dump(), "");
     let (why, fix) = why_and_fix(&diagnosis);
     assert!(
-        why.starts_with("Indexer.pending (through") && fix.starts_with("bound Indexer.pending"),
+        diagnosis.headline.what.en.contains(": Indexer.pending (through")
+            && fix.starts_with("bound Indexer.pending"),
         "{why} {fix}"
     );
 }
@@ -349,9 +347,14 @@ fn the_sources_are_named_as_text_and_no_content_is_shown() {
     jvm.fail(manager);
     let (bundle, _) = read(&gzip(&jvm.dump(), 10_000), "", Scope::Relevant);
     let diagnosis = Diagnosis::of(&bundle, &[]);
-    assert!(why_and_fix(&diagnosis).0.contains("by group id: \"report-*\" (295, "), "{diagnosis:?}");
+    assert!(why_and_fix(&diagnosis).0.contains("for the group id \"report-*\""), "{diagnosis:?}");
+    let sample = "by group id: \"report-*\" (295, ";
+    assert!(
+        diagnosis.findings[0].evidence.iter().any(|proof| proof.says.en.contains(sample)),
+        "{diagnosis:?}"
+    );
     let (text, page) = (
-        diagnosis.summary_text(Layout::default()),
+        diagnosis.summary_text(Layout::default()) + &diagnosis.findings_text(Layout::default()),
         diagnosis.html(bundle.evidence(), &[], Language::English),
     );
     assert!(
@@ -360,7 +363,8 @@ fn the_sources_are_named_as_text_and_no_content_is_shown() {
     );
     assert!(page.find("class=\"icicle\"").unwrap() < page.find("id=\"findings\"").unwrap());
     assert!(
-        text.find("[GroupMetadataManager.groupMetadataCache===").unwrap() < text.find("grows with").unwrap(),
+        text.find("\n    GroupMetadataManager.groupMetadataCache\n").unwrap()
+            < text.find("grows with").unwrap(),
         "{text}"
     );
     assert!(!(text + &page + &diagnosis.heaps_json(Language::English).to_string()).contains("secret"));

@@ -41,6 +41,9 @@ pub(crate) struct Arguments {
     /// evidence
     #[arg(long, requires = "paths")]
     verify: bool,
+    /// Print the whole text report: all fixes, the evidence, every finding, the memory of each dump and the files
+    #[arg(short, long, conflicts_with_all = ["verify", "compare"])]
+    verbose: bool,
     /// Find what holds the heap also in the dump of a direct memory failure
     #[arg(long, conflicts_with = "verify")]
     holders: bool,
@@ -95,7 +98,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, String> {
     if arguments.verify {
         return verify::run(&input, &arguments.criteria, output);
     }
-    report::run(&input, output)
+    report::run(&input, output, arguments.verbose)
 }
 
 /// Exits with a usage error, in the same form as the errors that clap reports.

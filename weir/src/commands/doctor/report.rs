@@ -14,14 +14,18 @@ use super::read::Input;
 
 /// Diagnoses the evidence and writes the report. An unreadable heap dump does not prevent the other evidence from being
 /// reported.
-pub(super) fn run(input: &Input, output: &Output) -> Result<ExitCode, String> {
+pub(super) fn run(input: &Input, output: &Output, is_verbose: bool) -> Result<ExitCode, String> {
     let diagnosis = Diagnosis::of(&input.bundle, &input.dumps());
     match output.format {
         Format::Json => {
             output.write_json(&Document { input, diagnosis: &diagnosis, language: output.language() })?
         }
         Format::Html => output.write(&diagnosis.html(input.evidence(), &input.dumps(), output.language()))?,
-        Format::Text => output.write(&text_of(input, &diagnosis, output))?,
+        // Without usable evidence, the list of files is all that there is to say.
+        Format::Text if is_verbose || input.verdict().is_err() && diagnosis.findings.is_empty() => {
+            output.write(&text_of(input, &diagnosis, output))?
+        }
+        Format::Text => output.write(&diagnosis.brief_text(output.layout()))?,
     }
     input.verdict()?;
     Ok(ExitCode::SUCCESS)

@@ -11,7 +11,7 @@ use weir_doctor::evidence::Evidence;
 use weir_doctor::findings::{Facts, evidence_text};
 use weir_doctor::report::verification_html;
 use weir_doctor::verify::{
-    CHECKS, NO_CRITICAL_FINDING, Options, moment_ms, verification_text, verify_findings,
+    CHECKS, HEALTH_CHECKS, NO_CRITICAL_FINDING, Options, moment_ms, verification_text, verify_findings,
 };
 
 use super::output::{Format, Output};
@@ -46,10 +46,11 @@ fn since(text: &str) -> Result<i64, String> {
 }
 
 fn check(text: &str) -> Result<String, String> {
-    if CHECKS.contains(&text) || text == NO_CRITICAL_FINDING {
-        return Ok(text.to_owned());
+    let all = [&CHECKS[..], &HEALTH_CHECKS, &[NO_CRITICAL_FINDING]].concat();
+    match all.contains(&text) {
+        true => Ok(text.to_owned()),
+        false => Err(format!("unknown check {text}; the checks are {}", all.join(", "))),
     }
-    Err(format!("unknown check {text}; the checks are {}, {NO_CRITICAL_FINDING}", CHECKS.join(", ")))
 }
 
 fn required(text: &str) -> Result<String, String> {
@@ -77,7 +78,8 @@ pub(super) fn run(input: &Input, criteria: &Criteria, output: &Output) -> Result
         file_times: file_times(input.evidence()),
     };
     let findings = Diagnosis::of(&input.bundle, &dumps).findings;
-    let verification = verify_findings(&Facts::of(input.evidence(), &dumps), &findings, &options);
+    let verification =
+        verify_findings(&Facts::of(input.evidence(), &dumps), &input.bundle, &findings, &options);
     let text = match output.format {
         Format::Json => {
             let mut value = verification.to_json(output.language());

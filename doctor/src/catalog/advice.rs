@@ -1,4 +1,4 @@
-//! The fixes of the table of causes, before `findings::sizing` gives them their values.
+//! The fixes of the table of causes, before `fixes::sizing` gives them their values.
 
 /// Stands for the setting that gives the number of the threads that each have the holder.
 pub(crate) const THREAD_COUNT: &str = "threads";
@@ -13,6 +13,10 @@ pub(crate) enum Amount {
     Transfer,
     /// The number of entries or threads that fit in the budget of one sharer.
     Entries,
+    /// The same, up to the setting's default.
+    EntriesUpTo(u64),
+    /// The agent chooses the size itself.
+    Auto,
     /// `socket.request.max.bytes`, if it is within the budget. Kafka refuses a request pool below that size.
     LargestRequest,
     Fixed(u64),
@@ -30,16 +34,22 @@ pub(crate) enum When {
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Advice {
-    /// English and Chinese. `{0}` is the first setting with its value, `{client}` its place, and `{field}` the holder.
+    /// English and Chinese. `{0}` is the first setting with its value and, for a client's, its place. `{field}` is the holder,
+    /// `{filler}` the code that fills it, and `{kafka}` Kafka with its release.
     /// `{each}` and `{entries}` are those [`Amount`]s, and `{capacity}` is a phrase with the latter.
     pub(crate) words: [&'static str; 2],
     pub(crate) settings: &'static [(&'static str, Amount)],
     pub(crate) needs_restart: bool,
     pub(crate) when: Option<When>,
+    /// What the fix costs, in English and in Chinese.
+    pub(crate) cost: Option<[&'static str; 2]>,
+    /// The kind in `tests/doctor/test_heap_fixes.py` that applies the fix and sees the load finish. A fix without one gets no
+    /// prediction.
+    pub(crate) test: &'static str,
 }
 
 pub(super) const fn restart(en: &'static str, zh: &'static str) -> Advice {
-    Advice { words: [en, zh], settings: &[], needs_restart: true, when: None }
+    Advice { words: [en, zh], settings: &[], needs_restart: true, when: None, cost: None, test: "" }
 }
 
 pub(super) const fn online(en: &'static str, zh: &'static str) -> Advice {
@@ -49,6 +59,14 @@ pub(super) const fn online(en: &'static str, zh: &'static str) -> Advice {
 impl Advice {
     pub(super) const fn sets(self, settings: &'static [(&'static str, Amount)]) -> Self {
         Self { settings, ..self }
+    }
+
+    pub(super) const fn costs(self, en: &'static str, zh: &'static str) -> Self {
+        Self { cost: Some([en, zh]), ..self }
+    }
+
+    pub(super) const fn tested_by(self, test: &'static str) -> Self {
+        Self { test, ..self }
     }
 
     pub(super) const fn when(self, when: When) -> Self {

@@ -15,13 +15,18 @@
 //! use plaintext or also ran out of direct memory. A class histogram outranks a trace, and a dump outranks
 //! both.
 
-use super::{Fix, Proof, Text, human, text};
+use super::common::{inspect_heap, take_dump};
+use super::fix::Fix;
+use crate::evidence::MemoryKind;
+use crate::format::human;
+use crate::language::{Text, text};
+use crate::model::{Model, Proof};
 
 const UNCONFIRMED: &str = "Unconfirmed";
 
 /// How many bytes of the exhausted memory a suspected cause of an out-of-memory failure can account for.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Share {
+pub(crate) enum Share {
     /// The cause's size is unknown. Only a symptom points at it: a stack frame, a thread's name, or its mere presence.
     Unknown,
     /// The most bytes that a suspected cause could hold under the settings. Such a suspect is never reported as the cause of
@@ -36,33 +41,34 @@ pub(super) enum Share {
 }
 
 impl Share {
-    pub(super) fn worst_case(bytes: u64, is_assumed: bool) -> Self {
+    pub(crate) fn worst_case(bytes: u64, is_assumed: bool) -> Self {
         if is_assumed { Self::Assumed(bytes) } else { Self::Possible(bytes) }
     }
 }
 
 /// The explanation of a failure: its cause, the fixes, and the evidence for that cause.
 #[derive(Debug)]
-pub(super) struct Explanation {
-    pub(super) cause: Text,
-    pub(super) remedies: Vec<Fix>,
-    pub(super) evidence: Vec<Proof>,
+pub(crate) struct Explanation {
+    pub(crate) cause: Text,
+    pub(crate) remedies: Vec<Fix>,
+    pub(crate) evidence: Vec<Proof>,
 }
 
 impl Explanation {
-    pub(super) fn new(cause: Text, remedies: Vec<Fix>) -> Self {
+    pub(crate) fn new(cause: Text, remedies: Vec<Fix>) -> Self {
         Self { cause, remedies, evidence: Vec::new() }
     }
 
     /// A sentence without a fix.
-    pub(super) fn says(cause: Text) -> Self {
+    pub(crate) fn says(cause: Text) -> Self {
         Self::new(cause, Vec::new())
     }
 
     /// Appends the cause, fixes and evidence of another explanation to this one.
-    pub(super) fn and(mut self, other: Option<Self>) -> Self {
+    pub(crate) fn and(mut self, other: Option<Self>) -> Self {
         if let Some(other) = other {
-            self.cause = Text::join([&self.cause, &other.cause], " ", "");
+            self.cause =
+                Text::join([&self.cause, &other.cause].into_iter().filter(|it| !it.en.is_empty()), " ", "");
             self.remedies.extend(other.remedies);
             self.evidence.extend(other.evidence);
         }
@@ -70,7 +76,7 @@ impl Explanation {
     }
 
     /// Marks the explanation's cause as unconfirmed, because no figure in the evidence supports it.
-    pub(super) fn unconfirmed(self) -> Self {
+    pub(crate) fn unconfirmed(self) -> Self {
         if is_unconfirmed(&self.cause) {
             return self;
         }
@@ -84,7 +90,7 @@ impl Explanation {
     /// `collect` is the advice to gather more evidence. It becomes the first fix if the cause holds less than a tenth of
     /// `size`, and the only fix if the cause cannot reach a quarter. A cause with only a worst-case estimate keeps its fixes
     /// only if that estimate reaches half of `size`.
-    pub(super) fn weighed(mut self, share: Share, size: Option<u64>, collect: Fix) -> Self {
+    fn weighed(mut self, share: Share, size: Option<u64>, collect: Fix) -> Self {
         let cause = match (share, size) {
             (Share::Possible(bytes), Some(size)) if bytes < size / 2 => {
                 self.remedies.clear();
@@ -136,6 +142,15 @@ impl Explanation {
 }
 
 /// Whether the text of a cause is marked as unconfirmed, because it names only candidates.
-pub(super) fn is_unconfirmed(cause: &Text) -> bool {
+pub(crate) fn is_unconfirmed(cause: &Text) -> bool {
     cause.en.contains(UNCONFIRMED)
+}
+
+/// Checks whether a cause can hold enough of the exhausted heap or direct memory to be stated, and words its explanation
+/// accordingly.
+pub(crate) fn weigh(model: &Model<'_>, kind: MemoryKind, found: Explanation, share: Share) -> Explanation {
+    match kind {
+        MemoryKind::Heap => found.weighed(share, model.full_heap(), inspect_heap()),
+        _ => found.weighed(share, model.sizes.direct, take_dump(model.facts)),
+    }
 }

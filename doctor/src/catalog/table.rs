@@ -2,13 +2,13 @@
 //!
 //! `tests/doctor/test_fixes.py` compiles the Java code that a fix quotes in backticks.
 
-use super::advice::Amount::{Each, Entries, Fixed, Higher, LargestRequest, Lower, Total, Transfer};
+use super::advice::Amount::{
+    Auto, Each, Entries, EntriesUpTo, Fixed, Higher, LargestRequest, Lower, Total, Transfer,
+};
 use super::advice::When::{Has, Lacks, Release};
 use super::advice::{Advice, THREAD_COUNT, online, restart};
-use super::{Area, Buffer, Cause, Population, Process, RECORD_BYTES, Sharers, many};
-use crate::agent::{CONSUMER_LIMIT, HEAP_OPTION};
-use crate::evidence::Gauge;
-use crate::findings::fix::{HEAP, NATIVE};
+use super::names::{HEAP, HEAP_OPTION, MEMORY_OPTION, NATIVE};
+use super::{Area, Buffer, Cause, Gauge, Population, Process, RECORD_BYTES, Sharers, Side, many};
 
 macro_rules! kafka {
     ($path:literal) => {
@@ -24,6 +24,10 @@ const ROW: Cause = Cause {
     under: &[],
     counts: "",
     shared_by: None,
+    side: None,
+    passes_records: false,
+    filler: "",
+    warning: "",
     is_fixed: false,
     leads_anywhere: false,
     cause: ["", ""],
@@ -59,11 +63,14 @@ const LIMIT_BROKER: Advice = restart(
     "用 {0} 启动 Broker，让大请求和远程读取等待内存",
 )
 .sets(&[(HEAP_OPTION, Total)]);
-const LIMIT_CONSUMERS: Advice = restart(
-    "limit all consumers together with -D{0}, and -javaagent:weir-consumer.jar for a hard limit or weir-agent.jar for a soft one",
-    "用 -D{0} 限制所有消费者的总量：-javaagent:weir-consumer.jar 为硬限制，weir-agent.jar 为软限制",
+const CHECK_SIZES: Advice = restart(
+    "start the broker with {0}, which refuses only such a request and names its sender",
+    "用 {0} 启动 Broker，它只拒绝此类请求并指出其发送方",
 )
-.sets(&[(CONSUMER_LIMIT, Total)]);
+.sets(&[(HEAP_OPTION, Total)]);
+const LIMIT_CLIENTS: Advice = SET.sets(&[(MEMORY_OPTION, Auto)]);
+const SMALLER_POLLS: Advice = SET.sets(&[("max.poll.records", Entries)]);
+const SMALLER_BATCHES: Advice = SET.sets(&[("batch.size", Fixed(16_384))]);
 pub(crate) const CLEANER: [&str; 2] = [
     "The log cleaner allocates its whole dedupe buffer at startup, even if no topic is compacted.",
     "日志清理器在启动时一次性分配整个去重缓冲区，即使没有任何主题需要压缩。",
@@ -244,7 +251,7 @@ pub(crate) static CAUSES: &[Cause] = &[
             "Fetch sessions are limited by their number, and each keeps an entry for every partition that it reads.",
             "拉取会话只限个数，每个会话为它读取的每个分区保留一个条目。",
         ],
-        fixes: &[SET.sets(&[("max.incremental.fetch.session.cache.slots", Entries)])],
+        fixes: &[SET.sets(&[("max.incremental.fetch.session.cache.slots", Entries)]).tested_by("fetch_sessions")],
         ..ROW
     },
     Cause {
@@ -282,7 +289,7 @@ pub(crate) static CAUSES: &[Cause] = &[
                 "set {0} and {1} to limit the request bytes on the heap; larger requests are then rejected",
                 "设置 {0} 和 {1}，限制堆上请求的总字节数；更大的请求将被拒绝",
             )
-            .sets(&[("queued.max.request.bytes", Each), ("socket.request.max.bytes", Each)]),
+            .sets(&[("queued.max.request.bytes", Each), ("socket.request.max.bytes", Each)]).tested_by("large_requests"),
             LIMIT_BROKER,
         ],
         ..IN_BROKER
@@ -298,7 +305,7 @@ pub(crate) static CAUSES: &[Cause] = &[
         ],
         fixes: &[
             restart("set {0}, or lower {1}", "设置 {0}，或降低 {1}")
-                .sets(&[("fetch.max.bytes", Transfer), ("remote.log.reader.threads", Lower)]),
+                .sets(&[("fetch.max.bytes", Transfer), ("remote.log.reader.threads", Lower)]).tested_by("remote_reads"),
             LIMIT_BROKER,
         ],
         ..ROW
@@ -380,78 +387,28 @@ pub(crate) static CAUSES: &[Cause] = &[
         methods: &["SkimpyOffsetMap.<init>"],
         is_fixed: true,
         cause: CLEANER,
-        fixes: &[SET.sets(&[("log.cleaner.dedupe.buffer.size", Each)]), RAISE_HEAP],
+        fixes: &[SET.sets(&[("log.cleaner.dedupe.buffer.size", Each)]).tested_by("cleaner_threads"), RAISE_HEAP],
         ..ROW
     },
-    Cause {
-        id: "consumer-fetches",
-        methods: RECEIVING,
-        shared_by: Some(Sharers::CONSUMERS),
-        fields: &[
-            "KafkaChannel.receive",
-            "Selector.completedReceives",
-            "NetworkReceive.buffer",
-            "ClientResponse.responseBody",
-            "FetchBuffer.*",
-            "CompletedFetch.*",
-            "Fetcher.completedFetches",
-            "Fetcher.nextInLineFetch",
-            "Fetcher$CompletedFetch.*",
-            "ShareFetchBuffer.*",
-        ],
-        process: Some(Process::Client),
-        cause: [
-            "A consumer buffers a whole fetch from every broker.",
-            "消费者为每个 Broker 缓冲一整次拉取的数据。",
-        ],
-        fixes: &[
-            restart("set {0} in the {client}", "在{client}中设置 {0}").sets(&[("fetch.max.bytes", Transfer)]),
-            restart(
-                "make the producers send smaller batches, because a batch is fetched whole; until then, raise -Xmx or run fewer consumers in this JVM",
-                "让生产者发送更小的批次，因为批次总是整批拉取；在此之前，提高 -Xmx 或减少该 JVM 中的消费者",
-            )
-            .sets(&[(HEAP, Higher)]),
-            LIMIT_CONSUMERS,
-        ],
-        ..ROW
-    },
-    Cause {
-        id: "producer-buffer",
-        shared_by: Some(Sharers::PRODUCERS),
-        fields: &["RecordAccumulator.*", "BufferPool.free", "Sender.inFlightBatches", "ProducerBatch.*"],
-        counts: "ProducerBatch",
-        cause: [
-            "A producer's accumulator keeps unsent batches up to buffer.memory, and compression buffers and callbacks beyond that.",
-            "生产者的累加器保留未发送的批次，最多 buffer.memory，压缩缓冲区和回调还要另算。",
-        ],
-        fixes: &[
-            restart(
-                "set {0} in the {client}, and share one producer per JVM; every record must fit in that buffer",
-                "在{client}中设置 {0}，每个 JVM 共用一个生产者；每条记录都必须放得进该缓冲区",
-            )
-            .sets(&[("buffer.memory", Transfer)]),
-            restart(
-                "set {0} in the {client}; each partition takes a whole batch, and one above the topic's max.message.bytes is split again and again",
-                "在{client}中设置 {0}，因为每个分区都占用一整个批次，而超过主题 max.message.bytes 的批次会被反复拆分",
-            )
-            .sets(&[("batch.size", Fixed(16_384))]),
-        ],
-        ..ROW
-    },
+    FETCHES,
+    PRODUCER_BUFFER,
+    SPLIT_BATCHES,
     Cause {
         id: "sink-batch",
+        side: Some(Side::Consumer),
+        passes_records: true,
         shared_by: Some(Sharers::TASKS),
         fields: &["WorkerSinkTask.messageBatch"],
         cause: [
             "A sink task converts all records of a poll before it delivers them.",
             "Sink 任务先转换一次 poll 的全部记录再交付。",
         ],
-        fixes: &[online("lower {0} in the connector", "在连接器中降低 {0}")
-            .sets(&[("consumer.override.max.poll.records", Lower)])],
+        fixes: &[SMALLER_POLLS, RAISE_HEAP],
         ..ROW
     },
     Cause {
         id: "streams-cache",
+        passes_records: true,
         shared_by: Some(Sharers::STREAMS),
         fields: &["ThreadCache.caches", "NamedCache.*"],
         counts: "LRUCacheEntry",
@@ -460,7 +417,7 @@ pub(crate) static CAUSES: &[Cause] = &[
             "set {0} (cache.max.bytes.buffering before 3.4)",
             "设置 {0}（3.4 之前为 cache.max.bytes.buffering）",
         )
-        .sets(&[("statestore.cache.max.bytes", Each)])],
+        .sets(&[("statestore.cache.max.bytes", Each)]).tested_by("streams_cache")],
         ..ROW
     },
     Cause {
@@ -504,6 +461,7 @@ pub(crate) static CAUSES: &[Cause] = &[
     },
     Cause {
         id: "streams-input",
+        passes_records: true,
         fields: &["RecordQueue.fifoQueue"],
         cause: [
             "Kafka Streams buffers the input records of each partition.",
@@ -627,6 +585,37 @@ pub(crate) static CAUSES: &[Cause] = &[
             "更正创建或扩容主题的请求中的分区数",
         )],
         ..ROW
+    },
+    Cause {
+        id: "declared-records",
+        methods: &["DefaultRecord.readFrom"],
+        frames: r"\.DefaultRecord\.read|DataLogInputStream\.nextBatch|SnappyInputStream\.hasNextChunk",
+        cause: [
+            "A small compressed batch can declare records of any size, and the broker allocates that size (CVE-2026-114349).",
+            "很小的压缩批次可以声明任意大的记录，而 Broker 会照此分配内存（CVE-2026-114349）。",
+        ],
+        fixes: &[
+            restart("upgrade to Kafka 4.2.2, 4.3.2 or 4.4.0, and set {0}", "升级到 Kafka 4.2.2、4.3.2 或 4.4.0，并设置 {0}")
+                .sets(&[("max.decompressed.message.bytes", Transfer)])
+                .costs("larger records are then rejected; a larger heap does not help", "更大的记录将被拒绝；加大堆无济于事"),
+            CHECK_SIZES,
+        ],
+        ..IN_BROKER
+    },
+    Cause {
+        id: "declared-fields",
+        frames: r"\.message\.\w+RequestData[\w$]*\.read$|[uU]nknownTaggedField",
+        populations: &[many(100_000, &["RawTaggedField"], 64, ["tagged fields", "带标签的字段"])],
+        cause: [
+            "A small request can declare millions of elements or tagged fields, and the broker allocates them (CVE-2026-111108, CVE-2026-111115).",
+            "很小的请求可以声明数百万个元素或带标签的字段，而 Broker 会照此分配内存（CVE-2026-111108、CVE-2026-111115）。",
+        ],
+        fixes: &[
+            restart("upgrade to Kafka 4.2.2, 4.3.2 or 4.4.0", "升级到 Kafka 4.2.2、4.3.2 或 4.4.0")
+                .costs("a larger heap does not help", "加大堆无济于事"),
+            CHECK_SIZES,
+        ],
+        ..IN_BROKER
     },
     Cause {
         id: "large-record",
@@ -849,15 +838,19 @@ pub(crate) static CAUSES: &[Cause] = &[
     },
     Cause {
         id: "debezium-queue",
+        passes_records: true,
+        filler: "base.ChangeEventQueue",
+        shared_by: Some(Sharers::CHANGE_QUEUES),
         is_client: true,
         frames: r"^io\.debezium\.",
         traces: &["io.debezium.connector."],
         cause: [
-            "Debezium limits its queue of change events by count, not by bytes, so large rows can fill the heap.",
+            "Debezium limits its queue of change events and its batches by count, not by bytes, so large rows can fill the heap.",
             "Debezium 的变更事件队列默认只限条数、不限字节，大行可能占满堆。",
         ],
-        fixes: &[online("set {0} in the connector, and lower {1}", "在连接器中设置 {0}，并降低 {1}")
-            .sets(&[("max.queue.size.in.bytes", Each), ("max.batch.size", Lower)])],
+        fixes: &[online("set {0} and {1} in the connector", "在连接器中设置 {0} 和 {1}")
+            .sets(&[("max.queue.size.in.bytes", Each), ("max.batch.size", EntriesUpTo(2_048))])
+            .tested_by("change_queue")],
         source: "https://github.com/debezium/debezium/blob/main/debezium-core/src/main/java/io/debezium/connector/base/ChangeEventQueue.java",
         ..ROW
     },
@@ -948,7 +941,7 @@ pub(crate) static CAUSES: &[Cause] = &[
     },
 ];
 
-pub(super) const BLOCKED_SENDS: Cause = Cause {
+pub(crate) const BLOCKED_SENDS: Cause = Cause {
     id: "blocked-sends",
     cause: [
         "The producer blocks while the brokers do not take its records, so later sends queue up outside buffer.memory.",
@@ -965,7 +958,7 @@ pub(super) const BLOCKED_SENDS: Cause = Cause {
     ..ROW
 };
 
-pub(super) const EXECUTOR: Cause = Cause {
+pub(crate) const EXECUTOR: Cause = Cause {
     id: "executor-queue",
     cause: [
         "Tasks are submitted to an executor faster than it runs them.",
@@ -976,12 +969,13 @@ pub(super) const EXECUTOR: Cause = Cause {
             "bound the queue of {field}, with `new ArrayBlockingQueue<>({entries})` and `new CallerRunsPolicy()`",
             "用 `new ArrayBlockingQueue<>({entries})` 和 `new CallerRunsPolicy()` 限制 {field} 的队列长度",
         ),
+        LIMIT_CLIENTS,
         PAUSE,
     ],
     ..ROW
 };
 
-pub(super) const VIRTUAL_THREADS: Cause = Cause {
+pub(crate) const VIRTUAL_THREADS: Cause = Cause {
     id: "virtual-threads",
     cause: [
         "Virtual threads keep their stacks in the heap while they wait.",
@@ -997,8 +991,9 @@ pub(super) const VIRTUAL_THREADS: Cause = Cause {
     ..ROW
 };
 
-pub(super) const SINK: Cause = Cause {
+pub(crate) const SINK: Cause = Cause {
     id: "sink-buffer",
+    passes_records: true,
     is_client: true,
     populations: &[many(
         5_000,
@@ -1022,6 +1017,7 @@ pub(super) const SINK: Cause = Cause {
             "make the task remove the records from {field} when it flushes",
             "让任务在刷写时移除 {field} 中的记录",
         ),
+        LIMIT_CLIENTS,
         online(
             "lower the connector's batch, flush or part size, or run fewer tasks on each worker",
             "降低连接器的批次、刷写或分片大小，或减少每个 Worker 上的任务数",
@@ -1030,7 +1026,7 @@ pub(super) const SINK: Cause = Cause {
     ..ROW
 };
 
-pub(super) const CONNECTIONS_OF_ONE: Cause = Cause {
+pub(crate) const CONNECTIONS_OF_ONE: Cause = Cause {
     id: "connections",
     cause: OPEN_CONNECTIONS,
     fixes: &[
@@ -1038,13 +1034,14 @@ pub(super) const CONNECTIONS_OF_ONE: Cause = Cause {
             "set {0}; further connections from an address are then refused",
             "设置 {0}；同一地址更多的连接将被拒绝",
         )
-        .sets(&[("max.connections.per.ip", Entries)]),
+        .sets(&[("max.connections.per.ip", Entries)])
+        .tested_by("tls_connections"),
         CLOSE_CONNECTIONS,
     ],
     ..ROW
 };
 
-pub(super) const CLIENT_METRICS: Cause = Cause {
+pub(crate) const CLIENT_METRICS: Cause = Cause {
     id: "metrics",
     cause: [
         "Every client id has its own metrics. A broker with quotas keeps them for an hour after the last request.",
@@ -1057,7 +1054,17 @@ pub(super) const CLIENT_METRICS: Cause = Cause {
     ..ROW
 };
 
-pub(super) const TOPIC_METRICS: Cause = Cause {
+pub(crate) const METRICS_OF_CLIENTS: Cause = Cause {
+    id: "metrics",
+    cause: [
+        "Every client has its own metrics, which leak unless the client is closed.",
+        "每个客户端都有自己的指标，客户端不关闭，这些指标就会泄漏。",
+    ],
+    fixes: &[CLOSE_CLIENTS],
+    ..ROW
+};
+
+pub(crate) const TOPIC_METRICS: Cause = Cause {
     id: "metrics",
     cause: [
         "A client has metrics for each topic that it uses, and may keep them until it is closed.",
@@ -1073,7 +1080,7 @@ pub(super) const TOPIC_METRICS: Cause = Cause {
     ..ROW
 };
 
-pub(super) const SINK_STATE: Cause = Cause {
+pub(crate) const SINK_STATE: Cause = Cause {
     id: "sink-state",
     shared_by: Some(Sharers::TASKS),
     cause: [
@@ -1093,7 +1100,7 @@ pub(super) const SINK_STATE: Cause = Cause {
     ..ROW
 };
 
-pub(super) const JVM_TABLE: Cause = Cause {
+pub(crate) const JVM_TABLE: Cause = Cause {
     id: "jvm-table",
     is_fixed: true,
     cause: [
@@ -1108,7 +1115,7 @@ pub(super) const JVM_TABLE: Cause = Cause {
     ..ROW
 };
 
-pub(super) const IN_JDK: Cause = Cause {
+pub(crate) const IN_JDK: Cause = Cause {
     id: "unknown",
     cause: [
         "The dump does not show which field of the application it belongs to.",
@@ -1124,8 +1131,9 @@ pub(super) const IN_JDK: Cause = Cause {
     ..ROW
 };
 
-pub(super) const POLLED: Cause = Cause {
+pub(crate) const POLLED: Cause = Cause {
     id: "polled-records",
+    passes_records: true,
     is_client: true,
     populations: &[many(5_000, &["ConsumerRecord"], RECORD_BYTES, ["ConsumerRecords", "ConsumerRecord"])],
     source: kafka!("clients/src/main/java/org/apache/kafka/clients/consumer/KafkaConsumer"),
@@ -1133,28 +1141,31 @@ pub(super) const POLLED: Cause = Cause {
         "The application keeps records that it has already polled, so no fetch setting helps.",
         "应用保留着已经 poll 到的记录，拉取相关的配置无济于事。",
     ],
-    fixes: &[restart(
-        "bound {field}{capacity}, or pause the consumer while it is full",
-        "限制 {field} 的大小{capacity}，或在其已满时暂停消费者",
-    )],
+    fixes: &[
+        restart(
+            "bound {field}{capacity}, or pause the consumer while it is full",
+            "限制 {field} 的大小{capacity}，或在其已满时暂停消费者",
+        ),
+        LIMIT_CLIENTS,
+    ],
     ..ROW
 };
 
-pub(super) const ONE_POLL: Cause = Cause {
+pub(crate) const ONE_POLL: Cause = Cause {
     id: "poll-result",
+    filler: "consumer.KafkaConsumer",
+    side: Some(Side::Consumer),
+    passes_records: true,
     shared_by: Some(Sharers::CONSUMERS),
     cause: [
         "A consumer decompresses and deserializes all records of a poll at once, and no fetch setting limits their size.",
         "消费者一次性解压并反序列化一次 poll 的全部记录，拉取相关的配置限制不了它们的大小。",
     ],
-    fixes: &[
-        restart("set {0} in the {client}", "在{client}中设置 {0}").sets(&[("max.poll.records", Entries)]),
-        RAISE_HEAP,
-    ],
+    fixes: &[SMALLER_POLLS.tested_by("large_poll"), RAISE_HEAP],
     ..ROW
 };
 
-pub(super) const PER_THREAD: Cause = Cause {
+pub(crate) const PER_THREAD: Cause = Cause {
     id: "unknown",
     cause: ["Each thread of a pool keeps its own.", "线程池中的每个线程各保留一份。"],
     fixes: &[
@@ -1165,7 +1176,7 @@ pub(super) const PER_THREAD: Cause = Cause {
     ..ROW
 };
 
-pub(super) const IN_KAFKA: Cause = Cause {
+pub(crate) const IN_KAFKA: Cause = Cause {
     id: "unknown",
     cause: [
         "The doctor knows no setting that limits this part of Kafka.",
@@ -1179,7 +1190,7 @@ pub(super) const IN_KAFKA: Cause = Cause {
     ..ROW
 };
 
-pub(super) const UNKNOWN: Cause = Cause {
+pub(crate) const UNKNOWN: Cause = Cause {
     id: "unknown",
     cause: [
         "The holder is not part of Kafka, so no Kafka setting limits it.",
@@ -1192,5 +1203,113 @@ pub(super) const UNKNOWN: Cause = Cause {
         ),
         RAISE_HEAP,
     ],
+    ..ROW
+};
+
+pub(crate) const FETCHES: Cause = Cause {
+        id: "consumer-fetches",
+        side: Some(Side::Consumer),
+        passes_records: true,
+        methods: RECEIVING,
+        shared_by: Some(Sharers::CONSUMERS),
+        fields: &[
+            "KafkaChannel.receive",
+            "Selector.completedReceives",
+            "NetworkReceive.buffer",
+            "ClientResponse.responseBody",
+            "FetchBuffer.*",
+            "CompletedFetch.*",
+            "Fetcher.completedFetches",
+            "Fetcher.nextInLineFetch",
+            "Fetcher$CompletedFetch.*",
+            "ShareFetchBuffer.*",
+        ],
+        process: Some(Process::Client),
+        cause: [
+            "A consumer buffers a whole fetch from every broker.",
+            "消费者为每个 Broker 缓冲一整次拉取的数据。",
+        ],
+        fixes: &[
+            SET.sets(&[("fetch.max.bytes", Transfer)]).tested_by("consumer_fetches"),
+            restart(
+                "make the producers send smaller batches, because a batch is fetched whole; until then, raise -Xmx or run fewer consumers in this JVM",
+                "让生产者发送更小的批次，因为批次总是整批拉取；在此之前，提高 -Xmx 或减少该 JVM 中的消费者",
+            )
+            .sets(&[(HEAP, Higher)]),
+            LIMIT_CLIENTS,
+        ],
+        ..ROW
+    };
+
+pub(crate) const PRODUCER_BUFFER: Cause = Cause {
+    id: "producer-buffer",
+    side: Some(Side::Producer),
+    passes_records: true,
+    shared_by: Some(Sharers::PRODUCERS),
+    fields: &["RecordAccumulator.*", "BufferPool.free", "Sender.inFlightBatches", "ProducerBatch.*"],
+    counts: "ProducerBatch",
+    cause: [
+        "A producer's accumulator keeps unsent batches up to buffer.memory, and compression buffers and callbacks beyond that.",
+        "生产者的累加器保留未发送的批次，最多 buffer.memory，压缩缓冲区和回调还要另算。",
+    ],
+    fixes: &[
+        SET.sets(&[("buffer.memory", Transfer)]).tested_by("producer_buffer").costs(
+            "every record must fit in buffer.memory, and each producer has a buffer of its own",
+            "每条记录都必须放得进 buffer.memory，且每个生产者各有一个缓冲区",
+        ),
+        SMALLER_BATCHES.costs(
+            "each partition takes a whole batch; smaller batches compress less well",
+            "每个分区都占用一整个批次；批次越小，压缩效果越差",
+        ),
+        LIMIT_CLIENTS,
+    ],
+    ..ROW
+};
+
+/// Batches that come from a split are allocated outside the producer's pool.
+pub(crate) const SPLIT_BATCHES: Cause = Cause {
+    id: "producer-buffer",
+    is_client: true,
+    side: Some(Side::Producer),
+    warning: "splitting and retrying",
+    cause: [
+        "The producer splits a batch above the topic's max.message.bytes again and again, and buffer.memory does not count the results.",
+        "生产者反复拆分超过主题 max.message.bytes 的批次，而拆分的结果不计入 buffer.memory。",
+    ],
+    fixes: &[
+        SMALLER_BATCHES,
+        online(
+            "raise the topic's max.message.bytes above batch.size",
+            "把主题的 max.message.bytes 提高到 batch.size 以上",
+        ),
+    ],
+    ..ROW
+};
+
+pub(crate) const SOURCE_BATCH: Cause = Cause {
+    id: "source-batch",
+    passes_records: true,
+    shared_by: Some(Sharers::TASKS),
+    cause: [
+        "A source task returned these records from one poll, and Connect keeps all of them until the last is sent.",
+        "这些记录来自 Source 任务的同一次 poll，Connect 会一直保留它们，直到最后一条发出。",
+    ],
+    fixes: &[online(
+        "lower the connector's batch size, so that {filler} returns at most {entries} records from a poll",
+        "降低连接器的批次大小，使 {filler} 每次 poll 至多返回 {entries} 条记录",
+    )],
+    ..ROW
+};
+
+pub(crate) const LEAK_IN_KAFKA: Cause = Cause {
+    id: "unknown",
+    cause: [
+        "This is a leak in Kafka: the collection has far more entries than the process has owners, partitions or connections for.",
+        "这是 Kafka 中的泄漏：该集合的条目数远多于进程中的所有者、分区和连接。",
+    ],
+    fixes: &[restart(
+        "upgrade {kafka} to the latest patch release; if {field} still grows, report the leak",
+        "把 {kafka} 升级到最新的补丁版本；若 {field} 仍然增长，请报告该泄漏",
+    )],
     ..ROW
 };

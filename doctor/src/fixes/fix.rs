@@ -2,17 +2,36 @@
 
 use serde_json::{Value, json};
 
-use super::{Language, Remedy, Text};
+use crate::language::{Language, Text};
 
-pub(crate) const HEAP: &str = "-Xmx";
-pub(crate) const DIRECT: &str = "-XX:MaxDirectMemorySize";
-pub(crate) const CACHE_CAP: &str = "jdk.nio.maxCachedBufferSize";
-pub(crate) const CONTAINER: &str = "container";
-/// The bound that a library gets for its native memory.
-pub(crate) const NATIVE: &str = "native";
 /// The subjects of the advice to collect evidence.
 pub(crate) const CAPTURE: &str = "capture";
 pub(crate) const DUMP: &str = "dump";
+
+/// A recommended fix.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Remedy {
+    /// The action that the fix asks the operator to take.
+    pub action: Text,
+    /// The most bytes that the fix frees, if that can be computed.
+    pub frees_bytes: Option<u64>,
+    /// Whether the fix needs a restart of the broker.
+    pub needs_restart: bool,
+    /// The fix's limitations or risks.
+    pub caution: Option<Text>,
+}
+
+impl Remedy {
+    /// Returns this recommended fix as JSON, with its texts in `language`.
+    pub(crate) fn to_json(&self, language: Language) -> Value {
+        json!({
+            "action": self.action.get(language),
+            "frees_bytes": self.frees_bytes,
+            "needs_restart": self.needs_restart,
+            "caution": self.caution.as_ref().map(|caution| caution.get(language)),
+        })
+    }
+}
 
 /// The new value of a setting, or only its direction if the evidence lacks a figure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,8 +59,10 @@ pub(crate) struct Fix {
     /// Fixes with the same subject are duplicates. By default it is the first setting that the fix changes.
     pub(crate) subject: Option<&'static str>,
     pub(crate) changes: Vec<(&'static str, To)>,
-    /// The prefix that the settings need in the process's configuration, such as `consumer.` in a Connect worker.
-    pub(crate) prefix: &'static str,
+    /// The prefixes that settings of clients need in the process's configuration, such as `consumer.` in a Connect worker.
+    pub(crate) prefixes: Vec<(&'static str, String)>,
+    /// The address of a public source, or nothing.
+    pub(crate) source: &'static str,
     pub(crate) prediction: Option<Prediction>,
     /// The fix rejects requests that the broker accepts now, so its caution belongs on the first screen.
     pub(crate) rejects_traffic: bool,
@@ -56,7 +77,8 @@ impl Fix {
             caution: None,
             subject: None,
             changes: Vec::new(),
-            prefix: "",
+            prefixes: Vec::new(),
+            source: "",
             prediction: None,
             rejects_traffic: false,
         }
@@ -83,6 +105,32 @@ impl Fix {
         self.moves(setting, To::Value(value))
     }
 
+    /// The fix that makes the changes of both.
+    pub(crate) fn and(mut self, other: Self) -> Self {
+        self.action = Text::join([&self.action, &other.action], ", and ", "，并");
+        self.caution = self
+            .caution
+            .into_iter()
+            .chain(other.caution)
+            .reduce(|one, next| Text::join([&one, &next], "; ", "；"));
+        self.needs_restart |= other.needs_restart;
+        self.changes.extend(other.changes);
+        self.prefixes.extend(other.prefixes);
+        self
+    }
+
+    /// Each changed setting under its whole key, with its value.
+    fn keys(&self) -> Vec<(String, Option<u64>)> {
+        let mut keys = Vec::new();
+        for (name, _) in &self.changes {
+            let mut prefixes: Vec<_> =
+                self.prefixes.iter().filter(|(of, _)| of == name).map(|(_, it)| it.as_str()).collect();
+            prefixes.resize(prefixes.len().max(1), "");
+            keys.extend(prefixes.into_iter().map(|prefix| (format!("{prefix}{name}"), self.value(name))));
+        }
+        keys
+    }
+
     pub(crate) fn change(&self, setting: &str) -> Option<To> {
         self.changes.iter().find(|(name, _)| *name == setting).map(|(_, to)| *to)
     }
@@ -91,7 +139,7 @@ impl Fix {
         if let To::Value(value) = self.change(setting)? { Some(value) } else { None }
     }
 
-    pub(super) fn remedy(&self) -> Remedy {
+    pub(crate) fn remedy(&self) -> Remedy {
         let Self { action, frees_bytes, needs_restart, caution, .. } = self.clone();
         Remedy { action, frees_bytes, needs_restart, caution }
     }
@@ -117,13 +165,9 @@ impl Fixes {
     pub(crate) fn json(&self, remedy: &Remedy, language: Language) -> Value {
         let mut json = remedy.to_json(language);
         if let Some(fix) = self.of(remedy) {
-            json["changes"] = fix
-                .changes
-                .iter()
-                .map(
-                    |(name, _)| json!({"setting": format!("{}{name}", fix.prefix), "value": fix.value(name)}),
-                )
-                .collect();
+            let changes = fix.keys().into_iter().map(|(key, value)| json!({"setting": key, "value": value}));
+            json["changes"] = changes.collect();
+            json["source"] = Some(fix.source).filter(|source| !source.is_empty()).into();
             let fields = |it: Prediction| json!({"area": it.area, "used_bytes": it.used_bytes, "limit_bytes": it.limit_bytes});
             json["predicted"] = fix.prediction.map(fields).into();
         }

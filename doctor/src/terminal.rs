@@ -1,9 +1,14 @@
 //! Lays out report text for a terminal: character widths, line wrapping and tables. Invariant: text from evidence cannot
 //! inject control sequences, see [`plain`].
 
+use std::fmt::Write as _;
+
 use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
 
 use crate::language::{Language, Text};
+
+/// Width of the column with labels.
+pub(crate) const LABEL: usize = 12;
 
 /// The options for terminal output: width, colour and language.
 #[derive(Debug, Clone, Copy)]
@@ -221,6 +226,33 @@ fn list(layout: Layout, heads: &[String], rows: &[Vec<String>]) -> String {
         }
     }
     text
+}
+
+/// Writes `text` wrapped into rows, each indented by `indent` columns.
+pub(crate) fn rows(out: &mut String, layout: Layout, indent: usize, text: &str) {
+    for row in wrap(text, layout.width.saturating_sub(indent).max(20)) {
+        let _ = writeln!(out, "{:indent$}{row}", "");
+    }
+}
+
+pub(crate) fn labelled(out: &mut String, layout: Layout, label: &str, text: &str) {
+    labelled_in(out, layout, label, text, None);
+}
+
+/// Writes `label`, and `text` wrapped in a column beside it.
+pub(crate) fn labelled_in(out: &mut String, layout: Layout, label: &str, text: &str, colour: Option<&str>) {
+    let indent = if colour.is_some() { 0 } else { 2 };
+    let room = layout.width.saturating_sub(LABEL).max(20);
+    for (index, row) in wrap(text, room).iter().enumerate() {
+        let label = if index == 0 { label } else { "" };
+        let gap = LABEL.saturating_sub(indent + text_columns(label));
+        let (start, end) = match colour {
+            Some(code) if layout.colour => (format!("\x1b[{code}m"), "\x1b[0m"),
+            _ => (String::new(), ""),
+        };
+        let line = format!("{:indent$}{start}{label}{end}{:gap$}{start}{row}{end}", "", "");
+        let _ = writeln!(out, "{}", line.trim_end());
+    }
 }
 
 #[cfg(test)]

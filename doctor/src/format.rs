@@ -1,6 +1,8 @@
 //! Formats numbers for reports. A size is shown as exact bytes with thousands separators, and beside that in a binary unit
 //! such as MiB.
 
+pub(crate) use self::{bytes as exact, size as human};
+
 /// Formats a number with its digits in groups of three.
 pub fn bytes(value: u64) -> String {
     let digits = value.to_string();
@@ -41,7 +43,7 @@ pub fn size_with_decimals(value: u64, decimals: usize) -> String {
 }
 
 /// Chooses the unit for a table column of byte counts from its largest value. Returns the unit's name and its size in bytes.
-pub(super) fn unit(largest: u64) -> (&'static str, u64) {
+pub(crate) fn unit(largest: u64) -> (&'static str, u64) {
     match largest {
         0..0x10_0000 => ("KiB", 1 << 10),
         0x10_0000..0x271_0000_0000 => ("MiB", 1 << 20),
@@ -50,11 +52,16 @@ pub(super) fn unit(largest: u64) -> (&'static str, u64) {
 }
 
 /// A moment in UTC.
-pub(super) fn moment(time_ms: u64) -> String {
+pub(crate) fn moment(time_ms: u64) -> String {
     match i64::try_from(time_ms).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok()) {
         Some(time) => time.strftime("%Y-%m-%d %H:%M:%S UTC").to_string(),
         None => format!("{time_ms} ms after 1970-01-01 UTC"),
     }
+}
+
+/// `part` in percent of `whole`, rounded down.
+pub(crate) fn percent(part: u64, whole: u64) -> u128 {
+    u128::from(part) * 100 / u128::from(whole.max(1))
 }
 
 #[cfg(test)]

@@ -4,24 +4,45 @@
 //! - its direct memory limit is below what is in use, or lower than one that has run out;
 //! - a client's threads × its transfer still exceed the direct memory limit that has run out.
 //!
-//! A fix whose limits do not fit in the container also names the container that they need.
+//! A lower number of threads follows their measured load. A fix whose limits do not fit in the container also names the container that they need.
 
-use super::fix::{CACHE_CAP, CONTAINER, DIRECT, HEAP, NATIVE, Prediction, To};
-use super::model::{Model, Sizes, option_size};
-use super::{Draft, Fix, human, text};
-use crate::agent;
+use super::common::{measure_again, take_dump};
+use super::fix::{CAPTURE, Fix, Prediction, To};
+use crate::catalog::{CACHE_CAP, CONTAINER, DIRECT, HEAP, NATIVE, Side};
+use crate::causes::place::places;
 use crate::evidence::MemoryKind;
+use crate::format::human;
+use crate::language::text;
+use crate::model::threads::Load;
+use crate::model::{Model, Sizes, agent, option_size};
 
-pub(super) fn test_fixes(model: &Model<'_>, finding: &mut Draft) {
-    finding.remedies =
-        std::mem::take(&mut finding.remedies).into_iter().filter_map(|fix| apply(model, fix)).collect();
+/// The fixes that pass their trial.
+pub(crate) fn passed(model: &Model<'_>, fixes: Vec<Fix>) -> Vec<Fix> {
+    fixes.into_iter().filter_map(|fix| apply(model, fix)).collect()
+}
+
+/// Adapts the fixes of an unconfirmed cause: they promise nothing. If `is_perishable`, they would destroy the evidence, so a
+/// capture comes first unless there is one.
+pub(crate) fn without_proof(model: &Model<'_>, fixes: &mut Vec<Fix>, is_perishable: bool) {
+    for fix in fixes.iter_mut() {
+        (fix.frees_bytes, fix.prediction) = (None, None);
+    }
+    if is_perishable && model.facts.dumps.is_empty() && model.facts.evidence.class_histograms.is_empty() {
+        fixes.retain(|fix| fix.subject != Some(CAPTURE));
+        let capture = if model.kills.is_some() { measure_again() } else { take_dump(model.facts) };
+        fixes.insert(0, capture);
+    }
 }
 
 /// The first setting of a fix with its present value, if each one is already below its new value or within a tenth of it.
-pub(super) fn in_force(model: &Model<'_>, fix: &Fix) -> Option<(&'static str, u64)> {
+/// `side` is the kind of client that the settings are for.
+pub(crate) fn in_force(model: &Model<'_>, side: Option<Side>, fix: &Fix) -> Option<(&'static str, u64)> {
+    let present = |name| match side {
+        Some(side) => places(model, side, name).into_iter().filter_map(|place| place.present).max(),
+        None => model.present(name),
+    };
     let values = fix.changes.iter().filter_map(|(name, _)| Some((*name, fix.value(name)?)));
-    let present =
-        values.map(|(name, new)| Some((name, model.present(name).filter(|now| now - now / 10 <= new)?)));
+    let present = values.map(|(name, new)| Some((name, present(name).filter(|now| now - now / 10 <= new)?)));
     present.collect::<Option<Vec<_>>>()?.first().copied()
 }
 
@@ -35,13 +56,33 @@ fn apply(model: &Model<'_>, mut fix: Fix) -> Option<Fix> {
     };
     let direct_needed = if has_failed(MemoryKind::Direct) { model.sizes.direct } else { model.live_direct() };
     let starves_direct = fix.value(DIRECT).is_some_and(|direct| Some(direct) < direct_needed);
-    if starves_heap || starves_direct || in_force(model, &fix).is_some() {
+    if starves_heap || starves_direct || (fix.prefixes.is_empty() && in_force(model, None, &fix).is_some()) {
         return None;
     }
     size_heap(model, &mut fix);
-    let in_container = fit_container(model, &mut fix);
-    fix.prediction = fix.prediction.or_else(|| transfers(model, &fix)).or(in_container);
-    fix.prediction.is_none_or(|result| result.used_bytes <= result.limit_bytes).then_some(fix)
+    size_threads(model, &mut fix)?;
+    fit_container(model, &mut fix);
+    let needed = transfers(model, &fix);
+    fix.prediction = fix.prediction.or(needed.filter(|_| model.transfers().is_some_and(|it| it.are_counted)));
+    needed.is_none_or(|result| result.used_bytes <= result.limit_bytes).then_some(fix)
+}
+
+/// Gives a smaller pool of threads the size that its measured load needs. Returns `None` if the load needs every thread.
+fn size_threads(model: &Model<'_>, fix: &mut Fix) -> Option<()> {
+    let [(name, to)] = fix.changes[..] else { return Some(()) };
+    let load = Load::of(model.facts, name).filter(|_| !model.facts.assumes(name));
+    let Some(load) = load else { return Some(()) };
+    let (now, percent) = (model.facts.setting(name), load.idle_percent);
+    let needed = load.needed_threads(now).max(fix.value(name).unwrap_or(0));
+    if to != To::Value(needed) {
+        fix.frees_bytes = None;
+    }
+    fix.changes = vec![(name, To::Value(needed))];
+    fix.action = text!(
+        "set {name}={needed} (now {now}); these threads were at least {percent} % idle",
+        "设置 {name}={needed}（现为 {now}）；这些线程至少有 {percent} % 的时间空闲"
+    );
+    (needed < now).then_some(())
 }
 
 /// Gives a higher heap its size, if a dump shows what the heap must hold.
@@ -67,8 +108,8 @@ fn transfers(model: &Model<'_>, fix: &Fix) -> Option<Prediction> {
     Some(Prediction { area: "direct", used_bytes: threads.saturating_mul(each_bytes), limit_bytes })
 }
 
-/// Adds the container that a fix of the process's limits needs, and predicts how full the container can get.
-fn fit_container(model: &Model<'_>, fix: &mut Fix) -> Option<Prediction> {
+/// Adds the container that a fix of the process's limits needs.
+fn fit_container(model: &Model<'_>, fix: &mut Fix) -> Option<()> {
     let (now, action) = (model.expected(), &fix.action);
     let after = |setting, limit: Option<u64>| match fix.change(setting)? {
         To::Value(bytes) => Some(bytes),
@@ -97,5 +138,5 @@ fn fit_container(model: &Model<'_>, fix: &mut Fix) -> Option<Prediction> {
             text!("{action}, and give the container {size}", "{action}，并把容器限额提高到 {size}"; action);
         fix.changes.push((CONTAINER, To::Value(sizes.container?)));
     }
-    Some(Prediction { area: "container", used_bytes: sizes.claimed()?, limit_bytes: sizes.container? })
+    Some(())
 }

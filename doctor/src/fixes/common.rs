@@ -1,37 +1,42 @@
 //! Fixes that several rules recommend, each worded once. Values are written so that they can be pasted.
 
-use super::consumer_fetch::Fetches;
-use super::fix::{CACHE_CAP, CAPTURE, DIRECT, DUMP, HEAP, To};
-use super::model::{Model, Transfers, option_size};
-use super::{CAP_BYTES, Facts, Fix, TRANSFER_BYTES, Text, decode_size, human, text};
-use crate::evidence::{MemoryKind, ThreadRole};
+use super::fix::{CAPTURE, DUMP, Fix, To};
+use crate::catalog::{CACHE_CAP, DIRECT, HEAP, MEMORY_OPTION};
+use crate::causes::fetches::{DEFAULT_FETCH_BYTES, DEFAULT_PARTITION_BYTES, Fetches};
+use crate::evidence::{Gauge, MemoryKind, ThreadRole};
+use crate::format::human;
 use crate::jvm_plan::{JvmPlan, JvmTerm};
+use crate::language::{Text, text};
+use crate::model::agent::{WINDOW_BYTES, WINDOW_PROPERTY, has_memory_option, heap_caution, window};
+use crate::model::{Facts, Model, Transfers, option_size};
 
 /// Kafka's default of `remote.log.reader.threads`.
 const DEFAULT_READERS: u64 = 10;
 /// Up to this size, the direct memory that all transfers need is better allowed than reduced.
 const SMALL_DEMAND_BYTES: u64 = 256 << 20;
+/// The recommended value of `jdk.nio.maxCachedBufferSize`. It is small enough to free nearly all cached memory, and large
+/// enough to keep the buffers of ordinary requests.
+pub(crate) const CAP_BYTES: u64 = 1 << 20;
+/// The recommended size limit for requests and fetches, which is still generous.
+pub(crate) const TRANSFER_BYTES: u64 = 16 << 20;
+/// The fetch size to recommend after an out-of-memory failure if the JVM's memory limit is unknown.
+const SMALL_FETCH_BYTES: u64 = 4 << 20;
+/// The default window is this fraction of the direct memory limit, up to `DEFAULT_WINDOW_BYTES`.
+const WINDOWS_PER_LIMIT: u64 = 128;
+const DEFAULT_WINDOW_BYTES: u64 = 1 << 20;
 const REQUEST_SIZE: &str = "socket.request.max.bytes";
-
-/// The size of the largest request for which a network thread failed to allocate direct memory. Sizes that are really
-/// another protocol's first bytes are ignored.
-pub(super) fn largest_request(facts: &Facts<'_>) -> Option<u64> {
-    let failures =
-        facts.failures(MemoryKind::Direct).filter(|(_, failure)| failure.role == ThreadRole::Network);
-    failures.filter_map(|(_, failure)| failure.requested).filter(|size| decode_size(*size).is_none()).max()
-}
 
 /// The fixes for the buffers that threads cache. The agent precedes the cap, which makes large transfers expensive. If the
 /// agent's window is on, neither is needed.
-pub(super) fn empty_caches(model: &Model<'_>, frees: Option<u64>) -> Vec<Fix> {
-    let Some(agent) = crate::agent::fix(model) else { return Vec::new() };
+pub(crate) fn empty_caches(model: &Model<'_>, frees: Option<u64>) -> Vec<Fix> {
+    let Some(agent) = attach_agent(model) else { return Vec::new() };
     let action = text!("start the JVM with -D{CACHE_CAP}={CAP_BYTES}", "以 -D{CACHE_CAP}={CAP_BYTES} 启动");
     let cap = Fix::new(action, true).sets(CACHE_CAP, CAP_BYTES).caution(cost_of_capping());
     vec![agent.frees(frees), cap.frees(frees)]
 }
 
 /// The limit that holds the transfers of all clients' threads, if they exceed the present one but are small.
-pub(super) fn allow_transfers(model: &Model<'_>) -> Option<(Text, Fix)> {
+pub(crate) fn allow_transfers(model: &Model<'_>) -> Option<(Text, Fix)> {
     let (Transfers { threads, each_bytes, .. }, limit) = model.transfers().zip(model.sizes.direct)?;
     let demand = Some(threads.saturating_mul(each_bytes))
         .filter(|bytes| (limit..=SMALL_DEMAND_BYTES).contains(bytes))?;
@@ -51,7 +56,7 @@ pub(super) fn allow_transfers(model: &Model<'_>) -> Option<(Text, Fix)> {
 
 /// The caution for every fix that puts `jdk.nio.maxCachedBufferSize` into effect. Its factors are from the entry
 /// `buffer-cache` of `bench/figures.json`.
-pub(super) fn cost_of_capping() -> Text {
+pub(crate) fn cost_of_capping() -> Text {
     text!(
         "larger buffers are then freed after each transfer, but concurrent transfers still need them; this can stall large \
          requests: in a test, batches of 79 MiB took 50 times the CPU time, or 6 times with \
@@ -61,20 +66,50 @@ pub(super) fn cost_of_capping() -> Text {
     )
 }
 
-pub(super) fn take_dump() -> Fix {
-    Fix::new(
-        text!(
-            "take a heap dump before restarting: weir doctor capture --pid PID -o evidence",
-            "重启前先做堆转储：weir doctor capture --pid PID -o evidence"
+pub(crate) fn take_dump(facts: &Facts<'_>) -> Fix {
+    let cluster = if facts.has_broker() { " --bootstrap-server HOST:PORT" } else { "" };
+    let action = text!(
+        "take a heap dump before restarting: weir doctor capture --pid PID -o evidence{cluster}",
+        "重启前先做堆转储：weir doctor capture --pid PID -o evidence{cluster}"
+    );
+    Fix::new(action, false).about(CAPTURE)
+}
+
+/// The capture of a process that was killed. A dump needs native memory, and could get it killed again.
+pub(crate) fn measure_again() -> Fix {
+    let action = text!(
+        "measure the process once it has grown again: weir doctor capture --pid PID -o evidence --no-dump",
+        "待进程再次增长后对其测量：weir doctor capture --pid PID -o evidence --no-dump"
+    );
+    Fix::new(action, false).about(CAPTURE)
+}
+
+/// The agent's one setting for an application, unless the process has it.
+pub(crate) fn limit_clients(model: &Model<'_>) -> Option<Fix> {
+    let has_failed = model.facts.failures(MemoryKind::Heap).next().is_some()
+        || model.heap.is_some_and(|it| it.is_of_failure);
+    // Attaching restarts no thread that has ended.
+    let (action, needs_restart) = match has_failed || model.has_lost_threads() {
+        true => (text!("start the JVM with {MEMORY_OPTION}=auto", "以 {MEMORY_OPTION}=auto 启动 JVM"), true),
+        false => (
+            text!(
+                "run java -jar weir-agent.jar attach PID memory=auto",
+                "运行 java -jar weir-agent.jar attach PID memory=auto"
+            ),
+            false,
         ),
-        false,
-    )
-    .about(CAPTURE)
+    };
+    let fix = Fix::new(action, needs_restart).moves(MEMORY_OPTION, To::Lower).caution(text!(
+        "all consumers and producers then share a quarter of the heap, and consumers deliver less while the heap is full; a \
+         leak is only delayed",
+        "此后所有消费者和生产者共用堆的四分之一，堆占满时消费者会减少交付；泄漏只会被推迟"
+    ));
+    (!has_memory_option(model.facts)).then_some(fix)
 }
 
 /// Advises analyzing a heap dump that the JVM writes at the next failure. Inspecting the heap with a command often comes too
 /// late, because the process has exited or has freed the failed task's memory.
-pub(super) fn inspect_heap() -> Fix {
+pub(crate) fn inspect_heap() -> Fix {
     Fix::new(
         text!(
             "find what fills the heap: give weir doctor a heap dump, which -XX:+HeapDumpOnOutOfMemoryError writes at the next \
@@ -85,7 +120,7 @@ pub(super) fn inspect_heap() -> Fix {
     ).about(DUMP).moves(HEAP, To::Higher)
 }
 
-pub(super) fn shrink_netty() -> Fix {
+pub(crate) fn shrink_netty() -> Fix {
     Fix::new(text!("shrink Netty's pool with -Dio.netty.allocator.numDirectArenas=2 and limit concurrent transfers", "用 -Dio.netty.allocator.numDirectArenas=2 缩小 Netty 的内存池，并限制并发传输数"), true).caution(text!(
         "a shaded Netty prefixes its properties; if usage keeps growing, look for a leak with \
          -Dio.netty.leakDetection.level=advanced",
@@ -93,7 +128,7 @@ pub(super) fn shrink_netty() -> Fix {
     ))
 }
 
-pub(super) fn shrink_plugin() -> Fix {
+pub(crate) fn shrink_plugin() -> Fix {
     Fix::new(
         text!(
             "shrink the tiered-storage plugin's cache, prefetch and upload buffers (Aiven's: \
@@ -104,14 +139,14 @@ pub(super) fn shrink_plugin() -> Fix {
     )
 }
 
-pub(super) fn raise_direct_limit(bytes: u64) -> Fix {
+pub(crate) fn raise_direct_limit(bytes: u64) -> Fix {
     let (size, bytes) = (option_size(bytes), bytes.div_ceil(1 << 20).saturating_mul(1 << 20));
     within_container(text!("start the JVM with {DIRECT}={size}", "以 {DIRECT}={size} 启动"))
         .sets(DIRECT, bytes)
 }
 
 /// Recommends a higher direct memory limit by a rule, for when the evidence lacks a factor of its size.
-pub(super) fn raise_direct_limit_by(rule: &Text) -> Fix {
+pub(crate) fn raise_direct_limit_by(rule: &Text) -> Fix {
     within_container(
         text!("raise -XX:MaxDirectMemorySize by {rule}", "提高 -XX:MaxDirectMemorySize，增量为{rule}"; rule),
     )
@@ -126,7 +161,7 @@ fn within_container(action: Text) -> Fix {
 }
 
 /// A remark with the present value of a setting, unless the evidence describes a change after which it may be another.
-pub(super) fn now(model: &Model<'_>, value: Option<impl std::fmt::Display>) -> Text {
+pub(crate) fn now(model: &Model<'_>, value: Option<impl std::fmt::Display>) -> Text {
     value
         .filter(|_| !model.details.describes_change)
         .map_or("".into(), |value| text!(" (now {value})", "（现为 {value}）"))
@@ -143,7 +178,7 @@ fn present_size(model: &Model<'_>, name: &str) -> Text {
 }
 
 /// A lower `socket.request.max.bytes`. `largest` is the largest request that the evidence shows.
-pub(super) fn limit_requests(model: &Model<'_>, size: u64, largest: Option<u64>) -> Fix {
+pub(crate) fn limit_requests(model: &Model<'_>, size: u64, largest: Option<u64>) -> Fix {
     let facts = model.facts;
     let now = present_size(model, REQUEST_SIZE);
     // A request must have space for the largest batch and its own header.
@@ -157,10 +192,13 @@ pub(super) fn limit_requests(model: &Model<'_>, size: u64, largest: Option<u64>)
 }
 
 /// The fix `set`, which limits requests. `rejected` is the size of a request in the evidence that exceeds the new limit.
-pub(super) fn rejecting(set: Text, rejected: Option<u64>) -> Fix {
+pub(crate) fn rejecting(set: Text, rejected: Option<u64>) -> Fix {
     let fix = match rejected.map(human) {
         Some(seen) => Fix::new(
-            text!("find the client that sends requests of {seen}, then {set}", "先找出发送 {seen} 请求的客户端，再{set}"; set),
+            text!(
+                "find the client that sends requests of {seen}, which the agent's status lists, then {set}",
+                "先找出发送 {seen} 请求的客户端（agent 的 status 会列出），再{set}"; set
+            ),
             true,
         )
         .caution(text!(
@@ -198,15 +236,15 @@ fn fewer_readers(model: &Model<'_>, plan: &JvmPlan, readers: &JvmTerm) -> Fix {
 }
 
 /// A fix that lowers a broker's worst case of direct memory.
-pub(super) struct Reduction {
-    pub(super) remedy: Fix,
+pub(crate) struct Reduction {
+    pub(crate) remedy: Fix,
     /// The size to which the fix limits a transfer; `None` if it removes threads instead.
-    pub(super) transfer_bytes: Option<u64>,
+    pub(crate) transfer_bytes: Option<u64>,
 }
 
 /// Recommends fewer remote log readers, smaller fetches and smaller requests, each with the worst-case direct memory that it
 /// saves.
-pub(super) fn shrink_plan(model: &Model<'_>, plan: &JvmPlan) -> Vec<Reduction> {
+pub(crate) fn shrink_plan(model: &Model<'_>, plan: &JvmPlan) -> Vec<Reduction> {
     let facts = model.facts;
     let saved = |role: ThreadRole, size: u64| {
         let terms = plan.terms.iter().filter(|term| term.role == role);
@@ -240,9 +278,86 @@ pub(super) fn shrink_plan(model: &Model<'_>, plan: &JvmPlan) -> Vec<Reduction> {
     let freed = saved(ThreadRole::Network, size).saturating_add(saved(ThreadRole::RequestHandler, size));
     add(
         Some(size),
-        limit_requests(model, size, largest_request(facts)).frees(Some(freed).filter(|_| size < now)),
+        limit_requests(model, size, facts.largest_request()).frees(Some(freed).filter(|_| size < now)),
     );
     reductions.retain(|it| it.remedy.frees_bytes.is_some());
     reductions.sort_by_key(|it| std::cmp::Reverse(it.remedy.frees_bytes));
     reductions
+}
+
+/// The fix for transfers that are too large to cache, unless the window is already on.
+pub(crate) fn attach_agent(model: &Model<'_>) -> Option<Fix> {
+    let facts = model.facts;
+    let mut frames = facts.failures(MemoryKind::Direct).flat_map(|(_, failure)| &failure.stack);
+    if window(facts).is_some() || frames.any(|frame| frame.contains("sun.nio.ch.Weir")) {
+        return None;
+    }
+    let share = facts.limit.as_ref().map_or(u64::MAX, |limit| limit.value.0 / WINDOWS_PER_LIMIT);
+    let bytes = 1 << share.clamp(*WINDOW_BYTES.start(), DEFAULT_WINDOW_BYTES).ilog2();
+    if model.has_lost_threads() {
+        let action =
+            text!("restart the JVM with -javaagent:weir-agent.jar", "以 -javaagent:weir-agent.jar 重启 JVM");
+        let caution =
+            text!("attaching the agent restarts no thread that has ended", "attach 不会重启已经结束的线程");
+        return Some(Fix::new(action, true).sets(WINDOW_PROPERTY, bytes).caution(caution));
+    }
+    let heap = heap_caution();
+    let action = text!("run java -jar weir-agent.jar attach PID", "运行 java -jar weir-agent.jar attach PID");
+    let caution = text!(
+        "the agent frees the cached buffers, and each thread then uses a small window; on JDK 8 to 21, the first attach \
+         discards the JVM's compiled code, which multiplies its CPU time until it has warmed up again, so attach to one \
+         broker at a time; add -javaagent:weir-agent.jar for the next startup; {heap}",
+        "agent 会释放缓存的缓冲区，此后每个线程改用一个小窗口；在 JDK 8 至 21 上，首次 attach 会丢弃 JVM 已编译的代码，\
+         重新预热前 CPU 时间会成倍增加，因此请逐台 Broker 执行；下次启动时请加上 -javaagent:weir-agent.jar；{heap}"; heap
+    );
+    Some(Fix::new(action, false).sets(WINDOW_PROPERTY, bytes).caution(caution))
+}
+
+/// A `fetch.max.bytes` that fits the heap and the direct memory limit, unless it would not shrink the `failed` response.
+pub(crate) fn smaller_fetches(model: &Model<'_>, failed: Option<u64>) -> Option<Fix> {
+    let fetches = Fetches::of(model);
+    // Limit a consumer's fetches to an eighth of the heap, to leave space for decompression and for the prefetched
+    // response.
+    let has_brokers = model.details.gauges.contains_key(&Gauge::Brokers);
+    let in_heap =
+        model.sizes.heap.map(|heap| heap / 8 / fetches.brokers / model.instances("KafkaConsumer").max(1));
+    let threads = model.transfers().map_or(2, |transfers| transfers.threads);
+    let in_direct = model.sizes.direct.map(|limit| limit / 2 / threads);
+    let fitting = in_heap.into_iter().chain(in_direct).min().unwrap_or(SMALL_FETCH_BYTES);
+    let most = if fetches.is_given { fetches.fetch / 4 } else { 2 * SMALL_FETCH_BYTES };
+    let smaller = fitting.min(most).clamp(DEFAULT_PARTITION_BYTES, DEFAULT_FETCH_BYTES);
+    if smaller >= fetches.fetch
+        || fetches.is_one_batch(failed)
+        || in_direct.is_some_and(|room| room < smaller / 2)
+    {
+        return None;
+    }
+    let action =
+        text!("set fetch.max.bytes={smaller} in the consumer", "在消费者中设置 fetch.max.bytes={smaller}");
+    // Without the number of brokers, the fix states for how many its value is right.
+    let action = match model.sizes.heap.filter(|_| !has_brokers).map(|heap| heap / 8 / smaller) {
+        Some(brokers @ 2..) => {
+            text!("{action}, which suits up to {brokers} brokers", "{action}，适用于至多 {brokers} 个 Broker"; action)
+        }
+        _ => action,
+    };
+    Some(Fix::new(action, true).sets("fetch.max.bytes", smaller).caution(text!(
+        "max.poll.records does not limit what is fetched, and a larger batch is still returned whole",
+        "max.poll.records 不限制拉取的数据量，更大的批次仍会整批返回"
+    )))
+}
+
+pub(crate) fn refuse_handshakes() -> Fix {
+    let action = text!(
+        "set socket.request.max.bytes=104857600, and check the clients' security.protocol",
+        "设置 socket.request.max.bytes=104857600，并检查客户端的 security.protocol"
+    );
+    Fix::new(action, true).sets("socket.request.max.bytes", 100 << 20)
+}
+
+pub(crate) fn agree_on_protocols() -> Text {
+    text!(
+        "make listener.security.protocol.map and advertised.listeners agree on all nodes",
+        "使所有节点的 listener.security.protocol.map 与 advertised.listeners 保持一致"
+    )
 }

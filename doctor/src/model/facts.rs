@@ -2,18 +2,37 @@
 //! settings. Each fact keeps its sources.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
+use serde_json::{Value, json};
+
+use super::protocol::decode_size;
 use crate::account::Account;
 use crate::evidence::{
     BrokerLog, ClassRow, Evidence, FileKind, Found, Kernel, MemoryKind, Metric, NativeMemory, OutOfMemory,
-    ServerProperties, as_bytes,
+    ServerProperties, ThreadRole, as_bytes,
 };
+use crate::format::exact;
 use crate::heap::Heap;
 use crate::jvm_plan::{JvmInputs, JvmPlan, jvm_plan, main_settings};
+use crate::language::{Language, Text, text};
 use crate::secrets::redact;
 
-use super::{Proof, Text, exact, text};
+/// A citation of an evidence file: the file, the line, and what it says there.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Proof {
+    /// The path of the evidence file, as the user gave it.
+    pub file: PathBuf,
+    /// The line number in the evidence file, counted from 1, or 0 for the file as a whole.
+    pub line: u64,
+    /// A quotation or summary of what the cited file or line says.
+    pub says: Text,
+}
+
+/// Converts a citation of the evidence to JSON.
+pub(crate) fn proof_json(proof: &Proof, language: Language) -> Value {
+    json!({ "file": proof.file.to_string_lossy(), "line": proof.line, "says": proof.says.get(language) })
+}
 
 /// A heap dump with the sums of its native allocations.
 #[derive(Debug, Clone, Copy)]
@@ -170,7 +189,7 @@ impl<'e> Facts<'e> {
         })
     }
 
-    pub(super) fn cite(&self, failures: &[(usize, &OutOfMemory)]) -> Vec<Proof> {
+    pub(crate) fn cite(&self, failures: &[(usize, &OutOfMemory)]) -> Vec<Proof> {
         failures.iter().map(|(file, failure)| self.failure_proof(*file, failure)).collect()
     }
 
@@ -334,21 +353,46 @@ impl<'e> Facts<'e> {
 
     /// Estimates the broker's worst-case direct memory with the given cap on the size of cached buffers. If the evidence
     /// does not show the JVM's direct memory limit, the estimate uses a limit of 0.
-    pub(super) fn plan(&self, max_cached_buffer_bytes: Option<u64>) -> Option<JvmPlan> {
+    pub(crate) fn plan(&self, max_cached_buffer_bytes: Option<u64>) -> Option<JvmPlan> {
         let settings = self.settings().filter(|_| self.has_broker())?;
         let limit = self.limit.as_ref().map_or(0, |limit| limit.value.0);
-        Some(jvm_plan(&JvmInputs {
+        let mut plan = jvm_plan(&JvmInputs {
             properties: &settings.value,
             heap_bytes: limit,
             direct_bytes: Some(limit),
             peers: 0,
             max_cached_buffer_bytes,
-        }))
+        });
+        let handlers = plan.terms.iter_mut().find(|term| term.role == ThreadRole::RequestHandler);
+        if let Some((term, bytes)) = handlers.zip(self.unexplained_request()) {
+            (term.each_bytes, term.size_from) = (bytes, text!("the failed request", "失败的请求"));
+            term.kept_each_bytes = max_cached_buffer_bytes.map_or(bytes, |cap| cap.min(bytes));
+            term.least_request_bytes = Some(self.setting("message.max.bytes"));
+            plan.terms.sort_by_key(|term| std::cmp::Reverse(term.peak_bytes()));
+        }
+        Some(plan)
+    }
+
+    /// The size of the largest request for which a network thread failed to allocate direct memory. Sizes that are really
+    /// another protocol's first bytes are ignored.
+    pub(crate) fn largest_request(&self) -> Option<u64> {
+        let failures =
+            self.failures(MemoryKind::Direct).filter(|(_, failure)| failure.role == ThreadRole::Network);
+        failures
+            .filter_map(|(_, failure)| failure.requested)
+            .filter(|size| decode_size(*size).is_none())
+            .max()
+    }
+
+    /// That size, if it exceeds `message.max.bytes` and the topics' own limits are unknown. A topic may then admit such a batch.
+    pub(crate) fn unexplained_request(&self) -> Option<u64> {
+        let has_topics = self.settings().is_some_and(|found| found.value.largest_topic().is_some());
+        self.largest_request().filter(|bytes| !has_topics && *bytes > self.setting("message.max.bytes"))
     }
 
     /// The maximum heap size as a percentage of the machine's or container's memory, if a flag such as `MaxRAMPercentage`
     /// sets it. `-Xmx` overrides such a flag.
-    pub(super) fn heap_percentage(&self) -> Option<Cited<f64>> {
+    pub(crate) fn heap_percentage(&self) -> Option<Cited<f64>> {
         let number = |name: &str| {
             let Cited { value, proofs } = self.flag_text(name)?;
             let value: f64 = value.trim_end_matches(['.', '%']).parse().ok()?;
@@ -398,7 +442,7 @@ impl<'e> Facts<'e> {
     }
 
     /// The JDK version if it is 24 or later, where temporary buffers count against neither the direct pool nor its limit.
-    pub(super) fn java_that_counts_no_temporary(&self) -> Option<&Cited<u32>> {
+    pub(crate) fn java_that_counts_no_temporary(&self) -> Option<&Cited<u32>> {
         self.java.as_ref().filter(|java| java.value >= 24)
     }
 

@@ -1,6 +1,6 @@
 //! One account of the process: container, heap, direct, non-heap and unexplained memory, each figure with its source.
 //!
-//! Rules ask it whether a cause can explain the size of a failure, and `trial` applies each fix to it.
+//! Rules ask it whether a cause can explain the size of a failure, and `fixes::trial` applies each fix to it.
 //!
 //! | figure | source |
 //! |---|---|
@@ -10,55 +10,67 @@
 //! | the JVM itself | Native Memory Tracking; otherwise 128 MiB plus 1/16 of the heap is assumed |
 //! | native | the remainder of the [`Footprint`] |
 
-use super::explanation::{Explanation, Share};
-use super::footprint::Footprint;
-use super::owner::{Owner, is_broker, is_client};
-use super::{Cited, Facts, Proof, decode_size, exact, fixes, text};
+pub(crate) mod agent;
+pub(crate) mod facts;
+mod footprint;
+pub(crate) mod owner;
+pub(crate) mod protocol;
+pub(crate) mod threads;
+
+pub(crate) use facts::{Cited, Facts, LimitReason, Proof};
+use footprint::Footprint;
+use owner::{Owner, is_broker, is_client};
+pub(crate) use protocol::decode_size;
+
 use crate::account::Class;
 use crate::evidence::{Details, Gauge, Kernel, MemoryKind, Metric, OutOfMemory, Sign};
+use crate::format::exact;
 use crate::graph::{HeapUse, Holders, most_telling};
+use crate::language::text;
 
 const MIB: u64 = 1 << 20;
+/// A warning counts as repeated if the logs have it this often.
+const MIN_REPEATS: u64 = 10;
 /// The most threads that are assumed to do large reads or writes in a client's process.
-pub(super) const MANY_CLIENT_THREADS: u64 = 32;
+pub(crate) const MANY_CLIENT_THREADS: u64 = 32;
 /// The assumed size of the classes and the compiled code of a JVM, and that of its stacks and other small areas.
 const CLASSES_BYTES: u64 = 80 * MIB;
 const STACKS_BYTES: u64 = 48 * MIB;
 
 /// Nine tenths of a memory size. The last tenth is left as a safety margin for assumed values.
-pub(super) fn usable(bytes: u64) -> u64 {
+pub(crate) fn usable(bytes: u64) -> u64 {
     bytes - bytes / 10
 }
 
 /// A size as a JVM option takes it, rounded up to whole MiB.
-pub(super) fn option_size(bytes: u64) -> String {
+pub(crate) fn option_size(bytes: u64) -> String {
     format!("{}m", bytes.div_ceil(MIB))
 }
 
 /// The limits of a process, in bytes.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Sizes {
-    pub(super) container: Option<u64>,
-    pub(super) heap: Option<u64>,
-    pub(super) direct: Option<u64>,
+pub(crate) struct Sizes {
+    pub(crate) container: Option<u64>,
+    pub(crate) heap: Option<u64>,
+    pub(crate) direct: Option<u64>,
     /// The memory that Native Memory Tracking reports outside the heap and direct memory.
-    pub(super) tracked: Option<u64>,
+    pub(crate) tracked: Option<u64>,
     /// Classes and compiled code, as far as they were measured.
-    pub(super) classes: u64,
+    pub(crate) classes: u64,
     /// The native memory in use beyond that of an ordinary JVM.
-    pub(super) native: u64,
+    pub(crate) native: u64,
 }
 
 impl Sizes {
     /// The JVM's non-heap memory (classes, code, stacks and GC tables): from Native Memory Tracking, or else an estimate.
-    pub(super) fn non_heap(self) -> u64 {
+    pub(crate) fn non_heap(self) -> u64 {
         self.tracked.unwrap_or(
             self.classes.max(CLASSES_BYTES).saturating_add(STACKS_BYTES + self.heap.unwrap_or(0) / 16),
         )
     }
 
     /// The memory of the process when the heap and direct memory are at these limits.
-    pub(super) fn claimed(self) -> Option<u64> {
+    pub(crate) fn claimed(self) -> Option<u64> {
         Some(
             [self.direct.unwrap_or(0), self.non_heap(), self.native]
                 .into_iter()
@@ -67,34 +79,36 @@ impl Sizes {
     }
 
     /// Whether the container holds the JVM's limits with a margin; `None` if a figure is missing.
-    pub(super) fn fits(self) -> Option<bool> {
+    pub(crate) fn fits(self) -> Option<bool> {
         Some(self.claimed()? <= usable(self.container?))
     }
 
     /// The smallest container memory limit, in bytes, that covers the JVM's own memory limits with a margin.
-    pub(super) fn container_needed(self) -> Option<u64> {
+    pub(crate) fn container_needed(self) -> Option<u64> {
         (self.claimed()? / 9).saturating_mul(10).checked_add(MIB)?.checked_next_multiple_of(64 * MIB)
     }
 }
 
 /// The threads of a JVM's Kafka clients, each of which caches a direct buffer as large as its largest transfer.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Transfers {
-    pub(super) clients: u64,
-    pub(super) threads: u64,
-    pub(super) each_bytes: u64,
+pub(crate) struct Transfers {
+    pub(crate) clients: u64,
+    pub(crate) threads: u64,
+    pub(crate) each_bytes: u64,
+    /// Whether the evidence shows the clients. Otherwise their number is an estimate.
+    pub(crate) are_counted: bool,
 }
 
 /// A failed reservation of direct memory, in bytes.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Shortage {
-    pub(super) requested: u64,
-    pub(super) held: u64,
-    pub(super) limit: u64,
+pub(crate) struct Shortage {
+    pub(crate) requested: u64,
+    pub(crate) held: u64,
+    pub(crate) limit: u64,
 }
 
 impl Shortage {
-    pub(super) fn fails(self) -> bool {
+    pub(crate) fn fails(self) -> bool {
         self.requested.saturating_add(self.held) > self.limit
     }
 }
@@ -106,64 +120,31 @@ pub(crate) struct Model<'a> {
     pub(crate) details: &'a Details,
     /// The analysis of the heap dump that is most relevant to the failure, if the evidence has one.
     pub(crate) heap: Option<&'a HeapUse>,
-    pub(super) sizes: Sizes,
+    pub(crate) sizes: Sizes,
     pub(crate) container: Option<Cited<u64>>,
     pub(crate) heap_used: Option<Cited<u64>>,
     /// The non-heap memory in use, for classes and compiled code.
     pub(crate) non_heap_used: Option<Cited<u64>>,
     pub(crate) direct_used: Option<Cited<u64>>,
-    pub(super) tracked: Option<Cited<u64>>,
+    pub(crate) tracked: Option<Cited<u64>>,
     /// Anonymous resident memory.
     pub(crate) resident: Option<Cited<u64>>,
     /// The number of OOM kills.
-    pub(super) kills: Option<Cited<u64>>,
+    pub(crate) kills: Option<Cited<u64>>,
     /// The process's resident memory as the kernel logged it at an OOM kill. Any other measurement may be from after the
     /// process restarted.
-    pub(super) resident_at_kill: Option<u64>,
+    pub(crate) resident_at_kill: Option<u64>,
     /// The resident memory of the running process.
-    pub(super) resident_now: Option<u64>,
-    pub(super) heap_committed: Option<u64>,
+    pub(crate) resident_now: Option<u64>,
+    pub(crate) heap_committed: Option<u64>,
     pub(crate) footprint: Option<Footprint>,
 }
 
 impl<'a> Model<'a> {
     pub(crate) fn of(facts: &'a Facts<'a>, details: &'a Details, heaps: &'a [HeapUse]) -> Self {
         let evidence = facts.evidence;
-        let cite = |file, (value, line): (u64, u64), name: &str| Cited {
-            value,
-            proofs: vec![facts.proof(file, line, format!("{name} = {}", exact(value)))],
-        };
-        let info = evidence.heap_infos.last();
-        let heap_used = facts
-            .metric(Metric::HeapUsed, "")
-            .or_else(|| Some(cite(info?.file, info?.value.used?, "heap used")))
-            .or_else(|| {
-                let found = evidence.class_histograms.last()?;
-                let total = found.value.total?;
-                Some(cite(found.file, (total.bytes, total.line), "Total"))
-            });
-        let native = facts.native_memory();
-        let category = |name: &str| Some(native?.value.categories.get(name)?.committed);
-        let gauge = details.gauges.get(&Gauge::NonHeapUsed);
-        let non_heap_used = gauge
-            .map(|found| cite(found.file, (found.value, found.line), "NonHeapMemoryUsage"))
-            .or_else(|| {
-                let parts = ["Class", "Metaspace", "Code"].into_iter().filter_map(category);
-                let sum = (parts.reduce(u64::saturating_add)?, native?.value.total?.line);
-                Some(cite(native?.file, sum, "Class + Metaspace + Code"))
-            })
-            .or_else(|| Some(cite(info?.file, info?.value.metaspace_used?, "Metaspace")));
-        let tracked = native.and_then(|found| {
-            let total = found.value.total?;
-            let known = category("Java Heap").unwrap_or(0).saturating_add(category("Other").unwrap_or(0));
-            let value = total.committed.checked_sub(known)?;
-            let says = text!(
-                "excluding heap and buffers: {bytes} bytes",
-                "堆与缓冲区之外：{bytes} 字节",
-                bytes = exact(value)
-            );
-            Some(Cited { value, proofs: vec![facts.proof(found.file, total.line, says)] })
-        });
+        let (info, native) = (evidence.heap_infos.last(), facts.native_memory());
+        let (non_heap_used, tracked) = (non_heap_used(facts, details), tracked(facts));
         let at_failure = || {
             let failures = facts.failures(MemoryKind::Direct);
             let (file, failure) = failures.max_by_key(|(_, failure)| {
@@ -188,7 +169,7 @@ impl<'a> Model<'a> {
         let mut model = Self {
             resident_now: anonymous(false).or(exported.as_ref().map(|resident| resident.value)),
             heap_committed: native
-                .map(|_| category("Java Heap").unwrap_or(0))
+                .map(|_| committed(facts, "Java Heap").unwrap_or(0))
                 .or_else(|| Some(info?.value.committed?.0)),
             footprint: None,
             facts,
@@ -203,7 +184,7 @@ impl<'a> Model<'a> {
                 native: 0,
             },
             container,
-            heap_used,
+            heap_used: heap_used(facts, most_telling(heaps)),
             non_heap_used,
             direct_used: facts.pool_used.clone().or_else(at_failure),
             tracked,
@@ -218,25 +199,13 @@ impl<'a> Model<'a> {
             }),
             resident_at_kill: anonymous(true),
         };
-        // A dump that was written at the failure outranks any other measurement of the heap.
-        if let Some(heap) = model.heap.filter(|heap| heap.is_of_failure || model.heap_used.is_none())
-            && let Ok(holders) = &heap.holders
-        {
-            let says = text!(
-                "live objects: {bytes} bytes",
-                "存活对象：{bytes} 字节",
-                bytes = exact(holders.live_bytes)
-            );
-            let proofs = vec![Proof { file: heap.path.clone(), line: 0, says }];
-            model.heap_used = Some(Cited { value: holders.live_bytes, proofs });
-        }
         model.footprint = Footprint::of(&model);
         model.sizes.native =
             model.footprint.as_ref().and_then(|it| it.excess(model.sizes.non_heap())).unwrap_or(0);
         model
     }
 
-    pub(super) fn holders(&self) -> Option<&'a Holders> {
+    pub(crate) fn holders(&self) -> Option<&'a Holders> {
         self.heap?.holders.as_ref().ok()
     }
 
@@ -251,23 +220,14 @@ impl<'a> Model<'a> {
         dumped().or_else(|| self.facts.max_heap.clone())
     }
 
-    /// Checks whether a cause can hold enough of the exhausted heap or direct memory to be stated, and words its explanation
-    /// accordingly.
-    pub(super) fn weigh(&self, kind: MemoryKind, found: Explanation, share: Share) -> Explanation {
-        match kind {
-            MemoryKind::Heap => found.weighed(share, self.full_heap(), fixes::inspect_heap()),
-            _ => found.weighed(share, self.sizes.direct, fixes::take_dump()),
-        }
-    }
-
     /// The size of the Java heap when it ran out of memory. The maximum heap size is preferred to the measured usage, which
     /// may be from after the restart.
-    pub(super) fn full_heap(&self) -> Option<u64> {
+    pub(crate) fn full_heap(&self) -> Option<u64> {
         self.sizes.heap.or(self.heap_used.as_ref().map(|used| used.value))
     }
 
     /// The date under which a user's written report lists a failure.
-    pub(super) fn date(&self, (file, failure): (usize, &OutOfMemory)) -> Option<u32> {
+    pub(crate) fn date(&self, (file, failure): (usize, &OutOfMemory)) -> Option<u32> {
         self.details.date(file, failure.repeats.first_line)
     }
 
@@ -277,12 +237,12 @@ impl<'a> Model<'a> {
     }
 
     /// Whether the running process has used up all of its container but the safety margin.
-    pub(super) fn is_nearly_full(&self) -> bool {
+    pub(crate) fn is_nearly_full(&self) -> bool {
         self.sizes.container.is_some_and(|container| self.resident_now >= Some(usable(container)))
     }
 
     /// The measured bytes of direct buffers, including those that the JVM's pool does not count.
-    pub(super) fn buffers(&self) -> Option<u64> {
+    pub(crate) fn buffers(&self) -> Option<u64> {
         let tracked = self
             .facts
             .native_memory()
@@ -292,19 +252,36 @@ impl<'a> Model<'a> {
     }
 
     /// The part of the direct pool that no garbage collection frees.
-    pub(super) fn live_direct(&self) -> Option<u64> {
+    pub(crate) fn live_direct(&self) -> Option<u64> {
         let garbage = self.facts.dumps.last().map_or(0, |dump| dump.account.sum(Class::Garbage).bytes);
         Some(self.direct_used.as_ref()?.value.saturating_sub(garbage))
     }
 
-    /// The sizes to plan with. A direct memory limit is seldom used up, so it counts up to an eighth of the container.
-    pub(super) fn expected(&self) -> Sizes {
-        let direct = self.sizes.direct.min(self.sizes.container.map(|container| container / 8));
-        Sizes { direct: direct.max(self.live_direct()), ..self.sizes }
+    /// The sizes to plan with. The default limit of direct memory says nothing about its use, so only what was measured counts.
+    pub(crate) fn expected(&self) -> Sizes {
+        let chosen = self.sizes.direct.filter(|_| !self.has_default_limit());
+        Sizes { direct: self.live_direct().or(chosen), ..self.sizes }
+    }
+
+    pub(crate) fn has_default_limit(&self) -> bool {
+        self.facts.limit.as_ref().is_none_or(|limit| limit.value.1 == LimitReason::Heap)
+    }
+
+    /// The most frequent of the warnings that the logs repeat before a failure, among those that contain `words`.
+    pub(crate) fn repeated(&self, words: &str) -> Option<Proof> {
+        let all = self
+            .details
+            .warnings
+            .values()
+            .filter(|it| it.value.1 >= MIN_REPEATS && it.value.0.contains(words));
+        let found = all.max_by_key(|found| found.value.1)?;
+        let (quote, count) = (&found.value.0, exact(found.value.1));
+        let says = text!("a warning, {count} times: {quote}", "出现 {count} 次的警告：{quote}");
+        Some(self.facts.proof(found.file, found.line, says))
     }
 
     /// The smallest heap that holds the live objects and a failed allocation, with half as much again for the collector.
-    pub(super) fn heap_needed(&self) -> u64 {
+    pub(crate) fn heap_needed(&self) -> u64 {
         let at_startup = self.is_broker().then(|| self.facts.setting("log.cleaner.dedupe.buffer.size"));
         let live = self
             .holders()
@@ -315,7 +292,7 @@ impl<'a> Model<'a> {
     }
 
     /// The positive value that a setting has now, if the evidence shows it.
-    pub(super) fn present(&self, name: &str) -> Option<u64> {
+    pub(crate) fn present(&self, name: &str) -> Option<u64> {
         let dumped = self.holders().and_then(|holders| holders.configuration.number(name)?.try_into().ok());
         let written = || match self.facts.has_broker() {
             true => self.facts.settings()?.value.text(name)?.parse().ok(),
@@ -323,11 +300,11 @@ impl<'a> Model<'a> {
             false if self.holders().is_some() => None,
             false => self.details.foreign_settings.get(name).map(|found| found.value),
         };
-        dumped.or_else(written).or_else(|| crate::agent::limit(self.facts, name)).filter(|value| *value > 0)
+        dumped.or_else(written).or_else(|| agent::limit(self.facts, name)).filter(|value| *value > 0)
     }
 
     /// The instances of a class that the table of causes counts, by a dump or else by a histogram.
-    pub(super) fn instances(&self, class: &str) -> u64 {
+    pub(crate) fn instances(&self, class: &str) -> u64 {
         let dumped = self.holders().map(|holders| holders.instances.get(class).copied().unwrap_or(0));
         dumped.or_else(|| Some(self.facts.most_instances(class)?.1.instances)).unwrap_or(0)
     }
@@ -338,7 +315,7 @@ impl<'a> Model<'a> {
     }
 
     /// The transfers of the clients, if one of them failed for lack of direct memory.
-    pub(super) fn transfers(&self) -> Option<Transfers> {
+    pub(crate) fn transfers(&self) -> Option<Transfers> {
         let failures = self.facts.failures(MemoryKind::Direct).map(|(_, failure)| failure);
         let failures =
             failures.filter(|failure| is_client(failure) && Owner::of(failure) == Owner::ThreadCache);
@@ -360,11 +337,16 @@ impl<'a> Model<'a> {
             .filter(|count| *count < MANY_CLIENT_THREADS);
         // A consumer's heartbeat thread also reads its responses. Without a count, the buffers that fill the pool give one.
         let threads = if clients > 0 { clients.saturating_add(consumers) } else { filling.unwrap_or(0) + 1 };
-        Some(Transfers { clients: clients.max(1), threads: threads.max(2), each_bytes })
+        Some(Transfers {
+            clients: clients.max(1),
+            threads: threads.max(2),
+            each_bytes,
+            are_counted: clients > 0,
+        })
     }
 
     /// Whether the process is a broker. A broker's evidence also names its clients, but they are not in its process.
-    pub(super) fn is_broker(&self) -> bool {
+    pub(crate) fn is_broker(&self) -> bool {
         let evidence = self.facts.evidence;
         let mut failures = evidence.broker_logs.iter().flat_map(|log| &log.value.out_of_memory);
         let mut commands =
@@ -379,4 +361,58 @@ impl<'a> Model<'a> {
             || commands.any(|(command, _)| command.starts_with("kafka.Kafka"));
         failures.clone().any(is_broker) || (looks_so && !failures.any(is_client))
     }
+}
+
+fn cite(facts: &Facts<'_>, file: usize, (value, line): (u64, u64), name: &str) -> Cited<u64> {
+    Cited { value, proofs: vec![facts.proof(file, line, format!("{name} = {}", exact(value)))] }
+}
+
+/// The committed bytes of a category of Native Memory Tracking.
+fn committed(facts: &Facts<'_>, category: &str) -> Option<u64> {
+    Some(facts.native_memory()?.value.categories.get(category)?.committed)
+}
+
+/// A dump that was written at the failure outranks any other measurement of the heap.
+fn heap_used(facts: &Facts<'_>, dump: Option<&HeapUse>) -> Option<Cited<u64>> {
+    let (info, histogram) = (facts.evidence.heap_infos.last(), facts.evidence.class_histograms.last());
+    let live = |dump: Option<&HeapUse>| {
+        let value = dump?.holders.as_ref().ok()?.live_bytes;
+        let says = text!("live objects: {bytes} bytes", "存活对象：{bytes} 字节", bytes = exact(value));
+        Some(Cited { value, proofs: vec![Proof { file: dump?.path.clone(), line: 0, says }] })
+    };
+    live(dump.filter(|dump| dump.is_of_failure))
+        .or_else(|| facts.metric(Metric::HeapUsed, ""))
+        .or_else(|| Some(cite(facts, info?.file, info?.value.used?, "heap used")))
+        .or_else(|| {
+            let total = histogram?.value.total?;
+            Some(cite(facts, histogram?.file, (total.bytes, total.line), "Total"))
+        })
+        .or_else(|| live(dump))
+}
+
+fn non_heap_used(facts: &Facts<'_>, details: &Details) -> Option<Cited<u64>> {
+    let (info, native) = (facts.evidence.heap_infos.last(), facts.native_memory());
+    let gauge = details.gauges.get(&Gauge::NonHeapUsed);
+    gauge
+        .map(|found| cite(facts, found.file, (found.value, found.line), "NonHeapMemoryUsage"))
+        .or_else(|| {
+            let parts = ["Class", "Metaspace", "Code"].into_iter().filter_map(|name| committed(facts, name));
+            let sum = (parts.reduce(u64::saturating_add)?, native?.value.total?.line);
+            Some(cite(facts, native?.file, sum, "Class + Metaspace + Code"))
+        })
+        .or_else(|| Some(cite(facts, info?.file, info?.value.metaspace_used?, "Metaspace")))
+}
+
+/// The memory that Native Memory Tracking reports outside the heap and direct buffers.
+fn tracked(facts: &Facts<'_>) -> Option<Cited<u64>> {
+    let found = facts.native_memory()?;
+    let total = found.value.total?;
+    let known = ["Java Heap", "Other"].into_iter().filter_map(|name| committed(facts, name));
+    let value = total.committed.checked_sub(known.fold(0, u64::saturating_add))?;
+    let says = text!(
+        "excluding heap and buffers: {bytes} bytes",
+        "堆与缓冲区之外：{bytes} 字节",
+        bytes = exact(value)
+    );
+    Some(Cited { value, proofs: vec![facts.proof(found.file, total.line, says)] })
 }

@@ -2,25 +2,26 @@
 //!
 //! A limit or an estimate stands in only for a part that was not measured, and the report then says so.
 
-use super::model::Model;
-use super::{Text, human, text};
+use super::Model;
+use crate::format::human;
+use crate::language::{Text, text};
 
 /// The memory of a process, in bytes.
 #[derive(Debug)]
 pub(crate) struct Footprint {
-    pub(super) total: u64,
+    pub(crate) total: u64,
     heap: u64,
     jvm: u64,
     /// `None` if direct buffers are a part of the remainder.
     direct: Option<u64>,
-    pub(super) native: u64,
+    pub(crate) native: u64,
     /// What stands in for the parts that were not measured.
     pub(crate) stand_ins: Vec<Text>,
 }
 
 impl Footprint {
     /// The process as it was measured, or as it was killed if that shows more native memory.
-    pub(super) fn of(model: &Model<'_>) -> Option<Self> {
+    pub(crate) fn of(model: &Model<'_>) -> Option<Self> {
         let measured = model.resident_now.and_then(|total| Self::split(model, total, model.heap_committed));
         if model.kills.is_none() || (measured.is_some() && model.is_nearly_full()) {
             return measured;
@@ -66,11 +67,11 @@ impl Footprint {
     }
 
     /// The remainder without what any JVM needs for stacks, code and its collector, if that is over a tenth of the total.
-    pub(super) fn excess(&self, non_heap: u64) -> Option<u64> {
+    pub(crate) fn excess(&self, non_heap: u64) -> Option<u64> {
         self.native.checked_sub(non_heap.saturating_sub(self.jvm)).filter(|bytes| *bytes > self.total / 10)
     }
 
-    pub(super) fn describe(&self) -> Text {
+    pub(crate) fn describe(&self) -> Text {
         let [total, heap, jvm, native] = [self.total, self.heap, self.jvm, self.native].map(human);
         let rest = match self.direct.map(human) {
             Some(direct) => text!(

@@ -1,0 +1,113 @@
+//! The most that a consumer's fetches can hold: min(brokers × fetch.max.bytes, partitions × max.partition.fetch.bytes).
+
+use crate::catalog::CONSUMER_LIMIT;
+use crate::evidence::Gauge;
+use crate::language::{Text, text};
+use crate::model::{Model, Proof};
+
+pub(crate) const DEFAULT_FETCH_BYTES: u64 = 50 << 20;
+pub(crate) const DEFAULT_PARTITION_BYTES: u64 = 1 << 20;
+/// The number of brokers that is assumed when the evidence does not give one.
+const ASSUMED_BROKERS: u64 = 3;
+
+/// A consumer's fetch settings, with defaults where the evidence has none.
+pub(crate) struct Fetches {
+    /// The most bytes of fetched data that one consumer can buffer.
+    pub(crate) worst: u64,
+    pub(crate) fetch: u64,
+    pub(crate) brokers: u64,
+    /// Whether the value of `fetch.max.bytes` comes from the evidence and not from the default.
+    pub(crate) is_given: bool,
+    /// Whether `worst` rests on a default or on the assumed number of brokers.
+    pub(crate) is_assumed: bool,
+    /// Whether one of the consumer's fetch size settings is above its default.
+    pub(crate) is_raised: bool,
+    pub(crate) formula: Text,
+    pub(crate) evidence: Vec<Proof>,
+}
+
+impl Fetches {
+    pub(crate) fn of(model: &Model<'_>) -> Self {
+        let Model { facts, details, .. } = *model;
+        let is_broker = facts.has_broker();
+        let mut evidence = Vec::new();
+        let mut setting = |name: &str, default: u64| {
+            // A `fetch.max.bytes` that is quoted without context is parsed as the broker's property of that name, so look
+            // there too unless the process is a broker.
+            let alone = facts.settings().filter(|_| !is_broker).and_then(|found| {
+                Some((found.file, found.value.line(name)?, found.value.text(name)?.parse().ok()?))
+            });
+            match details
+                .foreign_settings
+                .get(name)
+                .map(|found| (found.file, found.line, found.value))
+                .or(alone)
+            {
+                Some((file, line, value)) => {
+                    evidence.push(facts.proof(file, line, format!("{name}={value}")));
+                    (value, true, format!("{name}={value}").into())
+                }
+                None => (
+                    default,
+                    false,
+                    text!("{name}={default} (default assumed)", "{name}={default}（假定为默认值）"),
+                ),
+            }
+        };
+        let (fetch, is_given, fetch_text) = setting("fetch.max.bytes", DEFAULT_FETCH_BYTES);
+        let (partition, is_partition_given, partition_text) =
+            setting("max.partition.fetch.bytes", DEFAULT_PARTITION_BYTES);
+        let count = |gauge| details.gauges.get(&gauge).map(|found| found.value).filter(|count| *count > 0);
+        let (brokers, brokers_text) = match count(Gauge::Brokers) {
+            Some(brokers) => (brokers, text!("{brokers} brokers", "{brokers} 个 Broker")),
+            None => (
+                ASSUMED_BROKERS,
+                text!("{ASSUMED_BROKERS} brokers (assumed)", "{ASSUMED_BROKERS} 个 Broker（假定）"),
+            ),
+        };
+        let partitions = count(Gauge::AssignedPartitions);
+        let partitions_text = partitions
+            .map_or(text!("partitions (count unknown)", "分区数（未知）"), |count| {
+                text!("{count} partitions", "{count} 个分区")
+            });
+        let worst = brokers
+            .saturating_mul(fetch)
+            .min(partitions.map_or(u64::MAX, |count| count.saturating_mul(partition)));
+        let formula = text!(
+            "the smaller of {brokers_text} × {fetch_text} and {partitions_text} × {partition_text}",
+            "{brokers_text} × {fetch_text} 与 {partitions_text} × {partition_text} 中的较小者";
+            brokers_text, fetch_text, partitions_text, partition_text
+        );
+        let is_assumed = match worst == brokers.saturating_mul(fetch) {
+            true => !is_given || count(Gauge::Brokers).is_none(),
+            false => !is_partition_given,
+        };
+        let (worst, formula, is_assumed) = match model.present(CONSUMER_LIMIT).filter(|limit| *limit < worst)
+        {
+            Some(limit) => (limit, format!("-D{CONSUMER_LIMIT}").into(), false),
+            None => (worst, formula, is_assumed),
+        };
+        let is_raised = fetch > DEFAULT_FETCH_BYTES || partition > DEFAULT_PARTITION_BYTES;
+        Self { worst, fetch, brokers, is_given, is_assumed, is_raised, formula, evidence }
+    }
+
+    /// Whether a consumer's fetches alone can explain a full heap. If the settings are only assumed, they must do so beyond
+    /// doubt.
+    pub(crate) fn fill_the_heap(&self, model: &Model<'_>) -> bool {
+        let is_raised = self.is_raised;
+        model.sizes.heap.map_or(is_raised, |heap| self.worst >= if is_raised { heap / 2 } else { heap })
+    }
+
+    /// Whether the evidence points at the consumer's fetches as the cause: raised fetch settings can fill the heap, or one
+    /// fetch nearly fills it.
+    pub(crate) fn are_candidate(&self, model: &Model<'_>) -> bool {
+        let is_tiny = model.sizes.heap.is_some_and(|heap| self.fetch.min(self.worst) >= heap / 4 * 3);
+        is_tiny || (self.is_raised && self.fill_the_heap(model))
+    }
+
+    /// Whether the failed response is over twice `fetch.max.bytes`. It is then a single batch, which the broker returns
+    /// whole.
+    pub(crate) fn is_one_batch(&self, failed: Option<u64>) -> bool {
+        self.is_given && failed.is_some_and(|size| size / 2 > self.fetch)
+    }
+}

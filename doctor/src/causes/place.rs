@@ -1,0 +1,96 @@
+//! Finds the clients that hold a holder's bytes, and the key and the file from which each takes a setting.
+
+use crate::catalog::Side;
+use crate::graph::{Client, Creator};
+use crate::language::{Text, text};
+use crate::model::Model;
+
+/// The most places that one fix names.
+const MAX_PLACES: usize = 3;
+
+/// Where a setting of some clients belongs.
+#[derive(Debug)]
+pub(crate) struct Place {
+    pub(crate) prefix: String,
+    /// The file or the configuration, or else the clients themselves.
+    pub(crate) name: Text,
+    /// The highest value that these clients have now.
+    pub(crate) present: Option<u64>,
+}
+
+/// The clients of a kind that the user's records pass through.
+pub(crate) fn carriers<'a>(model: &Model<'a>, side: Side) -> Vec<&'a Client> {
+    let all = model.holders().into_iter().flat_map(|holders| &holders.clients);
+    all.filter(|client| client.side == side && client.creator != Some(Creator::Bookkeeping)).collect()
+}
+
+/// The places of the setting `name`, that of the client with the most bytes first. There is always one.
+pub(crate) fn places(model: &Model<'_>, side: Side, name: &str) -> Vec<Place> {
+    let mut clients = carriers(model, side);
+    clients.sort_by_key(|client| std::cmp::Reverse(client.held_bytes));
+    let least = clients.first().map_or(0, |client| client.held_bytes / 8);
+    clients.retain(|client| client.has_failed || client.held_bytes >= least);
+    let mut groups: Vec<(_, Vec<&Client>)> = Vec::new();
+    for client in clients {
+        let key = key(client, name);
+        match groups.iter_mut().find(|(other, _)| *other == key) {
+            Some((_, same)) => same.push(client),
+            None => groups.push((key, vec![client])),
+        }
+    }
+    if groups.is_empty() {
+        groups.push((None, Vec::new()));
+    }
+    let places = groups.into_iter().take(MAX_PLACES).map(|(key, clients)| {
+        let (prefix, place) = key.unwrap_or_else(|| (String::new(), named(side, &clients)));
+        let present = clients.iter().filter_map(|client| client.settings.get(name).copied()).max();
+        Place { prefix, name: place, present: present.or_else(|| model.present(name)) }
+    });
+    places.collect()
+}
+
+/// The prefix and the place under which the client's creator has the setting now, or else the usual ones.
+fn key(client: &Client, name: &str) -> Option<(String, Text)> {
+    let side = if client.side == Side::Consumer { "consumer" } else { "producer" };
+    let connector = client.connector.as_ref().map_or(text!("the connector", "连接器"), |name| {
+        text!("the connector \"{name}\"", "连接器 \"{name}\" ")
+    });
+    let mirror = text!("MirrorMaker's properties file", " MirrorMaker 的配置文件");
+    let streams = text!("the configuration of Kafka Streams", " Kafka Streams 的配置");
+    // The prefix that outranks the usual one, with its place; then the usual one, with its place.
+    let (higher, place, usual) = match (client.creator?, &client.flow) {
+        (Creator::Worker, None) => (
+            format!("{side}.override."),
+            connector,
+            (format!("{side}."), text!("the worker's properties file", " Worker 的配置文件")),
+        ),
+        (Creator::Worker, Some([source, target])) => (
+            format!("{source}->{target}.{side}.override."),
+            mirror.clone(),
+            (format!("{target}.{side}."), mirror),
+        ),
+        (Creator::Mirror, None) => return Some((format!("source.{side}."), connector)),
+        (Creator::Mirror, Some([source, target])) => (
+            format!("{source}->{target}.source.{side}."),
+            mirror.clone(),
+            (format!("{source}.{side}."), mirror),
+        ),
+        (Creator::Streams(role), _) => {
+            (format!("{role}{side}."), streams.clone(), (format!("{side}."), streams))
+        }
+        (Creator::Bookkeeping, _) => return None,
+    };
+    Some(if client.written.contains(&format!("{higher}{name}")) { (higher, place) } else { usual })
+}
+
+fn named(side: Side, clients: &[&Client]) -> Text {
+    let kind =
+        if side == Side::Consumer { text!("consumer", "消费者") } else { text!("producer", "生产者") };
+    match (clients.first().and_then(|client| client.id.as_ref()), clients.len().saturating_sub(1)) {
+        (None, _) => text!("the {kind}", "{kind}"; kind),
+        (Some(id), 0) => text!("the {kind} \"{id}\"", "{kind} \"{id}\" "; kind),
+        (Some(id), more) => {
+            text!("the {kind} \"{id}\" and {more} more", "{kind} \"{id}\" 及另外 {more} 个{kind}"; kind)
+        }
+    }
+}
