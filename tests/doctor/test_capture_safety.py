@@ -106,7 +106,7 @@ def test_capture_reads_the_live_configuration_and_the_topics_limits(test, scratc
     (scratch / "server.properties").write_text(f"node.id=1\nlog.dirs={scratch}/logs\nmessage.max.bytes=1000000\n")
     test.run("javac", "-J-XX:TieredStopAtLevel=1", "-d", scratch, scratch / "Kafka.java")
     command = ["java", "-Xmx32m", "-cp", ".", "kafka.Kafka", "server.properties"]
-    with brokers.shared("weir") as broker, subprocess.Popen(command, cwd=scratch, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as jvm:
+    with brokers.shared("weir", directory=scratch / "broker") as broker, subprocess.Popen(command, cwd=scratch, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as jvm:
         jvm.stdout.readline()
         address = ["--bootstrap-server", broker.bootstrap]
         test.run(brokers.BINARY, "topic", *address, "--create", "-t", "traces", "--config", "max.message.bytes=5000000")

@@ -607,7 +607,9 @@ mod tests {
         let more = three.replace("=3\n", "=5\n");
         assert_eq!(threads(&[FAILURE, &more]).unwrap(), "lower num.network.threads from 5 towards 3");
         let tls = more.replace("B:PLAINTEXT,C:PLAINTEXT", "B:SSL,C:SSL");
-        assert_eq!(threads(&[FAILURE, &tls]), None, "five threads cannot hold 2 GiB");
+        // The topics' limit shows that the request handlers hold little.
+        let topics = "All configs for topic a are:\n  max.message.bytes=1000 sensitive=false\n";
+        assert_eq!(threads(&[FAILURE, &format!("{tls}{topics}")]), None, "five threads cannot hold 2 GiB");
         assert_eq!(
             threads(&[FAILURE, &tls.replace("=5\n", "=9\n")]).unwrap(),
             "lower num.network.threads from 9 towards 3"
