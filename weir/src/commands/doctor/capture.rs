@@ -5,11 +5,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use weir_client::ClientConfig;
 use weir_doctor::findings::{exact, human};
 
 use crate::capture::{Capture, DUMP, DumpEstimate, FileOutcome, Place, Target};
-use crate::commands::connection::ClientProperties;
 use crate::commands::print;
 
 /// Arguments of `weir doctor capture`.
@@ -36,20 +34,11 @@ pub(crate) struct Arguments {
     /// Timeout of each jcmd call in seconds; the heap dump gets at least 600 s
     #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=86_400))]
     timeout: u64,
-    /// Also read the broker's live configuration, the topics' max.message.bytes and the replicas' state from the cluster
-    #[arg(long, short = 'b', value_name = "HOST:PORT,…", help_heading = "Connection")]
-    bootstrap_server: Option<String>,
-    #[command(flatten)]
-    properties: ClientProperties,
 }
 
 /// Collects the evidence and lists the folder. A step that fails is an error at the end.
 pub(crate) fn run(arguments: &Arguments) -> Result<(), String> {
     let target = Target::of(arguments.pid)?;
-    let mut cluster = arguments.bootstrap_server.as_deref().map(|servers| (servers, ClientConfig::default()));
-    if let Some((servers, config)) = &mut cluster {
-        arguments.properties.apply(Some(servers), |name, value| config.set(name, value).map(drop))?;
-    }
     let place = Place::make(&arguments.output, &target, !arguments.no_dump)?;
     let timeout = Duration::from_secs(arguments.timeout);
     let mut capture = Capture::new(&target, &place, arguments.jcmd.as_deref(), timeout, arguments.live)?;
@@ -68,9 +57,6 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), String> {
         },
         |taken| show(taken, &mut all),
     );
-    if let Some((_, config)) = cluster {
-        show(capture.cluster(config), &mut all);
-    }
     if !arguments.no_dump {
         dump(arguments, &capture, &mut all)?;
     }
