@@ -1,14 +1,15 @@
 #!/usr/bin/env python3
 """Runs the load from which `build.sh --pgo` takes its profile: producers, tailing groups, commits and backlog fetches.
 
-The clients are the binary's own commands. Only the broker writes a profile. Most requests are small, because the compiler
-favours the code that runs most often, and the loops over large batches are fast without a profile."""
+Most requests come from Kafka's Java clients, and the others from the binary's own commands. Only the broker writes a profile. Most requests
+are small, because the compiler favours the code that runs most often, and the loops over large batches are fast without a profile."""
 
 from __future__ import annotations
 
 import argparse
 import contextlib
 import os
+import shutil
 import socket
 import subprocess
 import sys
@@ -17,6 +18,7 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
+ROOT = Path(__file__).resolve().parents[1]
 TIMEOUT_S = 300
 RECORDS_PER_SECOND, RECORDS_PER_WRITE = 10_000, 20
 # The options of `weir bench produce`, each with its records per second of the tailing load.
@@ -73,11 +75,22 @@ def tail(weir: str, address: str, seconds: float) -> None:
             producer.stdin.close()
 
 
+def tail_with_java(weir: str, address: str, seconds: float, directory: str) -> None:
+    """Kafka's own producer writes to three topics with default settings, and two groups of two members follow each."""
+    topics, groups, members, class_path = 3, 2, 2, Path(directory, "class-path")
+    run(["mvn", "--quiet", "--batch-mode", "--file", str(ROOT / "examples/java"), "dependency:build-classpath", f"-Dmdep.outputFile={class_path}"])
+    for number in range(topics):
+        run([weir, "topic", "-b", address, "--create", "--topic", f"t{number}", "--partitions", str(6 * 2**number)])
+    command = ["java", "-cp", class_path.read_text(), ROOT / "bench/clients/EndToEnd.java", address, topics, groups, members, RECORDS_PER_SECOND // 2]
+    with started(list(map(str, command)), stdin=subprocess.PIPE) as clients:
+        clients.communicate(f"{seconds}\n".encode(), TIMEOUT_S + seconds)
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("weir", help="the instrumented binary")
     parser.add_argument("profile", help="the raw profile that the broker writes")
-    parser.add_argument("--seconds", type=float, default=20, help="of the tailing load; the other loads scale with it")
+    parser.add_argument("--seconds", type=float, default=20, help="of the first tailing load; the other loads scale with it")
     options = parser.parse_args()
     with socket.socket() as free:
         free.bind(("127.0.0.1", 0))
@@ -90,6 +103,10 @@ def main() -> None:
         with started([weir, "server", str(properties)], options.profile) as server:
             wait_for_listener(server, port)
             tail(weir, address, options.seconds)
+            if shutil.which("mvn"):
+                tail_with_java(weir, address, 4 * options.seconds, directory)
+            else:
+                print("Maven is missing, so the training load has no Java clients, and the broker will be slower for them", file=sys.stderr)
             for flags, rate in BURSTS.items():
                 run([weir, "bench", "produce", "-b", address, "--num-records", str(max(100, int(rate * options.seconds))), *flags.split()])
             run([weir, "bench", "fetch", "-b", address])

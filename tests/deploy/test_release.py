@@ -181,6 +181,7 @@ def test_wrong_options_and_missing_tools_are_refused(test):
     test.prove("each error says what to do, before anything is compiled")
 
 
+@pytest.mark.jvm
 def test_the_training_load_of_a_profile_guided_build_runs(test):
     test.run(ROOT / "packaging/train.py", brokers.BINARY, test.scratch / "weir.profraw", "--seconds", 0.05)
     test.prove("every command of the load succeeds, and the broker shuts down cleanly")
