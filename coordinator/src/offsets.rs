@@ -29,35 +29,49 @@ pub(crate) type Entry = (i32, CommittedOffset);
 pub(crate) struct Topic {
     pub(crate) name: Arc<str>,
     pub(crate) partitions: Vec<Entry>,
-    /// For each entry of `partitions`, the id of the topic for which it was committed. It is zero if the record has none.
-    ids: Vec<Uuid>,
+    /// The topic for which the offsets were committed, apart from those in [`GroupOffsets::exceptions`].
+    tag: TopicTag,
 }
 
 impl Topic {
     fn find(&self, partition: i32) -> Result<usize, usize> {
         self.partitions.binary_search_by_key(&partition, |(index, _)| *index)
     }
+}
 
-    /// Each partition with its offset and its topic id.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (i32, &CommittedOffset, Uuid)> + Clone {
-        self.partitions.iter().zip(&self.ids).map(|((index, offset), id)| (*index, offset, *id))
+/// Half the bits of a random topic id, or zero if a record has none. With a whole id, the offsets that filled the budget of a release
+/// without ids might not load.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct TopicTag(u64);
+
+impl From<Uuid> for TopicTag {
+    fn from(id: Uuid) -> Self {
+        let bits = u128::from_be_bytes(id.0);
+        Self(((bits >> 64) as u64).wrapping_add(bits as u64))
     }
 }
 
-/// Whether an offset with the topic id `stored` belongs to another topic than `current`. As in Kafka, a zero matches any id.
-pub(crate) fn is_of_other_topic(stored: Uuid, current: Uuid) -> bool {
-    stored != Uuid::ZERO && current != Uuid::ZERO && stored != current
+impl TopicTag {
+    /// As in Kafka, a zero matches any id.
+    pub(crate) fn is_other_than(self, other: impl Into<Self>) -> bool {
+        let other = other.into();
+        self.0 != 0 && other.0 != 0 && self != other
+    }
 }
+
+/// A topic name and a partition whose offset has another tag than its [`Topic`].
+type Exception = (Arc<str>, i32, TopicTag);
+const EXCEPTION_BYTES: usize = charge::vector_entry(size_of::<Exception>());
 
 impl CommittedOffset {
     pub(crate) fn charge_bytes(&self) -> usize {
         let metadata = if self.metadata.is_empty() { 0 } else { charge::block(self.metadata.len()) };
-        charge::vector_entry(size_of::<Entry>() + size_of::<Uuid>()) + metadata
+        charge::vector_entry(size_of::<Entry>()) + metadata
     }
 }
 
 pub(crate) fn topic_charge_bytes(topic: &str) -> usize {
-    charge::vector_entry(size_of::<Topic>()) + charge::shared(topic.len()) + 2 * charge::block(0)
+    charge::vector_entry(size_of::<Topic>()) + charge::shared(topic.len()) + charge::block(0)
 }
 
 /// Offsets by topic and partition: sorted vectors, because most groups have few topics, and a tree's first node alone
@@ -65,6 +79,8 @@ pub(crate) fn topic_charge_bytes(topic: &str) -> usize {
 #[derive(Debug, Default)]
 pub(crate) struct GroupOffsets {
     topics: Vec<Topic>,
+    /// Sorted. It is empty unless a topic was created again before the offsets of its predecessor were deleted.
+    exceptions: Vec<Exception>,
     count: usize,
     bytes: usize,
 }
@@ -108,13 +124,30 @@ impl GroupOffsets {
     }
 
     pub(crate) fn get(&self, topic: &str, partition: i32) -> Option<&CommittedOffset> {
-        self.get_with_id(topic, partition).map(|(offset, _)| offset)
+        self.get_with_tag(topic, partition).map(|(offset, _)| offset)
     }
 
-    pub(crate) fn get_with_id(&self, topic: &str, partition: i32) -> Option<(&CommittedOffset, Uuid)> {
+    pub(crate) fn get_with_tag(&self, topic: &str, partition: i32) -> Option<(&CommittedOffset, TopicTag)> {
         let topic = self.topic(topic)?;
-        let at = topic.find(partition).ok()?;
-        Some((&topic.partitions.get(at)?.1, *topic.ids.get(at)?))
+        let (_, offset) = topic.partitions.get(topic.find(partition).ok()?)?;
+        Some((offset, self.tag_of(topic, partition)))
+    }
+
+    pub(crate) fn tag_of(&self, topic: &Topic, partition: i32) -> TopicTag {
+        let exception =
+            self.find_exception(&topic.name, partition).ok().and_then(|at| self.exceptions.get(at));
+        exception.map_or(topic.tag, |it| it.2)
+    }
+
+    fn find_exception(&self, topic: &str, partition: i32) -> Result<usize, usize> {
+        self.exceptions.binary_search_by(|(name, index, _)| (&**name, *index).cmp(&(topic, partition)))
+    }
+
+    fn remove_exception(&mut self, topic: &str, partition: i32) {
+        if let Ok(at) = self.find_exception(topic, partition) {
+            remove(&mut self.exceptions, at);
+            self.bytes -= EXCEPTION_BYTES;
+        }
     }
 
     /// Returns the stored copy of a topic's name, so that the caller can share it instead of allocating another.
@@ -137,36 +170,38 @@ impl GroupOffsets {
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&Arc<str>, i32, &CommittedOffset)> {
         self.topics
             .iter()
-            .flat_map(|topic| topic.iter().map(|(index, offset, _)| (&topic.name, index, offset)))
+            .flat_map(|topic| topic.partitions.iter().map(|(index, offset)| (&topic.name, *index, offset)))
     }
 
     pub(crate) fn put(&mut self, name: &Arc<str>, id: Uuid, partition: i32, offset: CommittedOffset) {
+        let tag = TopicTag::from(id);
         let at = match self.find_topic(name) {
             Ok(at) => at,
             Err(at) => {
-                insert(
-                    &mut self.topics,
-                    at,
-                    Topic { name: Arc::clone(name), partitions: Vec::new(), ids: Vec::new() },
-                );
+                insert(&mut self.topics, at, Topic { name: Arc::clone(name), partitions: Vec::new(), tag });
                 self.bytes += topic_charge_bytes(name);
                 at
             }
         };
+        self.remove_exception(name, partition);
+        let (Ok(exception_at) | Err(exception_at)) = self.find_exception(name, partition);
         let Some(topic) = self.topics.get_mut(at) else { return };
+        if tag.is_other_than(topic.tag) {
+            insert(&mut self.exceptions, exception_at, (Arc::clone(&topic.name), partition, tag));
+            self.bytes += EXCEPTION_BYTES;
+        } else {
+            topic.tag = tag;
+        }
         self.bytes += offset.charge_bytes();
         match topic.find(partition) {
             Ok(at) => {
-                if let Some(((_, previous), previous_id)) =
-                    topic.partitions.get_mut(at).zip(topic.ids.get_mut(at))
-                {
+                if let Some((_, previous)) = topic.partitions.get_mut(at) {
                     self.bytes -= previous.charge_bytes();
-                    (*previous, *previous_id) = (offset, id);
+                    *previous = offset;
                 }
             }
             Err(at) => {
                 insert(&mut topic.partitions, at, (partition, offset));
-                insert(&mut topic.ids, at, id);
                 self.count += 1;
             }
         }
@@ -177,20 +212,21 @@ impl GroupOffsets {
         let Some(found) = self.topics.get_mut(topic_at) else { return false };
         let Ok(at) = found.find(partition) else { return false };
         let (_, previous) = remove(&mut found.partitions, at);
-        remove(&mut found.ids, at);
         self.bytes -= previous.charge_bytes();
         self.count -= 1;
         if found.partitions.is_empty() {
             remove(&mut self.topics, topic_at);
             self.bytes -= topic_charge_bytes(topic);
         }
+        self.remove_exception(topic, partition);
         true
     }
 
     /// Recomputes the memory of the group's offsets from scratch, to check the incrementally maintained count.
     pub(crate) fn recount_bytes(&self) -> usize {
         let topics: usize = self.topics().map(|topic| topic_charge_bytes(topic)).sum();
-        topics + self.iter().map(|(_, _, offset)| offset.charge_bytes()).sum::<usize>()
+        let offsets: usize = self.iter().map(|(_, _, offset)| offset.charge_bytes()).sum();
+        topics + offsets + self.exceptions.len() * EXCEPTION_BYTES
     }
 }
 
@@ -206,6 +242,29 @@ mod tests {
             expire_timestamp_ms: -1,
             metadata: metadata.into(),
         }
+    }
+
+    #[test]
+    fn each_offset_keeps_the_id_of_its_own_topic() {
+        let (mut offsets, name) = (GroupOffsets::default(), Arc::from("orders"));
+        let (old, new) = (Uuid([1; 16]), Uuid([2; 16]));
+        for (id, partition) in [(old, 0), (old, 1), (new, 1), (new, 2), (old, 2)] {
+            offsets.put(&name, id, partition, offset(5, ""));
+        }
+        let tags = [0, 1, 2].map(|it| offsets.get_with_tag("orders", it).unwrap().1);
+        assert_eq!(tags, [old, new, old].map(TopicTag::from));
+        assert_eq!(offsets.bytes(), offsets.recount_bytes());
+        assert!([0, 1, 2].iter().all(|it| offsets.remove("orders", *it)));
+        assert_eq!(offsets.bytes(), 0);
+    }
+
+    /// 0.5.0 admitted offsets until a margin of 3/32 was left, and all of them must load. It charged these sizes.
+    #[test]
+    fn offsets_that_filled_the_budget_of_0_5_0_fit_in_its_margin() {
+        let (offset_bytes, topic_bytes) = (84, 111);
+        assert!(offset(5, "").charge_bytes() <= offset_bytes);
+        let smallest_topic = topic_charge_bytes("t") + offset_bytes;
+        assert!(smallest_topic * 32 <= (topic_bytes + offset_bytes) * 35, "{smallest_topic}");
     }
 
     #[test]

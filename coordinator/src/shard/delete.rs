@@ -13,7 +13,7 @@ use crate::consumer_group::TopicCatalog;
 use crate::consumer_group::records::group_tombstones;
 use crate::error::{AppendError, GroupError, Unavailable};
 use crate::group::{Group, GroupState};
-use crate::offsets::{CommittedOffset, is_of_other_topic};
+use crate::offsets::{CommittedOffset, TopicTag};
 use crate::records;
 use crate::shard::Shard;
 use crate::shard::append::{DeleteJob, FollowUp, Op};
@@ -92,8 +92,8 @@ impl CurrentTopics {
 
     /// Whether an offset belongs to a deleted topic. Its topic id decides. An offset without one does if it `precedes` the
     /// deletion of a topic with this name.
-    fn is_deleted(&self, name: &str, id: Uuid, precedes: bool) -> bool {
-        if id == Uuid::ZERO || self.0.is_none() { precedes } else { id != self.id_of(name) }
+    fn is_deleted(&self, name: &str, tag: TopicTag, precedes: bool) -> bool {
+        if tag == Uuid::ZERO.into() || self.0.is_none() { precedes } else { tag != self.id_of(name).into() }
     }
 }
 
@@ -303,16 +303,20 @@ impl Shard {
     /// topics may have been deleted and created again while no coordinator was running.
     pub fn retain_topics(&mut self, now_ms: i64, exists: impl Fn(&str) -> bool) -> Effects {
         let (current, mut deleted) = (self.current_topics(), BTreeMap::new());
-        let committed = self.groups.values().flat_map(|group| group.offsets.by_topic());
-        let committed = committed.flat_map(|topic| topic.iter().map(|(.., id)| (&topic.name, id)));
+        let committed = self.groups.values().flat_map(|group| {
+            group.offsets.by_topic().iter().flat_map(|topic| {
+                topic.partitions.iter().map(|(index, _)| (&topic.name, group.offsets.tag_of(topic, *index)))
+            })
+        });
+        let pending = self.pending_offsets.topics().map(|(name, id)| (name, TopicTag::from(id)));
         let mut previous = None;
-        for (name, id) in committed.chain(self.pending_offsets.topics()) {
-            if previous.replace((name, id)) == Some((name, id)) || deleted.contains_key(&**name) {
+        for (name, tag) in committed.chain(pending) {
+            if previous.replace((name, tag)) == Some((name, tag)) || deleted.contains_key(&**name) {
                 continue;
             }
             if !exists(name) {
                 deleted.insert(name.to_string(), Some(self.usage.wall_ms(now_ms)));
-            } else if is_of_other_topic(id, current.id_of(name)) {
+            } else if tag.is_other_than(current.id_of(name)) {
                 deleted.insert(name.to_string(), None);
             }
         }
@@ -334,7 +338,9 @@ impl Shard {
             *latest = deleted_at_ms.max(*latest);
         }
         self.pending_offsets.supersede_topics(|name, id| {
-            self.deleted_topics.get(name).is_some_and(|at_ms| current.is_deleted(name, id, at_ms.is_some()))
+            self.deleted_topics
+                .get(name)
+                .is_some_and(|at_ms| current.is_deleted(name, id.into(), at_ms.is_some()))
         });
         self.sweep(&mut effects);
         effects
@@ -356,10 +362,10 @@ impl Shard {
         'groups: for group in settled {
             for topic in group.offsets.by_topic() {
                 let Some(deleted_at_ms) = self.deleted_topics.get(&*topic.name) else { continue };
-                for (partition, offset, id) in topic.iter() {
+                for (partition, offset) in &topic.partitions {
                     let precedes = deleted_at_ms.is_some_and(|at_ms| offset.commit_timestamp_ms <= at_ms);
-                    if current.is_deleted(&topic.name, id, precedes)
-                        && !tombstones.push_offset(&group.id, &topic.name, partition)
+                    if current.is_deleted(&topic.name, group.offsets.tag_of(topic, *partition), precedes)
+                        && !tombstones.push_offset(&group.id, &topic.name, *partition)
                     {
                         break 'groups;
                     }

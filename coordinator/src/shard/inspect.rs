@@ -9,7 +9,7 @@ use crate::command::JoinedMember;
 use crate::consumer_group::ConsumerGroupState;
 use crate::error::GroupError;
 use crate::group::{Group, GroupState};
-use crate::offsets::{CommittedOffset, is_of_other_topic};
+use crate::offsets::CommittedOffset;
 use crate::shard::Shard;
 use crate::typed_group::TypedGroupView;
 
@@ -168,8 +168,8 @@ impl<'a> OffsetsView<'a> {
     /// Like [`OffsetsView::get`], without an offset that was committed for another topic of that name than `id`.
     #[doc(hidden)]
     pub fn get_current(&self, topic: &str, id: Uuid, partition: i32) -> Option<&'a CommittedOffset> {
-        let (offset, stored) = self.group?.offsets.get_with_id(topic, partition)?;
-        (!is_of_other_topic(stored, id)).then_some(offset)
+        let (offset, stored) = self.group?.offsets.get_with_tag(topic, partition)?;
+        (!stored.is_other_than(id)).then_some(offset)
     }
 
     /// The number of committed offsets.
