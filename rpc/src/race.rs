@@ -47,14 +47,14 @@ impl<F> Attempt<F> {
 
 /// Runs `open` for the addresses in their order. Returns `None` if there is no address.
 ///
-/// An error that is not retriable ends the race. If all attempts fail, the result is the first error of an attempt that had
-/// connected, because it says the most, or else the first error.
+/// If no attempt succeeds, the result is the error that says the most: the first that is not retriable, or else the first of an
+/// attempt that had connected. After an error that is not retriable, the last address gets no more time than the others.
 pub(crate) async fn race<A, T, F: Future<Output = Result<T>>>(
     addresses: Vec<A>,
     open: impl Fn(A, Progress) -> F,
 ) -> Option<Result<T>> {
     let (mut untried, mut running) = (addresses.into_iter(), Vec::<Attempt<F>>::new());
-    let mut failure = None::<(bool, Error)>;
+    let mut failure = None::<((bool, bool), Error)>;
     let mut timer = pin!(None);
     poll_fn(|context| {
         loop {
@@ -62,17 +62,17 @@ pub(crate) async fn race<A, T, F: Future<Output = Result<T>>>(
             while let Some(attempt) = running.get_mut(index) {
                 match attempt.future.as_mut().poll(context) {
                     Poll::Pending => index += 1,
-                    Poll::Ready(Err(error)) if error.is_retriable() => {
-                        let is_connected = running.remove(index).progress.is_connected();
-                        if failure.as_ref().is_none_or(|(was_connected, _)| is_connected && !was_connected) {
-                            failure = Some((is_connected, error));
+                    Poll::Ready(Err(error)) => {
+                        let rank = (!error.is_retriable(), running.remove(index).progress.is_connected());
+                        if failure.as_ref().is_none_or(|(highest, _)| rank > *highest) {
+                            failure = Some((rank, error));
                         }
                     }
                     Poll::Ready(result) => return Poll::Ready(Some(result)),
                 }
             }
             if let Some(newest) = running.last() {
-                if untried.len() == 0 {
+                if untried.len() == 0 && failure.as_ref().is_none_or(|(_, error)| error.is_retriable()) {
                     return Poll::Pending;
                 }
                 timer.set(Some(sleep_until(newest.next_is_due_at())));
@@ -140,6 +140,7 @@ mod tests {
     fn a_dead_address_delays_the_next_one_only_briefly() {
         assert_eq!(run(&[Refuses, Responds(0)]), (Some(Ok(1)), 0));
         assert_eq!(run(&[Closes, Responds(0)]), (Some(Ok(1)), 0));
+        assert_eq!(run(&[Rejects, Responds(500)]), (Some(Ok(1)), 5));
         assert_eq!(run(&[Drops, Refuses, Drops, Responds(0)]), (Some(Ok(3)), 5));
         assert_eq!(run(&[Hangs, Responds(0)]), (Some(Ok(1)), 10));
     }
@@ -155,7 +156,8 @@ mod tests {
         let failed = |text: &str| (Some(Err(text.to_owned())), 0);
         assert_eq!(run(&[Refuses, Closes, Closes, Refuses]), failed("connection to 1 failed: no"));
         assert_eq!(run(&[Refuses, Refuses]), failed("connection to 0 failed: no"));
-        assert_eq!(run(&[Rejects, Drops]), failed("TLS handshake with 0 failed: no"));
+        assert_eq!(run(&[Closes, Rejects]), failed("TLS handshake with 1 failed: no"));
+        assert_eq!(run(&[Rejects, Drops]), (Some(Err("TLS handshake with 0 failed: no".to_owned())), 2));
         assert_eq!(run(&[]), (None, 0));
     }
 }
