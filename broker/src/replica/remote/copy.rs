@@ -274,7 +274,8 @@ impl RemoteLogManager {
 fn check_retry(remote: &RemoteLog) -> Result<(), TaskError> {
     let state = &mut *remote.state.lock();
     let Some(failed) = &mut state.failed_upload else { return Ok(()) };
-    let undeleted = state.table.iter().rev().take_while(|it| it.start_offset >= failed.base_offset).count();
+    // If another leader has copied later segments meanwhile, the failure is outdated and nothing is counted.
+    let undeleted = state.table.iter().rev().take_while(|it| it.start_offset == failed.base_offset).count();
     Ok(failed.check_retry(undeleted)?)
 }
 
