@@ -1,7 +1,8 @@
-"""`weir doctor capture` on a real JVM: no secret reaches the folder, and no link redirects a write.
+"""`weir doctor capture` on a real JVM: no secret reaches the folder, no link redirects a write, and the cluster is read.
 
 Under root the JVM runs as another user, as a broker does. A small class stands in for the broker."""
 
+import json
 import os
 import stat
 import subprocess
@@ -10,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from weirtest import brokers
+from weirtest import brokers, kit
 
 SECRET = "hunter2secret"
 NOBODY = 65534
@@ -97,3 +98,25 @@ def links(capture, base, check):
     check("a dump that is a link is refused",
           done.returncode == 1 and (folder / "heap.hprof.failed").exists() and not os.path.lexists(folder / "heap.hprof"),
           done.stderr)
+
+
+@pytest.mark.jvm
+def test_capture_reads_the_live_configuration_and_the_topics_limits(test, scratch, check):
+    (scratch / "Kafka.java").write_text(MAIN)
+    (scratch / "server.properties").write_text(f"node.id=1\nlog.dirs={scratch}/logs\nmessage.max.bytes=1000000\n")
+    test.run("javac", "-J-XX:TieredStopAtLevel=1", "-d", scratch, scratch / "Kafka.java")
+    command = ["java", "-Xmx32m", "-cp", ".", "kafka.Kafka", "server.properties"]
+    with brokers.shared("weir", directory=scratch / "broker") as broker, subprocess.Popen(command, cwd=scratch, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as jvm:
+        jvm.stdout.readline()
+        address = ["--bootstrap-server", broker.bootstrap]
+        test.run(brokers.BINARY, "topic", *address, "--create", "-t", "traces", "--config", "max.message.bytes=5000000")
+        test.run(brokers.BINARY, "config", *address, "--alter", "--broker", "1", "--add-config", "message.max.bytes=2000000")
+        described = [brokers.BINARY, "config", *address, "--describe", "--broker", "1"]
+        kit.wait_until(lambda: "2000000" in test.run(*described), "the broker has the dynamic config", 60)
+        test.run(brokers.BINARY, "doctor", "capture", "--pid", jvm.pid, "-o", scratch / "evidence", "--no-dump", *address)
+    report = json.loads(test.run(brokers.BINARY, "doctor", scratch / "evidence", "--format", "json"))
+    origins = {"message.max.bytes=2000000: a dynamic config of this broker", 'max.message.bytes=5000000: the topic "traces"'}
+    check("the report says where the values are set", origins <= set(report["summary"]["origins"]), report["summary"])
+    check("every file is understood", not report["summary"]["unread"], report["files"])
+    checks = json.loads(test.run(brokers.BINARY, "doctor", "--verify", scratch / "evidence", "--format", "json", ok=False))["checks"]
+    check("replication is checked", [it["outcome"] for it in checks if it["id"] == "replication"] == ["passes"], checks)

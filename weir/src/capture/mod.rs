@@ -12,9 +12,11 @@
 //! - `weir-agent.txt`: the status of `weir-agent.jar`, if it is loaded. JVM pause: none.
 //! - `Thread.print.txt`: from `jcmd`. JVM pause: milliseconds.
 //! - `GC.class_histogram.txt`: from `jcmd N GC.class_histogram -all`. JVM pause: about 1 s per GiB of heap.
+//! - `cluster.txt`: from the cluster, if its address is given. JVM pause: none.
 //! - `heap.hprof`: from `jcmd N GC.heap_dump -all`, written by the JVM itself. JVM pause: about 1 s per 125 MiB of heap.
 
 mod agent;
+mod cluster;
 mod folder;
 mod jcmd;
 mod kernel;
@@ -26,6 +28,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use weir_client::ClientConfig;
 use weir_doctor::evidence::{CAPTURE_FAILED, Evidence};
 
 pub(crate) use place::Place;
@@ -153,6 +156,13 @@ impl<'t> Capture<'t> {
                 taken(self.text("weir-agent.txt", agent::status(self.target, self.timeout)));
             }
         }
+    }
+
+    /// Captures what only the cluster knows about the broker.
+    pub(crate) fn cluster(&self, config: ClientConfig) -> FileOutcome {
+        let (name, began) = ("cluster.txt", Instant::now());
+        let text = cluster::describe(config, self.target.node_id, self.timeout);
+        self.note(name, &[], began, text.and_then(|text| self.write(name, &text)))
     }
 
     /// Estimates the cost of a heap dump. Returns `None` if neither the heap's size nor the resident memory

@@ -27,6 +27,8 @@ pub(crate) struct Target {
     pub(crate) same_mounts: bool,
     /// The broker's settings, if the captured JVM is a Kafka broker.
     pub(crate) settings: Option<Settings>,
+    /// The broker's id, if its settings give one.
+    pub(crate) node_id: Option<i32>,
     /// The broker's log directories, as the JVM names them.
     pub(crate) log_dirs: Vec<PathBuf>,
 }
@@ -74,6 +76,7 @@ impl Target {
             exe: link(format!("/proc/{pid}/exe")),
             same_mounts: link(format!("/proc/{pid}/ns/mnt")) == link("/proc/self/ns/mnt".to_owned()),
             settings: None,
+            node_id: None,
             log_dirs: Vec::new(),
         };
         if let Some((file, overrides)) = broker(&arguments) {
@@ -86,6 +89,8 @@ impl Target {
                 let _ = parsed.settings.set_override(&setting);
             }
             target.log_dirs = log_dirs(&parsed);
+            let ids = ["node.id", "broker.id"].into_iter().filter_map(|name| parsed.text(name)?.parse().ok());
+            target.node_id = ids.max().filter(|id| *id >= 0);
             let text = text.map(|text| String::from_utf8_lossy(&text).into_owned());
             target.settings = Some(Settings { path, text });
         }

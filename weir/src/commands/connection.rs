@@ -62,6 +62,11 @@ pub(crate) fn with_address_advice(message: String) -> String {
 }
 
 impl ConnectionArgs {
+    /// Whether the user has typed `--bootstrap-server`.
+    pub(crate) fn has_address(&self) -> bool {
+        self.bootstrap_server.is_some()
+    }
+
     /// The client properties. From the highest precedence, they come from `--bootstrap-server`, `-X`, `--command-config`,
     /// the variable for the address, the variable for the file, and the default address.
     fn properties(&self) -> Result<Vec<(String, String)>, String> {

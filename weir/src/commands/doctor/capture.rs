@@ -5,9 +5,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use weir_client::ClientConfig;
 use weir_doctor::findings::{exact, human};
 
 use crate::capture::{Capture, DUMP, DumpEstimate, FileOutcome, Place, Target};
+use crate::commands::connection::ConnectionArgs;
 use crate::commands::print;
 
 /// Arguments of `weir doctor capture`.
@@ -34,11 +36,18 @@ pub(crate) struct Arguments {
     /// Timeout of each jcmd call in seconds; the heap dump gets at least 600 s
     #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=86_400))]
     timeout: u64,
+    // The cluster is read only if --bootstrap-server is given.
+    #[command(flatten)]
+    connection: ConnectionArgs,
 }
 
 /// Collects the evidence and lists the folder. A step that fails is an error at the end.
 pub(crate) fn run(arguments: &Arguments) -> Result<(), String> {
     let target = Target::of(arguments.pid)?;
+    let mut cluster = arguments.connection.has_address().then(ClientConfig::default);
+    if let Some(config) = &mut cluster {
+        arguments.connection.apply(|name, value| config.set(name, value).map(drop))?;
+    }
     let place = Place::make(&arguments.output, &target, !arguments.no_dump)?;
     let timeout = Duration::from_secs(arguments.timeout);
     let mut capture = Capture::new(&target, &place, arguments.jcmd.as_deref(), timeout, arguments.live)?;
@@ -57,6 +66,9 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), String> {
         },
         |taken| show(taken, &mut all),
     );
+    if let Some(config) = cluster {
+        show(capture.cluster(config), &mut all);
+    }
     if !arguments.no_dump {
         dump(arguments, &capture, &mut all)?;
     }

@@ -1,0 +1,72 @@
+//! Reads what only the cluster knows: a broker's live configuration, the topics' `max.message.bytes`, and how many of the
+//! broker's partitions are under-replicated. Configs are written as `kafka-configs.sh` prints them.
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use weir_client::{Admin, ClientConfig, ConfigEntry, ConfigResource, Result};
+use weir_doctor::evidence::affects_memory;
+use weir_doctor::report::plain;
+
+use crate::commands::connection::block_on;
+
+/// The most topics that are listed, the highest limit first.
+const MAX_TOPICS: usize = 20;
+/// The topics whose configs are in memory at once.
+const TOPICS_PER_STEP: usize = 100;
+const TOPIC_LIMIT: &str = "max.message.bytes";
+
+/// The text of the capture's file.
+///
+/// # Errors
+/// The process is no broker with a known id, or the cluster refuses a request or does not respond within `timeout`.
+pub(super) fn describe(
+    config: ClientConfig,
+    node_id: Option<i32>,
+    timeout: Duration,
+) -> Result<String, String> {
+    let id = node_id
+        .ok_or("the process is no broker, or its properties file has neither node.id nor broker.id")?;
+    block_on(async {
+        let text = tokio::time::timeout(timeout, Box::pin(read(config, id))).await;
+        let text =
+            text.map_err(|_| format!("the cluster has not responded within {} s", timeout.as_secs()))?;
+        text.map_err(|error| error.to_string())
+    })
+}
+
+async fn read(config: ClientConfig, id: i32) -> Result<String> {
+    let admin = Admin::connect(config).await?;
+    let mut text = format!("All configs for broker {id} are:\n");
+    let configs = admin.describe_config(&ConfigResource::Broker(id)).await?;
+    text.extend(
+        configs.iter().filter(|(name, _)| affects_memory(name)).filter_map(|(name, entry)| line(name, entry)),
+    );
+    let (topics, mut limits) = (admin.list_topics().await?, Vec::new());
+    for topics in topics.chunks(TOPICS_PER_STEP) {
+        let resources: Vec<_> = topics.iter().map(|topic| ConfigResource::topic(&topic.name)).collect();
+        let mut described = admin.describe_configs(&resources).await?;
+        for (topic, resource) in topics.iter().zip(&resources) {
+            let entry =
+                described.remove(resource).transpose()?.and_then(|mut configs| configs.remove(TOPIC_LIMIT));
+            limits.extend(entry.map(|entry| (&topic.name, entry)));
+        }
+        limits.sort_by_key(|(_, entry)| {
+            Reverse(entry.value.as_ref().and_then(|value| value.parse::<u64>().ok()))
+        });
+        limits.truncate(MAX_TOPICS);
+    }
+    for (name, entry) in &limits {
+        text += &format!("All configs for topic {} are:\n", plain(name));
+        text.extend(line(TOPIC_LIMIT, entry));
+    }
+    let partitions = topics.iter().flat_map(|topic| &topic.partitions);
+    let behind =
+        partitions.filter(|it| it.replicas.contains(&id) && it.isr.len() < it.replicas.len()).count();
+    Ok(text + &format!("kafka_server_replicamanager_underreplicatedpartitions {behind}\n"))
+}
+
+fn line(name: &str, entry: &ConfigEntry) -> Option<String> {
+    let (name, value) = (plain(name), plain(entry.value.as_ref().filter(|_| !entry.is_sensitive)?));
+    Some(format!("  {name}={value} sensitive=false synonyms={{{}:{name}={value}}}\n", entry.source))
+}
