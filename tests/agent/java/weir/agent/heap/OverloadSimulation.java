@@ -28,6 +28,7 @@ public final class OverloadSimulation {
         patientSender();
         System.out.println("proved: a queue whose requests have time stays in order, and a late request does not wait for ever");
         places();
+        resumedUpload();
         fullHeap();
         System.out.println("proved: a retry keeps its place, and a full heap delays uploads but not replication");
     }
@@ -93,6 +94,20 @@ public final class OverloadSimulation {
             holder.release();
             assert retry.isGranted() == (others == 1) && later.isGranted() != retry.isGranted();
         }
+    }
+
+    private static void resumedUpload() {
+        OverloadSimulation it = new OverloadSimulation(BYTES);
+        Pool.Lease first = it.request("first", Use.LARGE_REQUEST);
+        it.request("retries", Use.LARGE_REQUEST).release();
+        first.release();
+        Pool.Lease suspended = it.request("suspended", Use.LARGE_REQUEST);
+        suspended.release();
+        Pool.Lease holder = it.request("holder", Use.LARGE_REQUEST);
+        it.request("retries", Use.LARGE_REQUEST);
+        Pool.Lease resumed = suspended.renew(Use.LARGE_REQUEST);
+        holder.release();
+        assert resumed.isGranted();
     }
 
     private static void fullHeap() {

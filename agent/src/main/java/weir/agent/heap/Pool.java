@@ -214,8 +214,8 @@ public final class Pool {
     private void sort(long nowNs) {
         Lease oldestLate = null;
         for (Lease lease : waiting) {
-            boolean isLate = lease.waitedNs(nowNs) > maxWaitNs(lease);
-            lease.rank = isLate ? Long.MAX_VALUE - lease.ticket : lease.place;
+            boolean isLate = !lease.continues && lease.waitedNs(nowNs) > maxWaitNs(lease);
+            lease.rank = lease.continues ? -1 : isLate ? Long.MAX_VALUE - lease.ticket : lease.place;
             if (isLate && (oldestLate == null || lease.ticket < oldestLate.ticket)) {
                 oldestLate = lease;
             }
@@ -288,6 +288,8 @@ public final class Pool {
         private long abandonedAfterNs;
         private long rank;
         private long grantedNs;
+        /** Its transfer has been admitted before, so it goes before all that have not begun. */
+        private boolean continues;
         private boolean isReported;
         private volatile long bytes;
         private volatile boolean isGranted;
@@ -322,6 +324,7 @@ public final class Pool {
             synchronized (Pool.this) {
                 Lease next = new Lease(holder, newUse, requestedBytes);
                 next.place = place;
+                next.continues = isGranted || continues;
                 remove();
                 return enqueue(next);
             }
