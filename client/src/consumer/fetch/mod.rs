@@ -80,14 +80,14 @@ pub(super) async fn run(shared: Arc<Shared>, broker: i32, address: Address) {
     let mut fruitless = 0;
     loop {
         let changed = shared.changed.notified();
-        let plan = fetcher.plan();
+        let plan = fetcher.plan(0);
         if plan.wanted.is_empty() {
             let _ = timeout_at(plan.retry_at.unwrap_or_else(|| deadline(Duration::MAX)), changed).await;
             continue;
         }
         let mut grant = shared.account.grant(plan.brokers, config.fetch_max_bytes).await;
         let changed = shared.changed.notified();
-        let plan = fetcher.plan();
+        let plan = fetcher.plan(grant.bytes);
         if plan.wanted.is_empty() {
             continue;
         }
@@ -137,7 +137,7 @@ pub(super) async fn run(shared: Arc<Shared>, broker: i32, address: Address) {
 }
 
 impl Fetcher<'_> {
-    fn plan(&self) -> Plan {
+    fn plan(&self, grant_bytes: usize) -> Plan {
         let (config, now) = (&self.shared.config, Instant::now());
         let mut state = self.shared.state.lock();
         let max_queued_bytes = if state.keeps_one_fetch { SMALL_FETCH_BYTES } else { usize::MAX };
@@ -172,8 +172,9 @@ impl Fetcher<'_> {
                 } else {
                     0
                 };
-                let max_bytes =
-                    shares.fetch_bytes(load, in_session.map(|old| old.max_bytes)).max(awaited_bytes);
+                let (session_bytes, turn_bytes) =
+                    (in_session.map(|old| old.max_bytes), self.link.turn_bytes(grant_bytes));
+                let max_bytes = shares.fetch_bytes(load, session_bytes, turn_bytes).max(awaited_bytes);
                 let (topic_id, version) = (partition.topic_id, partition.version);
                 wanted.push((
                     partition.served,
@@ -263,21 +264,25 @@ impl Fetcher<'_> {
         check(code, || format!("fetching from {}", self.address))
             .map_err(|error| shared.cluster.interpret(Response::Fetch, error))?;
         if summary.has_progress {
-            self.note_misses(max_bytes.saturating_sub(summary.records_bytes), summary.first_batch_bytes);
+            self.note_misses(max_bytes.saturating_sub(summary.records_bytes), &summary);
         }
         Ok(summary)
     }
 
     /// Finds the partitions with a backlog that got no batch, although the response's `unused_bytes` had space for them.
-    fn note_misses(&self, unused_bytes: usize, first_batch_bytes: usize) {
+    fn note_misses(&mut self, unused_bytes: usize, &Summary { first_batch_bytes, served, .. }: &Summary) {
+        self.link.max_served = None;
         let mut state = self.shared.state.lock();
         for (id, partition) in state.assignment.partitions.iter_mut().filter(|(_, it)| !it.is_fetched()) {
             if let Some(wanted) = self.session.partitions.get(id)
                 && (partition.version, partition.fetch_offset) == (wanted.version, wanted.offset)
                 && partition.failure.is_none()
-                && wanted.max_bytes <= unused_bytes
             {
-                partition.history.miss(wanted.max_bytes, first_batch_bytes);
+                if partition.history.would_fit(wanted.max_bytes.min(unused_bytes), first_batch_bytes) {
+                    self.link.max_served = Some(served);
+                } else if wanted.max_bytes <= unused_bytes {
+                    partition.history.miss(wanted.max_bytes, first_batch_bytes);
+                }
             }
         }
     }

@@ -28,6 +28,8 @@ pub(in crate::consumer) struct Summary {
     /// The size of all records, and of a batch of the first partition that has any.
     pub(super) records_bytes: usize,
     pub(super) first_batch_bytes: usize,
+    /// The number of partitions that have records.
+    pub(super) served: usize,
 }
 
 pub(in crate::consumer) struct ResponseParser<'a, 'g> {
@@ -55,6 +57,7 @@ impl ResponseParser<'_, '_> {
             let id = TopicPartition::new(topic.cloned().unwrap_or_default(), header.index);
             let is_first = summary.records_bytes == 0;
             summary.records_bytes += header.records_bytes;
+            summary.served += usize::from(header.records_bytes > 0);
             if let Some((id, wanted)) = self.wanted.get_key_value(&id) {
                 let fetched = fetched.entry(id.topic.clone()).or_default();
                 summary.has_progress |= self.partition(frame, id, wanted, header, is_first, fetched).await?;

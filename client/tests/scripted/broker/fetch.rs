@@ -165,6 +165,7 @@ fn read_one(
     let read_committed = request.isolation_level == 1;
     let max_bytes =
         (request.max_bytes as usize).saturating_sub(bytes_before).min(fetch.partition_max_bytes as usize);
+    let max_bytes = if state.is_remote && bytes_before > 0 { 0 } else { max_bytes };
     let end = partition.visible_end(read_committed);
     let (records, next_offset) = partition.read(fetch.fetch_offset, end, max_bytes, bytes_before == 0);
     if read_committed && !records.is_empty() {

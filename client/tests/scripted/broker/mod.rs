@@ -76,6 +76,8 @@ pub(crate) struct State {
     pub(crate) features: BTreeMap<String, i16>,
     /// Whether the fetch session cache is full, so that no session is created.
     pub(crate) refuses_sessions: bool,
+    /// Whether a Fetch response has the records of only one partition, as from the remote store of Kafka 3.9.
+    pub(crate) is_remote: bool,
     /// The size of the record data in all Fetch responses so far.
     pub(crate) fetched_bytes: usize,
     sessions: HashMap<(i32, i32), fetch::Session>,

@@ -79,6 +79,36 @@ async fn a_partition_that_is_read_at_once_outgrows_the_share_of_paused_ones() {
 }
 
 #[tokio::test]
+async fn a_broker_that_serves_one_partition_in_a_response_is_asked_for_more_until_it_serves_all() {
+    let cluster = cluster(1, 48);
+    cluster.state(|state| state.is_remote = true);
+    Data::new(4, 4000).fill(&cluster, 30);
+    let (mut consumer, mut progress) =
+        (assigned(&cluster, config(&cluster, 2 * MIB)).await, Progress::default());
+    progress.read_until(&mut consumer, |read| read.0.len() == 12).await;
+    let (share_bytes, fetch_bytes) = (MIB / 48, fetched_bytes(&cluster) / cluster.count(ApiKey::Fetch));
+    assert!(fetch_bytes > 5 * share_bytes, "{fetch_bytes} bytes in each fetch");
+
+    cluster.state(|state| state.is_remote = false);
+    progress.read_until(&mut consumer, |read| read.0.len() == 48).await;
+    cluster.take_requests();
+    progress.read_to_end(&mut consumer, &cluster).await;
+    assert!(asked_sizes(&cluster).iter().any(|size| *size < 5 * share_bytes));
+    finish(consumer).await;
+}
+
+#[tokio::test]
+async fn paused_partitions_of_such_a_broker_leave_the_others_their_shares() {
+    let cluster = cluster(1, 24);
+    cluster.state(|state| state.is_remote = true);
+    Data::new(4, 4000).fill(&cluster, 30);
+    let mut consumer = assigned(&cluster, config(&cluster, 4 * MIB).max_poll_records(1)).await;
+    occupy_workers(&mut consumer).await;
+    assert_eq!(consumer.memory_pool().metrics().discarded_bytes, 0);
+    finish(consumer).await;
+}
+
+#[tokio::test]
 async fn a_full_share_ends_a_long_poll_for_more_bytes() {
     let cluster = cluster(1, 100);
     Data::new(4, 4000).append(&cluster, 0, 20);

@@ -2,6 +2,7 @@
 //!
 //! Every partition with a backlog has an equal share, also while it is paused, because the application may resume it at any
 //! time. A partition that the application reads as fast as it arrives gets more, since it soon frees that memory again.
+//! So does one whose broker serves only a few partitions in a response.
 
 use std::time::Duration;
 
@@ -88,6 +89,11 @@ impl History {
         }
     }
 
+    /// Whether the next batch would have fitted in `free_bytes` of a response that began with one of `first_batch_bytes`.
+    pub(in crate::consumer) fn would_fit(&self, free_bytes: usize, first_batch_bytes: usize) -> bool {
+        self.min_fetch_bytes().max(first_batch_bytes) <= free_bytes
+    }
+
     /// Notes the end of a pause during which the partition had data.
     pub(in crate::consumer) fn resume(&mut self, pause: Duration) {
         self.paused_for += pause;
@@ -98,7 +104,7 @@ impl History {
 
     /// Notes that the partition's data was dropped, and that it is fetched from another offset.
     pub(in crate::consumer) fn rewind(&mut self) {
-        *self = Self { batch_bytes: self.batch_bytes, paused_for: MAX_PAUSED, ..Self::default() };
+        (self.next_batch_bytes, self.wished_bytes, self.paused_for) = (None, 0, MAX_PAUSED);
     }
 
     /// The smallest fetch that is expected to return a batch.
@@ -161,6 +167,8 @@ pub(in crate::consumer) struct Shares {
     equal_bytes: usize,
     /// The most that a partition gets in addition if it wishes for it.
     extra_bytes: usize,
+    /// The same for a partition that its broker serves in place of others.
+    lendable_bytes: usize,
     /// The share at the end of a log. It allows for records that arrive in all partitions at once.
     idle_bytes: usize,
     /// `max.partition.fetch.bytes`.
@@ -178,17 +186,23 @@ impl Shares {
         let divided = |count: usize| (allowance.equal_bytes / count.max(1)).max(MIN_SHARE_BYTES);
         let backlogs = loads.clone().filter(|load| load.has_backlog).count();
         let (equal_bytes, idle_bytes) = (divided(backlogs), divided(loads.len()));
-        let (mut spare_bytes, mut wishes, mut round_bytes) = (allowance.bytes / 2, 0, 0);
+        let (mut spare_bytes, mut wishes) = (allowance.bytes / 2, 0);
+        let (mut round_bytes, mut lent_bytes, mut pauses) = (0, 0, false);
         for load in loads.filter(|load| load.has_backlog) {
             round_bytes += load.history.min_fetch_bytes();
+            let excess_bytes = load.held_bytes.saturating_sub(equal_bytes);
+            (lent_bytes, pauses) = (lent_bytes + excess_bytes, pauses || load.is_paused);
             if !load.is_paused && load.history.wished_bytes > equal_bytes {
                 wishes += 1;
             } else {
-                spare_bytes = spare_bytes.saturating_sub(load.held_bytes.saturating_sub(equal_bytes));
+                spare_bytes = spare_bytes.saturating_sub(excess_bytes);
             }
         }
+        // Polls soon free what is lent, unless the application pauses. It must then fit beside all the shares.
+        let lendable_bytes =
+            if pauses { (allowance.bytes / 4).saturating_sub(lent_bytes) } else { allowance.bytes / 2 };
         let extra_bytes = spare_bytes / wishes.max(1);
-        Self { backlogs, equal_bytes, extra_bytes, idle_bytes, max_fetch_bytes, round_bytes }
+        Self { backlogs, equal_bytes, extra_bytes, lendable_bytes, idle_bytes, max_fetch_bytes, round_bytes }
     }
 
     fn raised(&self, share_bytes: usize, load: &Load) -> usize {
@@ -204,11 +218,17 @@ impl Shares {
     }
 
     /// The bytes to ask a partition for. `session_bytes` is what its fetch session already asks for at the same offset. That
-    /// size stays unless it is far off, because a change has to be sent to the broker.
-    pub(in crate::consumer) fn fetch_bytes(&self, load: &Load, session_bytes: Option<usize>) -> usize {
+    /// size stays unless it is far off, because a change has to be sent to the broker. `turn_bytes` are those of its `Link`.
+    pub(in crate::consumer) fn fetch_bytes(
+        &self,
+        load: &Load,
+        session_bytes: Option<usize>,
+        turn_bytes: usize,
+    ) -> usize {
+        let turn_bytes = turn_bytes.min(self.equal_bytes + self.lendable_bytes);
         let free_bytes = match load.is_fetched {
             true => self.raised(self.idle_bytes, load),
-            false => self.raised(self.equal_bytes, load).saturating_sub(load.held_bytes),
+            false => self.raised(self.equal_bytes, load).max(turn_bytes).saturating_sub(load.held_bytes),
         };
         let bytes = match free_bytes < self.max_fetch_bytes {
             true => load.history.whole_batches(free_bytes).min(self.max_fetch_bytes),

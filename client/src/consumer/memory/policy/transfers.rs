@@ -101,6 +101,9 @@ pub(in crate::consumer) struct Link {
     pub(in crate::consumer) batch_bytes: usize,
     /// Whether the last response was abandoned.
     pub(in crate::consumer) is_abandoned: bool,
+    /// The number of partitions with records in the last response that had any, if it skipped another whose batch would have
+    /// fitted. Kafka 3.9 reads only one partition from its remote store for each fetch.
+    pub(in crate::consumer) max_served: Option<usize>,
 }
 
 impl Link {
@@ -113,6 +116,12 @@ impl Link {
             true => SLOW_COUNT.min(self.slow_transfers + 1),
             false => self.slow_transfers.saturating_sub(1),
         };
+    }
+
+    /// The size that fills a response of `max_bytes` although the broker skips partitions, or else 0. It leaves a quarter, which
+    /// shows when the broker serves more of them.
+    pub(in crate::consumer) fn turn_bytes(&self, max_bytes: usize) -> usize {
+        self.max_served.and_then(|count| (max_bytes / 4 * 3).checked_div(count)).unwrap_or(0)
     }
 
     /// Lowers a fetch's `max_bytes` to a little more than whole batches. A broker fills the rest with the start of another

@@ -256,7 +256,7 @@ impl Consumer {
                 let load = self.load(&self.partitions[number]);
                 let bytes = match shares {
                     Some(shares) => (load.held_bytes <= shares.refill_bytes(&load))
-                        .then(|| shares.fetch_bytes(&load, None)),
+                        .then(|| shares.fetch_bytes(&load, None, 0)),
                     None => (load.held_bytes == 0).then_some(PARTITION_BYTES),
                 };
                 Some((number, bytes?))
