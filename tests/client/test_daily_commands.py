@@ -58,8 +58,13 @@ def test_deleting_records(t):
     t.run(t.weir, "produce", "-b", t.bootstrap, compacted, "-k", "key", stdin="kept\n")
     records.fails("cleanup.policy", "delete", compacted, topic, "--all", "--force")
     equal((logs(t, compacted), logs(t, topic)), ([(0, 1)], [(7, 7)] * 2), "the logs after one topic has failed")
-    for text, *arguments in (("name a topic", "--all"), ("--before-offset", topic), ("--before-offset", topic, "--before-offset", -1)):
+    for text, *arguments in (("name a topic", "--all"), ("--before-offset", topic), ("--before-offset", topic, "--before-offset", -1),
+                             ("in the future", topic, "--before-datetime", "2172-01-31T08:00", "--force")):
         records.rejects(text, "delete", *arguments)
+    undated = t.topic()
+    equal(wire.Wire(t.bootstrap).produce(undated, 0, frames.batch([b"new"], -1))[0], 0, "Produce without a timestamp")
+    records.fails("have no timestamps", "delete", undated, "--older-than", "7d", "--force")
+    equal(logs(t, undated), [(0, 1)], "the log without timestamps")
     t.prove("records are deleted up to an offset or a time, and only after a confirmation or with --force")
 
 

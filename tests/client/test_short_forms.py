@@ -75,7 +75,8 @@ def test_topics_are_plain_words(t):
         equal(sorted(consume(*topics, "-e").split()), ["a", "b"], topics)
     equal(Command(t, "config").json("describe", "a")[0]["entity_name"], "a", "the entity")
     equal(topic("--list", "a", "[c]").split(), ["a", "c"], "a name and a pattern")
-    equal(topic.fails('"x" does not exist', "delete", "a", "x", "b"), "Deleted topic a.\nDeleted topic b.\n", "the output")
+    equal(topic.fails('"records" does not exist, so nothing was deleted', "delete", "records", "a"), "", "the output")
+    equal(topic("delete", "a", "x", "b", "--if-exists"), "Deleted topic a.\nDeleted topic b.\n", "the output")
     for given, tip in (
         ("produce a,b", "one topic"),
         ("produce a file", "< FILE"),

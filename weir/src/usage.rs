@@ -86,6 +86,7 @@ fn other_tools_tip(command: &str, argument: &str) -> Option<&'static str> {
         ("group", "seek" | "--to") => {
             "run `weir group reset-offsets GROUP --all-topics` with --to-earliest, --to-latest or --to-datetime"
         }
+        ("group", "lag") => "run `weir group describe GROUP`, which shows the lag",
         ("group", "offset-delete") => "run `weir group delete-offsets GROUP --topic TOPIC`",
         ("acl", _) if !argument.starts_with('-') => {
             "give each resource, principal and operation its own flag, as in: weir acl list --topic orders"

@@ -39,7 +39,7 @@ struct Delete {
     #[arg(allow_negative_numbers = true)]
     before_offset: Option<i64>,
     /// Delete up to the first record at or after this time, such as 2025-01-31T08:00; UTC unless it has an offset
-    #[arg(long, group = "end", value_name = "DATETIME", value_parser = datetime_ms)]
+    #[arg(long, group = "end", value_name = "DATETIME", value_parser = past_datetime_ms)]
     before_datetime: Option<i64>,
     /// Delete up to the first record that is at most this old, such as 7d, 90m or PT1H30M
     #[arg(long, group = "end", value_name = "DURATION", value_parser = ago_ms)]
@@ -55,6 +55,15 @@ struct Delete {
     force: bool,
     #[command(flatten)]
     admin: AdminArgs,
+}
+
+fn past_datetime_ms(text: &str) -> Result<i64, String> {
+    match datetime_ms(text)? {
+        ms if ms > jiff::Timestamp::now().as_millisecond() => {
+            Err("that time is in the future; to delete every record, use --all".to_owned())
+        }
+        ms => Ok(ms),
+    }
 }
 
 /// A partition's log before the deletion, and the offset at which it will start.
@@ -93,7 +102,14 @@ impl Delete {
         // The end is looked up before the time, so that a record which is appended between the two lookups is kept.
         let ends = lookup(admin, partitions.keys(), OffsetSpec::Latest).await?;
         let at_time = match self.before_datetime.or(self.older_than) {
-            Some(ms) => lookup(admin, partitions.keys(), OffsetSpec::Timestamp(ms)).await?,
+            Some(ms) => {
+                let found = lookup(admin, partitions.keys(), OffsetSpec::Timestamp(ms)).await?;
+                let to_be_emptied = partitions
+                    .keys()
+                    .filter(|it| !found.contains_key(*it) && starts.get(*it) < ends.get(*it));
+                require_timestamps(admin, to_be_emptied.cloned().collect()).await?;
+                found
+            }
             None => Default::default(),
         };
         let mut plan = Vec::new();
@@ -136,6 +152,24 @@ impl Delete {
             ]);
         }
         report.table("TOPIC PARTITION PREVIOUS-START-OFFSET LOG-START-OFFSET LOG-END-OFFSET", rows);
+        if self.dry_run {
+            report.line("This was a dry run, so nothing was deleted.");
+        }
+    }
+}
+
+/// A search by time finds no record without a timestamp, however new that record is.
+async fn require_timestamps(admin: &Admin, partitions: Vec<TopicPartition>) -> Outcome {
+    if partitions.is_empty() {
+        return Ok(());
+    }
+    let dated = lookup(admin, &partitions, OffsetSpec::Timestamp(0)).await?;
+    match partitions.iter().find(|it| !dated.contains_key(*it)) {
+        Some(it) => Err(format!(
+            "the records of {it} have no timestamps, so nothing was deleted; use --before-offset"
+        )
+        .into()),
+        None => Ok(()),
     }
 }
 

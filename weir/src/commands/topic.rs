@@ -235,19 +235,28 @@ impl Arguments {
                 || ((self.alter || self.delete) && matches!(selection, Selection::Pattern(_)));
             selection.contains(&topic.name) && !(topic.is_internal && skips_internal)
         };
+        let mut missing = Vec::new();
         for (selection, text) in selections.iter().zip(&self.topic).filter(|_| !self.list && !self.if_exists)
         {
             match selection {
                 Selection::Names(names) => {
                     for name in names.iter().filter(|name| topics.iter().all(|topic| topic.name != **name)) {
-                        report.note::<()>(Err(format!("topic {name:?} does not exist").into()));
+                        missing.push(format!("topic {name:?} does not exist"));
                     }
                 }
                 Selection::Pattern(_) if topics.iter().any(|topic| selects(selection, topic)) => {}
-                Selection::Pattern(_) => {
-                    _ = report.note::<()>(Err(format!("no topic matches {text:?}").into()))
-                }
+                Selection::Pattern(_) => missing.push(format!("no topic matches {text:?}")),
             }
+        }
+        // A word that is no topic shows that something else was meant, as in `weir topic delete records orders`.
+        if self.delete && selections.len() > 1 && !missing.is_empty() {
+            let missing = missing.join(", ");
+            return Err(
+                format!("{missing}, so nothing was deleted; correct the names, or add --if-exists").into()
+            );
+        }
+        for text in missing {
+            report.note::<()>(Err(text.into()));
         }
         topics.retain(|topic| match selections {
             [] => !(topic.is_internal && self.exclude_internal),

@@ -208,6 +208,14 @@ impl Generate {
         let current: Plan = (partitions::resolve(admin, scopes).await?.into_iter())
             .map(|(partition, it)| (partition.clone(), moving.remove(&partition).unwrap_or(it.replicas)))
             .collect();
+        if self.broker_list.is_empty()
+            && let Some(id) = current.values().flatten().find(|id| !racks.contains_key(*id))
+        {
+            return Err(format!(
+                "broker {id} has replicas but is not active; wait for it, or move them with --broker-list"
+            )
+            .into());
+        }
         let factor = self.replication_factor.map(usize::from);
         for (partition, replicas) in &current {
             let (count, brokers) = (factor.unwrap_or(replicas.len()), racks.len());
@@ -336,7 +344,11 @@ impl Finish {
         if self.preserve_throttles {
             return Ok(());
         }
-        if remain > 0 {
+        if plan.is_empty() {
+            warn(
+                "no reassignment is in progress; to remove the throttles of one that has ended, run `weir reassign verify PLAN`",
+            );
+        } else if remain > 0 {
             warn(
                 "the throttles stay, because other reassignments are in progress; run `weir reassign verify` after them",
             );
