@@ -106,6 +106,7 @@ mod tests {
             exe: None,
             same_mounts: true,
             settings: None,
+            node_id: None,
             log_dirs: Vec::new(),
         };
         let mut evidence = Evidence::default();

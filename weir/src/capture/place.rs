@@ -193,6 +193,7 @@ mod tests {
             exe: None,
             same_mounts: true,
             settings: None,
+            node_id: None,
             log_dirs,
         }
     }
