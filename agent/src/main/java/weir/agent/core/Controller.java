@@ -43,7 +43,7 @@ public final class Controller implements Consumer<String> {
         Hooks broker = new Hooks(jvm);
         requests = new RequestsPart(broker);
         heap = new HeapPart(broker);
-        sizes = new SizesPart(jvm, broker::warn);
+        sizes = new SizesPart(jvm, () -> heap.budget().headroom, broker::warn);
         consumers = new SoftLimitPart(jvm, limit);
         producers = new ProducersPart(jvm, limit);
         guard = new GuardPart(limit);

@@ -21,7 +21,7 @@ public final class Budget {
     public final AtomicLong shortenedReads = new AtomicLong();
     public final AtomicLong emptyReads = new AtomicLong();
     public final AtomicLong failedAllocations = new AtomicLong();
-    private final Headroom headroom = new Headroom(clients, () -> clients.heldBytes() + replicas.heldBytes());
+    public final Headroom headroom = new Headroom(clients, () -> clients.heldBytes() + replicas.heldBytes());
     private volatile long limitBytes;
 
     /** A size of 0 removes the limit, which admits all that wait. */

@@ -1,18 +1,32 @@
 package weir.agent.heap;
 
+import java.lang.management.ManagementFactory;
+import java.lang.management.MemoryType;
 import java.lang.ref.WeakReference;
+import java.util.Arrays;
 import java.util.function.LongSupplier;
+import javax.management.JMException;
+import javax.management.ObjectName;
+import javax.management.openmbean.CompositeData;
 
-/** Finds out whether the heap can hold a very large request, without the OutOfMemoryError that can end the JVM. */
-final class Headroom {
-    /** This part of the heap stays free for the collector and for Kafka. A request that is smaller than it is not checked. */
-    private static final int MARGIN_DIVISOR = 16;
-    private final Runtime runtime = Runtime.getRuntime();
-    private final long marginBytes = runtime.maxMemory() / MARGIN_DIVISOR;
+/** Measures what the heap can hold. A trial allocation cannot do that, because -XX:+ExitOnOutOfMemoryError would end the JVM. */
+public final class Headroom {
+    private static final int FULL_COLLECTION_ATTEMPTS = 5;
+    private static final int ARRAY_HEADER_BYTES = 16;
+    public final long maxBytes = Runtime.getRuntime().maxMemory();
+    /** A thread may allocate this much between two measurements. */
+    public final long stepBytes = maxBytes / 64;
+    /** The collector, the other threads and the errors of our estimates need this part. */
+    private final long reserveBytes = maxBytes / 8;
+    /** Uploads leave this part free. A request that is smaller than it is not checked. */
+    private final long marginBytes = maxBytes / 16;
     private final Pool clients;
     private final LongSupplier heldBytes;
-    private Long measuredAtNs;
-    private long measuredBytes;
+    /** What an upload could have beside empty pools, and when that was measured. */
+    private long uploadBytes;
+    private Long uploadBytesAtNs;
+    /** It is found at its first use, because the management classes must not be loaded before the broker has started. */
+    private Layout layout;
 
     /** {@code heldBytes} is the sum of all pools. */
     Headroom(Pool clients, LongSupplier heldBytes) {
@@ -22,24 +36,107 @@ final class Headroom {
 
     /** False if the request would not fit even beside empty pools. */
     boolean canHold(int bytes) {
-        return bytes <= marginBytes || bytes <= freeBytes() || bytes <= measure();
+        return bytes <= marginBytes || bytes <= maxBytes - marginBytes - usedBytes() || measureUpload(bytes);
     }
 
-    /** Garbage counts as used. */
-    private long freeBytes() {
-        return runtime.maxMemory() - marginBytes - runtime.totalMemory() + runtime.freeMemory();
-    }
-
-    private synchronized long measure() {
-        if (measuredAtNs == null || System.nanoTime() - measuredAtNs >= Pool.HEADROOM_NS) {
+    private synchronized boolean measureUpload(int bytes) {
+        if (!isRecent(uploadBytesAtNs)) {
             long heldBefore = heldBytes.getAsLong();
             WeakReference<Object> garbage = new WeakReference<>(new Object());
             System.gc();
             // With -XX:+DisableExplicitGC, only the allocation itself can tell.
-            measuredBytes = garbage.get() != null ? Long.MAX_VALUE : freeBytes() + Math.max(heldBefore, heldBytes.getAsLong());
-            measuredAtNs = System.nanoTime();
-            clients.setHeadroom(measuredBytes);
+            uploadBytes = garbage.get() != null ? Long.MAX_VALUE
+                : maxBytes - marginBytes - usedBytes() + Math.max(heldBefore, heldBytes.getAsLong());
+            uploadBytesAtNs = System.nanoTime();
+            clients.setHeadroom(uploadBytes);
         }
-        return measuredBytes;
+        return bytes <= uploadBytes;
+    }
+
+    /**
+     * Returns the free bytes, which are fewer than the needed ones only if a collection has not helped or cannot help.
+     *
+     * @param arrayBytes the largest array among the needed bytes
+     */
+    public synchronized long freeBytes(long neededBytes, long arrayBytes) {
+        long capacityBytes = Math.min(maxBytes - reserveBytes, arrayBytes < stepBytes ? maxBytes : layout().largestPoolBytes - stepBytes);
+        if (neededBytes <= capacityBytes && neededBytes > capacityBytes - usedBytes()) {
+            collect("gcRun");
+            // With Kafka's -XX:+ExplicitGCInvokesConcurrent, that can leave much garbage.
+            if (neededBytes > capacityBytes - usedBytes()) {
+                collectFully();
+            }
+        }
+        return Math.max(0, capacityBytes - usedBytes());
+    }
+
+    /** G1 gives whole regions to an array of more than half a region. */
+    public long footprintBytes(int arrayBytes) {
+        long bytes = (long) arrayBytes + ARRAY_HEADER_BYTES;
+        long regionBytes = layout().regionBytes;
+        return regionBytes == 0 || bytes <= regionBytes / 2 ? bytes : (bytes + regionBytes - 1) / regionBytes * regionBytes;
+    }
+
+    private static boolean isRecent(Long timeNs) {
+        return timeNs != null && System.nanoTime() - timeNs < Pool.HEADROOM_NS;
+    }
+
+    /** Garbage counts as used. */
+    private static long usedBytes() {
+        return Runtime.getRuntime().totalMemory() - Runtime.getRuntime().freeMemory();
+    }
+
+    /** The JVM would do the same before it threw an OutOfMemoryError. It skips this collection while a codec has pinned an array. */
+    private static void collectFully() {
+        WeakReference<Object> garbage = new WeakReference<>(new Object());
+        for (int attempt = 0; attempt < FULL_COLLECTION_ATTEMPTS && garbage.get() != null; attempt++) {
+            collect("gcClassHistogram", (Object) new String[0]);
+        }
+    }
+
+    /** Unlike System.gc, the diagnostic commands also work with -XX:+DisableExplicitGC. */
+    private static void collect(String command, Object... arguments) {
+        try {
+            invoke("DiagnosticCommand", command, arguments);
+        } catch (JMException | RuntimeException e) {
+            System.gc();
+        }
+    }
+
+    private static Object invoke(String bean, String operation, Object... arguments) throws JMException {
+        String[] types = Arrays.stream(arguments).map(argument -> argument.getClass().getName()).toArray(String[]::new);
+        ObjectName name = new ObjectName("com.sun.management:type=" + bean);
+        return ManagementFactory.getPlatformMBeanServer().invoke(name, operation, arguments, types);
+    }
+
+    private Layout layout() {
+        Layout known = layout;
+        if (known == null) {
+            known = new Layout(maxBytes);
+            layout = known;
+        }
+        return known;
+    }
+
+    /** Its fields are final, so threads can share it without a lock. */
+    private static final class Layout {
+        /** An array must fit in one generation. */
+        final long largestPoolBytes;
+        /** 0 unless the collector is G1. */
+        final long regionBytes = regionBytes();
+
+        Layout(long maxBytes) {
+            largestPoolBytes = ManagementFactory.getMemoryPoolMXBeans().stream().filter(pool -> pool.getType() == MemoryType.HEAP)
+                .mapToLong(pool -> pool.getUsage().getMax()).filter(bytes -> bytes > 0).max().orElse(maxBytes);
+        }
+
+        private static long regionBytes() {
+            try {
+                Object option = invoke("HotSpotDiagnostic", "getVMOption", "G1HeapRegionSize");
+                return Long.parseLong((String) ((CompositeData) option).get("value"));
+            } catch (JMException | RuntimeException e) {
+                return 0;
+            }
+        }
     }
 }

@@ -7,6 +7,7 @@ import java.util.concurrent.atomic.AtomicLong;
 import java.util.function.Consumer;
 import weir.agent.SizeProbe;
 import weir.agent.core.Members;
+import weir.agent.heap.Headroom;
 
 /**
  * Refuses what exceeds Kafka 4.4's limits or does not fit in the heap. The sizes are untrusted.
@@ -35,12 +36,13 @@ final class Checks extends SizeProbe {
     volatile String lastRefusal;
     private final ClassLoader kafka;
     private final Consumer<String> log;
-    private final Heap heap = new Heap();
+    private final Headroom heap;
     private final ThreadLocal<Work> works = ThreadLocal.withInitial(Work::new);
     /** Its holder takes none of Kafka's locks. */
     private final Semaphore turn = new Semaphore(1, true);
 
-    Checks(ClassLoader kafka, Consumer<String> log) {
+    Checks(ClassLoader kafka, Headroom heap, Consumer<String> log) {
+        this.heap = heap;
         this.kafka = kafka;
         this.log = log;
     }

@@ -3,16 +3,19 @@ package weir.agent.sizes;
 import java.lang.instrument.Instrumentation;
 import java.util.List;
 import java.util.function.Consumer;
+import java.util.function.Supplier;
 import java.util.stream.Collectors;
 import org.objectweb.asm.ClassVisitor;
 import weir.agent.SizeProbe;
 import weir.agent.core.Options;
 import weir.agent.core.Part;
 import weir.agent.core.Patcher;
+import weir.agent.heap.Headroom;
 
 /** Turns a broker's checks of declared sizes on and off, with the option heap. */
 public final class SizesPart extends Part {
     private final Patcher patcher;
+    private final Supplier<Headroom> heap;
     private final Consumer<String> log;
     private volatile boolean isOn;
     /** Null until a class of a broker has been seen. */
@@ -21,8 +24,9 @@ public final class SizesPart extends Part {
     private volatile Checks checks;
     private volatile List<Site> missingSites;
 
-    public SizesPart(Instrumentation jvm, Consumer<String> log) {
+    public SizesPart(Instrumentation jvm, Supplier<Headroom> heap, Consumer<String> log) {
         super("sizes");
+        this.heap = heap;
         this.log = log;
         patcher = new Patcher(jvm, Site::anyIn, this::patch, null);
     }
@@ -99,7 +103,7 @@ public final class SizesPart extends Part {
     private synchronized void activate(Release running) {
         if (isOn && checks == null) {
             missingSites = running.missingSites();
-            checks = new Checks(running.loader, log);
+            checks = new Checks(running.loader, heap.get(), log);
             SizeProbe.active = checks;
         }
     }
