@@ -196,3 +196,11 @@ def test_the_checks_follow_attach_and_removal(test, collector):
             check("sizes: off" in kafka.agent(*removal) and kafka.send(beyond), f"the checks remain after {removal}")
             equal(kafka.produce("recompressed", large), 0, "the error without the checks")
         test.prove("an attach with the option heap starts the checks, and heap=off and detach end them")
+
+
+@pytest.mark.parametrize("version", [KAFKA_3, pytest.param(KAFKA_4, marks=pytest.mark.full)])
+@pytest.mark.parametrize("scenario", ["burst"])
+def test_a_busy_heap(test, scenario, version):
+    test.driver("java", "-Xms128m", "-Xmx128m", "-XX:+UseG1GC", "-XX:+ExplicitGCInvokesConcurrent", "-XX:+ExitOnOutOfMemoryError",
+                "-XX:TieredStopAtLevel=1", "-ea", "-cp", f"{agent.jar().parent}/tests:{agent.jar()}:{brokers.INTEROP}/kafka-{version}/libs/*",
+                "weir.agent.sizes.BusyHeap", scenario)

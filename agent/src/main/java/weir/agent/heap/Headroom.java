@@ -54,20 +54,36 @@ public final class Headroom {
     }
 
     /**
-     * Returns the free bytes, which are fewer than the needed ones only if a collection has not helped or cannot help.
+     * The free bytes are fewer than the needed ones only if a collection has not helped or cannot help.
      *
      * @param arrayBytes the largest array among the needed bytes
      */
-    public synchronized long freeBytes(long neededBytes, long arrayBytes) {
+    public synchronized Room measure(long neededBytes, long arrayBytes) {
         long capacityBytes = Math.min(maxBytes - reserveBytes, arrayBytes < stepBytes ? maxBytes : layout().largestPoolBytes - stepBytes);
-        if (neededBytes <= capacityBytes && neededBytes > capacityBytes - usedBytes()) {
-            collect("gcRun");
-            // With Kafka's -XX:+ExplicitGCInvokesConcurrent, that can leave much garbage.
-            if (neededBytes > capacityBytes - usedBytes()) {
-                collectFully();
-            }
+        long busyBefore = busyBytes();
+        long usedBytes = neededBytes > capacityBytes ? usedBytes() : collectDownTo(capacityBytes - neededBytes);
+        return new Room(capacityBytes - usedBytes, Math.min(usedBytes, Math.max(busyBefore, busyBytes())));
+    }
+
+    /** What is in use now, but will be returned. */
+    private long busyBytes() {
+        return heldBytes.getAsLong();
+    }
+
+    /** Returns the used bytes. */
+    private long collectDownTo(long limitBytes) {
+        long usedBytes = usedBytes();
+        if (usedBytes <= limitBytes) {
+            return usedBytes;
         }
-        return Math.max(0, capacityBytes - usedBytes());
+        collect("gcRun");
+        usedBytes = usedBytes();
+        // With Kafka's -XX:+ExplicitGCInvokesConcurrent, that can leave much garbage.
+        if (usedBytes > limitBytes) {
+            collectFully();
+            usedBytes = usedBytes();
+        }
+        return usedBytes;
     }
 
     /** G1 gives whole regions to an array of more than half a region. */
@@ -116,6 +132,19 @@ public final class Headroom {
             layout = known;
         }
         return known;
+    }
+
+    /** The result of a measurement. */
+    public static final class Room {
+        /** It is negative if the reserve is in use. */
+        public final long freeBytes;
+        /** These bytes will become free when the requests in progress have ended. */
+        public final long busyBytes;
+
+        Room(long freeBytes, long busyBytes) {
+            this.freeBytes = freeBytes;
+            this.busyBytes = busyBytes;
+        }
     }
 
     /** Its fields are final, so threads can share it without a lock. */

@@ -3,7 +3,9 @@ package weir.agent.sizes;
 import java.nio.ByteBuffer;
 import java.util.List;
 import java.util.concurrent.Semaphore;
+import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicLong;
+import java.util.concurrent.locks.LockSupport;
 import java.util.function.Consumer;
 import weir.agent.SizeProbe;
 import weir.agent.core.Members;
@@ -22,6 +24,12 @@ final class Checks extends SizeProbe {
     private static final String INVALID_RECORD = "org.apache.kafka.common.InvalidRecordException";
     /** Kafka closes the connection, or treats a group member's subscription as unreadable. */
     private static final String MALFORMED = "org.apache.kafka.common.protocol.types.SchemaException";
+    /** Clients retry after REQUEST_TIMED_OUT. */
+    private static final String RETRIABLE = "org.apache.kafka.common.errors.TimeoutException";
+    /** In Kafka 3 and 4. The cleaner deletes its unfinished segment, and the partition stays cleanable. */
+    private static final String[] CLEANING_ABORTED =
+        {"kafka.common.LogCleaningAbortedException", "org.apache.kafka.storage.internals.log.LogCleaningAbortedException"};
+    private static final long CLEANER_PAUSE_NS = TimeUnit.SECONDS.toNanos(1);
     /** A keyed array has two slots for each element. */
     private static final int SLOT_BYTES = 8;
     private static final int ELEMENT_BYTES = 100;
@@ -98,8 +106,14 @@ final class Checks extends SizeProbe {
 
     @Override
     public void cleaning(Object logToClean) {
+        Work work = works.get();
+        // Kafka does not pause after an aborted cleaning.
+        if (work.wasPostponed) {
+            work.wasPostponed = false;
+            LockSupport.parkNanos(CLEANER_PAUSE_NS);
+        }
         try {
-            works.get().cleanedPartition = Members.first(logToClean, "topicPartition");
+            work.cleanedPartition = Members.first(logToClean, "topicPartition");
         } catch (ReflectiveOperationException e) {
             // Kafka's own line names the partition too.
         }
@@ -189,25 +203,48 @@ final class Checks extends SizeProbe {
             work.hasTurn = true;
         }
         long neededBytes = bytes + work.laterBytes + (work.isForCompactedTopic ? CLEANER_STEPS * heap.stepBytes : 0);
-        long freeBytes = heap.freeBytes(neededBytes, arrayBytes);
-        if (neededBytes > freeBytes) {
-            String subject = isRequest ? "the decoded request" : work.isForCompactedTopic ? "compacting the batch" : "the decoded batch";
-            throw refuse(work, isRequest ? MALFORMED : INVALID_RECORD, subject + " needs at least another " + neededBytes
-                + " bytes, but only " + freeBytes + " are available in a heap of " + heap.maxBytes
-                + ": use smaller batches or requests, or raise the broker's -Xmx");
+        Headroom.Room room = heap.measure(neededBytes, arrayBytes);
+        if (neededBytes <= room.freeBytes) {
+            return;
         }
+        String subject = isRequest ? "the decoded request" : work.isForCompactedTopic ? "compacting the batch" : "the decoded batch";
+        String shortage = subject + " needs at least another " + neededBytes + " bytes, but only " + Math.max(0, room.freeBytes)
+            + " are available in a heap of " + heap.maxBytes;
+        // A retry would bring its own request again.
+        long othersBytes = room.busyBytes - work.requestBytes(kafka);
+        if (!isRequest && neededBytes <= room.freeBytes + othersBytes) {
+            throw postpone(work, shortage + ", while other requests hold " + othersBytes);
+        }
+        throw refuse(work, isRequest ? MALFORMED : INVALID_RECORD,
+            shortage + ": use smaller batches or requests, or raise the broker's -Xmx");
     }
 
     private RuntimeException refuse(Work work, String exceptionClass, String reason) {
+        return fail(work, work.cleanedPartition != null ? "stopped cleaning a partition" : "refused a request", reason, exceptionClass);
+    }
+
+    private RuntimeException postpone(Work work, String reason) {
+        work.wasPostponed = true;
+        return work.cleanedPartition != null ? fail(work, "postponed cleaning a partition", reason, CLEANING_ABORTED)
+            : fail(work, "asked a client to retry", reason, RETRIABLE);
+    }
+
+    /** Returns an exception of the first class that this release has. */
+    private RuntimeException fail(Work work, String event, String reason, String... exceptionClasses) {
         String who = work.describe(kafka);
         refusals.incrementAndGet();
         lastRefusal = who;
-        log.accept((work.cleanedPartition != null ? "stopped cleaning a partition: " : "refused a request: ") + who + ": " + reason);
+        log.accept(event + ": " + who + ": " + reason);
         String message = "weir-agent: " + reason;
-        try {
-            work.refusal = (RuntimeException) Class.forName(exceptionClass, true, kafka).getConstructor(String.class).newInstance(message);
-        } catch (ReflectiveOperationException e) {
-            work.refusal = new IllegalStateException(message, e);
+        for (String name : exceptionClasses) {
+            try {
+                Class<? extends RuntimeException> type = Class.forName(name, true, kafka).asSubclass(RuntimeException.class);
+                work.refusal = exceptionClasses == CLEANING_ABORTED ? type.getConstructor().newInstance()
+                    : type.getConstructor(String.class).newInstance(message);
+                break;
+            } catch (ReflectiveOperationException e) {
+                work.refusal = new IllegalStateException(message, e);
+            }
         }
         return work.refusal;
     }

@@ -43,7 +43,7 @@ final class Site {
         new Site("skippedRecord", SKIP_RECORD, record("DefaultRecord")).at(".*\\.sizeOfVarint\\(I\\)I"),
         // The method skips the key, the value, and then in a loop the key and the value of each header.
         new Site("skippedHeader", SKIP_RECORD, record("DefaultRecord")).at(".*\\.skipBytes\\(.*").only(3),
-        new Site("enterRecords", "iterator\\(.*", record("DefaultRecordBatch")).with(0),
+        new Site("enterRecords", "(iterator|streamingIterator)\\(.*", record("DefaultRecordBatch")).with(0),
         new Site("element", "iterator\\(.*", record("DefaultRecordBatch")).at(ADD),
         new Site("enterRecords", "iterator\\(L.*", record("AbstractLegacyRecordBatch")).with(0),
         new Site("buffer", "nextBatch\\(.*", record("AbstractLegacyRecordBatch$DataLogInputStream")).at(ALLOCATE),

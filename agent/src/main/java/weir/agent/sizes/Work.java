@@ -26,6 +26,8 @@ final class Work {
     RuntimeException refusal;
     /** Null unless the thread is a cleaner. It stays from one work to the next. */
     Object cleanedPartition;
+    /** A work has failed for the memory of others. It stays until a cleaner has paused. */
+    boolean wasPostponed;
 
     void clear() {
         owner = null;
@@ -55,6 +57,16 @@ final class Work {
             // A release that keeps these elsewhere still gets the refusal.
         }
         return sender + (partition == null ? "" : " partition=" + Text.escape(partition));
+    }
+
+    /** The size of the request that this thread handles, or 0. */
+    long requestBytes(ClassLoader kafka) {
+        try {
+            Object bytes = Members.first(handledRequest(kafka), "sizeOfBodyInBytes");
+            return bytes == null ? 0 : ((Number) bytes).longValue();
+        } catch (ReflectiveOperationException | RuntimeException e) {
+            return 0;
+        }
     }
 
     private String senderOfReceive(ClassLoader kafka) throws ReflectiveOperationException {

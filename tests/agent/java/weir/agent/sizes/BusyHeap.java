@@ -1,0 +1,80 @@
+package weir.agent.sizes;
+
+import java.util.ArrayList;
+import java.util.List;
+import weir.agent.heap.Budget;
+import weir.agent.heap.Pool;
+
+/** Calls the checks as Kafka's threads do, in a real heap of 128 MiB. The argument names the scenario. */
+public final class BusyHeap implements Pool.Holder {
+    private static final int MIB = 1 << 20;
+    private static final int PIECE_BYTES = 32 << 10;
+    /** The checks read this member of Kafka's LogToClean. */
+    final String topicPartition = "orders-0";
+    private final Budget budget = new Budget();
+    private final Checks checks = new Checks(BusyHeap.class.getClassLoader(), budget.headroom, line -> { });
+    private final List<byte[]> live = new ArrayList<>();
+
+    public static void main(String[] arguments) throws Exception {
+        BusyHeap it = new BusyHeap();
+        it.budget.resize(64 * MIB);
+        switch (arguments[0]) {
+            case "burst":
+                it.burst();
+                break;
+            default:
+                throw new IllegalArgumentException(arguments[0]);
+        }
+    }
+
+    private void burst() {
+        Pool.Lease uploads = budget.clients.charge(this, Pool.Use.SMALL_PRODUCE, 80 * MIB);
+        keep(80);
+        expect(decode(40), "TimeoutException");
+        expect(decode(110), "InvalidRecordException");
+        checks.cleaning(this);
+        expect(decode(40), "LogCleaningAbortedException");
+        expect(decode(110), "InvalidRecordException");
+        live.clear();
+        uploads.release();
+        long startNs = System.nanoTime();
+        checks.cleaning(this);
+        assert System.nanoTime() - startNs > 500_000_000 : "the cleaner has not paused";
+        expect(decode(40), "accepted");
+        System.out.println("proved: a batch that lacks only the memory of other requests can be retried, also by the cleaner");
+    }
+
+    /** Fills the heap with live objects. */
+    private void keep(int mib) {
+        for (int i = 0; i < mib * MIB / PIECE_BYTES; i++) {
+            live.add(new byte[PIECE_BYTES]);
+        }
+    }
+
+    /** Returns "accepted", or the name of the exception. */
+    private String decode(int mib) {
+        try {
+            checks.array(mib * MIB);
+            return "accepted";
+        } catch (RuntimeException e) {
+            return e.getClass().getSimpleName();
+        }
+    }
+
+    private static void expect(Object found, Object expected) {
+        assert found.equals(expected) : found + " instead of " + expected;
+    }
+
+    @Override
+    public String sender() {
+        return "client=tests";
+    }
+
+    @Override
+    public Object key() {
+        return null;
+    }
+
+    @Override
+    public void wake() {}
+}
