@@ -1,7 +1,10 @@
 package weir.agent.sizes;
 
+import java.lang.management.GarbageCollectorMXBean;
+import java.lang.management.ManagementFactory;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.concurrent.CompletableFuture;
 import weir.agent.heap.Budget;
 import weir.agent.heap.Pool;
 
@@ -21,6 +24,9 @@ public final class BusyHeap implements Pool.Holder {
         switch (arguments[0]) {
             case "burst":
                 it.burst();
+                break;
+            case "repetition":
+                it.repetition();
                 break;
             default:
                 throw new IllegalArgumentException(arguments[0]);
@@ -44,6 +50,31 @@ public final class BusyHeap implements Pool.Holder {
         System.out.println("proved: a batch that lacks only the memory of other requests can be retried, also by the cleaner");
     }
 
+    private void repetition() {
+        keep(40);
+        expect(decode(90), "InvalidRecordException");
+        long before = collections();
+        for (int i = 0; i < 20; i++) {
+            expect(decode(90), "InvalidRecordException");
+        }
+        assert collections() - before <= 1 : collections() - before + " collections";
+        live.clear();
+        checks.cleaning(this);
+        expect(decode(90), "accepted");
+
+        checks.enterRecords(this);
+        try {
+            while (true) {
+                live.add(checks.array(PIECE_BYTES));
+            }
+        } catch (RuntimeException e) {
+            live.clear();
+            checks.leave(e);
+        }
+        expect(CompletableFuture.supplyAsync(() -> decode(60)).join(), "accepted");
+        System.out.println("proved: a repeated refusal starts no collection, and a batch that has filled the heap does not fail the next");
+    }
+
     /** Fills the heap with live objects. */
     private void keep(int mib) {
         for (int i = 0; i < mib * MIB / PIECE_BYTES; i++) {
@@ -59,6 +90,10 @@ public final class BusyHeap implements Pool.Holder {
         } catch (RuntimeException e) {
             return e.getClass().getSimpleName();
         }
+    }
+
+    private static long collections() {
+        return ManagementFactory.getGarbageCollectorMXBeans().stream().mapToLong(GarbageCollectorMXBean::getCollectionCount).sum();
     }
 
     private static void expect(Object found, Object expected) {

@@ -4,6 +4,8 @@ import java.lang.management.ManagementFactory;
 import java.lang.management.MemoryType;
 import java.lang.ref.WeakReference;
 import java.util.Arrays;
+import java.util.HashSet;
+import java.util.Set;
 import java.util.function.LongSupplier;
 import javax.management.JMException;
 import javax.management.ObjectName;
@@ -12,6 +14,8 @@ import javax.management.openmbean.CompositeData;
 /** Measures what the heap can hold. A trial allocation cannot do that, because -XX:+ExitOnOutOfMemoryError would end the JVM. */
 public final class Headroom {
     private static final int FULL_COLLECTION_ATTEMPTS = 5;
+    /** Returned bytes may free this many times as much, because sizes are estimates and large arrays fill whole regions. */
+    private static final int MAX_FOOTPRINT_FACTOR = 4;
     private static final int ARRAY_HEADER_BYTES = 16;
     public final long maxBytes = Runtime.getRuntime().maxMemory();
     /** A thread may allocate this much between two measurements. */
@@ -25,6 +29,11 @@ public final class Headroom {
     /** What an upload could have beside empty pools, and when that was measured. */
     private long uploadBytes;
     private Long uploadBytesAtNs;
+    private final Set<Claim> claims = new HashSet<>();
+    /** What the last full collection has left, how much of that was busy, and when it ended. */
+    private long liveBytes;
+    private long liveBusyBytes;
+    private Long collectedAtNs;
     /** It is found at its first use, because the management classes must not be loaded before the broker has started. */
     private Layout layout;
 
@@ -56,32 +65,61 @@ public final class Headroom {
     /**
      * The free bytes are fewer than the needed ones only if a collection has not helped or cannot help.
      *
+     * @param decodedBytes an estimate of what the claim's holder has allocated so far
+     * @param bytes what it is about to allocate, if the needed bytes are free
      * @param arrayBytes the largest array among the needed bytes
      */
-    public synchronized Room measure(long neededBytes, long arrayBytes) {
+    public synchronized Room measure(Claim claim, long decodedBytes, long bytes, long neededBytes, long arrayBytes) {
+        claims.add(claim);
+        claim.decodedBytes = decodedBytes;
         long capacityBytes = Math.min(maxBytes - reserveBytes, arrayBytes < stepBytes ? maxBytes : layout().largestPoolBytes - stepBytes);
         long busyBefore = busyBytes();
         long usedBytes = neededBytes > capacityBytes ? usedBytes() : collectDownTo(capacityBytes - neededBytes);
-        return new Room(capacityBytes - usedBytes, Math.min(usedBytes, Math.max(busyBefore, busyBytes())));
+        Room room = new Room(capacityBytes - usedBytes, Math.min(usedBytes, Math.max(busyBefore, busyBytes()) - decodedBytes));
+        if (neededBytes <= room.freeBytes) {
+            claim.decodedBytes += bytes;
+        }
+        return room;
+    }
+
+    /** What the claim's holder has decoded is garbage now. */
+    public synchronized void release(Claim claim) {
+        claims.remove(claim);
+    }
+
+    public synchronized void releaseAll() {
+        new HashSet<>(claims).forEach(this::release);
+    }
+
+    /** The next measurement does not rely on an earlier collection. */
+    public synchronized void forgetCollection() {
+        collectedAtNs = null;
     }
 
     /** What is in use now, but will be returned. */
     private long busyBytes() {
-        return heldBytes.getAsLong();
+        return heldBytes.getAsLong() + claims.stream().mapToLong(claim -> claim.decodedBytes).sum();
     }
 
-    /** Returns the used bytes. */
+    /** Returns the used bytes. If a recent full collection shows that another cannot reach the limit, it returns what that would leave. */
     private long collectDownTo(long limitBytes) {
         long usedBytes = usedBytes();
         if (usedBytes <= limitBytes) {
             return usedBytes;
         }
+        long leastBytes = Math.max(0, liveBytes - MAX_FOOTPRINT_FACTOR * Math.max(0, liveBusyBytes - busyBytes()));
+        if (isRecent(collectedAtNs) && leastBytes > limitBytes) {
+            return Math.min(usedBytes, leastBytes);
+        }
         collect("gcRun");
         usedBytes = usedBytes();
         // With Kafka's -XX:+ExplicitGCInvokesConcurrent, that can leave much garbage.
         if (usedBytes > limitBytes) {
-            collectFully();
+            long busyBefore = busyBytes();
+            collectedAtNs = collectFully() ? Long.valueOf(System.nanoTime()) : null;
             usedBytes = usedBytes();
+            liveBytes = usedBytes;
+            liveBusyBytes = Math.max(busyBefore, busyBytes());
         }
         return usedBytes;
     }
@@ -103,11 +141,12 @@ public final class Headroom {
     }
 
     /** The JVM would do the same before it threw an OutOfMemoryError. It skips this collection while a codec has pinned an array. */
-    private static void collectFully() {
+    private static boolean collectFully() {
         WeakReference<Object> garbage = new WeakReference<>(new Object());
         for (int attempt = 0; attempt < FULL_COLLECTION_ATTEMPTS && garbage.get() != null; attempt++) {
             collect("gcClassHistogram", (Object) new String[0]);
         }
+        return garbage.get() == null;
     }
 
     /** Unlike System.gc, the diagnostic commands also work with -XX:+DisableExplicitGC. */
@@ -134,11 +173,16 @@ public final class Headroom {
         return known;
     }
 
+    /** The share of the heap that one thread has for decoding, from its first measurement until its release. */
+    public static final class Claim {
+        private long decodedBytes;
+    }
+
     /** The result of a measurement. */
     public static final class Room {
         /** It is negative if the reserve is in use. */
         public final long freeBytes;
-        /** These bytes will become free when the requests in progress have ended. */
+        /** These bytes will become free when the pools are empty and the other claims have been released. */
         public final long busyBytes;
 
         Room(long freeBytes, long busyBytes) {

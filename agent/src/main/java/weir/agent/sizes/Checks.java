@@ -42,6 +42,7 @@ final class Checks extends SizeProbe {
 
     final AtomicLong refusals = new AtomicLong();
     volatile String lastRefusal;
+    private volatile boolean isClosed;
     private final ClassLoader kafka;
     private final Consumer<String> log;
     private final Headroom heap;
@@ -55,8 +56,10 @@ final class Checks extends SizeProbe {
         this.log = log;
     }
 
-    /** Admits all that wait. The holder of the turn will tell another probe that it has left. */
+    /** Admits all that wait. The works in progress will tell another probe that they have left. */
     void close() {
+        isClosed = true;
+        heap.releaseAll();
         turn.release(Integer.MAX_VALUE / 2);
     }
 
@@ -96,6 +99,9 @@ final class Checks extends SizeProbe {
         Throwable thrown = failure != null && work.refusal != null && failure.getCause() == work.refusal ? work.refusal : failure;
         // A method may have entered before these checks began.
         if (work.depth > 0 && --work.depth == 0) {
+            if (work.claim != null) {
+                heap.release(work.claim);
+            }
             if (work.hasTurn) {
                 turn.release();
             }
@@ -192,6 +198,7 @@ final class Checks extends SizeProbe {
         if (work.unmeasuredBytes >= heap.stepBytes && work.depth > 0) {
             measure(work, bytes, arrayBytes);
         }
+        work.decodedBytes += bytes;
     }
 
     private void measure(Work work, long bytes, long arrayBytes) {
@@ -203,7 +210,18 @@ final class Checks extends SizeProbe {
             work.hasTurn = true;
         }
         long neededBytes = bytes + work.laterBytes + (work.isForCompactedTopic ? CLEANER_STEPS * heap.stepBytes : 0);
-        Headroom.Room room = heap.measure(neededBytes, arrayBytes);
+        if (work.claim == null) {
+            work.claim = new Headroom.Claim();
+        }
+        Headroom.Room room = heap.measure(work.claim, work.decodedBytes, bytes, neededBytes, arrayBytes);
+        // An uncleanable partition stays so until a restart, so only a new collection may decide that.
+        if (work.cleanedPartition != null && neededBytes > room.freeBytes + room.busyBytes) {
+            heap.forgetCollection();
+            room = heap.measure(work.claim, work.decodedBytes, bytes, neededBytes, arrayBytes);
+        }
+        if (isClosed) {
+            heap.release(work.claim);
+        }
         if (neededBytes <= room.freeBytes) {
             return;
         }

@@ -6,6 +6,7 @@ import java.nio.ByteBuffer;
 import java.util.Map;
 import weir.agent.core.Members;
 import weir.agent.core.Text;
+import weir.agent.heap.Headroom;
 import weir.agent.requests.Header;
 import weir.agent.requests.Senders;
 
@@ -22,6 +23,10 @@ final class Work {
     long unmeasuredBytes;
     /** What the broker will need afterwards, which no measurement shows yet: for the handler, the response or the cleaner. */
     long laterBytes;
+    /** An estimate of all that has been allocated. */
+    long decodedBytes;
+    /** Null until the heap has been measured. */
+    Headroom.Claim claim;
     boolean hasTurn;
     RuntimeException refusal;
     /** Null unless the thread is a cleaner. It stays from one work to the next. */
@@ -35,6 +40,8 @@ final class Work {
         isForCompactedTopic = false;
         unmeasuredBytes = 0;
         laterBytes = 0;
+        decodedBytes = 0;
+        claim = null;
         hasTurn = false;
         refusal = null;
     }
