@@ -28,6 +28,9 @@ public final class BusyHeap implements Pool.Holder {
             case "repetition":
                 it.repetition();
                 break;
+            case "turns":
+                it.turns();
+                break;
             default:
                 throw new IllegalArgumentException(arguments[0]);
         }
@@ -73,6 +76,25 @@ public final class BusyHeap implements Pool.Holder {
         }
         expect(CompletableFuture.supplyAsync(() -> decode(60)).join(), "accepted");
         System.out.println("proved: a repeated refusal starts no collection, and a batch that has filled the heap does not fail the next");
+    }
+
+    private void turns() {
+        checks.enterRecords(this);
+        live.add(checks.array(60 * MIB));
+        long startNs = System.nanoTime();
+        expect(CompletableFuture.supplyAsync(() -> decode(3)).join(), "accepted");
+        expect(CompletableFuture.supplyAsync(() -> {
+            checks.enterRequest(this, this);
+            checks.leave(null);
+            return decode(20);
+        }, task -> new Thread(task).start()).join(), "accepted");
+        assert System.nanoTime() - startNs < 5_000_000_000L : "a small batch or a network thread has waited";
+        expect(CompletableFuture.supplyAsync(() -> decode(60)).join(), "TimeoutException");
+        CompletableFuture<String> next = CompletableFuture.supplyAsync(() -> decode(60));
+        live.clear();
+        checks.leave(null);
+        expect(next.join(), "accepted");
+        System.out.println("proved: only a large batch of a handler waits for another, and not for ever");
     }
 
     /** Fills the heap with live objects. */

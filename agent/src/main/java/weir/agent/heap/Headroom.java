@@ -72,14 +72,23 @@ public final class Headroom {
     public synchronized Room measure(Claim claim, long decodedBytes, long bytes, long neededBytes, long arrayBytes) {
         claims.add(claim);
         claim.decodedBytes = decodedBytes;
+        claim.settle();
+        long promisedBytes = promisedBytes();
         long capacityBytes = Math.min(maxBytes - reserveBytes, arrayBytes < stepBytes ? maxBytes : layout().largestPoolBytes - stepBytes);
         long busyBefore = busyBytes();
-        long usedBytes = neededBytes > capacityBytes ? usedBytes() : collectDownTo(capacityBytes - neededBytes);
-        Room room = new Room(capacityBytes - usedBytes, Math.min(usedBytes, Math.max(busyBefore, busyBytes()) - decodedBytes));
+        long usedBytes = neededBytes > capacityBytes ? usedBytes() : collectDownTo(capacityBytes - promisedBytes - neededBytes);
+        long busyBytes = Math.min(usedBytes, Math.max(busyBefore, busyBytes()) - decodedBytes);
+        Room room = new Room(capacityBytes - promisedBytes - usedBytes, promisedBytes + busyBytes);
         if (neededBytes <= room.freeBytes) {
             claim.decodedBytes += bytes;
+            claim.promisedBytes = bytes;
         }
         return room;
+    }
+
+    /** What a batch could have without a collection. */
+    public synchronized long freeBytes() {
+        return maxBytes - reserveBytes - promisedBytes() - usedBytes();
     }
 
     /** What the claim's holder has decoded is garbage now. */
@@ -94,6 +103,10 @@ public final class Headroom {
     /** The next measurement does not rely on an earlier collection. */
     public synchronized void forgetCollection() {
         collectedAtNs = null;
+    }
+
+    private long promisedBytes() {
+        return claims.stream().mapToLong(claim -> claim.promisedBytes).sum();
     }
 
     /** What is in use now, but will be returned. */
@@ -176,6 +189,13 @@ public final class Headroom {
     /** The share of the heap that one thread has for decoding, from its first measurement until its release. */
     public static final class Claim {
         private long decodedBytes;
+        /** The part that has been granted, but that the heap may not show yet. */
+        private volatile long promisedBytes;
+
+        /** The granted bytes have been allocated. */
+        public void settle() {
+            promisedBytes = 0;
+        }
     }
 
     /** The result of a measurement. */

@@ -15,7 +15,7 @@ import weir.agent.heap.Headroom;
  * Refuses what exceeds Kafka 4.4's limits or does not fit in the heap. The sizes are untrusted.
  *
  * <p>Estimates only decide when the heap is measured: each time a work has grown by one step. Smaller works are never refused, and
- * never wait. Larger batches take turns, so that none is refused for the memory of another.
+ * never wait. Batches that need much of the free heap take turns, so that they seldom fail for each other's memory.
  */
 final class Checks extends SizeProbe {
     /** The values of Kafka's MessageUtil. */
@@ -30,6 +30,10 @@ final class Checks extends SizeProbe {
     private static final String[] CLEANING_ABORTED =
         {"kafka.common.LogCleaningAbortedException", "org.apache.kafka.storage.internals.log.LogCleaningAbortedException"};
     private static final long CLEANER_PAUSE_NS = TimeUnit.SECONDS.toNanos(1);
+    /** A handler may hold its log's lock while it waits, so this stays well below replica.lag.time.max.ms. */
+    private static final long TURN_WAIT_SECONDS = 10;
+    /** A batch needs no turn while the free heap could hold this many like it, which is Kafka's default number of handlers. */
+    private static final int CONCURRENT_BATCHES = 8;
     /** A keyed array has two slots for each element. */
     private static final int SLOT_BYTES = 8;
     private static final int ELEMENT_BYTES = 100;
@@ -65,7 +69,9 @@ final class Checks extends SizeProbe {
 
     @Override
     public void enterRequest(Object processor, Object receive) {
-        enter(processor).receive = receive;
+        Work work = enter(processor);
+        work.receive = receive;
+        work.isOnNetworkThread = true;
     }
 
     @Override
@@ -188,6 +194,9 @@ final class Checks extends SizeProbe {
             grow(work, Math.max(0, bytes), 0, bytes);
             return super.array(bytes);
         } finally {
+            if (work.claim != null) {
+                work.claim.settle();
+            }
             leave(null);
         }
     }
@@ -204,10 +213,10 @@ final class Checks extends SizeProbe {
     private void measure(Work work, long bytes, long arrayBytes) {
         work.unmeasuredBytes = 0;
         boolean isRequest = work.receive != null;
-        // A network thread must not wait, because it also serves other connections.
-        if (!isRequest && !work.hasTurn) {
-            turn.acquireUninterruptibly();
-            work.hasTurn = true;
+        // A network thread must not wait, because it also serves other connections. It also converts records for old consumers.
+        if (!work.isOnNetworkThread && !work.hasWaited && (work.decodedBytes + bytes) * CONCURRENT_BATCHES > heap.freeBytes()) {
+            work.hasWaited = true;
+            work.hasTurn = awaitTurn();
         }
         long neededBytes = bytes + work.laterBytes + (work.isForCompactedTopic ? CLEANER_STEPS * heap.stepBytes : 0);
         if (work.claim == null) {
@@ -235,6 +244,15 @@ final class Checks extends SizeProbe {
         }
         throw refuse(work, isRequest ? MALFORMED : INVALID_RECORD,
             shortage + ": use smaller batches or requests, or raise the broker's -Xmx");
+    }
+
+    private boolean awaitTurn() {
+        try {
+            return turn.tryAcquire(TURN_WAIT_SECONDS, TimeUnit.SECONDS);
+        } catch (InterruptedException e) {
+            Thread.currentThread().interrupt();
+            return false;
+        }
     }
 
     private RuntimeException refuse(Work work, String exceptionClass, String reason) {

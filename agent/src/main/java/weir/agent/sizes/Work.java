@@ -27,8 +27,11 @@ final class Work {
     long decodedBytes;
     /** Null until the heap has been measured. */
     Headroom.Claim claim;
+    boolean hasWaited;
     boolean hasTurn;
     RuntimeException refusal;
+    /** It stays from one work to the next. */
+    boolean isOnNetworkThread;
     /** Null unless the thread is a cleaner. It stays from one work to the next. */
     Object cleanedPartition;
     /** A work has failed for the memory of others. It stays until a cleaner has paused. */
@@ -42,6 +45,7 @@ final class Work {
         laterBytes = 0;
         decodedBytes = 0;
         claim = null;
+        hasWaited = false;
         hasTurn = false;
         refusal = null;
     }
