@@ -26,6 +26,7 @@ public final class OverloadSimulation {
         System.out.println("proved: under overload, the pool delivers 0.85 of what it can hold, serves every sender and reports timeouts");
         order();
         patientSender();
+        restart();
         System.out.println("proved: a queue whose requests have time stays in order, and a late request does not wait for ever");
         places();
         resumedUpload();
@@ -75,6 +76,23 @@ public final class OverloadSimulation {
         }
         it.run(TimeUnit.NANOSECONDS.toMillis(Pool.OVERDUE_NS) + 3000);
         assert it.senders.get(3).served == 1;
+    }
+
+    /** A sender is killed during an upload, and returns with the same id. */
+    private static void restart() {
+        OverloadSimulation it = new OverloadSimulation(BYTES);
+        for (int i = 0; i < 5; i++) {
+            it.senders.add(it.new Sender(i, 500, 30_000, 30_000, 0));
+        }
+        Sender killed = it.senders.get(4);
+        for (int restarts = 0; restarts < 2; restarts++) {
+            do {
+                it.run(STEP_MS);
+            } while (!killed.attempt.lease.isGranted());
+            killed.attempt = null;
+            it.run(60_000);
+        }
+        assert it.timeouts == 0 && killed.served >= it.senders.get(0).served - 5 : killed.served + " of " + it.senders.get(0).served;
     }
 
     private Pool.Lease request(Object key, Use use) {

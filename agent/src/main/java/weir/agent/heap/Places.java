@@ -9,6 +9,8 @@ final class Places {
     static final int MAX_SENDERS = 4096;
     /** An abandoned wait is remembered for this long. */
     static final long MEMORY_NS = TimeUnit.MINUTES.toNanos(5);
+    /** A client that has timed out is back within this time: reconnect.backoff.max.ms is 1 s by default. */
+    private static final long RECONNECT_NS = TimeUnit.SECONDS.toNanos(2);
     private static final long NONE = Long.MAX_VALUE;
     /** The least recently used entry is first. */
     private final Map<Object, Entry> entries = new LinkedHashMap<>(16, 0.75f, true);
@@ -41,10 +43,29 @@ final class Places {
         }
     }
 
-    void recordAbandoned(Object key, long waitedNs, long nowNs) {
+    void recordAttempt(Object key, long ticket) {
+        Entry entry = entries.get(key);
+        if (entry != null) {
+            entry.lastTicket = ticket;
+        }
+    }
+
+    /** If an attempt has outlasted the abandoned one and no retry has come, that was no timeout. Returns whether it is forgotten now. */
+    boolean disproveTimeout(Object key, long ticket, long waitedNs) {
+        Entry entry = entries.get(key);
+        boolean isDisproved = entry != null && entry.lastTicket == ticket && waitedNs > entry.abandonedAgeNs + RECONNECT_NS;
+        if (isDisproved) {
+            entry.abandonedAfterNs = NONE;
+        }
+        return isDisproved;
+    }
+
+    /** {@code ageNs} covers the wait and the transfer. */
+    void recordAbandoned(Object key, long waitedNs, long ageNs, long nowNs) {
         if (key != null && waitedNs <= abandonedAfterNs(key, nowNs)) {
             Entry entry = entry(key);
             entry.abandonedAfterNs = waitedNs;
+            entry.abandonedAgeNs = ageNs;
             entry.abandonedAtNs = nowNs;
         }
     }
@@ -60,6 +81,8 @@ final class Places {
     private static final class Entry {
         long place = NONE;
         long abandonedAfterNs = NONE;
+        long abandonedAgeNs;
         long abandonedAtNs;
+        long lastTicket;
     }
 }

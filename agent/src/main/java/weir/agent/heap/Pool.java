@@ -129,6 +129,9 @@ public final class Pool {
             headroomBytes = Long.MAX_VALUE;
         }
         for (Lease lease : waiting) {
+            if (places.disproveTimeout(lease.holder.key(), lease.ticket, lease.waitedNs(nowNs))) {
+                lease.abandonedAfterNs = Long.MAX_VALUE;
+            }
             // A connection that is not read does not show that it has been closed.
             if (lease.waitedNs(nowNs) > lease.holder.timeoutNs()) {
                 lease.reportAbandoned(nowNs);
@@ -186,6 +189,7 @@ public final class Pool {
         if (!lease.isGranted) {
             places.keep(key, lease.place);
         }
+        places.recordAttempt(key, lease.ticket);
         return lease;
     }
 
@@ -354,7 +358,7 @@ public final class Pool {
                     return;
                 }
                 if (waitedNs(nowNs) > MIN_WAIT_NS) {
-                    places.recordAbandoned(holder.key(), waitedNs(nowNs), nowNs);
+                    places.recordAbandoned(holder.key(), waitedNs(nowNs), nowNs - sinceNs, nowNs);
                     reportAbandoned(nowNs);
                 } else if (isGranted) {
                     endTurn();
