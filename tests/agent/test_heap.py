@@ -246,13 +246,13 @@ def test_large_buffers_come_from_a_pool(test, version, queued_bytes):
         test.prove("uploads from before the attach are charged, and Kafka's own pool keeps its limit")
 
 
-def check_unfit_request(test, broker, status, failed_allocations):
+def check_unfit_request(test, broker, status):
     with contextlib.closing(Wire(broker.bootstrap)) as client, contextlib.suppress(ConnectionResetError):
         client.socket.sendall(batches.produce_prefix("local", 0, 99 * MIB))
         equal(client.socket.recv(1), b"", "the response to a request that cannot fit")
     wait_until(lambda: re.search(r"cannot hold.* api=PRODUCE client=tests", broker.log.read_text()), "the log names the sender")
     limited = status("limited")[0]
-    equal((limited["refusals"], limited["failed_allocations"], status("held")), ("1", failed_allocations, []), "refusals, failures and leases")
+    equal((limited["refusals"], limited["failed_allocations"], status("held")), ("1", "0", []), "refusals, failures and leases")
     test.prove("a request that the heap cannot hold is closed and named")
 
 
@@ -285,9 +285,9 @@ def check_default_requests(test, broker, status):
 
 @pytest.mark.alone
 @pytest.mark.seconds(20)
-@pytest.mark.parametrize(("version", "option", "failed_allocations"), [
-    (KAFKA_3, "ExitOnOutOfMemoryError", "0"), pytest.param(KAFKA_4, "DisableExplicitGC", "1", marks=pytest.mark.full)])
-def test_requests_beyond_a_small_heap(test, version, option, failed_allocations):
+@pytest.mark.parametrize(("version", "option"), [
+    (KAFKA_3, "ExitOnOutOfMemoryError"), pytest.param(KAFKA_4, "DisableExplicitGC", marks=pytest.mark.full)])
+def test_requests_beyond_a_small_heap(test, version, option):
     options = ["-XX:TieredStopAtLevel=1", f"-XX:+{option}", agent.flag("heap=16MiB")]
     properties = {"log.cleaner.dedupe.buffer.size": 4 * MIB, "socket.listen.backlog.size": 200}
     with brokers.shared(f"kafka-{version}", properties, test.scratch / "broker", heap="112m", java_options=options) as broker:
@@ -297,7 +297,7 @@ def test_requests_beyond_a_small_heap(test, version, option, failed_allocations)
         equal(client.create_topic("local"), 0, "CreateTopics")
         wait_until(lambda: client.produce("local", 0, SMALL)[0] == 0, "the topic has a leader")
         check_default_requests(test, broker, status)
-        check_unfit_request(test, broker, status, failed_allocations)
+        check_unfit_request(test, broker, status)
 
 
 @pytest.mark.parametrize("simulation", ["PoolSimulation", "OverloadSimulation"])

@@ -31,6 +31,9 @@ public final class BusyHeap implements Pool.Holder {
             case "turns":
                 it.turns();
                 break;
+            case "garbage":
+                it.garbage();
+                break;
             default:
                 throw new IllegalArgumentException(arguments[0]);
         }
@@ -95,6 +98,18 @@ public final class BusyHeap implements Pool.Holder {
         checks.leave(null);
         expect(next.join(), "accepted");
         System.out.println("proved: only a large batch of a handler waits for another, and not for ever");
+    }
+
+    /** Each old region keeps some live objects, so a concurrent cycle frees none of them. */
+    private void garbage() {
+        keep(96);
+        expect(decode(60), "InvalidRecordException");
+        budget.headroom.forgetCollection();
+        for (int i = 0; i < live.size(); i++) {
+            live.set(i, i % 8 == 0 ? live.get(i) : null);
+        }
+        assert budget.canHold(60 * MIB) && !budget.canHold(115 * MIB);
+        System.out.println("proved: old garbage is no reason to refuse a request");
     }
 
     /** Fills the heap with live objects. */

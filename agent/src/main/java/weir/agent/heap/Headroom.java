@@ -49,17 +49,25 @@ public final class Headroom {
     }
 
     private synchronized boolean measureUpload(int bytes) {
-        if (!isRecent(uploadBytesAtNs)) {
-            long heldBefore = heldBytes.getAsLong();
-            WeakReference<Object> garbage = new WeakReference<>(new Object());
-            System.gc();
-            // With -XX:+DisableExplicitGC, only the allocation itself can tell.
-            uploadBytes = garbage.get() != null ? Long.MAX_VALUE
-                : maxBytes - marginBytes - usedBytes() + Math.max(heldBefore, heldBytes.getAsLong());
-            uploadBytesAtNs = System.nanoTime();
-            clients.setHeadroom(uploadBytes);
+        if (isRecent(uploadBytesAtNs) && bytes <= uploadBytes) {
+            return true;
         }
-        return bytes <= uploadBytes;
+        long capacityBytes = maxBytes - marginBytes;
+        if (bytes > capacityBytes) {
+            return false;
+        }
+        long busyBefore = busyBytes();
+        // The request can wait for the busy bytes, so those are no reason for a full collection.
+        long usedBytes = collectDownTo(capacityBytes - bytes, busyBefore);
+        long roomBytes = capacityBytes - usedBytes + Math.max(busyBefore, busyBytes());
+        if (bytes > roomBytes) {
+            // If the JVM has not collected, only the allocation itself can tell.
+            return collectedAtNs == null;
+        }
+        uploadBytes = roomBytes;
+        uploadBytesAtNs = System.nanoTime();
+        clients.setHeadroom(roomBytes);
+        return true;
     }
 
     /**
@@ -76,7 +84,7 @@ public final class Headroom {
         long promisedBytes = promisedBytes();
         long capacityBytes = Math.min(maxBytes - reserveBytes, arrayBytes < stepBytes ? maxBytes : layout().largestPoolBytes - stepBytes);
         long busyBefore = busyBytes();
-        long usedBytes = neededBytes > capacityBytes ? usedBytes() : collectDownTo(capacityBytes - promisedBytes - neededBytes);
+        long usedBytes = neededBytes > capacityBytes ? usedBytes() : collectDownTo(capacityBytes - promisedBytes - neededBytes, 0);
         long busyBytes = Math.min(usedBytes, Math.max(busyBefore, busyBytes()) - decodedBytes);
         Room room = new Room(capacityBytes - promisedBytes - usedBytes, promisedBytes + busyBytes);
         if (neededBytes <= room.freeBytes) {
@@ -114,8 +122,12 @@ public final class Headroom {
         return heldBytes.getAsLong() + claims.stream().mapToLong(claim -> claim.decodedBytes).sum();
     }
 
-    /** Returns the used bytes. If a recent full collection shows that another cannot reach the limit, it returns what that would leave. */
-    private long collectDownTo(long limitBytes) {
+    /**
+     * Returns the used bytes. If a recent full collection shows that another cannot reach the limit, it returns what that would leave.
+     *
+     * @param toleratedBytes an excess over the limit that is not worth a full collection
+     */
+    private long collectDownTo(long limitBytes, long toleratedBytes) {
         long usedBytes = usedBytes();
         if (usedBytes <= limitBytes) {
             return usedBytes;
@@ -127,7 +139,7 @@ public final class Headroom {
         collect("gcRun");
         usedBytes = usedBytes();
         // With Kafka's -XX:+ExplicitGCInvokesConcurrent, that can leave much garbage.
-        if (usedBytes > limitBytes) {
+        if (usedBytes > limitBytes + toleratedBytes) {
             long busyBefore = busyBytes();
             collectedAtNs = collectFully() ? Long.valueOf(System.nanoTime()) : null;
             usedBytes = usedBytes();
