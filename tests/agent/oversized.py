@@ -45,6 +45,11 @@ def empty_headers(count):
     return batch(gzipped(_varint(len(start) + 2 * count) + start, 2 * count))
 
 
+def large_header(key, value_bytes):
+    start = b"\0\0\0\0\0" + _varint(1) + _varint(len(key)) + key + _varint(value_bytes)
+    return batch(gzipped(_varint(len(start) + value_bytes) + start, value_bytes))
+
+
 def snappy_block(declared_bytes, framed):
     block = _uvarint(declared_bytes) + bytes(20)
     return batch(batches.XERIAL + struct.pack(">i", len(block)) + block if framed else block, codec="snappy")

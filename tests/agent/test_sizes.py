@@ -104,7 +104,9 @@ def check_requests(test, kafka, version):
 def check_produce(test, kafka, version):
     too_large, many, false_size = oversized.zeros(300 * MIB), oversized.zeros(MIB, 150), oversized.zeros(8, declared_bytes=1500 * MIB)
     headers = oversized.empty_headers(3_000_000)
-    cases = [(topic, batch) for topic in ("recompressed", "compacted") for batch in (too_large, many, false_size, headers)]
+    # Each fits once, but not with its copies. A byte that is not UTF-8 becomes three.
+    copied = oversized.large_header(b"", 130 * MIB), oversized.large_header(b"\xff" * (50 * MIB), 0)
+    cases = [(topic, batch) for topic in ("recompressed", "compacted") for batch in (too_large, many, false_size, headers, *copied)]
     cases += [("uncompressed", oversized.zeros(120 * MIB)), ("plain", oversized.empty_records(6_000_000)),
               ("compacted", oversized.empty_records(500_000)),
               ("plain", oversized.snappy_block(1500 * MIB, framed=True)), ("plain", oversized.snappy_block(1500 * MIB, framed=False))]

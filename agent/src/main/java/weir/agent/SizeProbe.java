@@ -43,7 +43,19 @@ public class SizeProbe {
     /** The validator skips a record, which only the cleaner or a search would allocate. */
     public void skippedRecord(int bytes) {}
 
-    public void skippedHeader() {}
+    public void skippedHeaderKey(int bytes) {}
+
+    /** The size is -1 for a null value. */
+    public void skippedHeaderValue(int bytes) {}
+
+    /** A header's key becomes a string. */
+    public void decodeHeaderKey(int bytes) {}
+
+    /** A header's key is written to a new batch. */
+    public void encodeHeaderKey(String key) {}
+
+    /** A header's value is copied out of its record. */
+    public void copyHeaderValue(ByteBuffer value) {}
 
     /** The validator has found an invalid record, which the response will list. */
     public void recordError() {}

@@ -39,6 +39,10 @@ final class Checks extends SizeProbe {
     private static final int ELEMENT_BYTES = 100;
     /** A record or a header, with the buffers that are its key and its value. */
     private static final int ENTRY_BYTES = 160;
+    /** The JDK tries one byte for each character, then two, and then trims the array. */
+    private static final int DECODED_KEY_FACTOR = 5;
+    /** The JDK allocates three bytes for each character, and then trims the array. */
+    private static final int ENCODED_KEY_FACTOR = 6;
     /** The response has the message as an object, as bytes and in its buffer. */
     private static final int RECORD_ERROR_BYTES = 600;
     /** The cleaner may find this many steps less than the validator did. */
@@ -169,11 +173,40 @@ final class Checks extends SizeProbe {
     }
 
     @Override
-    public void skippedHeader() {
+    public void skippedHeaderKey(int bytes) {
+        skippedCopy(ENTRY_BYTES + (long) bytes * (DECODED_KEY_FACTOR + ENCODED_KEY_FACTOR));
+    }
+
+    @Override
+    public void skippedHeaderValue(int bytes) {
+        skippedCopy(Math.max(0, bytes));
+    }
+
+    /** The cleaner copies the headers when it rebuilds a batch. */
+    private void skippedCopy(long bytes) {
         Work work = works.get();
         if (work.isForCompactedTopic) {
-            grow(work, 0, ENTRY_BYTES, 0);
+            grow(work, 0, bytes, bytes);
         }
+    }
+
+    @Override
+    public void decodeHeaderKey(int bytes) {
+        copy((long) bytes * DECODED_KEY_FACTOR);
+    }
+
+    @Override
+    public void encodeHeaderKey(String key) {
+        copy((long) key.length() * ENCODED_KEY_FACTOR);
+    }
+
+    @Override
+    public void copyHeaderValue(ByteBuffer value) {
+        copy(value.remaining());
+    }
+
+    private void copy(long bytes) {
+        grow(works.get(), bytes, 0, bytes);
     }
 
     @Override

@@ -21,6 +21,8 @@ final class Site {
     private static final String ALLOCATE = "java/nio/ByteBuffer\\.allocate\\(.*";
     private static final String ADD = ".*(List|Collection)\\.add\\(L[^;]*;\\)Z";
     private static final String SKIP_RECORD = "readPartiallyFrom\\(.*";
+    private static final String SKIP_BYTES = ".*\\.skipBytes\\(L[^;]*;I\\)V";
+    private static final String HEADER = COMMON + "header/internals/RecordHeader";
     private static final String ANY = ".*";
 
     /** Kafka has limits of its own here from 4.2.2, 4.3.2 and 4.4.0 on. */
@@ -42,7 +44,11 @@ final class Site {
         new Site("headers", "readHeaders\\(L[^;]*;I\\).*", record("DefaultRecord")).with(1),
         new Site("skippedRecord", SKIP_RECORD, record("DefaultRecord")).at(".*\\.sizeOfVarint\\(I\\)I"),
         // The method skips the key, the value, and then in a loop the key and the value of each header.
-        new Site("skippedHeader", SKIP_RECORD, record("DefaultRecord")).at(".*\\.skipBytes\\(.*").only(3),
+        new Site("skippedHeaderKey", SKIP_RECORD, record("DefaultRecord")).at(SKIP_BYTES).only(3),
+        new Site("skippedHeaderValue", SKIP_RECORD, record("DefaultRecord")).at(SKIP_BYTES).only(4),
+        new Site("decodeHeaderKey", "key\\(.*", HEADER).at(".*/Utils\\.utf8\\(Ljava/nio/ByteBuffer;I\\).*"),
+        new Site("copyHeaderValue", "value\\(.*", HEADER).at(".*/Utils\\.toArray\\(Ljava/nio/ByteBuffer;\\).*"),
+        new Site("encodeHeaderKey", "writeTo\\(.*", record("DefaultRecord")).at(".*/Utils\\.utf8\\(Ljava/lang/String;\\).*"),
         new Site("enterRecords", "(iterator|streamingIterator)\\(.*", record("DefaultRecordBatch")).with(0),
         new Site("element", "iterator\\(.*", record("DefaultRecordBatch")).at(ADD),
         new Site("enterRecords", "iterator\\(L.*", record("AbstractLegacyRecordBatch")).with(0),
