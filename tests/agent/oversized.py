@@ -55,11 +55,19 @@ def snappy_block(declared_bytes, framed):
     return batch(batches.XERIAL + struct.pack(">i", len(block)) + block if framed else block, codec="snappy")
 
 
-def legacy_message(declared_bytes):
-    """A gzip message of format 1, whose inner message has only its size."""
-    value = gzipped(struct.pack(">qi", 0, declared_bytes))
-    covered = struct.pack(">bbqii", 1, 1, batches.now_ms(), -1, len(value)) + value
+def legacy(value, codec="none"):
+    """A message of format 1."""
+    covered = struct.pack(">bbqii", 1, CODECS.index(codec), batches.now_ms(), -1, len(value)) + value
     return struct.pack(">qiI", 0, len(covered) + 4, zlib.crc32(covered)) + covered
+
+
+def legacy_message(declared_bytes):
+    """Its inner message has only its size."""
+    return legacy(gzipped(struct.pack(">qi", 0, declared_bytes)), "gzip")
+
+
+def empty_legacy_messages(count):
+    return legacy(gzipped(legacy(b"") * count), "gzip")
 
 
 def header(api, version):

@@ -114,8 +114,9 @@ def check_produce(test, kafka, version):
         with kafka.refusing("PRODUCE", topic):
             equal(kafka.produce(topic, batch), INVALID_RECORD, f"the error of case {number}")
     if version == KAFKA_3:
-        with kafka.refusing("PRODUCE", "plain"):
-            equal(kafka.produce_legacy("plain", oversized.legacy_message(1500 * MIB)), INVALID_RECORD, "the error in the old format")
+        for message in oversized.legacy_message(1500 * MIB), oversized.empty_legacy_messages(2_000_000):
+            with kafka.refusing("PRODUCE", "plain"):
+                equal(kafka.produce_legacy("plain", message), INVALID_RECORD, "the error in the old format")
     equal({topic: kafka.client.offset_for(topic, 0, -1) for topic in TOPICS}, dict.fromkeys(TOPICS, (0, 0)), "the end offsets")
     answers = kafka.client.call("Produce", transactional_id=None, acks=-1, timeout_ms=60_000, topics=[
         {"name": topic, "partitions": [{"index": 0, "records": too_large}]} for topic in ("recompressed", "stored")])

@@ -53,6 +53,7 @@ final class Site {
         new Site("element", "iterator\\(.*", record("DefaultRecordBatch")).at(ADD),
         new Site("enterRecords", "iterator\\(L.*", record("AbstractLegacyRecordBatch")).with(0),
         new Site("buffer", "nextBatch\\(.*", record("AbstractLegacyRecordBatch$DataLogInputStream")).at(ALLOCATE),
+        new Site("element", "<init>\\(.*", record("AbstractLegacyRecordBatch$DeepRecordsIterator")).at(".*Deque\\.addLast\\(.*"),
         new Site("array", "(readFully|hasNextChunk)\\(.*", "org/xerial/snappy/SnappyInputStream").at(SizePatch.NEW_BYTE_ARRAY),
         new Site("enterRecords", "searchForTimestamp\\(.*", record("FileRecords")).with(0),
         new Site("cleaning", "doClean\\(L[^;]*/LogToClean;.*", "kafka/log/Cleaner", LOG + "Cleaner").with(1),
