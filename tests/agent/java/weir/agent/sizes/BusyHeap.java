@@ -34,6 +34,9 @@ public final class BusyHeap implements Pool.Holder {
             case "garbage":
                 it.garbage();
                 break;
+            case "uploads":
+                it.uploads();
+                break;
             default:
                 throw new IllegalArgumentException(arguments[0]);
         }
@@ -110,6 +113,19 @@ public final class BusyHeap implements Pool.Holder {
         }
         assert budget.canHold(60 * MIB) && !budget.canHold(115 * MIB);
         System.out.println("proved: old garbage is no reason to refuse a request");
+    }
+
+    private void uploads() {
+        checks.enterRecords(this);
+        live.add(checks.array(90 * MIB));
+        for (int i = 0; i < 60; i++) {
+            budget.clients.request(this, Pool.Use.SMALL_PRODUCE, MIB);
+        }
+        long heldMib = budget.clients.heldBytes() / MIB;
+        assert heldMib >= 8 && heldMib <= 30 : heldMib + " MiB beside the batch";
+        checks.leave(null);
+        expect(budget.clients.waitingCount(), 0);
+        System.out.println("proved: uploads get only the heap that a decoded batch leaves, until that batch ends");
     }
 
     /** Fills the heap with live objects. */

@@ -90,6 +90,7 @@ public final class Headroom {
         if (neededBytes <= room.freeBytes) {
             claim.decodedBytes += bytes;
             claim.promisedBytes = bytes;
+            clients.setBesideDecoding(clients.heldBytes() + room.freeBytes - bytes + reserveBytes - marginBytes);
         }
         return room;
     }
@@ -102,6 +103,9 @@ public final class Headroom {
     /** What the claim's holder has decoded is garbage now. */
     public synchronized void release(Claim claim) {
         claims.remove(claim);
+        if (claims.isEmpty()) {
+            clients.setBesideDecoding(Long.MAX_VALUE);
+        }
     }
 
     public synchronized void releaseAll() {

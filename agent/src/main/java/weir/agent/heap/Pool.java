@@ -46,6 +46,7 @@ public final class Pool {
     private long limitBytes = Long.MAX_VALUE;
     private long headroomBytes = Long.MAX_VALUE;
     private long headroomSinceNs;
+    private long besideDecodingBytes = Long.MAX_VALUE;
     private long heldBytes;
     private long peakBytes;
     private long waits;
@@ -122,6 +123,16 @@ public final class Pool {
         headroomSinceNs = clockNs.getAsLong();
     }
 
+    /** Decoded batches and requests leave only this much for the pool. It holds until the next call. */
+    synchronized void setBesideDecoding(long bytes) {
+        besideDecodingBytes = bytes;
+        admit(null);
+    }
+
+    private long roomBytes() {
+        return Math.min(headroomBytes, besideDecodingBytes);
+    }
+
     /** Applies the passing of time. */
     synchronized void tick() {
         long nowNs = clockNs.getAsLong();
@@ -149,7 +160,7 @@ public final class Pool {
 
     /** Grants these bytes if they are free, and otherwise half of what is free. Nothing is free while a lease waits. */
     public synchronized Lease takeSpare(Holder holder, long bytes) {
-        long freeBytes = waiting.isEmpty() ? Math.max(0, Math.min(limitBytes, headroomBytes) - heldBytes) : 0;
+        long freeBytes = waiting.isEmpty() ? Math.max(0, Math.min(limitBytes, roomBytes()) - heldBytes) : 0;
         return charge(holder, Use.SPARE, bytes <= freeBytes ? bytes : freeBytes / 2);
     }
 
@@ -264,7 +275,7 @@ public final class Pool {
 
     /** In a heap that is nearly full, an upload waits for all uses, and any other lease only for its own. */
     private boolean fitsHeap(Lease lease) {
-        return lease.bytes <= headroomBytes - heldBytes || (lease.use.isUpload ? heldBytes : bytesByUse[lease.use.ordinal()]) == 0;
+        return lease.bytes <= roomBytes() - heldBytes || (lease.use.isUpload ? heldBytes : bytesByUse[lease.use.ordinal()]) == 0;
     }
 
     private void grant(Lease lease, long nowNs) {
