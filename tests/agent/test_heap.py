@@ -19,7 +19,7 @@ from weirtest.kit import WAIT, check, equal, wait_until
 from weirtest.wire import Wire
 
 pytestmark = pytest.mark.jvm
-PRODUCE = 0
+PRODUCE, FETCH = 0, 1
 LINK_BYTES_PER_S = 20 * MIB
 SMALL = batches.build([bytes(100)])
 
@@ -256,6 +256,25 @@ def check_unfit_request(test, broker, status):
     test.prove("a request that the heap cannot hold is closed and named")
 
 
+def check_slow_fetches(test, broker, status):
+    done = threading.Event()
+
+    def upload():
+        with socket.create_connection(("127.0.0.1", broker.port), WAIT) as connection:
+            connection.sendall(struct.pack(">ihhih", 1_000_000, FETCH, 11, 0, 4) + b"slow")
+            while not done.wait(0.1):
+                connection.sendall(bytes(2500))
+    with ThreadPoolExecutor(120) as threads:
+        uploads = [threads.submit(upload) for _ in range(120)]
+        try:
+            wait_until(lambda: int(status("pool")[0]["waiting"]) > 85, "most Fetch requests wait")
+            held_bytes = int(status("pool")[0]["bytes"])
+        finally:
+            done.set()
+    check(not any(it.exception() for it in uploads) and held_bytes < 32 * MIB, f"the pool holds {held_bytes} bytes, or an upload has failed")
+    test.prove("slow Fetch requests that exceed the heap together wait for the pool")
+
+
 def check_default_requests(test, broker, status):
     """The uploads are steady, but they hold the pool until the others have been served or have timed out."""
     batch, done = batches.build([bytes(1_000_000)]), threading.Event()
@@ -298,6 +317,7 @@ def test_requests_beyond_a_small_heap(test, version, option):
         wait_until(lambda: client.produce("local", 0, SMALL)[0] == 0, "the topic has a leader")
         check_default_requests(test, broker, status)
         check_unfit_request(test, broker, status)
+        check_slow_fetches(test, broker, status)
 
 
 @pytest.mark.parametrize("simulation", ["PoolSimulation", "OverloadSimulation"])

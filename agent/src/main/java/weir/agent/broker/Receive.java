@@ -143,29 +143,20 @@ final class Receive extends Transfer implements Pool.Holder {
         boolean hasNewHeader = sender == null && identify(start, start.position());
         if (isSuspended ? !isReadingAhead : hasNewHeader && mustWait()) {
             isSuspended = false;
-            requeue();
-        }
-    }
-
-    /** The header has shown the request's use and its sender's place, or a suspended upload continues. */
-    private void requeue() throws ReflectiveOperationException {
-        Pool.Use use = use();
-        if (use == Pool.Use.REPLICATION && bytes <= Budget.SMALL_BYTES) {
-            // Consumers also send Fetch requests, and a follower must not wait for theirs.
-            lease.release();
-            lease = pool.charge(this, use, bytes);
-        } else {
-            lease = lease.renew(use);
+            // The header has shown the request's use and its sender's place, or a suspended upload continues.
+            lease = lease.renew(use());
         }
     }
 
     /** A request whose API is unknown counts as Produce. */
     private Pool.Use use() throws ReflectiveOperationException {
-        if (poller.isFetcher || api != null && (api.toString().equals("FETCH") || (Boolean) Members.get(api, "clusterAction"))) {
-            return Pool.Use.REPLICATION;
+        boolean isFetch = api != null && api.toString().equals("FETCH");
+        boolean isControl = api != null && (Boolean) Members.get(api, "clusterAction");
+        if (poller.isFetcher || bytes > Budget.SMALL_BYTES) {
+            return poller.isFetcher || isFetch || isControl ? Pool.Use.REPLICATION : Pool.Use.LARGE_REQUEST;
         }
-        if (bytes > Budget.SMALL_BYTES) {
-            return Pool.Use.LARGE_REQUEST;
+        if (isFetch || isControl) {
+            return isFetch ? Pool.Use.SMALL_FETCH : Pool.Use.SMALL_CONTROL;
         }
         return api == null || api.toString().equals("PRODUCE") ? Pool.Use.SMALL_PRODUCE : Pool.Use.SMALL_REQUEST;
     }

@@ -62,7 +62,11 @@ public final class Pool {
         SMALL_PRODUCE(true, 0.25),
         /** Any other request of a client, of up to that size. */
         SMALL_REQUEST(true, 0.0625),
-        /** A request of the kinds that controllers and followers send, or the large response of a replica fetcher. */
+        /** A Fetch request of up to that size, from a follower or a consumer. */
+        SMALL_FETCH(false, 0.25),
+        /** A request of the APIs between brokers and controllers, of up to that size. */
+        SMALL_CONTROL(false, 0.0625),
+        /** A large request of the kinds that controllers and followers send, or the large response of a replica fetcher. */
         REPLICATION(false, 0),
         /** The least that a remote read needs if its first batch is large. */
         LARGE_READ(false, 0),
