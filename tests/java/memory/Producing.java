@@ -93,6 +93,17 @@ public final class Producing {
         return "a burst gets the whole limit, and the buffers that idle producers have cached are dropped for it";
     }
 
+    static String nonBlocking() throws Exception {
+        for (int maxBlockMs : new int[] {0, 200}) {
+            Stalled stalled = new Stalled(maxBlockMs);
+            long bytes = stalled.fill();
+            check(bytes > 30 * MIB, "with max.block.ms=" + maxBlockMs + ", a send fails after " + bytes + " bytes");
+            stalled.resume();
+            stalled.producer.close();
+        }
+        return "a producer that cannot wait keeps its whole buffer.memory";
+    }
+
     static String pipeline() throws Exception {
         Properties settings = new Properties();
         settings.putAll(SETTINGS);
@@ -173,11 +184,16 @@ public final class Producing {
 
     /** A producer whose network thread is blocked in a callback, so that it frees no batch. */
     private static final class Stalled {
-        final KafkaProducer<byte[], byte[]> producer = producer("max.block.ms", "50");
+        final KafkaProducer<byte[], byte[]> producer;
         final List<Future<?>> sent = new ArrayList<>();
         CountDownLatch resumed;
 
         Stalled() throws Exception {
+            this(1000);
+        }
+
+        Stalled(int maxBlockMs) throws Exception {
+            producer = producer("max.block.ms", Integer.toString(maxBlockMs));
             stall();
         }
 

@@ -1,20 +1,20 @@
 package weir.agent;
 
-import java.util.function.ObjIntConsumer;
+import java.util.function.BiConsumer;
 
 /** What a producer's patched BufferPool calls. It uses this class as a JDK interface, because its loader may not see the class. */
-public final class ProducerProbe implements ObjIntConsumer<Object> {
+public final class ProducerProbe implements BiConsumer<Object, long[]> {
     /** Null while no limit applies. It never throws. */
-    public static volatile ObjIntConsumer<Object> listener;
+    public static volatile BiConsumer<Object, long[]> listener;
 
     public ProducerProbe() {}
 
-    /** The pool holds its lock. It is about to allocate {@code wantedBytes} or, if those are 0, has taken a buffer back. */
+    /** The pool holds its lock. The request has the size and the timeout of an allocation, or zeros after a buffer has returned. */
     @Override
-    public void accept(Object pool, int wantedBytes) {
-        ObjIntConsumer<Object> current = listener;
+    public void accept(Object pool, long[] request) {
+        BiConsumer<Object, long[]> current = listener;
         if (current != null) {
-            current.accept(pool, wantedBytes);
+            current.accept(pool, request);
         }
     }
 }

@@ -96,12 +96,21 @@ final class BufferPoolPatch extends ClassVisitor implements Opcodes {
             if (isPlace && isInTry && unpatched.remove(method)) {
                 Patcher.pushNew(mv, ProducerProbe.class, seesProbe);
                 mv.visitVarInsn(ALOAD, 0);
+                mv.visitInsn(ICONST_2);
+                mv.visitIntInsn(NEWARRAY, T_LONG);
                 if (allocates) {
-                    mv.visitVarInsn(ILOAD, 1);
-                } else {
+                    mv.visitInsn(DUP);
                     mv.visitInsn(ICONST_0);
+                    mv.visitVarInsn(ILOAD, 1);
+                    mv.visitInsn(I2L);
+                    mv.visitInsn(LASTORE);
+                    mv.visitInsn(DUP);
+                    mv.visitInsn(ICONST_1);
+                    mv.visitVarInsn(LLOAD, 2);
+                    mv.visitInsn(LASTORE);
                 }
-                mv.visitMethodInsn(INVOKEINTERFACE, "java/util/function/ObjIntConsumer", "accept", "(Ljava/lang/Object;I)V", true);
+                String descriptor = "(Ljava/lang/Object;Ljava/lang/Object;)V";
+                mv.visitMethodInsn(INVOKEINTERFACE, "java/util/function/BiConsumer", "accept", descriptor, true);
             }
         }
     }

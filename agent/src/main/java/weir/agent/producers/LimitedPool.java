@@ -12,6 +12,8 @@ import weir.agent.core.Members;
  */
 final class LimitedPool {
     private static final String UNALLOCATED = "nonPooledAvailableMemory";
+    /** A shorter max.block.ms may end before a healthy broker has acknowledged a batch. */
+    private static final long MIN_BLOCK_MS = 1000;
 
     final Quotas.Quota quota;
     final Lock lock;
@@ -22,6 +24,8 @@ final class LimitedPool {
     /** The last thread that was already waiting at an attach. Its batch may have any size, so nothing is withheld until it leaves. */
     private Condition earlierWaiter;
     private long withheldBytes;
+    /** The longest timeout so far is max.block.ms. Release 4.4 passes 0 to extend a batch, and starts a new batch if that fails. */
+    private long maxBlockMs;
 
     LimitedPool(Object pool, Quotas.Quota quota) throws ReflectiveOperationException {
         this.quota = quota;
@@ -35,6 +39,15 @@ final class LimitedPool {
     /** Null if it has been collected. */
     Object pool() {
         return owner.get();
+    }
+
+    void noteTimeout(long timeoutMs) {
+        maxBlockMs = Math.max(maxBlockMs, timeoutMs);
+    }
+
+    /** The limit would not slow a producer that cannot wait, but fail its sends. */
+    boolean canWait() {
+        return maxBlockMs >= MIN_BLOCK_MS;
     }
 
     /** Release 4.4 can allocate a batch in chunks of batch.size. */

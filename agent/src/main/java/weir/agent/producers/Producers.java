@@ -22,7 +22,7 @@ final class Producers {
     }
 
     /** The caller holds the pool's lock. */
-    synchronized void adjust(Object pool, int wantedBytes) throws ReflectiveOperationException {
+    synchronized void adjust(Object pool, int wantedBytes, long timeoutMs) throws ReflectiveOperationException {
         if (isStopped) {
             return;
         }
@@ -35,7 +35,10 @@ final class Producers {
         long limitBytes = limit.forProducers();
         long usedBytes = limited.usedBytes(pool);
         quotas.count(limited.quota, usedBytes, limited.cachedBytes(pool));
-        long bytes = quotas.capacityBytes(limited.quota, limited.inWholeBatches(wantedBytes), limited.hasWaiters(pool), limitBytes, nowMs);
+        limited.noteTimeout(timeoutMs);
+        long batchBytes = limited.inWholeBatches(wantedBytes);
+        long quotaBytes = quotas.capacityBytes(limited.quota, batchBytes, limited.hasWaiters(pool), limitBytes, nowMs);
+        long bytes = limited.canWait() ? quotaBytes : Quotas.UNLIMITED;
         if (limited.resize(pool, bytes)) {
             quotas.markShort(limited.quota, nowMs);
             waits += wantedBytes > 0 && usedBytes + wantedBytes > bytes ? 1 : 0;
@@ -53,7 +56,7 @@ final class Producers {
             limited.lock.lock();
             try {
                 if (pool != null) {
-                    adjust(pool, 0);
+                    adjust(pool, 0, 0);
                     forgetIfEnded(pool, limited);
                 }
             } finally {

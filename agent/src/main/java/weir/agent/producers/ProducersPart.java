@@ -17,6 +17,7 @@ public final class ProducersPart extends Part {
     private volatile Producers producers;
     /** A producer's thread sets it, and the next tick stops the part, because that needs the lock of every pool. */
     private volatile Throwable failure;
+    private boolean hasWarned;
 
     public ProducersPart(Instrumentation jvm, Limit limit) {
         super("producers");
@@ -46,15 +47,15 @@ public final class ProducersPart extends Part {
             Producers started = new Producers(limit);
             producers = started;
             failure = null;
-            ProducerProbe.listener = (pool, wantedBytes) -> adjust(started, pool, wantedBytes);
+            ProducerProbe.listener = (pool, request) -> adjust(started, pool, (int) request[0], request[1]);
             patcher.install();
         }
         return "sharing the limit of " + limit.bytes() + " bytes";
     }
 
-    private void adjust(Producers active, Object pool, int wantedBytes) {
+    private void adjust(Producers active, Object pool, int wantedBytes, long timeoutMs) {
         try {
-            active.adjust(pool, wantedBytes);
+            active.adjust(pool, wantedBytes, timeoutMs);
         } catch (Throwable e) {
             if (!Part.isExhaustion(e)) {
                 failure = e;
@@ -84,6 +85,12 @@ public final class ProducersPart extends Part {
                 throw new UnsupportedOperationException("unrecognized Kafka release: " + Text.reason(failure));
             }
             producers.tick();
+            // A producer's thread must not print this, because the application may send its standard error to Kafka.
+            if (!hasWarned && producers.waits() > 0) {
+                hasWarned = true;
+                System.err.println("weir-agent: a producer has waited for the limit of " + limit.bytes() + " bytes before its "
+                    + "buffer.memory was full; if sends fail with BufferExhaustedException, raise the option memory or max.block.ms");
+            }
         }
     }
 
