@@ -84,6 +84,7 @@ def test_producers_share_the_limit(test, classes, release, version):
 @pytest.mark.parametrize(("release", "version"), [full(8, "2.8.2"), (17, "3.9.2"), full(17, "4.4.0")])
 @pytest.mark.parametrize("name", [
     "nonBlocking",
+    "callback",
 ])
 def test_the_limit_fails_no_send_that_succeeds_without_it(test, classes, name, release, version):
     app = Application(test, classes)

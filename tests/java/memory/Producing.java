@@ -104,6 +104,23 @@ public final class Producing {
         return "a producer that cannot wait keeps its whole buffer.memory";
     }
 
+    static String callback() throws Exception {
+        int records = (int) (2 * bean("MemoryLimitBytes") / RECORD_BYTES);
+        try (KafkaProducer<byte[], byte[]> producer = producer("max.block.ms", "2000")) {
+            List<Future<?>> sent = new ArrayList<>();
+            producer.partitionsFor("out");
+            producer.send(record(1), (metadata, failure) -> {
+                // Only a send that has failed is done before this callback returns.
+                do {
+                    sent.add(producer.send(record(RECORD_BYTES)));
+                } while (sent.size() < records && !sent.get(sent.size() - 1).isDone());
+            }).get();
+            awaitAll(sent);
+            check(sent.size() == records, "the callback has sent " + sent.size() + " records");
+        }
+        return "a callback sends twice the limit without a wait";
+    }
+
     static String pipeline() throws Exception {
         Properties settings = new Properties();
         settings.putAll(SETTINGS);

@@ -39,6 +39,9 @@ final class Producers {
         long batchBytes = limited.inWholeBatches(wantedBytes);
         long quotaBytes = quotas.capacityBytes(limited.quota, batchBytes, limited.hasWaiters(pool), limitBytes, nowMs);
         long bytes = limited.canWait() ? quotaBytes : Quotas.UNLIMITED;
+        if (usedBytes + batchBytes > bytes && wantedBytes > 0 && isInCallback()) {
+            bytes = usedBytes + batchBytes;
+        }
         if (limited.resize(pool, bytes)) {
             quotas.markShort(limited.quota, nowMs);
             waits += wantedBytes > 0 && usedBytes + wantedBytes > bytes ? 1 : 0;
@@ -100,6 +103,11 @@ final class Producers {
 
     synchronized int count() {
         return pools.size();
+    }
+
+    /** Callbacks run on the thread that frees a producer's batches, so it would wait for itself. */
+    private static boolean isInCallback() {
+        return Thread.currentThread().getName().startsWith("kafka-producer-network-thread");
     }
 
     private synchronized List<LimitedPool> openPools() {
