@@ -1,12 +1,16 @@
 package weir.agent.memory;
 
+import java.util.ArrayDeque;
+import java.util.Deque;
 import java.util.Random;
+import java.util.function.LongBinaryOperator;
 import weir.agent.memory.GuardPolicy.Collection;
 
 /** Runs the guard's policy against models of applications and of a generational heap, in simulated time. The argument is a seed. */
 public final class GuardSimulation {
     private static final long MIB = 1 << 20;
     private static final long STEP_MS = 10;
+    private static final int ROUNDS = 40;
 
     /** What an application does with its kept bytes in each step. */
     private interface Application {
@@ -24,18 +28,30 @@ public final class GuardSimulation {
     private long oldBytes;
     private long deliveredBytes;
     private long nowMs;
+    /** The time in which polls have returned nothing. */
+    private long idleMs;
+    /** The most that fetches add to a measured size. */
+    private long fetchBytes;
+    /** The time and the size of each delivery that only soft references keep. Null if the application has none. */
+    private Deque<long[]> softRecords;
 
     private GuardSimulation(Random random, int cachePercent) {
+        this(random, cachePercent, 70);
+    }
+
+    private GuardSimulation(Random random, int cachePercent, int maxCollectionMs) {
         this.random = random;
         capacityBytes = 128 * MIB << random.nextInt(4);
-        collectionMs = 10 + random.nextInt(60);
+        collectionMs = 10 + random.nextInt(maxCollectionMs - 10);
         cacheBytes = capacityBytes * cachePercent / 100;
         oldBytes = cacheBytes;
         policy = new GuardPolicy(budget, capacityBytes, cacheBytes, false);
     }
 
     public static void main(String[] arguments) {
-        for (int round = 0; round < 40; round++) {
+        double windowIdle = 0;
+        double batchIdle = 0;
+        for (int round = 0; round < ROUNDS; round++) {
             long seed = Long.parseLong(arguments[0]) + round;
             try {
                 Random random = new Random(seed);
@@ -45,10 +61,16 @@ public final class GuardSimulation {
                 new GuardSimulation(random, 5).batches();
                 new GuardSimulation(random, 5).window();
                 new GuardSimulation(random, 5).leak();
+                windowIdle += new GuardSimulation(random, 5, 500).idleShare(Math::min) / ROUNDS;
+                batchIdle += new GuardSimulation(random, 5, 500).idleShare((kept, size) -> kept >= size ? 0 : kept) / ROUNDS;
+                new GuardSimulation(random, 5, 500).softCache();
             } catch (AssertionError e) {
                 throw new AssertionError("seed " + seed, e);
             }
         }
+        String idle = String.format("windows wait for %.1f %% of the time, and batches for %.1f %%", 100 * windowIdle, 100 * batchIdle);
+        assert windowIdle < 0.02 && batchIdle < 0.03 : idle;
+        System.out.println("proved: " + idle);
         System.out.println("proved: the guard survives stalls, holds nothing for a cache, and forces collections for under 2 % of the time");
     }
 
@@ -91,6 +113,21 @@ public final class GuardSimulation {
         assert policy.heldMs() == learnedMs : "held for " + learnedMs + " ms, and then until " + policy.heldMs();
     }
 
+    /** The application keeps records up to a size, so it works without the guard. Returns the share of the time in which it gets none. */
+    private double idleShare(LongBinaryOperator remainingBytes) {
+        long sizeBytes = capacityBytes * (30 + random.nextInt(48)) / 100;
+        fetchBytes = capacityBytes * random.nextInt(9) / 100;
+        run(900_000, 1 + random.nextInt(3), (kept, now) -> remainingBytes.applyAsLong(kept, sizeBytes));
+        return (double) idleMs / nowMs;
+    }
+
+    /** Its sizes are those of a leak, so the guard slows it. It must not stop: new records replace those that the JVM clears. */
+    private void softCache() {
+        softRecords = new ArrayDeque<>();
+        run(900_000, 1, (kept, now) -> kept);
+        assert deliveredBytes > 2 * capacityBytes : "a soft cache gets only " + deliveredBytes + " bytes";
+    }
+
     private void leak() {
         for (int minute = 0; minute < 9; minute++) {
             long earlierBytes = deliveredBytes;
@@ -117,13 +154,28 @@ public final class GuardSimulation {
             policy.delivered(bytes);
             assert cacheBytes + keptBytes < capacityBytes * 0.97 : "out of memory after " + nowMs + " ms";
             keptBytes = application.remainingBytes(keptBytes, nowMs);
+            idleMs += bytes == 0 ? STEP_MS : 0;
+            if (softRecords != null && bytes > 0) {
+                softRecords.add(new long[] {nowMs, bytes});
+            }
         }
     }
 
     /** The kept records are the newest. A partial collection leaves the old garbage. */
     private void collect(Collection kind) {
+        if (softRecords != null && kind != Collection.PARTIAL) {
+            clearSoftRecords();
+        }
         oldBytes = kind == Collection.PARTIAL ? oldBytes + Math.min(youngBytes, keptBytes) : cacheBytes + keptBytes;
         youngBytes = 0;
-        policy.collected(kind, oldBytes, capacityBytes, nowMs);
+        policy.collected(kind, oldBytes + (fetchBytes == 0 ? 0 : random.nextInt((int) fetchBytes)), capacityBytes, nowMs);
+    }
+
+    /** HotSpot keeps an unused soft reference for a second per free MiB, and clears all before it runs out of memory. */
+    private void clearSoftRecords() {
+        long lifeMs = cacheBytes + keptBytes > capacityBytes * 0.95 ? 0 : (capacityBytes - oldBytes) / MIB * 1000;
+        while (!softRecords.isEmpty() && nowMs - softRecords.peek()[0] >= lifeMs) {
+            keptBytes -= softRecords.remove()[1];
+        }
     }
 }

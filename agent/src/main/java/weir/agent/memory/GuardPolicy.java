@@ -143,7 +143,8 @@ final class GuardPolicy {
                 isHoldMeasured = true;
                 confirm();
             }
-            boolean hasFreed = liveBytes < peakBytes - marginBytes() / 2;
+            // The fetches come and go. If they counted as freed, the ceiling would never pass a window that ends just above it.
+            boolean hasFreed = liveBytes < peakBytes - 2 * marginBytes();
             waitMs = hasFreed ? 0 : waitMs;
             peakBytes = hasFreed ? liveBytes : Math.max(peakBytes, liveBytes);
         }
@@ -228,10 +229,13 @@ final class GuardPolicy {
         }
     }
 
-    /** One false suspicion does not end an earlier true one, because the application may have flushed just before the collection. */
+    /**
+     * A suspicion is true if at least half of what was delivered since the last full collection is still live. A full window or a batch
+     * that has ended keeps less. One false suspicion does not end a true one, because a flush may have just preceded the collection.
+     */
     private void checkSuspicion(long liveBytes) {
-        long baseBytes = Math.max(floorBytes, likely.measuredBytes);
-        if (liveBytes - baseBytes > Math.max(0, suspicionBytes() - baseBytes) / 8 && !isExplainedByFetches(liveBytes)) {
+        long grownBytes = liveBytes - Math.max(floorBytes, likely.measuredBytes);
+        if (grownBytes >= likely.deliveredBytes * Math.max(1, suspected.growth) / 2 && !isExplainedByFetches(liveBytes)) {
             confirm();
         } else {
             likely.growth = wasConfirmed ? likely.growth : 0;
