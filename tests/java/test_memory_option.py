@@ -92,6 +92,13 @@ def test_the_limit_fails_no_send_that_succeeds_without_it(test, classes, name, r
     test.prove(out.replace("proved: ", "").strip())
 
 
+@pytest.mark.seconds(10)
+def test_cached_buffers_are_not_kept_records(test, classes):
+    app = Application(test, classes)
+    out, _ = app.run([HEAP, SERIAL, agent.flag("memory=4m")], app.jars("3.9.2"), "Producing", "burst")
+    test.prove(out.replace("proved: ", "").strip())
+
+
 def test_a_relocated_producer_under_the_consumers_jar(test, weir_jar, classes):
     app = Application(test, classes)
     checks, kafka, *others = app.jars("3.9.2")

@@ -122,10 +122,7 @@ public final class Producing {
     }
 
     static String pipeline() throws Exception {
-        Properties settings = new Properties();
-        settings.putAll(SETTINGS);
-        settings.put("auto.offset.reset", "earliest");
-        try (KafkaConsumer<byte[], byte[]> consumer = new KafkaConsumer<>(settings, new ByteArrayDeserializer(), new ByteArrayDeserializer());
+        try (KafkaConsumer<byte[], byte[]> consumer = consumer();
                 KafkaProducer<byte[], byte[]> producer = producer("linger.ms", "20")) {
             TopicPartition source = new TopicPartition("out", 0);
             consumer.assign(Collections.singleton(source));
@@ -140,6 +137,30 @@ public final class Producing {
             awaitAll(sent);
         }
         return "a consumer and a producer on one thread copy several times their limit";
+    }
+
+    /** It keeps records until the guard forces a collection. */
+    static String burst() throws Exception {
+        Stalled stalled = new Stalled();
+        stalled.fill();
+        stalled.resume();
+        check(bean("ProducerBytes") > 0.9 * bean("MemoryLimitBytes"), "the producer caches " + bean("ProducerBytes"));
+        List<byte[]> kept = new ArrayList<>();
+        try (KafkaConsumer<byte[], byte[]> consumer = consumer()) {
+            TopicPartition source = new TopicPartition("out", 0);
+            consumer.assign(Collections.singleton(source));
+            long end = consumer.endOffsets(consumer.assignment()).get(source);
+            while (bean("ForcedCollectionMs") == 0) {
+                consumer.poll(Duration.ofMillis(100)).forEach(record -> kept.add(record.value()));
+                if (consumer.position(source) == end) {
+                    consumer.seek(source, 0);
+                }
+            }
+            kept.clear();
+        }
+        check(bean("ProducerBytes") == 0, "the guard has measured " + bean("ProducerBytes") + " bytes of cached buffers");
+        stalled.producer.close();
+        return "the guard drops a producer's cached buffers before it measures the heap";
     }
 
     /** Prints the bytes that a stalled producer has accepted, and tries again for each line of the input. */
@@ -157,6 +178,13 @@ public final class Producing {
                 stalled.stall();
             }
         }
+    }
+
+    private static KafkaConsumer<byte[], byte[]> consumer() {
+        Properties settings = new Properties();
+        settings.putAll(SETTINGS);
+        settings.put("auto.offset.reset", "earliest");
+        return new KafkaConsumer<>(settings, new ByteArrayDeserializer(), new ByteArrayDeserializer());
     }
 
     private static KafkaProducer<byte[], byte[]> producer(String... more) {

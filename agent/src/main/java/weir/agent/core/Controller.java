@@ -46,7 +46,7 @@ public final class Controller implements Consumer<String> {
         sizes = new SizesPart(jvm, () -> heap.budget().headroom, broker::warn);
         consumers = new SoftLimitPart(jvm, limit);
         producers = new ProducersPart(jvm, limit);
-        guard = new GuardPart(limit);
+        guard = new GuardPart(limit, producers::dropCaches);
         wrongPort = new WrongPortPart(jvm);
         parts = Arrays.asList(window, requests, heap, sizes, new MemoryPart(limit), consumers, producers, guard, wrongPort);
         try {

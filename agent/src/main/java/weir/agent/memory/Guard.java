@@ -19,6 +19,7 @@ final class Guard extends MemoryProbe {
     private static final long MAX_SAVED_TRICKLE_MS = 300_000;
 
     private final Limit limit;
+    private final Runnable beforeCollection;
     private final Consumer<String> onFailure;
     /** Each consumer that has been held has its own part of the trickle, so a backlog does not stop a quiet consumer beside it. */
     private final Map<Object, Trickle> trickles = new WeakHashMap<>();
@@ -28,8 +29,9 @@ final class Guard extends MemoryProbe {
     private GuardPolicy policy;
     private boolean hasWarned;
 
-    Guard(Limit limit, Consumer<String> onFailure) {
+    Guard(Limit limit, Runnable beforeCollection, Consumer<String> onFailure) {
         this.limit = limit;
+        this.beforeCollection = beforeCollection;
         this.onFailure = onFailure;
     }
 
@@ -116,6 +118,7 @@ final class Guard extends MemoryProbe {
         long startMs = Clock.nowMs();
         long durationMs = 0;
         try {
+            beforeCollection.run();
             boolean hasRun = heap.collect();
             durationMs = Clock.nowMs() - startMs;
             synchronized (this) {

@@ -9,11 +9,14 @@ import weir.agent.core.Part;
 /** Turns the {@link Guard} on and off. */
 public final class GuardPart extends Part {
     private final Limit limit;
+    private final Runnable beforeCollection;
     private final AtomicReference<Guard> guard = new AtomicReference<>();
 
-    public GuardPart(Limit limit) {
+    /** {@code beforeCollection} drops the buffers that Kafka only caches, which would otherwise count as kept records. */
+    public GuardPart(Limit limit, Runnable beforeCollection) {
         super("guard");
         this.limit = limit;
+        this.beforeCollection = beforeCollection;
     }
 
     public boolean isHolding() {
@@ -38,7 +41,7 @@ public final class GuardPart extends Part {
             return "off";
         }
         if (guard.get() == null) {
-            Guard started = new Guard(limit, this::giveUp);
+            Guard started = new Guard(limit, beforeCollection, this::giveUp);
             guard.set(started);
             MemoryProbe.active = started;
         }

@@ -122,8 +122,8 @@ final class Producers {
         }
     }
 
-    /** A producer keeps the buffers of its last burst for ever. A pool that is busy is skipped, because it is about to come here itself. */
-    private void dropCaches(long limitBytes) throws ReflectiveOperationException {
+    /** A producer keeps the buffers of its last burst for ever. A pool that is busy is left for the next call. */
+    synchronized void dropCaches(long limitBytes) throws ReflectiveOperationException {
         for (LimitedPool limited : pools.values()) {
             Object pool = limited.pool();
             long excessBytes = heldBytes() - limitBytes;

@@ -37,6 +37,18 @@ public final class ProducersPart extends Part {
         return active == null ? 0 : active.waits();
     }
 
+    /** Frees the buffers of all acknowledged batches. */
+    public void dropCaches() {
+        Producers active = producers;
+        try {
+            if (active != null) {
+                active.dropCaches(0);
+            }
+        } catch (ReflectiveOperationException e) {
+            failure = e;
+        }
+    }
+
     @Override
     protected String start(Options options) throws Exception {
         if (limit.bytes() == 0) {
