@@ -85,6 +85,7 @@ def test_producers_share_the_limit(test, classes, release, version):
 @pytest.mark.parametrize("name", [
     "nonBlocking",
     "callback",
+    "forcedClose",
 ])
 def test_the_limit_fails_no_send_that_succeeds_without_it(test, classes, name, release, version):
     app = Application(test, classes)

@@ -15,6 +15,7 @@ import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.producer.BufferExhaustedException;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
+import org.apache.kafka.common.KafkaException;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
@@ -137,6 +138,30 @@ public final class Producing {
             awaitAll(sent);
         }
         return "a consumer and a producer on one thread copy several times their limit";
+    }
+
+    static String forcedClose() throws Exception {
+        KafkaProducer<byte[], byte[]> producer = producer();
+        CountDownLatch closed = new CountDownLatch(1);
+        try {
+            while (true) {
+                producer.send(record(RECORD_BYTES), (metadata, failure) -> {
+                    if (closed.getCount() > 0 && metric(producer, "requests-in-flight") > 1) {
+                        closed.countDown();
+                        producer.close(Duration.ZERO);
+                    }
+                });
+            }
+        } catch (IllegalStateException | KafkaException e) {
+            check(closed.getCount() == 0, e.toString());
+        }
+        for (int i = 0; i < 50 && bean("ProducerBytes") > 0; i++) {
+            Thread.sleep(100);
+        }
+        check(bean("ProducerBytes") == 0, "a closed producer is charged " + bean("ProducerBytes") + " bytes");
+        // Until here, the producer must not be collected.
+        producer.close();
+        return "a producer that is closed with batches in flight leaves the whole limit to the others";
     }
 
     /** It keeps records until the guard forces a collection. */

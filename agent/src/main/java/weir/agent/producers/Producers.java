@@ -23,10 +23,10 @@ final class Producers {
 
     /** The caller holds the pool's lock. */
     synchronized void adjust(Object pool, int wantedBytes, long timeoutMs) throws ReflectiveOperationException {
-        if (isStopped) {
+        LimitedPool limited = pools.get(pool);
+        if (isStopped || limited == null && isClosed(pool)) {
             return;
         }
-        LimitedPool limited = pools.get(pool);
         if (limited == null) {
             limited = new LimitedPool(pool, quotas.open());
             pools.put(pool, limited);
@@ -60,7 +60,7 @@ final class Producers {
             try {
                 if (pool != null) {
                     adjust(pool, 0, 0);
-                    forgetIfEnded(pool, limited);
+                    forgetIfClosed(pool, limited);
                 }
             } finally {
                 limited.lock.unlock();
@@ -114,8 +114,13 @@ final class Producers {
         return new ArrayList<>(pools.values());
     }
 
-    private synchronized void forgetIfEnded(Object pool, LimitedPool limited) throws ReflectiveOperationException {
-        if ((Boolean) Members.get(pool, "closed") && limited.usedBytes(pool) == 0) {
+    private static boolean isClosed(Object pool) throws ReflectiveOperationException {
+        return (Boolean) Members.get(pool, "closed");
+    }
+
+    /** A closed pool allocates nothing more. It may never become empty, because a forced close does not return the batches in flight. */
+    private synchronized void forgetIfClosed(Object pool, LimitedPool limited) throws ReflectiveOperationException {
+        if (isClosed(pool)) {
             limited.resize(pool, Quotas.UNLIMITED);
             limited.uncache(pool, Long.MAX_VALUE);
             pools.remove(pool);
