@@ -11,7 +11,6 @@ import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
 import java.util.concurrent.locks.Lock;
-import weir.agent.core.Internals;
 import weir.agent.core.Members;
 
 /** Reads and changes the objects of kafka-clients 2.8 to 4.4. Each method throws if it does not recognize the release. */
@@ -90,7 +89,7 @@ final class Fetchers {
                 Members.set(fetcher, "nextInLineFetch", null);
             } else {
                 // This takes the lock that the consumer's network thread uses.
-                Internals.method(buffer.getClass(), "setNextInLineFetch", current.getClass()).invoke(buffer, (Object) null);
+                Members.call(buffer, "setNextInLineFetch", current.getClass(), null);
             }
         }
     }
@@ -162,14 +161,10 @@ final class Fetchers {
     static List<Object> readable(Object fetcher) throws ReflectiveOperationException {
         Object subscriptions = subscriptions(fetcher);
         List<Object> partitions = new ArrayList<>();
-        Method isFetchable = null;
         for (Object fetch : buffered(fetcher)) {
             if (!(Boolean) Members.get(fetch, "isConsumed") && records(Members.get(fetch, "partitionData")).hasRemaining()) {
                 Object partition = Members.get(fetch, "partition");
-                if (isFetchable == null) {
-                    isFetchable = Internals.method(subscriptions.getClass(), "isFetchable", partition.getClass());
-                }
-                if ((Boolean) isFetchable.invoke(subscriptions, partition)) {
+                if ((Boolean) Members.call(subscriptions, "isFetchable", partition.getClass(), partition)) {
                     partitions.add(partition);
                 }
             }

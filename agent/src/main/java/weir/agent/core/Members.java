@@ -27,6 +27,17 @@ public final class Members {
         return member instanceof Field ? ((Field) member).get(owner) : ((Method) member).invoke(owner);
     }
 
+    /** Calls the owner's own method with one parameter of this type. No other member of the owner may have its name. */
+    public static Object call(Object owner, String name, Class<?> type, Object argument) throws ReflectiveOperationException {
+        Map<String, Optional<AccessibleObject>> members = KNOWN.get(owner.getClass());
+        Optional<AccessibleObject> method = members.get(name);
+        if (method == null) {
+            method = Optional.of(Internals.method(owner.getClass(), name, type));
+            members.put(name, method);
+        }
+        return ((Method) method.get()).invoke(owner, argument);
+    }
+
     public static void set(Object owner, String name, Object value) throws ReflectiveOperationException {
         AccessibleObject member = member(owner.getClass(), name);
         if (!(member instanceof Field)) {
