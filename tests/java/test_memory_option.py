@@ -119,6 +119,7 @@ def test_attach_sets_changes_and_removes_the_limit_of_a_running_producer(test, w
         equal(round(int(process.stdout.readline()) / MIB), 12, "the MiB without the agent")
         status = agent.run("attach", process.pid, "memory=4MiB", copy=copy)
         check(all(it in status for it in ("memory: 4194304 bytes", "consumers: soft limit of 4194304", "producers: sharing", "guard: cons")), status)
+        equal(status.count("no Kafka broker runs in this JVM"), 1, "the lines about a missing broker")
         equal(held_mib("r"), 4, "the MiB after the attach")
         equal(agent.rows(agent.run("attach", process.pid, "requests=off", copy=copy), "buffered")[0]["producers"], "1", "the producers")
         agent.run("attach", process.pid, "memory=8m", copy=copy)

@@ -55,7 +55,7 @@ public final class Hooks {
 
     void describe(List<String> lines) {
         if (kafkaLoader == null) {
-            lines.add("  no Kafka broker runs in this JVM");
+            lines.add(Part.NO_BROKER);
         }
     }
 

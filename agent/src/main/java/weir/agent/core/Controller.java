@@ -132,6 +132,7 @@ public final class Controller implements Consumer<String> {
         lines.add("weir-agent " + Controller.class.getPackage().getImplementationVersion() + (ticker == null ? " detached" : " attached"));
         Optional.ofNullable(optionsFailure).ifPresent(lines::add);
         parts.forEach(part -> part.addStatus(lines));
+        lines.subList(lines.indexOf(Part.NO_BROKER) + 1, lines.size()).removeIf(Part.NO_BROKER::equals);
         return String.join("\n", lines);
     }
 }

@@ -7,6 +7,9 @@ import java.util.function.Predicate;
 
 /** A feature of the agent that starts, fails and stops without the others. */
 public abstract class Part {
+    /** The status has this line only below the first part that adds it. */
+    public static final String NO_BROKER = "  no Kafka broker runs in this JVM";
+
     private final String name;
     private volatile String state = "off";
 

@@ -63,7 +63,7 @@ public final class SizesPart extends Part {
         Checks running = checks;
         if (running == null) {
             if (isOn) {
-                lines.add("  no Kafka broker runs in this JVM");
+                lines.add(NO_BROKER);
             }
             return;
         }
