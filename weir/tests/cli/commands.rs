@@ -194,7 +194,9 @@ fn the_doctor_diagnoses_a_directory_of_evidence() {
     write("b", "socket.request.max.bytes=500000000\nnum.partitions=x\n");
     write("c", "nothing that is known\n");
     let path = dir.path().to_str().unwrap();
-    let text = stdout(&weir(&["doctor", path]));
+    let short = stdout(&weir(&["doctor", path]));
+    assert!(short.contains("a TLS ClientHello") && short.contains("--verbose"), "{short}");
+    let text = stdout(&weir(&["doctor", path, "--verbose"]));
     assert!(text.contains("a TLS ClientHello: 0x16030101") && text.contains("a.log:2"), "{text}");
     assert!(text.starts_with("critical    Direct memory is exhausted: 369,295,617 bytes"), "{text}");
     assert!(text.contains("format not recognized") && text.contains("b:2: invalid value x"), "{text}");
@@ -298,7 +300,7 @@ fn alert_rules_come_out_as_a_file() {
     std::fs::write(&evidence, "num.io.threads=9\n").unwrap();
     let evidence = evidence.to_str().unwrap();
     assert!(reason(&weir(&["doctor", evidence, "--alerts", evidence])).contains("will not be overwritten"));
-    let output = weir(&["doctor", evidence, "--alerts", path]);
+    let output = weir(&["doctor", evidence, "--alerts", path, "--verbose"]);
     assert!(output.status.success() && stdout(&output).contains("server.properties"), "{}", stderr(&output));
 }
 
@@ -317,7 +319,7 @@ fn a_heap_dump_is_accounted_for_and_one_that_cannot_be_read_keeps_no_other_from_
     std::fs::write(&good, include_bytes!("../../../doctor/tests/corpus/heap_dump/00")).unwrap();
     std::fs::write(&bad, b"JAVA PROFILE 1.0.3\0\0\0\0\x04\0\0\0\0\0\0\0\0").unwrap();
     let (good, bad) = (good.to_str().unwrap(), bad.to_str().unwrap());
-    let output = weir(&["doctor", good]);
+    let output = weir(&["doctor", good, "--verbose"]);
     assert_eq!(output.status.code(), Some(0), "{}", stderr(&output));
     assert!(stdout(&output).contains("cached by threads") && !stdout(&output).contains('\u{1b}'));
     let output = weir(&["doctor", bad, good, "--format", "json"]);
