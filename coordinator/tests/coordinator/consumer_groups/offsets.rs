@@ -52,11 +52,27 @@ fn a_loaded_shard_hides_and_then_deletes_only_the_offsets_of_an_earlier_topic() 
     assert_eq!(Vec::from_iter(world.log.iter().map(|it| it.value.as_ref().unwrap()[1])), [3, 4, 4]);
     world.restart();
     let offsets = world.shard.offsets(GROUP).unwrap();
-    assert_eq!([0, 1, 2].map(|it| offsets.get_current("t", id, it).is_some()), [true, false, true]);
+    // The record without an id precedes one of the earlier topic, so it cannot belong to the later topic.
+    assert_eq!([0, 1, 2].map(|it| offsets.get_current("t", id, it).is_some()), [false, false, true]);
     run(&mut world, |shard, now_ms| shard.retain_topics(now_ms, |_| true));
-    assert_eq!(stored(&world), [0, 2]);
+    assert_eq!(stored(&world), [2]);
     world.restart();
-    assert_eq!(stored(&world), [0, 2]);
+    assert_eq!(stored(&world), [2]);
+}
+
+#[test]
+fn an_offset_without_an_id_stays_valid_alone_and_beside_those_of_the_current_topic() {
+    let mut world = World::new(settings());
+    commit(&mut world, 0);
+    world.set_topic("t", 4);
+    let id = recreate(&world);
+    for expected in [vec![0], vec![0, 1]] {
+        world.restart();
+        assert!(world.shard.offsets(GROUP).unwrap().get_current("t", id, 0).is_some());
+        run(&mut world, |shard, now_ms| shard.retain_topics(now_ms, |_| true));
+        assert_eq!(stored(&world), expected);
+        commit(&mut world, 1);
+    }
 }
 
 #[test]
