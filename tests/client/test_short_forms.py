@@ -123,5 +123,6 @@ def test_the_manuals_copy_leaves_out_aborted_records(t):
     [pipeline] = re.findall(r"(?m)^weir consume .*\| weir produce .*", (brokers.ROOT / "docs/reference/console.md").read_text("utf-8"))
     target = Weir(t).bootstrap
     t.run("bash", "-o", "pipefail", "-c", pipeline.replace("weir ", f"{t.weir} ").replace("old:9092", t.bootstrap).replace("new:9092", target))
-    equal(t.run(t.weir, "consume", "-b", target, "orders", "-e").split(), ["first", "last"], "the copy")
+    # Records without a key may land in different partitions.
+    equal(sorted(t.run(t.weir, "consume", "-b", target, "orders", "-e").split()), ["first", "last"], "the copy")
     t.prove("the copy has only the committed records")
