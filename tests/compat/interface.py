@@ -20,8 +20,8 @@ NAMED = re.compile(r"\.(terms|budgets)\[\]\.name$|\.checks\[\]\.id$")
 TRANSIENT = re.compile(r"\.oldest\[\]|\.points\.rows\[\]")
 
 
-def weir(*arguments):
-    return subprocess.run([BINARY, *arguments], cwd=EVIDENCE,
+def weir(*arguments, cwd=EVIDENCE):
+    return subprocess.run([BINARY, *arguments], cwd=cwd,
                           capture_output=True, text=True, stdin=subprocess.DEVNULL, check=False)
 
 
@@ -51,8 +51,8 @@ def fields(path, value):
     yield path
 
 
-def output(command, *more):
-    done = weir(*command.split(), *more, "--format", "json")
+def output(command, *more, cwd=EVIDENCE):
+    done = weir(*command.split(), *more, "--format", "json", cwd=cwd)
     yield f"weir {command}: exit code {done.returncode}"
     for text in done.stdout.splitlines() if command.startswith("log") else filter(None, [done.stdout]):
         yield from fields(f"weir {command}: $", json.loads(text))
@@ -76,6 +76,8 @@ def facts(test):
     for command in ("plan", "plan --unknown", "plan missing", "plan --override num.partitions=0", "plan --jvm properties --heap 1g --direct 64m",
                     "doctor .", "doctor missing", "doctor --verify series jcmd log", "doctor --compare metrics series", "log dump missing"):
         yield from output(command)
+    # A fix has a number in `frees_bytes` only if its cause is confirmed, and the files of EVIDENCE contradict each other.
+    yield from (it for it in output("doctor .", cwd=EVIDENCE.with_name("confirmed-evidence")) if ".frees_bytes" in it)
     data = stored.unpack(test, "clean")
     yield from output("log dump --deep", data)
     yield from output("demo --seconds 1 --connections 2 --batches 1", "--dir", test.scratch)
