@@ -85,7 +85,7 @@ set_up() {
   local servers='Rust with Kafka,benchmarks,cluster,compat,configs,deploy,faults,groups,install,kafka_suite,tier,workloads'
   step 'set-up: foreign clients' 1800 tests/setup.sh
   needed_by upstream 'their test suites' 1800 tests/upstream/setup.sh
-  needed_by kafka_suite "Kafka's integration tests" 1800 tests/kafka_suite/setup.sh "${full[@]}"
+  needed_by "kafka_suite${full:+,agent}" "Kafka's integration tests" 1800 tests/kafka_suite/setup.sh "${full[@]}"
   needed_by 'Rust with Kafka,agent,client,doctor,java' doctor 900 tests/doctor/setup.sh
   needed_by agent,benchmarks,compat,doctor,install,java agent 900 tests/agent/setup.sh "${full[@]}"
   needed_by "$servers,agent,doctor" 'remote stores' 900 tests/tier/setup.sh

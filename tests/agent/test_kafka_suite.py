@@ -12,7 +12,7 @@ from kafka_suite.runner import Runner
 from weirtest import agent
 from weirtest.kit import check
 
-pytestmark = [pytest.mark.jvm, pytest.mark.root, pytest.mark.full, pytest.mark.timeout(3600)]
+pytestmark = [pytest.mark.jvm, pytest.mark.root, pytest.mark.full, pytest.mark.alone, pytest.mark.timeout(3600)]
 # The clients' unit tests have some of the same names.
 BROKER = r"(?!.*\.(clients|common|streams)\.).*\."
 AREAS = {
