@@ -59,6 +59,10 @@ fn key(client: &Client, name: &str) -> Option<(String, Text)> {
     let streams = text!("the configuration of Kafka Streams", " Kafka Streams 的配置");
     // The prefix that outranks the usual one, with its place; then the usual one, with its place.
     let (higher, place, usual) = match (client.creator?, &client.flow) {
+        // The connector may override the setting, and only another override would then have an effect.
+        (Creator::Worker, None) if !client.has_connector_config => {
+            return Some((format!("{side}.override."), connector));
+        }
         (Creator::Worker, None) => (
             format!("{side}.override."),
             connector,

@@ -84,6 +84,8 @@ pub(crate) struct Client {
     pub(crate) flow: Option<[String; 2]>,
     /// The keys, with their prefixes, under which the creator's configuration has a client's memory settings.
     pub(crate) written: BTreeSet<String>,
+    /// Whether the dump has the connector's configuration. In distributed mode, only one of the workers has it.
+    pub(crate) has_connector_config: bool,
     /// The values in force.
     pub(crate) settings: BTreeMap<&'static str, u64>,
     /// The most bytes that one part of the client reaches.
@@ -141,6 +143,7 @@ pub(super) fn read(origin: &Origin, graph: &Graph<'_>, tree: &Tree<'_>) -> io::R
             .iter()
             .zip(&of_connectors)
             .filter(|(name, _)| name.is_some() && **name == connector);
+        client.has_connector_config = own.clone().next().is_some();
         client.written =
             own.map(|(_, entries)| entries).chain(&of_files).flat_map(BTreeMap::keys).cloned().collect();
         client.connector = connector;
@@ -184,6 +187,7 @@ impl Reader<'_> {
                 connector: None,
                 flow: None,
                 written: BTreeSet::new(),
+                has_connector_config: false,
                 settings: own
                     .filter_map(|(value, (_, name))| Some((*name, u64::try_from(value?).ok()?)))
                     .collect(),

@@ -40,9 +40,20 @@ impl Jvm {
         self.kafka("KafkaProducer", &[("accumulator", accumulator)])
     }
 
-    /// A task of the connector "orders", whose settings are `config`.
-    fn task(&mut self, [consumer, producer, task, batch]: [u64; 4], config: &[(&str, &str)]) {
-        let (name, config) = (self.writer.text("orders"), self.map(config));
+    /// A task of the connector "orders", whose settings are `config`, and that connector.
+    fn task(&mut self, parts: [u64; 4], config: &[(&str, &str)]) {
+        let (name, config) = self.task_alone("orders", parts, config);
+        self.keep("WorkerConnector", &[("connName", name), ("config", config)]);
+    }
+
+    /// A task whose connector runs on another worker. Returns the connector's name and settings.
+    fn task_alone(
+        &mut self,
+        name: &str,
+        [consumer, producer, task, batch]: [u64; 4],
+        config: &[(&str, &str)],
+    ) -> (u64, u64) {
+        let (name, config) = (self.writer.text(name), self.map(config));
         let id = self.kafka("TaskId", &[("connector", name)]);
         let fields = [
             ("id", id),
@@ -53,7 +64,7 @@ impl Jvm {
             ("taskConfig", config),
         ];
         self.keep("WorkerTask", &fields);
-        self.keep("WorkerConnector", &[("connName", name), ("config", config)]);
+        (name, config)
     }
 
     fn file(&mut self, class: &str, key: &str) {
@@ -79,6 +90,7 @@ fn the_key_and_the_file_follow_the_creator_of_the_client() {
         ("connector", "", "", "the consumer \"billing\""),
         ("worker", "consumer.override.max.poll.records", "consumer.", "the worker's properties file"),
         ("worker", "consumer.override.fetch.max.bytes", "consumer.override.", "the connector \"orders\""),
+        ("other worker", "", "consumer.override.", "the connector \"orders\""),
         ("mirror in a worker", "", "source.consumer.", "the connector \"orders\""),
         ("mirror", "east.consumer.max.poll.records", "east.consumer.", "MirrorMaker's properties file"),
         (
@@ -102,6 +114,7 @@ fn the_key_and_the_file_follow_the_creator_of_the_client() {
         match creator {
             "application" => jvm.root("app/Main", "CONSUMER", consumer),
             "worker" => jvm.task([consumer, 0, 0, 0], &config),
+            "other worker" => _ = jvm.task_alone("orders", [consumer, 0, 0, 0], &config),
             "connector" | "mirror" | "mirror in a worker" => {
                 let class = if creator == "connector" { "OwnTask" } else { "MirrorSourceTask" };
                 let task = jvm.kafka(class, &[("consumer", consumer)]);
