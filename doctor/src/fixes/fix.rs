@@ -41,10 +41,9 @@ pub(crate) enum To {
     Higher,
 }
 
-/// The use and the limit of a row of the memory table after a fix.
+/// The use and the limit of the heap after a fix.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Prediction {
-    pub(crate) area: &'static str,
     pub(crate) used_bytes: u64,
     pub(crate) limit_bytes: u64,
 }
@@ -168,7 +167,7 @@ impl Fixes {
             let changes = fix.keys().into_iter().map(|(key, value)| json!({"setting": key, "value": value}));
             json["changes"] = changes.collect();
             json["source"] = Some(fix.source).filter(|source| !source.is_empty()).into();
-            let fields = |it: Prediction| json!({"area": it.area, "used_bytes": it.used_bytes, "limit_bytes": it.limit_bytes});
+            let fields = |it: Prediction| json!({"area": "heap", "used_bytes": it.used_bytes, "limit_bytes": it.limit_bytes});
             json["predicted"] = fix.prediction.map(fields).into();
         }
         json

@@ -97,8 +97,7 @@ pub(crate) fn of<'a>(found: &Measured<'a>, row: &'static Cause, holder: Option<&
         further.extend(lower.filter(|fix| trial::in_force(model, stage.row.side, fix).is_none()));
     }
     let heap = used_bytes.zip(model.max_heap()).filter(|(used, heap)| *used <= heap.value);
-    let prediction =
-        heap.map(|(used_bytes, heap)| Prediction { area: "heap", used_bytes, limit_bytes: heap.value });
+    let prediction = heap.map(|(used_bytes, heap)| Prediction { used_bytes, limit_bytes: heap.value });
     let mut explained = explain(model, first.row, Area::Heap, &Budget { prediction, ..budget(first) });
     let passes = (!further.is_empty()).then(|| {
         text!(

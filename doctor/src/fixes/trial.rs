@@ -7,7 +7,7 @@
 //! A lower number of threads follows their measured load. A fix whose limits do not fit in the container also names the container that they need.
 
 use super::common::{measure_again, take_dump};
-use super::fix::{CAPTURE, Fix, Prediction, To};
+use super::fix::{CAPTURE, Fix, To};
 use crate::catalog::{CACHE_CAP, CONTAINER, DIRECT, HEAP, NATIVE, Side};
 use crate::causes::place::places;
 use crate::evidence::MemoryKind;
@@ -62,9 +62,7 @@ fn apply(model: &Model<'_>, mut fix: Fix) -> Option<Fix> {
     size_heap(model, &mut fix);
     size_threads(model, &mut fix)?;
     fit_container(model, &mut fix);
-    let needed = transfers(model, &fix);
-    fix.prediction = fix.prediction.or(needed.filter(|_| model.transfers().is_some_and(|it| it.are_counted)));
-    needed.is_none_or(|result| result.used_bytes <= result.limit_bytes).then_some(fix)
+    fits_transfers(model, &fix).unwrap_or(true).then_some(fix)
 }
 
 /// Gives a smaller pool of threads the size that its measured load needs. Returns `None` if the load needs every thread.
@@ -95,8 +93,9 @@ fn size_heap(model: &Model<'_>, fix: &mut Fix) {
     }
 }
 
-/// The direct memory that a client's transfers need after a fix that changes their size or their limit.
-fn transfers(model: &Model<'_>, fix: &Fix) -> Option<Prediction> {
+/// Whether a client's transfers fit in direct memory after a fix that changes their size or their limit. That is no prediction,
+/// because other buffers may share the limit.
+fn fits_transfers(model: &Model<'_>, fix: &Fix) -> Option<bool> {
     let now = model.transfers()?;
     let (threads, each_bytes) = match fix.value(agent::WINDOW_PROPERTY).or(fix.value("fetch.max.bytes")) {
         Some(bytes) => (now.threads, bytes),
@@ -105,7 +104,7 @@ fn transfers(model: &Model<'_>, fix: &Fix) -> Option<Prediction> {
         None => fix.value(DIRECT).map(|_| (now.threads, now.each_bytes))?,
     };
     let limit_bytes = fix.value(DIRECT).or(model.sizes.direct)?;
-    Some(Prediction { area: "direct", used_bytes: threads.saturating_mul(each_bytes), limit_bytes })
+    Some(threads.saturating_mul(each_bytes) <= limit_bytes)
 }
 
 /// Adds the container that a fix of the process's limits needs.

@@ -95,8 +95,6 @@ pub(crate) struct Transfers {
     pub(crate) clients: u64,
     pub(crate) threads: u64,
     pub(crate) each_bytes: u64,
-    /// Whether the evidence shows the clients. Otherwise their number is an estimate.
-    pub(crate) are_counted: bool,
 }
 
 /// A failed reservation of direct memory, in bytes.
@@ -337,12 +335,7 @@ impl<'a> Model<'a> {
             .filter(|count| *count < MANY_CLIENT_THREADS);
         // A consumer's heartbeat thread also reads its responses. Without a count, the buffers that fill the pool give one.
         let threads = if clients > 0 { clients.saturating_add(consumers) } else { filling.unwrap_or(0) + 1 };
-        Some(Transfers {
-            clients: clients.max(1),
-            threads: threads.max(2),
-            each_bytes,
-            are_counted: clients > 0,
-        })
+        Some(Transfers { clients: clients.max(1), threads: threads.max(2), each_bytes })
     }
 
     /// Whether the process is a broker. A broker's evidence also names its clients, but they are not in its process.

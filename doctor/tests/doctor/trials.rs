@@ -106,7 +106,13 @@ fn a_proposed_direct_limit_holds_every_threads_transfer() {
     assert!(text.contains("fix 1 restart the JVM with -javaagent") && !text.contains("-Djdk.nio"), "{text}");
     assert!(!report(&log(9, "WeirCache.get")).contains("-javaagent:weir-agent.jar"));
     // Only 256 client ids are kept.
-    assert_eq!(first_fix(&log(300, "Util.get"))["predicted"]["used_bytes"], 512 * 4_000_000_u64);
+    let limit = |consumers| value(&first_fix(&log(consumers, "Util.get")), "-XX:MaxDirectMemorySize");
+    assert!(limit(255) < limit(256) && limit(256) == limit(300));
+    // The clients' transfers need not be all that the pool holds.
+    for consumers in [1, 9, 40] {
+        let text = report(&log(consumers, "Util.get"));
+        assert!(!text.contains("predicted use"), "{text}");
+    }
 }
 
 #[test]
