@@ -134,14 +134,10 @@ fn origins(model: &Model<'_>) -> Vec<Text> {
     let Some(settings) = model.facts.settings() else { return Vec::new() };
     let of_broker = main_settings(&settings.value).into_iter().filter_map(|name| {
         let (value, origin) = model.details.origins.get(name)?;
-        let place = match origin.as_str() {
-            "DYNAMIC_BROKER_CONFIG" => text!("a dynamic config of this broker", "该 Broker 的动态配置"),
-            "DYNAMIC_DEFAULT_BROKER_CONFIG" => {
-                text!("a dynamic config of all brokers", "所有 Broker 的动态配置")
-            }
+        let place = model.dynamic_config(name).unwrap_or_else(|| match origin.as_str() {
             "STATIC_BROKER_CONFIG" => text!("the properties file", "配置文件"),
             _ => text!("Kafka's default", "Kafka 的默认值"),
-        };
+        });
         Some(text!("{name}={value}: {place}", "{name}={value}：{place}"; place))
     });
     let topic =

@@ -12,9 +12,11 @@ use crate::catalog::{CACHE_CAP, CONTAINER, DIRECT, HEAP, NATIVE, Side};
 use crate::causes::place::places;
 use crate::evidence::MemoryKind;
 use crate::format::human;
-use crate::language::text;
+use crate::language::{Text, text};
 use crate::model::threads::Load;
 use crate::model::{Model, Sizes, agent, option_size};
+
+const BATCH_SIZE: &str = "message.max.bytes";
 
 /// The fixes that pass their trial.
 pub(crate) fn passed(model: &Model<'_>, fixes: Vec<Fix>) -> Vec<Fix> {
@@ -62,6 +64,7 @@ fn apply(model: &Model<'_>, mut fix: Fix) -> Option<Fix> {
     size_heap(model, &mut fix);
     size_threads(model, &mut fix)?;
     fit_container(model, &mut fix);
+    name_overrides(model, &mut fix);
     fits_transfers(model, &fix).unwrap_or(true).then_some(fix)
 }
 
@@ -81,6 +84,29 @@ fn size_threads(model: &Model<'_>, fix: &mut Fix) -> Option<()> {
         "设置 {name}={needed}（现为 {now}）；这些线程至少有 {percent} % 的时间空闲"
     );
     (needed < now).then_some(())
+}
+
+/// Adds the dynamic configs and the topic that would keep their values after a change of the broker's file.
+fn name_overrides(model: &Model<'_>, fix: &mut Fix) {
+    let dynamic = fix.changes.iter().filter_map(|(name, _)| {
+        let place = model.dynamic_config(name)?;
+        Some(text!(
+            "{name} is {place}, which outranks the file, so change or delete it with kafka-configs.sh",
+            "{name} 是{place}，优先于配置文件，请用 kafka-configs.sh 修改或删除"; place
+        ))
+    });
+    let topic = fix.value(BATCH_SIZE).and_then(|new| {
+        let (bytes, topic) = model.facts.settings()?.value.largest_topic()?;
+        // A topic with the broker's value may only inherit it.
+        (bytes > new && bytes != model.facts.setting(BATCH_SIZE)).then(|| {
+            text!(
+                "also lower max.message.bytes of each topic that has its own, such as \"{topic}\"",
+                "还需降低各主题自己的 max.message.bytes，例如 \"{topic}\""
+            )
+        })
+    });
+    let overrides: Vec<_> = dynamic.chain(topic).collect();
+    fix.action = Text::join([&fix.action].into_iter().chain(&overrides), "; ", "；");
 }
 
 /// Gives a higher heap its size, if a dump shows what the heap must hold.

@@ -26,7 +26,7 @@ use crate::account::Class;
 use crate::evidence::{Details, Gauge, Kernel, MemoryKind, Metric, OutOfMemory, Sign};
 use crate::format::exact;
 use crate::graph::{HeapUse, Holders, most_telling};
-use crate::language::text;
+use crate::language::{Text, text};
 
 const MIB: u64 = 1 << 20;
 /// A warning counts as repeated if the logs have it this often.
@@ -299,6 +299,17 @@ impl<'a> Model<'a> {
             false => self.details.foreign_settings.get(name).map(|found| found.value),
         };
         dumped.or_else(written).or_else(|| agent::limit(self.facts, name)).filter(|value| *value > 0)
+    }
+
+    /// Describes the dynamic config from which the running broker has a setting, if it has it from one.
+    pub(crate) fn dynamic_config(&self, name: &str) -> Option<Text> {
+        match self.details.origins.get(name)?.1.as_str() {
+            "DYNAMIC_BROKER_CONFIG" => Some(text!("a dynamic config of this broker", "该 Broker 的动态配置")),
+            "DYNAMIC_DEFAULT_BROKER_CONFIG" => {
+                Some(text!("a dynamic config of all brokers", "所有 Broker 的动态配置"))
+            }
+            _ => None,
+        }
     }
 
     /// The instances of a class that the table of causes counts, by a dump or else by a histogram.

@@ -54,6 +54,28 @@ fn request_handlers_are_sized_by_the_request_until_the_topics_are_known() {
 }
 
 #[test]
+fn a_fix_names_what_outranks_the_file() {
+    let cleaner = |origin: &str| {
+        report(&format!(
+            "java.lang.OutOfMemoryError: Java heap space\n\tat kafka.log.SkimpyOffsetMap.<init>(OffsetMap.scala:1)\n\n\
+             All configs for broker 1 are:\n  log.cleaner.dedupe.buffer.size=2000000000 sensitive=false \
+             synonyms={{{origin}:log.cleaner.dedupe.buffer.size=2000000000}}\n"
+        ))
+    };
+    let text = cleaner("DYNAMIC_DEFAULT_BROKER_CONFIG");
+    assert!(
+        text.contains("buffer.size is a dynamic config of all brokers, which outranks the file"),
+        "{text}"
+    );
+    assert!(!cleaner("STATIC_BROKER_CONFIG").contains("outranks the file"));
+    for (topic_bytes, is_named) in [(104_000_000, true), (100_000_000, false)] {
+        let input = format!("{INCIDENT}message.max.bytes=100000000\n\n{}", cluster(topic_bytes));
+        let text = report(&input);
+        assert_eq!(text.contains("that has its own, such as \"traces\""), is_named, "{text}");
+    }
+}
+
+#[test]
 fn the_idle_ratios_and_the_queue_size_the_pools() {
     let text = report(&(INCIDENT.to_owned() + &load(0.9, 0.95, 2)));
     for part in [

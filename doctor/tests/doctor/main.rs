@@ -33,8 +33,11 @@ fn report(input: &str) -> String {
     let bundle = bundle(input.as_bytes());
     let diagnosis = Diagnosis::of(&bundle, &[]);
     for remedy in diagnosis.findings.iter().flat_map(|finding| &finding.remedies) {
-        let words =
-            remedy.action.en.split(' ').map(|word| word.trim_start_matches("-D").trim_end_matches(','));
+        let words = remedy
+            .action
+            .en
+            .split(' ')
+            .map(|word| word.trim_start_matches("-D").trim_end_matches([',', ';']));
         let of_others = [
             "io.netty",
             "vm.",
