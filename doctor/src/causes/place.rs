@@ -5,9 +5,6 @@ use crate::graph::{Client, Creator};
 use crate::language::{Text, text};
 use crate::model::Model;
 
-/// The most places that one fix names.
-const MAX_PLACES: usize = 3;
-
 /// Where a setting of some clients belongs.
 #[derive(Debug)]
 pub(crate) struct Place {
@@ -24,12 +21,11 @@ pub(crate) fn carriers<'a>(model: &Model<'a>, side: Side) -> Vec<&'a Client> {
     all.filter(|client| client.side == side && client.creator != Some(Creator::Bookkeeping)).collect()
 }
 
-/// The places of the setting `name`, that of the client with the most bytes first. There is always one.
+/// The places of the setting `name`, that of the client with the most bytes first. There is always one. A client that is idle
+/// now counts too, because it may fill its buffers later.
 pub(crate) fn places(model: &Model<'_>, side: Side, name: &str) -> Vec<Place> {
     let mut clients = carriers(model, side);
     clients.sort_by_key(|client| std::cmp::Reverse(client.held_bytes));
-    let least = clients.first().map_or(0, |client| client.held_bytes / 8);
-    clients.retain(|client| client.has_failed || client.held_bytes >= least);
     let mut groups: Vec<(_, Vec<&Client>)> = Vec::new();
     for client in clients {
         let key = key(client, name);
@@ -41,7 +37,7 @@ pub(crate) fn places(model: &Model<'_>, side: Side, name: &str) -> Vec<Place> {
     if groups.is_empty() {
         groups.push((None, Vec::new()));
     }
-    let places = groups.into_iter().take(MAX_PLACES).map(|(key, clients)| {
+    let places = groups.into_iter().map(|(key, clients)| {
         let (prefix, place) = key.unwrap_or_else(|| (String::new(), named(side, &clients)));
         let present = clients.iter().filter_map(|client| client.settings.get(name).copied()).max();
         Place { prefix, name: place, present: present.or_else(|| model.present(name)) }

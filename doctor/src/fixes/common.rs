@@ -1,8 +1,9 @@
 //! Fixes that several rules recommend, each worded once. Values are written so that they can be pasted.
 
 use super::fix::{CAPTURE, DUMP, Fix, To};
-use crate::catalog::{CACHE_CAP, DIRECT, HEAP, MEMORY_OPTION};
+use crate::catalog::{CACHE_CAP, DIRECT, HEAP, MEMORY_OPTION, Side};
 use crate::causes::fetches::{DEFAULT_FETCH_BYTES, DEFAULT_PARTITION_BYTES, Fetches};
+use crate::causes::place::places;
 use crate::evidence::{Gauge, MemoryKind, ThreadRole};
 use crate::format::human;
 use crate::jvm_plan::{JvmPlan, JvmTerm};
@@ -25,6 +26,8 @@ const SMALL_FETCH_BYTES: u64 = 4 << 20;
 const WINDOWS_PER_LIMIT: u64 = 128;
 const DEFAULT_WINDOW_BYTES: u64 = 1 << 20;
 const REQUEST_SIZE: &str = "socket.request.max.bytes";
+/// The most places that a fix names for one setting.
+pub(super) const MAX_PLACES: usize = 3;
 
 /// The fixes for the buffers that threads cache. The agent precedes the cap, which makes large transfers expensive. If the
 /// agent's window is on, neither is needed.
@@ -165,6 +168,25 @@ pub(crate) fn now(model: &Model<'_>, value: Option<impl std::fmt::Display>) -> T
     value
         .filter(|_| !model.details.describes_change)
         .map_or("".into(), |value| text!(" (now {value})", "（现为 {value}）"))
+}
+
+/// Words a client's setting for each of its places, and adds their prefixes to `fix`. `print` gets a prefix and the present value.
+pub(super) fn in_places(
+    model: &Model<'_>,
+    side: Side,
+    name: &'static str,
+    fix: &mut Fix,
+    print: impl Fn(&str, Option<u64>) -> Text,
+) -> Text {
+    let all = places(model, side, name);
+    let more = all.len().saturating_sub(MAX_PLACES);
+    let each = all.into_iter().take(MAX_PLACES).map(|place| {
+        let (setting, file) = (print(&place.prefix, place.present), place.name);
+        fix.prefixes.push((name, place.prefix));
+        text!("{setting} in {file}", "{setting}（位于{file}中）"; setting, file)
+    });
+    let rest = (more > 0).then(|| text!("likewise in {more} more", "另外 {more} 处同理"));
+    Text::join(&each.chain(rest).collect::<Vec<_>>(), " and ", "、")
 }
 
 /// The present value of a size. An excerpt of the settings that omits it shows only Kafka's default.

@@ -3,7 +3,7 @@
 //! The stages of a pipeline share a quarter of the heap that the other live objects leave, because Kafka's limits are soft: a
 //! consumer has two fetches at once, and a collector needs space too. Fix 1 lowers every stage that can exceed twice its share.
 
-use super::common::{self, TRANSFER_BYTES};
+use super::common::{self, MAX_PLACES, TRANSFER_BYTES};
 use super::explanation::Explanation;
 use super::fix::{Fix, Prediction, To};
 use super::trial;
@@ -84,15 +84,17 @@ pub(crate) fn of<'a>(found: &Measured<'a>, row: &'static Cause, holder: Option<&
     let record_bytes = queues.filter_map(|queue| queue.bytes.checked_div(queue.entries.as_ref()?.1)).max();
     let budget = |stage| Budget::of_stage(found, stage, share, record_bytes.unwrap_or(0));
     // The use is known only while every stage is measured, and either keeps to its share or gets a tested fix.
-    let mut used_bytes = pipeline.is_measured.then(|| pipeline.other_bytes.saturating_add(2 * share));
+    let is_known =
+        pipeline.is_measured && pipeline.stages.iter().all(|stage| names_all_places(model, stage.row));
+    let mut used_bytes = is_known.then(|| pipeline.other_bytes.saturating_add(2 * share));
     let mut further = Vec::new();
     for stage in others {
         let bound = stage.bound_bytes(found).filter(|bytes| *bytes <= 2 * share);
         let advice = &stage.row.fixes[0];
         let lower = fix(model, stage.row, advice, &budget(stage)).filter(|_| bound.is_none());
-        let is_known = stage.holder.is_some() && lower.is_some() && !advice.test.is_empty();
+        let is_tested = stage.holder.is_some() && lower.is_some() && !advice.test.is_empty();
         used_bytes = used_bytes
-            .zip(bound.or(is_known.then_some(2 * share)))
+            .zip(bound.or(is_tested.then_some(2 * share)))
             .map(|(sum, more)| sum.saturating_add(more));
         further.extend(lower.filter(|fix| trial::in_force(model, stage.row.side, fix).is_none()));
     }
@@ -117,6 +119,12 @@ pub(crate) fn of<'a>(found: &Measured<'a>, row: &'static Cause, holder: Option<&
     [oversized_batch(found, row), sharing(found, first), uncounted(found, first), passes]
         .into_iter()
         .fold(explained, |all, sentence| all.and(sentence.map(Explanation::says)))
+}
+
+/// Whether the fixes of a row name the place of every client that they must bound.
+fn names_all_places(model: &Model<'_>, row: &Cause) -> bool {
+    let mut settings = row.fixes.iter().flat_map(|advice| advice.settings);
+    row.side.is_none_or(|side| settings.all(|(name, _)| places(model, side, name).len() <= MAX_PLACES))
 }
 
 /// The cause and the fixes of a row, whichever evidence has led to it.
@@ -206,14 +214,7 @@ fn fix(model: &Model<'_>, row: &Cause, advice: &Advice, budget: &Budget<'_>) -> 
         };
         let printed = match row.side.filter(|_| !name.starts_with('-')) {
             None => print("", model.present(name)),
-            Some(side) => {
-                let each = places(model, side, name).into_iter().map(|place| {
-                    let (setting, file) = (print(&place.prefix, place.present), place.name);
-                    fix.prefixes.push((name, place.prefix));
-                    text!("{setting} in {file}", "{setting}（位于{file}中）"; setting, file)
-                });
-                Text::join(&each.collect::<Vec<_>>(), " and ", "、")
-            }
+            Some(side) => common::in_places(model, side, name, &mut fix, print),
         };
         parts.push((format!("{{{index}}}"), printed));
     }

@@ -90,8 +90,6 @@ pub(crate) struct Client {
     pub(crate) settings: BTreeMap<&'static str, u64>,
     /// The most bytes that one part of the client reaches.
     pub(crate) held_bytes: u64,
-    /// Whether the failed thread was working in this client.
-    pub(crate) has_failed: bool,
 }
 
 struct Reader<'a> {
@@ -192,7 +190,6 @@ impl Reader<'_> {
                     .filter_map(|(value, (_, name))| Some((*name, u64::try_from(value?).ok()?)))
                     .collect(),
                 held_bytes: parts.iter().map(|part| tree.below[*part as usize]).max().unwrap_or(0),
-                has_failed: graph.failed.locals.iter().any(|(_, local)| parts.contains(local)),
             }
         });
         Ok(clients.collect())

@@ -167,6 +167,21 @@ fn another_large_holder_prevents_a_prediction_and_the_agent_is_a_later_fix() {
 }
 
 #[test]
+fn a_prediction_needs_a_fix_that_names_every_client_even_if_it_is_idle() {
+    for (connectors, is_predicted) in [(3, true), (4, false)] {
+        let mut jvm = Jvm::with_heap(8 * MIB);
+        for index in 0..connectors {
+            let consumer = jvm.consumer("a", if index == 0 { 7 * MIB } else { 0 });
+            jvm.task_alone(&format!("sink{index}"), [consumer, 0, 0, 0], &[]);
+        }
+        let fix = first_fix(&mut jvm);
+        assert_eq!(keys(&fix), ["consumer.override.fetch.max.bytes"; 3], "{fix}");
+        assert_eq!(fix["predicted"].is_object(), is_predicted, "{fix}");
+        assert_eq!(fix["action"].as_str().unwrap().contains("likewise in 1 more"), !is_predicted, "{fix}");
+    }
+}
+
+#[test]
 fn a_batch_of_connect_belongs_to_the_code_that_fills_it() {
     for (filler, fix) in [
         (
