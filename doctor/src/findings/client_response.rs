@@ -35,9 +35,9 @@ pub(super) fn protocol_fix(model: &Model<'_>, failure: &OutOfMemory) -> Option<F
 
 pub(super) fn wrong_protocol(model: &Model<'_>, failure: &OutOfMemory) -> Explanation {
     let cause = text!(
-        "A client failed at a response that should be small, so no broker setting helps. The usual cause is plaintext sent \
-         to a TLS listener: the client reads the TLS alert as a size of 336 MiB (KAFKA-4090).",
-        "客户端在接收本应很小的响应时失败，Broker 的配置无济于事。常见原因是用明文连接 TLS 监听器：客户端把 TLS 告警当成 336 MiB 的长度（KAFKA-4090）。"
+        "The usual cause is plaintext sent to a TLS listener. The client then reads the TLS alert as the size of a response, \
+         336 MiB (KAFKA-4090).",
+        "常见原因是用明文连接 TLS 监听器。客户端随后把 TLS 告警当成 336 MiB 的响应长度（KAFKA-4090）。"
     );
     let found = Explanation::new(cause, protocol_fix(model, failure).into_iter().collect());
     // A TLS alert misread as a size is the cause if the error message gives that size, or if that size alone is half of the

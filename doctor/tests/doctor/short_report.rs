@@ -41,6 +41,21 @@ fn the_short_report_has_three_lines_of_cause_and_one_fix() {
 }
 
 #[test]
+fn the_short_report_keeps_the_candidate_of_a_wrong_protocol() {
+    let mut candidates = 0;
+    for input in inputs() {
+        let diagnosis = Diagnosis::of(&bundle(input.as_bytes()), &[]);
+        if diagnosis.headline.why.as_ref().is_some_and(|why| why.en.contains("usual cause is plaintext")) {
+            candidates += 1;
+            let text = diagnosis.brief_text(Layout::default());
+            let words = text.split_whitespace().collect::<Vec<_>>().join(" ");
+            assert!(words.contains("plaintext sent to a TLS listener"), "{text}");
+        }
+    }
+    assert!(candidates > 3, "{candidates}");
+}
+
+#[test]
 fn an_unconfirmed_cause_promises_nothing_and_collects_evidence_first() {
     let mut unconfirmed = 0;
     for input in inputs() {
