@@ -1,9 +1,12 @@
 //! Finds the clients that hold a holder's bytes, and the key and the file from which each takes a setting.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use crate::catalog::Side;
 use crate::graph::{Client, Creator};
 use crate::language::{Text, text};
 use crate::model::Model;
+use crate::pattern::{groups, pattern};
 
 /// Where a setting of some clients belongs.
 #[derive(Debug)]
@@ -21,23 +24,51 @@ pub(crate) fn carriers<'a>(model: &Model<'a>, side: Side) -> Vec<&'a Client> {
     all.filter(|client| client.side == side && client.creator != Some(Creator::Bookkeeping)).collect()
 }
 
+/// The clients of a kind that the logs name, if there is no dump. A Connect worker names its tasks' clients after their connector.
+fn logged(model: &Model<'_>, side: Side) -> Vec<Client> {
+    let ids = model
+        .details
+        .clients
+        .iter()
+        .filter(|(is_consumer, _)| model.holders().is_none() && *is_consumer == (side == Side::Consumer));
+    let clients = ids.map(|(_, id)| {
+        let connector = groups::<1>(pattern!(r"^connector-(?:consumer|producer)-(.+)-\d+$"), id)
+            .map(|[name]| name.to_owned());
+        Client {
+            side,
+            id: Some(id.clone()),
+            creator: connector.is_some().then_some(Creator::Worker),
+            connector,
+            flow: None,
+            written: BTreeSet::new(),
+            has_connector_config: false,
+            settings: BTreeMap::new(),
+            held_bytes: 0,
+        }
+    });
+    // A worker also has clients for its own state, which its log does not distinguish from a connector's own clients.
+    let (of_tasks, others): (Vec<_>, Vec<_>) = clients.partition(|client| client.creator.is_some());
+    if of_tasks.is_empty() { others } else { of_tasks }
+}
+
 /// The places of the setting `name`, that of the client with the most bytes first. There is always one. A client that is idle
 /// now counts too, because it may fill its buffers later.
 pub(crate) fn places(model: &Model<'_>, side: Side, name: &str) -> Vec<Place> {
-    let mut clients = carriers(model, side);
+    let logged = logged(model, side);
+    let mut clients: Vec<&Client> = carriers(model, side).into_iter().chain(&logged).collect();
     clients.sort_by_key(|client| std::cmp::Reverse(client.held_bytes));
-    let mut groups: Vec<(_, Vec<&Client>)> = Vec::new();
+    let mut found: Vec<(_, Vec<&Client>)> = Vec::new();
     for client in clients {
         let key = key(client, name);
-        match groups.iter_mut().find(|(other, _)| *other == key) {
+        match found.iter_mut().find(|(other, _)| *other == key) {
             Some((_, same)) => same.push(client),
-            None => groups.push((key, vec![client])),
+            None => found.push((key, vec![client])),
         }
     }
-    if groups.is_empty() {
-        groups.push((None, Vec::new()));
+    if found.is_empty() {
+        found.push((None, Vec::new()));
     }
-    let places = groups.into_iter().map(|(key, clients)| {
+    let places = found.into_iter().map(|(key, clients)| {
         let (prefix, place) = key.unwrap_or_else(|| (String::new(), named(side, &clients)));
         let present = clients.iter().filter_map(|client| client.settings.get(name).copied()).max();
         Place { prefix, name: place, present: present.or_else(|| model.present(name)) }

@@ -7,6 +7,7 @@ use crate::language::Text;
 
 /// The maximum number of entries in each list of details that is collected from the evidence files.
 pub(super) const MAX_DETAILS: usize = 32;
+const MAX_CLIENTS: usize = 256;
 
 /// A value found in the evidence, with the index of its file and its line number.
 #[derive(Debug, Clone)]
@@ -90,6 +91,13 @@ impl Details {
     /// The date that applies to a line of a user's report: the last one given at or before that line.
     pub(crate) fn date(&self, file: usize, line: u64) -> Option<u32> {
         self.dates.range((file, 0)..=(file, line)).next_back().map(|(_, day)| *day)
+    }
+
+    /// Notes the id of a client. `kind` is `Consumer` or `Producer`.
+    pub(super) fn note_client(&mut self, kind: &str, id: &str) {
+        if self.clients.len() < MAX_CLIENTS {
+            self.clients.insert((kind == "Consumer", id.to_owned()));
+        }
     }
 
     pub(super) fn observe(&mut self, gauge: Gauge, value: Located<u64>) {

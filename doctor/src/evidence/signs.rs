@@ -13,7 +13,6 @@ use crate::pattern::{groups, pattern};
 pub(super) const OPTIONS: [&str; 3] = ["maxCachedBufferSize", "MaxDirectMemorySize", "DisableExplicitGC"];
 /// The maximum number of dates found in the evidence that the doctor remembers, summed over all files.
 const MAX_DATES: usize = 1024;
-const MAX_CLIENTS: usize = 256;
 const MAX_WARNINGS: usize = 256;
 /// Warnings are the same if so many of their first words without digits are.
 const WARNING_WORDS: usize = 16;
@@ -144,9 +143,7 @@ fn describes_usage(text: &str) -> bool {
 fn connections(text: &str, at: &Located<()>, details: &mut Details) {
     let client = pattern!(r"\[(Consumer|Producer) (?:instanceId=\S+ )?clientId=([\w.-]{1,200})");
     let Some([kind, id]) = groups(client, text) else { return };
-    if details.clients.len() < MAX_CLIENTS {
-        details.clients.insert((kind == "Consumer", id.to_owned()));
-    }
+    details.note_client(kind, id);
     let failed = pattern!(r"Connection to node -?\d+ \(/?([\w./:\[\]<>-]{1,200})\) could not be established");
     if let Some([address]) = groups(failed, text) {
         let first = Located { file: at.file, line: at.line, value: (address.to_owned(), 0) };

@@ -85,12 +85,12 @@ fn with_fetches(model: &Model<'_>, cause: Text) -> Explanation {
 
 fn either(model: &Model<'_>, failure: &OutOfMemory) -> Explanation {
     let cause = text!(
-        "A client failed while allocating a response, and the evidence does not show whether it ever connected. If not, it \
+        "A client failed at a response, and the evidence does not show whether it ever connected. If not, it \
          sent plaintext to a TLS listener and read the TLS alert as a size of 336 MiB (KAFKA-4090). If it did, a heap dump \
          shows what fills the heap.",
         "客户端在为响应分配内存时失败，而证据看不出它是否连通过。若从未连通，是用明文连接了 TLS 监听器，把 TLS 告警当成 336 MiB 的长度（KAFKA-4090）；若连通过，堆转储能看出是什么占满了堆。"
     );
-    Explanation::new(cause, protocol_fix(model, failure).into_iter().collect())
+    Explanation::new(cause, protocol_fix(model, failure).into_iter().collect()).unconfirmed()
 }
 
 fn client(model: &Model<'_>, failure: &OutOfMemory) -> Explanation {

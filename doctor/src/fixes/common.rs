@@ -348,22 +348,26 @@ pub(crate) fn smaller_fetches(model: &Model<'_>, failed: Option<u64>) -> Option<
     let fitting = in_heap.into_iter().chain(in_direct).min().unwrap_or(SMALL_FETCH_BYTES);
     let most = if fetches.is_given { fetches.fetch / 4 } else { 2 * SMALL_FETCH_BYTES };
     let smaller = fitting.min(most).clamp(DEFAULT_PARTITION_BYTES, DEFAULT_FETCH_BYTES);
+    let name = "fetch.max.bytes";
     if smaller >= fetches.fetch
+        || model.present(name).is_some_and(|now| now - now / 10 <= smaller)
         || fetches.is_one_batch(failed)
         || in_direct.is_some_and(|room| room < smaller / 2)
     {
         return None;
     }
-    let action =
-        text!("set fetch.max.bytes={smaller} in the consumer", "在消费者中设置 fetch.max.bytes={smaller}");
+    let mut fix = Fix::new("".into(), true).sets(name, smaller);
+    let print = |prefix: &str, _: Option<u64>| Text::verbatim(format!("{prefix}{name}={smaller}"));
+    let placed = in_places(model, Side::Consumer, name, &mut fix, print);
+    let action = text!("set {placed}", "设置 {placed}"; placed);
     // Without the number of brokers, the fix states for how many its value is right.
-    let action = match model.sizes.heap.filter(|_| !has_brokers).map(|heap| heap / 8 / smaller) {
+    fix.action = match model.sizes.heap.filter(|_| !has_brokers).map(|heap| heap / 8 / smaller) {
         Some(brokers @ 2..) => {
             text!("{action}, which suits up to {brokers} brokers", "{action}，适用于至多 {brokers} 个 Broker"; action)
         }
         _ => action,
     };
-    Some(Fix::new(action, true).sets("fetch.max.bytes", smaller).caution(text!(
+    Some(fix.caution(text!(
         "max.poll.records does not limit what is fetched, and a larger batch is still returned whole",
         "max.poll.records 不限制拉取的数据量，更大的批次仍会整批返回"
     )))

@@ -47,6 +47,7 @@ fn report(input: &str) -> String {
             "s3.",
             "buffer.memory",
             "batch.size",
+            "consumer.override.",
             "-javaagent",
             "memory=auto",
             "max.queue.",

@@ -88,6 +88,11 @@ impl Sections<'_> {
         };
         match class.as_str() {
             "Kafka" => self.log.line(line, &mut self.problems),
+            "Consumer" | "Producer"
+                if name == "client.id" && pattern!(r"^[\w.-]{1,200}$").is_match(value) =>
+            {
+                self.bundle.details.note_client(class, value);
+            }
             "Consumer" | "Producer" if is_relevant(name) => {
                 let name = format!("{}.{name}", class.to_ascii_lowercase());
                 self.settings.push(Source::Logged, entry(&name, value, line), &mut self.problems);
