@@ -78,6 +78,8 @@ fn size_threads(model: &Model<'_>, fix: &mut Fix) -> Option<()> {
     if to != To::Value(needed) {
         fix.frees_bytes = None;
     }
+    // Kafka rejects a dynamic update to less than half of the present threads.
+    fix.needs_restart |= needed < now / 2;
     fix.changes = vec![(name, To::Value(needed))];
     fix.action = text!(
         "set {name}={needed} (now {now}); these threads were at least {percent} % idle",

@@ -94,6 +94,19 @@ fn the_idle_ratios_and_the_queue_size_the_pools() {
 }
 
 #[test]
+fn less_than_half_of_the_threads_needs_a_restart() {
+    for (idle, action, needs_restart) in
+        [(0.75, "set num.network.threads=20 ", false), (0.78, "set num.network.threads=18 ", true)]
+    {
+        let input = INCIDENT.to_owned() + &load(idle, 0.95, 2);
+        let findings = Diagnosis::of(&bundle(input.as_bytes()), &[]).findings;
+        let mut fixes = findings.iter().flat_map(|finding| &finding.remedies);
+        let fix = fixes.find(|fix| fix.action.en.starts_with(action));
+        assert_eq!(fix.map(|fix| fix.needs_restart), Some(needs_restart), "{findings:?}");
+    }
+}
+
+#[test]
 fn a_change_that_harms_the_broker_fails_its_verification() {
     let outcomes = |text: &str, required: &[&str]| {
         let bundle = bundle(text.as_bytes());
