@@ -106,10 +106,13 @@ def test_capture_reads_the_live_configuration_and_the_topics_limits(test, scratc
     (scratch / "server.properties").write_text(f"node.id=1\nlog.dirs={scratch}/logs\nmessage.max.bytes=1000000\n")
     test.run("javac", "-J-XX:TieredStopAtLevel=1", "-d", scratch, scratch / "Kafka.java")
     command = ["java", "-Xmx32m", "-cp", ".", "kafka.Kafka", "server.properties"]
-    with brokers.shared("weir", directory=scratch / "broker") as broker, subprocess.Popen(command, cwd=scratch, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as jvm:
+    acls = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer", "allow.everyone.if.no.acl.found": "true"}
+    with brokers.shared("weir", acls, directory=scratch / "broker") as broker, subprocess.Popen(command, cwd=scratch, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as jvm:
         jvm.stdout.readline()
         address = ["--bootstrap-server", broker.bootstrap]
         test.run(brokers.BINARY, "topic", *address, "--create", "-t", "traces", "--config", "max.message.bytes=5000000")
+        test.run(brokers.BINARY, "topic", *address, "--create", "-t", "payroll")
+        test.run(brokers.BINARY, "acl", *address, "--add", "--allow-principal", "User:ANONYMOUS", "--operation", "Describe", "--topic", "payroll")
         test.run(brokers.BINARY, "config", *address, "--alter", "--broker", "1", "--add-config", "message.max.bytes=2000000")
         described = [brokers.BINARY, "config", *address, "--describe", "--broker", "1"]
         kit.wait_until(lambda: "2000000" in test.run(*described), "the broker has the dynamic config", 60)
@@ -117,6 +120,8 @@ def test_capture_reads_the_live_configuration_and_the_topics_limits(test, scratc
     report = json.loads(test.run(brokers.BINARY, "doctor", scratch / "evidence", "--format", "json"))
     origins = {"message.max.bytes=2000000: a dynamic config of this broker", 'max.message.bytes=5000000: the topic "traces"'}
     check("the report says where the values are set", origins <= set(report["summary"]["origins"]), report["summary"])
+    cluster = (scratch / "evidence/cluster.txt").read_text()
+    check("a topic without DescribeConfigs is skipped and counted", "could not be read: 1\n" in cluster and "payroll" not in cluster, cluster)
     check("every file is understood", not report["summary"]["unread"], report["files"])
     checks = json.loads(test.run(brokers.BINARY, "doctor", "--verify", scratch / "evidence", "--format", "json", ok=False))["checks"]
     check("replication is checked", [it["outcome"] for it in checks if it["id"] == "replication"] == ["passes"], checks)

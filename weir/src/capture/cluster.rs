@@ -43,13 +43,18 @@ async fn read(config: ClientConfig, id: i32) -> Result<String> {
         configs.iter().filter(|(name, _)| affects_memory(name)).filter_map(|(name, entry)| line(name, entry)),
     );
     let (topics, mut limits) = (admin.list_topics().await?, Vec::new());
+    let mut skipped = 0_usize;
     for topics in topics.chunks(TOPICS_PER_STEP) {
         let resources: Vec<_> = topics.iter().map(|topic| ConfigResource::topic(&topic.name)).collect();
         let mut described = admin.describe_configs(&resources).await?;
         for (topic, resource) in topics.iter().zip(&resources) {
-            let entry =
-                described.remove(resource).transpose()?.and_then(|mut configs| configs.remove(TOPIC_LIMIT));
-            limits.extend(entry.map(|entry| (&topic.name, entry)));
+            // A topic may have been deleted since it was listed, or the user may lack DescribeConfigs for it.
+            match described.remove(resource) {
+                Some(Ok(mut configs)) => {
+                    limits.extend(configs.remove(TOPIC_LIMIT).map(|entry| (&topic.name, entry)));
+                }
+                _ => skipped += 1,
+            }
         }
         limits.sort_by_key(|(_, entry)| {
             Reverse(entry.value.as_ref().and_then(|value| value.parse::<u64>().ok()))
@@ -59,6 +64,9 @@ async fn read(config: ClientConfig, id: i32) -> Result<String> {
     for (name, entry) in &limits {
         text += &format!("All configs for topic {} are:\n", plain(name));
         text.extend(line(TOPIC_LIMIT, entry));
+    }
+    if skipped > 0 {
+        text += &format!("# Topics whose configs could not be read: {skipped}\n");
     }
     let partitions = topics.iter().flat_map(|topic| &topic.partitions);
     let behind =
