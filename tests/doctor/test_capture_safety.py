@@ -100,6 +100,11 @@ def links(capture, base, check):
           done.stderr)
 
 
+def test_the_help_of_capture_shows_no_default_address(test, check):
+    text = test.run(brokers.BINARY, "doctor", "capture", "--help")
+    check("the address has no default", "--bootstrap-server" in text and "9092" not in text and "WEIR_BOOTSTRAP_SERVER" not in text, text)
+
+
 @pytest.mark.jvm
 def test_capture_reads_the_live_configuration_and_the_topics_limits(test, scratch, check):
     (scratch / "Kafka.java").write_text(MAIN)

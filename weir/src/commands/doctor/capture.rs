@@ -14,6 +14,7 @@ use crate::commands::print;
 
 /// Arguments of `weir doctor capture`.
 #[derive(Debug, Args)]
+#[command(mut_arg("bootstrap_server", |arg| arg.help("Also read the broker's live configuration and the topics' limits from this cluster")))]
 pub(crate) struct Arguments {
     /// The process id of the JVM
     #[arg(long, value_name = "N")]
@@ -36,7 +37,6 @@ pub(crate) struct Arguments {
     /// Timeout of each jcmd call in seconds; the heap dump gets at least 600 s
     #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=86_400))]
     timeout: u64,
-    // The cluster is read only if --bootstrap-server is given.
     #[command(flatten)]
     connection: ConnectionArgs,
 }
