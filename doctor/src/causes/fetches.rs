@@ -84,7 +84,11 @@ impl Fetches {
         };
         let (worst, formula, is_assumed) = match model.present(CONSUMER_LIMIT).filter(|limit| *limit < worst)
         {
-            Some(limit) => (limit, format!("-D{CONSUMER_LIMIT}").into(), false),
+            Some(limit) => (
+                limit,
+                text!("the limit of memory= or -D{CONSUMER_LIMIT}", "memory= 或 -D{CONSUMER_LIMIT} 的上限"),
+                false,
+            ),
             None => (worst, formula, is_assumed),
         };
         let is_raised = fetch > DEFAULT_FETCH_BYTES || partition > DEFAULT_PARTITION_BYTES;

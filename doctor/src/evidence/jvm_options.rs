@@ -19,6 +19,7 @@ pub(super) fn parse(text: &str, line: u64) -> Option<VmCommandLine> {
         r#"(?:\bXmx(?:["']?\s*[=:]\s*["']?)?|\b(MaxHeapSize|MaxDirectMemorySize)["']?\s*:?[=:]\s*["']?)\s*"#,
         r"(\d[\d,.]*(?: ?[kKmMgGtT](?:i?[bB])?)?)\b",
         r"|-Xm[sn]\d+\w?|-XX:[+-]\w{1,80}|-XX:\w{1,80}=[\w./%-]{1,200}|\bMaxRAMPercentage=[\d.]{1,9}",
+        r"|-javaagent:[a-zA-Z0-9_./-]{0,200}weir-[a-zA-Z0-9.-]{1,40}=[a-zA-Z0-9=,]{1,200}",
         r"|-D[\w.-]{0,80}(?i:nio|netty|buffer)[\w.-]{0,80}=[\w-]{1,40}(?:[,.]\d+\w?){0,4}",
     );
     let mut found = VmCommandLine::default();

@@ -8,7 +8,7 @@ use crate::evidence::{Gauge, MemoryKind, ThreadRole};
 use crate::format::human;
 use crate::jvm_plan::{JvmPlan, JvmTerm};
 use crate::language::{Text, text};
-use crate::model::agent::{WINDOW_BYTES, WINDOW_PROPERTY, has_memory_option, heap_caution, window};
+use crate::model::agent::{WINDOW_BYTES, WINDOW_PROPERTY, heap_caution, option, window};
 use crate::model::{Facts, Model, Transfers, option_size};
 
 /// Kafka's default of `remote.log.reader.threads`.
@@ -107,7 +107,7 @@ pub(crate) fn limit_clients(model: &Model<'_>) -> Option<Fix> {
          leak is only delayed",
         "此后所有消费者和生产者共用堆的四分之一，堆占满时消费者会减少交付；泄漏只会被推迟"
     ));
-    (!has_memory_option(model.facts)).then_some(fix)
+    option(model.facts, "memory").is_none_or(|size| size == "off").then_some(fix)
 }
 
 /// Advises analyzing a heap dump that the JVM writes at the next failure. Inspecting the heap with a command often comes too

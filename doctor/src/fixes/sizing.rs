@@ -8,7 +8,7 @@ use super::explanation::Explanation;
 use super::fix::{Fix, Prediction, To};
 use super::trial;
 use crate::catalog::advice::{Advice, Amount, THREAD_COUNT, When};
-use crate::catalog::{Area, Buffer, Cause, RAISE_HEAP, Sharers, Side, is_kafka, package_root};
+use crate::catalog::{Area, Buffer, Cause, HEAP_OPTION, RAISE_HEAP, Sharers, Side, is_kafka, package_root};
 use crate::causes::heap::Measured;
 use crate::causes::pipeline::{Pipeline, Stage};
 use crate::causes::place::places;
@@ -16,8 +16,8 @@ use crate::format::{exact, human};
 use crate::graph::{Holder, short, short_step};
 use crate::heap::naming::is_jdk;
 use crate::language::{Text, text};
-use crate::model::Model;
 use crate::model::owner::is_tiered_plugin;
+use crate::model::{Model, agent};
 
 const MIB: u64 = 1 << 20;
 /// The smallest usable size of a fetch or a buffer: a producer's default batch.
@@ -244,6 +244,8 @@ fn fix(model: &Model<'_>, row: &Cause, advice: &Advice, budget: &Budget<'_>) -> 
 fn value(model: &Model<'_>, budget: &Budget<'_>, name: &str, amount: Amount) -> Option<To> {
     let request = model.facts.setting("socket.request.max.bytes");
     Some(match amount {
+        // The agent has already chosen this limit.
+        _ if name == HEAP_OPTION && agent::option(model.facts, "memory") == Some("auto") => return None,
         Amount::Total => {
             To::Value(budget.each.and(Some(budget.total / MIB * MIB)).filter(|bytes| *bytes > MIB)?)
         }

@@ -7,7 +7,6 @@ use crate::catalog::{CONSUMER_LIMIT, HEAP_OPTION};
 use crate::evidence::jvm_size;
 use crate::jvm_plan::JvmPlan;
 use crate::language::{Text, text};
-use crate::pattern::{groups, pattern};
 
 /// The system property in which a loaded agent states its window in bytes, or 0 after a detach.
 pub const WINDOW_PROPERTY: &str = "weir.agent.window.bytes";
@@ -46,25 +45,27 @@ pub fn heap_caution() -> Text {
     )
 }
 
-/// The size that the evidence gives to `HEAP_OPTION` or `CONSUMER_LIMIT`.
+/// The value of one of the agent's options in the JVM's flags.
+pub(crate) fn option<'e>(facts: &Facts<'e>, name: &str) -> Option<&'e str> {
+    let arguments = facts.evidence.command_lines.iter().flat_map(|found| &found.value.arguments);
+    let agents = arguments.filter_map(|(argument, _)| argument.strip_prefix("-javaagent:")?.split_once('='));
+    let mut options =
+        agents.filter(|(jar, _)| jar.contains("weir-")).flat_map(|(_, options)| options.split(','));
+    options.find_map(|option| option.strip_prefix(name)?.strip_prefix('='))
+}
+
+/// The size that the evidence gives to `HEAP_OPTION` or `CONSUMER_LIMIT`. The option `memory` sets both.
 pub(crate) fn limit(facts: &Facts<'_>, setting: &str) -> Option<u64> {
-    let mut arguments = facts.evidence.command_lines.iter().flat_map(|found| &found.value.arguments);
-    let option = pattern!(r"^-javaagent:.*weir-agent.*[=,](?:heap|memory)=(\w+)");
-    let size = match setting {
-        HEAP_OPTION => {
-            arguments.find_map(|(argument, _)| groups(option, argument)).map(|[size]| size.to_owned())
-        }
+    let own = match setting {
+        HEAP_OPTION => option(facts, "heap").map(str::to_owned),
         CONSUMER_LIMIT => facts
             .system_properties(|name| name == setting || name == "weir.memory.soft.bytes")
             .pop()
             .map(|found| found.1),
-        _ => None,
+        _ => return None,
     };
-    jvm_size(size?.trim_end_matches(['i', 'B']))
-}
-
-/// Whether the JVM was started with the agent's option `memory`.
-pub(crate) fn has_memory_option(facts: &Facts<'_>) -> bool {
-    let mut arguments = facts.evidence.command_lines.iter().flat_map(|found| &found.value.arguments);
-    arguments.any(|(argument, _)| pattern!(r"^-javaagent:.*weir-.*[=,]memory=(?:auto|\d)").is_match(argument))
+    match own.as_deref().or(option(facts, "memory"))? {
+        "auto" => Some(facts.max_heap.as_ref()?.value / 4),
+        size => jvm_size(size.trim_end_matches(['i', 'B'])),
+    }
 }

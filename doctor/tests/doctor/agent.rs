@@ -50,6 +50,29 @@ fn the_agent_also_bounds_the_transfers_that_the_flag_does_not() {
 }
 
 #[test]
+fn the_option_memory_is_not_advised_if_the_flags_have_it() {
+    for (argument, is_advised) in [
+        ("-javaagent:/opt/weir-agent.jar=window=64KiB,memory=auto", false),
+        ("-javaagent:weir-consumer.jar=memory=900MiB", false),
+        ("-javaagent:weir-agent.jar=memory=off", true),
+        ("-javaagent:other.jar=memory=auto", true),
+    ] {
+        for start in ["java", "VM Arguments:\njvm_args:"] {
+            let text = report(&format!(
+                "java.lang.OutOfMemoryError: Java heap space\n\
+                 \tat org.apache.kafka.clients.consumer.KafkaConsumer.poll(KafkaConsumer.java:1)\n\n\
+                 group.id=a\nfetch.max.bytes=209715200\n\n{start} -Xmx1g {argument}\n"
+            ));
+            assert_eq!(
+                text.contains("start the JVM with -javaagent:weir-agent.jar=memory=auto"),
+                is_advised,
+                "{text}"
+            );
+        }
+    }
+}
+
+#[test]
 fn a_client_id_in_a_captured_status_is_not_evidence() {
     let text = report(&format!("{STATUS_HEADER}  request client=java.lang.OutOfMemoryError:Metaspace\n"));
     assert!(!text.contains("critical") && !text.contains("not recognized"), "{text}");

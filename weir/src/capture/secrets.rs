@@ -106,10 +106,22 @@ fn arguments(text: &str) -> String {
             || (previous == "kafka.Kafka" && !word.contains('='))
         {
             kept.push(word.to_owned());
+        } else {
+            kept.extend(agent_limits(word));
         }
         previous = word;
     }
     kept.join(" ")
+}
+
+/// The argument that loads weir's agent, with only the name of the jar and the options that limit the heap.
+fn agent_limits(word: &str) -> Option<String> {
+    let (path, options) = word.strip_prefix("-javaagent:")?.split_once('=')?;
+    let jar = path.rsplit('/').next().filter(|jar| jar.starts_with("weir-") && is_name(jar))?;
+    let is_limit =
+        |option: &&str| matches!(option.split_once('='), Some(("memory" | "heap", size)) if is_name(size));
+    let limits: Vec<_> = options.split(',').filter(is_limit).collect();
+    (!limits.is_empty()).then(|| format!("-javaagent:{jar}={}", limits.join(",")))
 }
 
 fn properties(text: &str) -> Result<String, String> {
@@ -155,6 +167,11 @@ mod tests {
                 "VM.command_line",
                 "jvm_args: -Dx=a -hunter2 -javaagent:a.jar=hunter2 -Xmx1g\nhunter2".into(),
                 "-Xmx1g",
+            ),
+            (
+                "VM.command_line",
+                "jvm_args: -javaagent:/hunter2/weir-agent.jar=x=hunter2,memory=auto".into(),
+                "-javaagent:weir-agent.jar=memory=auto",
             ),
             ("VM.command_line", format!("java_command: {main}"), "--override num.io.threads=9"),
             (
