@@ -109,9 +109,13 @@ impl Fetches {
         is_tiny || (self.is_raised && self.fill_the_heap(model))
     }
 
-    /// Whether the failed response is over twice `fetch.max.bytes`. It is then a single batch, which the broker returns
-    /// whole.
+    /// Whether the failed response is a single batch by the given `fetch.max.bytes`.
     pub(crate) fn is_one_batch(&self, failed: Option<u64>) -> bool {
-        self.is_given && failed.is_some_and(|size| size / 2 > self.fetch)
+        self.is_given && failed.is_some_and(|bytes| exceeds_fetch(bytes, self.fetch))
     }
+}
+
+/// Whether a response exceeds `fetch.max.bytes` by more than its headers. It is then a single batch, which the broker returns whole.
+pub(crate) fn exceeds_fetch(response_bytes: u64, fetch_bytes: u64) -> bool {
+    response_bytes > fetch_bytes.saturating_add(1 << 20)
 }

@@ -9,6 +9,7 @@ use super::fix::{Fix, Prediction, To};
 use super::trial;
 use crate::catalog::advice::{Advice, Amount, THREAD_COUNT, When};
 use crate::catalog::{Area, Buffer, Cause, HEAP_OPTION, RAISE_HEAP, Sharers, Side, is_kafka, package_root};
+use crate::causes::fetches::exceeds_fetch;
 use crate::causes::heap::Measured;
 use crate::causes::pipeline::{Pipeline, Stage};
 use crate::causes::place::places;
@@ -300,7 +301,7 @@ fn fields(holder: &Holder) -> Text {
 fn oversized_batch(found: &Measured<'_>, row: &Cause) -> Option<Text> {
     let requested = found.holders.failed_thread.as_ref()?.requested_bytes?;
     let limit = found.holders.configuration.number("fetch.max.bytes")?.unsigned_abs();
-    (row.id == "consumer-fetches" && requested > limit + MIB).then(|| {
+    (row.id == "consumer-fetches" && exceeds_fetch(requested, limit)).then(|| {
         text!(
             "The response exceeds fetch.max.bytes ({limit}), so it is a single batch.",
             "该响应超过了 fetch.max.bytes（{limit}），因此它是单个批次。"
