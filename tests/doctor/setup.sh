@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Installs what the doctor's tests need and the machine lacks: JDK 8, 17 and 25, shark and Debezium.
+# Installs what the doctor's tests need and the machine lacks: JDK 8, 17 and 25, shark, Debezium and MirrorMaker 2.
 set -euo pipefail
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 dir=${WEIR_INTEROP_DIR:-$root/target/interop}
@@ -31,3 +31,4 @@ fi
 home=$dir/doctor
 source "$root/tests/maven.sh"
 fetch connectors -DexcludeTransitive=true io.debezium:debezium-{core,api}:2.7.4.Final
+fetch mirror-maker -DexcludeTransitive=true org.apache.kafka:connect-mirror{,-client}:3.9.2

@@ -7,6 +7,7 @@ import struct
 import subprocess
 import tempfile
 from collections.abc import Callable
+from contextlib import closing
 from dataclasses import dataclass, field
 from pathlib import Path
 from types import SimpleNamespace
@@ -24,6 +25,9 @@ PLATFORMS = {17: ("3.9.2", "Serial"), 25: ("4.4.0", "G1")}
 # The heap of Kafka 4.4 does not fill: it refuses that request with POLICY_VIOLATION, and its producer halves a rejected batch.
 FIXED_IN_KAFKA = {("mistyped_partitions", 25), ("split_batches", 25)}
 CONNECTORS = brokers.INTEROP / "doctor/connectors/libs"
+MIRROR_MAKER = brokers.INTEROP / "doctor/mirror-maker/libs"
+# The records that the load "fill" writes.
+FILL_RECORDS = 100_000
 # The loads that run in a Connect worker, with their connector's settings.
 IN_WORKER = {"sink_buffer": {"connector.class": "HeapLoads$Archive", "topics": "events"}, "change_queue": {"connector.class": "Changes"}}
 IN_CI = {("session_map", 25), ("executor_queue", 17), ("consumer_fetches", 25)}
@@ -291,6 +295,57 @@ def test_the_dump_names_the_holder_and_fix_1_ends_the_failure(classes, bootstrap
     else:
         check("fix 1 gives a setting with its value", after.settings or after.of_connector, fix)
     check(f"fix 1 ends the failure ({fix})", not after.run(classes, bootstrap))
+
+
+def mirror(directory: Path, source: str, records: int, settings: dict[str, str]) -> Path | None:
+    """Runs MirrorMaker 2 from a properties file, into an empty cluster. Returns the dump, or None once it has copied `records`."""
+    directory.mkdir()
+    dump = directory / "oom.hprof"
+    options = [*brokers.QUICK, "-XX:+HeapDumpOnOutOfMemoryError", f"-XX:HeapDumpPath={dump}", "-XX:+ExitOnOutOfMemoryError"]
+    _, *command, path = jvm.command("3.9.2", "160m", options)
+    with brokers.shared("weir", directory=directory / "target") as target, closing(frames.Client(target.bootstrap)) as connection:
+        def copied() -> int:
+            _, partitions = connection.topics(["near.events"]).get("near.events", (None, 0))
+            try:
+                return sum(connection.offsets([("near.events", index) for index in range(partitions)], -1).values())
+            except frames.Failure:
+                # A new partition has no leader yet.
+                return 0
+
+        # Each task can fetch 50 MiB at once. The producers are small, so that the fetches are the largest holder.
+        values = {"clusters": "near,far", "near.bootstrap.servers": source, "far.bootstrap.servers": target.bootstrap, "near->far.enabled": "true",
+                  "topics": "events", "tasks.max": 4, "near.consumer.max.partition.fetch.bytes": 8 * MIB, "far.producer.buffer.memory": 2 * MIB,
+                  "far.producer.batch.size": MIB // 8, "plugin.discovery": "service_load", "replication.factor": 1,
+                  **{f"{it}.replication.factor": 1 for it in ("config.storage", "offset.storage", "status.storage", "offset-syncs.topic")},
+                  **{f"{it}.enabled": "false" for it in ("emit.heartbeats", "emit.checkpoints", "sync.topic.acls")}}
+        command = [java_home(17) / "bin/java", *command, f"{path}:{MIRROR_MAKER}/*", "org.apache.kafka.connect.mirror.MirrorMaker",
+                   write_properties(directory / "mirror.properties", values | settings), "--clusters", "far"]
+        with open(directory / "mirror.log", "w") as out, subprocess.Popen(command, stdout=out, stderr=out) as process:
+            try:
+                kit.wait_until(lambda: process.poll() is not None or copied() >= records, "MirrorMaker fails or copies the topic", TIMEOUT_S, pause=1)
+                kit.equal(process.poll(), 3 if dump.exists() else None, "MirrorMaker's exit code")
+            finally:
+                process.kill()
+    return dump if dump.exists() else None
+
+
+@pytest.mark.jvm
+@pytest.mark.full
+@pytest.mark.seconds(90)
+@pytest.mark.timeout(3 * TIMEOUT_S)
+@pytest.mark.xdist_group("doctor-heap-fixes")
+def test_fix_1_ends_the_failure_of_mirror_maker(classes, scratch, check):
+    fills = 3
+    with brokers.shared("weir", {"num.partitions": "32"}, directory=scratch / "source") as source:
+        for index in range(fills):
+            Attempt(Kind("fill", 128, "", settings={"batch.size": MIB // 8}), 17, scratch / f"fill{index}").run(classes, source.bootstrap)
+        dump = mirror(scratch / "before", source.bootstrap, fills * FILL_RECORDS, {})
+        check("the backlog exhausts the heap", dump)
+        fix = json.loads(doctor(dump))["headline"]["cure"]["action"]
+        settings = dict(re.findall(r"(\S+)=(\d+)", fix))
+        check("fix 1 has the key and the file that MirrorMaker reads",
+              "near.consumer.fetch.max.bytes" in settings and "MirrorMaker's properties file" in fix, fix)
+        check(f"fix 1 ends the failure ({fix})", not mirror(scratch / "after", source.bootstrap, fills * FILL_RECORDS, settings))
 
 
 @pytest.mark.jvm
