@@ -186,6 +186,12 @@ def move_replicas(test, cluster):
     check(moving["copied_bytes"] < moving["total_bytes"] > 7_200_000, moving)
     equal((reassign.run("verify", plan).returncode, throttles(cluster, topic)), (3, theirs), "verify during the move")
     reassign.fails("--additional", "execute", plan)
+    other, other_plan = cluster.create_topic([[1]]), test.scratch / "other.json"
+    other_plan.write_text(json.dumps({"version": 1, "partitions": [{"topic": other, "partition": 0, "replicas": [2]}]}))
+    reassign("execute", other_plan, "--throttle", "1KiB", "--additional")
+    reassign("cancel", other_plan)
+    wait_until(lambda: all(name != other for name, _ in throttles(cluster, other)), "a finished topic loses its throttles")
+    equal(throttles(cluster, topic), theirs, "the throttles of the move that goes on")
     reassign("execute", plan, "--throttle", "1GiB", "--additional")
     equal([it["state"] for it in reassign.json("watch", plan)], ["completed"], "the state")
     wait_throttles(0)

@@ -55,6 +55,8 @@ def test_the_address_comes_from_flags_then_variables_then_the_default(test):
         (f"-b {other} --command-config closed", {ADDRESS: closed}, "other"),
     ):
         equal(weir(f"topic list {arguments}", **variables), (0, f"at-{reached}\n"), f"the topics with {arguments} and {variables}")
+    (test.scratch / "application").write_text("group.id=billing")
+    equal((weir("consume at-default -e", **{FILE: "application"}), weir("group list")), ((0, "1\n"), (0, "")), "a look with an application's file")
     fails(f"the address is from {ADDRESS}", "topic list", **{ADDRESS: closed})
     fails(f"{FILE}: cannot read", "topic list", **{FILE: "absent"})
     fails("request.timeout.ms", f"topic list -b {other}", **{FILE: "invalid"})

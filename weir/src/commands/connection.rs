@@ -71,7 +71,7 @@ impl ConnectionArgs {
     /// the variable for the address, the variable for the file, and the default address.
     fn properties(&self) -> Result<Vec<(String, String)>, String> {
         let address = |servers: &str| (BOOTSTRAP_SERVERS.to_owned(), servers.to_owned());
-        let (inherited, mut typed) = match (&self.command_config, variable(FILE_VARIABLE)) {
+        let (mut inherited, mut typed) = match (&self.command_config, variable(FILE_VARIABLE)) {
             (Some(path), _) => (Vec::new(), read_properties(path)?),
             (None, Some(path)) => (
                 read_properties(path.as_ref()).map_err(|error| format!("{FILE_VARIABLE}: {error}"))?,
@@ -79,6 +79,8 @@ impl ConnectionArgs {
             ),
             (None, None) => Default::default(),
         };
+        // The variable's file is often an application's, and a look at a topic must not move that application's offsets.
+        inherited.retain(|(name, _)| name != "group.id");
         typed.extend(
             self.command_property.iter().cloned().chain(self.bootstrap_server.as_deref().map(address)),
         );

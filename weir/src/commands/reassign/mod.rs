@@ -265,13 +265,20 @@ impl Execute {
         if let Some(rate) = self.throttle {
             throttle::set(admin, plan, &current, &ongoing, rate).await?;
             report.line(&format!(
-                "The throttle is {rate} bytes per second, until `weir reassign watch` or `verify` removes it."
+                "The throttle is {rate} bytes per second, until `weir reassign watch PLAN` or `verify PLAN` removes it."
             ));
         }
         let targets: Vec<_> =
             plan.iter().map(|(partition, ids)| (partition.clone(), Some(ids.clone()))).collect();
+        let outcomes = admin.alter_reassignments(&targets).await;
+        if self.throttle.is_some() && !outcomes.as_ref().is_ok_and(|all| all.iter().all(|(_, it)| it.is_ok()))
+        {
+            warn(
+                "the throttles are set although a move has not started; `weir reassign cancel PLAN` removes them",
+            );
+        }
         let mut started = 0;
-        for (partition, outcome) in admin.alter_reassignments(&targets).await? {
+        for (partition, outcome) in outcomes? {
             report.item(json!({
                 "topic": &*partition.topic,
                 "partition": partition.partition,
@@ -300,7 +307,8 @@ impl Finish {
                 code = IN_PROGRESS.into();
                 return Ok(());
             }
-            self.clear_throttles(admin, &progress.plan, progress.ongoing.len(), report).await?;
+            let moving = Vec::from_iter(progress.ongoing.keys().cloned());
+            self.clear_throttles(admin, &progress.plan, &moving, report).await?;
             match progress.count(State::Differs) as u64 {
                 0 => Ok(()),
                 count => {
@@ -315,30 +323,31 @@ impl Finish {
     async fn cancel(&self, admin: &Admin, plan: Option<Plan>, report: &mut Report) -> Outcome {
         let ongoing = admin.list_reassignments().await?;
         let plan = plan.unwrap_or_else(|| targets(&ongoing));
-        let wanted: Vec<_> =
-            ongoing.keys().filter(|it| plan.contains_key(it)).map(|it| (it.clone(), None)).collect();
-        let (mut cancelled, mut remaining) = (0, ongoing.len() - wanted.len());
+        let (planned, mut moving): (Vec<_>, Vec<_>) =
+            ongoing.into_keys().partition(|it| plan.contains_key(it));
+        let wanted = Vec::from_iter(planned.into_iter().map(|it| (it, None)));
+        let mut cancelled = 0;
         for (partition, outcome) in admin.alter_reassignments(&wanted).await? {
             report.item(json!({ "topic": &*partition.topic, "partition": partition.partition, "cancelled": outcome.is_ok() }));
             match outcome {
                 Ok(()) => cancelled += 1,
                 Err(error) if error.code() == Some(ErrorCode::NO_REASSIGNMENT_IN_PROGRESS) => {}
                 Err(error) => {
-                    remaining += 1;
+                    moving.push(partition);
                     report.note::<()>(Err(error.into()));
                 }
             }
         }
         report.line(&format!("Cancelled the reassignment of {}.", counted(cancelled, "partition")));
-        self.clear_throttles(admin, &plan, remaining, report).await
+        self.clear_throttles(admin, &plan, &moving, report).await
     }
 
-    /// A broker has one rate for all reassignments, so it stays while any of them `remain`.
+    /// A broker has one rate for all reassignments, so it stays while any partition is `moving`.
     async fn clear_throttles(
         &self,
         admin: &Admin,
         plan: &Plan,
-        remain: usize,
+        moving: &[TopicPartition],
         report: &mut Report,
     ) -> Outcome {
         if self.preserve_throttles {
@@ -348,13 +357,17 @@ impl Finish {
             warn(
                 "no reassignment is in progress; to remove the throttles of one that has ended, run `weir reassign verify PLAN`",
             );
-        } else if remain > 0 {
-            warn(
-                "the throttles stay, because other reassignments are in progress; run `weir reassign verify` after them",
-            );
-        } else {
-            throttle::clear(admin, plan).await?;
+            return Ok(());
+        }
+        throttle::clear_topics(admin, plan, moving).await?;
+        if moving.is_empty() {
+            throttle::clear_brokers(admin, plan).await?;
             report.line("Removed the throttles.");
+        } else {
+            warn(
+                "other reassignments are in progress, so their topics and the brokers keep their throttles; run `weir \
+                 reassign verify PLAN` after them",
+            );
         }
         Ok(())
     }

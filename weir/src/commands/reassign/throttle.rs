@@ -56,15 +56,20 @@ pub(super) async fn set(
     Ok(())
 }
 
-/// Removes the throttles of the plan's topics and of all active brokers, because a plan does not name the brokers that
-/// were its sources.
-pub(super) async fn clear(admin: &Admin, plan: &Plan) -> Outcome {
-    for topic in BTreeSet::from_iter(plan.keys().map(|it| &*it.topic)) {
+/// Removes the throttles of those topics of the plan that have no partition among the `moving` ones.
+pub(super) async fn clear_topics(admin: &Admin, plan: &Plan, moving: &[TopicPartition]) -> Outcome {
+    let busy = BTreeSet::from_iter(moving.iter().map(|it| &*it.topic));
+    for topic in &BTreeSet::from_iter(plan.keys().map(|it| &*it.topic)) - &busy {
         match admin.alter_config(&ConfigResource::topic(topic), REPLICAS.map(ConfigChange::delete)).await {
             Err(error) if error.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => {}
             outcome => outcome?,
         }
     }
+    Ok(())
+}
+
+/// Removes the rates of all active brokers, because a plan does not name the brokers that were its sources.
+pub(super) async fn clear_brokers(admin: &Admin, plan: &Plan) -> Outcome {
     let active = active_brokers(admin).await?;
     for id in active.keys() {
         admin.alter_config(&ConfigResource::Broker(*id), RATES.map(ConfigChange::delete)).await?;
