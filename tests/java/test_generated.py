@@ -11,8 +11,6 @@ CLIENTS = [("3.9.2", "classic"), ("4.4.0", "classic"), ("4.4.0", "consumer")]
 COUNT = 4 * len(applications.PATTERNS)
 # Seed 266 needs a whole round to be fair, and most of the heap of seed 20271 is Kafka's metrics.
 FIXED_SEEDS = [*range(COUNT), 266, 20271]
-# Each seed must have exactly these faults. After a seek, weir fetches again at once, while Kafka's consumer waits for the partition's turn.
-EXPECTED_FAILURES = {21: ["hard: too many bytes are received"]}
 
 
 @pytest.mark.seconds(60)
@@ -25,7 +23,7 @@ def test_both_limits_keep_the_invariants(test, weir_jar, number):
 @pytest.mark.parametrize("setting", ["property", "option"])
 @pytest.mark.parametrize("seed", FIXED_SEEDS)
 def test_both_limits_serve_as_the_stock_consumer(test, weir_jar, seed, setting):
-    compare(test, weir_jar, applications.generate(seed), application_runs.faults, EXPECTED_FAILURES.get(seed, ()), setting == "option")
+    compare(test, weir_jar, applications.generate(seed), application_runs.faults, setting == "option")
 
 
 @pytest.mark.seconds(60)
@@ -35,7 +33,7 @@ def test_consumers_that_restart_within_their_first_fetch_read_from_every_broker(
     compare(test, weir_jar, application, application_runs.faults)
 
 
-def compare(test, weir_jar, application, find_faults, expected=(), as_option=False):
+def compare(test, weir_jar, application, find_faults, as_option=False):
     client = CLIENTS[application.seed // len(applications.PATTERNS) % len(CLIENTS)]
     print(application, *client)
     with application_runs.deployed(test, application) as bootstrap:
@@ -43,5 +41,5 @@ def compare(test, weir_jar, application, find_faults, expected=(), as_option=Fal
                 for kind, jar in {"stock": None, "soft": agent.jar(), "hard": weir_jar}.items()}
     figures = "; ".join(f"{kind}: {run}" for kind, run in runs.items())
     faults = [f"{kind}: {fault}" for kind in ("soft", "hard") for fault in find_faults(application, kind, runs[kind], runs["stock"])]
-    equal(faults, list(expected), f"the faults ({figures})")
-    test.prove(figures + "".join(f"; expected failure: {it}" for it in expected))
+    equal(faults, [], f"the faults ({figures})")
+    test.prove(figures)

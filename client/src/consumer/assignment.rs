@@ -190,7 +190,7 @@ impl Assignment {
         let Some(partition) = self.partitions.get_mut(id) else { return };
         self.has_paused_data |= partition.paused_since.is_some();
         if partition.has_deliverable() && !std::mem::replace(&mut partition.is_ready, true) {
-            self.ready.push_back(id.clone());
+            self.ready.insert(if partition.credit > 0 { 0 } else { self.ready.len() }, id.clone());
         }
     }
 
@@ -281,8 +281,11 @@ impl Assignment {
     /// Sets the consumer's position in a partition, and the partition's `phase`. If `position` is `None`, the partition has
     /// no position until one is looked up.
     pub(super) fn relocate(&mut self, id: &TopicPartition, position: Option<Position>, phase: Phase) {
+        let decoding_bytes = if self.is_decoding(id) { self.decoder.unread_bytes() } else { 0 };
         let Some(partition) = self.partitions.get_mut(id) else { return };
         partition.start_at(position);
+        partition.history.seek(partition.unread_bytes() + decoding_bytes);
+        partition.awaits_turn = partition.is_ready;
         self.discard(id);
         if let Some(partition) = self.partitions.get_mut(id) {
             partition.phase = if partition.needs_validation() { Phase::Validating } else { phase };

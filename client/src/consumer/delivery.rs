@@ -49,8 +49,9 @@ impl Assignment {
                 let (id, is_paused) = (id.clone(), partition.paused_since.is_some());
                 // A partly decompressed batch would have to be read again, so the decoder keeps it unless another partition
                 // has records to deliver.
-                let is_waiting =
-                    |id: &TopicPartition| self.partitions.get(id).is_some_and(Partition::has_deliverable);
+                let waits =
+                    |it: &Partition| it.has_deliverable() || it.awaits_turn && it.paused_since.is_none();
+                let is_waiting = |id: &TopicPartition| self.partitions.get(id).is_some_and(waits);
                 if is_paused && !self.ready.iter().any(is_waiting) {
                     break;
                 }
@@ -127,7 +128,11 @@ impl Assignment {
         let quota = quota.filter(|_| !sink.records.is_empty());
         while let Some(id) = self.ready.pop_front() {
             let Some(partition) = self.partitions.get_mut(&id) else { continue };
-            if !partition.has_deliverable() {
+            partition.awaits_turn &= !partition.has_deliverable();
+            if partition.awaits_turn && partition.credit > 0 {
+                // It keeps its credit, and so takes this turn when its records arrive. Otherwise frequent seeks would starve it.
+                (partition.awaits_turn, partition.is_ready, effects.needs_requests) = (false, false, true);
+            } else if !partition.awaits_turn && !partition.has_deliverable() {
                 (partition.is_ready, partition.credit) = (false, partition.credit.min(0));
             } else if let Some((quota, chunk)) = quota.zip(partition.queue.front())
                 && !quota.allows(&id, partition.source(), chunk.unread_bytes())

@@ -100,6 +100,8 @@ pub(super) struct Partition {
     pub(super) served: u64,
     /// Whether the partition is in the round-robin queue of partitions with records to deliver.
     pub(super) is_ready: bool,
+    /// Whether a seek has dropped its data, so that it is not fetched until it reaches the front of that queue.
+    pub(super) awaits_turn: bool,
     /// The bytes that the partition may still deliver before the next partition gets its turn (deficit round robin).
     pub(super) credit: isize,
 }
@@ -139,6 +141,7 @@ impl Partition {
             history: History::default(),
             served: 0,
             is_ready: false,
+            awaits_turn: false,
             credit: 0,
         }
     }

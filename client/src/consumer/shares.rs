@@ -19,7 +19,8 @@ impl Assignment {
 
     pub(super) fn load(&self, id: &TopicPartition, partition: &Partition) -> Load {
         // The batches that are being read will soon be freed, unless the application is one that pauses its partitions.
-        let may_stay = self.has_paused_data && self.is_decoding(id);
+        // After a seek, they delay the next fetch.
+        let may_stay = (self.has_paused_data || partition.history.is_after_seek()) && self.is_decoding(id);
         Load {
             history: partition.history,
             held_bytes: partition.queued_bytes + if may_stay { partition.taken_bytes } else { 0 },

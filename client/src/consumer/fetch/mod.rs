@@ -13,6 +13,7 @@
 //! - A paused partition keeps its data, so `resume` needs no fetch. If batches of other partitions have arrived and
 //!   cannot be admitted otherwise, data beyond its share is halved, and after a second any data. It is halved at once if
 //!   decompression or another consumer of the pool cannot progress. A revoked partition frees its data at once.
+//! - A partition that loses data to a seek is fetched again when its turn comes, as in Kafka's consumer.
 //! - A batch is decompressed only as `poll` needs its records, so it may expand far beyond the limit.
 
 mod aborted;
@@ -58,8 +59,8 @@ struct Fetcher<'a> {
 struct Plan {
     /// The partitions to fetch, the least recently served first.
     wanted: Vec<(TopicPartition, Wanted)>,
-    /// Whether the fetch omits a partition that will soon need data, because it has its share of prefetched data or was just
-    /// paused.
+    /// Whether the fetch omits a partition that will soon need data, because it has its share of prefetched data, awaits
+    /// its turn after a seek, or was just paused.
     is_partial: bool,
     /// The time at which the retry backoff of a partition ends, so that it can be fetched again.
     retry_at: Option<Instant>,
@@ -161,7 +162,7 @@ impl Fetcher<'_> {
             partition.rejoin_below = is_full.then_some(refill_bytes.min(max_queued_bytes) + 1);
             if let Some(retry_at) = partition.retry_at.filter(|at| *at > now) {
                 plan.retry_at = Some(plan.retry_at.map_or(retry_at, |other| other.min(retry_at)));
-            } else if is_full {
+            } else if is_full || partition.awaits_turn {
                 plan.is_partial = true;
             } else {
                 let (offset, leader_epoch) = (partition.fetch_offset, partition.leadership.epoch);

@@ -109,6 +109,46 @@ async fn paused_partitions_of_such_a_broker_leave_the_others_their_shares() {
 }
 
 #[tokio::test]
+async fn a_partition_that_loses_its_data_to_a_seek_is_fetched_at_its_turn() {
+    for pauses_other in [false, true] {
+        let cluster = cluster(1, 2);
+        Data::new(4, 4000).fill(&cluster, 1);
+        let mut consumer = assigned(&cluster, config(&cluster, 4 * MIB).max_poll_records(1)).await;
+        wait_until("both have arrived", || consumer.status().last_fetch.is_some()).await;
+        let mut progress = Progress::default();
+        let first = progress.poll(&mut consumer).await[0].partition();
+        consumer.seek(&tp(1 - first), 1).unwrap();
+        progress.0.insert(1 - first, 1);
+        let (fetches, bytes) = (cluster.count(ApiKey::Fetch), fetched_bytes(&cluster));
+        wait_until("other fetches follow", || cluster.count(ApiKey::Fetch) > fetches + 2).await;
+        assert_eq!(fetched_bytes(&cluster), bytes);
+        consumer.pause(&tps(pauses_other.then_some(first))).unwrap();
+        progress.read_until(&mut consumer, |read| read.of(1 - first) == 4).await;
+        finish(consumer).await;
+    }
+}
+
+#[tokio::test]
+async fn after_repeated_seeks_a_fetch_asks_for_about_what_is_read_between_them() {
+    let cluster = cluster(1, 1);
+    Data::new(4, 4000).fill(&cluster, 500);
+    let (mut consumer, mut progress) =
+        (assigned(&cluster, config(&cluster, 8 * MIB).max_poll_records(10)).await, Progress::default());
+    let mut delivered = 0;
+    for _ in 0..10 {
+        let goal = progress.of(0) + 100;
+        while progress.of(0) < goal {
+            delivered += value_bytes(&progress.poll(&mut consumer).await);
+        }
+        progress.0.insert(0, goal - 10);
+        consumer.seek(&tp(0), goal - 10).unwrap();
+    }
+    let last_sizes = Vec::from_iter(asked_sizes(&cluster).into_iter().rev().take(5));
+    assert!(last_sizes.iter().all(|size| *size < delivered / 5), "{last_sizes:?}");
+    finish(consumer).await;
+}
+
+#[tokio::test]
 async fn a_full_share_ends_a_long_poll_for_more_bytes() {
     let cluster = cluster(1, 100);
     Data::new(4, 4000).append(&cluster, 0, 20);

@@ -2,7 +2,7 @@
 //!
 //! Every partition with a backlog has an equal share, also while it is paused, because the application may resume it at any
 //! time. A partition that the application reads as fast as it arrives gets more, since it soon frees that memory again.
-//! So does one whose broker serves only a few partitions in a response.
+//! So does one whose broker serves only a few partitions in a response. One that the application seeks gets less.
 
 use std::time::Duration;
 
@@ -26,6 +26,8 @@ const MANY_BATCHES: usize = 4;
 const GROWTH: usize = 2;
 /// A partition loses its wish when the data of one fetch has spent this long in pauses.
 const MAX_PAUSED: Duration = Duration::from_millis(250);
+/// After a seek, a partition prefetches at most this fraction of what it has received since, because another seek would waste it.
+const SEEK_WASTE_DIVISOR: usize = 4;
 
 /// The bytes that one consumer may prefetch.
 #[derive(Debug, Clone, Copy)]
@@ -65,6 +67,10 @@ pub(in crate::consumer) struct History {
     next_batch_bytes: Option<usize>,
     wished_bytes: usize,
     paused_for: Duration,
+    /// The bytes that it has received since its start or its last seek.
+    run_bytes: usize,
+    /// The bytes that were read of the run that a seek has ended. It is forgotten at the end of the log.
+    last_run_bytes: Option<usize>,
 }
 
 impl History {
@@ -72,8 +78,9 @@ impl History {
     /// it has reached the end of the log.
     pub(in crate::consumer) fn receive(&mut self, receipt: Receipt, was_empty: bool, is_fetched: bool) {
         if is_fetched {
-            self.wished_bytes = 0;
+            (self.wished_bytes, self.last_run_bytes) = (0, None);
         }
+        self.run_bytes = self.run_bytes.saturating_add(receipt.bytes);
         if std::mem::take(&mut self.paused_for) < MAX_PAUSED && was_empty && self.batch_bytes > 0 {
             self.wished_bytes = self.wished_bytes.max(receipt.bytes).saturating_add(GROWTH * receipt.bytes);
         }
@@ -105,6 +112,22 @@ impl History {
     /// Notes that the partition's data was dropped, and that it is fetched from another offset.
     pub(in crate::consumer) fn rewind(&mut self) {
         (self.next_batch_bytes, self.wished_bytes, self.paused_for) = (None, 0, MAX_PAUSED);
+    }
+
+    /// Notes a seek that drops `unread_bytes`. One before any records only says where to start.
+    pub(in crate::consumer) fn seek(&mut self, unread_bytes: usize) {
+        if self.run_bytes > 0 {
+            self.last_run_bytes = Some(std::mem::take(&mut self.run_bytes).saturating_sub(unread_bytes));
+        }
+    }
+
+    pub(in crate::consumer) fn is_after_seek(&self) -> bool {
+        self.last_run_bytes.is_some()
+    }
+
+    /// A fetch ends where a run as long as the last one would. Beyond that point, the fetches double.
+    fn max_fetch_bytes(&self) -> usize {
+        self.last_run_bytes.map_or(usize::MAX, |bytes| bytes.abs_diff(self.run_bytes).max(MIN_GRANT_BYTES))
     }
 
     /// The smallest fetch that is expected to return a batch.
@@ -214,7 +237,13 @@ impl Shares {
     pub(in crate::consumer) fn refill_bytes(&self, load: &Load) -> usize {
         let share_bytes = self.raised(self.equal_bytes, load);
         let fetch_bytes = (share_bytes / 2).min(self.max_fetch_bytes).max(load.history.min_fetch_bytes());
-        share_bytes.saturating_sub(fetch_bytes).max(share_bytes / 8)
+        let refill_bytes = share_bytes.saturating_sub(fetch_bytes).max(share_bytes / 8);
+        match load.history.is_after_seek() {
+            true => {
+                refill_bytes.min((load.history.run_bytes / SEEK_WASTE_DIVISOR).saturating_sub(fetch_bytes))
+            }
+            false => refill_bytes,
+        }
     }
 
     /// The bytes to ask a partition for. `session_bytes` is what its fetch session already asks for at the same offset. That
@@ -230,6 +259,7 @@ impl Shares {
             true => self.raised(self.idle_bytes, load),
             false => self.raised(self.equal_bytes, load).max(turn_bytes).saturating_sub(load.held_bytes),
         };
+        let free_bytes = free_bytes.min(load.history.max_fetch_bytes());
         let bytes = match free_bytes < self.max_fetch_bytes {
             true => load.history.whole_batches(free_bytes).min(self.max_fetch_bytes),
             false => self.max_fetch_bytes,

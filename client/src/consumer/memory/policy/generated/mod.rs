@@ -14,8 +14,6 @@ const MIN_TICKS: usize = 200;
 const MAX_TICKS: usize = 1000;
 /// Kafka's consumer may reach its last partition in the last poll of a run, so the policy gets the time for a few more.
 const GRACE_TICKS: usize = 100;
-/// Expected failures. After a seek, weir fetches the partition again at once, while Kafka's consumer waits for its turn.
-const WASTEFUL_SEEDS: [u64; 3] = [357, 20469, 20517];
 
 /// An application on one kind of consumer.
 struct Run<'a> {
@@ -159,16 +157,14 @@ fn any_application_keeps_the_limit_and_reads_every_partition() {
 #[test]
 fn every_partition_is_served_as_by_kafkas_consumer() {
     let applications = Application::generate(0, weir_testkit::rounds(18).min(450));
-    let others = applications.iter().filter(|it| !WASTEFUL_SEEDS.contains(&it.seed));
-    let all = others.map(|it| (it.seed, faults(it, Kind::Divided)));
+    let all = applications.iter().map(|it| (it.seed, faults(it, Kind::Divided)));
     assert_eq!(Vec::from_iter(all.filter(|(_, faults)| !faults.is_empty())), []);
 }
 
 #[test]
-fn the_expected_failures_miss_only_the_ratio_of_traffic() {
-    for seed in WASTEFUL_SEEDS {
-        let faults = faults(&Application::generate(seed, 1)[0], Kind::Divided);
-        assert_eq!(faults, [Fault::Wasteful], "if seed {seed} passes, move it to the fixed seeds");
+fn seeks_waste_little_more_than_in_kafkas_consumer() {
+    for seed in [21, 357, 20469, 20517] {
+        assert_eq!(faults(&Application::generate(seed, 1)[0], Kind::Divided), []);
     }
 }
 

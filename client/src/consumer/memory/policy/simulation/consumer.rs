@@ -39,7 +39,7 @@ struct Partition {
     busy_until: Option<Instant>,
     /// When the partition last got records. The least recently served one joins a fetch session first.
     served: usize,
-    /// Whether Kafka's consumer holds a fetch from before a seek.
+    /// Whether the partition awaits its turn after a seek.
     is_stale: bool,
     is_ready: bool,
     credit: isize,
@@ -230,6 +230,7 @@ impl Consumer {
         it.held_bytes - taken_bytes <= SMALL_FETCH_BYTES
             && self.responses[number % self.spec.brokers].is_empty()
             && it.paused_since.is_none()
+            && !it.is_stale
             && !(it.is_end_known && it.next_batch == it.end_batch)
             && it.buffers.back().is_none_or(|(end, _)| end % self.spec.batch_records == 0)
     }
@@ -378,7 +379,7 @@ impl Consumer {
     fn mark_ready(&mut self, number: usize) {
         let it = &mut self.partitions[number];
         if it.has_records() && !std::mem::replace(&mut it.is_ready, true) {
-            self.ready.push_back(number);
+            self.ready.insert(if it.credit > 0 { 0 } else { self.ready.len() }, number);
         }
     }
 
@@ -484,13 +485,18 @@ impl Consumer {
         Some(if pattern == Pattern::Workers { Duration::ZERO } else { record_work * count as u32 })
     }
 
-    /// Kafka's consumer drops a fetch that no longer matches the position when its turn comes. weir's drops it at once.
+    /// Kafka's consumer drops a fetch that no longer matches the position when its turn comes. weir's drops it at once,
+    /// and fetches again at that turn.
     fn seek_back(&mut self, number: usize, policy: &mut Policy) {
         let it = &mut self.partitions[number];
         let records = it.position.min(self.spec.poll_records);
         it.position -= records;
         if records > 0 && (self.kind != Kind::Stock || it.held_bytes == 0) {
+            let unread_batches =
+                it.next_batch.saturating_sub((it.position + records) / self.spec.batch_records);
+            it.history.seek(unread_batches * self.spec.batch_bytes);
             self.discard(number, policy);
+            self.partitions[number].is_stale = self.partitions[number].is_ready;
         } else if records > 0 {
             it.is_stale = true;
             self.decoding.take_if(|current| *current == number);
@@ -531,10 +537,14 @@ impl Consumer {
         loop {
             let number = *self.ready.front()?;
             let it = &mut self.partitions[number];
-            if !it.has_records() {
+            let awaits_turn = it.is_stale && self.kind != Kind::Stock;
+            if awaits_turn && it.credit > 0 {
+                (it.is_stale, it.is_ready) = (false, false);
+                self.ready.pop_front();
+            } else if !awaits_turn && !it.has_records() {
                 (it.is_ready, it.credit) = (false, it.credit.min(0));
                 self.ready.pop_front();
-            } else if it.is_stale {
+            } else if !awaits_turn && it.is_stale {
                 self.discard(number, policy);
             } else if self.kind == Kind::Stock {
                 return Some(number);
