@@ -290,6 +290,26 @@ def test_a_hung_deletion_restarts_the_plugin_only_after_the_running_copy(test):
         test.prove("a copy that outlasts the timeout of a hung deletion finishes, and the restart follows")
 
 
+@pytest.mark.seconds(20)
+def test_overlapping_copies_do_not_postpone_a_restart(test):
+    # Each copy takes 5 s, and the second partition's begin in the middle of the first one's.
+    with hosting(test, {"remote.log.storage.plugin.timeout.ms": 2000}) as server:
+        client = with_history(server, "t", 33)
+        server.store.set_fault("slow copies and hung deletions")
+        for topic in ("first", "second"):
+            tiered_topic(client, topic, config={"internal.segment.bytes": 3 * MIB})
+            for _ in range(3 * 8 + 1):
+                equal(client.produce(topic, 0, frames.batch([bytes(1_000_000)], TIME))[0], 0, "Produce")
+            wait_until(lambda topic=topic: server.store.base_offsets(topic), "the copy has begun")
+            time.sleep(2.5)
+        client.delete_records("t", 0, 30)
+        wait_until(lambda: "hung in a deletion" in health(server)["problems"].get("storage_plugin", ""), "the restart")
+        check(len(server.segments("first")) > 1, "the restart has waited for the whole backlog")
+        server.store.set_fault("")
+        await_offloaded(server, "second")
+        test.prove("new copies wait for the restart of a hung plug-in")
+
+
 @pytest.mark.seconds(10)
 @pytest.mark.parametrize("heap", [None, 64 * MIB])
 def test_four_partitions_are_copied_through_upload_buffers_of_25_mib(test, heap):

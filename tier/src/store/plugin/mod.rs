@@ -2,7 +2,8 @@
 //!
 //! The child writes what it reads into the cache's files, so no record passes through this process. A call cannot be
 //! cancelled: it keeps its slot until the child responds or is gone, and one that takes too long has the child restarted.
-//! A restart waits until no copy runs within its time, because it could otherwise keep a long copy from ever finishing.
+//! A restart waits for the copies that run within their time, because it could otherwise keep a long copy from ever
+//! finishing. New copies wait for the restart.
 //! A read may name any byte: the child continues the stream of an earlier read, or begins one at a position from the offset
 //! index, as Kafka does.
 //!
@@ -24,6 +25,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tempfile::NamedTempFile;
 use tokio::runtime::Handle;
+use tokio::sync::{RwLock, RwLockReadGuard};
 use weir_jvm::{Launch, MAX_PAYLOAD_BYTES, Session, Status, Supervisor};
 use weir_storage::SealedSegment;
 
@@ -41,8 +43,6 @@ const MIN_COPY_BYTES_PER_SECOND: u64 = 256 * 1024;
 /// The least number of consecutive failed calls after which the plug-in's process may be restarted, however long the calls
 /// have been failing.
 const MIN_FAILURES: u32 = 3;
-/// How often a hung call checks whether the copies have ended.
-const RESTART_POLL: Duration = Duration::from_millis(100);
 
 /// The settings of a Java RemoteStorageManager plug-in and of the child process that hosts it.
 #[non_exhaustive]
@@ -91,8 +91,8 @@ pub(super) struct Plugin {
     cache_dir: Option<PathBuf>,
     /// When the current series of consecutive failed plug-in calls began, and how many calls have failed in it.
     failures: Mutex<Option<(Instant, u32)>>,
-    /// Each copy holds a clone while it runs and has not hung.
-    copies: Arc<()>,
+    /// Each copy holds a read lock while it runs and has not hung. A restart waits for the write lock.
+    copies: RwLock<()>,
     /// The concurrency limits for copies and for reads.
     turns: [Turns; 2],
     threads: Handle,
@@ -135,7 +135,7 @@ impl Plugin {
             download_prefix,
             cache_dir: config.cache_dir,
             failures: Mutex::default(),
-            copies: Arc::default(),
+            copies: RwLock::default(),
             turns: Turns::of_copies_and_reads(config.downloads),
             threads: Handle::current(),
         }))
@@ -250,20 +250,28 @@ impl Plugin {
         let task = self.threads.spawn(async move {
             let _slot = attempt;
             let failures = plugin.child.health().memory_failures;
-            let _turn = match call {
-                Call::Copy { .. } => Some(plugin.turns[0].take(failures).await),
-                Call::Read { .. } => Some(plugin.turns[1].take(failures).await),
-                Call::Delete => None,
+            let (_turn, copy) = match call {
+                Call::Copy { .. } => {
+                    (Some(plugin.turns[0].take(failures).await), Some(plugin.copies.read().await))
+                }
+                Call::Read { .. } => (Some(plugin.turns[1].take(failures).await), None),
+                Call::Delete => (None, None),
             };
             let session = plugin.child.session().await.map_err(Failure::unavailable)?;
-            let outcome = plugin.exchange(&session, &body, &call).await;
+            let outcome = plugin.exchange(&session, &body, &call, copy).await;
             plugin.note(&session, outcome.as_ref().err().filter(|it| it.kind == ErrorKind::Unavailable));
             outcome
         });
         task.await.map_err(Failure::unavailable)?
     }
 
-    async fn exchange(&self, session: &Session, body: &[u8], call: &Call) -> Result<Vec<u8>, Failure> {
+    async fn exchange(
+        &self,
+        session: &Session,
+        body: &[u8],
+        call: &Call,
+        mut copy: Option<RwLockReadGuard<'_, ()>>,
+    ) -> Result<Vec<u8>, Failure> {
         let (what, extra_seconds, target) = match call {
             Call::Copy { size_bytes } => ("copy", size_bytes / MIN_COPY_BYTES_PER_SECOND, None),
             Call::Read { target, .. } => ("read", 0, target.as_ref()),
@@ -273,28 +281,28 @@ impl Plugin {
         let progress =
             || target.and_then(|file| file.metadata().ok()).map(|it| (it.len(), it.modified().ok()));
         let (mut pending, mut written) = (pin!(session.call(body)), progress());
-        let mut copy = matches!(call, Call::Copy { .. }).then(|| Arc::clone(&self.copies));
-        let mut is_hung = false;
         let response = loop {
-            let wait = if is_hung { RESTART_POLL } else { timeout };
-            if let Ok(response) = tokio::time::timeout(wait, &mut pending).await {
-                break response.map_err(Failure::unavailable)?;
+            if let Ok(response) = tokio::time::timeout(timeout, &mut pending).await {
+                break response;
             }
-            let has_stalled = std::mem::replace(&mut written, progress()) == written;
-            let was_hung = std::mem::replace(&mut is_hung, has_stalled);
-            if is_hung {
-                drop(copy.take());
-                let ms = timeout.as_millis();
-                let reason = format!("hung in a {what} for {ms} ms (remote.log.storage.plugin.timeout.ms)");
-                if !self.is_copying() {
+            if std::mem::replace(&mut written, progress()) != written {
+                continue;
+            }
+            drop(copy.take());
+            let ms = timeout.as_millis();
+            let reason = format!("hung in a {what} for {ms} ms (remote.log.storage.plugin.timeout.ms)");
+            if self.is_copying() {
+                tracing::warn!("the storage plug-in {reason}; it will be restarted when no copy is running");
+            }
+            tokio::select! {
+                response = &mut pending => break response,
+                _alone = self.copies.write() => if progress() == written {
                     session.restart(reason);
-                } else if !was_hung {
-                    tracing::warn!(
-                        "the storage plug-in {reason}; it will be restarted when no copy is running"
-                    );
-                }
+                    break pending.await;
+                },
             }
         };
+        let response = response.map_err(Failure::unavailable)?;
         let kind = match (response.status, call) {
             (Status::Done, Call::Read { expected: Some(expected), .. })
                 if count_in(&response.payload)? != *expected =>
@@ -314,7 +322,7 @@ impl Plugin {
     }
 
     fn is_copying(&self) -> bool {
-        Arc::strong_count(&self.copies) > 1
+        self.copies.try_write().is_err()
     }
 
     /// Records a call's result, and restarts the plug-in's process if all of its calls keep failing, as they do once it has
