@@ -2,18 +2,15 @@ package weir.agent.heap;
 
 import java.lang.management.ManagementFactory;
 import java.lang.management.MemoryType;
-import java.lang.ref.WeakReference;
-import java.util.Arrays;
 import java.util.HashSet;
 import java.util.Set;
 import java.util.function.LongSupplier;
 import javax.management.JMException;
-import javax.management.ObjectName;
 import javax.management.openmbean.CompositeData;
+import weir.agent.core.Collector;
 
 /** Measures what the heap can hold. A trial allocation cannot do that, because -XX:+ExitOnOutOfMemoryError would end the JVM. */
 public final class Headroom {
-    private static final int FULL_COLLECTION_ATTEMPTS = 5;
     /** Returned bytes may free this many times as much, because sizes are estimates and large arrays fill whole regions. */
     private static final int MAX_FOOTPRINT_FACTOR = 4;
     private static final int ARRAY_HEADER_BYTES = 16;
@@ -45,7 +42,7 @@ public final class Headroom {
 
     /** False if the request would not fit even beside empty pools. */
     boolean canHold(int bytes) {
-        return bytes <= marginBytes || bytes <= maxBytes - marginBytes - usedBytes() || measureUpload(bytes);
+        return bytes <= marginBytes || bytes <= maxBytes - marginBytes - Collector.usedBytes() || measureUpload(bytes);
     }
 
     private synchronized boolean measureUpload(int bytes) {
@@ -84,7 +81,8 @@ public final class Headroom {
         long promisedBytes = promisedBytes();
         long capacityBytes = Math.min(maxBytes - reserveBytes, arrayBytes < stepBytes ? maxBytes : layout().largestPoolBytes - stepBytes);
         long busyBefore = busyBytes();
-        long usedBytes = neededBytes > capacityBytes ? usedBytes() : collectDownTo(capacityBytes - promisedBytes - neededBytes, 0);
+        long usedBytes = neededBytes > capacityBytes ? Collector.usedBytes()
+            : collectDownTo(capacityBytes - promisedBytes - neededBytes, 0);
         long busyBytes = Math.min(usedBytes, Math.max(busyBefore, busyBytes()) - decodedBytes);
         Room room = new Room(capacityBytes - promisedBytes - usedBytes, promisedBytes + busyBytes);
         if (neededBytes <= room.freeBytes) {
@@ -97,7 +95,7 @@ public final class Headroom {
 
     /** What a batch could have without a collection. */
     public synchronized long freeBytes() {
-        return maxBytes - reserveBytes - promisedBytes() - usedBytes();
+        return maxBytes - reserveBytes - promisedBytes() - Collector.usedBytes();
     }
 
     /** What the claim's holder has decoded is garbage now. */
@@ -132,7 +130,7 @@ public final class Headroom {
      * @param toleratedBytes an excess over the limit that is not worth a full collection
      */
     private long collectDownTo(long limitBytes, long toleratedBytes) {
-        long usedBytes = usedBytes();
+        long usedBytes = Collector.usedBytes();
         if (usedBytes <= limitBytes) {
             return usedBytes;
         }
@@ -140,13 +138,13 @@ public final class Headroom {
         if (isRecent(collectedAtNs) && leastBytes > limitBytes) {
             return Math.min(usedBytes, leastBytes);
         }
-        collect("gcRun");
-        usedBytes = usedBytes();
+        Collector.collect();
+        usedBytes = Collector.usedBytes();
         // With Kafka's -XX:+ExplicitGCInvokesConcurrent, that can leave much garbage.
         if (usedBytes > limitBytes + toleratedBytes) {
             long busyBefore = busyBytes();
-            collectedAtNs = collectFully() ? Long.valueOf(System.nanoTime()) : null;
-            usedBytes = usedBytes();
+            collectedAtNs = Collector.collectFully() ? Long.valueOf(System.nanoTime()) : null;
+            usedBytes = Collector.usedBytes();
             liveBytes = usedBytes;
             liveBusyBytes = Math.max(busyBefore, busyBytes());
         }
@@ -162,35 +160,6 @@ public final class Headroom {
 
     private static boolean isRecent(Long timeNs) {
         return timeNs != null && System.nanoTime() - timeNs < Pool.HEADROOM_NS;
-    }
-
-    /** Garbage counts as used. */
-    private static long usedBytes() {
-        return Runtime.getRuntime().totalMemory() - Runtime.getRuntime().freeMemory();
-    }
-
-    /** The JVM would do the same before it threw an OutOfMemoryError. It skips this collection while a codec has pinned an array. */
-    private static boolean collectFully() {
-        WeakReference<Object> garbage = new WeakReference<>(new Object());
-        for (int attempt = 0; attempt < FULL_COLLECTION_ATTEMPTS && garbage.get() != null; attempt++) {
-            collect("gcClassHistogram", (Object) new String[0]);
-        }
-        return garbage.get() == null;
-    }
-
-    /** Unlike System.gc, the diagnostic commands also work with -XX:+DisableExplicitGC. */
-    private static void collect(String command, Object... arguments) {
-        try {
-            invoke("DiagnosticCommand", command, arguments);
-        } catch (JMException | RuntimeException e) {
-            System.gc();
-        }
-    }
-
-    private static Object invoke(String bean, String operation, Object... arguments) throws JMException {
-        String[] types = Arrays.stream(arguments).map(argument -> argument.getClass().getName()).toArray(String[]::new);
-        ObjectName name = new ObjectName("com.sun.management:type=" + bean);
-        return ManagementFactory.getPlatformMBeanServer().invoke(name, operation, arguments, types);
     }
 
     private Layout layout() {
@@ -241,7 +210,7 @@ public final class Headroom {
 
         private static long regionBytes() {
             try {
-                Object option = invoke("HotSpotDiagnostic", "getVMOption", "G1HeapRegionSize");
+                Object option = Collector.invoke("HotSpotDiagnostic", "getVMOption", "G1HeapRegionSize");
                 return Long.parseLong((String) ((CompositeData) option).get("value"));
             } catch (JMException | RuntimeException e) {
                 return 0;

@@ -9,6 +9,7 @@ import java.util.WeakHashMap;
 import java.util.function.Consumer;
 import weir.agent.MemoryProbe;
 import weir.agent.core.Clock;
+import weir.agent.core.Collector;
 import weir.agent.core.Text;
 import weir.agent.memory.GuardPolicy.Collection;
 
@@ -42,12 +43,12 @@ final class Guard extends MemoryProbe {
             if (policy == null) {
                 heap = new Heap();
                 budget = new CollectionBudget(nowMs - ManagementFactory.getRuntimeMXBean().getUptime());
-                policy = new GuardPolicy(budget, heap.capacityBytes(), Heap.usedBytes(), heap.isConcurrent());
+                policy = new GuardPolicy(budget, heap.capacityBytes(), Collector.usedBytes(), heap.isConcurrent());
                 limit.setHeadroomBytes(policy.headroomBytes());
             } else if (!policy.isCollecting()) {
                 measure(false, nowMs);
             }
-            long bytes = policy.grantBytes(Heap::usedBytes, nowMs);
+            long bytes = policy.grantBytes(Collector::usedBytes, nowMs);
             if (policy.takeCollection()) {
                 startCollection(nowMs);
             }
@@ -127,7 +128,7 @@ final class Guard extends MemoryProbe {
         } catch (VirtualMachineError e) {
             // It must not reach the application's handler of uncaught exceptions.
             durationMs = Clock.nowMs() - startMs;
-        } catch (Exception | LinkageError e) {
+        } catch (RuntimeException | LinkageError e) {
             onFailure.accept("cannot request a collection: " + Text.reason(e));
         } finally {
             synchronized (this) {

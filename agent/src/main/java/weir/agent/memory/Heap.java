@@ -10,9 +10,7 @@ import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
 import java.util.Map;
-import javax.management.JMException;
-import javax.management.ObjectName;
-import weir.agent.core.Internals;
+import weir.agent.core.Collector;
 
 /** Measures the heap after each collection, and forces one. Only {@link #collect} is thread-safe. */
 final class Heap {
@@ -28,11 +26,6 @@ final class Heap {
         collectors.removeIf(collector -> collector.getName().endsWith(" Pauses") || collector.getName().equals("G1 Concurrent GC"));
         pools.removeIf(pool -> pool.getType() != MemoryType.HEAP);
         counts = collectors.stream().mapToLong(GarbageCollectorMXBean::getCollectionCount).toArray();
-    }
-
-    /** It includes garbage. */
-    static long usedBytes() {
-        return Runtime.getRuntime().totalMemory() - Runtime.getRuntime().freeMemory();
     }
 
     /** Whether the application allocates during every collection, as with ZGC. The heap can then fill up before a cycle ends. */
@@ -65,21 +58,14 @@ final class Heap {
         return latest;
     }
 
-    /** Returns whether a collection has run. The JVM may skip one while native code holds an array. */
-    boolean collect() throws JMException {
+    /** Returns whether a collection has run. It tries the cheapest request first. */
+    boolean collect() {
         long before = totalCount();
         System.gc();
         if (totalCount() == before) {
-            // -XX:+DisableExplicitGC does not apply to jcmd's GC.run, except on Java 8, where a histogram begins with a collection.
-            ObjectName commands = new ObjectName("com.sun.management:type=DiagnosticCommand");
-            if (Internals.release() > 8) {
-                ManagementFactory.getPlatformMBeanServer().invoke(commands, "gcRun", null, null);
-            } else {
-                ManagementFactory.getPlatformMBeanServer()
-                    .invoke(commands, "gcClassHistogram", new Object[] {new String[0]}, new String[] {String[].class.getName()});
-            }
+            Collector.collect();
         }
-        return totalCount() != before;
+        return totalCount() != before || Collector.collectFully();
     }
 
     private long totalCount() {
@@ -100,7 +86,7 @@ final class Heap {
                 bytes = pools.stream().map(pool -> usage.get(pool.getName())).mapToLong(it -> it == null ? 0 : it.getUsed()).sum();
             }
             // A concurrent cycle may have freed more since.
-            liveBytes = Math.min(bytes, usedBytes());
+            liveBytes = Math.min(bytes, Collector.usedBytes());
             isFull = info != null && FULL_COLLECTORS.contains(collector.getName());
             endMs = info == null ? 0 : info.getEndTime();
         }

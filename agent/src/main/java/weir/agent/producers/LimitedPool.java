@@ -45,7 +45,6 @@ final class LimitedPool {
         maxBlockMs = Math.max(maxBlockMs, timeoutMs);
     }
 
-    /** The limit would not slow a producer that cannot wait, but fail its sends. */
     boolean canWait() {
         return maxBlockMs >= MIN_BLOCK_MS;
     }

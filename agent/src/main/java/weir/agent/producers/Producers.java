@@ -38,10 +38,8 @@ final class Producers {
         limited.noteTimeout(timeoutMs);
         long batchBytes = limited.inWholeBatches(wantedBytes);
         long quotaBytes = quotas.capacityBytes(limited.quota, batchBytes, limited.hasWaiters(pool), limitBytes, nowMs);
-        long bytes = limited.canWait() ? quotaBytes : Quotas.UNLIMITED;
-        if (usedBytes + batchBytes > bytes && wantedBytes > 0 && isInCallback()) {
-            bytes = usedBytes + batchBytes;
-        }
+        // The limit would not slow a send that cannot wait, but fail it.
+        long bytes = limited.canWait() && !(wantedBytes > 0 && isInCallback()) ? quotaBytes : Quotas.UNLIMITED;
         if (limited.resize(pool, bytes)) {
             quotas.markShort(limited.quota, nowMs);
             waits += wantedBytes > 0 && usedBytes + wantedBytes > bytes ? 1 : 0;
