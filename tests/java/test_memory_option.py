@@ -171,3 +171,11 @@ def test_a_heap_that_is_full_of_a_cache_holds_nothing(test, weir_jar, classes, k
 @pytest.mark.parametrize(("kind", "collector"), [("batch", SERIAL), ("window", G1), full("batch", G1), full("window", SERIAL)])
 def test_an_application_that_needs_more_records_to_free_any_gets_them(test, classes, kind, collector):
     Application(test, classes, RECORDS).keep(kind, [collector])
+
+
+@pytest.mark.seconds(10)
+@pytest.mark.parametrize(("kind", "collector"), [("batch", G1), ("window", SERIAL), full("batch", SERIAL), full("window", G1)])
+def test_an_application_whose_records_fill_most_of_the_heap_is_not_slowed(test, classes, kind, collector):
+    # The clients, the fetches and one poll take about a sixth more.
+    figures, warnings = Application(test, classes, RECORDS).keep(kind, [collector, "-Dpercent=60"])
+    check(figures["held_ms"] == warnings == 0, figures, warnings)

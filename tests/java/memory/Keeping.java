@@ -73,7 +73,7 @@ public final class Keeping {
     }
 
     private static Consumer<byte[]> application(String kind) {
-        long most = HEAP * 72 / 100 / RECORD_BYTES;
+        long most = HEAP * Integer.getInteger("percent", 72) / 100 / RECORD_BYTES;
         switch (kind) {
             case "worker":
                 startWorker();

@@ -44,11 +44,11 @@ final class Guard extends MemoryProbe {
                 heap = new Heap();
                 budget = new CollectionBudget(nowMs - ManagementFactory.getRuntimeMXBean().getUptime());
                 policy = new GuardPolicy(budget, heap.capacityBytes(), Collector.usedBytes(), heap.isConcurrent());
-                limit.setHeadroomBytes(policy.headroomBytes());
             } else if (!policy.isCollecting()) {
                 measure(false, nowMs);
             }
             long bytes = policy.grantBytes(Collector::usedBytes, nowMs);
+            limit.setFreeBytes(policy.freeBytes());
             if (policy.takeCollection()) {
                 startCollection(nowMs);
             }
@@ -100,7 +100,6 @@ final class Guard extends MemoryProbe {
         if (sample != null) {
             Collection kind = isForced ? Collection.FORCED : sample.isFull ? Collection.FULL : Collection.PARTIAL;
             policy.collected(kind, sample.liveBytes, heap.capacityBytes(), nowMs);
-            limit.setHeadroomBytes(policy.headroomBytes());
         }
     }
 

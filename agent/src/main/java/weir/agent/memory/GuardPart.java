@@ -62,7 +62,7 @@ public final class GuardPart extends Part {
     /** Returns whether the guard was on. */
     private boolean release() {
         MemoryProbe.active = new MemoryProbe();
-        limit.setHeadroomBytes(Long.MAX_VALUE);
+        limit.setFreeBytes(Long.MAX_VALUE);
         return guard.getAndSet(null) != null;
     }
 

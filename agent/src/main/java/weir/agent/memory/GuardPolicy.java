@@ -18,9 +18,11 @@ import java.util.function.LongSupplier;
  * stays there for the next time. It depends on the longest such wait and not on their sum, so repeated stalls do not exhaust the heap.
  */
 final class GuardPolicy {
-    /** The ceiling's share of the headroom after a wait of so many seconds. */
-    private static final int[] WAIT_SECONDS = {0, 10, 30, 90, 600};
-    private static final double[] CEILINGS = {0.70, 0.82, 0.88, 0.92, 0.95};
+    /** The ceiling's share of the headroom after a wait of so many seconds. An application that stays below the first never waits. */
+    private static final int[] WAIT_SECONDS = {0, 5, 30, 600};
+    private static final double[] CEILINGS = {0.86, 0.90, 0.92, 0.95};
+    /** After a false suspicion, the next comes no earlier than this, so that the collector can usually remove the garbage by itself. */
+    private static final double LATE_SUSPICION = 0.90;
     /** Records explain a growth of the heap between these multiples of their size. */
     private static final double MIN_GROWTH = 1 / 16.0;
     private static final double MAX_GROWTH = 32;
@@ -35,7 +37,7 @@ final class GuardPolicy {
     enum Collection { PARTIAL, FULL, FORCED }
 
     private final CollectionBudget budget;
-    private final double leastGrowth;
+    private final boolean isConcurrent;
     private long capacityBytes;
     private long floorBytes;
     /** What was delivered before the first collection. It is part of the floor if the application keeps records. */
@@ -65,7 +67,7 @@ final class GuardPolicy {
      */
     GuardPolicy(CollectionBudget budget, long capacityBytes, long usedBytes, boolean isConcurrent) {
         this.budget = budget;
-        leastGrowth = isConcurrent ? 1 : 0;
+        this.isConcurrent = isConcurrent;
         isMeasuringFloor = isConcurrent && usedBytes > capacityBytes / 4;
         isCollectionDue = isMeasuringFloor;
         isCollecting = isMeasuringFloor;
@@ -80,7 +82,8 @@ final class GuardPolicy {
         countWait(nowMs);
         long ceilingBytes = ceilingBytes();
         long releaseBytes = ceilingBytes - marginBytes();
-        double growth = Math.max(leastGrowth, Math.max(suspected.growth, likely.growth));
+        // An application that has been held may keep records again at any moment, however little the heap has grown of late.
+        double growth = Math.max(isConcurrent || longestWaitMs > 0 ? 1 : 0, Math.max(suspected.growth, likely.growth));
         long suspectedBytes = suspected.bytes(growth);
         if (suspectedBytes >= releaseBytes) {
             suspectedBytes = Math.min(suspectedBytes, usedBytes.getAsLong());
@@ -174,7 +177,12 @@ final class GuardPolicy {
         return capacityBytes;
     }
 
-    long headroomBytes() {
+    /** What the heap probably has free. The fetches shrink with it, because those in flight still arrive during a hold. */
+    long freeBytes() {
+        return capacityBytes - suspected.bytes(Math.max(suspected.growth, likely.growth));
+    }
+
+    private long headroomBytes() {
         return Math.max(0, capacityBytes - floorBytes);
     }
 
@@ -189,10 +197,9 @@ final class GuardPolicy {
         return floorBytes + Math.max(capacityBytes / 16, (long) (share * headroomBytes()));
     }
 
-    /** After a false suspicion, the next comes later, so that the collector can usually remove the garbage by itself. */
     private long suspicionBytes() {
-        long ceilingBytes = ceilingBytes();
-        return budget.count() > 0 && likely.growth == 0 ? ceilingBytes + Math.max(0, capacityBytes - ceilingBytes) * 2 / 3 : ceilingBytes;
+        boolean wasFalse = budget.count() > 0 && likely.growth == 0;
+        return Math.max(ceilingBytes(), wasFalse ? floorBytes + (long) (LATE_SUSPICION * headroomBytes()) : 0);
     }
 
     private long marginBytes() {

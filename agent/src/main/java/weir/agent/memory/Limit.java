@@ -7,22 +7,22 @@ package weir.agent.memory;
  * The producers' is larger, because a send can time out, while a smaller fetch only costs a round trip.
  */
 public final class Limit {
-    private static final long MIN_HEADROOM_BYTES = 6 << 20;
+    private static final long MIN_FETCH_BYTES = 2 << 20;
 
     private volatile long bytes;
     private volatile long fetchClaimBytes;
     private volatile long producerClaimBytes;
     private volatile long nativeBytes;
-    private volatile long headroomBytes = Long.MAX_VALUE;
+    private volatile long freeBytes = Long.MAX_VALUE;
 
     /** 0 if the option is off. */
     public long bytes() {
         return bytes;
     }
 
-    /** What Kafka's consumers may use. It is at most a third of the heap that the application's own data leaves. */
+    /** What Kafka's consumers may use. It is at most half of the free heap, so a third of what the application's data leaves. */
     public long forFetches() {
-        return Math.min(Math.max(bytes / 8, bytes - producerClaimBytes), Math.max(MIN_HEADROOM_BYTES, headroomBytes) / 3);
+        return Math.min(Math.max(bytes / 8, bytes - producerClaimBytes), Math.max(MIN_FETCH_BYTES, freeBytes / 2));
     }
 
     /** It is unlimited while the option is off, because the parts stop one after another. */
@@ -47,8 +47,8 @@ public final class Limit {
         nativeBytes = usedBytes;
     }
 
-    void setHeadroomBytes(long freeBytes) {
-        headroomBytes = freeBytes;
+    void setFreeBytes(long newBytes) {
+        freeBytes = newBytes;
     }
 
     private long claim(long usedBytes, long demandBytes) {
