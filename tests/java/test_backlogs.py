@@ -108,3 +108,10 @@ def test_a_connect_sink_that_buffers(test, has_agent):
     files = backlog.connect_files(backlog.server.bootstrap, {"connector.class": "BufferingSink", "tasks.max": 2})
     backlog.start(has_agent, STANDALONE, *files, source="backlogs/BufferingSink.java")
     backlog.finish(has_agent, "a Connect sink")
+
+
+def test_kafka_streams(test, has_agent):
+    backlog = Backlog(test, 100_000)
+    backlog.fill()
+    backlog.start(has_agent, "SlowStream", backlog.server.bootstrap, source="backlogs/SlowStream.java")
+    backlog.finish(has_agent, "Kafka Streams")
