@@ -1,13 +1,11 @@
 """Runs one overloaded day on one kind of broker. Its peer and its controller are plain Kafka."""
 
 import tempfile
-import time
 from collections import Counter
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from overloaded.plan import MIB, SUBJECT, Day
-from overloaded.senders import Sender, request_body
+from overloaded.senders import Sender, request_body, send_all
 from overloaded.verdict import AGENT, QUEUED, Result
 from weirtest import agent, batches, brokers, jvm, kit
 from weirtest.cluster import JVM, KAFKA_3, WEIR, Cluster
@@ -54,8 +52,7 @@ def _spend(day: Day, cluster: Cluster) -> dict[str, dict[str, int]]:
         client.close()
         senders += [Sender(it, number, leader.bootstrap, body) for number in range(it.clients)]
     counts = {it.topic: Counter[str]() for it in day.load + day.bystanders}
-    began = time.monotonic() + 1
-    with ThreadPoolExecutor(len(senders)) as threads:
-        for sender, own in zip(senders, threads.map(lambda it: it.run(began), senders)):
-            counts[sender.senders.topic] += own
+    send_all(senders)
+    for sender in senders:
+        counts[sender.senders.topic] += sender.counts
     return {topic: dict(it) for topic, it in counts.items()}
