@@ -289,10 +289,11 @@ impl Sections<'_> {
     }
 }
 
-/// The clauses of a sentence. A comma between digits separates thousands, not clauses.
+/// The clauses of a sentence. A comma between digits separates thousands, and one in an agent's options separates those.
 fn clauses(sentence: &str) -> impl Iterator<Item = &str> {
-    let cuts =
-        pattern!(r",[^\d]| (?:but|and|with|without) |\(|但").find_iter(sentence).map(|cut| cut.start());
+    let found =
+        pattern!(r"-javaagent:[\w./=,-]*\w|,[^\d]| (?:but|and|with|without) |\(|但").find_iter(sentence);
+    let cuts = found.filter(|it| !it.as_str().starts_with('-')).map(|cut| cut.start());
     cuts.chain([sentence.len()])
         .scan(0, |start, end| Some(sentence[std::mem::replace(start, end)..end].trim_start_matches(',')))
 }
