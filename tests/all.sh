@@ -98,7 +98,7 @@ set_up() {
   [ ${#full[@]} -eq 0 ] || needed_by deploy 'cross builds' 1800 tests/deploy/setup_release.sh
   needed_by deploy,examples containers 1800 tests/deploy/setup.sh
   needed_by examples examples 900 tests/examples/setup.sh
-  [ ${#full[@]} -eq 0 ] || needed_by interop,java 'Flink and MirrorMaker' 900 tests/interop/setup_pipelines.sh
+  [ ${#full[@]} -eq 0 ] || needed_by interop,java pipelines 900 tests/interop/setup_pipelines.sh
   needed_by deploy,operate Prometheus 900 tests/operate/setup.sh
   [ ${#full[@]} -eq 0 ] || needed_by deploy Datadog 900 tests/deploy/setup_datadog.sh
   [ ${#full[@]} -eq 0 ] || needed_by deploy 'Cruise Control' 900 tests/deploy/setup_cruise_control.sh
