@@ -6,6 +6,7 @@ import pty
 import re
 import socket
 import subprocess
+import time
 from datetime import UTC, datetime
 
 import pytest
@@ -65,6 +66,14 @@ def test_deleting_records(t):
     equal(wire.Wire(t.bootstrap).produce(undated, 0, frames.batch([b"new"], -1))[0], 0, "Produce without a timestamp")
     records.fails("have no timestamps", "delete", undated, "--older-than", "7d", "--force")
     equal(logs(t, undated), [(0, 1)], "the log without timestamps")
+    # Three records fill a segment, and the first one's only fresh record gets deleted.
+    unordered = t.topic(segment_bytes=1 << 20)
+    for days in (0, 3, 3, 0):
+        batch = frames.batch([bytes(300_000)], int(time.time() - days * 86_400) * 1000)
+        equal(wire.Wire(t.bootstrap).produce(unordered, 0, batch)[0], 0, "Produce")
+    records("delete", unordered, "--before-offset", 1, "--force")
+    refusal = records.run("delete", unordered, "--older-than", "2d", "--force").stderr
+    equal(logs(t, unordered), [(1 if "may include newer" in refusal else 3, 4)], "the log with a fresh record after old ones")
     t.prove("records are deleted up to an offset or a time, and only after a confirmation or with --force")
 
 

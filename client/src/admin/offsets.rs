@@ -28,6 +28,15 @@ impl Admin {
         self.cluster.list_offsets(wanted, isolation).await
     }
 
+    /// Looks up the record with the largest timestamp in each partition. It may be one that has been deleted.
+    #[doc(hidden)]
+    pub async fn list_newest(
+        &self,
+        partitions: &[TopicPartition],
+    ) -> Result<BTreeMap<TopicPartition, ListedOffset>> {
+        self.cluster.list_newest(partitions).await
+    }
+
     /// Deletes each partition's records before its offset, and returns the new log start offsets.
     ///
     /// # Errors

@@ -26,7 +26,24 @@ impl Cluster {
         {
             return Err(Error::Usage(format!("the timestamp for {partition} is negative")));
         }
-        let wanted: BTreeMap<_, _> = wanted.iter().cloned().collect();
+        self.look_up(wanted.iter().cloned().collect(), isolation).await
+    }
+
+    /// Looks up the record with the largest timestamp in each partition. A broker before Kafka 3.0 returns its first record.
+    pub(crate) async fn list_newest(
+        &self,
+        partitions: &[TopicPartition],
+    ) -> Result<BTreeMap<TopicPartition, ListedOffset>> {
+        const MAX_TIMESTAMP: OffsetSpec = OffsetSpec::Timestamp(-3);
+        let wanted = partitions.iter().map(|partition| (partition.clone(), MAX_TIMESTAMP));
+        self.look_up(wanted.collect(), IsolationLevel::ReadUncommitted).await
+    }
+
+    async fn look_up(
+        &self,
+        wanted: BTreeMap<TopicPartition, OffsetSpec>,
+        isolation: IsolationLevel,
+    ) -> Result<BTreeMap<TopicPartition, ListedOffset>> {
         let topics: BTreeSet<_> = wanted.keys().map(|partition| partition.topic.clone()).collect();
         retry(self.config(), "listing offsets", || async {
             let metadata = self.refresh(&topics, false).await?;

@@ -1,5 +1,7 @@
 //! `weir records delete`: deletes the oldest records of partitions, up to an offset or a time.
 
+use std::collections::BTreeMap;
+
 use clap::{ArgGroup, Args, Subcommand, value_parser};
 use serde_json::json;
 use weir_client::{Admin, ErrorCode, OffsetSpec, TopicPartition};
@@ -107,7 +109,7 @@ impl Delete {
                 let to_be_emptied = partitions
                     .keys()
                     .filter(|it| !found.contains_key(*it) && starts.get(*it) < ends.get(*it));
-                require_timestamps(admin, to_be_emptied.cloned().collect()).await?;
+                require_older(admin, &Vec::from_iter(to_be_emptied.cloned()), ms, &ends).await?;
                 found
             }
             None => Default::default(),
@@ -158,19 +160,34 @@ impl Delete {
     }
 }
 
-/// A search by time finds no record without a timestamp, however new that record is.
-async fn require_timestamps(admin: &Admin, partitions: Vec<TopicPartition>) -> Outcome {
+/// A search by time that finds nothing does not prove that all records are older. It misses those without a timestamp, and Kafka
+/// ends it in the first segment that has a later timestamp, even if that record has been deleted.
+async fn require_older(
+    admin: &Admin,
+    partitions: &[TopicPartition],
+    ms: i64,
+    ends: &BTreeMap<TopicPartition, i64>,
+) -> Outcome {
     if partitions.is_empty() {
         return Ok(());
     }
-    let dated = lookup(admin, &partitions, OffsetSpec::Timestamp(0)).await?;
-    match partitions.iter().find(|it| !dated.contains_key(*it)) {
-        Some(it) => Err(format!(
-            "the records of {it} have no timestamps, so nothing was deleted; use --before-offset"
+    let dated = lookup(admin, partitions, OffsetSpec::Timestamp(0)).await?;
+    let newest = admin.list_newest(partitions).await?;
+    for partition in partitions {
+        let newest = newest.get(partition).filter(|it| Some(&it.offset) < ends.get(partition));
+        let reason = if !dated.contains_key(partition) {
+            "have no timestamps"
+        } else if newest.is_some_and(|it| it.timestamp_ms >= Some(ms)) {
+            "may include newer ones that the broker's search by time does not find"
+        } else {
+            continue;
+        };
+        return Err(format!(
+            "the records of {partition} {reason}, so nothing was deleted; use --before-offset"
         )
-        .into()),
-        None => Ok(()),
+        .into());
     }
+    Ok(())
 }
 
 fn ask(plan: &[Deletion]) -> Outcome {
