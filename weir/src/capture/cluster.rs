@@ -2,7 +2,7 @@
 //! broker's partitions are under-replicated. Configs are written as `kafka-configs.sh` prints them.
 
 use std::cmp::Reverse;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use weir_client::{Admin, ClientConfig, ConfigEntry, ConfigResource, Result};
 use weir_doctor::evidence::affects_memory;
@@ -14,6 +14,7 @@ use crate::commands::connection::block_on;
 const MAX_TOPICS: usize = 20;
 /// The topics whose configs are in memory at once.
 const TOPICS_PER_STEP: usize = 100;
+const MIN_HANG: Duration = Duration::from_secs(1);
 const TOPIC_LIMIT: &str = "max.message.bytes";
 
 /// The text of the capture's file.
@@ -35,8 +36,20 @@ pub(super) fn describe(
     })
 }
 
+/// A broker that has run out of memory leaves the connections of its dead network threads unanswered, but the next one may get
+/// another thread. A failure that comes at once is final.
+async fn connect(config: ClientConfig) -> Result<Admin> {
+    loop {
+        let began = Instant::now();
+        match Admin::connect(config.clone()).await {
+            Err(error) if error.is_retriable() && began.elapsed() >= MIN_HANG => {}
+            outcome => return outcome,
+        }
+    }
+}
+
 async fn read(config: ClientConfig, id: i32) -> Result<String> {
-    let admin = Admin::connect(config).await?;
+    let admin = connect(config).await?;
     let mut text = format!("All configs for broker {id} are:\n");
     let configs = admin.describe_config(&ConfigResource::Broker(id)).await?;
     text.extend(
@@ -77,4 +90,26 @@ async fn read(config: ClientConfig, id: i32) -> Result<String> {
 fn line(name: &str, entry: &ConfigEntry) -> Option<String> {
     let (name, value) = (plain(name), plain(entry.value.as_ref().filter(|_| !entry.is_sensitive)?));
     Some(format!("  {name}={value} sensitive=false synonyms={{{}:{name}={value}}}\n", entry.source))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpListener;
+
+    use super::*;
+
+    #[test]
+    fn a_connection_that_hangs_is_tried_again_and_one_that_is_closed_is_not() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let mut config = ClientConfig::default();
+        config.set("bootstrap.servers", &listener.local_addr().unwrap().to_string()).unwrap();
+        config.set("socket.connection.setup.timeout.ms", "1000").unwrap();
+        let server = std::thread::spawn(move || {
+            let _hanging = listener.accept().unwrap();
+            drop(listener.accept().unwrap());
+        });
+        let error = describe(config, Some(1), Duration::from_secs(60)).unwrap_err();
+        assert!(!error.contains("within"), "{error}");
+        server.join().unwrap();
+    }
 }
