@@ -219,19 +219,23 @@ fn broker_settings(bundle: &mut Bundle) -> Option<Found<ServerProperties>> {
         let place = |found: &Found<ServerProperties>| {
             format!("{}:{}", evidence.path(found.file).display(), found.value.line(name).unwrap_or(0))
         };
-        for (_, other) in sources.iter().filter(|_| affects_memory(name)) {
+        for (other_source, other) in sources.iter().filter(|_| affects_memory(name)) {
             if let Some(differing) =
                 other.value.text(name).filter(|other| other.replace(' ', "") != value.replace(' ', ""))
             {
                 let (value, differing, here, there) =
                     (excerpt(value), excerpt(differing), place(winner), place(other));
-                push_bounded(
-                    &mut bundle.details.conflicts,
-                    text!(
-                        "{name} is {value} in {here} and {differing} in {there}; {value} was used",
-                        "{name} 在 {here} 为 {value}，在 {there} 为 {differing}；采用 {value}"
-                    ),
+                let mut conflict = text!(
+                    "{name} is {value} in {here} and {differing} in {there}; {value} was used",
+                    "{name} 在 {here} 为 {value}，在 {there} 为 {differing}；采用 {value}"
                 );
+                if *other_source == Source::Logged && source != Source::Described {
+                    conflict = text!(
+                        "{conflict}, but the log may show a dynamic config: capture with --bootstrap-server",
+                        "{conflict}，但日志中的值可能是动态配置：请在采集时加上 --bootstrap-server"; conflict
+                    );
+                }
+                push_bounded(&mut bundle.details.conflicts, conflict);
             }
         }
     }

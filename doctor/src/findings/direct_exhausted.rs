@@ -396,12 +396,7 @@ fn thread_cache(
     let used = usage.map(|(used, _)| used).or(model.sizes.direct).or(plan.as_ref().map(JvmPlan::peak_bytes));
     let mut remedies = Vec::new();
     if facts.max_cached_buffer().is_none_or(|cap| cap > CAP_BYTES) {
-        // In a small pool, the most that all threads could still cache says nothing about what they do cache.
-        let estimate = used
-            .zip(plan.as_ref().map(JvmPlan::kept_bytes))
-            .map(|(used, kept)| if kept > used / 2 { used } else { used - kept });
-        remedies
-            .extend(fixes::empty_caches(model, dump.map(|dump| above(dump.heap, CAP_BYTES)).or(estimate)));
+        remedies.extend(fixes::empty_caches(model, dump.map(|dump| above(dump.heap, CAP_BYTES)).or(used)));
     }
     if is_consumer(failure) {
         remedies.extend(fixes::smaller_fetches(model, failure.requested));
