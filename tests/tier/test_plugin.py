@@ -272,6 +272,7 @@ def test_a_failed_upload_is_replaced_while_every_deletion_fails(test, failures):
 
 
 @pytest.mark.seconds(10)
+@pytest.mark.alone
 def test_a_hung_deletion_restarts_the_plugin_only_after_the_running_copy(test):
     # A copy of 3 MB gets 11 s more than the deletion.
     with hosting(test, {"remote.log.storage.plugin.timeout.ms": 2000}) as server:
@@ -291,6 +292,7 @@ def test_a_hung_deletion_restarts_the_plugin_only_after_the_running_copy(test):
 
 
 @pytest.mark.seconds(20)
+@pytest.mark.alone
 def test_overlapping_copies_do_not_postpone_a_restart(test):
     # Each copy takes 5 s, and the second partition's begin in the middle of the first one's.
     with hosting(test, {"remote.log.storage.plugin.timeout.ms": 2000}) as server:
