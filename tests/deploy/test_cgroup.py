@@ -77,7 +77,8 @@ def test_the_server_follows_the_plan_and_reports_a_limit_that_is_too_small(test)
         server = Weir(test, budget=None, prefix=group.prefix)
         file = server.dir / "server.properties"
         memory = page(server, "/memory")
-        equal((memory["limit"], memory["container"]), (64 * MIB, {"planned": 128 * MIB, "limit": 128 * MIB, "limit_of": "the cgroup"}), "/memory")
+        container = {"planned": 128 * MIB, "page_cache": 1024 * MIB, "limit": 128 * MIB, "limit_of": "the cgroup"}
+        equal((memory["limit"], memory["container"]), (64 * MIB, container), "/memory")
         check(server.said("the cgroup has 128 MiB, so the budget is 64 MiB") and server.said("memory plan", f"limit_bytes={128 * MIB}"), server.tail())
         check(server.said("disk space", "free_bytes=") and not server.said("exceeds the memory"), server.tail())
         equal(page(server, "/health")["status"], "ok", "the status")
