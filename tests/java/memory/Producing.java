@@ -107,9 +107,8 @@ public final class Producing {
 
     static String callback() throws Exception {
         int records = (int) (2 * bean("MemoryLimitBytes") / RECORD_BYTES);
-        try (KafkaProducer<byte[], byte[]> producer = producer("max.block.ms", "2000")) {
+        try (KafkaProducer<byte[], byte[]> producer = producer()) {
             List<Future<?>> sent = new ArrayList<>();
-            producer.partitionsFor("out");
             producer.send(record(1), (metadata, failure) -> {
                 // Only a send that has failed is done before this callback returns.
                 do {
