@@ -7,7 +7,7 @@ import pytest
 
 from manual.test_commands import Terminal
 from weirtest import brokers, server_log
-from weirtest.kit import check, equal
+from weirtest.kit import check, equal, wait_until
 from weirtest.podman import Podman, image
 from weirtest.weir import fill, read_all
 
@@ -23,7 +23,8 @@ class ComposeTerminal(Terminal):
             "DOCKER_HOST": podman.serve(), "DOCKER_CONFIG": str(test.scratch), "COMPOSE_FILE": ":".join(map(str, files))})
         self.test, self.podman = test, podman
         self.services = json.loads(test.run(COMPOSE, "--file", files[0], "config", "--format=json"))["services"]
-        files[1].write_text(json.dumps({"services": {name: {"image": built_image} for name in self.services}}))
+        # Without a server of its own, a container would get public ones after podman's resolver, and wait for them in vain.
+        files[1].write_text(json.dumps({"services": {name: {"image": built_image, "dns": ["127.0.0.1"]} for name in self.services}}))
 
     def run(self, command):
         if command.endswith(" down"):
@@ -34,7 +35,15 @@ class ComposeTerminal(Terminal):
             while concurrent.futures.wait([output], timeout=2).not_done:
                 for name in self.running():
                     self.podman.attempt("healthcheck", "run", name)
-            return output.result()
+        if " stop " in command:
+            self.await_resolver(stopped=command.split()[-1])
+        return output.result()
+
+    def await_resolver(self, stopped):
+        """podman restarts its resolver in the background when a container stops."""
+        def resolves(name):
+            return self.podman.attempt("exec", self.running()[0], "getent", "hosts", name).returncode == 0
+        wait_until(lambda: all(resolves(it) == (it != stopped) for it in self.services), "podman's resolver has restarted")
 
     def running(self):
         return self.podman("ps", "--format={{.Names}}").split()
