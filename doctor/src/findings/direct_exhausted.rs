@@ -396,7 +396,8 @@ fn thread_cache(
     let used = usage.map(|(used, _)| used).or(model.sizes.direct).or(plan.as_ref().map(JvmPlan::peak_bytes));
     let mut remedies = Vec::new();
     if facts.max_cached_buffer().is_none_or(|cap| cap > CAP_BYTES) {
-        remedies.extend(fixes::empty_caches(model, dump.map(|dump| above(dump.heap, CAP_BYTES)).or(used)));
+        let most = dump.map(|dump| above(dump.heap, CAP_BYTES)).or(plan.as_ref().and(used));
+        remedies.extend(fixes::empty_caches(model, most));
     }
     if is_consumer(failure) {
         remedies.extend(fixes::smaller_fetches(model, failure.requested));
@@ -575,8 +576,8 @@ mod tests {
         );
         assert!(found.cause.en.contains("network threads"), "{found:?}");
         assert_eq!(found.evidence[0].line, 2);
-        // The fix frees all but 1 MiB for each of 80 network threads, 8 handlers and a log cleaner.
-        assert_eq!(found.remedies[0].frees_bytes, Some(2_146_611_245 - 89 * 1_048_576));
+        // Without a dump, only the bytes in use bound what the fix frees.
+        assert_eq!(found.remedies[0].frees_bytes, Some(2_146_611_245));
         let smaller = "78.70 MiB, which the agent's status lists, then set socket.request.max.bytes=17070340";
         assert!(found.remedies.iter().any(|remedy| remedy.action.en.contains(smaller)), "{found:?}");
         // Without a dump, nothing shows what the threads of one pool hold.

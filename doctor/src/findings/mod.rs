@@ -340,9 +340,8 @@ pub(crate) mod tests {
                 .en
                 .contains("77,908,729 bytes requested, 42.86 MiB free of 16.00 GiB (44,944,733")
         );
-        // The first recommended fix frees all but 1 MiB of cached buffers per thread. There are 80 network threads, 40
-        // request handlers, 200 remote log readers and one log cleaner.
-        assert_eq!(exhausted.remedies[0].frees_bytes, Some(17_134_924_451 - 321 * 1_048_576));
+        // Without a dump, only the bytes in use bound what the first fix frees.
+        assert_eq!(exhausted.remedies[0].frees_bytes, Some(17_134_924_451));
         let limit = find("limit-in-force");
         assert!(
             limit.cause.en.contains("-XX:MaxDirectMemorySize is not set") && limit.evidence.len() == 2,
