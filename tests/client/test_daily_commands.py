@@ -6,7 +6,6 @@ import pty
 import re
 import socket
 import subprocess
-import time
 from datetime import UTC, datetime
 
 import pytest
@@ -69,7 +68,7 @@ def test_deleting_records(t):
     # Three records fill a segment, and the first one's only fresh record gets deleted.
     unordered = t.topic(segment_bytes=1 << 20)
     for days in (0, 3, 3, 0):
-        batch = frames.batch([bytes(300_000)], int(time.time() - days * 86_400) * 1000)
+        batch = frames.batch([bytes(300_000)], int(datetime.now(UTC).timestamp() - days * 86_400) * 1000)
         equal(wire.Wire(t.bootstrap).produce(unordered, 0, batch)[0], 0, "Produce")
     records("delete", unordered, "--before-offset", 1, "--force")
     refusal = records.run("delete", unordered, "--older-than", "2d", "--force").stderr
