@@ -31,7 +31,7 @@ class Backlog:
     def __init__(self, test, record_bytes, heap_mb=HEAP_MB):
         self.heap_mb = heap_mb
         self.test, self.record_bytes, self.count, self.process, self.lines = test, record_bytes, 0, None, []
-        self.server = Weir(test, overrides={"group.initial.rebalance.delay.ms": 0})
+        self.server = Weir(test, overrides={"group.initial.rebalance.delay.ms": 0, "num.partitions": 1})
         equal(self.server.wire().create_topic("backlog", PARTITIONS), 0, "the error of CreateTopics")
 
     def fill(self, total_bytes=10 * HEAP_MB << 20):
@@ -167,7 +167,7 @@ def test_debezium(test, has_agent):
                           for at, table in enumerate(tables))) as port:
         connectors = [{"connector.class": "io.debezium.connector.postgresql.PostgresConnector", "database.hostname": "127.0.0.1",
                        "database.port": port, "database.user": "weir", "database.dbname": "postgres", "plugin.name": "pgoutput", "slot.name": it,
-                       "publication.name": it, "topic.prefix": it, "table.include.list": f"public.{it}"} for it in tables]
+                       "topic.prefix": it, "table.include.list": f"public.{it}", "snapshot.mode": "initial_only"} for it in tables]
         files = backlog.connect_files(backlog.server.bootstrap, *connectors, converter="org.apache.kafka.connect.json.JsonConverter")
         backlog.start(has_agent, STANDALONE, *files, jars=libs("debezium"))
         backlog.await_alive(lambda: min(ends()) > 0, "the first rows at the target")
