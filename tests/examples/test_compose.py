@@ -12,6 +12,8 @@ from weirtest.podman import Podman, image
 from weirtest.weir import fill, read_all
 
 COMPOSE = brokers.INTEROP / "compose/bin/docker-compose"
+# The gateway of the first network that podman creates.
+RESOLVER = "10.89.0.1"
 
 
 class ComposeTerminal(Terminal):
@@ -23,8 +25,8 @@ class ComposeTerminal(Terminal):
             "DOCKER_HOST": podman.serve(), "DOCKER_CONFIG": str(test.scratch), "COMPOSE_FILE": ":".join(map(str, files))})
         self.test, self.podman = test, podman
         self.services = json.loads(test.run(COMPOSE, "--file", files[0], "config", "--format=json"))["services"]
-        # Without a server of its own, a container would get public ones after podman's resolver, and wait for them in vain.
-        files[1].write_text(json.dumps({"services": {name: {"image": built_image, "dns": ["127.0.0.1"]} for name in self.services}}))
+        # A container would otherwise also get public name servers, and wait for them in vain.
+        files[1].write_text(json.dumps({"services": {name: {"image": built_image, "dns": [RESOLVER]} for name in self.services}}))
 
     def run(self, command):
         if command.endswith(" down"):
