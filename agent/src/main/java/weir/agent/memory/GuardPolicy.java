@@ -18,7 +18,7 @@ import java.util.function.LongSupplier;
  * stays there for the next time. It depends on the longest such wait and not on their sum, so repeated stalls do not exhaust the heap.
  */
 final class GuardPolicy {
-    /** The ceiling's share of the headroom after a wait of so many seconds. An application that stays below the first never waits. */
+    /** The ceiling's share of the headroom after a wait of so many seconds. */
     private static final int[] WAIT_SECONDS = {0, 5, 30, 600};
     private static final double[] CEILINGS = {0.86, 0.90, 0.92, 0.95};
     /** After a false suspicion, the next comes no earlier than this, so that the collector can usually remove the garbage by itself. */
