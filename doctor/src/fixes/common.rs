@@ -170,6 +170,11 @@ pub(crate) fn now(model: &Model<'_>, value: Option<impl std::fmt::Display>) -> T
         .map_or("".into(), |value| text!(" (now {value})", "（现为 {value}）"))
 }
 
+/// Whether a setting's present value is below the new one or within a tenth of it, so that lowering it would not help.
+pub(super) fn is_reached(now: u64, new: u64) -> bool {
+    now - now / 10 <= new
+}
+
 /// Words a client's setting for each of its places, and adds their prefixes to `fix`. `print` gets a prefix and the present value.
 pub(super) fn in_places(
     model: &Model<'_>,
@@ -350,7 +355,7 @@ pub(crate) fn smaller_fetches(model: &Model<'_>, failed: Option<u64>) -> Option<
     let smaller = fitting.min(most).clamp(DEFAULT_PARTITION_BYTES, DEFAULT_FETCH_BYTES);
     let name = "fetch.max.bytes";
     if smaller >= fetches.fetch
-        || model.present(name).is_some_and(|now| now - now / 10 <= smaller)
+        || model.present(name).is_some_and(|now| is_reached(now, smaller))
         || fetches.is_one_batch(failed)
         || in_direct.is_some_and(|room| room < smaller / 2)
     {

@@ -6,7 +6,7 @@
 //!
 //! A lower number of threads follows their measured load. A fix whose limits do not fit in the container also names the container that they need.
 
-use super::common::{measure_again, take_dump};
+use super::common::{is_reached, measure_again, take_dump};
 use super::fix::{CAPTURE, Fix, To};
 use crate::catalog::{CACHE_CAP, CONTAINER, DIRECT, HEAP, NATIVE, Side};
 use crate::causes::place::places;
@@ -36,7 +36,7 @@ pub(crate) fn without_proof(model: &Model<'_>, fixes: &mut Vec<Fix>, is_perishab
     }
 }
 
-/// The first setting of a fix with its present value, if each one is already below its new value or within a tenth of it.
+/// The first setting of a fix with its present value, if each one has already reached its new value.
 /// `side` is the kind of client that the settings are for.
 pub(crate) fn in_force(model: &Model<'_>, side: Option<Side>, fix: &Fix) -> Option<(&'static str, u64)> {
     let present = |name| match side {
@@ -44,7 +44,7 @@ pub(crate) fn in_force(model: &Model<'_>, side: Option<Side>, fix: &Fix) -> Opti
         None => model.present(name),
     };
     let values = fix.changes.iter().filter_map(|(name, _)| Some((*name, fix.value(name)?)));
-    let present = values.map(|(name, new)| Some((name, present(name).filter(|now| now - now / 10 <= new)?)));
+    let present = values.map(|(name, new)| Some((name, present(name).filter(|now| is_reached(*now, new))?)));
     present.collect::<Option<Vec<_>>>()?.first().copied()
 }
 
