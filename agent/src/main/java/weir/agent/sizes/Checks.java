@@ -307,14 +307,21 @@ final class Checks extends SizeProbe {
         String message = "weir-agent: " + reason;
         for (String name : exceptionClasses) {
             try {
-                Class<? extends RuntimeException> type = Class.forName(name, true, kafka).asSubclass(RuntimeException.class);
-                work.refusal = exceptionClasses == CLEANING_ABORTED ? type.getConstructor().newInstance()
-                    : type.getConstructor(String.class).newInstance(message);
+                work.refusal = create(Class.forName(name, true, kafka).asSubclass(RuntimeException.class), message);
                 break;
             } catch (ReflectiveOperationException e) {
                 work.refusal = new IllegalStateException(message, e);
             }
         }
         return work.refusal;
+    }
+
+    private static RuntimeException create(Class<? extends RuntimeException> type, String message) throws ReflectiveOperationException {
+        try {
+            return type.getConstructor(String.class).newInstance(message);
+        } catch (NoSuchMethodException e) {
+            // LogCleaningAbortedException takes no message.
+            return type.getConstructor().newInstance();
+        }
     }
 }
