@@ -246,13 +246,13 @@ def test_large_buffers_come_from_a_pool(test, version, queued_bytes):
         test.prove("uploads from before the attach are charged, and Kafka's own pool keeps its limit")
 
 
-def check_unfit_request(test, broker, status):
+def check_unfit_request(test, broker, status, failed_allocations=0):
     with contextlib.closing(Wire(broker.bootstrap)) as client, contextlib.suppress(ConnectionResetError):
         client.socket.sendall(batches.produce_prefix("local", 0, 99 * MIB))
         equal(client.socket.recv(1), b"", "the response to a request that cannot fit")
     wait_until(lambda: re.search(r"cannot hold.* api=PRODUCE client=tests", broker.log.read_text()), "the log names the sender")
     limited = status("limited")[0]
-    equal((limited["refusals"], limited["failed_allocations"], status("held")), ("1", "0", []), "refusals, failures and leases")
+    equal((limited["refusals"], int(limited["failed_allocations"]), status("held")), ("1", failed_allocations, []), "refusals, failures and leases")
     test.prove("a request that the heap cannot hold is closed and named")
 
 
@@ -302,22 +302,34 @@ def check_default_requests(test, broker, status):
     test.prove("requests of the default size that exceed the heap together are all served, and a wait beyond its timeout is reported")
 
 
+@contextlib.contextmanager
+def small_broker(test, version, heap, *options):
+    """Yields a broker with the topic `local`, and a function that returns one kind of its status rows."""
+    options = ["-XX:TieredStopAtLevel=1", *options, agent.flag("heap=16MiB")]
+    properties = {"log.cleaner.dedupe.buffer.size": 4 * MIB, "socket.listen.backlog.size": 200}
+    with brokers.shared(f"kafka-{version}", properties, test.scratch / "broker", heap=heap, java_options=options) as broker:
+        client = Wire(broker.bootstrap)
+        equal(client.create_topic("local"), 0, "CreateTopics")
+        wait_until(lambda: client.produce("local", 0, SMALL)[0] == 0, "the topic has a leader")
+        yield broker, lambda kind: agent.rows(agent.run("status", broker.pid), kind)
+
+
 @pytest.mark.alone
 @pytest.mark.seconds(20)
 @pytest.mark.parametrize(("version", "option"), [
     (KAFKA_3, "ExitOnOutOfMemoryError"), pytest.param(KAFKA_4, "DisableExplicitGC", marks=pytest.mark.full)])
 def test_requests_beyond_a_small_heap(test, version, option):
-    options = ["-XX:TieredStopAtLevel=1", f"-XX:+{option}", agent.flag("heap=16MiB")]
-    properties = {"log.cleaner.dedupe.buffer.size": 4 * MIB, "socket.listen.backlog.size": 200}
-    with brokers.shared(f"kafka-{version}", properties, test.scratch / "broker", heap="112m", java_options=options) as broker:
-        def status(kind):
-            return agent.rows(agent.run("status", broker.pid), kind)
-        client = Wire(broker.bootstrap)
-        equal(client.create_topic("local"), 0, "CreateTopics")
-        wait_until(lambda: client.produce("local", 0, SMALL)[0] == 0, "the topic has a leader")
+    with small_broker(test, version, "112m", f"-XX:+{option}") as (broker, status):
         check_default_requests(test, broker, status)
         check_unfit_request(test, broker, status)
         check_slow_fetches(test, broker, status)
+
+
+def test_a_failed_allocation_closes_only_its_connection(test):
+    """The free heap exceeds the request, but neither generation can hold it."""
+    with small_broker(test, KAFKA_3, "180m", "-XX:-UseG1GC", "-XX:+UseSerialGC", "-Xmn90m") as (broker, status):
+        check_unfit_request(test, broker, status, failed_allocations=1)
+        equal(Wire(broker.bootstrap).produce("local", 0, batches.build([bytes(500_000)]))[0], 0, "the error of the next request")
 
 
 @pytest.mark.parametrize("simulation", ["PoolSimulation", "OverloadSimulation"])
