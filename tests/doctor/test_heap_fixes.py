@@ -16,6 +16,7 @@ import pytest
 
 from doctor import broker_loads, containers
 from weirtest import brokers, cgroups, frames, jvm, kit, plugins
+from weirtest.logins import write_properties
 
 MIB = 1 << 20
 AMPLE_BYTES = 2048 * MIB
@@ -108,11 +109,6 @@ def java_home(jdk: int) -> Path:
         if re.search(rf'^JAVA_VERSION="{jdk}\b', release.read_text(), re.MULTILINE):
             return release.parent
     raise kit.Skipped(f"JDK {jdk} is missing")
-
-
-def write_properties(file: Path, values: dict[str, object]) -> Path:
-    file.write_text("".join(f"{name}={value}\n" for name, value in values.items()))
-    return file
 
 
 def tls_listener(directory: Path) -> tuple[tuple[int, int], dict[str, object]]:
