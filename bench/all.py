@@ -75,13 +75,14 @@ def main() -> int:
     parser.add_argument("--tables", action="store_true")
     parser.add_argument("--binary", type=Path, default=brokers.BINARY, metavar="FILE", help="default: WEIR_BIN, or target/release/weir")
     parser.add_argument("--kind", help="what the pages call the build, such as packaged (default: the name of the binary's directory)")
+    parser.add_argument("--plain", type=Path, default=brokers.BINARY, metavar="FILE", help="the build of cargo install, with the same default")
     parser.add_argument("--root", type=Path, default=brokers.ROOT, metavar="DIRECTORY",
                         help="has the figures and the pages, and gets the logs in target/figures (default: this checkout)")
     options = parser.parse_intermixed_args()
     if unknown := [name for name in options.steps if name not in STEPS]:
         parser.error(f"unknown step {unknown[0]}: choose from {', '.join(STEPS)}")
     steps = {name: STEPS[name] for name in options.steps or STEPS}
-    root, binary = options.root.absolute(), options.binary.absolute()
+    root, binaries = options.root.absolute(), {name: (options.plain if it.is_plain else options.binary).absolute() for name, it in steps.items()}
     if options.list:
         measure.print_table([["step", "minutes", "command"], *([name, it.minutes, f"bench/{it.command}"] for name, it in steps.items())])
         print(f"These steps take about {sum(it.minutes for it in steps.values())} minutes on two cores.")
@@ -89,12 +90,15 @@ def main() -> int:
     if options.tables:
         pages.write(root)
         return 0
-    if missing := {str(path) for path in (binary, *(binary.parent / name for it in steps.values() for name in it.needs)) if not path.is_file()}:
+    files = (path for name, binary in binaries.items() for path in (binary, *map(binary.with_name, steps[name].needs)))
+    if missing := {str(it) for it in files if not it.is_file()}:
         parser.error(f"missing: {', '.join(sorted(missing))}; build them as bench/README.md says")
     (logs := root / "target" / "figures").mkdir(parents=True, exist_ok=True)
     rows, verdicts = [["step", "result", "minutes", "output"]], []
     for name, step in steps.items():
-        build, stored = store.build_of(binary, step.needs, options.kind or binary.parent.name), store.load(root).get(name)
+        binary = binaries[name]
+        kind = options.kind if options.kind and not step.is_plain else binary.parent.name
+        build, stored = store.build_of(binary, step.needs, kind), store.load(root).get(name)
         is_current = stored and (stored["build"]["sha256"], stored["machine"]) == (build["sha256"], store.this_machine())
         log, began = logs / f"{name}.log", time.monotonic()
         if stored and is_current and "verdict" in stored and not options.steps:

@@ -24,7 +24,7 @@ from weirtest.kit import check
 
 KAFKA, FLOOR = "kafka-4.4.0", "floor"
 GROUPS_PER_TOPIC = 2
-KAFKA_GATE = Gate(1, goal=5)
+KAFKA_GATE, PACKAGED_GATE = Gate(1, goal=5), Gate(3.6, goal=5)
 # Runs for so many seconds, and returns its figures.
 Turn = Callable[[float], dict[str, float]]
 
@@ -90,6 +90,7 @@ def main() -> int:
     paired.add_flags(parser, "--rounds", max_seconds=240)
     parser.add_argument("--only", choices=LOADS)
     parser.add_argument("--without-kafka", action="store_true")
+    parser.add_argument("--packaged", action="store_true", help="applies the gate of packaging/build.sh --pgo to the tailing load")
     parser.add_argument("--warm-up", type=float, default=90, metavar="SECONDS",
                         help="the shortest warm-up of Kafka; the clients of other brokers get a ninth")
     parser.add_argument("--seconds", type=float, default=2, help="of each turn")
@@ -98,7 +99,8 @@ def main() -> int:
     rows, comparisons = [["load", "broker", "records per CPU-second", "p50, ms", "p99, ms"]], []
     late = []
     for title in [options.only] if options.only else LOADS:
-        gates = {} if options.without_kafka else {KAFKA: KAFKA_GATE}
+        gate = PACKAGED_GATE if options.packaged and title == "tailing" else KAFKA_GATE
+        gates = {} if options.without_kafka else {KAFKA: gate}
         if title == "tailing":
             gates[FLOOR] = paired.NO_GATE
         results = measure_load(title, gates, options)
