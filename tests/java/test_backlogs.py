@@ -151,8 +151,9 @@ def postgres(statements):
 
 
 def test_debezium(test, has_agent):
-    """Each connector has a producer with its own buffer.memory. The JSON of a row, with its schema, has over 2,000 bytes."""
-    tables, backlog = [f"t{it}" for it in range(5)], Backlog(test, 2000, heap_mb=192)
+    """Each connector has a producer with its own buffer.memory, and a queue of about 25 MB that the agent cannot bound.
+    The JSON of a row, with its schema, has over 2,000 bytes."""
+    tables, backlog = [f"t{it}" for it in range(5)], Backlog(test, 2000, heap_mb=288)
     rows = 10 * (backlog.heap_mb << 20) // backlog.record_bytes // len(tables) + 1
     backlog.count = rows * len(tables)
 
