@@ -79,7 +79,8 @@ pub(crate) fn topic_charge_bytes(topic: &str) -> usize {
 #[derive(Debug, Default)]
 pub(crate) struct GroupOffsets {
     topics: Vec<Topic>,
-    /// Sorted. It is empty unless a topic was created again before the offsets of its predecessor were deleted.
+    /// Sorted. It is empty unless a topic was created again before the offsets of its predecessor were deleted, or an offset
+    /// without a topic id followed one with it.
     exceptions: Vec<Exception>,
     count: usize,
     bytes: usize,
@@ -186,7 +187,7 @@ impl GroupOffsets {
         self.remove_exception(name, partition);
         let (Ok(exception_at) | Err(exception_at)) = self.find_exception(name, partition);
         let Some(topic) = self.topics.get_mut(at) else { return };
-        if tag.is_other_than(topic.tag) {
+        if tag != topic.tag && topic.tag != Uuid::ZERO.into() {
             insert(&mut self.exceptions, exception_at, (Arc::clone(&topic.name), partition, tag));
             self.bytes += EXCEPTION_BYTES;
         } else {
@@ -248,13 +249,13 @@ mod tests {
     fn each_offset_keeps_the_id_of_its_own_topic() {
         let (mut offsets, name) = (GroupOffsets::default(), Arc::from("orders"));
         let (old, new) = (Uuid([1; 16]), Uuid([2; 16]));
-        for (id, partition) in [(old, 0), (old, 1), (new, 1), (new, 2), (old, 2)] {
+        for (id, partition) in [(old, 0), (old, 1), (new, 1), (new, 2), (old, 2), (Uuid::ZERO, 3)] {
             offsets.put(&name, id, partition, offset(5, ""));
         }
-        let tags = [0, 1, 2].map(|it| offsets.get_with_tag("orders", it).unwrap().1);
-        assert_eq!(tags, [old, new, old].map(TopicTag::from));
+        let tags = [0, 1, 2, 3].map(|it| offsets.get_with_tag("orders", it).unwrap().1);
+        assert_eq!(tags, [old, new, old, Uuid::ZERO].map(TopicTag::from));
         assert_eq!(offsets.bytes(), offsets.recount_bytes());
-        assert!([0, 1, 2].iter().all(|it| offsets.remove("orders", *it)));
+        assert!([0, 1, 2, 3].iter().all(|it| offsets.remove("orders", *it)));
         assert_eq!(offsets.bytes(), 0);
     }
 
