@@ -113,6 +113,19 @@ pub(crate) fn reason_text(reason: Option<&str>) -> String {
 }
 
 impl Shard {
+    /// The checks that need no group. A request that fails them must not convert an empty group of another protocol.
+    pub(super) fn check_join(&self, request: &JoinGroup) -> Result<(), GroupError> {
+        let (min_ms, max_ms) = (self.config.min_session_timeout_ms, self.config.max_session_timeout_ms);
+        let timeout_ms = request.session_timeout_ms;
+        if request.group_id.is_empty() {
+            Err(GroupError::InvalidGroupId)
+        } else if !(min_ms..=max_ms).contains(&timeout_ms) {
+            Err(GroupError::InvalidSessionTimeout { timeout_ms, min_ms, max_ms })
+        } else {
+            Ok(())
+        }
+    }
+
     pub(crate) fn join_group(
         &mut self,
         now_ms: i64,
@@ -121,18 +134,6 @@ impl Shard {
         effects: &mut Effects,
     ) {
         let (groups, mut turn) = self.turn(now_ms, effects);
-        if request.group_id.is_empty() {
-            return turn.respond_to_join(
-                token,
-                JoinGroupReply::refused(request.member_id, GroupError::InvalidGroupId),
-            );
-        }
-        let (min_ms, max_ms) = (turn.config.min_session_timeout_ms, turn.config.max_session_timeout_ms);
-        let timeout_ms = request.session_timeout_ms;
-        if !(min_ms..=max_ms).contains(&timeout_ms) {
-            let error = GroupError::InvalidSessionTimeout { timeout_ms, min_ms, max_ms };
-            return turn.respond_to_join(token, JoinGroupReply::refused(request.member_id, error));
-        }
         let group_id: Arc<str> = match groups.get_key_value(request.group_id.as_str()) {
             Some((id, _)) => Arc::clone(id),
             // Only a JoinGroup without a member id may create a group.

@@ -225,13 +225,7 @@ impl Shard {
     /// Handles a request. Its response is in the effects of this call or of a later one, exactly once.
     pub fn handle(&mut self, now_ms: i64, token: Token, command: Command) -> Effects {
         let mut effects = Effects::default();
-        if let Err(error) = self.check_serving() {
-            effects.replies.push((token, refusal(command, error)));
-            return effects;
-        }
-        let size_bytes = longest_string(&command);
-        if size_bytes > MAX_STRING_BYTES {
-            let error = GroupError::MessageTooLarge { size_bytes, limit_bytes: MAX_STRING_BYTES };
+        if let Err(error) = self.check(&command) {
             effects.replies.push((token, refusal(command, error)));
             return effects;
         }
@@ -247,6 +241,15 @@ impl Shard {
             Command::DeleteGroups(request) => self.delete_groups(token, request, &mut effects),
         }
         effects
+    }
+
+    fn check(&self, command: &Command) -> Result<(), GroupError> {
+        self.check_serving()?;
+        let size_bytes = longest_string(command);
+        if size_bytes > MAX_STRING_BYTES {
+            return Err(GroupError::MessageTooLarge { size_bytes, limit_bytes: MAX_STRING_BYTES });
+        }
+        if let Command::JoinGroup(request) = command { self.check_join(request) } else { Ok(()) }
     }
 
     /// Tells the shard the result of an append: its base offset, or why it is not in the log. Results may come in any order,

@@ -325,6 +325,12 @@ fn a_leaving_streams_member_is_logged_and_starts_the_retention_of_offsets() {
         })
     });
     assert!(notices.iter().any(|it| it.to_string().ends_with("member 1 left")), "{notices:?}");
+    // A classic client's invalid request does not replace the group.
+    let join = weir_coordinator::JoinGroup {
+        session_timeout_ms: 3_000,
+        ..crate::harness::Broker::default().join_request("g", "")
+    };
+    world.run(|shard, now_ms| ((), shard.handle(now_ms, Token(0), Command::JoinGroup(join))));
     world.restart();
     for (days, expected) in [(6, 1), (2, 0)] {
         world.now_ms += days * DAY_MS;

@@ -36,10 +36,7 @@ impl Shard {
         effects: &mut Effects,
     ) -> Option<Command> {
         let group_id = match &command {
-            Command::JoinGroup(request) => {
-                let valid = self.config.min_session_timeout_ms..=self.config.max_session_timeout_ms;
-                valid.contains(&request.session_timeout_ms).then_some(&request.group_id)
-            }
+            Command::JoinGroup(request) => Some(&request.group_id),
             Command::SyncGroup(request) => Some(&request.group_id),
             Command::Heartbeat(request) => Some(&request.group_id),
             Command::LeaveGroup(request) => Some(&request.group_id),
