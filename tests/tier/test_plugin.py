@@ -1,5 +1,6 @@
 """A Java RemoteStorageManager in weir's child process. bench/replay.py shares one on HDFS with Kafka."""
 
+import contextlib
 import json
 import os
 import random
@@ -291,25 +292,43 @@ def test_a_hung_deletion_restarts_the_plugin_only_after_the_running_copy(test):
         test.prove("a copy that outlasts the timeout of a hung deletion finishes, and the restart follows")
 
 
-@pytest.mark.seconds(20)
-@pytest.mark.alone
-def test_overlapping_copies_do_not_postpone_a_restart(test):
-    # Each copy takes 5 s, and the second partition's begin in the middle of the first one's.
+@contextlib.contextmanager
+def overlapping_copies(test, fault):
+    """Each copy takes 5 s, and the second partition's begin in the middle of the first one's. The topic t is in the store."""
     with hosting(test, {"remote.log.storage.plugin.timeout.ms": 2000}) as server:
         client = with_history(server, "t", 33)
-        server.store.set_fault("slow copies and hung deletions")
+        server.store.set_fault(f"slow copies and {fault}")
         for topic in ("first", "second"):
             tiered_topic(client, topic, config={"internal.segment.bytes": 3 * MIB})
             for _ in range(3 * 8 + 1):
                 equal(client.produce(topic, 0, frames.batch([bytes(1_000_000)], TIME))[0], 0, "Produce")
             wait_until(lambda topic=topic: server.store.base_offsets(topic), "the copy has begun")
             time.sleep(2.5)
-        client.delete_records("t", 0, 30)
-        wait_until(lambda: "hung in a deletion" in health(server)["problems"].get("storage_plugin", ""), "the restart")
-        check(len(server.segments("first")) > 1, "the restart has waited for the whole backlog")
+        yield server, client
         server.store.set_fault("")
         await_offloaded(server, "second")
-        test.prove("new copies wait for the restart of a hung plug-in")
+
+
+@pytest.mark.seconds(20)
+@pytest.mark.alone
+def test_overlapping_copies_do_not_postpone_the_restart_for_a_read(test):
+    with overlapping_copies(test, "hung reads of t") as (server, client):
+        equal(list_offset(client, "t", TIME, timeout_ms=100)["error"], REQUEST_TIMED_OUT, "ListOffsets")
+        wait_until(lambda: "hung in a read" in health(server)["problems"].get("storage_plugin", ""), "the restart")
+        check(len(server.segments("first")) > 1, "the restart has waited for the whole backlog")
+    test.prove("new copies wait for the restart of a plug-in that hangs in a read")
+
+
+@pytest.mark.seconds(20)
+@pytest.mark.alone
+def test_a_hung_deletion_holds_no_copy_back(test):
+    with overlapping_copies(test, "hung deletions") as (server, client):
+        client.delete_records("t", 0, 30)
+        wait_until(lambda: "hung in a deletion" in server.log.read_text(), "the warning")
+        begun = len(server.store.base_offsets("first"))
+        wait_until(lambda: len(server.store.base_offsets("first")) > begun, "another copy")
+        check("storage_plugin" not in health(server)["problems"], "the copy has waited for a restart")
+    test.prove("new copies begin beside a hung deletion")
 
 
 @pytest.mark.seconds(10)

@@ -144,7 +144,7 @@ public final class FaultyStorage extends OneFileStorage {
         Files.createDirectories(root.resolve(name).getParent());
         Path file = Files.createFile(root.resolve(name));
         String fault = misbehave();
-        if (fault.equals("slow copies and hung deletions")) {
+        if (fault.startsWith("slow copies")) {
             LockSupport.parkNanos(TimeUnit.SECONDS.toNanos(5));
         } else if (fault.equals("buffers")) {
             byte[] buffer = new byte[25 << 20];
@@ -157,6 +157,9 @@ public final class FaultyStorage extends OneFileStorage {
     @Override
     InputStream open(String name, long position) throws IOException {
         String fault = misbehave();
+        while (fault.equals("slow copies and hung reads of t") && name.contains("/t-0/")) {
+            LockSupport.park();
+        }
         if (fault.equals("short")) {
             return InputStream.nullInputStream();
         } else if (fault.equals("unreadable")) {

@@ -3,7 +3,7 @@
 //! The child writes what it reads into the cache's files, so no record passes through this process. A call cannot be
 //! cancelled: it keeps its slot until the child responds or is gone, and one that takes too long has the child restarted.
 //! A restart waits for the copies that run within their time, because it could otherwise keep a long copy from ever
-//! finishing. New copies wait for the restart.
+//! finishing. New copies wait for the restart, unless only a deletion hangs.
 //! A read may name any byte: the child continues the stream of an earlier read, or begins one at a position from the offset
 //! index, as Kafka does.
 //!
@@ -293,6 +293,9 @@ impl Plugin {
             let reason = format!("hung in a {what} for {ms} ms (remote.log.storage.plugin.timeout.ms)");
             if self.is_copying() {
                 tracing::warn!("the storage plug-in {reason}; it will be restarted when no copy is running");
+                if matches!(call, Call::Delete) {
+                    continue;
+                }
             }
             tokio::select! {
                 response = &mut pending => break response,
