@@ -37,6 +37,9 @@ public final class BusyHeap implements Pool.Holder {
             case "uploads":
                 it.uploads();
                 break;
+            case "fragments":
+                it.fragments();
+                break;
             default:
                 throw new IllegalArgumentException(arguments[0]);
         }
@@ -126,6 +129,18 @@ public final class BusyHeap implements Pool.Holder {
         checks.leave(null);
         expect(budget.clients.waitingCount(), 0);
         System.out.println("proved: uploads get only the heap that a decoded batch leaves, until that batch ends");
+    }
+
+    /** G1 does not move a large array, so a small one in the middle divides the free heap. */
+    private void fragments() {
+        System.gc();
+        live.add(new byte[55 * MIB]);
+        live.set(0, new byte[2 * MIB]);
+        expect(decode(80), "InvalidRecordException");
+        expect(decode(45), "accepted");
+        live.clear();
+        expect(decode(80), "accepted");
+        System.out.println("proved: an array that fits in the free heap but in none of its gaps is refused");
     }
 
     /** Fills the heap with live objects. */

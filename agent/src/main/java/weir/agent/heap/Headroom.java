@@ -1,19 +1,14 @@
 package weir.agent.heap;
 
-import java.lang.management.ManagementFactory;
-import java.lang.management.MemoryType;
 import java.util.HashSet;
 import java.util.Set;
 import java.util.function.LongSupplier;
-import javax.management.JMException;
-import javax.management.openmbean.CompositeData;
 import weir.agent.core.Collector;
 
 /** Measures what the heap can hold. A trial allocation cannot do that, because -XX:+ExitOnOutOfMemoryError would end the JVM. */
 public final class Headroom {
     /** Returned bytes may free this many times as much, because sizes are estimates and large arrays fill whole regions. */
     private static final int MAX_FOOTPRINT_FACTOR = 4;
-    private static final int ARRAY_HEADER_BYTES = 16;
     public final long maxBytes = Runtime.getRuntime().maxMemory();
     /** A thread may allocate this much between two measurements. */
     public final long stepBytes = maxBytes / 64;
@@ -84,7 +79,13 @@ public final class Headroom {
         long usedBytes = neededBytes > capacityBytes ? Collector.usedBytes()
             : collectDownTo(capacityBytes - promisedBytes - neededBytes, 0);
         long busyBytes = Math.min(usedBytes, Math.max(busyBefore, busyBytes()) - decodedBytes);
-        Room room = new Room(capacityBytes - promisedBytes - usedBytes, promisedBytes + busyBytes);
+        long freeBytes = capacityBytes - promisedBytes - usedBytes;
+        // A gap for a later array would say nothing about that time.
+        if (neededBytes <= freeBytes && bytes >= arrayBytes && arrayBytes > marginBytes) {
+            long shortageBytes = gapShortageBytes(arrayBytes);
+            freeBytes = shortageBytes > 0 ? neededBytes - shortageBytes : freeBytes;
+        }
+        Room room = new Room(freeBytes, promisedBytes + busyBytes);
         if (neededBytes <= room.freeBytes) {
             claim.decodedBytes += bytes;
             claim.promisedBytes = bytes;
@@ -142,20 +143,36 @@ public final class Headroom {
         usedBytes = Collector.usedBytes();
         // With Kafka's -XX:+ExplicitGCInvokesConcurrent, that can leave much garbage.
         if (usedBytes > limitBytes + toleratedBytes) {
-            long busyBefore = busyBytes();
-            collectedAtNs = Collector.collectFully() ? Long.valueOf(System.nanoTime()) : null;
-            usedBytes = Collector.usedBytes();
-            liveBytes = usedBytes;
-            liveBusyBytes = Math.max(busyBefore, busyBytes());
+            collectFully();
+            usedBytes = liveBytes;
         }
         return usedBytes;
     }
 
-    /** G1 gives whole regions to an array of more than half a region. */
+    /** What the largest gap in the heap lacks for this array, or a negative number. The other threads get a step of it. */
+    private long gapShortageBytes(long arrayBytes) {
+        LongSupplier shortage = () -> layout().footprintBytes(arrayBytes) + stepBytes - layout().largestGapBytes();
+        long bytes = shortage.getAsLong();
+        if (bytes > 0) {
+            Collector.collect();
+            bytes = shortage.getAsLong();
+        }
+        if (bytes > 0 && !isRecent(collectedAtNs)) {
+            collectFully();
+            bytes = shortage.getAsLong();
+        }
+        return bytes;
+    }
+
+    private void collectFully() {
+        long busyBefore = busyBytes();
+        collectedAtNs = Collector.collectFully() ? Long.valueOf(System.nanoTime()) : null;
+        liveBytes = Collector.usedBytes();
+        liveBusyBytes = Math.max(busyBefore, busyBytes());
+    }
+
     public long footprintBytes(int arrayBytes) {
-        long bytes = (long) arrayBytes + ARRAY_HEADER_BYTES;
-        long regionBytes = layout().regionBytes;
-        return regionBytes == 0 || bytes <= regionBytes / 2 ? bytes : (bytes + regionBytes - 1) / regionBytes * regionBytes;
+        return layout().footprintBytes(arrayBytes);
     }
 
     private static boolean isRecent(Long timeNs) {
@@ -193,28 +210,6 @@ public final class Headroom {
         Room(long freeBytes, long busyBytes) {
             this.freeBytes = freeBytes;
             this.busyBytes = busyBytes;
-        }
-    }
-
-    /** Its fields are final, so threads can share it without a lock. */
-    private static final class Layout {
-        /** An array must fit in one generation. */
-        final long largestPoolBytes;
-        /** 0 unless the collector is G1. */
-        final long regionBytes = regionBytes();
-
-        Layout(long maxBytes) {
-            largestPoolBytes = ManagementFactory.getMemoryPoolMXBeans().stream().filter(pool -> pool.getType() == MemoryType.HEAP)
-                .mapToLong(pool -> pool.getUsage().getMax()).filter(bytes -> bytes > 0).max().orElse(maxBytes);
-        }
-
-        private static long regionBytes() {
-            try {
-                Object option = Collector.invoke("HotSpotDiagnostic", "getVMOption", "G1HeapRegionSize");
-                return Long.parseLong((String) ((CompositeData) option).get("value"));
-            } catch (JMException | RuntimeException e) {
-                return 0;
-            }
         }
     }
 }
