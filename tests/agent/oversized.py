@@ -45,6 +45,13 @@ def empty_headers(count):
     return batch(gzipped(_varint(len(start) + 2 * count) + start, 2 * count))
 
 
+def many_headers(records, headers, key_bytes):
+    """Records with different keys, whose headers have no value."""
+    tail = _varint(0) + _varint(headers) + (_varint(key_bytes) + b"k" * key_bytes + _varint(0)) * headers
+    bodies = (b"\0\0" + _varint(index) + _varint(4) + struct.pack(">i", index) + tail for index in range(records))
+    return batch(gzipped(b"".join(_varint(len(it)) + it for it in bodies)), records)
+
+
 def large_header(key, value_bytes):
     start = b"\0\0\0\0\0" + _varint(1) + _varint(len(key)) + key + _varint(value_bytes)
     return batch(gzipped(_varint(len(start) + value_bytes) + start, value_bytes))

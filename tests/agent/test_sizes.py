@@ -147,6 +147,15 @@ def check_large_records(test, kafka):
     test.prove(f"the cleaner holds the largest record that a compacted topic accepts: {size_bytes // MIB} of {HEAP_BYTES // MIB} MiB")
 
 
+def check_many_headers(test, kafka):
+    kafka.create("headers", COMPACT)
+    # The second batch replaces one record of the first, so the cleaner copies the headers of the others.
+    batch = oversized.many_headers(10_000, 8, 250)
+    equal([kafka.produce("headers", it) for it in (batch, oversized.zeros(1))], [0, 0], "the errors")
+    kafka.compact("headers")
+    test.prove("a batch with 20 MB of headers' keys is accepted and compacted, because the cleaner converts one key at a time")
+
+
 def check_stored_record(test, kafka, batch):
     with kafka.refusing("LIST_OFFSETS", "stored"):
         equal(kafka.client.offset_for("stored", 0, 1)[0], INVALID_RECORD, "the error of a search")
@@ -171,6 +180,7 @@ def test_declared_sizes_fail_only_their_own_request(test, version):
         stored = check_produce(test, kafka, version)
         check_large_records(test, kafka)
         check_stored_record(test, kafka, stored)
+        check_many_headers(test, kafka)
         status = kafka.agent("status")
         check(not agent.rows(status, "unchecked") and agent.rows(status, "refused")[0]["partition"] == "stored-0", status)
         if version == KAFKA_4:
@@ -202,7 +212,7 @@ def test_the_checks_follow_attach_and_removal(test, collector):
 
 
 @pytest.mark.parametrize("version", [KAFKA_3, pytest.param(KAFKA_4, marks=pytest.mark.full)])
-@pytest.mark.parametrize("scenario", ["burst", "repetition", "turns", "garbage", "uploads"])
+@pytest.mark.parametrize("scenario", ["burst", "repetition", "turns", "garbage", "uploads", "fragments"])
 def test_a_busy_heap(test, scenario, version):
     test.driver("java", "-Xms128m", "-Xmx128m", "-XX:+UseG1GC", "-XX:+ExplicitGCInvokesConcurrent", "-XX:+ExitOnOutOfMemoryError",
                 "-XX:TieredStopAtLevel=1", "-ea", "-cp", f"{agent.jar().parent}/tests:{agent.jar()}:{brokers.INTEROP}/kafka-{version}/libs/*",

@@ -174,7 +174,12 @@ final class Checks extends SizeProbe {
 
     @Override
     public void skippedHeaderKey(int bytes) {
-        skippedCopy(ENTRY_BYTES + (long) bytes * (DECODED_KEY_FACTOR + ENCODED_KEY_FACTOR));
+        Work work = works.get();
+        // The cleaner converts one key at a time, and keeps only its string.
+        long largerBytes = Math.max(0, bytes - work.largestKeyBytes);
+        work.largestKeyBytes += largerBytes;
+        long temporaryBytes = largerBytes * (DECODED_KEY_FACTOR + ENCODED_KEY_FACTOR - Character.BYTES);
+        skippedCopy(ENTRY_BYTES + (long) bytes * Character.BYTES + temporaryBytes);
     }
 
     @Override

@@ -25,6 +25,8 @@ final class Work {
     long laterBytes;
     /** An estimate of all that has been allocated. */
     long decodedBytes;
+    /** The largest key of a header that the validator has skipped. */
+    long largestKeyBytes;
     /** Null until the heap has been measured. */
     Headroom.Claim claim;
     boolean hasWaited;
@@ -44,6 +46,7 @@ final class Work {
         unmeasuredBytes = 0;
         laterBytes = 0;
         decodedBytes = 0;
+        largestKeyBytes = 0;
         claim = null;
         hasWaited = false;
         hasTurn = false;
