@@ -96,7 +96,12 @@ public final class Options {
         if (bytes >= minBytes && bytes <= maxBytes) {
             return bytes;
         }
-        throw new IllegalArgumentException("invalid option '" + Text.escape(option) + "': use " + (minBytes >> 10) + "KiB to "
-            + (maxBytes >> 20) + "MiB, " + (option.startsWith("memory=") ? "auto " : "") + "or off");
+        throw new IllegalArgumentException("invalid option '" + Text.escape(option) + "': use a size of " + inUnits(minBytes)
+            + " to " + inUnits(maxBytes) + ", " + (option.startsWith("memory=") ? "auto " : "") + "or off");
+    }
+
+    private static String inUnits(long bytes) {
+        int steps = Math.min(3, Long.numberOfTrailingZeros(bytes) / 10);
+        return (bytes >> 10 * steps) + new String[] {"", "KiB", "MiB", "GiB"}[steps];
     }
 }
