@@ -64,6 +64,7 @@ public final class GuardSimulation {
                 windowIdle += new GuardSimulation(random, 5, 500).idleShare(Math::min) / ROUNDS;
                 batchIdle += new GuardSimulation(random, 5, 500).idleShare((kept, size) -> kept >= size ? 0 : kept) / ROUNDS;
                 new GuardSimulation(random, 5, 500).softCache();
+                new GuardSimulation(random, 5, 500).leakBesideLargeFetches();
             } catch (AssertionError e) {
                 throw new AssertionError("seed " + seed, e);
             }
@@ -134,6 +135,18 @@ public final class GuardSimulation {
             run(60_000, 1, (kept, now) -> kept);
             assert deliveredBytes > earlierBytes : "nothing is delivered in minute " + minute;
         }
+    }
+
+    /** G1 also collects when it allocates a large response. So few records lie between two sizes, and the fetches look like their growth. */
+    private void leakBesideLargeFetches() {
+        fetchBytes = capacityBytes * (2 + random.nextInt(7)) / 100;
+        run(20_000, 1, (kept, now) -> {
+            if (random.nextInt(8) == 0) {
+                collect(Collection.PARTIAL);
+            }
+            return kept;
+        });
+        assert cacheBytes + keptBytes < capacityBytes * 0.94 : "the records fill " + 100 * keptBytes / capacityBytes + " % of the heap";
     }
 
     private void run(long durationMs, int growth, Application application) {

@@ -28,6 +28,9 @@ final class GuardPolicy {
     private static final double MAX_GROWTH = 32;
     /** A higher multiple must repeat itself, because the application may have loaded a cache between two polls. */
     private static final double USUAL_GROWTH = 4;
+    /** Shares of the headroom. Fetches below the first, beside records of the second, stay below the usual growth. */
+    private static final double CLEAR_GROWTH = 1 / 5.0;
+    private static final double CLEAR_DELIVERY = 1 / 12.0;
     /** An application that does not poll for longer is not waiting for records. */
     private static final long MAX_POLL_GAP_MS = 1000;
     private static final long FORGET_MS = 600_000;
@@ -45,7 +48,9 @@ final class GuardPolicy {
     /** After the last collection, and after the last full one. */
     private final Estimate suspected = new Estimate();
     private final Estimate likely = new Estimate();
-    /** The heap's growth for each delivered byte, between the last two collections. */
+    /** The size up to which the heap's growth has been attributed to the records or to the floor. */
+    private final Estimate explained = new Estimate();
+    /** The heap's growth for each delivered byte, at the last attribution. */
     private double lastGrowth;
     private boolean wasConfirmed;
     private boolean isMeasuringFloor;
@@ -75,6 +80,7 @@ final class GuardPolicy {
         floorBytes = usedBytes;
         suspected.restart(usedBytes);
         likely.restart(usedBytes);
+        explained.restart(usedBytes);
     }
 
     /** The bytes that one poll may deliver, or 0. After it, the caller asks {@link #takeCollection}. */
@@ -126,11 +132,14 @@ final class GuardPolicy {
     void delivered(long bytes) {
         suspected.deliveredBytes += bytes;
         likely.deliveredBytes += bytes;
+        explained.deliveredBytes += bytes;
     }
 
     void collected(Collection kind, long liveBytes, long newCapacityBytes, long nowMs) {
         capacityBytes = newCapacityBytes;
-        if (!isHolding) {
+        if (isHolding) {
+            explained.restart(liveBytes);
+        } else {
             explain(liveBytes);
         }
         earlyBytes = earlyBytes < 0 ? suspected.deliveredBytes : liveBytes < floorBytes ? 0 : earlyBytes;
@@ -222,17 +231,25 @@ final class GuardPolicy {
         grantedMs = nowMs;
     }
 
-    /** Attributes the growth since the last collection to the delivered records, or else to the floor. */
+    /**
+     * Attributes the heap's growth to the delivered records, or else to the floor. G1 can collect after every few records. The fetches
+     * in flight would then look like a cache, so it waits until the growth or the records outweigh them.
+     */
     private void explain(long liveBytes) {
-        long grownBytes = Math.max(0, liveBytes - suspected.measuredBytes);
-        double growth = (double) grownBytes / Math.max(1, suspected.deliveredBytes);
+        long grownBytes = Math.max(0, liveBytes - explained.measuredBytes);
+        long deliveredBytes = explained.deliveredBytes;
+        if (grownBytes > 0 && grownBytes < CLEAR_GROWTH * headroomBytes() && deliveredBytes < CLEAR_DELIVERY * headroomBytes()) {
+            return;
+        }
+        explained.restart(liveBytes);
+        double growth = (double) grownBytes / Math.max(1, deliveredBytes);
         if (growth < MIN_GROWTH || growth > Math.min(MAX_GROWTH, Math.max(USUAL_GROWTH, 2 * lastGrowth))) {
             floorBytes += grownBytes;
         }
-        if (suspected.deliveredBytes > 0) {
+        if (deliveredBytes > 0) {
             // Few records say little, and a collection that has removed old garbage hides the growth.
-            lastGrowth = Math.min(MAX_GROWTH, (double) grownBytes / Math.max(capacityBytes / 128, suspected.deliveredBytes));
-            suspected.growth = Math.max(lastGrowth, suspected.growth * Math.pow(0.5, 2.0 * suspected.deliveredBytes / capacityBytes));
+            lastGrowth = Math.min(MAX_GROWTH, (double) grownBytes / Math.max(capacityBytes / 128, deliveredBytes));
+            suspected.growth = Math.max(lastGrowth, suspected.growth * Math.pow(0.5, 2.0 * deliveredBytes / capacityBytes));
         }
     }
 
@@ -241,8 +258,10 @@ final class GuardPolicy {
      * that has ended keeps less. One false suspicion does not end a true one, because a flush may have just preceded the collection.
      */
     private void checkSuspicion(long liveBytes) {
-        long grownBytes = liveBytes - Math.max(floorBytes, likely.measuredBytes);
-        if (grownBytes >= likely.deliveredBytes * Math.max(1, suspected.growth) / 2 && !isExplainedByFetches(liveBytes)) {
+        long baseBytes = Math.max(floorBytes, likely.measuredBytes);
+        // Fetches in flight can inflate the growth beyond what the heap could have held.
+        double keptBytes = Math.max(likely.deliveredBytes, Math.min(likely.deliveredBytes * suspected.growth, capacityBytes - baseBytes));
+        if (liveBytes - baseBytes >= keptBytes / 2 && !isExplainedByFetches(liveBytes)) {
             confirm();
         } else {
             likely.growth = wasConfirmed ? likely.growth : 0;
